@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// warnOfAdded warns of tables that are new since the last checkpoint and already have rows. These rows may not be published: Postgres leaves
-// out what was written before the table was in the publication, even if it commits later.
+// warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
+// omits rows written before their table joined the publication, even if they commit later.
 func (s *session) warnOfAdded(ctx context.Context, known, found replication.Membership) error {
 	_, tables := s.options.Tables()
 	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
@@ -52,14 +52,14 @@ func (s *session) warnOfAdded(ctx context.Context, known, found replication.Memb
 	})
 }
 
-// wasWritten reports whether a table was ever written to. It needs no right on the table. The size shows rows of open transactions, the
+// wasWritten reports whether a table was ever written to. It needs no privilege on the table. The size shows rows of open transactions, the
 // statistics show rows that were deleted.
 func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (written bool, err error) {
 	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select $1::regclass::oid
 			union select i.inhrelid from pg_catalog.pg_inherits i join tree on i.inhparent = tree.relid)
 		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 from tree`, t.String()).Scan(&written)
 	if sqlState(replication.LockNotAvailable)(err) {
-		return true, nil // locked: it may have been written to
+		return true, nil // another transaction has locked the table, so assume that it was written to
 	}
 	if err != nil {
 		return false, fmt.Errorf("check whether table %s was written to: %w", t, err)
@@ -67,11 +67,12 @@ func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (writt
 	return written, nil
 }
 
-// errStaleWalsender ends a session to get a new walsender, see replication.Server.SkipsAddedTables.
+// errStaleWalsender forces a reconnect, because the walsender may be ignoring a newly added table. See replication.Server.SkipsAddedTables.
 var errStaleWalsender = errors.New("this minor version of Postgres may have left out every row of the table that was added, up to now: " +
 	"`walferry reconcile --repair` publishes them; a new session gets the later ones")
 
-// replaceStaleWalsender ends the session when all transactions are published that were open when a table was added.
+// replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once checkpoint
+// c covers every transaction that was open when the table was added.
 func (s *session) replaceStaleWalsender(c *checkpoint.Checkpoint) {
 	if s.staleUntil == 0 {
 		return

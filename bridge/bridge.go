@@ -1,5 +1,5 @@
-// Package bridge publishes the events of a Postgres slot to a sink. It runs one session after another, decides what follows from an error,
-// and reports its state. Start with session.go.
+// Package bridge publishes the events of a Postgres replication slot to a sink. It runs one replication session after another, decides whether to
+// retry or stop after an error, and reports its state. Start with session.go.
 package bridge
 
 import (
@@ -27,14 +27,14 @@ import (
 // Options configure a Bridge.
 type Options struct {
 	wiring.Options
-	Metrics *Metrics // nil: the bridge has its own, which nobody reads
+	Metrics *Metrics // if nil, the bridge uses a private registry that is never scraped
 	// AdoptSlot allows the bridge to start from a slot that has no checkpoint.
 	AdoptSlot bool
-	// AwaitDecisions makes a bridge that has halted before an event wait for a decision on the event, and continue. Otherwise Run returns.
+	// AwaitDecisions makes Run wait for the operator's decision about an unpublishable event, instead of returning an error.
 	AwaitDecisions bool
 	// Until, if not 0, ends Run when everything up to this LSN is confirmed.
 	Until event.LSN
-	// RetainEvery is how often the retention slot is advanced; 0 is once a minute. Only tests set it.
+	// RetainEvery is how often the slot that retains WAL for replays is advanced; 0 means once a minute. Only tests set it.
 	RetainEvery time.Duration
 }
 
@@ -43,32 +43,32 @@ type Bridge struct {
 	options Options
 	db      config.Database
 	log     zerolog.Logger
-	decode  decode.Config      // each session completes it with what it learns of the server
-	reached context.CancelFunc // ends Run when Until is confirmed
+	decode  decode.Config      // each session fills in the server's system identifier, table OIDs and timelines
+	reached context.CancelFunc // ends Run; called once the LSN in Options.Until is confirmed
 
-	deadLetterSources []string       // see deadLetterSources
-	letterLog         zerolog.Logger // for a line for each dead letter, at most letterLines a minute
+	deadLetterSources []string       // the tables and message prefix configured with on_poison: dead_letter
+	letterLog         zerolog.Logger // logs dead letters, rate-limited to letterLines a minute
 
 	metrics                   *Metrics
-	skipped, nonTransactional prometheus.Counter // these four are the database's own of metrics
+	skipped, nonTransactional prometheus.Counter // this and the following metrics are already labeled with the database
 	deadLetters               prometheus.Counter
 	commitToAck               prometheus.Observer
 
-	// What one session leaves to the next.
+	// State that carries over from one replication session to the next.
 	topics     *kafkasink.Topics
-	sent       event.Position                 // of the last transaction with events that a session gave to the sink, acknowledged or not
-	passed     *event.Position                // of a transaction that was skipped: the next session starts after it
-	acceptsGap bool                           // Options.AcceptGap, until a session has accepted a gap or found none
-	decisions  map[event.Position]*PoisonNote // those that the last session knew
+	sent       event.Position                 // the last transaction whose events were handed to the sink, acknowledged or not
+	passed     *event.Position                // a transaction that the operator has skipped; the next session starts after it
+	acceptsGap bool                           // starts as Options.AcceptGap; cleared once a session has accepted a gap or found none
+	decisions  map[event.Position]*PoisonNote // the operator's dead-letter decisions, as loaded by the last session
 	trustsSlot bool                           // the next session ignores the checkpoint, because it belongs to another copy of the server
-	walsender  string                         // process ID of the last session's: it may hold the slot for another moment
-	streamed   bool                           // a session has opened the stream and the sink, so all passwords and certificates were right
+	walsender  string                         // PID of the last session's walsender, which may briefly still hold the slot
+	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid
 	judged     map[string]bool                // topics that warnOfWeakTopics has checked
-	ignores    bool                           // a session has logged that it ignores messages that are not transactional
+	ignores    bool                           // the warning about non-transactional logical messages has been logged
 
-	acknowledged atomic.Uint64 // number of events, since the process started
+	acknowledged atomic.Uint64 // number of events that the sink has acknowledged since the process started
 	confirmed    atomic.Uint64 // the last LSN that we have confirmed to Postgres
-	lastCommit   atomic.Int64  // commit time of the last transaction that was acknowledged since the last tick, microseconds of Unix time
+	lastCommit   atomic.Int64  // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 
 	mu     sync.Mutex // guards the following
 	status Status
@@ -94,7 +94,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // RetainEvery is the default of Options.RetainEvery.
 const RetainEvery = time.Minute
 
-// Explain adds the class and the hint that a running bridge would give to err. It returns nil for nil.
+// Explain wraps err in an *Error with the error class and operator hint that a running bridge would report. It returns nil if err is nil.
 func Explain(database string, err error) error {
 	if err == nil {
 		return nil
@@ -123,7 +123,7 @@ func New(o Options) *Bridge {
 	return b
 }
 
-// letterLines is how many dead letters are logged in a minute. The metric and the topic have all.
+// letterLines is the maximum number of dead letters logged per minute. The metric and the dead-letter topic still get every one.
 const letterLines = 10
 
 const (
@@ -131,8 +131,8 @@ const (
 	backoffLast  = 5 * time.Second
 )
 
-// Run runs sessions until ctx is done, or Until is confirmed: then it drains and returns nil. It returns an *Error if waiting does not help,
-// and if ctx ends while it waits for a decision.
+// Run runs replication sessions until ctx is done or the LSN in Options.Until is confirmed; then it drains and returns nil. It returns an *Error if
+// retrying cannot help, or if ctx ends while it waits for the operator's decision about an unpublishable event.
 func (b *Bridge) Run(ctx context.Context) error {
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
@@ -144,7 +144,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			break
 		}
 		v := b.classify(err)
-		if v.class != Standby { // else there was no session
+		if v.class != Standby { // waiting for another instance to release the slot is not a restart
 			b.metrics.restarts.WithLabelValues(b.db.Name, string(v.class)).Inc()
 		}
 		if v.class != Retry && v.class != Standby {
@@ -156,14 +156,14 @@ func (b *Bridge) Run(ctx context.Context) error {
 			continue
 		}
 		if confirmed || v.class == Standby || time.Since(began) > backoffLast {
-			wait = backoffFirst // Postgres and Kafka can be reached
+			wait = backoffFirst // the servers were reachable, so reset the backoff
 		}
 		if stop.Err() == nil {
 			b.sessionEnded(v, err)
-			pause(stop, wait/2+rand.N(wait)) // jitter, for bridges that failed together
+			pause(stop, wait/2+rand.N(wait)) // jitter, so that bridges that failed together do not retry together
 		}
 		if stop.Err() != nil {
-			if v.class == Retry && b.sent.CommitLSN != 0 { // else nothing can come twice
+			if v.class == Retry && b.sent.CommitLSN != 0 { // duplicates are possible only if events were sent
 				b.log.Warn().Err(err).Msg("stopped before draining; unconfirmed events will be sent again on the next start and may be duplicates")
 			}
 			break
@@ -173,8 +173,8 @@ func (b *Bridge) Run(ctx context.Context) error {
 	return nil
 }
 
-// classify says what follows from an error of a session. If a password or certificate is rejected that was accepted before, it is being
-// replaced: the next attempt may read the new one.
+// classify returns the class of the error that ended a session. If a password or certificate worked earlier and is now rejected, it is probably being
+// rotated. That error is retryable, because the next attempt may read the new secret.
 func (b *Bridge) classify(err error) classification {
 	v := classify(err)
 	if b.streamed && v.class == Fatal && badSecret(err) {
@@ -191,7 +191,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// session runs one session. It reports whether it has confirmed an LSN after the one that Postgres started with.
+// session runs one replication session. It reports whether the session advanced the slot's confirmed LSN.
 func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(stop))
 	defer fail(nil)
@@ -213,7 +213,7 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 			s.store.Close()
 		}
 	}()
-	b.confirmed.Store(uint64(s.stream.Confirmed)) // Postgres may have forgotten what we told it
+	b.confirmed.Store(uint64(s.stream.Confirmed)) // after a Postgres restart, this may be lower than the LSN we last confirmed
 	err = s.run(ctx, stop)
 	if passed, ok := errors.AsType[*passedError](err); ok {
 		b.passed = &passed.at
@@ -227,20 +227,20 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 // awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would
 // cost the server two processes.
 func (b *Bridge) awaitFreeSlot(ctx context.Context) {
-	_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // the next session reports an error
+	_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // if the connection fails, the next session reports it
 		replication.AwaitFree(ctx, conn, b.db.Slot)
 		return nil
 	})
 }
 
 const (
-	// openTimeout bounds all steps until the stream is open. Without it, a silent network would block them forever.
+	// openTimeout limits the total time to connect and start replication. Without it, a network that drops packets would block forever.
 	openTimeout   = 30 * time.Second
 	watchInterval = 5 * time.Second
 )
 
-// open connects to Postgres and creates the parts of a session, except the sink. The slot comes first: it is the lock between two instances,
-// and only its owner may write to Kafka.
+// open connects to Postgres and sets up the whole session except the sink. The slot is acquired first because it acts as a lock between instances:
+// only its holder may write to Kafka.
 func (s *session) open(ctx context.Context) error {
 	cfg, err := s.options.ConnConfig()
 	if err != nil {
@@ -264,7 +264,7 @@ func (s *session) open(ctx context.Context) error {
 			if slot, err := replication.ReadSlot(ctx, sql, s.db.Slot); err == nil && slot.ActivePID != s.walsender {
 				s.waitForSlot(slot.Holder)
 			}
-			s.walsender = "" // if the slot is still held at the next attempt, people should know by whom
+			s.walsender = "" // if the slot is still held at the next attempt, report the holder even if it is our old walsender
 		}
 		_ = sql.Close(ctx) // it only read
 		return err
@@ -283,7 +283,7 @@ func (s *session) open(ctx context.Context) error {
 	return nil
 }
 
-// sinkConfig returns how events become records, and what is counted when they are acknowledged.
+// sinkConfig returns the Kafka sink's configuration, including the callback that updates metrics for each acknowledged event.
 func (b *Bridge) sinkConfig() kafkasink.Config {
 	cfg := b.options.SinkConfig()
 	cfg.Topics, cfg.Observe = b.topics, b.observer()

@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// confirmable returns the LSN that Feedback may confirm. With checkpoints, it is never later than the last one that was written.
+// confirmable returns the highest LSN that may be confirmed to Postgres. If checkpoints are enabled, it never exceeds the last one written.
 func (s *session) confirmable() event.LSN {
 	if s.options.Checkpoint.Topic == "" {
 		return s.inflight.Flushed()
@@ -28,7 +28,7 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 	if k == nil {
 		return func() {}
 	}
-	writing, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // a write that has begun may end, or its outcome would be unknown
+	writing, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // let a write in progress finish, or its outcome would be unknown
 	stop := s.background(ctx, func(ctx context.Context) error {
 		for {
 			err := k.Run(ctx, writing)
@@ -48,19 +48,20 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 	}
 }
 
-// reopenStore retries until Kafka answers or ctx ends. Ending the session instead would cause duplicates after each outage.
+// reopenStore reopens the checkpoint store, retrying until Kafka answers or ctx ends. Ending the session instead would cause duplicates after every
+// Kafka outage.
 func (s *session) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
 	cfg, err := s.options.Checkpoints(s.stream.Server.SystemID)
 	if err != nil {
 		return err
 	}
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {
-		err := s.holdsSlot(ctx) // opening the store would fence a successor
+		err := s.holdsSlot(ctx) // if another instance now holds the slot, opening the checkpoint store would fence it
 		if err == nil {
 			var store *kafkastore.Store
 			if store, err = kafkastore.Open(ctx, cfg); err == nil {
 				s.store.Close()
-				s.store = store // only this goroutine uses it until the session has ended
+				s.store = store // no lock needed: only this goroutine uses s.store until the session has ended
 				return k.Reopen(store)
 			}
 		}

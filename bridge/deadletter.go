@@ -18,8 +18,8 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// DecideDeadLetter decides that the event which the bridge has halted before becomes a dead letter: the next session publishes its original
-// bytes to kafka.dead_letter_topic when it comes to the event, unless the event can be published by then. scope extends this to others.
+// DecideDeadLetter stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
+// session sends its original bytes to kafka.dead_letter_topic. scope extends the decision to other unpublishable events.
 func DecideDeadLetter(ctx context.Context, o wiring.Options, at event.Position, scope Scope) (*PoisonNote, error) {
 	n, err := readHalt(ctx, o, at)
 	if err != nil {
@@ -32,8 +32,8 @@ func DecideDeadLetter(ctx context.Context, o wiring.Options, at event.Position, 
 	return n, writeNote(ctx, o, deadKey+n.Position, n)
 }
 
-// divert is for the event in m, of which err says why it is not published. If it is to become a dead letter, divert publishes that in its
-// place, so that it is confirmed like any event. It returns nil if nothing is left to do for the event, else the error to end with.
+// divert handles err, a failure to decode or publish the event in m. If the configuration or the operator allows it, divert publishes a dead letter
+// instead, which is confirmed like any event. It returns nil if the event is dealt with, and otherwise the error that ends the session.
 func (s *session) divert(ctx context.Context, m *replication.Message, err error) error {
 	n, wal := s.poisonOf(err), m.Data
 	t, _ := s.decoder.Transaction()
@@ -45,12 +45,12 @@ func (s *session) divert(ctx context.Context, m *replication.Message, err error)
 	case !s.becomesDeadLetter(n, t.Committed) || s.sink.Failed() != nil:
 		return err
 	case s.large.at == n.at:
-		if wal = s.large.wal; wal == nil { // too large to be kept without a decision on this very event
+		if wal = s.large.wal; wal == nil { // the bytes were not kept: an event this large needs its own dead-letter decision
 			return err
 		}
 		s.large.wal = nil
 	}
-	letter := deadLetter{s.sink.(*kafkasink.Sink), s.letter(n, t.Committed, wal)} // the decision was in Kafka, so the sink is Kafka's
+	letter := deadLetter{s.sink.(*kafkasink.Sink), s.letter(n, t.Committed, wal)} // dead letters require the Kafka sink
 	if err := s.out.publish(ctx, letter, &decode.Event{Position: n.at}, m.At); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (s *session) divert(ctx context.Context, m *replication.Message, err error)
 	return nil
 }
 
-// deadLetter is a sink that publishes the original of an event.
+// deadLetter is a sink that publishes a prepared dead-letter record in place of the event that it is given.
 type deadLetter struct {
 	*kafkasink.Sink
 	record *kgo.Record
@@ -70,23 +70,24 @@ func (l deadLetter) Publish(ctx context.Context, ev *decode.Event, at time.Time,
 	return l.PublishDeadLetter(ctx, l.record, ev, at, done)
 }
 
-// largeEvent is the last event that arrived in parts.
+// largeEvent is the most recent event that was so large that it had to be read from Postgres in parts.
 type largeEvent struct {
 	at   event.Position
-	wal  []byte // the original, nil if it is not kept
-	rest int    // bytes that are still to come
+	wal  []byte // the complete pgoutput message, or nil if it was not kept
+	rest int    // number of bytes of the message not yet received
 }
 
-// keepLarge abridges an event that arrives in parts. It keeps the original too, because the event may become a dead letter. Any role can
-// write a message of 1 GB: without a decision on this very event, the original must fit into the database's share of kafka.max_buffered.
+// keepLarge passes one part of an oversized event to Decoder.Abridge, and saves the original bytes for a possible dead letter. Because any role can
+// write a 1 GB message, it saves only events that fit the database's share of kafka.max_buffered. That limit does not apply if the operator has
+// decided to dead-letter this particular event.
 func (s *session) keepLarge(part []byte, rest int) []byte {
-	if s.large.rest == 0 { // part is the first one
+	if s.large.rest == 0 { // this is the first part of a new message
 		t, _ := s.decoder.Transaction()
 		s.large = largeEvent{at: t.Next}
 		if size := len(part) + rest; size <= s.options.Limits().Buffered || s.poison.Decided[t.Next] != nil {
 			s.large.wal = make([]byte, 0, size)
 		}
-		s.decoder.KeepCompleteIDs(s.large.wal != nil) // a dead letter is identified by it
+		s.decoder.KeepCompleteIDs(s.large.wal != nil) // a dead letter is identified by the untruncated event ID
 	}
 	if s.large.wal != nil {
 		s.large.wal = append(s.large.wal, part...)
@@ -95,7 +96,7 @@ func (s *session) keepLarge(part []byte, rest int) []byte {
 	return s.decoder.Abridge(part, rest)
 }
 
-// letter makes the record of a dead letter, with what a person needs to read it.
+// letter builds the Kafka record of a dead letter. Its value is the raw pgoutput message; its headers give the event's origin and why it failed.
 func (s *session) letter(n *PoisonNote, committed time.Time, wal []byte) *kgo.Record {
 	r := &kgo.Record{Topic: s.options.Kafka.DeadLetterTopic, Key: []byte(n.Position), Value: wal}
 	add := func(name, value string) {
@@ -114,16 +115,16 @@ func (s *session) letter(n *PoisonNote, committed time.Time, wal []byte) *kgo.Re
 	}
 	add("id", n.ID[:min(len(n.ID), maxLetterID)])
 	if names := s.decoder.ColumnNames(wal); names != nil {
-		columns, _ := json.Marshal(names) // texts can be encoded
+		columns, _ := json.Marshal(names) // marshaling strings cannot fail
 		add("columns", string(columns))
 	}
 	return r
 }
 
-// maxLetterID bounds the bytes of an id in a dead letter, which must fit any topic: any role may write an event with a larger one.
+// maxLetterID is the maximum size in bytes of a dead letter's event ID header. Any role can write an ID that would exceed the topic's size limit.
 const maxLetterID = 1 << 10
 
-// DeadLetters are events that were moved out of the way, by their source and the hash of their id.
+// DeadLetters is a set of dead-lettered events, keyed by source (table or message prefix) and the hash of the event ID.
 type DeadLetters map[[2]string]bool
 
 func hashOf(id []byte) string {
@@ -131,7 +132,7 @@ func hashOf(id []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Add adds the event that a record of the dead-letter topic is of, unless its id could not be read.
+// Add adds the event in r, a record from the dead-letter topic, to the set. It ignores records without an event ID.
 func (d DeadLetters) Add(r *kgo.Record) {
 	where, _ := kafka.Header(r, "walferry-where")
 	id, ok := kafka.Header(r, "walferry-id")
@@ -144,7 +145,7 @@ func (d DeadLetters) Add(r *kgo.Record) {
 	}
 }
 
-// Has reports whether the event with this id in an outbox table is one of them.
+// Has reports whether the event with this id from outbox table t was dead-lettered.
 func (d DeadLetters) Has(t decode.Table, id []byte) bool {
 	return len(d) > 0 && d[[2]string{t.Schema + "." + t.Name, hashOf(id)}]
 }

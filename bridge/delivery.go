@@ -9,18 +9,18 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// delivery takes events from Postgres to the sink. There is one for each value of the option `delivery`: atLeastOnce and exactlyOnce. Only
+// delivery moves events from Postgres to the sink. Its implementations atLeastOnce and exactlyOnce match the values of the option `delivery`. Only
 // the session's goroutine calls it.
 type delivery interface {
-	// receive returns the next message from Postgres. Before it blocks, it sends published events that wait for a full batch.
+	// receive returns the next message from Postgres. Before it blocks, it flushes events that are lingering in an incomplete batch.
 	receive(ctx context.Context) (*replication.Message, error)
-	// publish adds an event to the acknowledgement window and hands it to a sink. at is when the event was received.
+	// publish registers an event as in flight and hands it to the given sink. at is when the event was received.
 	publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error
-	// settle waits for the published events, so that the next event gets a batch or a transaction of its own.
+	// settle waits until all published events are acknowledged, so that the next event starts a new batch or Kafka transaction.
 	settle(ctx context.Context) error
-	// end must be called when nothing more is received, and before drain.
+	// end must be called after the last call of receive, and before drain.
 	end()
-	// drain waits until all published events are done.
+	// drain waits until all published events are acknowledged and, with exactly-once, committed.
 	drain(ctx context.Context) error
 }
 
@@ -44,12 +44,12 @@ func (s *session) openDelivery(ctx context.Context) error {
 	return nil
 }
 
-// atLeastOnce delivers each event by itself: it is done when the sink has acknowledged it.
+// atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
 type atLeastOnce struct {
 	stream   *replication.Stream
 	inflight *replication.Inflight
 	sink     sink.Sink
-	linger   time.Duration // events wait for a full batch if MaxReadDelay is not shorter
+	linger   time.Duration // incomplete batches are flushed early only if Stream.MaxReadDelay is 0 or shorter than this
 	unsent   bool          // something was published since the last FlushLinger
 }
 
@@ -61,7 +61,7 @@ func (d *atLeastOnce) receive(context.Context) (*replication.Message, error) {
 	return d.stream.Receive()
 }
 
-// idle reports whether to send an incomplete batch now: events are published, nothing more has arrived, and there is no backlog.
+// idle reports whether to flush an incomplete batch now: there are unsent events, no further input from Postgres, and no backlog.
 func (d *atLeastOnce) idle() bool {
 	if !d.unsent || d.stream.More() {
 		return false

@@ -31,7 +31,7 @@ import (
 // Class says what a bridge does after an error.
 type Class string
 
-// The classes, and what follows from each. Sinks have the first three.
+// The error classes, and how the bridge reacts to each. Sinks use only Retry, Poison and Fatal.
 const (
 	Retry   = Class(sink.Retry)  // end the session, wait, start a new one
 	Poison  = Class(sink.Poison) // an event that can never be published: stop before it
@@ -46,14 +46,14 @@ func (c Class) ExitCode() int {
 	return cmp.Or(map[Class]int{Poison: 65, Lost: 66, Gap: 67}[c], 1)
 }
 
-// classification is the class of an error, and a hint.
+// classification is the class of an error, together with advice for the operator.
 type classification struct {
 	class Class
 	hint  string // what to do next, may be empty
 }
 
-// classify says what follows from an error. Sinks know their own errors, and two types of errors have hints of their own. For all others
-// the first rule that matches decides. An error without a rule is fatal: anything else would be a guess.
+// classify returns the class of err and a hint for the operator. Sink errors, *hint.Error and *kafkastore.NoLeaderError are handled first. For other
+// errors, the first matching entry in rules decides. An unknown error is fatal: anything else would be a guess.
 func classify(err error) classification {
 	if class, hint, ok := wiring.ClassifySink(err); ok {
 		if class == sink.Poison {
@@ -75,7 +75,7 @@ func classify(err error) classification {
 	return classification{Fatal, "walferry does not know this error and will not guess; report it unless its text says what to do"}
 }
 
-// rules is the table of errors. Errors wrap each other, so several rules may match: put a specific rule before a general one.
+// rules maps errors to classes and hints. Errors wrap each other, so several rules may match: put a specific rule before a general one.
 var rules = []struct {
 	matches matcher
 	class   Class
@@ -97,10 +97,10 @@ var rules = []struct {
 	{of[*decode.MalformedError], Fatal, malformed},
 	{of[*replication.MalformedError], Fatal, malformed},
 
-	// The slot and its checkpoint.
+	// Errors about the replication slot or its checkpoint.
 	{of[*replication.SlotLostError], Lost, "`walferry recover` publishes the rows that the outbox tables still hold, and makes a new slot. " +
 		"Other events after the last confirmed LSN are lost. To prevent it, raise max_slot_wal_keep_size"},
-	{is(errAccepted), Retry, ""}, // wraps a GapError
+	{is(errAccepted), Retry, ""}, // wraps a GapError, so this rule must precede the rules for GapError
 	{when(func(e *replication.GapError) bool { return e.OtherCluster }), Gap, "if both clusters are in use, for example staging and production: " +
 		"give this one a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry init`, or `walferry run --adopt-slot` if its slot was in use. " +
@@ -122,11 +122,11 @@ var rules = []struct {
 	{is(checkpoint.ErrUnanswered), Retry, ""},
 	{of[*wiring.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},
 
-	// Postgres. If a SQLSTATE has several meanings, the server's function or source file tells them apart. Texts cannot: they are translated.
+	// Postgres errors. An ambiguous SQLSTATE is resolved by the server's function or source file, never by the message, which may be translated.
 	{is(errStaleWalsender, replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
 	{is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrReadOnlyConnection, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
-	{is(pgconn.ErrConnClosed), Retry, ""}, // it broke while pgx read an answer
-	// A walsender waits for a standby (synchronized_standby_slots) while its server shuts down.
+	{is(pgconn.ErrConnClosed), Retry, ""}, // the connection broke while pgx was reading a response
+	// The server shut down while the walsender was waiting for a standby in synchronized_standby_slots.
 	{when(func(e *pgconn.PgError) bool { return e.Routine == "StandbySlotsHaveCaughtup" }), Retry, ""},
 	{when(func(e *pgconn.PgError) bool { return e.File == "guc.c" }), Fatal, "the server rejects a setting that the DSN, its service file or PGOPTIONS asks for: " +
 		"correct it there, or remove it; slot and publication are fine"},
@@ -143,17 +143,17 @@ var rules = []struct {
 	{sqlState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	{of[*pgconn.PgError], Fatal, "unexpected SQLSTATE: see the server's log"},
 
-	// Kafka.
+	// Kafka errors.
 	{is(kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed), Fatal, "grant the client WRITE, DESCRIBE and, for kafka.topics.create, CREATE on the topic; " +
 		"READ and DESCRIBE_CONFIGS as well on checkpoint.topic; and IDEMPOTENT_WRITE on clusters before 2.8; " +
 		"`walferry reconcile` needs READ and DESCRIBE_CONFIGS on all topics of events, READ and DESCRIBE on kafka.dead_letter_topic"},
 	{is(kerr.TransactionalIDAuthorizationFailed), Fatal, "grant the client WRITE on transactional IDs that begin with walferry/"},
 	{is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState), Fatal, "check kafka.sasl and the listener's mechanisms"},
 	{is(kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidTxnState, kerr.OperationNotAttempted,
-		kerr.ConcurrentTransactions, kerr.UnknownServerError), Retry, ""}, // the next session begins with another producer
+		kerr.ConcurrentTransactions, kerr.UnknownServerError), Retry, ""}, // the next session starts with a new producer
 	{is(kerr.InvalidTimestamp), Fatal, "compare this host's clock with the brokers'"},
 
-	// The network.
+	// Network and TLS errors.
 	{badCertificate, Fatal, "check the CA, the host name and the validity of the certificate"},
 	{tlsAlert, Fatal, "the server rejected the TLS handshake: it may require a client certificate, or one from another CA"},
 	{of[tls.RecordHeaderError], Fatal, "the other side does not speak TLS on this port"},
@@ -169,7 +169,7 @@ var rules = []struct {
 }
 
 const (
-	// wayOut is the end of the hint for every event that can never be published.
+	// wayOut is the advice included in the hint for every event that can never be published.
 	wayOut      = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
 	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
@@ -178,8 +178,8 @@ const (
 )
 
 var (
-	// beforeBegin matches a change that Postgres cannot send, if the error comes before the BEGIN. Then the transaction is not known. Since
-	// Postgres 15, a failing row filter causes it.
+	// beforeBegin matches Postgres' failure to send a change when no BEGIN has arrived yet, so that the transaction is unknown. Since Postgres 15, a
+	// failing row filter causes this.
 	beforeBegin = when(func(e *replication.ServerError) bool { return e.Change != 0 && replication.CannotSend(e) })
 	// tlsAlert matches an alert that the server has sent. crypto/tls does not export its type, but uses this Op for nothing else.
 	tlsAlert = when(func(e *net.OpError) bool { return e.Op == "remote error" })
@@ -196,7 +196,8 @@ func badSecret(err error) bool {
 		errors.Is(err, kerr.SaslAuthenticationFailed)
 }
 
-// wayOutOf returns what to do with an event that a sink can never publish. Without a position it is a row that was read from its table.
+// wayOutOf returns advice for the operator about an event that a sink can never publish. An event without a WAL position was read directly from its
+// table, so the row can be corrected.
 func wayOutOf(err error) string {
 	if e, ok := errors.AsType[sink.EventError](err); ok && e.Event().Position == (event.Position{}) {
 		return "or correct the row or delete it"
@@ -220,7 +221,7 @@ func when[E error](condition func(E) bool) matcher {
 	}
 }
 
-// is matches certain errors.
+// is returns a matcher that reports whether errors.Is holds for any of the targets.
 func is(targets ...error) matcher {
 	return func(err error) bool {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// brokersRetry is how often a halted bridge tries an event again that only the brokers reject: their configuration may have changed.
+	// brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed.
 	brokersRetry = time.Minute
-	// notesRetry is the pause after the decisions could not be read.
+	// notesRetry is the delay before retrying a failed read of the operator's decisions from the checkpoint topic.
 	notesRetry = 5 * time.Second
 )
 
-// awaitDecision waits after a halt before an event until the next session may come further: a person has decided on the event, or what the
-// brokers reject is due for another attempt. It returns false if ctx ends, or if err is of no event.
+// awaitDecision blocks after an unpublishable event has halted the bridge. It returns true once the operator has decided what to do, or a broker
+// rejection is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.
 func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	n := b.poisonOf(err)
 	if n == nil || !b.options.AwaitDecisions || b.options.Checkpoint.Topic == "" {
@@ -60,11 +60,11 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	}
 }
 
-// showSlot keeps the WAL that Postgres keeps for the slot in status and metrics until ctx ends. It is for a halted bridge, which has no session
-// that does so: the disk may fill up meanwhile.
+// showSlot polls how much WAL the slot retains, and updates status and metrics, until ctx ends. A halted bridge has no session to do this, and
+// Postgres' disk may be filling up.
 func (b *Bridge) showSlot(ctx context.Context) {
 	for ctx.Err() == nil {
-		_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // without a connection the numbers are unknown
+		_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // on error, the slot's lag is reported as unknown
 			for {
 				slot, err := replication.ReadSlot(ctx, conn, b.db.Slot)
 				if err != nil {
@@ -87,7 +87,7 @@ func (b *Bridge) setWAL(status string, restartLag, confirmedLag int64) {
 	b.status.WALStatus, b.status.RestartLag, b.status.ConfirmedLag = status, restartLag, confirmedLag
 }
 
-// decided reports whether the values of the slot have a decision that the last session did not know, or a checkpoint that is past the event.
+// decided reports whether values, read from the checkpoint topic, contain a new operator decision or a checkpoint past the poison event n.
 func (b *Bridge) decided(values map[string][]byte, n *PoisonNote) bool {
 	key := b.options.CheckpointKey()
 	c, err := checkpoint.Parse(values[key])

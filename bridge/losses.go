@@ -15,7 +15,7 @@ import (
 // lossCheckInterval is how often we check whether the brokers have lost acknowledged events.
 const lossCheckInterval = time.Minute
 
-// restoreEnds reads the end offsets that earlier processes have stored.
+// restoreEnds loads the partition end offsets that earlier processes stored with the checkpoint. They reveal whether brokers have lost events.
 func (s *session) restoreEnds(values map[string][]byte) {
 	for key, value := range values {
 		if topic, ok := strings.CutPrefix(key, s.options.CheckpointKey()+checkpoint.EndKey); ok {
@@ -51,7 +51,7 @@ func (s *session) watchTopics(ctx context.Context) error {
 	return nil
 }
 
-// warnOfWeakTopics logs topics that may lose events although there are enough brokers, each once.
+// warnOfWeakTopics warns once per topic if its replication settings can lose events although the cluster has enough brokers to prevent that.
 func (s *session) warnOfWeakTopics(ctx context.Context, topics auditor) {
 	names := s.topics.Names()
 	if s.options.Checkpoint.Topic != "" {
@@ -63,7 +63,7 @@ func (s *session) warnOfWeakTopics(ctx context.Context, topics auditor) {
 	}
 	weak, err := topics.WeakTopics(ctx, names)
 	if err != nil {
-		return // they are checked again
+		return // the next call checks these topics again
 	}
 	for _, name := range names {
 		s.judged[name] = true
@@ -75,7 +75,7 @@ func (s *session) warnOfWeakTopics(ctx context.Context, topics auditor) {
 	}
 }
 
-// reportLoss logs a loss and the command that publishes the events again.
+// reportLoss reports acknowledged events that the brokers have lost, along with the command that republishes them.
 func (s *session) reportLoss(ctx context.Context, topics auditor, l *kafkasink.Loss) {
 	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

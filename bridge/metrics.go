@@ -50,7 +50,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 	return m
 }
 
-// add makes m report b. The counters of b start at 0, because an alert with increase() ignores the first value of a new counter.
+// add registers bridge b with m. It initializes b's counters to 0, because an alert with increase() ignores the first value of a new counter.
 func (m *Metrics) add(b *Bridge) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -65,11 +65,11 @@ func (m *Metrics) add(b *Bridge) {
 // count returns the value of a counter.
 func count(c prometheus.Counter) int64 {
 	var m dto.Metric
-	_ = c.Write(&m) // it never fails
+	_ = c.Write(&m) // a counter's Write never fails
 	return int64(m.GetCounter().GetValue())
 }
 
-// observer returns the function that counts acknowledged events. It keeps the counters of each topic: WithLabelValues is slow.
+// observer returns the function that counts acknowledged events. It caches the counters of each topic: WithLabelValues is slow.
 func (b *Bridge) observer() func(topic string, bytes int, latency time.Duration) {
 	type counters struct{ published, bytes prometheus.Counter }
 	topics := map[string]counters{}
@@ -87,10 +87,10 @@ func (b *Bridge) observer() func(topic string, bytes int, latency time.Duration)
 	}
 }
 
-// gauges has all gauges, for Describe.
+// gauges lists the descriptors of all gauges, for Metrics.Describe.
 var gauges []*prometheus.Desc
 
-// gauge describes a gauge. Beside the database it may have one more label.
+// gauge creates a gauge descriptor with the label "database" and an optional extra label, and appends it to gauges.
 func gauge(name, help string, label ...string) *prometheus.Desc {
 	d := prometheus.NewDesc("walferry_"+name, help, append([]string{"database"}, label...), nil)
 	gauges = append(gauges, d)
@@ -121,7 +121,7 @@ func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector. It leaves out what is not known: the last value would mislead.
+// Collect implements prometheus.Collector. It omits gauges whose current value is unknown, because a stale value would mislead.
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -152,7 +152,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		}
 		if r := s.Retention; r != nil {
 			set(retentionGauge, oneIf(r.Problem == ""))
-			if r.From != "" { // else it could not be read
+			if r.From != "" { // From is empty if the retention slot could not be read
 				set(retentionWALGauge, float64(r.WAL))
 				set(retentionAgeGauge, float64(r.CatalogAge))
 			}

@@ -19,38 +19,38 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// PoisonNote is what is written beside the checkpoint of an event that cannot be published: by the bridge when it halts before the event,
-// and by the person who decides that it becomes a dead letter. It has neither payload nor key.
+// PoisonNote describes an unpublishable event, without its payload or key, and is stored in the checkpoint topic. The bridge writes one when it halts
+// at the event. Another is written when the operator decides to dead-letter the event.
 type PoisonNote struct {
 	Position string    `json:"position"`
 	Where    string    `json:"where"`        // outbox table or message prefix
-	ID       string    `json:"id,omitempty"` // of the event, shortened to maxNotedID; empty if it cannot be read
+	ID       string    `json:"id,omitempty"` // event ID, truncated to maxNotedID bytes; empty if it cannot be read
 	Reason   string    `json:"reason"`
-	Time     time.Time `json:"time"` // of the halt, or of the decision, by the host's clock
-	// XID, if not 0, is a transaction of which Postgres cannot send the change at the position, nor what follows: see TransactionError.
+	Time     time.Time `json:"time"` // when the bridge halted or the operator decided, by the writing host's clock
+	// XID, if not 0, identifies a transaction that Postgres cannot send from Position onward. See TransactionError.
 	XID uint32 `json:"xid,omitempty"`
-	// Refused is true if the brokers refused the event once more after the decision, when it was published alone.
+	// Refused is true if the event is to be dead-lettered and the brokers rejected it again when it was retried in its own batch.
 	Refused bool `json:"refused,omitempty"`
-	Scope        // of a decision
+	Scope        // which other events the operator's dead-letter decision covers
 
-	at event.Position // is Position
-	// own is true if the event itself is the reason, so that OnPoison applies. It is false if a topic is missing, an ACL, or a column of the
-	// table: that would make a dead letter of every event.
+	at event.Position // the Position field, parsed
+	// own is true if the event itself is at fault, so that on_poison applies. It is false for a missing topic, ACL or table column, which would
+	// otherwise turn every event into a dead letter.
 	own bool
 }
 
-// Poisoned is what the checkpoints of a slot say of events that cannot be published, and that the bridge has not passed.
+// Poisoned holds the notes from the checkpoint topic about unpublishable events that the bridge has not yet moved past.
 type Poisoned struct {
-	Note    *PoisonNote                    // nil if the bridge is not known to have halted on one
-	Decided map[event.Position]*PoisonNote // those that become dead letters when the bridge comes to them
+	Note    *PoisonNote                    // the event at which the bridge halted, or nil if no halt is recorded
+	Decided map[event.Position]*PoisonNote // events that the operator has decided to dead-letter
 
-	checkpoint *checkpoint.Checkpoint // nil if there is none
+	checkpoint *checkpoint.Checkpoint // the slot's current checkpoint, or nil if there is none
 }
 
 const (
 	noteKey = "/poison"
-	deadKey = "/dead/" // followed by the position
-	// maxNotedID bounds the bytes of an id in a note: anybody may have written it.
+	deadKey = "/dead/" // a dead-letter decision is stored under checkpoint key + deadKey + event position
+	// maxNotedID is the maximum size in bytes of the event ID in a PoisonNote. The ID is untrusted input.
 	maxNotedID = 100
 )
 
@@ -59,7 +59,7 @@ var errNeedsCheckpoints = &hint.Error{
 	Hint:   "set checkpoint.topic; until then the log of the bridge names the event, and only what writes such events, or the configuration, can be corrected",
 }
 
-// ReadPoison returns what is known of poison in one slot. It needs neither Postgres nor the slot.
+// ReadPoison reads a slot's notes about unpublishable events from the checkpoint topic. It does not connect to Postgres.
 func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
 	if o.Checkpoint.Topic == "" {
 		return nil, errNeedsCheckpoints
@@ -73,7 +73,7 @@ func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
 	return &p, nil
 }
 
-// readHalt returns the note of the event at a position. It fails if the bridge has not halted before that event.
+// readHalt returns the PoisonNote of the event at the given position. It fails unless the bridge has halted at that event.
 func readHalt(ctx context.Context, o wiring.Options, at event.Position) (*PoisonNote, error) {
 	p, err := ReadPoison(ctx, o)
 	if err != nil {
@@ -92,8 +92,8 @@ func readHalt(ctx context.Context, o wiring.Options, at event.Position) (*Poison
 	return p.Note, nil
 }
 
-// poisoned reads the notes in values. Those that progress has passed, that are of another cluster, or that cannot be read, it returns as
-// keys to remove: without its note, the bridge halts before the event again.
+// poisoned parses the poison notes in values, the contents of the checkpoint topic. In passed it returns tombstones for notes that are obsolete,
+// unreadable or from another cluster. Deleting a note is safe: at worst, the bridge halts at its event again.
 func poisoned(values map[string][]byte, key, systemID string, progress replication.Progress) (p Poisoned, passed map[string][]byte) {
 	p.Decided, passed = map[event.Position]*PoisonNote{}, map[string][]byte{}
 	for k, value := range values {
@@ -108,7 +108,7 @@ func poisoned(values map[string][]byte, key, systemID string, progress replicati
 		}
 		over := progress.Covers(n.at.CommitLSN, n.at.Index)
 		switch {
-		case !over: // the decision holds for its own event, whatever the clocks say
+		case !over: // keep a note until its own event has been passed, regardless of timestamps
 		case n.Until != 0:
 			over = progress.Flushed >= n.Until
 		case n.SameReason:
@@ -126,7 +126,7 @@ func poisoned(values map[string][]byte, key, systemID string, progress replicati
 	return p, passed
 }
 
-// loadPoison reads, after resume, the notes about events that cannot be published, and removes those that are out of date.
+// loadPoison reads the notes about unpublishable events from the checkpoint store and deletes obsolete ones. Call it after session.resume.
 func (s *session) loadPoison(ctx context.Context) error {
 	if s.store == nil {
 		return nil
@@ -143,7 +143,7 @@ func (s *session) loadPoison(ctx context.Context) error {
 	return s.store.Write(ctx, passed)
 }
 
-// skipPublished reports whether the event at p is published already, and counts it as skipped.
+// skipPublished reports whether an earlier session has already published the event at p. If so, it counts the event as skipped.
 func (s *session) skipPublished(p *event.Position) bool {
 	if !s.resumed.Covers(p.CommitLSN, p.Index) {
 		return false
@@ -152,8 +152,8 @@ func (s *session) skipPublished(p *event.Position) bool {
 	return true
 }
 
-// publishEvent publishes an event: alone, if an earlier session halted before it. Brokers refuse whole batches and name the first event.
-// If they refuse this one again, they mean it.
+// publishEvent publishes ev. If an earlier session halted at ev, it is sent in a batch of its own. Brokers reject whole batches and the error names
+// the first event, so only this retry proves that ev is at fault.
 func (s *session) publishEvent(ctx context.Context, ev *decode.Event, at time.Time) error {
 	n := s.poison.Note
 	switch {
@@ -171,8 +171,8 @@ func (s *session) publishEvent(ctx context.Context, ev *decode.Event, at time.Ti
 	return s.out.settle(ctx)
 }
 
-// stuck reports whether err is of one event that waiting does not bring on its way: poison, or an
-// event whose topic is missing or may not be written to.
+// stuck reports whether err is about a single event and retrying cannot help. Either the event itself is unpublishable, or its topic is missing or
+// not writable.
 func stuck(err error) bool {
 	if err == nil {
 		return false
@@ -182,7 +182,7 @@ func stuck(err error) bool {
 	return class == Poison || event && class == Fatal
 }
 
-// poisonOf returns what there is to note of an event that is stuck, nil if err is none of one.
+// poisonOf returns a PoisonNote for the unpublishable event that caused err, or nil if err has another cause.
 func (b *Bridge) poisonOf(err error) *PoisonNote {
 	if !stuck(err) {
 		return nil
@@ -201,12 +201,12 @@ func (b *Bridge) poisonOf(err error) *PoisonNote {
 	return n
 }
 
-// errDecided ends a session whose brokers have refused an event that a person has decided on. Its sink publishes nothing more, so the next
-// session makes the dead letter.
+// errDecided ends a session when the brokers reject an event that is to be dead-lettered. A sink publishes nothing after a failure, so a later
+// session has to publish the dead letter.
 var errDecided = errors.New("the brokers refuse an event that is to become a dead letter")
 
-// notePoison writes down on what the session ends, for the next one and for `walferry dlq show`; the log has it too. It returns err, or
-// errDecided.
+// notePoison stores a PoisonNote if err is about an unpublishable event. The next session and `walferry dlq show` read the note. It returns
+// errDecided if the brokers rejected an event that is to be dead-lettered, and otherwise err.
 func (s *session) notePoison(ctx context.Context, err error) error {
 	n := s.poisonOf(err)
 	if n == nil || s.keeper.Load() == nil {
@@ -214,7 +214,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 	}
 	e, ok := errors.AsType[sink.EventError](err)
 	if ok && e.Event().Topic == s.options.Kafka.DeadLetterTopic && !of[*route.PoisonError](err) {
-		return err // of the dead letter: the note says already why the event itself cannot be published
+		return err // the dead letter failed; keep the existing note, which says why the original event is unpublishable
 	}
 	if of[*sink.PublishError](err) && s.becomesDeadLetter(n, time.Time{}) {
 		n.Refused = s.poison.Note != nil && s.poison.Note.at == n.at
@@ -227,13 +227,13 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 	return err
 }
 
-// writeNote writes a note under a key that begins with the checkpoint's.
+// writeNote writes n to the checkpoint topic. The record key is the checkpoint's key followed by key.
 func writeNote(ctx context.Context, o wiring.Options, key string, n *PoisonNote) error {
 	cfg, err := o.Checkpoints("")
 	if err != nil {
 		return err
 	}
-	value, _ := json.Marshal(n) // texts and a time can be encoded
+	value, _ := json.Marshal(n) // marshaling strings and a time cannot fail
 	notes := &kafkastore.Notes{Config: cfg}
 	defer notes.Close()
 	return notes.Put(ctx, cfg.Key+key, value)

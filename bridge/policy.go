@@ -10,15 +10,16 @@ import (
 	"github.com/walferry/walferry/internal/config"
 )
 
-// Scope extends a decision on one event to others that cannot be published either. Without a field it is for that event alone.
+// Scope extends the operator's decision to dead-letter one event to other unpublishable events. The zero Scope covers only that one event.
 type Scope struct {
-	// SameReason is for events of the same source that have the same kind of reason. Without Until, they must be committed before the decision.
+	// SameReason covers events from the same table or message prefix that fail for the same kind of reason. If Until is 0, it covers only events
+	// committed before the operator's decision.
 	SameReason bool `json:"same_reason,omitempty"`
-	// Until is for events from that one on that are committed before this LSN.
+	// Until, if not 0, covers unpublishable events from the dead-lettered event's transaction up to, but excluding, this commit LSN.
 	Until event.LSN `json:"until_lsn,omitzero"`
 }
 
-// deadLetterSources returns the tables and the message prefix with on_poison: dead_letter, as PoisonNote.Where has them.
+// deadLetterSources returns the tables and message prefix configured with on_poison: dead_letter, in the format of PoisonNote.Where.
 func deadLetterSources(db *config.Database, c *decode.Config) (sources []string) {
 	for i, outbox := range db.Outbox {
 		if outbox.OnPoison == config.DeadLetter {
@@ -31,8 +32,8 @@ func deadLetterSources(db *config.Database, c *decode.Config) (sources []string)
 	return sources
 }
 
-// becomesDeadLetter says what follows if an event can never be published: true, and it becomes a dead letter; false, and the bridge halts
-// before it. The configuration decides, or a person. committed is when the event's transaction was committed.
+// becomesDeadLetter reports whether the unpublishable event n is dead-lettered instead of halting the bridge. That takes either the on_poison setting
+// or an operator's decision. committed is the commit time of the event's transaction.
 func (s *session) becomesDeadLetter(n *PoisonNote, committed time.Time) bool {
 	if n.own && slices.Contains(s.deadLetterSources, n.Where) {
 		return true
@@ -45,7 +46,7 @@ func (s *session) becomesDeadLetter(n *PoisonNote, committed time.Time) bool {
 	return false
 }
 
-// covers reports whether the decision d is also one on the event of n.
+// covers reports whether the operator's dead-letter decision d applies to the unpublishable event n.
 func (d *PoisonNote) covers(n *PoisonNote, committed time.Time) bool {
 	switch {
 	case d.at == n.at:
@@ -58,7 +59,7 @@ func (d *PoisonNote) covers(n *PoisonNote, committed time.Time) bool {
 	return d.at.Timeline == n.at.Timeline && d.at.CommitLSN <= n.at.CommitLSN && n.at.CommitLSN < d.Until
 }
 
-// kindOf is a reason without what depends on the event: numbers, and a quoted character.
+// kindOf strips numbers and quoted characters from a failure reason, so that the reasons of different events can be compared.
 func kindOf(reason string) string { return details.ReplaceAllString(reason, "") }
 
 var details = regexp.MustCompile(`\d+|'\\?.[^']*'`)

@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// resume opens the checkpoint, which fences earlier writers, and decides where the session starts.
+// resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
 func (s *session) resume(ctx context.Context) error {
 	if s.options.Checkpoint.Topic == "" {
 		return s.checkSources(nil)
@@ -53,13 +53,13 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.checkSources(s.store.Values()[cfg.Key]); err != nil {
 		return err
 	}
-	found.Start = s.stream.Confirmed // while there is a doubt, only this LSN is confirmed, even if the stream started after it
+	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
 	if err := k.Begin(ctx, found, r, rewrite); err != nil {
 		return err
 	}
 	s.doubt, s.trustsSlot = r, false
 	if r.Doubt == (replication.Transaction{}) {
-		s.acceptsGap = false // Options.AcceptGap does not cover a later gap
+		s.acceptsGap = false // Options.AcceptGap applies only at startup, not to events that go missing later
 	}
 	if s.db.RetentionSlot() != "" {
 		elsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
@@ -70,19 +70,19 @@ func (s *session) resume(ctx context.Context) error {
 	return nil
 }
 
-// errUnknownMessages is the error for a slot without a checkpoint if the configuration does not say which messages are events.
+// errUnknownMessages is returned when a slot without a checkpoint is adopted and messages.prefix is not configured.
 var errUnknownMessages = &hint.Error{
 	Reason: "without a checkpoint it is not known whether logical messages of this slot are events: earlier versions published those with the prefix " + config.FormerPrefix,
 	Hint: "add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration if services write events with pg_logical_emit_message, " +
 		"else `messages: {prefix: \"\"}`",
 }
 
-// checkSources fails if there is nothing to publish. It keeps the default message prefix of earlier versions if one of them has written the
-// checkpoint, so that an upgrade loses no event.
+// checkSources fails if there is neither an outbox table nor a message prefix to publish. If an older walferry wrote the checkpoint in value, its
+// default message prefix stays in effect, so that an upgrade loses no events.
 func (s *session) checkSources(value []byte) error {
 	c, err := checkpoint.Parse(value)
 	if err == nil && s.options.FormerMessages(c) {
-		if s.decode.Prefix == "" { // the first session of the process
+		if s.decode.Prefix == "" { // warn only in the first session of the process
 			s.log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
 				"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 		}
@@ -95,7 +95,7 @@ func (s *session) checkSources(value []byte) error {
 	return nil
 }
 
-// resumePoint returns where the session starts according to the stored checkpoint, and whether a new one must be written first.
+// resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
 func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoint.ServerState) (r checkpoint.Resume, rewrite bool, err error) {
 	if value == nil {
 		if !s.options.AdoptSlot {
@@ -124,7 +124,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		if errors.Is(err, replication.ErrStreamEnded) {
 			err = s.stream.TerminalError()
 		}
-		if err != nil && classify(err).class == Retry { // the gap may not be real: the next session finds out
+		if err != nil && classify(err).class == Retry { // we may have lost the slot, so let the next session check for a gap
 			return r, false, err
 		}
 	}
@@ -148,9 +148,9 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(c.Membership, found.Membership), err
 }
 
-// prove checks whether the checkpoint belongs to this server, because a copy of its disk has the same identifiers. It compares the
-// checkpoint with the next transaction of the stream. Until that decides, nothing is confirmed or written. If the checkpoint belongs to
-// another copy, the session ends, because it may have skipped events that were never published.
+// prove checks that the checkpoint came from this server and not from a disk clone, which has the same identifiers. It compares the checkpoint's last
+// transaction with next, from the stream. Until they match, no progress is confirmed or checkpointed. If the checkpoint came from a clone, the
+// session ends, because it may have skipped events that were never published.
 func (s *session) prove(next replication.Transaction) {
 	if s.doubt.Doubt == (replication.Transaction{}) {
 		return
@@ -173,8 +173,8 @@ func (s *session) prove(next replication.Transaction) {
 // next session ignores the checkpoint.
 var errAccepted = errors.New("a gap is accepted")
 
-// holdsSlot fails if another instance has taken over the slot. Check this before reporting a gap or fencing: an instance that was paused
-// after START_REPLICATION compares old values, such as the end of WAL, with its successor's checkpoint.
+// holdsSlot fails if another instance has taken over the slot. Call it before reporting missing events or fencing other Kafka producers. A process
+// that was suspended after START_REPLICATION would otherwise compare stale values, such as the end of WAL, with its successor's checkpoint.
 func (s *session) holdsSlot(ctx context.Context) error {
 	return s.options.WithSQL(ctx, func(conn *pgx.Conn) error { return s.stream.CheckSlotHeld(ctx, conn) })
 }

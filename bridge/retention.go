@@ -17,22 +17,22 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// RetentionStatus is how far back `walferry replay` can go, and what that costs.
+// RetentionStatus describes the slot that retains WAL for `walferry replay`: how far back it reaches, and what it costs the server.
 type RetentionStatus struct {
 	Slot       string    `json:"slot"`
-	From       string    `json:"from_lsn,omitempty"`   // what commits at or after it can be replayed; empty if the slot cannot be read
-	FromTime   time.Time `json:"from_time,omitzero"`   // about when what is there was published
-	WAL        int64     `json:"wal_bytes"`            // that the server keeps for the slot
-	CatalogAge int64     `json:"catalog_transactions"` // how long ago, in transactions, VACUUM of the catalog is held up
+	From       string    `json:"from_lsn,omitempty"`   // commits at or after this LSN can be replayed; empty if the slot cannot be read
+	FromTime   time.Time `json:"from_time,omitzero"`   // roughly when the oldest replayable event was published
+	WAL        int64     `json:"wal_bytes"`            // bytes of WAL that the server retains for the slot
+	CatalogAge int64     `json:"catalog_transactions"` // age, in transactions, of the slot's catalog_xmin, which holds back VACUUM
 	Problem    string    `json:"problem,omitempty"`
 }
 
-// advanceTimeout bounds one advance of the retention slot. The first after a long pause reads all WAL since then.
+// advanceTimeout limits one advance of the slot that retains WAL for replays. After long downtime, Postgres must read all the WAL written since.
 const advanceTimeout = 10 * time.Minute
 
-// retain advances the slot that keeps WAL for replays until ctx ends. If the server has such a slot but our configuration does not, the slot is
-// an orphan: retain was turned off, or on after this process had read its configuration. retain reports an orphan as long as it exists.
-// Errors never end the session.
+// retain periodically advances the slot that keeps WAL for replays, until ctx ends. If that slot exists but this process runs without the `retain`
+// option, it is reported as orphaned. That happens if the option was turned off, or was turned on after the process started. Errors never end the
+// session.
 func (s *session) retain(ctx context.Context) error {
 	check, orphan := s.advanceRetention, s.db.RetentionSlot() == ""
 	if orphan {
@@ -47,9 +47,9 @@ func (s *session) retain(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case orphan && errors.Is(err, replication.ErrNoSlot):
-			status = nil // `walferry init` may create one later
+			status = nil // no retention slot exists; keep checking, because `walferry init` may create one
 		case orphan && status.From == "":
-			continue // it could not be read whether there is one
+			continue // the query failed, so it is unknown whether an orphaned retention slot exists
 		case err != nil:
 			status.Problem = err.Error()
 		}
@@ -58,7 +58,7 @@ func (s *session) retain(ctx context.Context) error {
 	return nil
 }
 
-// reportRetention updates the status, and logs a new problem.
+// reportRetention stores the retention slot's status, and logs its problem unless that is unchanged.
 func (s *session) reportRetention(status *RetentionStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,7 +69,7 @@ func (s *session) reportRetention(status *RetentionStatus) {
 	s.status.Retention = status
 }
 
-// advanceRetention advances the slot as far as retain.max_bytes and max_age require, but never past unpublished events.
+// advanceRetention advances the retention slot as far as retain.max_bytes and max_age require, but never past unpublished events.
 func (s *session) advanceRetention(ctx context.Context, conn *pgx.Conn, status *RetentionStatus) error {
 	slot, err := replication.ReadSlot(ctx, conn, status.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
@@ -82,7 +82,7 @@ func (s *session) advanceRetention(ctx context.Context, conn *pgx.Conn, status *
 		return fmt.Errorf("%w; run `walferry init` to create a new one; earlier events cannot be replayed", err)
 	}
 	to := s.retainFrom(time.Now(), slot.ServerLSN)
-	// A slot that is not used is invalidated after idle_replication_slot_timeout.
+	// If idle_replication_slot_timeout is set, call Advance even without progress, or Postgres would invalidate the slot as idle.
 	if to > slot.ConfirmedFlush || slot.IdleLimit > 0 {
 		err = slot.Advance(ctx, conn, to)
 	}
@@ -91,13 +91,13 @@ func (s *session) advanceRetention(ctx context.Context, conn *pgx.Conn, status *
 	return cmp.Or(err, RetentionRisk(slot, s.db.Retain, s.options.RetainEvery))
 }
 
-// checkOrphan returns an error that says what to do with an orphan, or ErrNoSlot if there is none.
+// checkOrphan looks for a leftover retention slot that nothing advances. It returns an error with advice if there is one, and ErrNoSlot if not.
 func (s *session) checkOrphan(ctx context.Context, conn *pgx.Conn, status *RetentionStatus) error {
 	slot, err := replication.ReadSlot(ctx, conn, status.Slot)
 	if err != nil {
 		return err
 	}
-	if slot.Active || slot.Check(s.stream.Server.Database) != nil { // something else uses it, or it keeps no WAL
+	if slot.Active || slot.Check(s.stream.Server.Database) != nil { // something else is using the slot, or it retains no WAL
 		return replication.ErrNoSlot
 	}
 	status.describe(slot)
@@ -113,7 +113,7 @@ func (r *RetentionStatus) describe(slot *replication.Slot) {
 func (s *session) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
 	limits := s.db.Retain
 	if size := event.LSN(limits.MaxBytes); size > 0 && end > size {
-		from = end - size // any LSN will do for a slot that nobody streams from
+		from = end - size // need not be a WAL record boundary, because nothing streams from the retention slot
 	}
 	if limits.MaxAge > 0 {
 		from = max(from, s.lastEntry(func(e *checkpoint.Entry) bool { return now.Sub(e.Time) >= limits.MaxAge }).Pos)
@@ -121,7 +121,7 @@ func (s *session) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
 	return min(from, s.confirmable())
 }
 
-// remember adds a checkpoint to the index, and drops entries that are too old. The caller holds the lock.
+// remember adds checkpoint c to the in-memory time-to-LSN index, and drops expired entries. The caller must hold s.mu.
 func (s *session) remember(c *checkpoint.Checkpoint) {
 	if n := len(s.index); s.db.RetentionSlot() == "" || n > 0 && c.Time.Sub(s.index[n-1].Time) < s.options.RetainEvery {
 		return
@@ -130,7 +130,7 @@ func (s *session) remember(c *checkpoint.Checkpoint) {
 	s.index = slices.DeleteFunc(append(s.index, c.Entry()), func(e checkpoint.Entry) bool { return e.Time.Before(oldest) })
 }
 
-// lastEntry returns the last entry of the index that matches, a zero one if there is none.
+// lastEntry returns the newest matching entry of the time-to-LSN index, or the zero Entry if none matches.
 func (s *session) lastEntry(matches func(*checkpoint.Entry) bool) (last checkpoint.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +142,7 @@ func (s *session) lastEntry(matches func(*checkpoint.Entry) bool) (last checkpoi
 	return last
 }
 
-// RetentionRisk returns an error if the server's settings may invalidate a retention slot that is advanced so often.
+// RetentionRisk returns an error if server settings may invalidate the slot that retains WAL for replays. every is the time between its advances.
 func RetentionRisk(slot *replication.Slot, limits config.Retain, every time.Duration) error {
 	switch {
 	case slot.KeepLimit >= 0 && limits.MaxBytes == 0:

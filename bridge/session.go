@@ -22,35 +22,34 @@ type session struct {
 	stream   *replication.Stream
 	decoder  *decode.Decoder
 	out      delivery
-	txn      *exactlyOnce // the same as out, nil with at-least-once
+	txn      *exactlyOnce // the out field as its concrete type; nil with at-least-once delivery
 	sink     sink.Sink
 	inflight *replication.Inflight
 	feedback *replication.Feedback
 	watch    *replication.Watch
-	store    *kafkastore.Store // nil without checkpoints; then keeper is nil too
+	store    *kafkastore.Store // nil if checkpoints are disabled, as is keeper
 	keeper   atomic.Pointer[checkpoint.Keeper]
 
-	doubt   checkpoint.Resume       // its Doubt is set until prove knows that the checkpoint belongs to this server
+	doubt   checkpoint.Resume       // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server
 	resumed replication.Progress    // what earlier sessions have published: if Postgres sends it again, it is skipped
 	fail    context.CancelCauseFunc // ends the session immediately
 
-	poison Poisoned   // what earlier sessions and people have noted
-	large  largeEvent // see keepLarge
+	poison Poisoned   // stored notes about unpublishable events, and the operator's decisions about them
+	large  largeEvent // the latest oversized event, saved for a possible dead letter
 
-	staleUntil uint64             // a transaction ID, see replaceStaleWalsender; 0: the walsender is not stale
-	index      []checkpoint.Entry // of checkpoints, the oldest entry first, for retain; guarded by mu
+	staleUntil uint64             // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
+	index      []checkpoint.Entry // times and LSNs of past checkpoints, oldest first, for retain.max_age; guarded by mu
 
 	draining         atomic.Bool      // the session receives nothing more, and waits for the last acknowledgements
-	disconnected     atomic.Bool      // Watch has no connection: the server may be shutting down
-	slot             replication.Slot // as updateSlot saw it last
+	disconnected     atomic.Bool      // the monitoring SQL connection is down: the server may be shutting down
+	slot             replication.Slot // the slot's state at the last call of updateSlot
 	lastCheck        time.Time        // when slot and publication were last checked successfully
-	lastAcknowledged uint64           // Bridge.acknowledged at the last tick
-	loggedReasons    []string         // why Kafka does not acknowledge: reasons that are in the log already
+	lastAcknowledged uint64           // value of Bridge.acknowledged at the last call of tick
+	loggedReasons    []string         // reasons for the current Kafka stall that have already been logged
 }
 
-// pump is the path of an event: receive, decode, publish, commit. It runs on one goroutine, and returns nil once stop is done and no
-// transaction is open. Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms
-// it to Postgres.
+// pump is the main loop: receive, decode, publish, commit. It runs on one goroutine, and returns nil once stop is done and no transaction is open.
+// Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
 	defer s.out.end()
 	for s.inflight.InTransaction() || stop.Err() == nil {
@@ -58,7 +57,7 @@ func (s *session) pump(ctx, stop context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, replication.ErrInterrupted): // by stop: read on to the COMMIT
+		case errors.Is(err, replication.ErrInterrupted): // a stop was requested: keep reading until the open transaction's COMMIT
 			if s.stream.Resume(); ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -112,8 +111,8 @@ func (s *session) ignoreMessage() {
 	}
 }
 
-// run publishes until stop is done or something fails. Feedback, which alone writes to the stream, and Watch start before Kafka is asked for
-// anything, so that Postgres never waits for Kafka. They end after the sink, and before the last status update.
+// run publishes events until stop is done or something fails. The Feedback goroutine (the stream's only writer) and the Watch goroutine start before
+// Kafka is contacted, so Postgres never waits for Kafka. They stop after the sink closes and before the final standby status update.
 func (s *session) run(ctx, stop context.Context) error {
 	end := s.startBackground(ctx)
 	defer context.AfterFunc(ctx, s.stream.Interrupt)()
@@ -125,12 +124,12 @@ func (s *session) run(ctx, stop context.Context) error {
 	return s.confirm(ctx, err)
 }
 
-// startBackground runs Feedback and Watch until end is called.
+// startBackground starts the goroutines that confirm LSNs to Postgres and monitor the slot. They run until end is called.
 func (s *session) startBackground(ctx context.Context) (end func()) {
 	return s.background(ctx, s.feedback.Run, s.watch.Run)
 }
 
-// background runs each function in a goroutine until end is called. end waits until all have returned. An error of one ends the session.
+// background runs each function in a goroutine until end is called. end waits until all have returned. Any error ends the session.
 func (s *session) background(ctx context.Context, run ...func(context.Context) error) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -147,8 +146,8 @@ func (s *session) background(ctx context.Context, run ...func(context.Context) e
 	}
 }
 
-// publish opens the sink and runs the pump. After a stop, or an error that the next session may meet again, it waits for the last
-// acknowledgements.
+// publish opens the sink and runs the main loop, pump. After a stop request, or an error that the next session may hit again, it waits for
+// outstanding acknowledgements.
 func (s *session) publish(ctx, stop context.Context) error {
 	opening, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -166,7 +165,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 
 	err := s.pump(ctx, stop)
 	if ctx.Err() != nil {
-		return context.Cause(ctx) // the cause says more than the pump's error
+		return context.Cause(ctx) // the cancellation cause is more informative than the error from pump
 	}
 	if err != nil && (!wouldRepeat(err) || s.sink.Failed() != nil) {
 		return err
@@ -174,15 +173,15 @@ func (s *session) publish(ctx, stop context.Context) error {
 	s.draining.Store(true)
 	s.enter(Draining)
 	if err != nil {
-		s.drainWithin(ctx) // a stop has started the timer already
+		s.drainWithin(ctx) // start the drain_timeout timer; if err is nil, the stop request has already started it
 	}
 	if drained := s.out.drain(ctx); err == nil && drained != nil {
 		err = cmp.Or(context.Cause(ctx), drained)
 	}
-	return err // nil, or an error before which everything is published
+	return err // even if err is not nil, the events before the failure have been drained
 }
 
-// hurries reports whether somebody waits for confirmations: a drain, Options.Until, or a server that may be shutting down.
+// hurries reports whether to write checkpoints without delay: the session is draining, Options.Until is reached, or Postgres may be shutting down.
 func (s *session) hurries() bool {
 	until := s.options.Until
 	return s.draining.Load() || s.disconnected.Load() || until != 0 && s.inflight.Flushed() >= until

@@ -15,10 +15,10 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// TransactionError is a transaction with a change that Postgres cannot send. The stream ends there, so the rest of the transaction never
-// comes.
+// TransactionError reports a transaction with a change that Postgres cannot send. The stream ends at that change, so the rest of the transaction
+// never arrives.
 type TransactionError struct {
-	decode.Transaction // its Next is the position of the change
+	decode.Transaction // Transaction.Next is the position of the change that Postgres cannot send
 	Err                error
 }
 
@@ -28,18 +28,18 @@ func (e *TransactionError) Error() string {
 
 func (e *TransactionError) Unwrap() error { return e.Err }
 
-// passedError is such a transaction after it was skipped with SkipTransaction: the next session begins after it.
+// passedError reports that Postgres failed to send a transaction that the operator has already skipped. The next session starts after it.
 type passedError struct{ at event.Position }
 
 func (e *passedError) Error() string {
 	return fmt.Sprintf("the transaction that commits at %s, which Postgres cannot send, is skipped", e.at.CommitLSN)
 }
 
-// after is the least LSN at which a stream begins without the transaction of an event: a slot sends what commits at its start or later.
+// after returns the lowest start LSN that skips the given event's transaction. A slot sends transactions that commit at or after the start LSN.
 func after(at *event.Position) event.LSN { return at.CommitLSN + 1 }
 
-// unsendable returns a *TransactionError or *passedError if err says that the server cannot send a change of the open transaction, else
-// err.
+// unsendable converts err if it means that Postgres cannot send a change of the open transaction. The result is a *passedError if the operator has
+// already skipped the transaction, and otherwise a *TransactionError. Other errors are returned unchanged.
 func (s *session) unsendable(err error) error {
 	t, open := s.decoder.Transaction()
 	_, refused := errors.AsType[*replication.ServerError](err)
@@ -52,9 +52,9 @@ func (s *session) unsendable(err error) error {
 	return &TransactionError{t, err}
 }
 
-// SkipTransaction lets the bridge go on after a transaction of which Postgres cannot send the change at a position. Everything before that
-// is published; rescue publishes what it can of the rest. If it fails, nothing has changed except for what rescue has published.
-// The slot must be free.
+// SkipTransaction moves the checkpoint past a transaction that Postgres cannot send from the given position onward. Earlier events are already
+// published; the rescue callback publishes as much of the rest as it can. On failure, the only effect is what rescue has published. The slot must not
+// be in use.
 func SkipTransaction(ctx context.Context, o wiring.Options, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
 	if _, err := readHalt(ctx, o, at); err != nil {
 		return err
@@ -66,12 +66,12 @@ func SkipTransaction(ctx context.Context, o wiring.Options, at event.Position, r
 		if !ok {
 			return err
 		}
-		b.passed = &earlier.at // the slot still stands before a transaction that was skipped too
+		b.passed = &earlier.at // the stream failed at an earlier transaction that was also skipped; retry from after it
 		b.awaitFreeSlot(ctx)
 	}
 }
 
-// skip opens the session that the bridge would begin with. It confirms nothing that the slot has not confirmed already.
+// skip makes one attempt at SkipTransaction, in a session that starts where the bridge would. It does not advance the slot's confirmed LSN.
 func (b *Bridge) skip(ctx context.Context, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -106,13 +106,13 @@ func (b *Bridge) skip(ctx context.Context, at event.Position, rescue func(contex
 		return err
 	}
 	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
-	if errors.Is(err, checkpoint.ErrFenced) { // Postgres has given the slot up with its error
+	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
 		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.db.Slot)
 	}
 	return err
 }
 
-// lookout is the delivery of a session that publishes nothing. It reads up to the change at a position, which Postgres must fail to send.
+// lookout is a delivery that publishes nothing. SkipTransaction uses it to verify that Postgres still fails to send the change at the position.
 type lookout struct {
 	atLeastOnce
 	at event.Position

@@ -19,60 +19,60 @@ type State string
 // The states of a bridge.
 const (
 	Starting  State = "starting"  // no session yet
-	Waiting   State = "waiting"   // after an error, for the next session
+	Waiting   State = "waiting"   // backing off after an error, before the next session
 	OnStandby State = "standby"   // waiting for the slot, which another instance holds
 	Streaming State = "streaming" // publishing
 	Draining  State = "draining"  // waiting for the last acknowledgements
-	Stopped   State = "stopped"   // as requested
-	Failed    State = "failed"    // stopped until somebody corrects something
-	SlotLost        = State(Lost) // stopped: WAL is lost
+	Stopped   State = "stopped"   // stopped on request
+	Failed    State = "failed"    // stopped until an operator fixes the cause
+	SlotLost        = State(Lost) // stopped: Postgres has removed WAL that the slot needs
 	InGap           = State(Gap)  // stopped: events may be missing
 )
 
 var states = []State{Starting, Waiting, OnStandby, Streaming, Draining, Stopped, Failed, SlotLost, InGap}
 
-// Halted reports whether the bridge has ended until a person acts.
+// Halted reports whether the bridge has stopped and needs an operator's intervention.
 func (s State) Halted() bool { return s == Failed || s == SlotLost || s == InGap }
 
-// Status is a bridge's state for people and probes. Its JSON is the admin API's.
+// Status is a snapshot of a bridge's state, for operators and health probes. The admin API serves it as JSON.
 type Status struct {
 	Database string    `json:"database"`
 	Slot     string    `json:"slot"`
 	State    State     `json:"state"`
-	Role     string    `json:"role"` // leader: holds the slot; standby: waits for it; none
+	Role     string    `json:"role"` // "leader" (holds the slot), "standby" (waits for the slot) or "none"
 	Since    time.Time `json:"since"`
 	Ready    bool      `json:"ready"`
-	Reason   string    `json:"reason,omitempty"` // why it is not ready, or soon will not be
-	Hint     string    `json:"hint,omitempty"`   // what to do next, if it does not go on by itself
+	Reason   string    `json:"reason,omitempty"` // why the bridge is not ready, or soon will not be
+	Hint     string    `json:"hint,omitempty"`   // what the operator should do if the bridge does not recover by itself
 
-	Sessions       int       `json:"sessions"` // this and the next two are since the process started
-	Events         int64     `json:"events"`   // that Kafka acknowledged
+	Sessions       int       `json:"sessions"` // Sessions, Events and DeadLetters count from the start of the process
+	Events         int64     `json:"events"`   // number of events that Kafka has acknowledged
 	DeadLetters    int64     `json:"dead_letters"`
 	Inflight       int64     `json:"in_flight_events"`
-	Behind         float64   `json:"seconds_behind"` // since the commit of the oldest event that is not acknowledged, 0 if there is none
-	ConfirmedLSN   string    `json:"confirmed_lsn"`  // as we told Postgres
+	Behind         float64   `json:"seconds_behind"` // seconds since the oldest unacknowledged event was committed, 0 if there is none
+	ConfirmedLSN   string    `json:"confirmed_lsn"`  // the last LSN confirmed to Postgres
 	Checkpoint     string    `json:"checkpoint_lsn,omitempty"`
-	LastProgress   time.Time `json:"last_progress,omitzero"` // when nothing was in flight, or Kafka acknowledged something
-	LastEvent      time.Time `json:"last_event,omitzero"`    // when Kafka last acknowledged one; zero: none since the process started
+	LastProgress   time.Time `json:"last_progress,omitzero"` // the last time that Kafka acknowledged an event or none was in flight
+	LastEvent      time.Time `json:"last_event,omitzero"`    // when Kafka last acknowledged an event; zero if none since startup
 	LastError      string    `json:"last_error,omitempty"`
 	LastErrorAt    time.Time `json:"last_error_at,omitzero"`
-	Holder         string    `json:"holder,omitempty"`         // who has the slot while we are on standby
-	WaitsFor       string    `json:"waits_for,omitempty"`      // who makes Postgres send nothing: standby or walsender
-	UncheckedSince time.Time `json:"unchecked_since,omitzero"` // when slot and publication were last checked, if that is overdue
-	Lost           string    `json:"lost,omitempty"`           // the last events that Kafka has acknowledged and lost, since the process started
+	Holder         string    `json:"holder,omitempty"`         // the client that holds the slot while this instance is on standby
+	WaitsFor       string    `json:"waits_for,omitempty"`      // what is holding up Postgres' stream: "standby" or "walsender"
+	UncheckedSince time.Time `json:"unchecked_since,omitzero"` // last successful check of slot and publication; zero unless overdue
+	Lost           string    `json:"lost,omitempty"`           // describes Kafka's latest loss of acknowledged events since startup
 	WALStatus      string    `json:"wal_status,omitempty"`
 	RestartLag     int64     `json:"restart_lag_bytes"`
 	ConfirmedLag   int64     `json:"confirmed_lag_bytes"`
-	// Synchronous says that synchronous_standby_names takes walferry for a standby.
+	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
 	Synchronous bool `json:"synchronous_standby,omitempty"`
-	// Unanswered is why Kafka acknowledges nothing, as far as that is known.
+	// Unanswered is the reason why Kafka is not acknowledging events, if known.
 	Unanswered string `json:"unacknowledged_because,omitempty"`
-	// Retention is of the slot that keeps WAL for replays, nil without one or before the first look at it.
+	// Retention is the status of the slot that keeps WAL for replays. It is nil if there is no such slot or it has not been checked yet.
 	Retention    *RetentionStatus `json:"retention,omitempty"`
 	logged       time.Time        // when LastError was logged
 	checkpointed time.Time        // when Checkpoint was written
-	oldest       int64            // when the oldest event that is not acknowledged was committed, microseconds of Unix time; 0: there is none
-	waits        string           // what WaitsFor means, for people
+	oldest       int64            // commit time (Unix microseconds) of the oldest unacknowledged event, 0 if none
+	waits        string           // human-readable explanation of WaitsFor
 }
 
 // stalledAfter is how long events may be in flight without progress before the bridge reports that it is not ready.
@@ -83,11 +83,11 @@ const waitsForStandby = "Postgres sends nothing until the standbys that synchron
 const waitsForWalsender = "Postgres sends nothing for longer than wal_sender_timeout, but its walsender, pid %s, is busy: before Postgres 16 it says nothing while it decodes " +
 	"a large transaction without events, such as REFRESH MATERIALIZED VIEW or a rewrite of a table; if it uses no CPU, it hangs: SELECT pg_terminate_backend(%[1]s)"
 
-// SynchronousStandby is the warning that goes with Status.Synchronous.
+// SynchronousStandby is the warning shown when Postgres treats walferry as a synchronous standby.
 const SynchronousStandby = "synchronous_standby_names takes walferry for a standby: " + SynchronousHarm + "; " +
 	"name the standbys instead of *: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_reload_conf()"
 
-// SynchronousHarm is what follows from Status.Synchronous.
+// SynchronousHarm describes the consequences when Postgres treats walferry as a synchronous standby.
 const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"
 
 // Status returns the current status.
@@ -100,7 +100,7 @@ func (b *Bridge) Status() Status {
 	}
 	s.Events, s.DeadLetters = int64(b.acknowledged.Load()), count(b.deadLetters)
 	if s.oldest != 0 {
-		s.Behind = max(0, time.Since(time.UnixMicro(s.oldest)).Seconds()) // the clocks of two machines may differ
+		s.Behind = max(0, time.Since(time.UnixMicro(s.oldest)).Seconds()) // clock skew against Postgres could make this negative
 	}
 	switch s.State {
 	case OnStandby:
@@ -141,7 +141,7 @@ func (b *Bridge) enterLocked(state State) {
 		return
 	}
 	b.status.State, b.status.Since, b.status.Hint = state, time.Now(), ""
-	if state != Streaming && state != Draining { // without a session these are not known
+	if state != Streaming && state != Draining { // lag and slot state are unknown without a session, so clear them
 		b.status.Inflight, b.status.oldest = 0, 0
 		b.status.WaitsFor, b.status.WALStatus, b.status.RestartLag, b.status.ConfirmedLag = "", "", 0, 0
 		b.status.Retention, b.status.UncheckedSince, b.status.Synchronous = nil, time.Time{}, false
@@ -158,7 +158,7 @@ func (s *session) tick(confirmed event.LSN) {
 	inflight := s.inflight.Pending()
 	s.confirmed.Store(uint64(confirmed))
 	acknowledged, now := s.acknowledged.Load(), time.Now()
-	// In a backlog the window may be empty for a moment. Then the last transaction that left it tells how far behind we are.
+	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
 	oldest := cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))
 	s.mu.Lock()
 	if acknowledged != s.lastAcknowledged {
@@ -178,8 +178,8 @@ func (s *session) tick(confirmed event.LSN) {
 // stallExplainedAfter is how long Kafka may acknowledge nothing before we look for the reason.
 const stallExplainedAfter = 5 * time.Second
 
-// explainStall logs why Kafka acknowledges nothing, and adds it to the status. The reason may change: brokers first report a timeout. The
-// caller holds the lock.
+// explainStall logs why Kafka is not acknowledging events, and adds the reason to the status. The reason may change during a stall, because brokers
+// report a timeout first. The caller must hold s.mu.
 func (s *session) explainStall(stalled bool) {
 	why := s.options.WhyUnacknowledged(stalled)
 	if why != "" && why != s.status.Unanswered && !slices.Contains(s.loggedReasons, why) {
@@ -192,7 +192,7 @@ func (s *session) explainStall(stalled bool) {
 	s.status.Unanswered = why
 }
 
-// checkpointed is called after each checkpoint.
+// checkpointed is called after checkpoint c has been written, and updates the status.
 func (s *session) checkpointed(c *checkpoint.Checkpoint) {
 	s.replaceStaleWalsender(c)
 	s.mu.Lock()
@@ -204,7 +204,7 @@ func (s *session) checkpointed(c *checkpoint.Checkpoint) {
 // finished is called when all events of a transaction are acknowledged.
 func (s *session) finished(commit time.Time) {
 	s.lastCommit.Store(commit.UnixMicro())
-	// The clocks of two machines may differ by more than the latency.
+	// Clamp at 0: the clock skew between Postgres and this host may exceed the latency.
 	s.commitToAck.Observe(max(0, s.sink.LastAck().Sub(commit).Seconds()))
 }
 
@@ -213,7 +213,7 @@ func (s *session) updateSlot(slot *replication.Slot) {
 	if k := s.keeper.Load(); k != nil {
 		k.Observe(slot)
 	}
-	// Postgres waits for a moment also for a standby that is well. It has waited since the last check if nothing was confirmed meanwhile.
+	// The walsender briefly waits even for a healthy standby. Assume an outage only if two checks in a row see it waiting, with no progress.
 	standbyIsDown := s.slot.WaitsForStandby && slot.WaitsForStandby && s.slot.ConfirmedFlush == slot.ConfirmedFlush
 	s.slot = *slot
 	waitsFor, reason := "", ""
@@ -241,8 +241,8 @@ func (s *session) updateSlot(slot *replication.Slot) {
 // checksOverdue is how long the checks of slot and publication may fail before a warning.
 const checksOverdue = time.Minute
 
-// updateChecks notes the result of Watch's checks. If they fail, for example because the server is too busy, events are still published. But
-// nobody would notice a table that is missing from the publication.
+// updateChecks records the result of the periodic check of slot and publication, and warns if it keeps failing, for example on a busy server.
+// Publishing continues meanwhile, but a table dropped from the publication would go unnoticed.
 func (s *session) updateChecks(err error) {
 	if err == nil {
 		s.lastCheck = time.Now()
@@ -278,7 +278,7 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 	state, level, text := Failed, zerolog.ErrorLevel, "stopped"
 	switch v.class {
 	case Standby:
-		return // there was no session, see waitForSlot
+		return // another instance holds the slot, so no session ran; waitForSlot reports that
 	case Retry:
 		state, level, text = Waiting, zerolog.WarnLevel, "session failed, trying again"
 	case Lost, Gap:

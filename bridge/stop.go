@@ -11,8 +11,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// wouldRepeat reports whether the next session may fail at the same place. Then everything before it must be published now, or it never
-// would be. This is not so for a broken connection, or when another instance has taken over the slot.
+// wouldRepeat reports whether the next session may hit err again at the same WAL position. If so, all earlier events must be published now, or they
+// never will be. It is false for a broken connection, and when another instance has taken over the slot.
 func wouldRepeat(err error) bool {
 	class := classify(err).class
 	return of[*replication.ServerError](err) || class != Retry && class != Standby
@@ -21,14 +21,14 @@ func wouldRepeat(err error) bool {
 // errDrainTimeout ends a session that has been draining for drain_timeout.
 var errDrainTimeout = errors.New("drain_timeout is over")
 
-// drainWithin ends the session when drain_timeout is over.
+// drainWithin starts a timer that aborts the session after drain_timeout.
 func (s *session) drainWithin(ctx context.Context) {
 	timer := time.AfterFunc(s.db.DrainTimeout, func() { s.fail(errDrainTimeout) })
 	context.AfterFunc(ctx, func() { timer.Stop() })
 }
 
-// lastWriteTimeout bounds what a session writes at its end, to Kafka and to Postgres. If it has failed with err, the time is short, because
-// Postgres may be waiting to shut down. But `walferry dlq show` needs the note of an event that the session is stuck at.
+// lastWriteTimeout returns the timeout for a session's final writes to Kafka and Postgres. After a failure it is short, because Postgres may be
+// waiting to shut down. An unpublishable event gets the full timeout, because its note must be stored for `walferry dlq show`.
 func lastWriteTimeout(ctx context.Context, err error) time.Duration {
 	if ctx.Err() != nil && !stuck(err) {
 		return 500 * time.Millisecond
@@ -36,13 +36,13 @@ func lastWriteTimeout(ctx context.Context, err error) time.Duration {
 	return 3 * time.Second
 }
 
-// confirm writes the last checkpoint and sends the last status update. If the stream is intact, it waits until Postgres has stored it.
+// confirm writes the session's final checkpoint and confirms its LSN. If the stream is intact, it waits until Postgres has stored that LSN.
 func (s *session) confirm(ctx context.Context, err error) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout(ctx, err))
 	defer cancel()
-	s.inflight.EndChunk() // otherwise the next session would repeat events before the one that failed
+	s.inflight.EndChunk() // count all acknowledged events as progress, or the next session would redeliver those before a failed one
 	var confirmErr error
-	if k := s.keeper.Load(); k != nil && !s.txnFailed() { // the next session aborts a failed transaction and publishes its events again
+	if k := s.keeper.Load(); k != nil && !s.txnFailed() { // the next session aborts a failed Kafka transaction and republishes its events
 		confirmErr = k.Last(last)
 	}
 	err = s.notePoison(last, err)
@@ -51,8 +51,8 @@ func (s *session) confirm(ctx context.Context, err error) error {
 		_ = s.feedback.Final() // best effort: if it is lost, consumers get duplicates
 		return err
 	}
-	toldErr := s.tellPostgres(last, err) // even without a checkpoint
-	// A checkpoint covers the acknowledged events of an open transaction too.
+	toldErr := s.tellPostgres(last, err) // confirm to Postgres even if the final checkpoint was not written
+	// Stopping inside a Postgres transaction causes duplicates only without checkpoints, which can cover part of a transaction.
 	repeats := timedOut || s.inflight.Pending() > 0 || s.inflight.InTransaction() && s.keeper.Load() == nil
 	if confirmErr = cmp.Or(confirmErr, toldErr); confirmErr != nil || repeats {
 		will := "may be delivered a second time"
@@ -69,8 +69,8 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	return err
 }
 
-// tellPostgres confirms the progress and waits until Postgres has stored it. After an ERROR the server ignores the stream, so the slot is
-// advanced by SQL.
+// tellPostgres confirms the final LSN and waits until the slot shows it. After sending an ERROR, Postgres ignores standby status updates, so in that
+// case the slot is advanced over SQL.
 func (s *session) tellPostgres(ctx context.Context, err error) error {
 	ignored := of[*replication.ServerError](err)
 	if !ignored {
@@ -80,7 +80,7 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 	}
 	return s.options.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if ignored {
-			replication.AwaitFree(ctx, conn, s.db.Slot) // the walsender releases the slot only after its ERROR
+			replication.AwaitFree(ctx, conn, s.db.Slot) // the walsender sends its ERROR before it releases the slot
 		}
 		for {
 			slot, err := replication.ReadSlot(ctx, conn, s.db.Slot)

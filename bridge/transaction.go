@@ -14,28 +14,28 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// exactlyOnce delivers events in Kafka transactions. The Keeper commits each transaction together with the checkpoint that covers its
-// events, and then they are done. The session and the Keeper use the transaction in turn: only the one that holds the lock may change it.
+// exactlyOnce delivers events in Kafka transactions. Events count as delivered once checkpoint.Keeper commits them together with their checkpoint.
+// The session and Keeper goroutines share the open transaction: only the one that holds the lock may change it.
 type exactlyOnce struct {
 	atLeastOnce
 	kafka     *kafkasink.Sink
-	maxEvents int           // of a transaction
-	lock      chan struct{} // full while it is held. Not a sync.Mutex: fake time stands still while a goroutine waits for one
-	held      bool          // by the session
-	due       chan struct{} // asks the Keeper to commit
-	committed chan struct{} // tells the session that a commit has made room
+	maxEvents int           // maximum number of events per Kafka transaction
+	lock      chan struct{} // a mutex, full while held; waiting for a sync.Mutex would stop the fake clock in simulations
+	held      bool          // whether the session goroutine holds the lock
+	due       chan struct{} // asks checkpoint.Keeper to commit the open Kafka transaction
+	committed chan struct{} // tells the session goroutine that a Kafka transaction was committed
 }
 
 const (
-	// maxTransactionBytes and maxTransactionTime limit a transaction, as maxEvents does, because consumers see its events only after the
-	// commit. The bytes take no memory here: acknowledged records are reused.
+	// maxTransactionBytes and maxTransactionTime limit a Kafka transaction, because consumers see its events only after the commit. The byte limit
+	// does not affect memory use: records are reused once the brokers acknowledge them.
 	maxTransactionBytes = 64 << 20
 	maxTransactionTime  = time.Second
-	// transactionLinger is the least linger: in a backlog, events wait for the commit anyway.
+	// transactionLinger is the minimum producer linger with exactly-once. In a backlog, events wait for the Kafka commit anyway.
 	transactionLinger = 20 * time.Millisecond
 )
 
-// newExactlyOnce configures the store's client to publish events too. Call attach when the store is open.
+// newExactlyOnce configures the checkpoint store's Kafka client to publish events too. Call attach once the store is open.
 func (s *session) newExactlyOnce(ctx context.Context, store *kafkastore.Config) *exactlyOnce {
 	kafka, client := kafkasink.NewTransactional(ctx, s.sinkConfig())
 	store.Producer, store.Settle = client, kafka.Settle
@@ -46,10 +46,10 @@ func (s *session) newExactlyOnce(ctx context.Context, store *kafkastore.Config) 
 	}
 }
 
-// txnFailed reports whether an event of the open transaction has failed, so that nothing can be committed.
+// txnFailed reports whether an event in the open Kafka transaction has failed, so that the transaction cannot be committed.
 func (s *session) txnFailed() bool { return s.txn != nil && s.txn.kafka.Failed() != nil }
 
-// attach makes the sink publish with the store's client, and the Keeper commit the events together with its checkpoints.
+// attach makes the sink publish through the checkpoint store's Kafka client, and makes k commit the events together with its checkpoints.
 func (d *exactlyOnce) attach(store *kafkastore.Store, k *checkpoint.Keeper, log zerolog.Logger) {
 	if hung := store.Hung; hung != "" {
 		log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
@@ -61,15 +61,15 @@ func (d *exactlyOnce) attach(store *kafkastore.Store, k *checkpoint.Keeper, log 
 	k.Transaction, k.Due, k.Interval = d, d.due, min(k.Interval, maxTransactionTime)
 }
 
-// receive releases the lock while it waits for Postgres, so that the Keeper can commit.
+// receive returns the next message from Postgres. While waiting it releases d.lock, so that checkpoint.Keeper can commit the Kafka transaction.
 func (d *exactlyOnce) receive(ctx context.Context) (*replication.Message, error) {
 	if d.held && d.stream.More() {
 		return d.stream.Receive()
 	}
 	if d.idle() {
 		d.sink.FlushLinger()
-		// Inside a Postgres transaction, do not commit yet: its COMMIT follows immediately. Otherwise its end LSN would have to wait for the
-		// next Kafka transaction.
+		// Do not request a Kafka commit in the middle of a Postgres transaction, whose COMMIT is about to arrive. Otherwise its end LSN would not be
+		// checkpointed until the next Kafka transaction.
 		if d.unsent = d.inflight.InTransaction(); !d.unsent {
 			notify(d.due)
 		}
@@ -88,7 +88,7 @@ func (d *exactlyOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 
 func (d *exactlyOnce) settle(ctx context.Context) error { return d.waitForRoom(ctx, 1, 1) }
 
-// waitForRoom makes the Keeper commit until the transaction has fewer events and bytes than these.
+// waitForRoom requests commits until the open Kafka transaction is below the given numbers of events and bytes.
 func (d *exactlyOnce) waitForRoom(ctx context.Context, events, bytes int) error {
 	for d.kafka.Full(events, bytes) {
 		d.release()
@@ -111,7 +111,7 @@ func (d *exactlyOnce) drain(ctx context.Context) error {
 	return err
 }
 
-// commit makes the Keeper commit now instead of at its next interval, and waits until it has.
+// commit asks checkpoint.Keeper to commit the Kafka transaction now instead of at its next interval, and waits for the commit.
 func (d *exactlyOnce) commit(ctx context.Context) error {
 	notify(d.due)
 	select {
@@ -122,13 +122,13 @@ func (d *exactlyOnce) commit(ctx context.Context) error {
 	}
 }
 
-// acquire takes the lock for the session. The Keeper holds it only for moments, never while it waits for the brokers.
+// acquire takes d.lock for the session goroutine. checkpoint.Keeper holds that lock only briefly, and never while waiting for the brokers.
 func (d *exactlyOnce) acquire() {
 	d.lock <- struct{}{}
 	d.held = true
 }
 
-// release returns the session's lock, if it has it.
+// release unlocks d.lock if the session goroutine holds it.
 func (d *exactlyOnce) release() {
 	if d.held {
 		d.held = false
@@ -136,7 +136,7 @@ func (d *exactlyOnce) release() {
 	}
 }
 
-// notify signals a goroutine that waits for c now or later.
+// notify sends a signal on the buffered channel c without blocking.
 func notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -15,36 +15,36 @@ import (
 // Checkpoint says how far the events of one slot are published.
 type Checkpoint struct {
 	Version  int    `json:"version,omitempty"`
-	SystemID string `json:"system_id"` // of the Postgres cluster
-	Timeline uint32 `json:"timeline"`  // of the server when it was written
-	// TimelineBegan is the LSN at which that timeline began, 0 if it is not known.
+	SystemID string `json:"system_id"` // system identifier of the Postgres cluster
+	Timeline uint32 `json:"timeline"`  // the server's timeline when the checkpoint was written
+	// TimelineBegan is the LSN at which the checkpoint's timeline began, 0 if it is not known.
 	TimelineBegan event.LSN `json:"timeline_began,omitzero"`
 	// Pos is the LSN before which Kafka has acknowledged everything.
 	Pos event.LSN `json:"pos"`
 	// OpenCommit, if not 0, is the commit LSN of a transaction that is partly published: its events before OpenIndex are acknowledged.
 	OpenCommit event.LSN `json:"open_commit_lsn,omitzero"`
 	OpenIndex  uint64    `json:"open_index,omitempty"`
-	// Last is the last transaction with a published event. It identifies the server, because a copy of its disk has the same system
-	// identifier and timeline. It is zero if an older version wrote the checkpoint.
+	// Last is the last transaction with a published event. It distinguishes the server from a disk clone, which has the same system identifier and
+	// timeline. It is zero if an older version of walferry wrote the checkpoint.
 	Last Commit `json:"last,omitzero"`
 	// Time is when the checkpoint was written, by our clock.
 	Time time.Time `json:"time"`
 	// Membership is the state of the publication when the checkpoint was written.
 	Membership replication.Membership `json:"membership,omitzero"`
-	// ConfiguredMessages is true if only those logical messages are events that the configuration names. Earlier versions did not write it,
-	// and had a default prefix.
+	// ConfiguredMessages is true if logical messages count as events only when their prefix is configured explicitly. Older versions of walferry had
+	// a default prefix and did not write this field.
 	ConfiguredMessages bool `json:"configured_messages,omitempty"`
-	// Snapshot is a pg_current_snapshot(). All transactions that it sees commit before Pos.
+	// Snapshot is a result of pg_current_snapshot(). Every transaction visible in it committed before the LSN in Pos.
 	Snapshot string `json:"snapshot,omitempty"`
 }
 
-// Commit is the JSON of a replication.Transaction.
+// Commit is the JSON form of a replication.Transaction.
 type Commit struct {
 	LSN  event.LSN `json:"commit_lsn"`
 	Time time.Time `json:"commit_time"`
 }
 
-// version is the version of the JSON. Parse rejects a later one.
+// version is the version of the checkpoint's JSON format. Parse rejects any other version.
 const version = 1
 
 // CorruptError is a checkpoint that cannot be read.
@@ -74,7 +74,7 @@ func (c *Checkpoint) Progress() replication.Progress {
 	return p
 }
 
-// setProgress is the reverse of Progress.
+// setProgress stores p in the checkpoint. It is the inverse of the Progress method.
 func (c *Checkpoint) setProgress(p replication.Progress) {
 	c.Pos, c.OpenCommit, c.OpenIndex = p.Flushed, p.Commit, p.Index
 	if p.Last != replication.AnyTransaction {
@@ -98,21 +98,21 @@ type ServerState struct {
 // Range is a part of the WAL, from one LSN to another.
 type Range struct{ From, To event.LSN }
 
-// Resume says where a session continues.
+// Resume describes where a new replication session resumes publishing.
 type Resume struct {
-	// From is what was published before. The session skips these events, and no others.
+	// From is how far earlier sessions have published. The new session skips exactly the events that From covers.
 	From replication.Progress
 	// LostWAL, if not empty, is WAL that a promotion has discarded. Its events may have been published and do not exist in the database.
 	LostWAL Range
-	// Snapshot is the checkpoint's, if it still holds for From.
+	// Snapshot is the checkpoint's transaction snapshot, or empty if a promotion has discarded WAL that the checkpoint covers.
 	Snapshot string
-	// Doubt, if not zero, is a transaction that the slot sends again if the checkpoint belongs to this server. See Proves.
+	// Doubt, if not zero, is a published transaction that the slot must resend to prove that the checkpoint belongs to this server. See Proves.
 	Doubt replication.Transaction
 }
 
-// Proves compares Doubt with the next transaction of the stream, or with the end of what was decoded, which has no time. It reports whether
-// that decides if the checkpoint belongs to this server. A server sends again everything that its slot has not confirmed, with the same
-// LSNs and commit times.
+// Proves reports whether the checkpoint belongs to this server (ours), and whether that is known yet (decided). The right server resends the
+// unconfirmed transaction r.Doubt with the same commit LSN and time. next is the stream's next transaction, or a keepalive's WAL end with a zero
+// time.
 func (r *Resume) Proves(next replication.Transaction) (ours, decided bool) {
 	ours = r.Doubt == next
 	return ours, ours || next.Commit > r.Doubt.Commit || next.Commit == r.Doubt.Commit && next.Time != 0
@@ -127,11 +127,11 @@ func (r *Resume) Refuted(slot string, start event.LSN) error {
 	}
 }
 
-// Resume compares the checkpoint with the server and returns where the session continues. If events may be missing, it fails with
-// *replication.GapError and returns where to continue if the gap is accepted.
+// Resume compares the checkpoint with the server's state and returns where publishing resumes. If events may be missing, it returns a
+// *replication.GapError, along with where to resume if the operator accepts the gap.
 //
-// An LSN identifies a place in the WAL only together with its timeline: after a promotion, new events may have LSNs that the old primary
-// used for others (docs/adr/0008). So the position is cut to the end of the checkpoint's timeline.
+// An LSN identifies a place in the WAL only together with its timeline: after a promotion, new events may have LSNs that the old primary used for
+// others (docs/adr/0008). So the resume position is capped at the end of the checkpoint's timeline.
 func (c *Checkpoint) Resume(s ServerState) (Resume, error) {
 	fromSlot := Resume{From: replication.Progress{Flushed: s.Start}}
 	end, err := c.timelineEnd(s)
@@ -142,7 +142,7 @@ func (c *Checkpoint) Resume(s ServerState) (Resume, error) {
 	covered := max(c.Pos, c.OpenCommit)
 	if covered > end {
 		r.From.Flushed, r.Snapshot = min(c.Pos, end), ""
-		if r.From.Last.Commit >= end { // the promotion has discarded it, so no server sends it
+		if r.From.Last.Commit >= end { // a promotion discarded the last published transaction, so it will never be resent
 			r.From = replication.Progress{Flushed: r.From.Flushed, Last: replication.AnyTransaction}
 		}
 	}
@@ -150,7 +150,7 @@ func (c *Checkpoint) Resume(s ServerState) (Resume, error) {
 		r.LostWAL = Range{end, max(covered, s.Sent)}
 	}
 	if !c.isSent(s.Membership) {
-		r.From.Last.Time = 0 // so that no later session waits for it either
+		r.From.Last.Time = 0 // the last published transaction may never be resent, so no session must wait for it
 	}
 	if last := r.From.Last; last.Time != 0 && last.Commit >= s.Start {
 		r.Doubt = last
@@ -177,8 +177,8 @@ func (c *Checkpoint) isSent(now replication.Membership) bool {
 	return true
 }
 
-// CommonHistory returns the LSN up to which the server has the WAL that the checkpoint was written for. It fails with
-// *replication.GapError if the server has another history, or has lost WAL without a promotion.
+// CommonHistory returns the LSN up to which the server's timeline history matches that of the checkpoint. It fails with
+// *replication.GapError if the server has a different timeline history, or has lost WAL without a promotion.
 func (c *Checkpoint) CommonHistory(s ServerState) (event.LSN, error) {
 	end, err := c.timelineEnd(s)
 	if err == nil && min(max(c.Pos, c.OpenCommit), end) > s.WALEnd {
@@ -187,8 +187,8 @@ func (c *Checkpoint) CommonHistory(s ServerState) (event.LSN, error) {
 	return end, err
 }
 
-// OfCluster fails with *replication.GapError if the checkpoint belongs to another cluster: to another environment with the same names, or
-// to the server that this one has replaced.
+// OfCluster fails with *replication.GapError if the checkpoint belongs to another Postgres cluster. That may be another environment that uses the
+// same database and slot names, or a server that this one has replaced.
 func (c *Checkpoint) OfCluster(slot, systemID string) error {
 	if c.SystemID == systemID {
 		return nil
@@ -217,15 +217,15 @@ func (c *Checkpoint) timelineEnd(s ServerState) (event.LSN, error) {
 	return 0, gap
 }
 
-// restored returns the error for a server whose WAL ends before the checkpoint.
+// restored returns a *replication.GapError for a server whose WAL ends before the checkpoint.
 func (c *Checkpoint) restored(s ServerState) error {
 	gap := c.gap(s, "the server's WAL ends at %s, before the checkpoint: the server was restored from an older copy of its files, or a copy of it writes checkpoints under the same name", s.WALEnd)
 	gap.SlotIntact = true
 	return gap
 }
 
-// gap returns the error for events between the checkpoint and the slot. A gap is accepted with all of its reasons, so it names a changed
-// publication too.
+// gap returns a GapError for events that may be missing between the checkpoint and the slot's position. It also mentions any change to the
+// publication, because an operator who accepts the gap accepts all of its causes.
 func (c *Checkpoint) gap(s ServerState, format string, args ...any) *replication.GapError {
 	reason := fmt.Sprintf(format, args...)
 	if changed := c.Membership.Changed(s.Membership); changed != "" {
@@ -234,8 +234,8 @@ func (c *Checkpoint) gap(s ServerState, format string, args ...any) *replication
 	return &replication.GapError{Slot: s.Slot, Reason: reason, From: c.Pos, To: s.Start}
 }
 
-// Merge returns the progress that a session may write after it resumed at r and has reached p. While it still skips published events,
-// its own progress is lower than r.
+// Merge returns the progress to checkpoint for a session that resumed at r and has reached p. While the session is skipping already published events,
+// p is before r, and the checkpoint must not move backwards.
 func Merge(r, p replication.Progress) replication.Progress {
 	p.Flushed = max(p.Flushed, r.Flushed)
 	if p.Last == (replication.Transaction{}) {

@@ -11,23 +11,23 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Entry says which LSN was reached at a time. The entries of a slot are its index, which is stored beside the checkpoint. A replay finds
-// positions by time in it, and a recovery finds old snapshots. An Entry has only Pos, Time, Timeline and SystemID of a checkpoint, and the
-// bounds of its snapshot, as "xmin:xmax:".
+// Entry records which LSN was reached at a given time. A slot's entries form its time-to-LSN index, stored alongside the checkpoint. `walferry
+// replay` looks up LSNs in it, and `walferry recover` old snapshots. Only Pos, Time, Timeline, SystemID and Snapshot (shortened to "xmin:xmax:") are
+// set.
 type Entry = Checkpoint
 
-// The index has an entry for each minute of the last two hours, and one for each ten minutes before, except where there was no progress. A
-// week in minutes would be 2.4 MB, and each start reads the indexes of all databases.
+// The time-to-LSN index has one entry per minute for the last two hours, and one per ten minutes before that. Periods without progress have none. A
+// week of per-minute entries would take 2.4 MB, and every start reads the indexes of all databases.
 const (
-	indexKey    = "/t/" // after the checkpoint's key, followed by the minute
+	indexKey    = "/t/" // an index entry is stored under checkpoint key + indexKey + minute
 	indexFormat = "2006-01-02T15:04Z"
-	indexFine   = 2 * time.Hour // how long each minute is kept
+	indexFine   = 2 * time.Hour // how long per-minute index entries are kept
 	indexCoarse = 10 * time.Minute
-	// IndexKept is how long an entry is kept, unless Keeper.Kept is longer.
+	// IndexKept is how long an entry of the time-to-LSN index is kept, unless Keeper.Kept is longer.
 	IndexKept = 7 * 24 * time.Hour
 )
 
-// Index returns the index of the checkpoint at key, the oldest entry first. It leaves out entries that cannot be read.
+// Index returns the time-to-LSN index stored alongside the checkpoint at key, oldest entry first. It skips entries that cannot be parsed.
 func Index(values map[string][]byte, key string) (entries []Entry) {
 	for _, k := range slices.Sorted(maps.Keys(values)) {
 		var e Entry
@@ -38,17 +38,17 @@ func Index(values map[string][]byte, key string) (entries []Entry) {
 	return entries
 }
 
-// minute returns the key of an entry, after indexKey.
+// minute formats t as the last part of an index entry's key.
 func minute(t time.Time) string { return t.UTC().Format(indexFormat) }
 
-// On reports whether a checkpoint or an entry belongs to a server's history: neither to another cluster nor to WAL that a promotion has
+// On reports whether c lies on the given server's timeline history. It is false if c is from another cluster, or points into WAL that a promotion has
 // discarded.
 func (c *Checkpoint) On(systemID string, t replication.Timelines) bool {
 	_, end, ok := t.Bounds(c.Timeline)
 	return ok && c.SystemID == systemID && c.Pos <= end
 }
 
-// Entry returns the checkpoint's entry in the index.
+// Entry returns c reduced to the fields that the time-to-LSN index stores.
 func (c *Checkpoint) Entry() Entry {
 	e := Entry{Pos: c.Pos, Time: c.Time, Timeline: c.Timeline, SystemID: c.SystemID}
 	if parts := strings.SplitAfterN(c.Snapshot, ":", 3); len(parts) == 3 {
@@ -57,12 +57,12 @@ func (c *Checkpoint) Entry() Entry {
 	return e
 }
 
-// index adds the entry of c to values, and tombstones for entries that are not kept any longer.
+// index adds c's entry in the time-to-LSN index to values, along with tombstones for expired entries.
 func (k *Keeper) index(values map[string][]byte, c *Checkpoint) {
 	prefix, stored := k.Key+indexKey, k.Store.Values()
 	value, _ := json.Marshal(c.Entry()) // every Entry can be encoded
 	values[prefix+minute(c.Time)] = value
-	var last time.Time // the ten minutes of the last coarse entry
+	var last time.Time // start of the last ten-minute period for which an entry was kept
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		text, ok := strings.CutPrefix(key, prefix)
 		if !ok {
@@ -79,13 +79,13 @@ func (k *Keeper) index(values map[string][]byte, c *Checkpoint) {
 	}
 }
 
-// savedKey comes between a checkpoint's key and the name under which somebody has saved it.
+// savedKey is part of the key of a named copy of a checkpoint: checkpoint key + savedKey + name.
 const savedKey = "/saved/"
 
-// SavedKey returns the key of the checkpoint that is saved under a name.
+// SavedKey returns the store key for a named copy of the checkpoint at key.
 func SavedKey(key, name string) string { return key + savedKey + name }
 
-// SavedNames returns the names of the checkpoints that are saved beside the one at key, sorted.
+// SavedNames returns the sorted names of the saved copies of the checkpoint at key.
 func SavedNames(values map[string][]byte, key string) (names []string) {
 	for _, k := range slices.Sorted(maps.Keys(values)) {
 		if name, ok := strings.CutPrefix(k, key+savedKey); ok {
@@ -95,8 +95,8 @@ func SavedNames(values map[string][]byte, key string) (names []string) {
 	return names
 }
 
-// SaveGap saves the checkpoint before an accepted gap, because the next one replaces it. `walferry recover --from` needs it to find the
-// events that were never published. Its name is the time when it was written.
+// SaveGap saves a copy of the current checkpoint, named after its timestamp, when the operator accepts that events may be missing. The next
+// checkpoint overwrites the original, and `walferry recover --from` needs it to find the events that were never published.
 func SaveGap(ctx context.Context, store Store, key string) (name string, err error) {
 	value := store.Values()[key]
 	c, err := Parse(value)
@@ -106,7 +106,7 @@ func SaveGap(ctx context.Context, store Store, key string) (name string, err err
 	name = "gap-" + c.Time.UTC().Format("20060102-150405")
 	saved := SavedKey(key, name)
 	if store.Values()[saved] != nil {
-		return name, nil // this one, or one of the same second that is older and so has all of the gap
+		return name, nil // this checkpoint is already saved, or an older one from the same second, which serves recovery as well
 	}
 	return name, store.Write(ctx, map[string][]byte{saved: value})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Store keeps the values of one slot by key. It has one writer: opening it fences the earlier one, on any host. After a failed Write it
-// must be opened again. One goroutine uses it at a time, except for Close.
+// Store is a key-value store for one slot's checkpoints. It has a single writer: opening it fences the previous writer, on any host. After a failed
+// Write it must be reopened. Only Close may be called concurrently with other methods.
 type Store interface {
 	// Values returns what the store holds. The caller must not change it, and may not use it during a Write.
 	Values() map[string][]byte
@@ -31,54 +31,54 @@ var ErrFenced = errors.New("another instance has taken over")
 // ErrUnanswered is the error of a Write that the brokers did not answer in time.
 var ErrUnanswered = errors.New("the brokers did not answer")
 
-// Keeper writes the checkpoints of one session. It limits what may be confirmed to Postgres to what is written.
+// Keeper writes the checkpoints of one replication session. It allows an LSN to be confirmed to Postgres only after a checkpoint covers it.
 type Keeper struct {
 	Store Store
-	Key   string // of the current checkpoint
-	// Interval is the least time between two checkpoints.
+	Key   string // the Store key of the current checkpoint
+	// Interval is the minimum time between two checkpoints.
 	Interval time.Duration
-	// Hurry reports whether Run shall write progress immediately.
+	// Hurry reports whether Run should checkpoint new progress without waiting for Interval.
 	Hurry func() bool
 	// Progress returns how far the events of the session are acknowledged.
 	Progress func() replication.Progress
 	// Written, if not nil, is called after each checkpoint.
 	Written func(*Checkpoint)
-	// Transaction, if not nil, is committed by each checkpoint.
+	// Transaction, if not nil, is the Kafka transaction of events that is committed together with each checkpoint (exactly-once).
 	Transaction Transaction
-	// Due tells Run that events wait to be committed. It may be nil.
+	// Due signals Run to write a checkpoint now, because events are waiting for their Kafka transaction to commit. It may be nil.
 	Due <-chan struct{}
-	// Kept is how long entries of the index are kept, a week at least.
+	// Kept is how long entries of the time-to-LSN index are kept. Values below a week count as a week.
 	Kept time.Duration
-	// Ends, if not nil, returns by topic how far its events are acknowledged. The next checkpoint writes those that have changed, under
+	// Ends, if not nil, returns the encoded end offsets of acknowledged events, by topic. Changed values are written with the next checkpoint, under
 	// Key + EndKey + topic.
 	Ends func() map[string][]byte
 
-	// ConfiguredMessages is that of the checkpoints. If it is false, they keep what the stored one says; a first checkpoint has true.
+	// ConfiguredMessages, if true, sets Checkpoint.ConfiguredMessages. If false, the stored value is kept; a slot's first checkpoint gets true.
 	ConfiguredMessages bool
 
-	resumed  replication.Progress             // where Begin resumed
-	durable  atomic.Uint64                    // the LSN up to which the last checkpoint goes
-	doubted  atomic.Uint64                    // the only LSN that may be confirmed until Trust is called; 0: no doubt
-	observed atomic.Pointer[replication.Slot] // has a snapshot whose LSN is not reached yet; nil: none
+	resumed  replication.Progress             // the progress from which the session resumed; set by Begin
+	durable  atomic.Uint64                    // the LSN of the last checkpoint written
+	doubted  atomic.Uint64                    // if not 0, the only LSN that may be confirmed until Trust is called
+	observed atomic.Pointer[replication.Slot] // slot state whose snapshot LSN no checkpoint has reached yet, or nil
 
-	next  Checkpoint           // without progress; its Time is when the last one was written
-	last  replication.Progress // of the last one that was written
-	tried []byte               // what the last Write was given, even if it failed; see Reopen
+	next  Checkpoint           // template for the next checkpoint; its Time is that of the last one written
+	last  replication.Progress // the progress in the last checkpoint written
+	tried []byte               // the checkpoint last passed to Store.Write, even if the write failed; see Reopen
 }
 
 // Transaction is an open Kafka transaction with events. The checkpoint that is committed in it covers exactly these events.
 type Transaction interface {
-	// Pause waits until nobody publishes, and blocks publishers until resume is called. The other methods are called in between.
+	// Pause waits until no event is being published, and blocks publishing until resume is called. Call the other methods only while paused.
 	Pause(context.Context) (resume func(), err error)
-	// Submitted returns the progress with all events that are published.
+	// Submitted returns the progress that covers every event handed to the producer, acknowledged or not.
 	Submitted() replication.Progress
-	// Cut ends the transaction to more events. Those that are published later belong to the next one.
+	// Cut closes the Kafka transaction to new events. Events published later go into the next transaction.
 	Cut()
-	// Committed says that the transaction is committed and the next one open. It is not called after a failed Write.
+	// Committed is called once the Kafka transaction is committed and the next one is open. It is not called after a failed Store.Write.
 	Committed()
 }
 
-// EndKey comes between a checkpoint's key and the name of a topic in the keys of Keeper.Ends.
+// EndKey is part of the key under which a topic's end offsets are stored: checkpoint key + EndKey + topic.
 const EndKey = "/end/"
 
 const (
@@ -86,11 +86,11 @@ const (
 	tick = 100 * time.Millisecond
 	// pauseTimeout bounds Transaction.Pause, because brokers that do not answer may block a publisher.
 	pauseTimeout = 20 * time.Second
-	// endsAfter is how long changed Ends wait for a checkpoint with progress. Then they get one of their own. The last events are
-	// acknowledged only after their checkpoint is encoded, so it does not have their Ends. To wait for them would cost each Kafka
-	// transaction another round trip.
+	// endsAfter is how long changed end offsets (Keeper.Ends) wait for a regular checkpoint before one is written just for them. A checkpoint lacks
+	// the offsets of its last events, which are acknowledged only after it is encoded. Waiting for them would cost each Kafka transaction another
+	// round trip.
 	endsAfter = 10 * time.Second
-	// endsAtOnce limits the values that are written with one checkpoint. Further Ends follow with the next checkpoints.
+	// endsAtOnce limits the number of values written with one checkpoint. End offsets of further topics follow with later checkpoints.
 	endsAtOnce = 100
 )
 
@@ -112,10 +112,10 @@ func (k *Keeper) Begin(ctx context.Context, s ServerState, r Resume, rewrite boo
 	return nil
 }
 
-// Trust says that the checkpoint belongs to this server. If Begin got a Resume with a Doubt, nothing is written or confirmed until then.
+// Trust marks the stored checkpoint as belonging to this server. If Resume.Doubt was set, no progress is checkpointed or confirmed until then.
 func (k *Keeper) Trust() { k.doubted.Store(0) }
 
-// Confirmable returns the LSN that may be confirmed.
+// Confirmable returns the highest LSN that may be confirmed to Postgres.
 func (k *Keeper) Confirmable() event.LSN {
 	if start := k.doubted.Load(); start != 0 {
 		return event.LSN(start)
@@ -123,16 +123,16 @@ func (k *Keeper) Confirmable() event.LSN {
 	return min(k.Progress().Flushed, event.LSN(k.durable.Load()))
 }
 
-// Observe takes the snapshot of a slot's state, for the first checkpoint that reaches the snapshot's LSN. Until then it ignores newer
-// snapshots. Otherwise, under load, no checkpoint would ever reach one.
+// Observe saves the transaction snapshot in s for the first checkpoint that reaches the snapshot's LSN. Until then it ignores newer snapshots;
+// otherwise, under load, checkpoints would never catch up with one.
 func (k *Keeper) Observe(s *replication.Slot) {
 	if s.Snapshot != "" {
 		k.observed.CompareAndSwap(nil, s)
 	}
 }
 
-// Run writes checkpoints until ctx is done. Only the context writing interrupts a write in progress. After an error nothing more may be
-// written, unless Reopen replaces the Store.
+// Run writes checkpoints until ctx is done. A write in progress is canceled only by the second context, writing. After an error, nothing more may be
+// written unless Reopen replaces the Store.
 func (k *Keeper) Run(ctx, writing context.Context) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -144,7 +144,7 @@ func (k *Keeper) Run(ctx, writing context.Context) error {
 			due = k.Hurry() || now.Sub(k.next.Time) >= k.Interval
 		case <-k.Due:
 		}
-		if ctx.Err() != nil { // select may choose another case although ctx is done. The rest is for Last
+		if ctx.Err() != nil { // select may pick another case although ctx is done; Keeper.Last writes the final checkpoint
 			return nil
 		}
 		if due {
@@ -155,15 +155,15 @@ func (k *Keeper) Run(ctx, writing context.Context) error {
 	}
 }
 
-// Last writes a checkpoint at the end of a session if there is progress, or if Ends have changed. Run must have returned.
+// Last writes the session's final checkpoint if there is new progress or topic end offsets have changed. Run must have returned.
 func (k *Keeper) Last(ctx context.Context) error { return k.writeProgress(ctx, 0) }
 
-// Pass writes a checkpoint that covers everything before lsn, up to the transaction last, even if the session has not come so far.
+// Pass skips ahead: it writes a checkpoint at lsn even if the session has not reached it. last is the last transaction before lsn.
 func (k *Keeper) Pass(ctx context.Context, lsn event.LSN, last replication.Transaction) error {
 	return k.write(ctx, Merge(k.resumed, replication.Progress{Flushed: lsn, Last: last}))
 }
 
-// writeProgress writes a checkpoint if there is progress, or if Ends have changed and the last checkpoint is older than wait.
+// writeProgress writes a checkpoint if there is progress, or if topic end offsets have changed and the last checkpoint is older than wait.
 func (k *Keeper) writeProgress(ctx context.Context, wait time.Duration) error {
 	if k.doubted.Load() != 0 {
 		return nil
@@ -176,7 +176,7 @@ func (k *Keeper) writeProgress(ctx context.Context, wait time.Duration) error {
 	return k.write(ctx, p)
 }
 
-// cut returns the progress for the next checkpoint. If there is any, or if due is true, it cuts the transaction there.
+// cut returns the progress for the next checkpoint. If there is new progress or due is true, it closes any Kafka transaction to new events.
 func (k *Keeper) cut(ctx context.Context, due bool) (p replication.Progress, err error) {
 	if k.Transaction == nil {
 		return Merge(k.resumed, k.Progress()), nil
@@ -195,7 +195,7 @@ func (k *Keeper) cut(ctx context.Context, due bool) (p replication.Progress, err
 	return p, nil
 }
 
-// write writes a checkpoint of p, which commits the transaction.
+// write stores progress p as a checkpoint. With exactly-once, this also commits the open Kafka transaction.
 func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 	if seen := k.observed.Load(); seen != nil && seen.SnapshotLSN <= p.Flushed {
 		k.next.Snapshot = seen.Snapshot
@@ -233,7 +233,7 @@ func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 	return nil
 }
 
-// addEnds adds the Ends that have changed since they were written, and reports whether there are any.
+// addEnds adds to values the topic end offsets that differ from the stored ones, and reports whether it added any.
 func (k *Keeper) addEnds(values map[string][]byte) (added bool) {
 	if k.Ends == nil {
 		return false

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Abridge reads the next part of a pgoutput message that is too large for memory; rest is the number of bytes still to come. After the
-// last part it returns a short message to pass to Decode, which returns the same change, or the same kind of error, as for the original.
-// It keeps the values of an event up to Config.MaxRecord bytes, and drops everything else.
+// Abridge shortens a pgoutput message that is too large for memory. Call it for each part; rest is the number of bytes still to come. After the last
+// part, it returns a short message for Decode, which yields the same change or kind of error as the original. Abridge keeps each of the event's
+// values up to Config.MaxRecord bytes, and drops everything else.
 func (d *Decoder) Abridge(part []byte, rest int) []byte {
 	if d.large == nil {
 		d.large = &abridger{d: d}
@@ -21,32 +21,32 @@ func (d *Decoder) Abridge(part []byte, rest int) []byte {
 		return nil
 	}
 	if d.large = nil; a.broken || a.drop > 0 {
-		return a.out[:1] // malformed too
+		return a.out[:1] // the original is malformed; return only its type byte, which Decode rejects too
 	}
 	d.content, d.omitted = a.json, a.omitted
 	return a.out
 }
 
-// KeepCompleteIDs says whether Abridge keeps event ids complete, from now on.
+// KeepCompleteIDs sets whether event ids are exempt from truncation when Abridge shortens an oversized message.
 func (d *Decoder) KeepCompleteIDs(yes bool) {
 	d.cfg.CompleteIDs = yes
 }
 
-// abridger copies the parts of one message to out, except what no event needs.
+// abridger shortens one oversized pgoutput message as its parts arrive. It copies only the bytes that are needed to decode the event.
 type abridger struct {
 	d          *Decoder
 	out        []byte
 	keep, drop int    // bytes to copy, then bytes to drop, before next is called
-	next       func() // reads the end of out, and says what follows; nil: drop the rest of the message
+	next       func() // parses the field that was just copied and sets up the next step; nil: drop the rest of the message
 
-	index   int   // of a row's column that is being read, as in relation
-	columns []int // those after it
+	index   int   // index in Table.Columns of the column being read, or -1 if it is not configured
+	columns []int // indexes in Table.Columns of the row's remaining columns
 	omitted []int
-	json    *members // reads the content of a logical message while it is dropped; nil: no event needs it
-	broken  bool     // there are bytes after the last field
+	json    *members // parses a logical message's content, which is not copied; nil if the message is not an event
+	broken  bool     // the message has extra bytes after its last field
 }
 
-// copy copies n bytes and then calls next.
+// copy arranges for the next n input bytes to be copied to a.out, and for next to be called afterwards.
 func (a *abridger) copy(n int, next func()) { a.keep, a.next = n, next }
 
 func (a *abridger) write(part []byte) {
@@ -68,7 +68,7 @@ func (a *abridger) write(part []byte) {
 	}
 }
 
-// leftOver is called if there are bytes after the last field.
+// leftOver marks the message as malformed because it has extra bytes after its last field.
 func (a *abridger) leftOver() { a.broken, a.next = true, nil }
 
 func (a *abridger) kind() {
@@ -77,9 +77,9 @@ func (a *abridger) kind() {
 		a.copy(4, a.relation)
 	case 'M':
 		a.copy(messagePrefix, a.prefix)
-	case 'R', 'Y': // the catalog bounds their size
+	case 'R', 'Y': // Relation and Type messages are copied whole, because the catalog bounds their size
 		a.copy(math.MaxInt, a.kind)
-	default: // Decode needs no more than the type byte, or the message is malformed
+	default: // for other messages, Decode needs only the type byte, or they are malformed at this size
 		a.next = nil
 	}
 }
@@ -88,7 +88,7 @@ func (a *abridger) relation() {
 	rel := a.d.relations[binary.BigEndian.Uint32(a.out[1:])]
 	if a.next = nil; rel != nil && rel.source >= 0 && rel.missing == "" {
 		a.columns, a.omitted = rel.columns, make([]int, len(a.d.columns[rel.source]))
-		a.copy(3, a.column) // the tuple's kind, the number of columns
+		a.copy(3, a.column) // the tuple type (1 byte) and the number of columns (2 bytes)
 	}
 }
 
@@ -101,7 +101,7 @@ func (a *abridger) column() {
 	a.copy(1, a.value)
 }
 
-// value reads the kind of a column's value.
+// value checks the byte that gives a column value's kind. Only a text value ('t') is followed by a length and data.
 func (a *abridger) value() {
 	if a.next = a.column; a.out[len(a.out)-1] == 't' {
 		a.copy(4, a.text)
@@ -111,7 +111,7 @@ func (a *abridger) value() {
 // text decides how much of a column's value to copy.
 func (a *abridger) text() {
 	field := a.out[len(a.out)-4:]
-	size := int(binary.BigEndian.Uint32(field)) // a negative one is then more than any message has, so the message ends too early
+	size := int(binary.BigEndian.Uint32(field)) // read as unsigned, a negative length exceeds any message, which then counts as truncated
 	a.copy(size, a.column)
 	limit := 2*a.d.cfg.MaxRecord + len(`\x`) // a bytea has two hex digits for each byte
 	switch {
@@ -128,7 +128,7 @@ func (a *abridger) text() {
 // messagePrefix is the offset of a logical message's prefix, after type byte, flags and LSN.
 const messagePrefix = 10
 
-// prefix is called after each byte of the prefix. It keeps at most one byte more than our own prefix has: that is enough to tell them apart.
+// prefix handles one byte of a logical message's prefix. It keeps at most len(Config.Prefix)+1 bytes, which is enough to detect a mismatch.
 func (a *abridger) prefix() {
 	last := len(a.out) - 1
 	if a.out[last] == 0 {
@@ -142,9 +142,9 @@ func (a *abridger) prefix() {
 func (a *abridger) content() {
 	size := a.out[len(a.out)-4:]
 	a.copy(0, a.leftOver)
-	a.drop = int(binary.BigEndian.Uint32(size)) // as in text
+	a.drop = int(binary.BigEndian.Uint32(size)) // read as unsigned, a negative length makes the message count as truncated
 	if prefix := string(a.out[messagePrefix : len(a.out)-5]); a.out[1] == 1 && prefix != "" && prefix == a.d.cfg.Prefix {
 		a.json = newMembers(&a.d.cfg, a.d.cfg.MaxRecord)
 	}
-	clear(size) // the short message has no content
+	clear(size) // set the content length to zero, because the shortened message omits the content
 }

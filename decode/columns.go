@@ -2,8 +2,7 @@ package decode
 
 import "slices"
 
-// The roles of the columns of an outbox table, or of the members of a logical message's JSON object. A role is the column's index in
-// Columns.
+// A role says what an outbox column, or a member of a logical message's JSON object, means for the event. It is also the column's index in Columns.
 const (
 	RoleID = iota
 	RoleAggregateType
@@ -12,7 +11,7 @@ const (
 	RolePayload
 )
 
-// Roles describes each role. Configuration, publication, SQL and decoder walk over it, so a new role needs one entry here.
+// Roles describes the standard outbox columns. Configuration, publication, SQL and decoder all iterate over it, so a new role needs one entry here.
 var Roles = [...]struct {
 	Name     string // key in the configuration, and default name of the column
 	Required bool   // the column must not be NULL
@@ -28,15 +27,15 @@ var Roles = [...]struct {
 
 // Column is a column of an outbox table, or a member of a logical message's JSON object.
 type Column struct {
-	Name     string // empty: the table does not have it
-	Header   string // header that carries the value; empty: none does
-	Nullable bool   // it may be NULL although its role is required
+	Name     string // empty if the table has no such column
+	Header   string // name of the header that carries the column's value; empty for no header
+	Nullable bool   // allows NULL even in a column that is normally required
 }
 
-// Columns starts with a column for each of Roles. Further columns have no role, only a header.
+// Columns lists an outbox table's columns. The standard columns come first, in the order of Roles. Any further columns only supply headers.
 type Columns []Column
 
-// DefaultColumns returns columns with the names of their roles. This is the contract of Debezium's outbox event router.
+// DefaultColumns returns the standard outbox columns with their default names, which are those of Debezium's outbox event router.
 func DefaultColumns() (columns Columns) {
 	for _, role := range Roles {
 		columns = append(columns, Column{Name: role.Name})
@@ -44,7 +43,7 @@ func DefaultColumns() (columns Columns) {
 	return columns
 }
 
-// Needed reports whether a table must have the column with that index. It may lack the type if no header carries it.
+// Needed reports whether the outbox table must have column i. The event type column is optional unless it is mapped to a header.
 func (c Columns) Needed(i int) bool {
 	return c[i].Name != "" && (i != RoleType || c[i].Header != "")
 }
@@ -60,7 +59,7 @@ type Header struct {
 	Value []byte
 }
 
-// Fields returns where to write the values of columns, nil for NULL. Finish must follow.
+// Fields returns, for each column, a pointer through which the caller stores its value, or nil for NULL. Call Finish after storing the values.
 func (ev *Event) Fields(columns Columns) (fields []*[]byte) {
 	for _, role := range Roles {
 		fields = append(fields, role.field(ev))
@@ -71,7 +70,7 @@ func (ev *Event) Fields(columns Columns) (fields []*[]byte) {
 	return fields
 }
 
-// Finish adds the headers after the fields were written. It returns the index of the first required column that is NULL, or -1.
+// Finish builds the event's headers from the column values in fields. It returns the index of the first required column that is NULL, or -1.
 func (ev *Event) Finish(columns Columns, fields []*[]byte) (null int) {
 	null = -1
 	for i := range columns {

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/event"
 )
 
-// Kind says what a WAL message means to the bridge.
+// Kind classifies a decoded pgoutput message.
 type Kind uint8
 
 const (
@@ -29,8 +29,8 @@ const (
 	NonTransactional
 )
 
-// Change is the content of one WAL message. It belongs to the Decoder: it and its slices are valid until the next Decode, as long as the
-// bytes that were passed to Decode. Fields that do not belong to its Kind are undefined.
+// Change is one decoded pgoutput message. It is valid until the next Decode, and only while the bytes passed to Decode are unchanged. Fields that do
+// not apply to its Kind are undefined.
 type Change struct {
 	Kind       Kind
 	CommitLSN  event.LSN // Begin only: start of the commit record
@@ -39,29 +39,29 @@ type Change struct {
 	Event      Event
 }
 
-// Event is an outbox row or a logical message. Its bytes are valid as long as those of its Change.
+// Event is an outbox row or a logical message. Its byte slices are valid only as long as the Change that contains it.
 type Event struct {
 	Position  event.Position
-	Committed time.Time // by Postgres' clock; zero if it is not known
+	Committed time.Time // commit time by Postgres' clock; zero if unknown
 	Source    int       // index in Config.Tables; len(Config.Tables) for logical messages
 
 	ID, AggregateType []byte // never nil
-	AggregateID       []byte // nil: NULL, if its column is Nullable
-	Type              []byte // nil: NULL or not mapped
+	AggregateID       []byte // nil for NULL, which is allowed only if the column is Nullable
+	Type              []byte // nil if the column is NULL or not configured
 	Payload           []byte // nil: NULL, a tombstone
 	PayloadHex        bool   // Payload is a bytea in Postgres' hex form, \x…
 	Headers           []Header
-	Omitted           int // bytes that the record lacks, because Abridge dropped them
+	Omitted           int // number of bytes that Abridge cut from oversized values; they count towards the Kafka record's size
 }
 
-// ContractError is a row or message that violates the outbox contract, so that it can never be published. Its text has names and
-// positions, never values.
+// ContractError reports a row or logical message that does not have the required outbox format, and so can never be published. The error message
+// contains names and positions, never values.
 type ContractError struct {
 	Position event.Position
 	Where    string // outbox table or message prefix
 	Column   string // column or JSON member; may be empty
 	Reason   string
-	ID       string // of the event; empty if it cannot be read
+	ID       string // the event's id; empty if it cannot be read
 	AllRows  bool   // every row of the table has this error
 }
 
@@ -73,19 +73,19 @@ func (e *ContractError) Error() string {
 // Why returns column and reason, without the event's position and table.
 func (e *ContractError) Why() string { return strings.TrimSpace(e.Column + " " + e.Reason) }
 
-// Config says which messages are events, and what their positions need.
+// Config says which rows and logical messages are events, and supplies the server identity for their positions.
 type Config struct {
 	Tables []Table
 	// OIDs are the current OIDs of Tables. They identify the rows that were written under an earlier name of the table.
 	OIDs     []uint32
-	Prefix   string  // of logical messages that are events; empty: none are
-	Members  Columns // of their JSON objects
+	Prefix   string  // logical messages with this prefix are events; if empty, no logical message is
+	Members  Columns // the members to read from a logical message's JSON object
 	SystemID string
 	// Timeline returns the timeline of a commit LSN. It is called once per transaction.
 	Timeline func(event.LSN) uint32
-	// MaxRecord is the maximum size of a record in bytes. Abridge truncates longer values.
+	// MaxRecord is the maximum size of a Kafka record in bytes. Abridge truncates longer values.
 	MaxRecord int
-	// CompleteIDs makes Abridge keep event ids complete.
+	// CompleteIDs exempts event ids from truncation when Abridge shortens an oversized message.
 	CompleteIDs bool
 }
 
@@ -96,16 +96,16 @@ type Decoder struct {
 	relations map[uint32]*relation
 	bytea     map[uint32]bool // OIDs of bytea and of the domains over it
 	open      bool            // between BEGIN and COMMIT
-	txn       Transaction     // the open one, or the last
+	txn       Transaction     // the open transaction, or else the most recent one
 	change    Change
-	columns   []Columns   // by Event.Source
-	fields    [][]*[]byte // of the change's event, by Event.Source
-	unmapped  []byte      // the last value of a column that no event has
-	json      *members    // reads logical messages that are complete
-	large     *abridger   // reads the message that arrives in parts; nil: none does
+	columns   []Columns   // indexed by Event.Source
+	fields    [][]*[]byte // where each column's value is stored for the current event; indexed by Event.Source
+	unmapped  []byte      // scratch space for the values of columns that are not configured
+	json      *members    // parses the JSON of logical messages that arrive in one piece
+	large     *abridger   // shortens the oversized message that is arriving in parts; nil if there is none
 
-	// What Abridge says of the short message that Decode gets next.
-	content *members // has read the content of a logical message; nil: the message has it
+	// Abridge sets these fields when it has shortened an oversized message, for the next call of Decode.
+	content *members // the already parsed content of a logical message; nil if the content is still in the message
 	omitted []int    // bytes that were dropped from the values of a row, by index in Columns
 }
 
@@ -122,8 +122,7 @@ func NewDecoder(cfg Config) *Decoder {
 // SetPrefix replaces Config.Prefix. Call it before the first Decode.
 func (d *Decoder) SetPrefix(prefix string) { d.cfg.Prefix = prefix }
 
-// Decode reads one pgoutput message. Its errors are *MalformedError and *ContractError. Only after a ContractError may the Decoder be used
-// again.
+// Decode parses one pgoutput message. After a *ContractError the Decoder remains usable; after a *MalformedError it does not.
 func (d *Decoder) Decode(wal []byte) (*Change, error) {
 	r := reader{b: wal}
 	d.change.Kind = Skip
@@ -132,7 +131,7 @@ func (d *Decoder) Decode(wal []byte) (*Change, error) {
 		return nil, r.malformed("it stands outside of a transaction")
 	}
 	var err error
-	switch kind { // all that protocol version 1 can send
+	switch kind { // the cases cover every message type of pgoutput protocol version 1
 	case 'B':
 		err = d.begin(&r)
 	case 'C':
@@ -210,7 +209,7 @@ func (d *Decoder) insert(r *reader) error {
 	return d.finishEvent(Row, d.omitted)
 }
 
-// startEvent makes change.Event an event without values. They are then written through d.fields.
+// startEvent resets d.change.Event for a new event. The caller then stores the column values through d.fields.
 func (d *Decoder) startEvent(source int, hex bool) {
 	d.change.Event = Event{
 		Position: d.txn.Next, Committed: d.txn.Committed, Source: source, PayloadHex: hex,
@@ -218,8 +217,8 @@ func (d *Decoder) startEvent(source int, hex bool) {
 	}
 }
 
-// finishEvent completes the event after its values were written. omitted has the bytes that they lack, by index in Columns. It returns an
-// error if a required value is NULL.
+// finishEvent completes the current event once its column values are stored, and fails if a required value is NULL. omitted holds the number of bytes
+// that were cut from each value, by index in Columns.
 func (d *Decoder) finishEvent(kind Kind, omitted []int) error {
 	ev, columns := &d.change.Event, d.columns[d.change.Event.Source]
 	if null := ev.Finish(columns, d.fields[ev.Source]); null >= 0 {
@@ -231,7 +230,7 @@ func (d *Decoder) finishEvent(kind Kind, omitted []int) error {
 		if i == RolePayload && ev.PayloadHex {
 			n /= 2
 		}
-		if i != RoleAggregateType && i != RoleType || columns[i].Header != "" { // else the record does not have it
+		if i != RoleAggregateType && i != RoleType || columns[i].Header != "" { // these two columns add to the Kafka record's size only as headers
 			ev.Omitted += n
 		}
 	}
@@ -239,7 +238,7 @@ func (d *Decoder) finishEvent(kind Kind, omitted []int) error {
 	return nil
 }
 
-// read reads the values of a row. An empty value is not nil.
+// read parses the column values of an inserted row into rel.values. NULL becomes nil; an empty string becomes an empty, non-nil slice.
 func (rel *relation) read(r *reader) error {
 	if kind := r.uint8(); kind != 'N' {
 		return r.malformed(fmt.Sprintf("unexpected tuple kind %q", kind))
@@ -265,7 +264,7 @@ func (rel *relation) read(r *reader) error {
 // message reads a logical message (pg_logical_emit_message).
 func (d *Decoder) message(r *reader) error {
 	flags := r.uint8()
-	r.uint64() // its LSN does not identify it: the commit LSN does
+	r.uint64() // skip the message's own LSN: events are identified by their commit LSN
 	ours := string(r.cstring()) == d.cfg.Prefix && d.cfg.Prefix != ""
 	content := r.next(int(int32(r.uint32())))
 	if err := r.end(); err != nil {
@@ -302,11 +301,11 @@ func (d *Decoder) message(r *reader) error {
 	return d.finishEvent(Message, json.omitted)
 }
 
-// Transaction is one whose COMMIT was not read yet.
+// Transaction describes a Postgres transaction whose COMMIT has not been decoded yet.
 type Transaction struct {
-	Next      event.Position // of its next event, if that is the next message
+	Next      event.Position // the position that the transaction's next change will get
 	XID       uint32
-	Committed time.Time // by Postgres' clock
+	Committed time.Time // commit time by Postgres' clock
 }
 
 // Transaction returns the open transaction; ok is false if there is none.
@@ -324,8 +323,7 @@ func (c *Config) Where(source int) string {
 	return "logical message " + c.Prefix
 }
 
-// ColumnNames returns the names of the columns of the outbox row in wal, in the order of its values; nil for any other message. Call it
-// after Decode.
+// ColumnNames returns the column names, in tuple order, if wal is an insert into an outbox table, and nil otherwise. Call it after Decode.
 func (d *Decoder) ColumnNames(wal []byte) []string {
 	if r := (reader{b: wal}); r.uint8() == 'I' {
 		if rel := d.relations[r.uint32()]; rel != nil {
@@ -335,7 +333,7 @@ func (d *Decoder) ColumnNames(wal []byte) []string {
 	return nil
 }
 
-// pgEpoch is Postgres' zero time, 2000-01-01 UTC, in microseconds since Unix'.
+// pgEpoch is the Postgres epoch, 2000-01-01 UTC, in Unix microseconds.
 const pgEpoch = 946684800 * 1_000_000
 
 func pgTime(micros uint64) time.Time { return time.UnixMicro(int64(micros) + pgEpoch) }

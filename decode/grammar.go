@@ -6,29 +6,29 @@ import (
 	"unicode/utf8"
 )
 
-// grammar checks a JSON text that arrives in parts. It accepts exactly what json.Valid accepts.
+// grammar validates JSON that arrives in parts. It accepts exactly what json.Valid accepts.
 type grammar struct {
 	state state
 	open  []byte // '{' or '[' for each enclosing object or array
-	word  string // the rest of true, false or null
+	word  string // the letters still expected of the literal true, false or null
 
-	// The current string, or the last one.
-	after state  // inColon after a member's name, else inComma
-	half  bool   // it has an unpaired surrogate, which UTF-8 cannot express
-	high  rune   // the high surrogate at its end, 0 if there is none
-	char  []byte // what the last escape stands for, nothing after a surrogate that has no pair yet; or the digits of \uXXXX so far
+	// The following fields describe the current or most recent JSON string.
+	after state  // the state after the string ends: inColon for a member name, otherwise inComma
+	half  bool   // the string has an unpaired surrogate, which UTF-8 cannot express
+	high  rune   // a high surrogate that awaits its low surrogate, or 0
+	char  []byte // the last escape, decoded (empty for a surrogate without a pair yet); inside \uXXXX, the digits so far
 }
 
-// state says which token the next byte belongs to.
+// state says what the JSON validator expects as the next byte.
 type state uint8
 
 const (
-	inValue   state = iota // the start of a value
-	inElement              // the start of a value, or ]
-	inMember               // the start of a name, or }
-	inName                 // the start of a name
+	inValue   state = iota // expects a JSON value
+	inElement              // expects an array's first value, or ]
+	inMember               // expects an object's first member name, or }
+	inName                 // expects a member name
 	inColon
-	inComma // or the end of what is open
+	inComma // expects a comma, or the end of the enclosing object or array
 	inText
 	inEscape
 	inUnicode
@@ -38,13 +38,13 @@ const (
 	inInteger
 	inPoint
 	inFraction
-	inMark // e or E
+	inMark // after the e or E of a number's exponent
 	inSign
 	inExponent
 	inError
 )
 
-// nested consumes the rest of an object or array that is not the outermost one, as far as b has it, and returns the number of bytes.
+// nested consumes b until the parser is back in the outermost JSON object or array, or b ends. It returns the number of bytes consumed.
 func (g *grammar) nested(b []byte) (n int) {
 	for n < len(b) && len(g.open) > 1 && g.state != inError {
 		if text := g.plain(b[n:]); text > 0 {
@@ -56,7 +56,7 @@ func (g *grammar) nested(b []byte) (n int) {
 	return n
 }
 
-// plain consumes the characters at the start of b that belong to a string and are not escaped, and returns their length.
+// plain consumes the unescaped characters of a JSON string at the start of b, and returns their length in bytes.
 func (g *grammar) plain(b []byte) (n int) {
 	if g.state != inText {
 		return 0
@@ -72,10 +72,10 @@ func (g *grammar) plain(b []byte) (n int) {
 
 func (g *grammar) inString() bool { return inText <= g.state && g.state <= inUnicode }
 
-// unpaired is called when no low surrogate follows.
+// unpaired marks a pending high surrogate, if any, as unpaired. It is called when anything but a low surrogate follows.
 func (g *grammar) unpaired() { g.half, g.high = g.half || g.high != 0, 0 }
 
-// step consumes a byte that plain does not. It returns false if the byte ended a number: then it must be passed again.
+// step consumes one byte of JSON, other than unescaped string content. If c terminates a number, step returns false and c must be passed again.
 func (g *grammar) step(c byte) bool {
 	switch g.state {
 	case inText:
@@ -112,7 +112,7 @@ func (g *grammar) endText(c byte) {
 	}
 }
 
-// escapes has the character that stands for each one after a backslash.
+// escapes maps the character after a backslash in a JSON string to the byte that the escape stands for.
 var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
 
 func (g *grammar) escape(c byte) {
@@ -145,11 +145,11 @@ func (g *grammar) digit(c byte) {
 		g.char = utf8.AppendRune(g.char, unit)
 	default:
 		g.unpaired()
-		g.high = unit // a low one has no pair either
+		g.high = unit // a lone low surrogate is stored here too, and is later reported as unpaired
 	}
 }
 
-// afterDigit has the state after a digit of a number.
+// afterDigit maps each state within a JSON number to the state that follows a digit.
 var afterDigit = [...]state{
 	inMinus: inInteger, inInteger: inInteger, inPoint: inFraction, inFraction: inFraction, inMark: inExponent, inSign: inExponent, inExponent: inExponent,
 }
@@ -176,7 +176,7 @@ func (g *grammar) number(c byte) bool {
 	return true
 }
 
-// structure returns the state after a byte that is neither white space nor part of a string, a word or a number.
+// structure returns the state after c, which must be JSON punctuation or the first byte of a member name or value.
 func (g *grammar) structure(c byte) state {
 	last := byte(0)
 	if len(g.open) > 0 {
@@ -210,7 +210,7 @@ func (g *grammar) value(c byte) state {
 	switch {
 	case c == '"':
 		return g.text(inComma)
-	case (c == '{' || c == '[') && len(g.open) < 10_000: // like encoding/json
+	case (c == '{' || c == '[') && len(g.open) < 10_000: // the same nesting limit as encoding/json
 		if g.open = append(g.open, c); c == '{' {
 			return inMember
 		}
@@ -228,10 +228,10 @@ func (g *grammar) value(c byte) state {
 	return inWord
 }
 
-// words has the rest of true, false and null by their first letter.
+// words maps the first letter of the JSON literals true, false and null to their remaining letters.
 var words = [256]string{'t': "true"[1:], 'f': "false"[1:], 'n': "null"[1:]}
 
-// encoding checks whether a text that arrives in parts is valid UTF-8.
+// encoding checks whether input that arrives in parts is valid UTF-8.
 type encoding struct {
 	begun   []byte // an incomplete character at the end of the last part
 	invalid bool

@@ -2,28 +2,28 @@ package decode
 
 import "math"
 
-// members reads the JSON object of a logical message, which may arrive in parts. If a name occurs twice, the last member counts, as in
-// jsonb, but each must be valid.
+// members parses the JSON object of a logical message, which may arrive in parts. If a name occurs twice, the last value wins, as in jsonb,
+// but both values must be valid.
 type members struct {
 	cfg      *Config
 	limit    int // bytes to keep of each value
 	grammar  grammar
 	encoding encoding
-	object   bool     // the text is a JSON object
+	object   bool     // the top-level JSON value is an object
 	values   [][]byte // by index in Config.Members; nil: NULL or missing
-	buffers  [][]byte // for values
-	omitted  []int    // bytes of values that exceed the limit
+	buffers  [][]byte // reusable storage for the members' values
+	omitted  []int    // number of bytes cut from each oversized value
 
-	// The first invalid member, if reason is not empty.
+	// The name of the first invalid JSON member, and why it is invalid. reason is empty if all members are valid.
 	invalid, reason string
 
-	// The member's name or value that is being read.
+	// The following fields describe the JSON member name or value that is being read.
 	reading bool
-	first   byte // of its JSON
-	index   int  // of the value, in Config.Members, or -1
-	most    int  // bytes to keep
+	first   byte // first byte of the name or value, which tells its JSON type
+	index   int  // index of the current member in Config.Members, or -1
+	most    int  // maximum number of bytes to keep of the current name or value
 	kept    []byte
-	length  int // kept or not
+	length  int // full length of the current name or value, including dropped bytes
 }
 
 func newMembers(cfg *Config, limit int) *members {
@@ -44,7 +44,7 @@ func (m *members) write(part []byte) {
 	for len(part) > 0 && g.state != inError && !m.encoding.invalid {
 		n := 1
 		switch {
-		case len(g.open) > 1: // inside of a member's value
+		case len(g.open) > 1: // inside a nested object or array
 			n = g.nested(part)
 			m.keep(part[:n])
 		case g.inString():
@@ -70,7 +70,7 @@ func (m *members) write(part []byte) {
 	}
 }
 
-// text reads the rest of a string, as far as part has it, and returns the number of bytes.
+// text consumes part up to the end of the current JSON string, or all of it if the string continues. It returns the number of bytes consumed.
 func (m *members) text(part []byte) (n int) {
 	for g := &m.grammar; n < len(part) && g.inString(); {
 		if plain := g.plain(part[n:]); plain > 0 {
@@ -86,7 +86,7 @@ func (m *members) text(part []byte) (n int) {
 	return n
 }
 
-// begin starts a member's name or value.
+// begin starts reading a JSON member's name or value, and decides how many of its bytes to keep.
 func (m *members) begin(first byte, value bool) {
 	m.reading, m.first, m.kept, m.length, m.most = true, first, m.kept[:0], 0, 0
 	switch {
@@ -102,7 +102,7 @@ func (m *members) begin(first byte, value bool) {
 	}
 }
 
-// keep adds to the name or value: of a string its text, of anything else its JSON.
+// keep appends b to the current JSON name or value, up to m.most bytes in total. Strings are kept unescaped, other values as raw JSON.
 func (m *members) keep(b []byte) {
 	if m.reading {
 		m.length += len(b)
@@ -110,7 +110,7 @@ func (m *members) keep(b []byte) {
 	}
 }
 
-// end is called after a name or a value.
+// end handles a complete JSON member name or value: it looks up a name, or validates and stores a value.
 func (m *members) end() {
 	i, name := m.index, m.grammar.state == inColon
 	switch {
@@ -135,10 +135,10 @@ func (m *members) end() {
 	}
 }
 
-// finish returns why the message is not an event, and which member is invalid if it is one. An empty reason means that the values are
-// complete up to the limit. Call it once, after the last write.
+// finish returns the reason why the logical message is not a valid event, and the JSON member at fault, if any. If reason is empty, m.values holds
+// the values, truncated to m.limit. Call finish once, after the last write.
 func (m *members) finish() (member, reason string) {
-	m.grammar.step(' ') // ends a number
+	m.grammar.step(' ') // a space terminates a trailing JSON number
 	switch {
 	case m.encoding.invalid, len(m.encoding.begun) > 0:
 		return "", "the content is not valid UTF-8"

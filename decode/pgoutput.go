@@ -6,10 +6,10 @@ import (
 	"fmt"
 )
 
-// MalformedError is a message that violates the pgoutput protocol. The session must end, because nothing after it can be trusted.
+// MalformedError reports a message that violates the pgoutput protocol. The session must end, because no later message can be trusted.
 type MalformedError struct {
 	Message byte // the type byte; 0: the message is empty
-	Size    int  // of the message, in bytes
+	Size    int  // length of the message in bytes
 	Reason  string
 }
 
@@ -17,8 +17,8 @@ func (e *MalformedError) Error() string {
 	return fmt.Sprintf("malformed pgoutput message %q of %d bytes: %s", e.Message, e.Size, e.Reason)
 }
 
-// reader reads the fields of one message. A read past the end sets short and returns zeros. So parsers check for errors only once, with
-// end, or when a field makes no sense: malformed knows whether that is because the message is short.
+// reader reads the fields of one pgoutput message. A read past the end sets r.short and returns zeros, so parsers need to check only once, with
+// r.end. If such a zero makes a field invalid, r.malformed reports the truncation as the cause.
 type reader struct {
 	b     []byte
 	off   int
@@ -37,7 +37,7 @@ func (r *reader) next(n int) []byte {
 	return s
 }
 
-// fixed returns the next n bytes, or zeros; n is at most 8.
+// fixed returns the next n bytes, or n zeros if the message is too short; n is at most 8.
 func (r *reader) fixed(n int) []byte {
 	if s := r.next(n); s != nil {
 		return s

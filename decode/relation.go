@@ -8,25 +8,25 @@ type Table struct {
 	Columns      Columns
 }
 
-// relation is the description of a table, which a Relation message has sent. Postgres sends another one before the next row if the
-// table's definition has changed.
+// relation describes a table, as announced by a pgoutput Relation message. If the table's definition changes, Postgres sends a new
+// Relation message before the next row.
 type relation struct {
 	source  int       // index of the outbox table in Config.Tables; -1: it is not an outbox table
 	columns []int     // for each column its index in Table.Columns, or -1
-	names   []string  // of the columns
-	missing string    // a column of Table.Columns that the relation lacks; without it rows cannot be read
+	names   []string  // column names, in tuple order
+	missing string    // name of a required column that the table lacks; if set, rows cannot be decoded
 	bytea   bool      // the payload column's type is bytea, or a domain over it
-	values  []*[]byte // by column, where its value goes
+	values  []*[]byte // for each column, where its decoded value is stored
 }
 
-// otherTable is the relation of each table that is not an outbox table. It saves memory: FOR ALL TABLES may publish any number of them.
+// otherTable is the relation shared by all tables that are not outbox tables. This saves memory, as FOR ALL TABLES may publish any number of them.
 var otherTable = &relation{source: -1}
 
 func (d *Decoder) readRelation(r *reader) error {
 	oid := r.uint32()
 	schema, name := r.cstring(), r.cstring()
 	if len(schema) == 0 {
-		schema = []byte("pg_catalog") // proto.c: logicalrep_write_namespace sends "" for it
+		schema = []byte("pg_catalog") // Postgres sends "" for pg_catalog (proto.c, logicalrep_write_namespace)
 	}
 	r.uint8() // replica identity, which inserts do not depend on
 	rel := otherTable
@@ -35,7 +35,7 @@ func (d *Decoder) readRelation(r *reader) error {
 		rel = &relation{source: source}
 	}
 	for range r.uint16() {
-		r.uint8() // flags: part of the key
+		r.uint8() // skip the flag that says whether the column is part of the key
 		column, typeOID := r.cstring(), r.uint32()
 		r.uint32() // type modifier
 		if source < 0 {
@@ -70,7 +70,7 @@ func (d *Decoder) readType(r *reader) error {
 	return r.end()
 }
 
-// source returns the index of the outbox table, or -1. A table that was recreated is found by its name, one that was renamed by its OID.
+// source returns a table's index in Config.Tables, or -1. A recreated table is found by its name, a renamed table by its OID.
 func (d *Decoder) source(oid uint32, schema, name []byte) int {
 	i := slices.IndexFunc(d.cfg.Tables, func(t Table) bool { return t.Schema == string(schema) && t.Name == string(name) })
 	if i < 0 {

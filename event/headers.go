@@ -1,14 +1,14 @@
 package event
 
-// The headers of walferry's records. Their values are texts.
+// The headers of the Kafka records that walferry publishes. Their values are strings.
 const (
-	// HeaderID has the ID of the event: the id column of its row, or the member id of its message.
+	// HeaderID names the header with the event's ID: the id column of an outbox row, or the "id" member of a logical message.
 	HeaderID = "id"
 	// HeaderPosition is the default name of the header with the event's Position.
 	HeaderPosition = "walferry-position"
-	// HeaderSource is SourceTable in a record that was made from a row in the outbox table and not from the WAL.
+	// HeaderSource names the header that marks an event as read from the outbox table instead of the WAL. Its value is SourceTable.
 	HeaderSource = "walferry-source"
 	SourceTable  = "table"
-	// HeaderReplay has the ID of the replay that published the record.
+	// HeaderReplay names the header with the ID of the `walferry replay` run that published the Kafka record.
 	HeaderReplay = "walferry-replay-id"
 )

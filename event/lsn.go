@@ -7,12 +7,11 @@ import (
 	"strings"
 )
 
-// LSN is a byte position in the WAL. It is only ever received from the server
-// and compared, never computed: an LSN with arithmetic on it confirms things
-// nobody has seen.
+// LSN is a byte position in the WAL. LSNs are received from the server and compared, never computed. Confirming a computed LSN could skip
+// transactions that were never received.
 type LSN uint64
 
-// AppendText appends Postgres' own notation, two hexadecimal halves: 16/B374D848.
+// AppendText appends the LSN to b in Postgres notation, as two hexadecimal halves: 16/B374D848.
 func (l LSN) AppendText(b []byte) []byte {
 	b = append(appendUpperHex(b, uint32(l>>32)), '/')
 	return appendUpperHex(b, uint32(l))
@@ -30,7 +29,7 @@ func appendUpperHex(b []byte, v uint32) []byte {
 // MarshalText implements encoding.TextMarshaler.
 func (l LSN) MarshalText() ([]byte, error) { return l.AppendText(nil), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler. It accepts only what MarshalText writes, so that a damaged text is an error.
+// UnmarshalText implements encoding.TextUnmarshaler. It accepts only the exact form that MarshalText writes, to detect corrupt input.
 func (l *LSN) UnmarshalText(text []byte) error {
 	lsn, err := ParseLSN(string(text))
 	if err != nil || lsn.String() != string(text) {
@@ -46,7 +45,7 @@ func (l *LSN) Scan(src any) (err error) {
 	return err
 }
 
-// ParseLSN reads what Postgres prints and people type: two hexadecimal halves, in upper or lower case.
+// ParseLSN parses an LSN in Postgres notation, such as 16/B374D848, in upper or lower case.
 func ParseLSN(text string) (LSN, error) {
 	high, low, _ := strings.Cut(text, "/")
 	h, errHigh := strconv.ParseUint(high, 16, 32)

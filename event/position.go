@@ -1,4 +1,4 @@
-// Package event has what identifies an event, for walferry and for those who consume its records. It needs the standard library only.
+// Package event defines how events are identified, for walferry and for consumers of its Kafka records. It depends only on the standard library.
 package event
 
 import (
@@ -8,25 +8,22 @@ import (
 	"strings"
 )
 
-// Position identifies an event for good: it is the same after every restart,
-// reconnect and planned promotion.
+// Position identifies an event permanently: it does not change with a restart, a reconnect or a planned promotion.
 //
-// Change LSNs cannot serve: rows of one COPY share one, and they are not
-// monotonic over transactions. The commit LSN is unique on its timeline.
+// It uses the commit LSN, which is unique on its timeline. The LSN of the change itself would not work: rows of one COPY share it, and it is not
+// monotonic across transactions.
 type Position struct {
-	SystemID string // of the Postgres cluster, from IDENTIFY_SYSTEM
-	// Timeline on which CommitLSN lies, not the one the server is on now: a
-	// promotion must not rename the events that are sent again after it.
+	SystemID string // system identifier of the Postgres cluster, from IDENTIFY_SYSTEM
+	// Timeline is the timeline on which CommitLSN was written, not the server's current one. So events that are redelivered after a
+	// promotion keep their positions.
 	Timeline  uint32
 	CommitLSN LSN // start of the commit record
-	// Index is the ordinal of the pgoutput change or transactional message
-	// within its transaction, counted from 0 before any filtering, so that a
-	// change of walferry's configuration does not renumber.
+	// Index is the zero-based number of the pgoutput change or transactional message within its transaction. It is counted before any filtering, so
+	// changing walferry's configuration does not renumber events.
 	Index uint64
 }
 
-// MaxPosition is the most bytes of a position's text: a system identifier and an index of 20 digits each, a
-// timeline of 10, an LSN of 17, and three slashes.
+// MaxPosition is the maximum length of a formatted Position in bytes. The terms are system identifier, timeline, LSN, index and three slashes.
 const MaxPosition = 20 + 10 + 17 + 20 + 3
 
 // AppendText appends sysid/timeline/commit LSN/index, for example
@@ -40,7 +37,7 @@ func (p Position) AppendText(b []byte) []byte {
 
 func (p Position) String() string { return string(p.AppendText(nil)) }
 
-// ParsePosition reads what Position.AppendText writes, in exactly that form.
+// ParsePosition parses an event position. It accepts only the exact form that Position.AppendText writes.
 func ParsePosition(text string) (Position, error) {
 	parts := strings.Split(text, "/")
 	if len(parts) == 5 {

@@ -2,6 +2,5 @@
 // replication slot, reads its stream, and confirms LSNs. It knows LSNs, slots
 // and publications, and nothing of outboxes or Kafka.
 //
-// What may be confirmed is decided by Inflight alone, and told to the server by
-// Feedback alone.
+// Only Inflight decides which LSN may be confirmed, and only Feedback sends that LSN to the server.
 package replication

@@ -14,42 +14,40 @@ import (
 	"github.com/walferry/walferry/event"
 )
 
-// Feedback confirms LSNs: it alone writes to the stream's socket. It waits for
-// neither Receive nor Kafka, so that a stalled broker never makes the server drop us
-// for silence.
+// Feedback confirms LSNs to Postgres, and is the only writer to the replication socket. It never waits for Stream.Receive or Kafka, so a stalled
+// broker cannot make the connection exceed wal_sender_timeout.
 type Feedback struct {
 	Stream *Stream
 	// Confirmable returns the LSN that may be confirmed. It never decreases.
 	Confirmable func() event.LSN
-	// Tick is called after each look, every 100 ms.
+	// Tick is called every 100 ms with the last LSN that was confirmed to Postgres.
 	Tick func(confirmed event.LSN)
 
 	silent atomic.Bool
 }
 
-// Silent reports whether the server sends nothing for longer than wal_sender_timeout, because its walsender is busy.
+// Silent reports whether the server has sent nothing for longer than wal_sender_timeout, as happens while its walsender is busy decoding.
 func (f *Feedback) Silent() bool { return f.silent.Load() }
 
 const (
-	// feedbackInterval also throttles replies: a server that shuts down asks for
-	// one after each, as fast as it can (walsender.c, WalSndDone).
+	// feedbackInterval is how often Feedback checks whether a status update is due. It also throttles replies to keepalives: during shutdown, the
+	// server requests a new reply as soon as it gets one (walsender.c, WalSndDone).
 	feedbackInterval = 100 * time.Millisecond
 	heartbeatMax     = 10 * time.Second
 	silenceDefault   = time.Minute
 )
 
-// ErrSilent is a server that no longer answers, behind a connection that looks whole.
+// ErrSilent means that the server no longer responds, although the connection still appears to be open.
 var ErrSilent = errors.New("the server is silent")
 
-// Run sends a status update when Confirmable has moved, when the server asks, and as a
-// heartbeat at least each third of wal_sender_timeout, until ctx is done. It fails with
-// ErrSilent when Receive waits in vain for longer than wal_sender_timeout although the
-// heartbeats ask for an answer, unless the server says that the walsender is busy: before Postgres 16
-// it answers nothing while it decodes a transaction that has no event, such as a REFRESH MATERIALIZED VIEW.
+// Run sends standby status updates until ctx is done. It sends one when Confirmable advances, when the server requests one, and as a heartbeat
+// at least three times per wal_sender_timeout. If Receive gets nothing for wal_sender_timeout although the heartbeats request a reply, Run fails
+// with ErrSilent, unless the walsender is busy. Before Postgres 16, a walsender does not reply while it decodes a transaction without events,
+// such as a REFRESH MATERIALIZED VIEW.
 func (f *Feedback) Run(ctx context.Context) error {
 	silence := cmp.Or(f.Stream.Server.SenderTimeout, silenceDefault)
 	heartbeat := min(silence/3, heartbeatMax)
-	// A server that does not read must not hold up the end.
+	// Once ctx is done, time out a blocked write, so that a server that does not read cannot delay the stop.
 	defer context.AfterFunc(ctx, func() { f.Stream.setWriteDeadline(time.Now().Add(time.Second)) })()
 	tick := time.NewTicker(feedbackInterval)
 	defer tick.Stop()
@@ -78,7 +76,7 @@ func (f *Feedback) Run(ctx context.Context) error {
 			if slot := f.Stream.slot.Load(); slot == nil || !slot.Busy || now.Sub(slot.at) > silence {
 				return fmt.Errorf("slot %q: nothing received for %s: %w", f.Stream.cfg.Slot, quiet.Round(time.Second), ErrSilent)
 			}
-			due = silence * 2 / 3 // a busy walsender reads nothing: its receive buffer takes about 1,500 updates
+			due = silence * 2 / 3 // send less often: a busy walsender reads nothing, and its receive buffer holds about 1,500 status updates
 		}
 		lsn := f.Confirmable()
 		if asked := f.Stream.asked.Swap(false); asked || lsn != sent || now.Sub(lastSent) >= due {
@@ -94,10 +92,10 @@ func (f *Feedback) Run(ctx context.Context) error {
 // Final sends the last status update, after Run has returned.
 func (f *Feedback) Final() error { return f.Stream.send(f.Confirmable(), true, time.Second) }
 
-// confirmation encodes two standby status updates as CopyData. The first confirms lsn: write, flush and apply are set and equal,
-// because a library that puts the write position for a flush position of zero confirms what is not safe. The second has no flush
-// position, which Postgres does not confirm, and which makes it take us for no synchronous standby (syncrep.c). With
-// synchronous_standby_names = '*' each COMMIT of the cluster would wait for Kafka otherwise, even with a real standby.
+// confirmation encodes two standby status updates as CopyData. The first confirms lsn, as write, flush and apply position. All three are equal,
+// because a library that replaces a zero flush position with the write position could otherwise confirm too much. The second has no flush position,
+// so it confirms nothing and stops Postgres from treating us as a synchronous standby (syncrep.c). Otherwise, with synchronous_standby_names = '*',
+// every COMMIT in the cluster would wait for Kafka, even with a real standby.
 func confirmation(lsn event.LSN, now time.Time, reply bool) []byte {
 	b := make([]byte, 0, 2*39)
 	b = appendUpdate(b, lsn, lsn, now, reply)

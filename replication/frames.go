@@ -9,31 +9,30 @@ import (
 	"time"
 )
 
-// frames splits what a server sends into the messages of the protocol. A body belongs to the
-// frames and is valid until the next call.
+// frames splits the byte stream from Postgres into protocol messages. A returned message body is valid only until the next call.
 //
-// pgconn reads through it until the stream begins, and never gets bytes behind the message
-// that it reads, so that none of the stream's stay in pgconn's own buffer.
+// Until streaming begins, pgconn also reads through frames. It never gets bytes past its current message, so no replication data
+// ends up in pgconn's own buffer.
 type frames struct {
 	r       io.Reader
-	keep    int // bytes of buf, but while a larger message is in it
+	keep    int // normal size of buf in bytes; buf grows temporarily for a larger message
 	buf     []byte
-	at, end int  // what is read and not taken
-	rest    int  // bytes of a message that is taken in parts
-	parts   bool // return CopyData larger than keep in parts
+	at, end int  // buf[at:end] was read from the connection but not yet consumed
+	rest    int  // remaining bytes of a message that is being consumed in parts
+	parts   bool // if set, CopyData messages larger than the read buffer are returned in parts
 
-	last    time.Time     // of the last Read
-	waiting atomic.Bool   // for the server
-	reads   atomic.Uint64 // that brought something
+	last    time.Time     // when data last arrived from the server
+	waiting atomic.Bool   // true while a read is waiting for the server
+	reads   atomic.Uint64 // number of reads that returned data
 }
 
 const (
 	frameHeader = 5
-	// ReadBuffer holds some hundreds of messages: what a Read costs no longer matters.
+	// ReadBuffer is the default size of the read buffer. It holds hundreds of messages, which makes the cost of each Read negligible.
 	ReadBuffer = 512 << 10
-	// frameMax is MaxAllocSize of Postgres, which builds each message in one piece of memory.
+	// frameMax is the maximum size of a protocol message. Postgres builds each message in one allocation, which MaxAllocSize limits.
 	frameMax = 1 << 30
-	// firstPart is the minimum size of a message's first part, so that it has the complete header of XLogData.
+	// firstPart is the minimum size of the first part of a split message, so that this part contains the whole XLogData header.
 	firstPart = 64
 )
 
@@ -41,8 +40,8 @@ func newFrames(r io.Reader, keep int) *frames {
 	return &frames{r: r, keep: keep, buf: make([]byte, keep)}
 }
 
-// next returns the next message. If parts is set, it returns a larger one in parts, and rest is not 0 until the last.
-// A Read that fails because of a deadline loses nothing.
+// next returns the next protocol message. If f.parts is set, CopyData larger than the buffer is returned in parts, and f.rest is nonzero until the
+// last part. No data is lost if a read times out.
 func (f *frames) next() (kind byte, body []byte, err error) {
 	for f.rest == 0 {
 		size, err := f.size()
@@ -70,7 +69,7 @@ func (f *frames) next() (kind byte, body []byte, err error) {
 	return 'd', b[:len(b):len(b)], nil
 }
 
-// Read gives pgconn the current message, or less.
+// Read implements io.Reader for pgconn. It never returns bytes past the end of the current protocol message.
 func (f *frames) Read(b []byte) (int, error) {
 	for {
 		if f.rest == 0 {
@@ -90,7 +89,7 @@ func (f *frames) Read(b []byte) (int, error) {
 	}
 }
 
-// more reports whether next returns without reading.
+// more reports whether f.next can return without reading from the connection.
 func (f *frames) more() bool {
 	if f.rest > 0 {
 		return false
@@ -99,7 +98,7 @@ func (f *frames) more() bool {
 	return err != nil || size > 0 && f.end-f.at >= size
 }
 
-// size returns the bytes of the message at hand, 0 while they are not known.
+// size returns the length in bytes of the next buffered message, or 0 if its header is still incomplete.
 func (f *frames) size() (int, error) {
 	b := f.buf[f.at:f.end]
 	if len(b) < frameHeader {
@@ -112,16 +111,16 @@ func (f *frames) size() (int, error) {
 	return int(size), nil
 }
 
-// fill reads more. A message of size bytes will have room.
+// fill reads from the connection once. If the buffer is full, fill first grows it towards size, the length of the current message.
 func (f *frames) fill(size int) error {
 	if f.at > 0 {
 		f.end = copy(f.buf, f.buf[f.at:f.end])
 		f.at = 0
 	}
 	switch {
-	case f.end == 0 && len(f.buf) > f.keep: // rare large messages must not fill memory for good
+	case f.end == 0 && len(f.buf) > f.keep: // shrink the buffer, so that a rare large message does not hold memory forever
 		f.buf = make([]byte, f.keep)
-	case f.end == len(f.buf): // doubled as it comes: a size alone is no reason to take a gigabyte
+	case f.end == len(f.buf): // double the buffer as data arrives, so that a length field alone cannot allocate a gigabyte
 		f.buf = append(make([]byte, 0, min(2*len(f.buf), max(size, f.keep))), f.buf...)
 		f.buf = f.buf[:cap(f.buf)]
 	}
@@ -140,7 +139,7 @@ func (f *frames) fill(size int) error {
 	return err
 }
 
-// MalformedError is a replication message that is neither WAL data nor a keepalive.
+// MalformedError reports a replication message that cannot be parsed, such as one that is neither WAL data nor a keepalive.
 type MalformedError struct{ Size int }
 
 func (e *MalformedError) Error() string {

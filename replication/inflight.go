@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/event"
 )
 
-// Inflight is the ordered acknowledgement window. Transactions enter it in the order of the stream, and their events are acknowledged in any
-// order. Flushed is the end of the longest prefix of transactions that are acknowledged completely. Inflight is pure: no I/O, no clock, no
-// goroutine. Postgres' own subscriber follows the same rule (src/backend/replication/logical/worker.c, get_flush_position).
+// Inflight tracks a window of unacknowledged events, and computes the LSN that may be confirmed to Postgres. Transactions enter in stream order, and
+// their events are acknowledged in any order. Flushed is the end of the longest prefix of fully acknowledged transactions. Inflight uses no I/O,
+// clock or goroutine. Postgres' own subscriber follows the same rule (src/backend/replication/logical/worker.c, get_flush_position).
 //
 // For each transaction call Begin, then Add before each event is published, then Commit. Add returns a function: call it when the event is
 // acknowledged. Between transactions, call Keepalive for each keepalive. Flushed may be confirmed to Postgres at any time.
@@ -34,44 +34,44 @@ import (
 // Oldest, Progress and the functions that Add returns.
 type Inflight struct {
 	hooks     Hooks
-	chunkSize int          // chunkEvents, fewer in tests
+	chunkSize int          // maximum number of events per chunk: chunkEvents, or fewer in tests
 	pending   atomic.Int64 // events added and not acknowledged
 
-	// These belong to the goroutine that adds events.
+	// Only the goroutine that adds events uses the following fields.
 	open   bool
-	txn    Transaction // the open one
-	chunk  *chunk      // takes the next event; nil: the next event begins a chunk
-	before *chunk      // the chunk before it, for Withdraw
+	txn    Transaction // the open transaction
+	chunk  *chunk      // the chunk that the next event joins; nil if that event starts a new chunk
+	before *chunk      // the chunk before the current one; Withdraw restores its progress
 
 	mu sync.Mutex // guards the following
-	// acked is the last chunk that is acknowledged together with all before it, so acked.after is the Progress. The window is the linked list
-	// of the chunks after acked, up to tail. It is empty if acked is tail.
+	// acked is the last chunk of events in the fully acknowledged prefix, so acked.after is the current Progress. The chunks still in flight form a
+	// linked list from acked.next to tail. That list is empty if acked == tail.
 	acked, tail *chunk
 	free        *chunk        // a list of chunks for reuse
 	quota       int           // how many chunks may still be allocated
 	room        chan struct{} // tells a waiting Add that a chunk is free
 }
 
-// Progress says how far the stream is acknowledged: all events before Flushed. If Commit is not 0, the transaction that commits there is
-// acknowledged in part: its events before Index.
+// Progress says how far the sink has acknowledged the stream. All events before Flushed are acknowledged. If Commit is not 0, the transaction with
+// that commit LSN is partly acknowledged, up to but excluding the event at Index.
 type Progress struct {
 	Flushed, Commit event.LSN
-	Index           uint64 // see event.Position
+	Index           uint64 // index of an event within its transaction, as in event.Position
 	// Last is the last transaction with an acknowledged event, the zero Transaction if there is none.
 	Last Transaction
 }
 
 // Transaction identifies a transaction. LSNs alone do not: a restored copy of the server may have other transactions at the same LSNs.
 type Transaction struct {
-	Commit event.LSN // the start of its commit record
-	Time   int64     // of its commit by the server's clock, in microseconds of Unix time
+	Commit event.LSN // the start of the transaction's commit record in the WAL
+	Time   int64     // commit time by the server's clock, in Unix microseconds
 }
 
-// AnyTransaction stands for an unknown Progress.Last. With it, Covers compares only LSNs.
+// AnyTransaction is the value of Progress.Last when the last acknowledged transaction is unknown. Progress.Covers then ignores Last.
 var AnyTransaction = Transaction{Commit: math.MaxUint64}
 
-// Covers reports whether an event is acknowledged: the one with this index in the transaction that commits at commit. It returns false for an
-// event between Last and Flushed, because none was received there before. It is from another server, or its table was not configured then.
+// Covers reports whether the event with the given commit LSN and index is already acknowledged. It returns false between p.Last and p.Flushed, where
+// no event was originally received. An event in that range comes from another server, or from a table that was configured later.
 func (p Progress) Covers(commit event.LSN, index uint64) bool {
 	if commit == p.Commit {
 		return index < p.Index
@@ -83,28 +83,28 @@ func (p Progress) Covers(commit event.LSN, index uint64) bool {
 type Hooks struct {
 	// Failed is called with the error of each event that failed.
 	Failed func(error)
-	// Finished, if not nil, is called when a transaction with events leaves the window, with its commit time by the server's clock.
+	// Finished, if not nil, is called once a transaction with events and all earlier ones are acknowledged. It receives the server's commit time.
 	Finished func(commit time.Time)
 }
 
-// chunk is a number of consecutive events of one transaction, so that Progress can report a position inside of a large transaction.
+// chunk is a run of consecutive events of one transaction. Chunks let Progress report a position inside a large transaction.
 type chunk struct {
-	done func(error) // acknowledges one event. Chunks are reused, and each keeps its function, so Add does not allocate
-	// unfinished is the number of events that are not acknowledged, plus one until EndChunk. At zero the chunk is complete and acknowledged.
+	done func(error) // acknowledges one event; the closure is reused with the chunk, so that Add does not allocate
+	// unfinished counts the chunk's unacknowledged events, plus one while events can still be added. Zero means complete and fully acknowledged.
 	unfinished atomic.Int64
 	events     int
-	since      int64    // when its transaction was committed, in microseconds of Unix time; guarded by mu
-	after      Progress // once the chunk has left the window; includes the transactions without events that follow it
-	next       *chunk   // in the window or in free; guarded by mu
+	since      int64    // commit time of the chunk's transaction, in Unix microseconds; guarded by mu
+	after      Progress // the progress once all chunks up to this one are acknowledged; includes following transactions without events
+	next       *chunk   // next chunk in the in-flight list or the free list; guarded by mu
 }
 
 // chunkEvents is the maximum number of events in a chunk. Smaller chunks would cost more CPU, larger ones would make Progress less precise.
 const chunkEvents = 512
 
-// NewInflight returns an empty window for a stream that starts at start. The window holds at most maxChunks. Without this limit, any number of
-// acknowledged chunks could wait for one stuck event, because the sink limits only unacknowledged events.
+// NewInflight returns an empty Inflight for a stream that begins at start. It tracks at most maxChunks chunks of events. The sink limits only
+// unacknowledged events, so acknowledged chunks could otherwise pile up without bound after one stuck event.
 func NewInflight(start event.LSN, maxChunks int, hooks Hooks) *Inflight {
-	first := &chunk{after: Progress{Flushed: start}} // without events
+	first := &chunk{after: Progress{Flushed: start}} // a sentinel chunk without events
 	return &Inflight{hooks: hooks, chunkSize: chunkEvents, acked: first, tail: first, quota: maxChunks, room: make(chan struct{}, 1)}
 }
 
@@ -114,8 +114,7 @@ func (f *Inflight) Flushed() event.LSN { return f.Progress().Flushed }
 // Pending returns the number of events that are not acknowledged yet.
 func (f *Inflight) Pending() int64 { return f.pending.Load() }
 
-// Oldest returns when the oldest transaction in the window was committed by the server's clock, in microseconds of Unix time. It is 0 if the
-// window is empty.
+// Oldest returns the commit time of the oldest transaction in flight, in Unix microseconds by the server's clock, or 0 if there is none.
 func (f *Inflight) Oldest() int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,7 +124,7 @@ func (f *Inflight) Oldest() int64 {
 	return f.acked.next.since
 }
 
-// Progress returns how far the stream is acknowledged without a gap.
+// Progress returns the point in the stream up to which every event is acknowledged.
 func (f *Inflight) Progress() Progress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,7 +137,7 @@ func (f *Inflight) Submitted() Progress { return f.tail.after }
 // InTransaction reports whether a transaction has begun and not committed.
 func (f *Inflight) InTransaction() bool { return f.open }
 
-// Begin opens the next transaction. commit is the start of its commit record, at its commit time by the server's clock.
+// Begin opens the next transaction, given the LSN at which its commit record starts and its commit time by the server's clock.
 func (f *Inflight) Begin(commit event.LSN, at time.Time) {
 	if f.open {
 		panic("replication: Begin inside of a transaction")
@@ -146,9 +145,9 @@ func (f *Inflight) Begin(commit event.LSN, at time.Time) {
 	f.open, f.txn = true, Transaction{commit, at.UnixMicro()}
 }
 
-// Add adds an event to the open transaction, before it is published. index is its index in the transaction. Call done exactly once, from any
-// goroutine: with nil when the event is acknowledged, or with the error if it never will be. Add waits while the window is full, and fails only
-// with the cause of ctx.
+// Add registers an event of the open transaction before it is published; index is its index in that transaction. Call the done callback exactly once,
+// from any goroutine: with nil when the event is acknowledged, or with an error if it failed. Add blocks while too many chunks of events are in
+// flight. Its only error is context.Cause(ctx).
 func (f *Inflight) Add(ctx context.Context, index uint64) (done func(error), err error) {
 	if !f.open {
 		panic("replication: Add without a transaction")
@@ -166,17 +165,17 @@ func (f *Inflight) Add(ctx context.Context, index uint64) (done func(error), err
 	return c.done, nil
 }
 
-// Withdraw reverts the last Add, because its event was not published. index is that event's. The done of that Add must not be called.
+// Withdraw undoes the last Add, for an event that was not published. Pass the same index, and do not call the done callback that Add returned.
 func (f *Inflight) Withdraw(index uint64) {
 	f.chunk.after.Index = index
 	if f.chunk.events--; f.chunk.events == 0 {
 		f.chunk.after = f.before.after
 	}
-	f.chunk.unfinished.Add(-1) // not to zero, because the chunk has not ended
+	f.chunk.unfinished.Add(-1) // cannot reach zero: a chunk that is still open holds one extra count
 	f.pending.Add(-1)
 }
 
-// beginChunk appends a chunk to the window.
+// beginChunk ends the current chunk of events and starts a new one. If the maximum number of chunks is in flight, it waits for a free one.
 func (f *Inflight) beginChunk(ctx context.Context) error {
 	f.EndChunk()
 	f.mu.Lock()
@@ -198,10 +197,10 @@ func (f *Inflight) beginChunk(ctx context.Context) error {
 	}
 	c := f.free
 	f.free = c.next
-	if c.done == nil { // it is new
+	if c.done == nil { // a reused chunk already has its callback
 		c.done = func(err error) { f.done(c, err) }
 	}
-	c.events, c.since, c.after.Flushed, c.next = 0, f.txn.Time, f.tail.after.Flushed, nil // Add sets the rest of after
+	c.events, c.since, c.after.Flushed, c.next = 0, f.txn.Time, f.tail.after.Flushed, nil // Add sets the other fields of c.after
 	c.unfinished.Store(1)
 	f.before, f.tail.next, f.tail, f.chunk = f.tail, c, c, c
 	return nil
@@ -210,13 +209,13 @@ func (f *Inflight) beginChunk(ctx context.Context) error {
 func (f *Inflight) done(c *chunk, err error) {
 	if err != nil {
 		f.hooks.Failed(err)
-		return // the chunk stays unfinished
+		return // the failed event stays unacknowledged, so no later LSN is confirmed
 	}
 	f.pending.Add(-1)
 	f.release(c)
 }
 
-// EndChunk ends the current chunk early, so that Progress can include its events before the transaction commits.
+// EndChunk closes the current chunk of events, so that Progress can cover them before the transaction's COMMIT is received.
 func (f *Inflight) EndChunk() {
 	if c := f.chunk; c != nil {
 		f.chunk = nil
@@ -224,13 +223,13 @@ func (f *Inflight) EndChunk() {
 	}
 }
 
-// Commit closes the open transaction. end is the end LSN of its commit record. It fails if end is not higher than everything committed or
-// confirmed before.
+// Commit closes the open transaction; end is the end LSN of its commit record. Commit fails unless end is after every LSN that was
+// committed or confirmed earlier.
 func (f *Inflight) Commit(end event.LSN) error {
 	if !f.open {
 		panic("replication: Commit without a transaction")
 	}
-	after := &f.tail.after // a transaction without events gets no chunk: the one before it takes its end LSN
+	after := &f.tail.after // a transaction without events has no chunk, so its end LSN is stored in the previous chunk
 	if end <= after.Flushed {
 		return fmt.Errorf("commit end LSN %s is not after %s: the server repeats or reorders transactions", end, after.Flushed)
 	}
@@ -242,7 +241,7 @@ func (f *Inflight) Commit(end event.LSN) error {
 	return nil
 }
 
-// Keepalive handles a keepalive: the server has sent everything before walEnd.
+// Keepalive advances the confirmable LSN to a keepalive's walEnd, if no transaction is open or in flight. The server has sent everything before it.
 func (f *Inflight) Keepalive(walEnd event.LSN) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -251,17 +250,17 @@ func (f *Inflight) Keepalive(walEnd event.LSN) {
 	}
 }
 
-// release counts one event of a chunk as acknowledged, or the chunk as ended.
+// release decrements c.unfinished, when an event is acknowledged or the chunk is closed. At zero, it tries to advance the Progress.
 func (f *Inflight) release(c *chunk) {
 	switch n := c.unfinished.Add(-1); {
 	case n == 0:
 		f.advance()
 	case n < 0:
-		panic("replication: more events done than added") // a wrong LSN may be confirmed next
+		panic("replication: more events done than added") // continuing could confirm a wrong LSN
 	}
 }
 
-// advance removes the acknowledged chunks at the head of the window.
+// advance moves the fully acknowledged chunks at the head of the in-flight list to the free list.
 func (f *Inflight) advance() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -271,7 +270,7 @@ func (f *Inflight) advance() {
 		if f.quota == 0 {
 			select {
 			case f.room <- struct{}{}:
-			default: // a signal is pending
+			default: // a wake-up for Add is already pending
 			}
 		}
 		if f.hooks.Finished != nil && c.events > 0 && c.after.Commit == 0 {

@@ -18,11 +18,11 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// Message is one message of the walsender. The Stream reuses it, with its Data, in the next Receive.
+// Message is one message from the walsender. It and its Data are valid only until the next Stream.Receive.
 type Message struct {
-	// Data is a message of the output plugin, nil in a keepalive.
+	// Data is a pgoutput message, or nil in a keepalive.
 	Data []byte
-	// WALEnd is set in a keepalive: the end of the last record that the server has decoded.
+	// WALEnd is the end of the last WAL record that the server has decoded. It is set only in a keepalive.
 	WALEnd event.LSN
 	// At is when the message was read from the network. Messages that arrived together have the same time, which saves clock readings.
 	At time.Time
@@ -31,17 +31,18 @@ type Message struct {
 // Keepalive reports whether the message carries no data.
 func (m *Message) Keepalive() bool { return m.Data == nil }
 
-// OnLargeMessage makes Receive pass each message that is larger than the read buffer to f, part by part. So a large message needs no memory of
-// its size. rest is the number of bytes still to come. Message.Data is what f returns for the last part, which must not be empty.
+// OnLargeMessage makes Receive pass messages larger than the read buffer to f in parts, so that they need not fit in memory. The rest argument is the
+// number of bytes still to come. The result of f for the last part becomes Message.Data, and must not be empty.
 func (s *Stream) OnLargeMessage(f func(part []byte, rest int) []byte) {
 	s.onLarge, s.frames.parts = f, true
 }
 
-// Receive returns the next message. It fails with ErrInterrupted after Interrupt, ErrStreamEnded at a regular end, ErrPaused, a *hint.Error if
-// the server reports that it skips the publication, and otherwise with the error of the server or the network.
+// Receive returns the next message. It fails with ErrInterrupted after Interrupt, ErrStreamEnded at a normal end, and ErrPaused if this
+// process stalled beyond wal_sender_timeout. If the server reports skipping the publication, the error is a *hint.Error. Other errors come
+// from the server or the network.
 func (s *Stream) Receive() (*Message, error) {
 	for {
-		first := s.frames.rest == 0 // what comes is not a further part of a message
+		first := s.frames.rest == 0 // true if a new message starts, false if a split message continues
 		kind, body, err := s.frames.next()
 		switch {
 		case err == nil && s.lapsed(s.frames.last):
@@ -66,7 +67,7 @@ func (s *Stream) Receive() (*Message, error) {
 // More reports whether the next Receive returns without a read from the network.
 func (s *Stream) More() bool { return s.frames.more() }
 
-// part passes a part of a large message to the function of OnLargeMessage. The first part begins with the message's header.
+// part passes one part of a large message to the OnLargeMessage callback. It strips the XLogData header from the first part.
 func (s *Stream) part(b []byte, first bool) error {
 	if first {
 		m, err := s.parse(b)
@@ -79,9 +80,9 @@ func (s *Stream) part(b []byte, first bool) error {
 	return nil
 }
 
-// parse reads the two messages that a walsender sends (Postgres documentation, "Streaming Replication Protocol").
+// parse decodes an XLogData or keepalive message (Postgres documentation, "Streaming Replication Protocol").
 func (s *Stream) parse(b []byte) (*Message, error) {
-	const xLogData, keepalive = 25, 18 // bytes of their headers
+	const xLogData, keepalive = 25, 18 // header sizes in bytes
 	switch {
 	case len(b) > xLogData && b[0] == pglogrepl.XLogDataByteID:
 		s.message = Message{Data: b[xLogData:], At: s.frames.last}
@@ -97,7 +98,7 @@ func (s *Stream) parse(b []byte) (*Message, error) {
 	return &s.message, nil
 }
 
-// control handles the messages that carry no data.
+// control handles protocol messages other than CopyData, such as errors, notices and the end of the stream.
 func (s *Stream) control(kind byte, body []byte) error {
 	switch kind {
 	case 'E', 'N': // ErrorResponse and NoticeResponse have the same format
@@ -108,8 +109,8 @@ func (s *Stream) control(kind byte, body []byte) error {
 		if kind == 'E' {
 			return s.serverError(pgconn.ErrorResponseToPgError(&m))
 		}
-		// Postgres 18 warns that it skips the publication, and with it every event of that period (pgoutput.c, LoadPublications). The source file
-		// tells this from other warnings with the same SQLSTATE; texts are translated.
+		// Postgres 18 only warns when it skips a missing publication, although events are lost (pgoutput.c, LoadPublications). Other warnings share
+		// the SQLSTATE and the message may be localized, so match on the source file too.
 		if m.Code == "55000" && m.File == "pgoutput.c" {
 			return hint.Errorf(OlderThanPublication, "the server skips the publication, because it did not exist when this WAL was written")
 		}
@@ -128,9 +129,8 @@ const pgEpoch = 946684800 * 1_000_000
 // SetCommitTime tells the stream when the current transaction was committed, by the server's clock.
 func (s *Stream) SetCommitTime(commit time.Time) { s.commit = commit.UnixMicro() - pgEpoch }
 
-// MaxReadDelay returns how long the next read may wait, so that more data arrives with it. It is 0 if we are caught up. During a backlog it
-// is an eighth of the lag, so events arrive at most an eighth later. The lag is the time from the commit to when the server sent it, both
-// by the server's clock.
+// MaxReadDelay returns how long the next read may be delayed to let more data accumulate. It is 0 when we are caught up. During a backlog it is an
+// eighth of the lag, which bounds the added latency. The lag is the time from a transaction's commit until the server sent it, by the server's clock.
 func (s *Stream) MaxReadDelay() time.Duration {
 	const backlog = 10 * time.Millisecond
 	if lag := time.Duration(s.sent-s.commit) * time.Microsecond; lag >= backlog {
@@ -141,7 +141,7 @@ func (s *Stream) MaxReadDelay() time.Duration {
 
 // ServerError is an ERROR that ended the stream. Everything that was received before it is valid, and the slot is free.
 type ServerError struct {
-	Change event.LSN // that the server could not send, as its log has it; 0: it does not say
+	Change event.LSN // LSN of the change that the server could not send, as in the server log; 0 if unknown
 	Err    *pgconn.PgError
 }
 
@@ -154,7 +154,7 @@ func (e *ServerError) Error() string {
 
 func (e *ServerError) Unwrap() error { return e.Err }
 
-// serverError returns the error of a message from the server. A FATAL one ends the connection too.
+// serverError redacts a Postgres error, and wraps it in a *ServerError if its severity is ERROR. A FATAL error also ends the connection.
 func (s *Stream) serverError(err *pgconn.PgError) error {
 	if err.SeverityUnlocalized != "ERROR" {
 		return Redact(err)
@@ -164,25 +164,25 @@ func (s *Stream) serverError(err *pgconn.PgError) error {
 
 var lsnPattern = regexp.MustCompile(`\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b`)
 
-// failedChange finds the LSN of a change in an error's context (logical.c, output_plugin_error_callback). The text is translated,
-// but the slot's name is not; other lines may quote data.
+// failedChange extracts the LSN of the failed change from a Postgres error's CONTEXT (logical.c, output_plugin_error_callback). It finds the right
+// line by the slot name, because the wording may be localized and other lines may quote user data.
 func failedChange(where, slot string) event.LSN {
 	for line := range strings.Lines(where) {
 		if strings.Contains(line, slot) && strings.Contains(line, "pgoutput") {
-			lsn, _ := event.ParseLSN(lsnPattern.FindString(line)) // 0 without one
+			lsn, _ := event.ParseLSN(lsnPattern.FindString(line)) // 0 if the line contains no LSN
 			return lsn
 		}
 	}
 	return 0
 }
 
-// CannotSend reports whether the server failed because of the data that it has to send, so that it will fail again: a character that
-// does not exist in UTF-8, a value that is too large, or damaged data.
+// CannotSend reports whether the server failed because of the data it has to send, in which case a retry fails too. The causes are a character
+// without a UTF-8 equivalent, an oversized value, or corrupt data.
 func CannotSend(err error) bool {
 	return slices.ContainsFunc([]string{"22", "54", "XX"}, func(class string) bool { return strings.HasPrefix(sqlState(err), class) })
 }
 
-// Redact takes out texts that may quote data: those of SQLSTATE class 22, data exceptions.
+// Redact removes message, detail and context from a data exception (SQLSTATE class 22), because they may quote user data.
 func Redact(err *pgconn.PgError) *pgconn.PgError {
 	if strings.HasPrefix(err.Code, "22") {
 		err.Message, err.Detail, err.Where = "data exception, its text is withheld because it may quote data", "", ""

@@ -6,33 +6,32 @@ import (
 	"time"
 )
 
-// paced is a connection that waits before each read during a backlog. Then it reads seldom and much, which makes Postgres send faster
-// (docs/adr/0010).
+// paced is a connection that pauses before each read during a backlog. Fewer, larger reads make Postgres send faster (docs/adr/0010).
 //
-// A walsender sends each message by itself (TCP_NODELAY). That costs its kernel and ours more than decoding costs Postgres. Only if the
-// receiver's window is full does the kernel join the messages in the send queue. So a reader that is faster than the walsender slows it down.
+// A walsender sends each message in its own TCP segment (TCP_NODELAY). That costs the two kernels more than decoding costs Postgres. The kernel
+// coalesces queued messages only while the receiver's window is full. So a reader that is faster than the walsender slows it down.
 //
-// The number of bytes per segment shows whether messages were joined. If they are fewer than joined, the pause before a Read grows, otherwise it
-// shrinks. The time that the bridge needs to process what it has read has the same effect as a pause.
+// The average segment size shows whether messages were coalesced. If segments are small, the pause before a Read grows; otherwise it shrinks. Time
+// spent processing the data has the same effect as a pause.
 type paced struct {
 	net.Conn
-	in        *bufio.Reader // for small reads, because TLS reads a few bytes at a time; large ones bypass its buffer
+	in        *bufio.Reader // buffers small reads, because TLS reads a few bytes at a time; large reads bypass the buffer
 	maxDelay  func() time.Duration
 	received  func() (bytes, segments uint64)
-	fixBuffer func(fixed bool) // nil if the size of the receive buffer is never fixed
+	fixBuffer func(fixed bool) // locks or unlocks the size of the socket's receive buffer; nil if the size is never locked
 	pause     time.Duration
 
-	bytes, segments uint64 // received up to the last Read
+	bytes, segments uint64 // TCP totals received as of the last paced Read
 
-	stalled bool // nobody reads, so the size of the receive buffer is free
-	changed int  // consecutive calls of reading that contradict stalled
+	stalled bool // reading has stopped, so the kernel may resize the receive buffer
+	changed int  // number of consecutive activity samples that disagree with the stalled field
 }
 
-// If stallAfter calls of reading in a row say that nobody reads, the stream has stalled. After readAgain calls that say the opposite it has
-// resumed, and what has piled up was read.
+// The connection counts as stalled after stallAfter consecutive samples without read activity. It counts as resumed after readAgain consecutive
+// samples with activity; by then the queued data has been read.
 const stallAfter, readAgain = 2, 10
 
-// reading is called ten times a second with whether the bridge reads from the connection.
+// reading records whether the connection is being read, and unlocks the receive buffer's size during a stall. It is called ten times a second.
 func (c *paced) reading(reads bool) {
 	limit := stallAfter
 	if c.stalled {
@@ -47,21 +46,21 @@ func (c *paced) reading(reads bool) {
 	}
 }
 
-// ReceiveBuffer is the SO_RCVBUF of a stream from a server that is near, in bytes. It is small, so that it is full most of the time. Every
-// Linux grants it, because it is the usual net.core.rmem_max.
+// ReceiveBuffer is the SO_RCVBUF, in bytes, of a low-latency replication connection. It is small, so that it is usually full and the sender coalesces
+// messages. Every Linux grants this size, because it is the usual net.core.rmem_max.
 const ReceiveBuffer = 208 << 10
 
 const (
-	// joined is far from both cases. A message of one row has about 300 bytes. Joined segments have tens of thousands of bytes on one
-	// machine, and at least eight thousand elsewhere, by offload.
+	// joined is the average TCP segment size from which messages count as coalesced. A single-row message has about 300 bytes. Coalesced segments
+	// have tens of thousands of bytes on loopback, and at least eight thousand over a network, thanks to offloading.
 	joined    = 4 << 10
 	pauseMax  = 20 * time.Millisecond
 	pauseStep = 100 * time.Microsecond
 )
 
-// PaceReads makes a connection pace its reads. It returns conn itself if the kernel does not count segments, or for a Unix socket, which does not
-// join messages. buffer is the size of the reader's buffer in bytes. maxDelay returns how long the next read may wait, and is called by the goroutine
-// that reads.
+// PaceReads wraps conn to pause before reads, so that the sender coalesces messages. It returns conn unchanged if the kernel does not count segments,
+// or for a Unix socket, which does not coalesce. buffer is the size of the caller's read buffer in bytes. maxDelay returns how long the next read may
+// be delayed, and runs on the reading goroutine.
 func PaceReads(conn net.Conn, buffer int, maxDelay func() time.Duration) net.Conn {
 	received, fixBuffer := tcpReceived(conn)
 	if received == nil {
@@ -75,7 +74,7 @@ func PaceReads(conn net.Conn, buffer int, maxDelay func() time.Duration) net.Con
 // Read implements net.Conn.
 func (c *paced) Read(b []byte) (int, error) { return c.in.Read(b) }
 
-// pacedReader reads from the connection below a paced, after the pause.
+// pacedReader is the unbuffered side of a paced connection: it pauses, and then reads from the underlying net.Conn.
 type pacedReader paced
 
 func (c *pacedReader) Read(b []byte) (int, error) {
@@ -89,8 +88,8 @@ func (c *pacedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// adapt lengthens the pause by a quarter or shortens it by a thirty-second, because a pause that is too short costs much more than one that
-// is too long.
+// adapt adjusts the pause before reads: up by 1/4 if the received TCP segments were small, otherwise down by 1/32. A pause that is too short costs
+// much more than one that is too long.
 func (c *pacedReader) adapt() {
 	bytes, segments := c.received()
 	if n := segments - c.segments; n > 0 {

@@ -13,10 +13,10 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// Nothing in this file opens a table, as pg_publication_tables and pg_partition_tree do: a lock on a table, any table for a
-// publication FOR ALL TABLES, would make us wait. The catalog answers for thousands of tables in some milliseconds.
+// The queries in this file avoid pg_publication_tables and pg_partition_tree, which open tables and so wait for table locks. With FOR ALL TABLES, a
+// lock on any table would block us. Reading the catalog directly takes a few milliseconds for thousands of tables.
 
-// Table is a published table that the bridge reads, with the columns it needs.
+// Table is a published table that walferry reads, with the columns that walferry needs.
 type Table struct {
 	Schema, Name string
 	Columns      []string
@@ -24,15 +24,14 @@ type Table struct {
 
 func (t Table) String() string { return pgx.Identifier{t.Schema, t.Name}.Sanitize() }
 
-// Publication is what the server says of a publication that is as it must be.
+// Publication describes a Postgres publication that has been checked against the configured tables.
 type Publication struct {
-	OIDs       []uint32 // of the tables, in their order: rows written before a table was renamed carry its OID
+	OIDs       []uint32 // OIDs of the configured tables, in order; they identify rows that were written before a table was renamed
 	Membership Membership
 }
 
-// Membership tells two states of a publication apart, also when it was changed and changed
-// back: by the OIDs and the xmin of its rows in the catalog. Its keys are publicationKey,
-// replicatedKey unless Config.LocalOnly is set, and the tables.
+// Membership is a fingerprint of a publication, made from the OIDs and xmin of its catalog rows. It reveals even a change that was later reverted.
+// Its keys are the table names, publicationKey, and replicatedKey unless Config.LocalOnly is set.
 type Membership map[string]string
 
 const (
@@ -40,8 +39,8 @@ const (
 	replicatedKey  = "replicated"
 )
 
-// Changed says what differs in now, "" if nothing does. A table that is in only one of them was
-// taken into the configuration, or out of it.
+// Changed describes how the publication changed between m and now, or returns "" if it did not. It ignores a table that only one of them has, because
+// that reflects a change in walferry's configuration.
 func (m Membership) Changed(now Membership) string {
 	if row, ok := now[publicationKey]; ok && row != m[publicationKey] {
 		return "the publication was recreated or altered"
@@ -54,8 +53,7 @@ func (m Membership) Changed(now Membership) string {
 	return ""
 }
 
-// CheckPublication makes sure that every insert into every table, with all columns
-// asked for, is published under the table's own name.
+// CheckPublication verifies that every insert into the given tables is published, with all required columns and under the table's own name.
 func CheckPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*Publication, error) {
 	p, problems, err := InspectPublication(ctx, conn, name, tables)
 	if err == nil && len(problems) > 0 {
@@ -67,8 +65,8 @@ func CheckPublication(ctx context.Context, conn *pgx.Conn, name string, tables [
 	return p, CheckStorage(ctx, conn, tables)
 }
 
-// InspectPublication returns the errors of CheckPublication, one for each table, except for those of CheckStorage. If there are any, the
-// Publication lacks those tables. err says why there is no Publication.
+// InspectPublication is like CheckPublication, but returns all problems, at most one per table, and does not run CheckStorage. Tables with a problem
+// are omitted from p. If the publication is missing or cannot be read, err is set.
 func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (p *Publication, problems []error, err error) {
 	pub, err := readPublication(ctx, conn, name, tables)
 	if err != nil {
@@ -90,7 +88,7 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 	return p, problems, nil
 }
 
-// Unpublished returns those of the tables that a publication does not name.
+// Unpublished returns the given tables that the publication does not include, or includes only through their schema.
 func Unpublished(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (missing []Table, err error) {
 	pub, err := readPublication(ctx, conn, name, tables)
 	if err != nil {
@@ -107,25 +105,25 @@ func Unpublished(ctx context.Context, conn *pgx.Conn, name string, tables []Tabl
 // publication is a row of pg_publication.
 type publication struct {
 	name             string
-	row              string // what Membership has of it
+	row              string // "oid/xmin" of the pg_publication row, used to detect changes
 	inserts, viaRoot bool
-	version          int         // of the server
-	tables           []cataloged // those that were asked for
+	version          int         // server_version_num
+	tables           []cataloged // catalog data of the requested tables
 }
 
 // cataloged is what the catalog says about a Table and how it is published.
 type cataloged struct {
-	oid               uint32 // 0: it does not exist
+	oid               uint32 // 0 if the table does not exist
 	kind, persistence string
 	columns           []string
-	unsent            map[string]string // columns that are not published: attgenerated, "" for an ordinary one
-	rows              *string           // what Membership has of it; nil: the publication does not name it
-	filtered          bool              // it has a row filter
-	bySchema          bool              // the publication has its schema, or that of a table above it
-	underRoot         bool              // its rows are published under the name of a table above it
+	unsent            map[string]string // maps each unpublished column to its attgenerated, which is "" for an ordinary column
+	rows              *string           // fingerprint of the table's pg_publication_rel rows; nil if the publication does not list the table
+	filtered          bool              // the publication has a row filter for the table
+	bySchema          bool              // the publication includes the schema of the table or of a partition ancestor
+	underRoot         bool              // the table's rows are published under the name of a partition ancestor
 }
 
-// tablesSQL reads a table for each of the names, in their order. A partition is published also if a table above it is.
+// tablesSQL returns one row per given table, in order, that says how it is published. A partition also counts as published if an ancestor is.
 const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pubgencols' as generated from pg_catalog.pg_publication p where pubname = $1),
 	w as (select n, c.oid, relkind, relpersistence, to_jsonb(r) as r
 		from unnest($2::name[], $3::name[]) with ordinality as w(schema, name, n) cross join p
@@ -147,7 +145,7 @@ const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pub
 		coalesce(rows, case when puballtables then w.oid::text end), r->>'prqual' is not null, coalesce(by_schema, false), coalesce(under, false)
 	from w cross join p left join columns using (n) left join above using (n) order by n`
 
-// readPublication also reads what there is of the tables, in their order.
+// readPublication reads a publication and the given tables from the catalog. It keeps the order of the tables.
 func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*publication, error) {
 	p := &publication{name: name}
 	err := conn.QueryRow(ctx, `/* walferry:publication */ select concat_ws('/', oid, xmin), pubinsert, pubviaroot,
@@ -155,17 +153,17 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 		Scan(&p.row, &p.inserts, &p.viaRoot, &p.version)
 	if err == nil && len(tables) > 0 {
 		sql := tablesSQL
-		if p.version < 150000 { // it cannot publish schemas, and has no such catalog
+		if p.version < 150000 { // Postgres 14 cannot publish schemas, and has no pg_publication_namespace
 			sql = strings.Replace(sql, "with p as", "with pg_publication_namespace(pnnspid, pnpubid) as (select 0::oid, 0::oid where false), p as", 1)
 		}
 		schemas, names := split(tables)
-		rows, _ := conn.Query(ctx, sql, name, schemas, names) // rows have the error
+		rows, _ := conn.Query(ctx, sql, name, schemas, names) // CollectRows returns any query error
 		p.tables, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t cataloged, err error) {
 			return t, row.Scan(&t.oid, &t.kind, &t.persistence, &t.columns, &t.unsent, &t.rows, &t.filtered, &t.bySchema, &t.underRoot)
 		})
 	}
 	switch {
-	case errors.Is(err, pgx.ErrNoRows), err == nil && len(p.tables) != len(tables): // or it was dropped in between
+	case errors.Is(err, pgx.ErrNoRows), err == nil && len(p.tables) != len(tables): // the publication is missing, or was dropped between the queries
 		return nil, hint.Errorf("`walferry init` creates it. "+OlderThanPublication, "publication %q does not exist", name)
 	case err != nil:
 		return nil, fmt.Errorf("read publication %q and its tables: %w", name, err)
@@ -176,7 +174,7 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 // OlderThanPublication is the hint for a slot that cannot decode WAL from before its publication existed.
 const OlderThanPublication = "A slot that is older than its publication cannot be used: drop it with pg_drop_replication_slot. Then `walferry recover` publishes the rows of the outbox tables and creates a new slot"
 
-// split returns the names of tables as arrays for unnest.
+// split returns the schemas and names of the tables as parallel slices, for SQL's unnest.
 func split(tables []Table) (schemas, names []string) {
 	for _, t := range tables {
 		schemas, names = append(schemas, t.Schema), append(names, t.Name)
@@ -200,7 +198,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 	case c.underRoot:
 		return hint.Errorf("name the partitioned table in outbox.table, instead of its partition",
 			"publication %q publishes the rows of %s under the name of the table that it is a partition of", p.name, t)
-	case c.rows == nil && c.bySchema: // that it was published all the time could not be told
+	case c.rows == nil && c.bySchema: // if a table is published only through its schema, we cannot verify that it always was
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s;", name, t), "publication %q contains table %s only by its schema", p.name, t)
 	case c.rows == nil:
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s; -- rows inserted before are not published by it", name, t),
@@ -228,15 +226,15 @@ func (c *cataloged) check(p *publication, t Table) error {
 	return nil
 }
 
-// publishAll returns the SQL that takes a row filter and a column list off a table.
+// publishAll returns the SQL that removes a table's row filter and column list from a publication.
 func publishAll(publication string, t Table) string {
 	return fmt.Sprintf("BEGIN; ALTER PUBLICATION %[1]s DROP TABLE %[2]s; ALTER PUBLICATION %[1]s ADD TABLE %[2]s; COMMIT;", publication, t)
 }
 
-// storageSQL finds tables that store rows of one of the named tables although the WAL does not have them under that one's name: a table
-// that inherits from it, or a partition. One level of inheritance is enough: a table between two others is found itself, or is named.
-// Temporary tables are visible to their own session only. There is no recursion here: Postgres overestimates its cost so far that it
-// would compile the query (jit) each time.
+// storageSQL finds child tables whose rows do not appear in the WAL as rows of the given parents. These are inheritance children, and foreign or
+// unlogged partitions. One level of inheritance is enough, because an intermediate table is either reported itself or among the given tables.
+// Temporary tables are ignored, since only their own session sees them. The query avoids recursion, whose cost Postgres overestimates so much
+// that it would JIT-compile every run.
 const storageSQL = `/* walferry:storage */ with w as (select c.oid, schema, name from unnest($1::name[], $2::name[]) as w(schema, name)
 		join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name),
 	stored as (select w.oid as root, c.* from w join pg_catalog.pg_inherits on inhparent = w.oid join pg_catalog.pg_class c on c.oid = inhrelid
@@ -247,8 +245,7 @@ const storageSQL = `/* walferry:storage */ with w as (select c.oid, schema, name
 	from stored join w on w.oid = root join pg_catalog.pg_namespace s on s.oid = relnamespace
 	order by schema, name, nspname, relname`
 
-// CheckStorage makes sure that what is inserted into the tables is logged as rows of theirs, also where it is stored in others:
-// in partitions, or in tables that inherit from them.
+// CheckStorage verifies that no rows of the tables bypass replication by being stored in an inheritance child, or a foreign or unlogged partition.
 func CheckStorage(ctx context.Context, conn *pgx.Conn, tables []Table) error {
 	problems, err := InspectStorage(ctx, conn, tables)
 	if err == nil && len(problems) > 0 {
@@ -257,12 +254,12 @@ func CheckStorage(ctx context.Context, conn *pgx.Conn, tables []Table) error {
 	return err
 }
 
-// InspectStorage returns the errors of CheckStorage, all of them.
+// InspectStorage returns a problem for each inheritance child and each foreign or unlogged partition whose rows would bypass replication.
 func InspectStorage(ctx context.Context, conn *pgx.Conn, tables []Table) (problems []error, err error) {
 	var root, part Table
 	var partition, foreign bool
 	schemas, names := split(tables)
-	rows, _ := conn.Query(ctx, storageSQL, schemas, names) // rows have the error
+	rows, _ := conn.Query(ctx, storageSQL, schemas, names) // ForEachRow returns any query error
 	_, err = pgx.ForEachRow(rows, []any{&root.Schema, &root.Name, &part.Schema, &part.Name, &partition, &foreign}, func() error {
 		problems = append(problems, storageError(root, part, partition, foreign))
 		return nil
@@ -291,11 +288,11 @@ func unlogged(t Table, format string, args ...any) error {
 		format+": its rows are not in the WAL", args...)
 }
 
-// LockNotAvailable is the SQLSTATE of a statement that lock_timeout has ended.
+// LockNotAvailable is the SQLSTATE of a statement that exceeded lock_timeout.
 const LockNotAvailable = "55P03"
 
-// LockedError returns the error for a table that cannot be read because it is locked, or one of its partitions is. It names who has
-// the lock or waits for it: readers queue behind both.
+// LockedError returns an error saying that a table cannot be read because it or one of its partitions is locked. The error lists the PIDs that hold
+// or await the exclusive lock, since both block readers.
 func LockedError(ctx context.Context, conn *pgx.Conn, table string) error {
 	by := "another transaction"
 	_ = conn.QueryRow(ctx, `/* walferry:locked */ select coalesce('pid ' || string_agg(distinct pid::text, ', '), $2) from pg_catalog.pg_locks

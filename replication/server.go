@@ -17,19 +17,19 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// Server is what an SQL connection tells of the server it leads to.
+// Server holds the identity and settings of a Postgres server.
 type Server struct {
-	SystemID      string // of the cluster, the same on its standbys
+	SystemID      string // the cluster's system identifier, which its standbys share
 	Timeline      uint32
 	Version       int // as server_version_num: 180001
 	Database      string
-	SenderTimeout time.Duration // wal_sender_timeout, 0: none
+	SenderTimeout time.Duration // wal_sender_timeout; 0 if disabled
 }
 
-// Same reports whether both are one server, and not its twin after a promotion.
+// Same reports whether s and o have the same system identifier and timeline. A promoted standby thus counts as a different server.
 func (s *Server) Same(o *Server) bool { return s.SystemID == o.SystemID && s.Timeline == o.Timeline }
 
-// ReadServer checks that the server can serve a logical stream to this role.
+// ReadServer reads the server's identity and settings, and fails if they do not allow logical replication.
 func ReadServer(ctx context.Context, conn *pgx.Conn) (Server, error) {
 	s, problems, err := InspectServer(ctx, conn)
 	if err == nil && len(problems) > 0 {
@@ -38,7 +38,7 @@ func ReadServer(ctx context.Context, conn *pgx.Conn) (Server, error) {
 	return s, err
 }
 
-// InspectServer returns the errors of ReadServer, all of them. err says why the server could not be asked.
+// InspectServer is like ReadServer, but returns every problem that prevents logical replication. err is set only if the query fails.
 func InspectServer(ctx context.Context, conn *pgx.Conn) (s Server, problems []error, err error) {
 	var walLevel, encoding string
 	var recovery bool
@@ -75,23 +75,21 @@ func (s *Server) CheckLocalOnly() error {
 	return nil
 }
 
-// SkipsAddedTables reports whether the server has a bug that was fixed in May 2025: once a walsender has left out a row because its table was
-// not published yet, it leaves out all later rows of the table too. A new walsender sends them.
+// SkipsAddedTables reports whether the server has a Postgres bug that was fixed in May 2025. Once a walsender has skipped a row of an unpublished
+// table, it keeps skipping that table even after it is published. A new walsender sends those later rows.
 func (s *Server) SkipsAddedTables() bool {
 	fixed, ok := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}[s.Version/10000]
 	return ok && s.Version%10000 < fixed
 }
 
 var (
-	// ErrInRecovery is a standby where the primary is needed. Failover may be under way.
+	// ErrInRecovery means that the server is a standby, but the primary is needed. A failover may be in progress.
 	ErrInRecovery = errors.New("the server is a standby in recovery; walferry reads the primary (list several hosts with target_session_attrs=read-write)")
-	// ErrOtherServer is a connection that leads to another server than the one before it.
-	// Failover may be under way.
+	// ErrOtherServer means that two connections with the same DSN reached different servers. A failover may be in progress.
 	ErrOtherServer = errors.New("two connections of one DSN lead to different servers")
 )
 
-// textFormat are the settings that decide how the server prints values. With them the text does not depend on the defaults of the role
-// and the database.
+// textFormat holds the session settings that control how Postgres prints values. They make the output independent of role and database defaults.
 var textFormat = map[string]string{
 	"client_encoding":     "UTF8",
 	"DateStyle":           "ISO, MDY",
@@ -102,12 +100,12 @@ var textFormat = map[string]string{
 	"client_min_messages": "warning", // the level at which Postgres 18 reports that it skips a publication
 }
 
-// ConnectSQL opens an ordinary connection without the timeouts of the role and the database. It uses the simple protocol, which works
-// through connection poolers.
+// ConnectSQL opens an ordinary SQL connection, and disables any timeouts that are set for the role or database. It uses the simple query protocol,
+// which works through connection poolers.
 func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	cfg = cfg.Copy()
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
-	cfg.RuntimeParams["client_encoding"] = "UTF8" // the simple protocol of pgx requires these two
+	cfg.RuntimeParams["client_encoding"] = "UTF8" // pgx's simple protocol requires this setting and standard_conforming_strings
 	cfg.RuntimeParams["standard_conforming_strings"] = "on"
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
 	cfg.AfterConnect = disableTimeouts
@@ -118,8 +116,8 @@ func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// connectError has the attempts to connect in one line, the last one first. With sslmode=prefer, the attempt with TLS may only say that the
-// server has none: it is left out if there are others.
+// connectError formats pgx's failed connection attempts on one line, latest first. It omits "server refused TLS connection", which is normal with
+// sslmode=prefer, unless there is no other error.
 type connectError struct{ err error }
 
 func (e *connectError) Error() string {
@@ -129,12 +127,12 @@ func (e *connectError) Error() string {
 		attempts = lines[1:]
 	}
 	slices.Reverse(attempts)
-	return strings.TrimSpace(lines[0] + " " + strings.Join(slices.Compact(attempts), "; ")) // with TLS and without, the reason is often the same
+	return strings.TrimSpace(lines[0] + " " + strings.Join(slices.Compact(attempts), "; ")) // attempts with and without TLS often fail identically
 }
 
 func (e *connectError) Unwrap() error { return e.err }
 
-// ConnectToRead is ConnectSQL for a connection that prints values in the same format as a stream, with additional settings.
+// ConnectToRead is like ConnectSQL, but the session prints values exactly as the replication stream does. It also applies the given settings.
 func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
 	cfg = cfg.Copy()
 	maps.Copy(cfg.RuntimeParams, textFormat)
@@ -142,8 +140,8 @@ func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string
 	return ConnectSQL(ctx, cfg)
 }
 
-// connectWalsender opens a replication connection, and reads the history of the server that it leads to. It fails with ErrOtherServer unless that
-// is server. application is its application_name, unless the DSN sets one.
+// connectWalsender opens a replication connection and reads the timeline history. It fails with ErrOtherServer unless it reaches the given server.
+// application is used as application_name, unless the DSN sets one.
 func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application string, server Server) (*pgconn.PgConn, Timelines, error) {
 	cfg = cfg.Copy()
 	maps.Copy(cfg.RuntimeParams, textFormat)
@@ -172,7 +170,7 @@ func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Tim
 		return nil, ErrOtherServer
 	}
 	var history pglogrepl.TimelineHistoryResult
-	if id.Timeline > 1 { // the first has no history
+	if id.Timeline > 1 { // timeline 1 has no history file
 		if history, err = pglogrepl.TimelineHistory(ctx, conn, id.Timeline); err != nil {
 			return nil, fmt.Errorf("read the history of timeline %d: %w", id.Timeline, err)
 		}
@@ -180,8 +178,7 @@ func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Tim
 	return ParseTimelines(server.Timeline, string(history.Content))
 }
 
-// ReadTimelines reads the history over a replication connection of its own. It fails with ErrOtherServer if that connection leads to another
-// server.
+// ReadTimelines reads the timeline history over a new replication connection. It fails with ErrOtherServer unless it reaches the given server.
 func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
 	conn, timelines, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err == nil {
@@ -190,7 +187,7 @@ func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Tim
 	return timelines, err
 }
 
-// GrantSQL returns the statement that lets a role create slots. On Amazon RDS nobody can give the attribute REPLICATION.
+// GrantSQL returns the statement that lets a role create slots. Amazon RDS forbids the REPLICATION attribute, so there it grants rds_replication.
 func GrantSQL(ctx context.Context, conn *pgx.Conn, role string) string {
 	var rds bool
 	err := conn.QueryRow(ctx, `/* walferry:role */ select exists(select from pg_catalog.pg_roles where rolname = 'rds_replication')`).Scan(&rds)
@@ -212,24 +209,24 @@ func disableTimeouts(ctx context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// closeConn closes a replication connection, within a second.
+// closeConn closes a Postgres connection, taking at most a second.
 func closeConn(ctx context.Context, conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = conn.Close(ctx) // there is nothing left to lose on it
+	_ = conn.Close(ctx) // a close error cannot lose any data
 }
 
-// OpenTransactionsError returns the error of what has waited in vain for transactions to end.
+// OpenTransactionsError formats an error for a timeout while waiting for open transactions. Its hint explains how to find and end them.
 func OpenTransactionsError(format string, args ...any) error {
 	return hint.Errorf("end them, by pg_terminate_backend(pid) or, in its database, by ROLLBACK PREPARED 'gid': "+
 		"SELECT pid::text AS pid_or_gid, datname, xact_start FROM pg_stat_activity WHERE backend_xid IS NOT NULL "+
 		"UNION ALL SELECT gid, database, prepared FROM pg_prepared_xacts ORDER BY xact_start", format, args...)
 }
 
-// QuoteIdentifier makes a name an identifier in SQL.
+// QuoteIdentifier quotes name as an SQL identifier.
 func QuoteIdentifier(name string) string { return pgx.Identifier{name}.Sanitize() }
 
-// QuoteLiteral makes a text a literal in SQL, with standard_conforming_strings on.
+// QuoteLiteral quotes a string as an SQL literal. It assumes that standard_conforming_strings is on.
 func QuoteLiteral(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
 // sqlState returns the SQLSTATE of a server's error, or "".

@@ -19,41 +19,41 @@ import (
 type Slot struct {
 	Name               string
 	Active             bool
-	ActivePID          string    // of the walsender that holds it, "" when none does
-	Holder             string    // describes who that is, for people to find it
+	ActivePID          string    // PID of the walsender that holds the slot; "" if there is none
+	Holder             string    // human-readable description of the connection that holds the slot
 	RestartLSN         event.LSN // WAL from here on is kept for the slot
 	ConfirmedFlush     event.LSN // confirmed_flush_lsn
 	WALStatus          string    // reserved, extended, unreserved, lost
-	SafeWALSize        int64     // bytes that can be written before it may be lost, -1: no limit
-	InvalidationReason string    // Postgres 16 and later
-	ServerLSN          event.LSN // end of WAL when this was read
-	// WaitsForStandby says that the walsender waits until the standbys of synchronized_standby_slots have what it would
-	// send next: Postgres 17 and later, of a failover slot. One that is healthy is waited for too, for moments.
+	SafeWALSize        int64     // bytes of WAL that can be written before the slot may be invalidated; -1: no limit
+	InvalidationReason string    // why the server invalidated the slot; Postgres 16 and later
+	ServerLSN          event.LSN // the end of the server's WAL when the slot was queried
+	// WaitsForStandby is true while the walsender waits for the standbys in synchronized_standby_slots to receive the WAL it would send next. This
+	// applies to failover slots in Postgres 17 and later. Brief waits also occur with healthy standbys.
 	WaitsForStandby bool
-	// Busy says that the walsender waits neither for WAL, nor for us, nor for a standby: it decodes, or it hangs.
+	// Busy is true if the walsender is not waiting for WAL, for the client or for a standby. It is then either decoding or hung.
 	Busy bool
-	// Synchronous says that synchronous_standby_names takes the walsender for a standby, so that each COMMIT may wait for Kafka.
+	// Synchronous is true if synchronous_standby_names matches the walsender's application_name, so that each COMMIT may wait for Kafka.
 	Synchronous bool
-	// Snapshot is a pg_current_snapshot(): all that it sees commits before SnapshotLSN, the
-	// pg_current_wal_insert_lsn() read after it. Empty and 0 on a standby.
+	// Snapshot is the result of pg_current_snapshot(), and SnapshotLSN is pg_current_wal_insert_lsn() read just afterwards. So every transaction
+	// visible in Snapshot committed before SnapshotLSN. Both are unset on a standby.
 	Snapshot    string
 	SnapshotLSN event.LSN
-	// CatalogAge is how many transactions ago the oldest one began whose dead rows of the catalog VACUUM must keep for the slot.
+	// CatalogAge is the age of the slot's catalog_xmin, in transactions. VACUUM must keep dead catalog rows that far back.
 	CatalogAge int64
-	// KeepLimit is max_slot_wal_keep_size in bytes, -1: none. A slot that needs more is lost.
+	// KeepLimit is max_slot_wal_keep_size in bytes, or -1 for no limit. Postgres invalidates a slot that needs more WAL.
 	KeepLimit int64
-	// IdleLimit is idle_replication_slot_timeout, 0: none; Postgres 18 and later. A slot that nobody uses for so long is lost.
+	// IdleLimit is idle_replication_slot_timeout (Postgres 18 and later), or 0 if disabled. Postgres invalidates a slot that is idle for that long.
 	IdleLimit time.Duration
 
 	plugin, kind, database string
 	twoPhase               bool
-	at                     time.Time // when this was read
+	at                     time.Time // when the slot was queried
 }
 
-// RestartLag returns the bytes of WAL that the server keeps for the slot: disk.
+// RestartLag returns how many bytes of WAL the server retains for the slot. It measures disk usage.
 func (s *Slot) RestartLag() int64 { return lag(s.ServerLSN, s.RestartLSN) }
 
-// ConfirmedLag returns the bytes of WAL that are not confirmed: delivery.
+// ConfirmedLag returns how many bytes of WAL lie after the slot's confirmed_flush_lsn. It measures delivery lag.
 func (s *Slot) ConfirmedLag() int64 { return lag(s.ServerLSN, s.ConfirmedFlush) }
 
 func lag(end, at event.LSN) int64 {
@@ -63,10 +63,10 @@ func lag(end, at event.LSN) int64 {
 	return int64(end - at)
 }
 
-// ErrNoSlot is a slot that does not exist.
+// ErrNoSlot means that the replication slot does not exist.
 var ErrNoSlot = errors.New("the slot does not exist")
 
-// SlotLostError is a slot that the server has invalidated. Its WAL is gone.
+// SlotLostError reports that the server has invalidated a slot. The WAL that the slot needs is gone.
 type SlotLostError struct {
 	Slot, Reason string
 }
@@ -75,18 +75,17 @@ func (e *SlotLostError) Error() string {
 	return fmt.Sprintf("slot %q is lost (%s): the server has removed WAL that was not confirmed", e.Slot, e.Reason)
 }
 
-// GapError says that events may exist that were not published and will not be.
+// GapError reports that events may be missing: they were not published, and the slot will not send them.
 type GapError struct {
 	Slot   string
 	Reason string
-	// From is the last position that is known to be published. To is where the slot stands, 0
-	// if that says nothing.
+	// From is the last LSN up to which events are known to be published. To is the slot's position, or 0 if that does not bound the gap.
 	From, To event.LSN
-	// OtherServer says that the server has not the history of the one that the position is of: another may have.
+	// OtherServer is true if the saved position is not part of this server's WAL history. Another server may have that history.
 	OtherServer bool
-	// OtherCluster says that the position is of another cluster. Then From and To mean nothing.
+	// OtherCluster is true if the saved position belongs to a different Postgres cluster. From and To are then meaningless.
 	OtherCluster bool
-	// SlotIntact says that the slot still sends everything from its own position on, even if the checkpoint is useless.
+	// SlotIntact is true if the slot can still send everything after its own position, even if the checkpoint in Kafka is unusable.
 	SlotIntact bool
 }
 
@@ -105,8 +104,8 @@ func (e *GapError) Error() string {
 func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 	s := Slot{Name: name, at: time.Now()}
 	var application, standbys string
-	// to_jsonb, because invalidation_reason and conflicting are of Postgres 16 and 17. pg_stat_replication would say more of the walsender, but
-	// shows a role without pg_read_all_stats nothing but the pid, even of its own.
+	// to_jsonb tolerates missing columns: conflicting is new in Postgres 16, invalidation_reason in 17. pg_stat_replication has more walsender
+	// details than pg_stat_activity, but without pg_read_all_stats a role sees only the pid there, even for its own walsender.
 	err := conn.QueryRow(ctx, `/* walferry:slot */ select coalesce(plugin::text, ''), slot_type, coalesce(database::text, ''),
 		active, coalesce(active_pid::text, ''), coalesce(restart_lsn, '0/0'), coalesce(confirmed_flush_lsn, '0/0'),
 		coalesce(wal_status, ''), coalesce(safe_wal_size, -1),
@@ -150,7 +149,7 @@ func (s *Slot) Check(database string) error {
 		return hint.Errorf("correct the database in the DSN or the slot's name",
 			"slot %q belongs to database %q, the connection is to %q", s.Name, s.database, database)
 	case s.WALStatus == "lost" || s.InvalidationReason != "":
-		// All that Postgres 14 and 15 can lose a slot by is WAL that was removed.
+		// Postgres 14 and 15 report no reason, but they invalidate a slot only when its WAL was removed.
 		return &SlotLostError{s.Name, cmp.Or(s.InvalidationReason, "wal_removed")}
 	case s.ConfirmedFlush == 0:
 		return hint.Errorf("its creation did not finish: drop it and run `walferry init` again", "slot %q has no confirmed_flush_lsn", s.Name)
@@ -158,8 +157,8 @@ func (s *Slot) Check(database string) error {
 	return nil
 }
 
-// Advance lets the slot forget what commits before an LSN, and counts as using it, also where it stands. The server reads the WAL in
-// between, at about 1 GB/s.
+// Advance moves the slot forward, so that it no longer sends transactions that commit before the given LSN. This resets the slot's idle time even if
+// it does not move. The server reads the skipped WAL at about 1 GB/s.
 func (s *Slot) Advance(ctx context.Context, conn *pgx.Conn, to event.LSN) error {
 	to = max(to, s.ConfirmedFlush) // a slot never goes back
 	if _, err := conn.Exec(ctx, `/* walferry:advance */ select pg_replication_slot_advance($1, $2::pg_lsn)`, s.Name, to.String()); err != nil {
@@ -169,7 +168,8 @@ func (s *Slot) Advance(ctx context.Context, conn *pgx.Conn, to event.LSN) error 
 	return nil
 }
 
-// WasRead reports whether the slot has sent a transaction. Postgres counts them. A crash resets the count, but nothing else tells.
+// WasRead reports whether the slot is active or has ever sent a transaction. It relies on statistics that a crash
+// resets, but there is no other source.
 func (s *Slot) WasRead(ctx context.Context, conn *pgx.Conn) (read bool, err error) {
 	err = conn.QueryRow(ctx, `/* walferry:read */ select coalesce(sum(total_txns), 0) > 0 from pg_catalog.pg_stat_replication_slots where slot_name = $1`, s.Name).Scan(&read)
 	if err != nil {
@@ -179,13 +179,13 @@ func (s *Slot) WasRead(ctx context.Context, conn *pgx.Conn) (read bool, err erro
 }
 
 const (
-	walPage   = 8192 // XLOG_BLCKSZ, as nobody builds it otherwise
+	walPage   = 8192 // XLOG_BLCKSZ; in practice, all Postgres builds use the default
 	walHeader = 40   // bytes of the longest page header, SizeOfXLogLongPHD
 )
 
-// Reached reports whether everything that commits before lsn, an insert position, is confirmed, or decoded. At the start of a page the
-// insert position is after the page's header while no record ends there: the last one ends at the page's beginning, and on an
-// idle server nothing after that is ever confirmed.
+// Reached reports whether at, a confirmed or decoded LSN, covers every commit before lsn, a WAL insert position. If the last WAL record
+// ends on a page boundary, the insert position points past the next page's header. An idle server never gets that far, so Reached rounds
+// such an lsn down to the page boundary.
 func Reached(at, lsn event.LSN) bool {
 	if in := lsn % walPage; in <= walHeader {
 		lsn -= in
@@ -217,7 +217,7 @@ var (
 	standbyName = regexp.MustCompile(`"(?:[^"]|"")*"|[^\s,()"]+`)
 )
 
-// IsStandby reports whether synchronous_standby_names has a name that an application_name matches, as Postgres judges it (syncrep.c).
+// IsStandby reports whether an application_name matches names, a value of synchronous_standby_names. It follows Postgres' rules (syncrep.c).
 func IsStandby(names, application string) bool {
 	for _, name := range standbyName.FindAllString(quorum.ReplaceAllString(names, ""), -1) {
 		if strings.HasPrefix(name, `"`) {

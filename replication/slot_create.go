@@ -13,23 +13,23 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// SlotCreator is a connection that makes the slot that follows a lost one, or the first. At first it is a temporary slot:
-// Postgres drops that when the connection ends, and whoever is killed leaves nothing behind. Any error of the server on the
-// connection drops it as well. One goroutine uses it.
+// SlotCreator creates the initial replication slot, or the replacement for a lost one. The slot is temporary until Persist, so a
+// killed process leaves no slot on the server. Postgres drops a temporary slot when its connection ends or gets any server error. A
+// SlotCreator is not safe for concurrent use.
 type SlotCreator struct {
 	Server    Server
 	Timelines Timelines
-	// Start is where the slot begins: it sends what commits at or after it.
+	// Start is the new slot's consistent point: the slot sends the transactions that commit at or after this LSN.
 	Start event.LSN
-	// Snapshot is the name of an exported snapshot that sees exactly what commits before Start. It can be imported until the
-	// next method is called.
+	// Snapshot names an exported snapshot that sees exactly the transactions that committed before Start. It can be imported until the next
+	// method call on the SlotCreator.
 	Snapshot string
 
 	conn *pgconn.PgConn
-	name string // of the temporary slot
+	name string // name of the temporary slot
 }
 
-// NewSlotCreator connects. It fails with ErrOtherServer unless the connection leads to server.
+// NewSlotCreator opens a replication connection. It fails with ErrOtherServer unless it reaches the given server.
 func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*SlotCreator, error) {
 	conn, timelines, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err != nil {
@@ -38,10 +38,10 @@ func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*S
 	return &SlotCreator{Server: server, Timelines: timelines, conn: conn, name: fmt.Sprintf("walferry_tmp_%d", conn.PID())}, nil
 }
 
-// copySQL copies a slot to another name, as a temporary one or not.
+// copySQL copies a logical slot. Its arguments are the source name, the new name, and whether the copy is temporary.
 const copySQL = "select lsn from pg_copy_logical_replication_slot(%s, %s, %t)"
 
-// Create makes the temporary slot, which waits for every transaction that is open when it begins.
+// Create creates a temporary slot. It blocks until all transactions that are currently open have ended.
 func (s *SlotCreator) Create(ctx context.Context) error {
 	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, s.name, "pgoutput", pglogrepl.CreateReplicationSlotOptions{
 		Temporary: true, Mode: pglogrepl.LogicalReplication, SnapshotAction: "EXPORT_SNAPSHOT",
@@ -57,8 +57,8 @@ func (s *SlotCreator) Create(ctx context.Context) error {
 	return err
 }
 
-// Persist makes the slot last under a name that no other has, where the temporary one stands: since Postgres 17 as one that
-// synchronizes to standbys, which a temporary slot cannot be and a copy of it is not.
+// Persist copies the temporary slot to a permanent slot with the given name, which must be unused. On Postgres 17 and later it then enables failover,
+// which a temporary slot cannot have and its copy therefore lacks.
 func (s *SlotCreator) Persist(ctx context.Context, slot string) error {
 	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(s.name), QuoteLiteral(slot), false)).ReadAll(); err != nil {
 		return fmt.Errorf("create slot %q at %s: %w", slot, s.Start, err)
@@ -72,8 +72,8 @@ func (s *SlotCreator) Persist(ctx context.Context, slot string) error {
 	return nil
 }
 
-// Close ends the connection, and with it the temporary slot. A slot that is still waited for is given up by a request to cancel,
-// which must be on its way before the process ends: else the server goes on to wait.
+// Close closes the connection, which drops the temporary slot. If slot creation was interrupted, Close waits for pgconn to send its cancel request.
+// If the process exited first, the server would keep waiting to create the slot.
 func (s *SlotCreator) Close(ctx context.Context) {
 	closeConn(ctx, s.conn)
 	select {
@@ -82,17 +82,17 @@ func (s *SlotCreator) Close(ctx context.Context) {
 	}
 }
 
-// copyTimeout is how long copySlot waits for an abandoned copy of the same name.
+// copyTimeout is how long copySlot waits for Postgres to drop an abandoned temporary slot of the same name.
 const copyTimeout = 10 * time.Second
 
-// copySlot makes a temporary copy of the slot, and the copy the slot of the stream.
+// copySlot makes a temporary copy of the configured slot, and switches the stream to that copy.
 func (s *Stream) copySlot(ctx context.Context) error {
 	slot, name := s.cfg.Slot, s.cfg.Copy
 	var results []*pgconn.Result
 	var err error
 	waiting, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	poll(waiting, func() bool { // if a process was killed, its copy of the same name exists until the server notices
+	poll(waiting, func() bool { // retry while the name is taken: a killed process's temporary slot exists until the server notices
 		results, err = s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(slot), QuoteLiteral(name), true)).ReadAll()
 		return sqlState(err) != "42710"
 	})

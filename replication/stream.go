@@ -26,11 +26,10 @@ type Config struct {
 	// the connection ends. The slot itself does not change, and may be in use.
 	Copy        string
 	Publication string
-	Tables      []Table // that the publication must publish
+	Tables      []Table // the tables that the publication must include
 	LocalOnly   bool    // leave out changes with a replication origin, such as the rows that a subscription writes
-	ReadBuffer  int     // in bytes; 0 is the constant ReadBuffer
-	// Start is the LSN to start at if the slot's confirmed_flush_lsn is lower. It is ignored if the server wrote that LSN on another timeline
-	// than Timeline.
+	ReadBuffer  int     // size in bytes; 0 selects the default, the constant ReadBuffer
+	// Start is the LSN to start at if it is after the slot's confirmed_flush_lsn. It is ignored unless the server wrote that LSN on Timeline.
 	Start    event.LSN
 	Timeline uint32
 }
@@ -43,8 +42,8 @@ type Stream struct {
 	Timelines   Timelines
 	Confirmed   event.LSN // confirmed_flush_lsn when the stream started
 	WALEnd      event.LSN // pg_current_wal_insert_lsn() when the stream started
-	// Start is the LSN at which the stream started: Confirmed or higher. Before StartAt is called on a copy, it is the lowest LSN that StartAt
-	// accepts.
+	// Start is the LSN at which streaming started, at or after Confirmed. For a temporary slot copy that is not streaming yet, it is the
+	// earliest LSN that StartAt accepts.
 	Start event.LSN
 
 	cfg     Config
@@ -55,18 +54,18 @@ type Stream struct {
 	onLarge func(part []byte, rest int) []byte
 	updated atomic.Pointer[time.Time] // when the last status update was written
 	commit  int64                     // time of the current transaction's commit, in microseconds since 2000 by the server's clock
-	sent    int64                     // when the server sent the last message, in the same unit
+	sent    int64                     // when the server sent the last XLogData message, in microseconds since 2000
 	asked   atomic.Bool               // the server has asked for a status update
-	slot    atomic.Pointer[Slot]      // as Watch read it last
+	slot    atomic.Pointer[Slot]      // the slot's state at Watch's latest poll
 }
 
 var (
 	// ErrStreamEnded says that the stream no longer holds the slot. Usually the server is shutting down.
 	ErrStreamEnded = errors.New("the server ended the stream")
-	// ErrPaused says that this process was paused for longer than wal_sender_timeout. By now another instance may hold the slot. So what the
-	// stream still returns must not be published.
+	// ErrPaused means that this process was paused for longer than wal_sender_timeout. Another instance may hold the slot by now, so any messages
+	// that are still buffered must not be published.
 	ErrPaused = errors.New("this process stood still for longer than wal_sender_timeout: another may have the slot")
-	// ErrInterrupted says that Interrupt ended a Receive. The stream is intact.
+	// ErrInterrupted is returned by Receive after a call to Interrupt. The stream remains usable.
 	ErrInterrupted = errors.New("receive was interrupted")
 )
 
@@ -110,7 +109,7 @@ func Open(ctx context.Context, cfg Config, sql *pgx.Conn) (*Stream, error) {
 	return s, nil
 }
 
-// connect opens the replication connection. pgconn reads through frames, because it must not take messages of the stream into its own buffer.
+// connect opens the replication connection. pgconn reads through s.frames, which keeps replication messages out of pgconn's own buffer.
 func (s *Stream) connect(ctx context.Context) (err error) {
 	cfg := s.cfg.Conn.Copy()
 	cfg.DialFunc = s.dial
@@ -122,8 +121,8 @@ func (s *Stream) connect(ctx context.Context) (err error) {
 	return err
 }
 
-// dial opens a connection that paces its reads. If the server's host acknowledges nothing that we send for two thirds of wal_sender_timeout,
-// the kernel closes it. We send a status update at least each third. So our side closes before the server gives the slot to another instance.
+// dial opens a connection with paced reads and a TCP user timeout of two thirds of wal_sender_timeout. We send a status update at least every third
+// of wal_sender_timeout. So after a network failure, our side closes before the server can give the slot to another instance.
 func (s *Stream) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := s.cfg.Conn.DialFunc(ctx, network, addr)
 	if err != nil {
@@ -146,14 +145,14 @@ func (s *Stream) start(ctx context.Context, sql *pgx.Conn) error {
 	slot, readErr := ReadSlot(ctx, sql, s.cfg.Slot)
 	switch {
 	case err != nil && readErr == nil:
-		return cmp.Or(slot.Check(s.Server.Database), err) // Check says more than the server's 55000
+		return cmp.Or(slot.Check(s.Server.Database), err) // slot.Check explains the failure better than SQLSTATE 55000 does
 	case err != nil || readErr != nil:
 		return cmp.Or(err, readErr)
 	}
 	s.Confirmed, s.WALEnd = slot.ConfirmedFlush, slot.SnapshotLSN
 	s.Start = max(s.Confirmed, from)
 	switch {
-	case slot.ActivePID != "" && !s.holds(slot): // if no session holds it, our walsender has failed, and Receive returns why
+	case slot.ActivePID != "" && !s.holds(slot): // if the slot has no holder at all, our walsender has failed, and Receive reports why
 		return s.notHeld()
 	case s.lapsed(time.Now()):
 		return fmt.Errorf("slot %q: %w", s.cfg.Slot, ErrPaused)
@@ -161,9 +160,9 @@ func (s *Stream) start(ctx context.Context, sql *pgx.Conn) error {
 	return nil
 }
 
-// StartAt starts to stream the transactions with a commit LSN >= from, and sets Start. It rejects an LSN before Start, because the server would
-// silently start at Start instead. It asks for protocol 1 without streaming: the server then sends only committed transactions, each in one
-// piece (docs/adr/0001).
+// StartAt starts streaming the transactions with a commit LSN >= from, and sets s.Start. It rejects an LSN before s.Start, because the
+// server would silently start at s.Start instead. It requests pgoutput protocol 1, so the server sends only committed transactions,
+// each in one piece (docs/adr/0001).
 func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 	if from < s.Start {
 		return fmt.Errorf("slot %q has nothing before %s, and %s was asked for", s.cfg.Slot, s.Start, from)
@@ -186,7 +185,7 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 // CheckSlotHeld fails with ErrStreamEnded if the stream no longer holds the slot.
 func (s *Stream) CheckSlotHeld(ctx context.Context, sql *pgx.Conn) error {
 	slot, err := ReadSlot(ctx, sql, s.cfg.Slot)
-	if errors.Is(err, ErrNoSlot) || err == nil && !s.holds(slot) { // ErrNoSlot: sql may lead to another host of the DSN
+	if errors.Is(err, ErrNoSlot) || err == nil && !s.holds(slot) { // the slot may be missing because sql reached another host of the DSN
 		return s.notHeld()
 	}
 	return err
@@ -201,8 +200,8 @@ func (s *Stream) notHeld() error {
 	return fmt.Errorf("slot %q is not held by this session any more: %w", s.cfg.Slot, ErrStreamEnded)
 }
 
-// TerminalError returns why the server ended a stream that no longer holds the slot. It reads on to the server's last message, and returns
-// ErrStreamEnded if there is none. The stream cannot be used afterwards.
+// TerminalError returns the error with which the server ended a stream that has lost its slot. It discards messages until it finds that error, and
+// returns ErrStreamEnded if there is none. The stream cannot be used afterwards.
 func (s *Stream) TerminalError() error {
 	s.setReadDeadline(time.Now().Add(time.Second))
 	for {
@@ -215,8 +214,8 @@ func (s *Stream) TerminalError() error {
 	}
 }
 
-// lapsed reports whether our last status update was older than wal_sender_timeout at that time. Then the server may have closed the stream, but
-// not earlier: it received the update after we sent it. Once lapsed is true, send writes no update any more, so lapsed stays true.
+// lapsed reports whether our last status update was older than wal_sender_timeout at the given time. Only then can the server have timed out the
+// stream, since it received the update after we sent it. From then on, send refuses to write updates, so lapsed stays true.
 func (s *Stream) lapsed(at time.Time) bool {
 	timeout := s.Server.SenderTimeout
 	return timeout > 0 && at.Sub(*s.updated.Load()) > timeout
@@ -226,16 +225,16 @@ func (s *Stream) lapsed(at time.Time) bool {
 // until Resume. Nothing is lost: after Resume, Receive continues in the middle of a message.
 func (s *Stream) Interrupt() { s.setReadDeadline(time.Unix(1, 0)) }
 
-// Resume ends what Interrupt began.
+// Resume undoes Interrupt, so that Receive works again.
 func (s *Stream) Resume() { s.setReadDeadline(time.Time{}) }
 
-// Both fail only on a closed connection. Then Receive and send fail too.
+// Setting a deadline fails only on a closed connection. The error is ignored, because the next read or write fails too.
 func (s *Stream) setReadDeadline(t time.Time)  { _ = s.conn.Conn().SetReadDeadline(t) }
 func (s *Stream) setWriteDeadline(t time.Time) { _ = s.conn.Conn().SetWriteDeadline(t) }
 
-// send confirms to the server everything before lsn.
+// send writes a standby status update that confirms everything before lsn.
 //
-// It does not use pgconn's write buffer: after a failed Receive, a goroutine of pgconn may still write to that.
+// It bypasses pgconn's write buffer, which a pgconn goroutine may still be using after a failed Receive.
 func (s *Stream) send(lsn event.LSN, reply bool, timeout time.Duration) error {
 	now := time.Now()
 	if s.lapsed(now) {

@@ -8,7 +8,7 @@ import (
 	"github.com/walferry/walferry/event"
 )
 
-// Timelines is the history of a cluster's timelines, from which follows the one that an LSN lies on. The oldest comes first, the present one last.
+// Timelines is a cluster's timeline history, from the oldest timeline to the current one. It maps each LSN to its timeline.
 type Timelines []timeline
 
 type timeline struct {
@@ -26,12 +26,11 @@ func (t Timelines) Of(lsn event.LSN) (id uint32) {
 	return id
 }
 
-// Current returns the present timeline.
+// Current returns the ID of the server's current timeline.
 func (t Timelines) Current() uint32 { return t.Of(math.MaxUint64) }
 
-// Bounds returns the LSNs at which a timeline began and was left. began is 0 if that is not known or it is the first, end the highest LSN
-// there is for the present one. ok is false for a timeline that the server has never been on. Two promotions of one cluster may give their
-// timelines the same number.
+// Bounds returns the LSNs at which a timeline began and ended. began is 0 for the first timeline, or if unknown. end is the maximum LSN for the
+// current timeline. ok is false if the server was never on the timeline. Note that two promotions in one cluster may produce the same timeline ID.
 func (t Timelines) Bounds(id uint32) (began, end event.LSN, ok bool) {
 	for _, l := range t {
 		if l.id == id {
@@ -42,8 +41,7 @@ func (t Timelines) Bounds(id uint32) (began, end event.LSN, ok bool) {
 	return 0, 0, false
 }
 
-// ParseTimelines reads a timeline history file: per line a timeline that was left,
-// the LSN at which it was left, and a reason
+// ParseTimelines parses a timeline history file. Each line has a past timeline, the LSN at which it ended, and a reason
 // (src/backend/access/transam/timeline.c, readTimeLineHistory).
 func ParseTimelines(current uint32, history string) (t Timelines, err error) {
 	for line := range strings.Lines(history) {

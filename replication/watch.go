@@ -13,38 +13,38 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// Watch polls the slot, its walsender and, except for a copy of a slot, the publication of a Stream over an ordinary SQL connection.
+// Watch polls a Stream's slot, walsender and publication over an ordinary SQL connection. For a temporary slot copy, it skips the publication.
 //
-// It also detects a shutdown. At a fast shutdown Postgres ends ordinary connections immediately, but it waits for walsenders, without a limit,
-// until they have confirmed everything. So the end of this connection is the only sign.
+// It also detects a fast shutdown. Postgres then closes ordinary connections immediately, but waits indefinitely for replication clients to confirm
+// everything. So losing the SQL connection is the only sign of the shutdown.
 type Watch struct {
-	Conn   *pgx.Conn // belongs to Run, which may replace it and closes it
+	Conn   *pgx.Conn // owned by Run, which may replace the connection and closes it on return
 	Stream *Stream
-	// Connect opens another Conn. It reads the secrets again.
+	// Connect opens a new SQL connection to replace Conn. It reloads the credentials each time.
 	Connect func(context.Context) (*pgx.Conn, error)
 	// Interval is the longest time between two polls.
 	Interval time.Duration
-	// Grace is how long a shutdown may wait for us.
+	// Grace is how long walferry may delay a Postgres shutdown.
 	Grace time.Duration
-	// Report is called with the slot after each poll that could read it.
+	// Report is called with the slot's state after each poll that read it successfully.
 	Report func(*Slot)
 	// Checked is called after each poll with the error that prevented the checks, or nil.
 	Checked func(error)
-	// Connected is called with false when the connection has ended, because the server may be shutting down, and with true when there is
-	// another.
+	// Connected is called with false when the SQL connection is lost, which may indicate a shutdown. It is called with true when reconnecting
+	// has succeeded or was given up.
 	Connected func(bool)
 }
 
-// ErrServerShutdown says that the server is shutting down and Grace is over.
+// ErrServerShutdown means that Postgres is shutting down and the grace period, Watch.Grace, has expired.
 var ErrServerShutdown = errors.New("the server is shutting down")
 
 const (
-	pollTimeout    = 5 * time.Second  // of one poll
-	connectTimeout = 20 * time.Second // of one attempt to connect, to all hosts of the DSN
+	pollTimeout    = 5 * time.Second  // limits one poll of the slot and the publication
+	connectTimeout = 20 * time.Second // limits one connection attempt, across all hosts of the DSN
 )
 
-// Run watches until ctx is done. It fails with ErrServerShutdown when the server has rejected ordinary connections for Grace. It fails with a
-// *hint.Error if the publication no longer publishes what it must, and with a *GapError if that was so since the last poll.
+// Run polls until ctx is done. If the server rejects ordinary connections for w.Grace, Run fails with ErrServerShutdown. It fails with a *hint.Error
+// if the publication no longer covers the outbox tables, or a *GapError if it was altered between polls.
 func (w *Watch) Run(ctx context.Context) error {
 	defer func() { closeConn(context.WithoutCancel(ctx), w.Conn.PgConn()) }()
 	for ctx.Err() == nil {
@@ -61,16 +61,16 @@ func (w *Watch) Run(ctx context.Context) error {
 	return nil
 }
 
-// check reads the state of the walsender and the slot, and checks the publication. Then it waits until the next poll is due or the connection
-// ends. It fails only because of the publication. After any other error the next poll tries again.
+// check polls the walsender, the slot and the publication once. Then it waits until the next poll is due or the connection ends. It returns an error
+// only for an invalid or altered publication; the next poll retries after other errors.
 func (w *Watch) check(ctx context.Context) error {
-	polling, cancel := context.WithTimeout(ctx, pollTimeout) // when it is over, pgx closes the connection
+	polling, cancel := context.WithTimeout(ctx, pollTimeout) // on timeout, pgx closes the connection
 	slot, err := ReadSlot(polling, w.Conn, w.Stream.cfg.Slot)
 	if err == nil {
 		w.Stream.slot.Store(slot)
 		w.Report(slot)
 	}
-	if err == nil && w.Stream.cfg.Copy == "" { // what a copy sends is decoded with the catalog of its time
+	if err == nil && w.Stream.cfg.Copy == "" { // a slot copy decodes old WAL with the catalog of that time, so today's publication is irrelevant
 		err = w.checkPublication(polling, slot)
 	}
 	cancel()
@@ -80,14 +80,14 @@ func (w *Watch) check(ctx context.Context) error {
 		return err
 	}
 	w.Checked(err)
-	busy := cmp.Or(w.Stream.Server.SenderTimeout, silenceDefault) / 3 // Feedback must know in time whether the walsender is
+	busy := cmp.Or(w.Stream.Server.SenderTimeout, silenceDefault) / 3 // poll often enough for Feedback to know whether the walsender is busy
 	due, cancel := context.WithTimeout(ctx, min(w.Interval, busy))
 	defer cancel()
-	_, _ = w.Conn.WaitForNotification(due) // none is sent: it returns when due ends or the connection does
+	_, _ = w.Conn.WaitForNotification(due) // no notification is ever sent: this waits for the timeout or a lost connection
 	return nil
 }
 
-// checkPublication also fails if the publication was changed and changed back since the last poll.
+// checkPublication verifies that the publication is still valid and unchanged. It detects even a change that was reverted since the last poll.
 func (w *Watch) checkPublication(ctx context.Context, slot *Slot) error {
 	p, err := CheckPublication(ctx, w.Conn, w.Stream.cfg.Publication, w.Stream.cfg.Tables)
 	if err != nil {
@@ -99,7 +99,7 @@ func (w *Watch) checkPublication(ctx context.Context, slot *Slot) error {
 	return nil
 }
 
-// reconnect opens another connection, or fails with ErrServerShutdown.
+// reconnect retries until it has a new SQL connection. If the server is still down after w.Grace, it fails with ErrServerShutdown.
 func (w *Watch) reconnect(ctx context.Context) (err error) {
 	lost := time.Now()
 	poll(ctx, func() bool {
@@ -107,8 +107,8 @@ func (w *Watch) reconnect(ctx context.Context) (err error) {
 			return true
 		}
 		w.Checked(err)
-		// 57P03 is cannot_connect_now. ErrInRecovery and ErrOtherServer come from another host of the DSN, and ours is gone then. Other errors,
-		// such as too many connections, say nothing about a shutdown.
+		// 57P03 is cannot_connect_now. ErrInRecovery and ErrOtherServer mean that we reached another host of the DSN, so our server is gone. Other
+		// errors, such as too many connections, do not indicate a shutdown.
 		down := sqlState(err) == "57P03" || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, ErrInRecovery) || errors.Is(err, ErrOtherServer)
 		if down && time.Since(lost) >= w.Grace {
 			err = fmt.Errorf("slot %q: %w", w.Stream.cfg.Slot, ErrServerShutdown)
@@ -131,7 +131,7 @@ func (w *Watch) connect(ctx context.Context) error {
 		err = ErrOtherServer
 	}
 	if err != nil {
-		_ = conn.Close(ctx) // it only read
+		_ = conn.Close(ctx) // the connection was only used for reading, so a close error is harmless
 		return err
 	}
 	w.Conn = conn

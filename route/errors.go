@@ -11,7 +11,7 @@ import (
 type EventRef struct {
 	Position event.Position
 	Source   int    // as decode.Event.Source
-	ID       string // the event's id, which is data: no error text shows it
+	ID       string // the event's id; it is user data, so error messages never show it
 	Topic    string // may be empty
 }
 
@@ -20,16 +20,16 @@ func Ref(ev *decode.Event, topic string) EventRef {
 	return EventRef{ev.Position, ev.Source, string(ev.ID), topic}
 }
 
-// Event returns r.
+// Event returns r itself, so that every error that embeds an EventRef can identify its event.
 func (r *EventRef) Event() *EventRef { return r }
 
-// PoisonError is an event that can never be published.
+// PoisonError reports an event that can never be published.
 type PoisonError struct {
 	EventRef
 	Reason string
 }
 
-// Why returns the reason.
+// Why returns the reason that the event cannot be published.
 func (e *PoisonError) Why() string { return e.Reason }
 
 func (e *PoisonError) Error() string {

@@ -1,4 +1,4 @@
-// Package route turns events into messages: topic, key, value and headers. It knows no broker.
+// Package route turns events into messages: topic, key, value and headers. It does not depend on any particular broker.
 package route
 
 import (
@@ -13,26 +13,25 @@ import (
 
 // Config says how events become messages.
 type Config struct {
-	Sources        []Source // by decode.Event.Source
+	Sources        []Source // indexed by decode.Event.Source
 	PositionHeader string   // name of the header with the event's position; empty: no such header
 	Headers        []Header // appended to each message's own headers
-	MaxRecord      int      // bytes that key, value and header values of a message may have together
+	MaxRecord      int      // maximum total size of a message's key, value and header values, in bytes
 	Reserved       []string // topics that no event may go to
 }
 
 // Source says how the events of one outbox table, or the logical messages, are routed.
 type Source struct {
-	// Topic is a topic name in which {aggregatetype} stands for the event's
-	// aggregate type. Without it every event goes to one topic.
+	// Topic is a topic name in which {aggregatetype} stands for the event's aggregate type. Without that placeholder, all events go to one topic.
 	Topic string
 }
 
 // Message is an event in the form in which any broker can publish it.
 type Message struct {
 	Topic   string
-	Key     []byte   // nil: none
+	Key     []byte   // nil if the message has no key
 	Value   []byte   // nil: a tombstone
-	Headers []Header // the first one has the event's id
+	Headers []Header // the first header carries the event's id
 	// Buffer holds the bytes of Key, Value and the event's headers. Fill overwrites it, and replaces it if it is too small.
 	Buffer []byte
 }
@@ -40,10 +39,10 @@ type Message struct {
 // Header is a header of a message.
 type Header = decode.Header
 
-// Router turns events into messages. One goroutine uses it, except for MayPublish.
+// Router turns events into messages. Only MayPublish is safe for concurrent use.
 type Router struct {
 	cfg    Config
-	topics []map[string]string // by source: aggregate type → topic, so that each name is built once
+	topics []map[string]string // caches topic names, by source index and then by aggregate type
 }
 
 // New returns a Router.
@@ -55,21 +54,19 @@ func New(cfg Config) *Router {
 	return &Router{cfg, topics}
 }
 
-// Fill makes m the message of ev. It copies the event's bytes, once, into m.Buffer: m references no bytes of ev.
-// Its errors are *PoisonError.
+// Fill builds the message for ev in m. It copies the event's bytes into m.Buffer once, so m shares no memory with ev. Its errors are *PoisonError.
 func (rt *Router) Fill(m *Message, ev *decode.Event) error {
 	topic, err := rt.Topic(ev)
 	if err != nil {
 		return err
 	}
-	// Checked before anything is sent: when the brokers reject a record, later records of its
-	// partition may already be in flight (docs/adr/0006).
+	// Check the size before sending. By the time the brokers reject a record, later records of its partition may be in flight (docs/adr/0006).
 	size := size(ev)
 	if size > rt.cfg.MaxRecord {
 		return &PoisonError{Ref(ev, topic), fmt.Sprintf("the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord)}
 	}
 	b, key := append(slices.Grow(m.Buffer[:0], size+event.MaxPosition), ev.AggregateID...), len(ev.AggregateID)
-	if ev.PayloadHex && ev.Payload != nil { // a bytea: publish its bytes
+	if ev.PayloadHex && ev.Payload != nil { // the payload is a hex-encoded bytea: publish the decoded bytes
 		digits, ok := bytes.CutPrefix(ev.Payload, []byte(`\x`))
 		if b, err = hex.AppendDecode(b, digits); !ok || err != nil {
 			return &PoisonError{Ref(ev, topic), "the bytea payload is not in hex form"}
@@ -95,8 +92,7 @@ func (rt *Router) Fill(m *Message, ev *decode.Event) error {
 	return nil
 }
 
-// add appends a header and returns after, which is before with the header's value appended. It sets the fields in place, because that is
-// faster than appending a complete Header.
+// add appends a header whose value is after[len(before):], and returns after. Setting the fields in place is faster than appending a complete Header.
 func (m *Message) add(key string, before, after []byte) []byte {
 	m.Headers = append(m.Headers, Header{})
 	h := &m.Headers[len(m.Headers)-1]
@@ -104,11 +100,11 @@ func (m *Message) add(key string, before, after []byte) []byte {
 	return after
 }
 
-// size returns the bytes of key, value and the headers that the event brings.
+// size returns the total size in bytes of the event's key, payload, id and own header values.
 func size(ev *decode.Event) int {
 	size := len(ev.AggregateID) + len(ev.ID) + len(ev.Payload) + ev.Omitted
 	if ev.PayloadHex && ev.Payload != nil {
-		size -= (len(ev.Payload) + len(`\x`)) / 2 // without the prefix, two digits become one byte
+		size -= (len(ev.Payload) + len(`\x`)) / 2 // decoding drops the \x prefix and turns two hex digits into one byte
 	}
 	for i := range ev.Headers {
 		size += len(ev.Headers[i].Value)

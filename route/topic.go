@@ -11,12 +11,12 @@ import (
 
 const topicPlaceholder = "{aggregatetype}"
 
-// Topic returns the topic that ev goes to. It rejects a name that Kafka does not accept or that is reserved, because
-// any writer of the outbox chooses the aggregate type. Its errors are *PoisonError.
+// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved or illegal in Kafka. The check is needed because the name may
+// contain the aggregate type, which any writer to the outbox can choose.
 func (rt *Router) Topic(ev *decode.Event) (string, error) {
 	template := rt.cfg.Sources[ev.Source].Topic
 	if !strings.Contains(template, topicPlaceholder) {
-		return template, nil // without an entry for each aggregate type, of which there may be any number
+		return template, nil // a fixed name is not cached, because the number of aggregate types is unbounded
 	}
 	if name, ok := rt.topics[ev.Source][string(ev.AggregateType)]; ok {
 		return name, nil
@@ -27,15 +27,15 @@ func (rt *Router) Topic(ev *decode.Event) (string, error) {
 		reason = "it is a topic for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
 	}
 	if reason != "" {
-		// No more than a character of the name is shown: it holds data.
+		// The topic name contains user data, so the error shows at most one character of it.
 		return "", &PoisonError{Ref(ev, ""), "its aggregate type does not make a legal topic name: " + reason}
 	}
 	rt.topics[ev.Source][string(ev.AggregateType)] = name
 	return name, nil
 }
 
-// MayPublish reports whether events may go to a topic. It is true for every name that Topic returns, and perhaps for
-// others. Any number of goroutines may call it.
+// MayPublish reports whether events may be routed to topic. It is true for every name that Topic returns, but may have false
+// positives. It is safe for concurrent use.
 func (rt *Router) MayPublish(topic string) bool {
 	return slices.ContainsFunc(rt.cfg.Sources, func(s Source) bool {
 		parts := strings.Split(s.Topic, topicPlaceholder)

@@ -1,4 +1,4 @@
-// Package sink says what walferry expects of a place that it publishes events to. Each folder below it is one: a broker, or a file.
+// Package sink defines the interface of the destinations that walferry publishes events to. Its subpackages implement it for Kafka and for files.
 package sink
 
 import (
@@ -11,73 +11,71 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// Config is what every sink needs to know.
+// Config holds the settings that all sinks have in common.
 type Config struct {
 	Route       route.Config // how events become messages
-	MaxBuffered int          // bytes of all events that are not acknowledged; Publish blocks at it
+	MaxBuffered int          // maximum total size of unacknowledged events in bytes; Publish blocks when it is reached
 	// Observe, if not nil, is called for each acknowledged event, serially. It must be quick.
 	Observe func(topic string, bytes int, latency time.Duration)
 }
 
-// Sink publishes the events of one session. After the first failure of an event it publishes nothing more; the next session opens a
-// new Sink and sends all events again that were not acknowledged.
+// Sink publishes the events of one replication session. Once an event has failed, the Sink publishes nothing more. The next session opens a new Sink
+// and resends all unacknowledged events.
 //
 // One goroutine calls Publish, FlushLinger, Flush and Close. Any goroutine may call Failed and LastAck.
 type Sink interface {
-	// Publish takes an event. It copies what it needs: the caller owns ev and its bytes, and reuses them when Publish returns. Events
-	// with the same aggregate ID and topic must stay in the order of the calls. If the sink's buffer is full, Publish blocks until
-	// there is room or ctx ends: this is the only back-pressure, so the buffer must be bounded.
+	// Publish queues an event for delivery. It must copy what it needs, because the caller reuses ev and its bytes after the call. Events with the
+	// same aggregate ID and topic must stay in call order. If the sink's buffer is full, Publish blocks until there is room or ctx ends. This is the
+	// only back-pressure, so the buffer must be bounded.
 	//
-	// If Publish returns nil, done is called exactly once. done(nil) makes progress: Postgres may then delete the event's WAL, and
-	// nobody can send the event again. So call it only when the event is stored as safely as the sink can store anything, not when
-	// it is sent. If that fails, or is not certain, call done with an error. Calls of done may come from any goroutine, also before
-	// Publish returns, and in any order, but one at a time.
+	// If Publish returns nil, the done callback is called exactly once. After done(nil), Postgres may delete the event's WAL, and the event cannot be
+	// resent. So call done(nil) only once the event is stored as durably as the sink allows, not when it is sent. If storing fails or the outcome is
+	// unknown, call done with an error. Callbacks may run on any goroutine and in any order, even before Publish returns, but never concurrently.
 	//
-	// If Publish returns an error, done is not called for this event, and the session ends. The error is a *route.PoisonError if the
-	// event can never be published, a *TopicError if its topic does not exist, and the one of Failed if an earlier event has failed.
+	// If Publish returns an error, done is not called for this event, and the session ends. The error is a *route.PoisonError if the event can never
+	// be published, or a *TopicError if its topic does not exist. If an earlier event has failed, Publish returns the same error as Failed.
 	//
-	// at is when the event was received.
+	// The at argument is the time at which the event was received.
 	Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error
-	// FlushLinger sends what the sink keeps back to fill a batch. It does not wait for the answer. It is called when there is no other
-	// event to publish now.
+	// FlushLinger sends the events that the sink is holding to fill a batch, without waiting for acknowledgement. It is called when no further
+	// event is ready to be published.
 	FlushLinger()
-	// Flush waits until done was called for every event. It returns the error of Failed, or an error if ctx ends earlier.
+	// Flush waits until the done callback of every event has run, and returns the same error as Failed. It also fails if ctx ends first.
 	Flush(ctx context.Context) error
 	// Failed returns the error of the first event that failed, nil if there is none.
 	Failed() error
-	// LastAck returns when the last events were acknowledged. While done runs, this is the time of its event. It saves reading the
-	// clock for each event.
+	// LastAck returns the time of the latest acknowledgement. Inside a done callback, that is when the callback's event was acknowledged. It saves
+	// callers from reading the clock for each event.
 	LastAck() time.Time
-	// Close gives up all events that are not acknowledged. When it returns, done was called for each of them, with an error. It may
-	// be called twice.
+	// Close abandons all unacknowledged events, and calls their done callbacks with an error before it returns. Close may be called twice.
 	Close()
 }
 
-// Class says what an error of a sink means to a session. Each sink has a function that returns the class of its own errors.
+// Class says how a replication session reacts to an error from a sink. Each sink has a function that classifies its own errors.
 type Class string
 
-// The classes, and what follows from each.
+// The classes of sink errors, each with walferry's reaction.
 const (
 	Retry  Class = "retry"  // a new session may succeed: wait, and send the unacknowledged events again
 	Poison Class = "poison" // this event can never be published: stop before it
-	Fatal  Class = "fatal"  // somebody has to change something first: stop
+	Fatal  Class = "fatal"  // an operator has to fix the cause first: stop
 )
 
-// EventError is an error of one event: *route.PoisonError, *TopicError or *PublishError.
+// EventError is an error about a single event: *route.PoisonError, *TopicError or *PublishError.
 type EventError interface {
 	error
 	Event() *route.EventRef
-	Why() string // the reason, without the event
+	Why() string // returns the reason for the failure, without identifying the event
 }
 
-// PublishError is an event that the brokers, or their client, did not accept.
+// PublishError reports an event that the brokers or the client library rejected.
 type PublishError struct {
 	route.EventRef
 	Err error
 }
 
 func (e *PublishError) Error() string {
-	if e.Position == (event.Position{}) { // of a row that was read from its table
+	if e.Position == (event.Position{}) { // an event that was read from the outbox table instead of the WAL has no position
 		return fmt.Sprintf("publish an event to topic %q: %v", e.Topic, e.Err)
 	}
 	return fmt.Sprintf("publish event %s to topic %q: %v", e.Position, e.Topic, e.Err)
@@ -85,15 +83,15 @@ func (e *PublishError) Error() string {
 
 func (e *PublishError) Unwrap() error { return e.Err }
 
-// Why returns the brokers' reason.
+// Why returns the reason that the brokers rejected the event.
 func (e *PublishError) Why() string {
 	return fmt.Sprintf("the brokers refuse it for topic %q: %v", e.Topic, e.Err)
 }
 
-// TopicError is an event whose topic does not exist and cannot be created.
+// TopicError reports an event whose topic does not exist and cannot be created.
 type TopicError struct{ PublishError }
 
 func (e *TopicError) Error() string { return fmt.Sprintf("event %s: %v", e.Position, e.Err) }
 
-// Why returns the reason.
+// Why returns the reason that the event's topic is unavailable.
 func (e *TopicError) Why() string { return e.Err.Error() }

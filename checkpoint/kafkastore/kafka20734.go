@@ -21,15 +21,15 @@ import (
 // This file works around KAFKA-20734, as seen with Kafka 4.3.1. Delete it, with Config.IsEvents and Store.unfinished, when no supported
 // version of Kafka has the bug any more.
 //
-// If a partition has no leader when a transaction ends, the brokers may report success and never write the marker there. Then the
-// transaction hangs in that partition. The next marker of the same producer ends it, even if that says the opposite: aborted events become
-// visible, or committed ones never do. So a new writer first writes the missing marker of the last transaction.
+// If a partition has no leader when a transaction ends, the brokers may report success and never write the marker there. Then the transaction hangs
+// in that partition. The next marker of the same producer ends it, even with the opposite outcome: aborted events become visible, or committed ones
+// never do. So a new writer first writes the missing marker of the last transaction.
 
-// NoLeaderError is a partition that no broker leads, so that it is not known whether a transaction hangs there.
+// NoLeaderError reports a partition without a leader, which therefore cannot be checked for a hanging transaction.
 type NoLeaderError struct {
 	Topic     string
 	Partition int32
-	Down      []int32 // brokers with a replica
+	Down      []int32 // IDs of the brokers that hold the partition's offline replicas
 }
 
 func (e *NoLeaderError) Error() string {
@@ -40,10 +40,11 @@ func (e *NoLeaderError) Error() string {
 	return text
 }
 
-// errHangingAborted ends an attempt to open that has aborted a hanging transaction. The next attempt finds none.
+// errHangingAborted means that opening the Store aborted a hanging transaction and must be retried. The retry finds nothing hanging.
 var errHangingAborted = fmt.Errorf("a transaction that hung was aborted: %w", kerr.TransactionAbortable)
 
-// endHanging ends the last transaction of the transactional ID in partitions where it hangs. If it was committed, the first Write ends it.
+// endHanging ends the transactional ID's last transaction in partitions that never got its marker. If that transaction was committed, endHanging only
+// notes the partitions, and the store's first commit writes the marker.
 func (s *Store) endHanging(ctx context.Context) error {
 	features, err := kafka.ReadFeatures(ctx, s.Client)
 	s.TransactionVersion = features.TransactionVersion
@@ -54,9 +55,9 @@ func (s *Store) endHanging(ctx context.Context) error {
 	if err != nil || last == nil {
 		return err
 	}
-	// ProducerID takes over, and makes the brokers forget how the last transaction ended. They do not say in which partitions it was. So
-	// first make sure that every partition has a leader: in one without, the next marker could abort committed events. Without the right to
-	// READ, it is not known whose transactions are open, but that does not matter yet: taking over ends ours.
+	// Calling ProducerID fences the old producer and makes the brokers forget how its last transaction ended. They do not list that transaction's
+	// partitions, so first check that every partition has a leader. In a leaderless one, the next marker could abort committed events. A missing READ
+	// permission hides who owns the open transactions. That does not matter yet, because fencing ends ours.
 	if _, err := s.hanging(ctx, last.ProducerID); err != nil && !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		return err
 	}
@@ -68,7 +69,7 @@ func (s *Store) endHanging(ctx context.Context) error {
 	if err != nil || len(hanging) == 0 {
 		return err
 	}
-	// The states are Kafka's TransactionState. A marker ends only what its own producer has begun.
+	// last.State is a name from Kafka's TransactionState. A marker can end only a transaction with the same producer ID.
 	committed, aborted := strings.HasSuffix(last.State, "Commit"), strings.HasSuffix(last.State, "Abort")
 	if !committed && !aborted || id != last.ProducerID {
 		return hint.Errorf("find out, by the ids in the partitions, whether its events were published or not; then end it with `kafka-transactions.sh --bootstrap-server <broker> abort --topic <topic> --partition <partition> --start-offset <of find-hanging>`, restart walferry, and `walferry reconcile --repair` publishes the rows that are missing",
@@ -104,8 +105,8 @@ func (s *Store) lastTransaction(ctx context.Context) (last *kadm.DescribedTransa
 	return last, nil
 }
 
-// ledTopics returns the topics of checkpoints and events. It fails with *NoLeaderError if a partition has no leader, because a transaction
-// may hang there.
+// ledTopics returns the names of the checkpoint topic and the event topics. It fails with *NoLeaderError if a partition has no leader, because a
+// transaction may hang there.
 func (s *Store) ledTopics(ctx context.Context) ([]string, error) {
 	all, err := kadm.NewClient(s.Client).ListTopics(ctx)
 	if err != nil {
@@ -122,8 +123,8 @@ func (s *Store) ledTopics(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// hanging returns the partitions of ledTopics in which the producer has an open transaction. After taking over there should be none. If there
-// is one of anybody, this needs the right to READ the topic.
+// hanging returns the partitions of the checkpoint and event topics where producerID has an open transaction. After fencing there should be none. If
+// any producer has an open transaction in a topic, this needs READ permission on that topic.
 func (s *Store) hanging(ctx context.Context, producerID int64) (kadm.TopicsSet, error) {
 	names, err := s.ledTopics(ctx)
 	if err != nil {

@@ -12,12 +12,12 @@ import (
 	"github.com/walferry/walferry/internal/kafka"
 )
 
-// Notes writes values beside a checkpoint without fencing its Store, under keys that no Keeper writes. The topic must exist. It is used by
-// one goroutine at a time.
+// Notes writes extra keys to the checkpoint topic without fencing the running Store. The keys must be ones that checkpoint.Keeper does not write, and
+// the topic must exist. Notes is not safe for concurrent use.
 type Notes struct {
 	Config Config
 
-	client *kgo.Client // nil: the next Put connects
+	client *kgo.Client // nil while disconnected; Put connects on demand
 	stop   context.CancelFunc
 }
 
@@ -59,7 +59,7 @@ func (n *Notes) Put(ctx context.Context, key string, value []byte) (err error) {
 // Close closes the connections, if there are any.
 func (n *Notes) Close() {
 	if n.client != nil {
-		n.stop() // else the client would wait for the brokers
+		n.stop() // cancel first, or closing the client would wait for the brokers
 		n.client.Close()
 		n.client = nil
 	}

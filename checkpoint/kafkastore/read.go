@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/kafka"
 )
 
-// Read returns what Open would, but fences nobody. It leaves out what is not committed yet. A topic that does not exist is empty.
+// Read returns the slot's committed values from the checkpoint topic. Unlike Open, it does not fence the writer. A missing topic counts as empty.
 func Read(ctx context.Context, cfg Config) (values map[string][]byte, err error) {
 	err = cfg.with(ctx, func(ctx context.Context, client *kgo.Client) error {
 		values = map[string][]byte{}
@@ -30,7 +30,7 @@ func Read(ctx context.Context, cfg Config) (values map[string][]byte, err error)
 	return values, err
 }
 
-// lastOffset returns the offset of the last record, -1 if there is none.
+// lastOffset returns the offset of the last record in the checkpoint topic, or -1 if there is none.
 func (cfg Config) lastOffset(ctx context.Context, client *kgo.Client) (int64, error) {
 	admin := kadm.NewClient(client)
 	ranges, err := kafka.Ranges(ctx, []string{cfg.Topic}, admin.ListStartOffsets, admin.ListEndOffsets)
@@ -44,8 +44,8 @@ func (cfg Config) lastOffset(ctx context.Context, client *kgo.Client) (int64, er
 	return all.To - 1, nil
 }
 
-// Await reads the values as Read does, and then follows the topic until done reports true for them. It costs the brokers a request
-// every awaitInterval, however much others write. It ends with an error of ctx, or of the brokers.
+// Await tails the checkpoint topic until done returns true for the slot's committed values. It sends one fetch request per awaitInterval, however
+// much other bridges write. It fails if ctx ends or the brokers return an error.
 func Await(ctx context.Context, cfg Config, done func(values map[string][]byte) bool) error {
 	cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxWait(awaitInterval), kgo.FetchMinBytes(1<<20))
 	client, err := cfg.newClient(ctx)
@@ -66,17 +66,17 @@ func Await(ctx context.Context, cfg Config, done func(values map[string][]byte) 
 	return nil
 }
 
-// awaitInterval is how long the brokers wait for more records before they answer Await.
+// awaitInterval is how long the brokers wait for more records before they answer a fetch request from Await.
 const awaitInterval = 2 * time.Second
 
-// contents are the slot's values in the topic up to a record. Uncommitted records are read too, and the markers of transactions say which
-// of them count. A read_committed consumer would wait for the first open transaction of any slot, and its owner may be gone. A marker
+// contents collects one slot's committed values from the checkpoint topic. It reads uncommitted and applies transaction markers itself. A
+// read_committed consumer would block at any slot's open transaction, whose producer may be dead. This is safe under compaction, because a marker
 // outlives the records of its transaction (Kafka's LogCleaner, CleanedTransactionMetadata).
 type contents struct {
 	cfg      Config
-	last, at int64                            // offsets: of the record to read up to, and of the one that was read most recently
-	record   *kgo.Record                      // the one at offset last, nil before it is read
-	marker   *kgo.Record                      // ends the transaction of record, nil before it is read
+	last, at int64                            // last is the offset to read up to; at is the offset read most recently
+	record   *kgo.Record                      // the Kafka record at offset last; nil until it is read
+	marker   *kgo.Record                      // the commit or abort marker for the record at offset last; nil until it is read
 	latest   map[string]*kgo.Record           // committed records by key, tombstones too
 	open     map[int64]map[string]*kgo.Record // records of open transactions, by producer and key
 }
@@ -98,13 +98,13 @@ func (cfg Config) read(ctx context.Context, client *kgo.Client, last int64, done
 	return c.values(), nil
 }
 
-// newContents has client read the topic from its start.
+// newContents makes client consume the checkpoint topic from the start, and returns an empty contents to collect the records up to offset last.
 func (cfg Config) newContents(client *kgo.Client, last int64) *contents {
 	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{cfg.Topic: {0: kgo.NewOffset().AtStart()}})
 	return &contents{cfg: cfg, last: last, at: -1, latest: map[string]*kgo.Record{}, open: map[int64]map[string]*kgo.Record{}}
 }
 
-// poll waits for the next records and takes them.
+// poll fetches the next records from the checkpoint topic and applies them to c.
 func (c *contents) poll(ctx context.Context, client *kgo.Client) error {
 	fetches := client.PollFetches(ctx)
 	if err := fetches.Err(); err != nil {
@@ -125,20 +125,20 @@ func (c *contents) values() map[string][]byte {
 	return values
 }
 
-// complete reports whether all records are read.
+// complete reports whether the topic has been read up to offset c.last.
 func (c *contents) complete() bool { return c.at >= c.last }
 
-// settled reports whether all records are read, and the marker that ends the transaction of the last one.
+// settled reports whether the commit or abort marker for the record at offset c.last has been read.
 func (c *contents) settled() bool { return c.marker != nil }
 
-// add takes the next record.
+// add applies the next record from the checkpoint topic to c.
 func (c *contents) add(r *kgo.Record) {
 	c.at = r.Offset
 	if c.at == c.last {
 		c.record = r
 	}
 	switch {
-	case c.at > c.last: // only the marker counts; other records may be the first half of a transaction
+	case c.at > c.last: // past the target offset, look only for its transaction marker; other records may be a partial transaction
 		if c.marker == nil && r.Attrs.IsControl() && c.record != nil && r.ProducerID == c.record.ProducerID {
 			c.marker = r
 			c.end(r) // also ends an earlier transaction that hung: see endHanging
@@ -156,7 +156,7 @@ func (c *contents) add(r *kgo.Record) {
 	}
 }
 
-// end takes a marker. It ends everything that its producer has open.
+// end applies a transaction marker, which commits or aborts all pending records of its producer.
 func (c *contents) end(marker *kgo.Record) {
 	if commits(marker) {
 		for _, r := range c.open[marker.ProducerID] {
@@ -171,14 +171,14 @@ func withoutBatch(r *kgo.Record) *kgo.Record {
 	return &kgo.Record{Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Offset: r.Offset}
 }
 
-// commit takes a committed record. Of two records with one key the higher offset counts, as in compaction, not the later commit.
+// commit stores r as its key's latest value, unless a record with a higher offset is stored. As in compaction, commit order does not matter.
 func (c *contents) commit(r *kgo.Record) {
 	if before := c.latest[string(r.Key)]; before == nil || before.Offset < r.Offset {
 		c.latest[string(r.Key)] = r
 	}
 }
 
-// commits reports whether a marker commits its transaction, or aborts it.
+// commits reports whether a transaction marker is a commit rather than an abort.
 func commits(marker *kgo.Record) bool {
 	var key kmsg.ControlRecordKey
 	return key.ReadFrom(marker.Key) == nil && key.Type == kmsg.ControlRecordKeyTypeCommit

@@ -1,4 +1,4 @@
-// Package kafkastore keeps checkpoints in a compacted Kafka topic. A transactional ID for each slot makes sure that it has one writer.
+// Package kafkastore keeps checkpoints in a compacted Kafka topic. One transactional ID per slot ensures a single writer.
 package kafkastore
 
 import (
@@ -23,61 +23,60 @@ import (
 type Config struct {
 	Client          []kgo.Opt // how to reach the brokers
 	Topic           string    // compacted; only partition 0 is used
-	Key             string    // of the current checkpoint; all other keys of the slot begin with Key + "/"
-	TransactionalID string    // opening a Store fences the one before with the same ID
+	Key             string    // record key of the current checkpoint; the slot's other keys begin with Key + "/"
+	TransactionalID string    // opening a Store fences any earlier Store with the same ID
 	Create          kafka.Creation
-	// Producer, if not nil, are the client's options for publishing events with it (exactly-once). Then a transaction is always open,
-	// and Write commits the events in it together with the values.
+	// Producer, if not nil, holds the options that let the store's client publish events too (exactly-once). A transaction is then always open, and
+	// Write commits its events together with the checkpoint.
 	Producer []kgo.Opt
-	// Settle, with Producer, waits until the brokers have acknowledged these events. If it fails, Write fails with its error and
-	// commits nothing.
+	// Settle waits until the brokers have acknowledged the events in the open transaction. It is used only if Producer is set. If it fails, Write
+	// returns its error and commits nothing.
 	Settle func(context.Context) error
-	// IsEvents, if not nil, reports whether earlier writers may have published events to a topic in their transactions. Then Open ends
-	// the transactions that KAFKA-20734 has left open there.
+	// IsEvents, if not nil, reports whether earlier producers with this transactional ID may have published events to topic. In such topics, Open
+	// ends the transactions that KAFKA-20734 has left hanging.
 	IsEvents func(topic string) bool
 }
 
-// Store implements checkpoint.Store. It writes all keys of a slot, except for those of Notes.
+// Store implements checkpoint.Store on a compacted Kafka topic. It writes all of a slot's keys except those written through the Notes type.
 type Store struct {
-	Client *kgo.Client // publishes events, with Config.Producer; Close closes it
-	// TransactionVersion is the brokers' feature level transaction.version, 0 if they have none. Open reads it if Config.IsEvents is set. From
-	// 2 on each transaction has an epoch of its own (KIP-890), so late requests cannot become part of the next one.
+	Client *kgo.Client // also publishes events if Config.Producer is set; closed by Store.Close
+	// TransactionVersion is the brokers' feature level transaction.version, 0 if they have none. Open reads it if Config.IsEvents is set. From level
+	// 2, each transaction has an epoch of its own (KIP-890), so late requests cannot become part of the next one.
 	TransactionVersion int16
-	// Hung lists the partitions in which Open has completed a committed transaction of an earlier writer: topic/partition, separated by
-	// spaces.
+	// Hung lists the partitions where Open wrote the missing commit marker of an earlier writer's transaction, as space-separated topic/partition.
 	Hung string
 
 	cfg        Config
-	stop       context.CancelFunc // ends everything that Client is doing
-	values     map[string][]byte  // nil until they are read
+	stop       context.CancelFunc // cancels all of Client's requests
+	values     map[string][]byte  // the slot's latest values by key; nil until Open has read the topic
 	last       int64              // offset of the last record that was written
-	producerID int64              // of the open transaction, with Config.Producer
-	epoch      int16              // of that producer
-	unfinished kadm.TopicsSet     // partitions in which the next transaction also ends an earlier one: see endHanging
-	failed     error              // of the first Write that failed
+	producerID int64              // producer ID when the open transaction began; only with Config.Producer
+	epoch      int16              // producer epoch when the open transaction began
+	unfinished kadm.TopicsSet     // partitions with a hanging transaction that our next marker must end; see endHanging
+	failed     error              // the first Write error, which all later Writes return too
 }
 
 const (
-	// openTimeout bounds opening and reading.
+	// openTimeout is the timeout for opening a Store or reading the checkpoint topic.
 	openTimeout = 30 * time.Second
 	// transactionTimeout is how long a transaction may be open before the brokers abort it.
 	transactionTimeout = 60 * time.Second
-	// exactlyOnceTimeout is the same for transactions with events. If a bridge is gone without a successor, read_committed consumers wait
-	// that long for its last events. If a broker is silent for longer, the bridge loses its transaction.
+	// exactlyOnceTimeout is the timeout of Kafka transactions that contain events. If a bridge dies and none takes over, read_committed consumers are
+	// blocked for this long. If a broker is unresponsive for longer, the bridge's transaction is aborted.
 	exactlyOnceTimeout = 30 * time.Second
 	// writeMargin is how long before the transaction's timeout a Write gives up. After the timeout the brokers abort the transaction, and
 	// answer as if the writer was fenced.
 	writeMargin = 10 * time.Second
-	// sessionKey, after Key, is the key of the first record of each Store.
+	// sessionKey is appended to Config.Key to form the key of the record that a Store writes when it opens.
 	sessionKey = "/session"
 )
 
-// Open fences the slot's earlier writer and reads the checkpoints. It creates a missing topic or fails with *kafka.MissingTopicError; it
-// fails with *hint.Error if the topic is not compacted. It writes a record and reads up to that. So the values include all that an earlier
-// writer has committed, and that writer cannot commit anything later.
+// Open fences the slot's earlier writer and reads the checkpoints. It creates a missing topic or fails with *kafka.MissingTopicError; it fails with
+// *hint.Error if the topic is not compacted. It writes a record and reads the topic up to that record. So it sees everything that an earlier writer
+// has committed, and that writer cannot commit anything later.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s, err := open(ctx, cfg)
-	if errors.Is(err, errHangingAborted) && cfg.Producer == nil { // else the next session opens it with new options
+	if errors.Is(err, errHangingAborted) && cfg.Producer == nil { // with exactly-once, the next session retries with fresh producer options
 		s, err = open(ctx, cfg)
 	}
 	return s, err
@@ -124,14 +123,14 @@ func (s *Store) open(ctx context.Context) (err error) {
 	return s.writeError(ctx, s.begin(ctx))
 }
 
-// opened returns the value of sessionKey.
+// opened returns the value of the record that a Store writes when it opens: the current time, as JSON.
 func opened() []byte { return fmt.Appendf(nil, `{"opened":%q}`, time.Now().UTC().Format(time.RFC3339)) }
 
 // Values implements checkpoint.Store.
 func (s *Store) Values() map[string][]byte { return s.values }
 
-// Write implements checkpoint.Store. ErrFenced can have two other causes. Either the writer was paused for longer than the transaction's
-// timeout, or its transactional ID has expired (transactional.id.expiration.ms, 7 days by default).
+// Write implements checkpoint.Store. Besides a takeover by another instance, ErrFenced has two possible causes. Either the writer was paused for
+// longer than the transaction's timeout, or its transactional ID has expired (transactional.id.expiration.ms, 7 days by default).
 func (s *Store) Write(ctx context.Context, values map[string][]byte) error {
 	for key := range values {
 		if !s.cfg.ours(key) {
@@ -153,7 +152,7 @@ func (s *Store) Write(ctx context.Context, values map[string][]byte) error {
 
 // Close implements checkpoint.Store. If it leaves a transaction open, the next Store aborts it, or the brokers do after its timeout.
 func (s *Store) Close() {
-	s.stop() // else the client would wait for the brokers
+	s.stop() // cancel first, or closing the client would wait for the brokers
 	s.Client.Close()
 }
 
@@ -186,11 +185,11 @@ func (s *Store) write(ctx context.Context, values map[string][]byte) error {
 
 // produce writes values in a transaction and leaves it open.
 func (s *Store) produce(ctx context.Context, values map[string][]byte) error {
-	// The first call fences older writers. BeginTransaction would ignore some errors.
+	// The first call of ProducerID fences older writers. Call it explicitly, because BeginTransaction would ignore some of its errors.
 	if _, _, err := s.Client.ProducerID(ctx); err != nil {
 		return err
 	}
-	if !s.hasEvents() { // else it is open
+	if !s.hasEvents() { // with exactly-once, a transaction is already open
 		if err := s.Client.BeginTransaction(); err != nil {
 			return err
 		}
@@ -210,7 +209,7 @@ func (s *Store) produce(ctx context.Context, values map[string][]byte) error {
 	return failed
 }
 
-// writeError adds the topic to an error of writing, and checkpoint.ErrFenced if that is what the brokers say. It returns nil for nil.
+// writeError wraps err with the topic name, and with checkpoint.ErrFenced if the brokers have fenced the producer. It returns nil if err is nil.
 func (s *Store) writeError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -221,9 +220,9 @@ func (s *Store) writeError(ctx context.Context, err error) error {
 	return kafka.WithCause(ctx, fmt.Errorf("write checkpoints to topic %q: %w", s.cfg.Topic, err))
 }
 
-// partitioner sends checkpoints to the partition that their records name, which is 0, and events to the partition of their key.
+// partitioner sends checkpoints to partition 0, as set in their Kafka records, and partitions events by key.
 type partitioner struct {
-	own    string // topic of checkpoints
+	own    string // name of the checkpoint topic
 	events kgo.Partitioner
 }
 
@@ -235,10 +234,10 @@ func (p partitioner) ForTopic(topic string) kgo.TopicPartitioner {
 	return p.events.ForTopic(topic)
 }
 
-// hasEvents reports whether a transaction for events is open: always with Config.Producer, once the checkpoints are read.
+// hasEvents reports whether the store keeps a Kafka transaction open for events. It does if Config.Producer is set and the topic has been read.
 func (s *Store) hasEvents() bool { return s.values != nil && s.cfg.Producer != nil }
 
-// begin begins a transaction for events.
+// begin starts a Kafka transaction for events, and remembers the producer ID and epoch.
 func (s *Store) begin(ctx context.Context) (err error) {
 	if err := s.Client.BeginTransaction(); err != nil {
 		return err
@@ -247,8 +246,8 @@ func (s *Store) begin(ctx context.Context) (err error) {
 	return err
 }
 
-// sameProducer fails if the client's producer ID or epoch has changed since begin. Then the brokers have aborted what was published before.
-// kgo changes them without an error when a partition has lost all of its records (sink.go, handleReqRespBatch).
+// sameProducer fails if the producer ID or epoch has changed during the transaction, which means that the brokers aborted its earlier records. kgo
+// silently changes them when a partition has lost all of its records (sink.go, handleReqRespBatch).
 func (s *Store) sameProducer(ctx context.Context) error {
 	id, epoch, err := s.Client.ProducerID(ctx)
 	if err == nil && (id != s.producerID || epoch != s.epoch) {
@@ -257,7 +256,7 @@ func (s *Store) sameProducer(ctx context.Context) error {
 	return err
 }
 
-// with runs f with a client of its own, for openTimeout at most.
+// with calls f with a temporary Kafka client and a context that expires after openTimeout.
 func (cfg Config) with(ctx context.Context, f func(context.Context, *kgo.Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -269,9 +268,9 @@ func (cfg Config) with(ctx context.Context, f func(context.Context, *kgo.Client)
 	return kafka.WithCause(ctx, f(ctx, client))
 }
 
-// newClient returns a client for the topic of checkpoints, which ends with ctx.
+// newClient returns a Kafka client for the checkpoint topic. The client stops when ctx ends.
 func (cfg Config) newClient(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kafka.NewClient(ctx, append(slices.Concat(cfg.Client, opts), kgo.KeepControlRecords())...) // see contents
+	return kafka.NewClient(ctx, append(slices.Concat(cfg.Client, opts), kgo.KeepControlRecords())...) // reads need transaction markers
 }
 
 // timeout returns how long a transaction may be open.

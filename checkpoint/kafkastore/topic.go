@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/internal/kafka"
 )
 
-// NewTopic returns the topic as we create it. Kafka compacts only closed segments, and each start reads all others, so we ask for small
-// segments. Managed clusters often reject less than 50 MiB, and some reject any size.
+// NewTopic returns the settings for creating the checkpoint topic. It asks for small segments, because Kafka compacts only closed ones and every
+// start reads the whole topic. It includes fallbacks: managed clusters often reject segments under 50 MiB, and some reject any size setting.
 func NewTopic(name string) kafka.NewTopic {
 	const compact, day = "cleanup.policy=compact", "segment.ms=86400000"
 	return kafka.NewTopic{Name: name, Partitions: 1, Configs: []kafka.TopicConfig{
@@ -23,18 +23,18 @@ func NewTopic(name string) kafka.NewTopic {
 	}}
 }
 
-// Prepare makes sure that checkpoints can be written, and creates the topic if it does not exist. It fences nobody.
+// Prepare makes sure that checkpoints can be written, and creates the topic if it does not exist. It does not fence the current writer.
 func Prepare(ctx context.Context, cfg Config) error { return cfg.with(ctx, cfg.prepare) }
 
 const (
-	// SafeTransactionVersion is the brokers' feature level transaction.version from which on exactly-once is sure (KIP-890).
+	// SafeTransactionVersion is the lowest level of the broker feature transaction.version that guarantees exactly-once (KIP-890).
 	SafeTransactionVersion = 2
-	// UnsafeTransactions is what is wrong before it.
+	// UnsafeTransactions is the warning for brokers whose transaction.version is below SafeTransactionVersion.
 	UnsafeTransactions = "late requests of one transaction can become part of the next, so exactly-once is not sure; Kafka 4.0 with transaction.version=2 is (KIP-890)"
 )
 
-// CheckTransactions makes sure that transactions have a coordinator. If no client has ever asked for one, the brokers create their own
-// topic for transactions.
+// CheckTransactions checks that the cluster has a transaction coordinator. If no client has asked for one before, this makes the brokers create
+// __transaction_state.
 func CheckTransactions(ctx context.Context, cfg Config) error {
 	return cfg.with(ctx, cfg.awaitCoordinator)
 }
@@ -45,7 +45,7 @@ func (cfg Config) prepare(ctx context.Context, client *kgo.Client) error {
 		return err
 	}
 	var configs map[string]string
-	err := kafka.Retry(ctx, func() (err error) { // not all brokers know a new topic yet
+	err := kafka.Retry(ctx, func() (err error) { // a newly created topic may not be known to all brokers yet
 		configs, err = kafka.TopicConfigs(ctx, client, cfg.Topic)
 		return err
 	})
@@ -62,12 +62,12 @@ func (cfg Config) prepare(ctx context.Context, client *kgo.Client) error {
 const (
 	// transactionTopic is where the brokers keep the state of transactions. They create it when the first client asks for a coordinator.
 	transactionTopic = "__transaction_state"
-	// coordinatorTimeout is how long the brokers may take for that.
+	// coordinatorTimeout is how long to wait for the brokers to create __transaction_state and provide a transaction coordinator.
 	coordinatorTimeout = 5 * time.Second
 )
 
-// awaitCoordinator waits until the transactional ID has a coordinator, and fails if the cluster cannot have one. The client would retry for
-// half a minute and not say why. All other errors are left to the first write.
+// awaitCoordinator waits until the transactional ID has a coordinator, and fails if the cluster cannot have one. Without this check, kgo would retry
+// for half a minute and not say why. All other errors are left to the first write.
 func (cfg Config) awaitCoordinator(ctx context.Context, client *kgo.Client) error {
 	request := kmsg.NewPtrFindCoordinatorRequest()
 	request.CoordinatorType, request.CoordinatorKey = 1, cfg.TransactionalID
@@ -89,7 +89,7 @@ func (cfg Config) awaitCoordinator(ctx context.Context, client *kgo.Client) erro
 	return err
 }
 
-// missingCoordinator returns why the brokers have no coordinator, or nil if they only need more time.
+// missingCoordinator returns an error that explains why there is no transaction coordinator, or nil if the brokers only need more time.
 func missingCoordinator(ctx context.Context, client *kgo.Client) error {
 	_, brokers, err := kafka.FindTopic(ctx, client, transactionTopic)
 	if !errors.Is(err, kerr.UnknownTopicOrPartition) {

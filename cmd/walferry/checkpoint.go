@@ -138,8 +138,8 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// forDatabases adds --config and --database to a command, and has it call do for each database that they choose. arg is the argument of the
-// command, if it has one.
+// forDatabases adds --config and --database to cmd, and makes cmd call do for each selected database. arg is the command's
+// positional argument, if it has one.
 func forDatabases(cmd *cobra.Command, do func(ctx context.Context, o wiring.Options, w io.Writer, arg string) error) {
 	path, database := configFlag(cmd), databaseFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// databaseNames completes the name of a database: one of the configuration.
+// databaseNames returns the names of the configured databases, for shell completion.
 func databaseNames(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	cfg, err := loadConfig(cmd.Flag("config").Value.String())
 	if err != nil {
@@ -23,14 +23,14 @@ func databaseNames(cmd *cobra.Command, _ []string, _ string) (names []string, _ 
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// savedNames completes the name of a saved checkpoint, as an argument or as the value of a flag. It asks Kafka.
+// savedNames reads the names of saved checkpoints from Kafka, for shell completion of an argument or a flag value.
 func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	err := eachDatabase(cmd, cmd.Flag("config").Value.String(), cmd.Flag("database").Value.String(),
 		func(ctx context.Context, o wiring.Options, _ io.Writer) error {
-			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // a person waits at a prompt
+			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // short, because the user is waiting at a shell prompt
 			defer cancel()
 			p, err := replay.ReadPositions(ctx, o)
 			if err != nil {

@@ -65,12 +65,12 @@ func configNewCommand() *cobra.Command {
 		if err := writeNew(cmd, *path, text); err != nil {
 			return err
 		}
-		return invalid // the file is there, for a person to complete
+		return invalid // an invalid configuration is still written, so that the user can complete it
 	}
 	return cmd
 }
 
-// newConfig returns the example with other values, and what it means. If it is not valid, the error says where.
+// newConfig puts values into the example configuration, and returns the YAML and its parsed form. If validation fails, it still returns the YAML.
 func newConfig(path string, values map[string]string) (text string, cfg *config.Config, err error) {
 	if text, err = config.New(values); err != nil {
 		return "", nil, err
@@ -81,17 +81,17 @@ func newConfig(path string, values map[string]string) (text string, cfg *config.
 	return text, cfg, nil
 }
 
-// labelOf makes the name of a database in Postgres one for the configuration.
+// labelOf derives a valid value for the configuration key databases[].name from the Postgres database name in db's DSN.
 func labelOf(db config.Database) string {
 	conn, err := db.ConnConfig()
 	if err != nil {
-		return "" // config.Parse has reported it
+		return "" // config.Parse has already reported the invalid DSN
 	}
 	label := regexp.MustCompile(`[^a-z0-9_-]+`).ReplaceAllString(strings.ToLower(conn.Database), "-")
 	return label[:min(len(label), 63)]
 }
 
-// lookAtTable returns values for the first outbox table, and says what each column is for.
+// lookAtTable derives configuration values from the column names of the first outbox table, and prints the column mapping that it chose.
 func lookAtTable(cmd *cobra.Command, o wiring.Options) (map[string]string, error) {
 	ctx, stop := within(cmd, time.Minute)
 	defer stop()
@@ -113,7 +113,7 @@ func lookAtTable(cmd *cobra.Command, o wiring.Options) (map[string]string, error
 	return values, nil
 }
 
-// writeNew creates the file, or writes to standard output for "-". Only its owner can read the file: it may hold a password.
+// writeNew writes text to a new file, or to standard output if path is "-". Only the owner can read the file, because it may hold a password.
 func writeNew(cmd *cobra.Command, path, text string) error {
 	if path == "-" {
 		fmt.Fprint(cmd.OutOrStdout(), text)

@@ -54,7 +54,8 @@ func dlqShowCommand() *cobra.Command {
 	return cmd
 }
 
-// printPoison quotes the id, which may be anything.
+// printPoison prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events. The event ID is quoted
+// because it may contain any bytes.
 func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 	n := p.Note
 	for at, d := range p.Decided {
@@ -88,7 +89,7 @@ func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 		"          For more events at once, add --same-reason or --until-lsn LSN\n")
 }
 
-// andOthers says which other events a decision is for.
+// andOthers returns a clause that describes the additional events covered by the operator's dead-letter decision d, or "" if there are none.
 func andOthers(d *bridge.PoisonNote) (text string) {
 	switch {
 	case d.Until != 0:
@@ -143,7 +144,7 @@ func dlqAddCommand() *cobra.Command {
 	return cmd
 }
 
-// continues says what follows from a decision.
+// continues is printed after the operator has dead-lettered or skipped an unpublishable event.
 const continues = "a running walferry continues within seconds; if none runs, start it"
 
 func dlqSkipCommand() *cobra.Command {
@@ -174,7 +175,7 @@ func dlqSkipCommand() *cobra.Command {
 	return cmd
 }
 
-// atPosition has a command take the position of an event, and run do for its database until --timeout.
+// atPosition sets up cmd to parse its argument as an event position and call do for the selected database. The context of do expires after --timeout.
 func atPosition(cmd *cobra.Command, do func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error) {
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "give up after this `duration`")
@@ -194,18 +195,18 @@ func atPosition(cmd *cobra.Command, do func(ctx context.Context, cfg *config.Con
 	}
 }
 
-// databaseFlag adds --database.
+// databaseFlag adds the --database flag to cmd, with shell completion.
 func databaseFlag(cmd *cobra.Command) *string {
 	name := cmd.Flags().String("database", "", "only the database with this `name`")
 	_ = cmd.RegisterFlagCompletionFunc("database", databaseNames) // it fails only for an unknown flag
 	return name
 }
 
-// errNeedsKafka is the error of commands that read or write topics.
+// errNeedsKafka is returned by commands that use Kafka topics if the configuration sends events to a file instead.
 var errNeedsKafka = &configError{errors.New("this needs Kafka, but the configuration has sink.file: there are no topics and no checkpoints")}
 
-// chosen loads the configuration and returns its databases of that name, all of them for "". It fails if the command needs Kafka and
-// events go to a file.
+// chosen loads the configuration and returns the database with the given name, or all databases if name is "". If needsKafka is true and events are
+// configured to go to a file, it fails.
 func chosen(path, name string, needsKafka bool) (cfg *config.Config, databases []config.Database, err error) {
 	if cfg, err = loadConfig(path); err != nil {
 		return nil, nil, err
@@ -224,7 +225,7 @@ func chosen(path, name string, needsKafka bool) (cfg *config.Config, databases [
 	return cfg, databases, nil
 }
 
-// eachDatabase does something that needs no more than a minute for each database of that name, or all.
+// eachDatabase calls do for the configured database with the given name, or for all databases if name is "". The calls share a one-minute timeout.
 func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context, wiring.Options, io.Writer) error) error {
 	cfg, databases, err := chosen(path, name, true)
 	if err != nil {
@@ -240,7 +241,7 @@ func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context
 	return nil
 }
 
-// chosenOne is chosen for a command that is about one database.
+// chosenOne loads the configuration and returns the database with the given name. If only one database is configured, name may be "".
 func chosenOne(path, name string, needsKafka bool) (cfg *config.Config, db config.Database, err error) {
 	cfg, databases, err := chosen(path, name, needsKafka)
 	if err == nil && len(databases) != 1 {
@@ -252,12 +253,12 @@ func chosenOne(path, name string, needsKafka bool) (cfg *config.Config, db confi
 	return cfg, databases[0], nil
 }
 
-// options are those of a command that looks at a database; it logs warnings only.
+// options returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to standard error.
 func options(cfg *config.Config, db config.Database) wiring.Options {
 	return optionsLogging(os.Stderr, cfg, db)
 }
 
-// optionsLogging is options with a log that goes to w.
+// optionsLogging returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to w.
 func optionsLogging(w io.Writer, cfg *config.Config, db config.Database) wiring.Options {
 	log := cfg.Log
 	log.Level = "warn"

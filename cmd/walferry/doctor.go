@@ -59,7 +59,7 @@ func doctorCommand() *cobra.Command {
 	return cmd
 }
 
-// printChecks prints a table. Below each problem are more lines: why it matters, and what to do.
+// printChecks prints the check results as a table. Each problem is followed by lines that say why it matters and how to fix it.
 func printChecks(out io.Writer, checks []doctor.Check) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	for i, c := range checks {

@@ -41,7 +41,7 @@ func dropCommand() *cobra.Command {
 		}
 		limit := time.Minute
 		if !*yes {
-			limit = 0 // a person may think for longer
+			limit = 0 // no timeout, because the user may take a while to answer the confirmation prompt
 		}
 		ctx, stop := within(cmd, limit)
 		defer stop()
@@ -71,9 +71,10 @@ func dropCommand() *cobra.Command {
 	return cmd
 }
 
-// notRunning fails if a bridge for the database answers at the admin address. Such a bridge may have no session at the moment, and so not use its slot.
+// notRunning returns an error if the admin server reports that `walferry run` is serving db. An inactive slot proves nothing, because the process may
+// be between two replication connections.
 func notRunning(cfg *config.Config, db config.Database) error {
-	running, _ := runningBridges(cfg.Admin.Listen) // an error: none runs there
+	running, _ := runningBridges(cfg.Admin.Listen) // an error is taken to mean that no walferry runs at that address
 	if slices.ContainsFunc(running, func(s bridge.Status) bool { return s.Database == db.Name && s.Slot == db.Slot }) {
 		return fmt.Errorf("database %s: `walferry run` is running, and answers at %s: stop it first", db.Name, cfg.Admin.Listen)
 	}

@@ -37,7 +37,7 @@ func healthcheckCommand() *cobra.Command {
 	return cmd
 }
 
-// adminURL returns the URL of a path of the admin server. If it listens on all interfaces, the URL has this machine's address.
+// adminURL returns the URL of path on the admin server. If the server listens on all interfaces, the URL uses 127.0.0.1.
 func adminURL(listen, path string) (string, error) {
 	if listen == "" {
 		return "", errors.New("admin.listen is empty: there is nobody to ask")
@@ -52,13 +52,13 @@ func adminURL(listen, path string) (string, error) {
 	return "http://" + net.JoinHostPort(host, port) + path, nil
 }
 
-// get returns the body of a response. Any status but 200 is an error.
+// get sends an HTTP GET request and returns the response body. Any status other than 200 is an error.
 func get(url string) ([]byte, error) {
 	response, err := (&http.Client{Timeout: 3 * time.Second}).Get(url)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = response.Body.Close() }() // it was read
+	defer func() { _ = response.Body.Close() }() // a close error does not matter once the body has been read
 	body, err := io.ReadAll(io.LimitReader(response.Body, 1<<20))
 	if err == nil && response.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s answers %s: %s", url, response.Status, body)

@@ -84,7 +84,7 @@ func initCommand() *cobra.Command {
 	return cmd
 }
 
-// sameConfig returns the flag that makes another command use the configuration of this one, "" if it does so by itself.
+// sameConfig returns " --config FILE" for use in a suggested command line, or "" if cmd was run without --config.
 func sameConfig(cmd *cobra.Command) string {
 	if flag := cmd.Flags().Lookup("config"); flag.Changed {
 		return " --config " + flag.Value.String()
@@ -94,7 +94,7 @@ func sameConfig(cmd *cobra.Command) string {
 
 func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, backfill bool, report string, timeout time.Duration) error {
 	if backfill && !cmd.Flags().Changed("timeout") {
-		timeout = 0 // it may have to read a large table
+		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
 	ctx, stop := within(cmd, timeout)
 	defer stop()
@@ -107,7 +107,7 @@ func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, back
 	})
 }
 
-// askForBackfill reports whether to publish the rows that the tables have before there is a slot. It asks the user if there are some.
+// askForBackfill asks the user whether to publish outbox rows written before the slot is created. If there are no such rows, it returns false.
 func askForBackfill(cmd *cobra.Command, o wiring.Options, timeout time.Duration) (bool, error) {
 	ctx, stop := within(cmd, timeout)
 	found, err := setup.OlderRows(ctx, o)
@@ -136,7 +136,7 @@ func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, er
 		select {
 		case <-answered:
 		case <-ctx.Done():
-			return false, errors.New("interrupted before an answer") // reading ends with the process
+			return false, errors.New("interrupted before an answer") // the goroutine that reads stdin ends when the process exits
 		}
 		switch strings.ToLower(strings.TrimSpace(answer)) {
 		case "y", "yes":
@@ -150,8 +150,8 @@ func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, er
 	}
 }
 
-// adminFlags adds --admin-dsn and --admin-dsn-file. The function that it returns reads them, and the environment: nil if there is no
-// administrator.
+// adminFlags adds --admin-dsn and --admin-dsn-file to cmd. The returned function parses the administrator's DSN from these flags or from
+// WALFERRY_ADMIN_DSN. If none of them is set, it returns nil.
 func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
 	const variable = "WALFERRY_ADMIN_DSN"
 	var admin config.Database
@@ -170,7 +170,7 @@ func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, er
 		admin.DSN = config.Secret(*dsn)
 		cfg, err := admin.ConnConfig()
 		if err != nil {
-			return nil, &usageError{fmt.Errorf("the administrator's DSN: %w", errors.Unwrap(err))} // without the name of a database
+			return nil, &usageError{fmt.Errorf("the administrator's DSN: %w", errors.Unwrap(err))} // Unwrap drops the `database "":` prefix
 		}
 		return cfg, nil
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/walferry/walferry/bridge"
 )
 
-// shortStop is how long a stop may take before it says what it waits for.
+// shortStop is how long a shutdown may take before walferry logs what it is waiting for.
 const shortStop = time.Second / 2
 
-// follow shows the progress of all bridges until ctx is done: each second in the live line, without a terminal in a log line for each minute with
-// events. If the bridges take long to end after stop, it logs what they wait for. to names where events are published, and limit is how long
-// that may take.
+// follow reports publishing progress until ctx is done. On a terminal it updates the status line every second; otherwise it logs one line for each
+// minute that had events. If shutdown is slow after stop is done, it logs what the process is waiting for. In that message, to is the destination of
+// the events and limit is the drain timeout.
 func follow(ctx, stop context.Context, line *liveLine, statuses func() []bridge.Status, to string, limit time.Duration, log zerolog.Logger) {
 	every := time.Minute
 	if line.terminal != nil {
@@ -54,12 +54,12 @@ func follow(ctx, stop context.Context, line *liveLine, statuses func() []bridge.
 	}
 }
 
-// totals are those of all databases of the process.
+// totals aggregates the status of all databases that the process serves.
 type totals struct {
 	databases, streaming int
-	state                bridge.State // of the last database that does not stream
+	state                bridge.State // the state of the last listed database that is not streaming
 	events, inflight     int64
-	behind               float64 // the most seconds
+	behind               float64 // the largest lag of any database, in seconds
 }
 
 func sum(statuses []bridge.Status) (t totals) {
@@ -77,7 +77,7 @@ func sum(statuses []bridge.Status) (t totals) {
 	return t
 }
 
-// line says how all bridges do. How far behind a bridge is, is not known if it does not stream.
+// line formats the totals for the terminal's status line. If no database is streaming, the lag is unknown and is omitted.
 func (t totals) line(lastSecond int64) string {
 	line := humanize.Comma(t.events) + " events"
 	if t.streaming > 0 {

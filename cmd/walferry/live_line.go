@@ -9,14 +9,14 @@ import (
 	"github.com/mattn/go-isatty"
 )
 
-// liveLine is the last line of a terminal. It changes while a command runs, and other output appears above it.
+// liveLine is a status line at the bottom of a terminal. It is redrawn while a command runs, and other output appears above it.
 type liveLine struct {
-	terminal io.Writer // nil: there is none, and no line
+	terminal io.Writer // nil if there is no terminal; the status line is then not drawn
 	mu       sync.Mutex
 	text     string
 }
 
-// newLiveLine returns the line for standard error, because standard output has the results.
+// newLiveLine returns a status line that is drawn on standard error, because standard output carries the command's results.
 func newLiveLine() *liveLine {
 	if !isatty.IsTerminal(os.Stderr.Fd()) {
 		return &liveLine{}
@@ -24,7 +24,7 @@ func newLiveLine() *liveLine {
 	return &liveLine{terminal: os.Stderr}
 }
 
-// set replaces the text. An empty text removes the line.
+// set replaces the content of the status line. An empty string removes the line.
 func (l *liveLine) set(text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -35,7 +35,7 @@ func (l *liveLine) set(text string) {
 	}
 }
 
-// eraseLine removes the present row of a terminal.
+// eraseLine is the escape sequence that clears the terminal's current row.
 const eraseLine = "\r\x1b[K"
 
 func (l *liveLine) clear() {
@@ -44,14 +44,14 @@ func (l *liveLine) clear() {
 	}
 }
 
-// draw turns off automatic line breaks for the text, because clear removes only one row of the terminal.
+// draw prints the status line with line wrapping turned off, because the clear method erases only one row of the terminal.
 func (l *liveLine) draw() {
 	if l.text != "" && l.terminal != nil {
 		fmt.Fprint(l.terminal, "\x1b[?7l", l.text, "\x1b[?7h")
 	}
 }
 
-// above returns a writer that writes to w, above the live line. Each Write must end with a line break.
+// above wraps w so that its output appears above the terminal's status line. Each Write must end with a newline.
 func (l *liveLine) above(w io.Writer) io.Writer { return &aboveLine{l, w} }
 
 type aboveLine struct {

@@ -17,10 +17,10 @@ import (
 	"github.com/walferry/walferry/internal/config"
 )
 
-// version and commit are set by the linker, or else by stamped.
+// version and commit are set by the linker. Otherwise main takes them from Go's build information.
 var version, commit = "dev", "unknown" //nolint:gochecknoglobals // set by -ldflags -X
 
-// Exit codes that bridge.Class does not have, after sysexits.h. docs/operate.md lists all of them.
+// Exit codes for usage and configuration errors, as in sysexits.h. bridge.Class defines those for runtime errors; docs/operate.md lists all codes.
 const (
 	exitUsage  = 64
 	exitConfig = 78
@@ -33,7 +33,7 @@ func main() {
 	os.Exit(execute(os.Args[1:]))
 }
 
-// stamped returns version and commit as Go knows them: from the module for `go install …@version`, from Git for a build in a clone.
+// stamped returns the version and commit that Go embedded in the binary. They come from the module for `go install …@version`, otherwise from Git.
 func stamped(info *debug.BuildInfo) (version, commit string) {
 	version, commit = "dev", "unknown"
 	if v := info.Main.Version; v != "" && v != "(devel)" {
@@ -61,7 +61,7 @@ func execute(args []string) int {
 		Short:         "Carries outbox events from Postgres' WAL to Kafka, losing none",
 		SilenceUsage:  true,
 		SilenceErrors: true,
-		Args:          noArgs, // an unknown command is an argument
+		Args:          noArgs, // cobra passes an unknown subcommand as an argument, which noArgs rejects
 		RunE:          help,
 		Version:       version,
 	}
@@ -78,7 +78,7 @@ func execute(args []string) int {
 	return exitCode(err)
 }
 
-// usageError is the error of a wrong command line.
+// usageError reports an invalid command line.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -106,7 +106,7 @@ func exitCode(err error) int {
 	return 1
 }
 
-// noArgs is for commands without arguments, and for those that only have subcommands: then an argument is an unknown one.
+// noArgs rejects all positional arguments. If cmd has subcommands, it reports the argument as an unknown subcommand.
 func noArgs(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -126,7 +126,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	return &usageError{errors.New(text)}
 }
 
-// oneArg is for commands with one argument, whose name is in Use.
+// oneArg requires exactly one positional argument. Its error message takes the argument's name from cmd.Use.
 func oneArg(cmd *cobra.Command, args []string) error {
 	if len(args) == 1 {
 		return nil
@@ -135,7 +135,7 @@ func oneArg(cmd *cobra.Command, args []string) error {
 	return &usageError{fmt.Errorf("`%s` needs one argument, %s, but got %d", cmd.CommandPath(), name, len(args))}
 }
 
-// help is for commands that only have subcommands.
+// help prints the help of cmd. It is the RunE function of commands that only group subcommands.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 // printJSON prints v with indentation.
@@ -145,14 +145,14 @@ func printJSON(w io.Writer, v any) error {
 	return encoder.Encode(v)
 }
 
-// configFlag adds --config.
+// configFlag adds the --config flag to cmd.
 func configFlag(cmd *cobra.Command) *string {
 	path := cmd.Flags().StringP("config", "c", "walferry.yaml", "configuration `file`")
-	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // for the shell's completion; it fails only for an unknown flag
+	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // enables shell completion; fails only for an unknown flag
 	return path
 }
 
-// configError is the error of a configuration that cannot be used.
+// configError reports a configuration that cannot be used.
 type configError struct{ error }
 
 func (e *configError) Unwrap() error { return e.error }

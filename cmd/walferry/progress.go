@@ -13,21 +13,21 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// progress shows how far a long command has come with a database: in the live line of a terminal, elsewhere in a line now and then. end removes
-// the line.
+// progress displays the progress of a long-running command for one database. On a terminal it updates a status line; otherwise it prints a line
+// periodically. Calling end stops the updates and removes the status line.
 type progress struct {
 	line     *liveLine
 	database string
 	end      func()
 
-	mu          sync.Mutex // guards the following
+	mu          sync.Mutex // guards the fields below
 	stage       string
-	began       time.Time // the stage
+	began       time.Time // when the current stage of the command began
 	done        int64
-	first, part float64 // of the stage, from 0 to 1: when it began, and now
+	first, part float64 // completed fraction of the current stage, from 0 to 1: at its first report, and now
 }
 
-// How often the progress is shown.
+// Intervals between progress updates, with and without a terminal.
 const (
 	showInTerminal = 200 * time.Millisecond
 	showElsewhere  = 30 * time.Second
@@ -35,7 +35,7 @@ const (
 
 func newProgress(database string) *progress { return startProgress(database, newLiveLine(), os.Stderr) }
 
-// startProgress writes to out if line has no terminal.
+// startProgress starts a goroutine that displays progress in the terminal's status line. If there is no terminal, it prints lines to out instead.
 func startProgress(database string, line *liveLine, out io.Writer) *progress {
 	p := &progress{line: line, database: database}
 	show, every := line.set, showInTerminal
@@ -65,18 +65,18 @@ func startProgress(database string, line *liveLine, out io.Writer) *progress {
 	return p
 }
 
-// options is the function of that name, with a log above the live line.
+// options returns the settings that a command needs to work with db, with a logger that prints above the progress line.
 func (p *progress) options(cfg *config.Config, db config.Database) wiring.Options {
 	return optionsLogging(p.line.above(os.Stderr), cfg, db)
 }
 
-// say returns a function that writes a line of text for the user to w.
+// say returns a function that prints a message for the user to w, prefixed with the database name.
 func (p *progress) say(w io.Writer) func(string) {
 	w = p.line.above(w)
 	return func(text string) { fmt.Fprintf(w, "%s: %s\n", p.database, text) }
 }
 
-// show notes how much of a stage is done. The stage's name follows the number, such as "rows read". If total is 0, it is unknown.
+// show records that done of total items are complete. stage labels the count, such as "rows read". A total of 0 means unknown.
 func (p *progress) show(stage string, done, total int64) {
 	part := 0.0
 	if total > 0 {
@@ -85,7 +85,7 @@ func (p *progress) show(stage string, done, total int64) {
 	p.showPart(stage, done, part)
 }
 
-// showPart is show for a stage of which only the part that is done is known, from 0 to 1.
+// showPart records the progress of a command's stage: done is the number of items so far, and part is the completed fraction, from 0 to 1.
 func (p *progress) showPart(stage string, done int64, part float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,7 +95,7 @@ func (p *progress) showPart(stage string, done int64, part float64) {
 	p.done, p.part = done, part
 }
 
-// text returns "" before the first stage.
+// text formats the progress line. If no progress has been reported yet, it returns "".
 func (p *progress) text() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,10 +19,10 @@ import (
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 
-// exitDefects is the exit code if tables and topics do not agree.
+// exitDefects is the exit code if the outbox tables do not match the Kafka topics.
 const exitDefects = 68
 
-// defectsError names the databases that have defects.
+// defectsError lists the databases whose outbox tables do not match the Kafka topics.
 type defectsError struct{ databases []string }
 
 func (e *defectsError) Error() string {
@@ -74,7 +74,7 @@ type reconcileFlags struct {
 	timeout              time.Duration
 }
 
-// byteSize is a flag that takes 64MiB.
+// byteSize is a flag value that accepts a size such as 64MiB.
 type byteSize uint64
 
 func (s *byteSize) String() string { return humanize.IBytes(uint64(*s)) }
@@ -93,12 +93,12 @@ func (s *byteSize) Set(text string) error {
 const (
 	leastMemory = 1 << 20
 	mostMemory  = 1 << 40
-	// beside is how much memory the process needs in addition to --memory, mostly for what Kafka sends. Above the sum, the garbage collector works
-	// harder.
+	// beside is the memory that the process needs in addition to --memory, mostly for Kafka fetch responses. The sum of both
+	// is the Go runtime's soft memory limit.
 	beside = 64 << 20
 )
 
-// run compares the databases one after another.
+// run compares the outbox tables with the Kafka topics, one database at a time.
 func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name string) (err error) {
 	cfg, databases, err := chosen(path, name, true)
 	if err != nil {
@@ -109,7 +109,7 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 	}
 	var report io.Writer
 	if f.report != "" {
-		file, err := os.OpenFile(f.report, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) // ids may be personal data
+		file, err := os.OpenFile(f.report, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) // owner only: event IDs may be personal data
 		if err != nil {
 			return &usageError{fmt.Errorf("--report: %w", err)}
 		}
@@ -211,8 +211,8 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 	return nil
 }
 
-// writeReconcileMetrics writes the results as Prometheus' text format. success says for each database whether it could be compared. The file is
-// replaced atomically.
+// writeReconcileMetrics atomically replaces the file at path with the results, in the Prometheus text format. success is 1 for each database whose
+// tables could be compared with the topics, and 0 for the others.
 func writeReconcileMetrics(path string, results []*reconcile.Result, success map[string]float64) error {
 	registry := prometheus.NewRegistry()
 	of := func(name, help string) *prometheus.GaugeVec {

@@ -52,13 +52,13 @@ func recoverCommand() *cobra.Command {
 	return cmd
 }
 
-// reportFlag adds --report.
+// reportFlag adds the --report flag to cmd. It names a file that lists the published rows.
 func reportFlag(cmd *cobra.Command) *string {
 	return cmd.Flags().String("report", "", "append a line of JSON to this `file` for each published row: id, topic, partition, offset")
 }
 
-// recovering calls run, which recovers a database or publishes its old rows. It prints the progress and the result to w, and appends a line for
-// each published row to file, if that is not "".
+// recovering calls run, which publishes rows from the outbox tables for a recovery or a backfill. It displays progress and prints the result to w. If
+// file is not "", it appends a line of JSON to that file for each published row.
 func recovering(cfg *config.Config, db config.Database, file string, w io.Writer, run func(recovery.Options) (*recovery.Report, error)) (err error) {
 	collectEarly()
 	progress := newProgress(db.Name)
@@ -66,12 +66,12 @@ func recovering(cfg *config.Config, db config.Database, file string, w io.Writer
 	say := progress.say(w)
 	o := recovery.Options{Options: progress.options(cfg, db), Say: say, Progress: progress.show}
 	if file != "" {
-		// Append: the file may have the rows of a run that was killed, which this run does not publish again.
+		// Append, because the report may list rows that an earlier, killed run published. This run does not publish them again.
 		f, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			return &usageError{fmt.Errorf("--report: %w", err)}
 		}
-		lines := json.NewEncoder(f) // writes each line as a whole
+		lines := json.NewEncoder(f) // unbuffered: each line of JSON is a single write
 		o.Sent = func(s recovery.Sent) error { return lines.Encode(s) }
 		defer func() { err = errors.Join(err, f.Close()) }()
 	}

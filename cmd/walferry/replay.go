@@ -81,7 +81,7 @@ func replayCommand() *cobra.Command {
 	return cmd
 }
 
-// check checks the flags, and completes the options.
+// check validates the flags and fills in the replay options that are derived from them.
 func (f *replayFlags) check(cmd *cobra.Command) error {
 	given := func(names ...string) (n int) {
 		for _, name := range names {
@@ -133,7 +133,7 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 	return nil
 }
 
-// lsnFlag returns 0 for "".
+// lsnFlag parses the value of the named flag as an LSN. It returns 0 for an empty value.
 func lsnFlag(name, text string) (lsn event.LSN, err error) {
 	if text == "" {
 		return 0, nil
@@ -144,7 +144,7 @@ func lsnFlag(name, text string) (lsn event.LSN, err error) {
 	return lsn, nil
 }
 
-// timeFlag returns the zero time for "".
+// timeFlag parses the value of the named flag as an RFC 3339 time, or as a duration before now. It returns the zero time for an empty value.
 func timeFlag(name, text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
@@ -172,7 +172,7 @@ func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progr
 	f.Say = progress.say(messages)
 	f.Progress = func(events int64, part float64) { progress.showPart("events replayed", events, part) }
 	if f.Lines != nil && isatty.IsTerminal(os.Stdout.Fd()) {
-		f.Progress = nil // the terminal shows the events
+		f.Progress = nil // no progress line while the replayed events are printed to the terminal
 	}
 	replayed := replay.Run
 	if f.table {

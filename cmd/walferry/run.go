@@ -71,30 +71,30 @@ func runCommand() *cobra.Command {
 	return cmd
 }
 
-// collectEarly runs the garbage collector when the heap has grown by half, not when it has doubled. Most of the heap is events in flight, or
-// sorted records, and there is little garbage.
+// collectEarly makes the garbage collector run at 50% heap growth instead of 100%, unless GOGC is set. The heap holds mostly events in flight or sort
+// buffers, and there is little garbage.
 func collectEarly() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(50)
 	}
 }
 
-// newLogger returns a logger that writes to out, which ends in standard error.
+// newLogger returns a logger that writes to out, which must be standard error or a wrapper around it.
 func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
-	level, _ := zerolog.ParseLevel(cfg.Level) // config has checked it
+	level, _ := zerolog.ParseLevel(cfg.Level) // the level was validated when the configuration was loaded
 	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
 		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly}
 	}
 	return zerolog.New(out).Level(level).With().Timestamp().Logger()
 }
 
-// run runs a bridge for each database, and returns when all have ended. If one fails, the others continue, and the admin server still shows its
-// state.
+// run runs a bridge for each database, and returns when all have ended. If one bridge fails, the others continue, and the admin server still shows
+// the state of the failed one.
 func run(ctx context.Context, cfg *config.Config, o bridge.Options, recovers bool) error {
 	line := newLiveLine()
 	terminal := line.terminal != nil
 	if cfg.Sink.File == "-" {
-		line = &liveLine{} // else it would be between the events
+		line = &liveLine{} // disable the status line, which would mix with the events on standard output
 	}
 	log := newLogger(cfg.Log, line.above(os.Stderr))
 	o.Log = log
@@ -162,7 +162,7 @@ func destination(cfg *config.Config) string {
 	return "Kafka (" + strings.Join(cfg.Kafka.Brokers, ", ") + ")"
 }
 
-// longestDrain returns how long the process may wait for acknowledgements after a signal.
+// longestDrain returns the largest drain_timeout of all databases: how long a shutdown may wait for events in flight to be acknowledged.
 func longestDrain(cfg *config.Config) (longest time.Duration) {
 	for _, db := range cfg.Databases {
 		longest = max(longest, db.DrainTimeout)
@@ -170,7 +170,7 @@ func longestDrain(cfg *config.Config) (longest time.Duration) {
 	return longest
 }
 
-// loggedError is an error that people have seen in the log of their terminal. It is not printed again.
+// loggedError wraps an error that has already been logged to the terminal, so that it is not printed again on exit.
 type loggedError struct{ err error }
 
 func (e *loggedError) Error() string { return e.err.Error() }
@@ -194,6 +194,6 @@ func serveAdmin(addr string, statuses func() []bridge.Status, metrics prometheus
 	}()
 	return func() {
 		cancel()
-		_ = server.Close() // its requests only read
+		_ = server.Close() // no graceful shutdown is needed, because admin requests are read-only
 	}, nil
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// sameRequest is how soon after the first signal another one is part of it: some supervisors signal a process and also its group.
+// sameRequest is how long after the first stop signal further signals are ignored. Some supervisors signal both a process and its process group.
 const sameRequest = time.Second
 
 // untilSignalled returns a context that ends with the first SIGTERM or SIGINT. A later signal kills the process, which loses no event.
@@ -33,18 +33,18 @@ func untilSignalled(parent context.Context) (context.Context, context.CancelFunc
 				}
 				fmt.Fprintln(os.Stderr, "walferry: killed by a second signal; the next start publishes again what was not confirmed")
 				signal.Reset(s)
-				_ = syscall.Kill(os.Getpid(), s.(syscall.Signal)) // it cannot fail: it is this process
+				_ = syscall.Kill(os.Getpid(), s.(syscall.Signal)) // signalling our own process cannot fail
 			}
 		}
 	}()
 	return ctx, sync.OnceFunc(func() {
-		signal.Stop(signals) // from then on nothing is sent to signals
+		signal.Stop(signals) // after Stop nothing is sent on the channel, so it is safe to close
 		close(signals)
 		cancel()
 	})
 }
 
-// within is untilSignalled for a command that also ends after timeout. If timeout is 0, there is no limit.
+// within returns a context that ends with the first SIGTERM or SIGINT, or after timeout. A timeout of 0 means no limit.
 func within(cmd *cobra.Command, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, stop := untilSignalled(cmd.Context())
 	if timeout <= 0 {

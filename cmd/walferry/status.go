@@ -22,7 +22,7 @@ import (
 type report struct {
 	Database string         `json:"database"`
 	Slot     *slotReport    `json:"slot,omitempty"`
-	Bridge   *bridge.Status `json:"bridge,omitempty"` // of the running process
+	Bridge   *bridge.Status `json:"bridge,omitempty"` // as reported by the admin server of a running walferry
 	Errors   []string       `json:"errors,omitempty"`
 }
 
@@ -30,7 +30,7 @@ type report struct {
 type slotReport struct {
 	Name               string `json:"name"`
 	Active             bool   `json:"active"`
-	Holder             string `json:"holder,omitempty"` // who reads it
+	Holder             string `json:"holder,omitempty"` // the client that is streaming from the slot
 	WALStatus          string `json:"wal_status"`
 	InvalidationReason string `json:"invalidation_reason,omitempty"`
 	RestartLSN         string `json:"restart_lsn"`
@@ -103,7 +103,8 @@ func collect(ctx context.Context, cfg *config.Config) (reports []report, bad int
 	return reports, bad
 }
 
-// haltedBefore says which event a bridge that has ended has halted before, "" if none is known. Kafka has the note, if it can be reached.
+// haltedBefore returns a message naming the unpublishable event that halted an earlier `walferry run`, as recorded in Kafka. If there is no such
+// event, or Kafka is unreachable, it returns "".
 func haltedBefore(ctx context.Context, o wiring.Options) string {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

@@ -1,4 +1,4 @@
-// Package admin serves what people, probes and Prometheus ask a running process.
+// Package admin serves the HTTP endpoints of a running process: Prometheus metrics, health probes and a status page.
 package admin
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/walferry/walferry/bridge"
 )
 
-// Handler serves /metrics, /healthz, /readyz, /status, and a page for people at /, all read-only. statuses returns the present status of each
-// bridge. Until ctx is done it is sampled each second, for the last hour on the page.
+// Handler serves /metrics, /healthz, /readyz, /status, and an HTML status page at /, all read-only. statuses returns the current status of each
+// bridge. Until ctx is done, it is sampled every second for the page's charts of the last hour.
 func Handler(ctx context.Context, statuses func() []bridge.Status, metrics prometheus.Gatherer, version string) http.Handler {
 	past := make([]history, len(statuses()))
 	go watch(ctx, statuses, past)
@@ -29,12 +29,12 @@ func Handler(ctx context.Context, statuses func() []bridge.Status, metrics prome
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { ready(w, statuses()) })
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(statuses()) // the caller is gone
+		_ = json.NewEncoder(w).Encode(statuses()) // an error means that the client has disconnected
 	})
 	return mux
 }
 
-// ready answers 200 when every bridge is ready, else 503, and a line for each.
+// ready responds with 200 if every bridge is ready, and otherwise with 503. The body has one line per bridge.
 func ready(w http.ResponseWriter, statuses []bridge.Status) {
 	code, body := http.StatusOK, ""
 	for _, s := range statuses {

@@ -10,34 +10,34 @@ import (
 
 const (
 	sampleEvery = time.Second
-	minutes     = 60 // that a chart shows
-	rateOver    = 10 // samples, for the present events a second
+	minutes     = 60 // number of minutes that a chart shows
+	rateOver    = 10 // number of samples over which the current event rate is averaged
 	changesKept = 5
 )
 
-// history is what the page shows of one database beside its present status. It is sampled, so that the bridge keeps none of it.
+// history holds one database's recent activity for the status page. It is built by sampling, so the bridge itself need not store any.
 type history struct {
 	mu      sync.Mutex
-	minutes []minute // the last is the present one
-	changes []change // the latest first
-	counts  []int64  // events in all, at the last samples
+	minutes []minute // per-minute statistics, oldest first; the last is the current minute
+	changes []change // recent state changes, newest first
+	counts  []int64  // total number of acknowledged events at each recent sample
 }
 
-// minute is one bar of each chart.
+// minute holds one minute's statistics, shown as one bar in each chart.
 type minute struct {
 	Start  time.Time
-	Events int64   // that Kafka acknowledged
-	Behind float64 // the most seconds
-	Bad    bool    // something was wrong
+	Events int64   // number of events that Kafka acknowledged in this minute
+	Behind float64 // maximum lag in this minute, in seconds
+	Bad    bool    // the bridge was unhealthy at some point in this minute
 }
 
-// change is a change of what a bridge does.
+// change records a change of a bridge's state.
 type change struct {
 	At            time.Time
 	Words, Reason string
 }
 
-// watch adds a sample of each bridge to its past until ctx is done.
+// watch periodically samples each bridge's status into the matching element of past, until ctx is done.
 func watch(ctx context.Context, statuses func() []bridge.Status, past []history) {
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
@@ -53,7 +53,7 @@ func watch(ctx context.Context, statuses func() []bridge.Status, past []history)
 	}
 }
 
-// add adds a sample.
+// add updates the state changes, event counts and per-minute statistics with status s, sampled at now.
 func (h *history) add(s bridge.Status, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -77,7 +77,7 @@ func (h *history) add(s bridge.Status, now time.Time) {
 	m.Bad = m.Bad || mood == "bad"
 }
 
-// rate returns the events a second over the last samples.
+// rate returns the average number of events per second over the most recent samples.
 func (h *history) rate() float64 {
 	n := len(h.counts)
 	if n < 2 {

@@ -27,10 +27,10 @@ var page = template.Must(template.New("page.html").Funcs(template.FuncMap{
 	"utc":   func(t time.Time) string { return t.UTC().Format("Jan 2, 15:04:05 UTC") },
 }).ParseFS(files, "page.html"))
 
-// card is what the page says of one database.
+// card holds the data that the status page shows for one database.
 type card struct {
 	bridge.Status
-	Mood, Words  string // as words returns them
+	Mood, Words  string // severity ("good", "busy" or "bad") and a short description of the state
 	Why          string
 	ToDo         []string
 	LastEventAgo string
@@ -38,7 +38,7 @@ type card struct {
 	Changes      []change
 }
 
-// chart is an hour of one number, a bar for each minute.
+// chart is a bar chart of one metric over the last hour, with one bar per minute.
 type chart struct {
 	Title, Unit string
 	Now         string
@@ -46,10 +46,10 @@ type chart struct {
 	Bars        []bar
 }
 
-// bar is one minute. Its place and size are in the units of the SVG.
+// bar is one minute in a chart. Its position and height are in SVG units.
 type bar struct {
 	X, Y, Height float64
-	Bad          bool // there was trouble in this minute
+	Bad          bool // the bridge was unhealthy at some point in this minute
 	Label        string
 }
 
@@ -58,11 +58,11 @@ const (
 	chartHeight = 100
 )
 
-// servePage shows all databases. It changes nothing, loads nothing from elsewhere, and may not be framed.
+// servePage returns the handler for the status page. The page is read-only, loads no external resources, and cannot be embedded in a frame.
 func servePage(statuses func() []bridge.Status, past []history, version string, clock func() time.Time) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		var cards []card
-		var bad []string // databases
+		var bad []string // names of the databases whose bridge is unhealthy
 		for i, s := range statuses() {
 			c := newCard(s, &past[i], clock())
 			if cards = append(cards, c); c.Mood == "bad" {
@@ -77,7 +77,7 @@ func servePage(statuses func() []bridge.Status, past []history, version string, 
 		w.Header().Set("Content-Security-Policy", "default-src 'self'; img-src data:; frame-ancestors 'none'")
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
-		_, _ = w.Write(out.Bytes()) // the caller is gone
+		_, _ = w.Write(out.Bytes()) // an error means that the client has disconnected
 	}
 }
 
@@ -86,7 +86,7 @@ func newCard(s bridge.Status, h *history, now time.Time) card {
 	defer h.mu.Unlock()
 	c := card{Status: s, Why: why(s), ToDo: toDo(s), LastEventAgo: ago(s.LastEvent, now), Changes: slices.Clone(h.changes)}
 	if len(c.Changes) > 0 {
-		c.Changes[0].Reason = "" // Why has it
+		c.Changes[0].Reason = "" // c.Why already shows the reason for the current state
 	}
 	c.Mood, c.Words = words(s)
 	behind := "unknown"
@@ -101,7 +101,7 @@ func newCard(s bridge.Status, h *history, now time.Time) card {
 		}
 	}
 	rate := func(m minute) float64 {
-		over := min(time.Minute, max(sampleEvery, now.Sub(m.Start))) // the present minute is not over
+		over := min(time.Minute, max(sampleEvery, now.Sub(m.Start))) // for the current minute, use only the time elapsed so far
 		return float64(m.Events) / over.Seconds()
 	}
 	c.Charts = []chart{
@@ -111,10 +111,10 @@ func newCard(s bridge.Status, h *history, now time.Time) card {
 	return c
 }
 
-// laggingFrom is from how many seconds behind the page says so.
+// laggingFrom is the lag, in seconds, at which the status page starts to show a bridge as lagging.
 const laggingFrom = 10
 
-// words says in a few words what a bridge does. Its mood is good, busy or bad: the color and the sign before the words.
+// words returns a short description of a bridge's state. mood is "good", "busy" or "bad", and selects the color and icon on the status page.
 func words(s bridge.Status) (mood, text string) {
 	switch s.State {
 	case bridge.Starting:
@@ -143,12 +143,12 @@ func words(s bridge.Status) (mood, text string) {
 	return "good", "Publishing"
 }
 
-// why returns the reason of a state without its name, which words has.
+// why returns s.Reason without the leading state name, because the page shows the state separately.
 func why(s bridge.Status) string {
 	return strings.TrimPrefix(strings.TrimPrefix(s.Reason, string(s.State)), ": ")
 }
 
-// toDo says what people should do or know in this state.
+// toDo returns the advice that the status page gives the operator for status s.
 func toDo(s bridge.Status) (todo []string) {
 	if s.Hint != "" {
 		todo = append(todo, "What to do: "+s.Hint)
@@ -188,7 +188,7 @@ func newChart(title, unit, present string, past []minute, now time.Time, value f
 	return c
 }
 
-// code marks up what is between backquotes, so that a command can be copied with a double click.
+// code escapes text as HTML and wraps backquoted parts in <code>, so that a command can be copied with a double click.
 func code(text string) template.HTML {
 	var out strings.Builder
 	for i, part := range strings.Split(text, "`") {
@@ -200,7 +200,7 @@ func code(text string) template.HTML {
 	return template.HTML(out.String()) //nolint:gosec // every part is escaped
 }
 
-// short prints a number with as many digits as people read.
+// short formats v with one decimal if it is between 0 and 10, and otherwise as an integer with thousands separators.
 func short(v float64) string {
 	if v > 0 && v < 10 {
 		return strconv.FormatFloat(v, 'f', 1, 64)

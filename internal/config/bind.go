@@ -17,10 +17,10 @@ import (
 
 const (
 	aMapping = "a mapping"
-	theFile  = "the file" // the path ""
+	theFile  = "the file" // what error messages call the YAML root, whose path is ""
 )
 
-// bind copies n, which stands at path, into v. tag is that of v's struct field.
+// bind decodes the YAML node n, found at path, into v. tag is the struct tag of the field that v represents.
 func (d *document) bind(n ast.Node, path string, v reflect.Value, tag reflect.StructTag) {
 	switch v.Kind() {
 	case reflect.Struct, reflect.Array:
@@ -39,7 +39,7 @@ func (d *document) mapping(n ast.Node, path string, v reflect.Value) {
 	switch n := n.(type) {
 	case *ast.MappingNode:
 		entries = n.Values
-	case *ast.NullNode: // every key at its default
+	case *ast.NullNode: // an empty YAML section: every key keeps its default
 	default:
 		d.errorf(path, "must be %s, not %s", aMapping, kind(n))
 		return
@@ -50,7 +50,7 @@ func (d *document) mapping(n ast.Node, path string, v reflect.Value) {
 	for _, f := range fields(v) {
 		at := join(path, f.key)
 		if _, present := d.nodes[at]; !present && f.Kind() == reflect.Struct {
-			d.mapping(&ast.NullNode{}, at, f.Value) // its required keys are missing too
+			d.mapping(&ast.NullNode{}, at, f.Value) // report the required keys of an absent section as missing
 		}
 		if f.required && f.Len() == 0 {
 			d.errorf(at, "is required")
@@ -58,7 +58,7 @@ func (d *document) mapping(n ast.Node, path string, v reflect.Value) {
 	}
 }
 
-// entry binds one key of the mapping at path, which goes to v.
+// entry decodes one key and value of the YAML mapping at path into the matching field of v. An unknown key is an error.
 func (d *document) entry(entry *ast.MappingValueNode, path string, v reflect.Value) {
 	name, ok := scalarText(entry.Key)
 	if !ok {
@@ -82,7 +82,7 @@ func (d *document) entry(entry *ast.MappingValueNode, path string, v reflect.Val
 	d.errorAt(position(entry.Key), "unknown key %s in %s: %svalid keys: %s", show(name), where, hint, strings.Join(keys, ", "))
 }
 
-// isFirst notes where the value of a key stands. It returns false for a duplicate key.
+// isFirst records the line and column of a YAML entry's value. If the key is a duplicate, it reports an error instead and returns false.
 func (d *document) isFirst(entry *ast.MappingValueNode, at, name, where string) bool {
 	if first, present := d.nodes[at]; present {
 		d.errorAt(position(entry.Key), "duplicate key %q in %s: it is set already on line %d", name, where, first.line)
@@ -95,7 +95,7 @@ func (d *document) isFirst(entry *ast.MappingValueNode, at, name, where string) 
 	return true
 }
 
-// texts binds a mapping of any keys to texts. Without a key, all stays nil.
+// texts decodes a YAML mapping with arbitrary keys and string values into *all. If the mapping is empty, *all stays nil.
 func (d *document) texts(n ast.Node, path string, all *map[string]string) {
 	mapping, ok := n.(*ast.MappingNode)
 	if _, null := n.(*ast.NullNode); !ok && !null {
@@ -137,7 +137,7 @@ func (d *document) list(n ast.Node, path string, v reflect.Value) {
 			d.errorf(path, "must be a list, not %s", kind(n))
 			return
 		}
-		var text string // with commas, because an environment variable cannot hold a list
+		var text string // a comma-separated list, accepted because an environment variable cannot hold a YAML list
 		d.scalar(n, path, reflect.ValueOf(&text).Elem(), "")
 		for item := range strings.SplitSeq(text, ",") {
 			d.nodes[fmt.Sprintf("%s[%d]", path, len(*texts))] = d.nodes[path]
@@ -154,7 +154,7 @@ func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.
 	text, ok := scalarText(n)
 	if !ok {
 		hint := ""
-		if kind(n) == aMapping { // the parser takes any colon inside {} for a key's
+		if kind(n) == aMapping { // inside {}, the YAML parser treats any colon as the end of a key
 			hint = ": put quotes around a text that has a colon in it"
 		}
 		want, _ := setScalar(v, "")
@@ -180,7 +180,7 @@ func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.
 	d.must(ok, path, "be %s", want)
 }
 
-// setScalar sets v to text. It returns what v's type takes, and whether text is that.
+// setScalar parses text into v. want describes the values that v's type accepts, for error messages; ok reports whether text is valid.
 func setScalar(v reflect.Value, text string) (want string, ok bool) {
 	switch p := v.Addr().Interface().(type) {
 	case *string:
@@ -207,7 +207,7 @@ func setScalar(v reflect.Value, text string) (want string, ok bool) {
 	panic("config: no key can have the type " + v.Type().String())
 }
 
-// setDefaults fills in the defaults of v and of what is in it.
+// setDefaults recursively sets the fields of v to the values of their `default` struct tags.
 func setDefaults(v reflect.Value) {
 	for _, f := range fields(v) {
 		if f.Kind() == reflect.Struct || f.Kind() == reflect.Array {
@@ -220,7 +220,7 @@ func setDefaults(v reflect.Value) {
 	}
 }
 
-// field is a value with a key of its own.
+// field is a struct field or array element that has its own YAML key.
 type field struct {
 	reflect.Value
 	key      string
@@ -228,7 +228,7 @@ type field struct {
 	tag      reflect.StructTag
 }
 
-// fields returns the fields of a struct that have a key, or the elements of Columns.
+// fields returns the fields of the struct v that have a YAML key. If v is a Columns array, it returns the elements.
 func fields(v reflect.Value) (all []field) {
 	if v.Kind() == reflect.Array {
 		for role, r := range decode.Roles {
@@ -252,7 +252,7 @@ func join(path, key string) string {
 	return path + "." + key
 }
 
-// scalarText returns a scalar as it was written, so that a text may look like a number or a truth value.
+// scalarText returns a YAML scalar as it was written, so that a string option may look like a number or a boolean.
 func scalarText(n ast.Node) (string, bool) {
 	switch n := n.(type) {
 	case *ast.StringNode:
@@ -284,7 +284,7 @@ func position(n ast.Node) node {
 	return positionOf(n.GetToken())
 }
 
-// positionOf returns the start of the file for a token that the parser left out.
+// positionOf returns the line and column of t. If the parser supplied no token or no position, it returns the start of the file.
 func positionOf(t *token.Token) node {
 	if t == nil || t.Position == nil {
 		return node{line: 1, column: 1}

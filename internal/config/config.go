@@ -1,9 +1,8 @@
 // Package config reads and checks walferry's YAML configuration.
 //
-// The reader is strict: an unknown key, a repeated key, a wrong type and a bad value are all errors, each with its file,
-// line and column, and all of them are reported at once. ${NAME} inside a value is replaced by an environment variable
-// after YAML has been parsed, so that a variable may hold any character; $${ stands for a literal ${. Relative paths of
-// files start at the working directory of the process. No error and no formatting of a Config shows a secret.
+// Parsing is strict: unknown keys, duplicate keys, wrong types and invalid values are errors. All errors are reported at once, each with its file,
+// line and column. ${NAME} in a value is replaced by that environment variable after the YAML is parsed, so the variable may hold any character. $${
+// stands for a literal ${. Relative file paths are resolved against the working directory. Secrets never appear in errors or in a formatted Config.
 package config
 
 import (
@@ -19,10 +18,10 @@ type Config struct {
 	Databases []Database `yaml:"databases,required"` // at least one; one bridge runs for each
 	Kafka     Kafka      `yaml:"kafka"`
 	Sink      Sink       `yaml:"sink"`
-	// Delivery is at_least_once or exactly_once. With exactly_once, events and the checkpoint that covers them are committed in one Kafka
-	// transaction, so a consumer that reads only committed records gets each event once. This needs Checkpoint. Default at_least_once.
+	// Delivery is at_least_once (the default) or exactly_once. With exactly_once, events and the checkpoint of their WAL position are committed in
+	// one Kafka transaction. A read_committed consumer then gets each event once. exactly_once requires checkpoint.topic.
 	Delivery string `yaml:"delivery" default:"at_least_once" enum:"at_least_once|exactly_once"`
-	// Checkpoint is shared by all databases, each under its own key.
+	// Checkpoint configures the Kafka topic that stores publishing progress. All databases share it, each under its own record key.
 	Checkpoint Checkpoint `yaml:"checkpoint"`
 	Admin      Admin      `yaml:"admin"`
 	Log        Log        `yaml:"log"`
@@ -30,16 +29,16 @@ type Config struct {
 	warnings []string
 }
 
-// ExactlyOnce reports whether Delivery is.
+// ExactlyOnce reports whether exactly-once delivery is configured.
 func (c *Config) ExactlyOnce() bool { return c.Delivery == "exactly_once" }
 
 // Warnings returns settings that are allowed but unsafe, such as a password without TLS, each with its file, line and column.
 func (c *Config) Warnings() []string { return slices.Clone(c.warnings) }
 
-// Database is one slot of one Postgres database, and what is published from it.
+// Database configures one replication slot of a Postgres database, and the events that are published from it.
 type Database struct {
-	// Name is in the metrics and log lines of this database: 1 to 63 of a-z, 0-9, _ and -. It is also part of the checkpoint's key, so it
-	// must not change as long as the slot exists. Required, unique.
+	// Name labels this database in metrics and logs: 1 to 63 characters from a-z, 0-9, _ and -. It is part of the checkpoint's Kafka key, so it must
+	// not change while the slot exists. Required, unique.
 	Name string `yaml:"name,required"`
 	// DSN is a libpq connection string: a URL, or key=value pairs. The PG* environment variables and ~/.pgpass complete it. With several
 	// hosts, walferry uses the first one that accepts writes, and waits 3 s for each; target_session_attrs and connect_timeout change this.
@@ -54,21 +53,21 @@ type Database struct {
 	Slot string `yaml:"slot,required"`
 	// Publication is the name of the publication, exactly as the catalog has it, at most 63 bytes. Required.
 	Publication string `yaml:"publication,required"`
-	// Outbox lists the outbox tables, each at most once. It may be empty when Messages are on.
+	// Outbox lists the outbox tables, each at most once. If logical messages are published (see Messages), it may be empty.
 	Outbox []Outbox `yaml:"outbox"`
-	// Messages says which transactional logical messages are events.
+	// Messages selects the transactional messages from pg_logical_emit_message that are published as events.
 	Messages Messages `yaml:"messages"`
 	// SkipReplicated skips rows and messages that have a replication origin, such as those of a subscription. It needs Postgres 16.
 	SkipReplicated bool `yaml:"skip_replicated"`
-	// DrainTimeout limits how long a stop waits until Kafka has acknowledged the events in flight. Default 10s; 0s does not wait.
+	// DrainTimeout limits how long walferry waits at shutdown for Kafka to acknowledge the events in flight. Default 10s; 0s does not wait.
 	DrainTimeout time.Duration `yaml:"drain_timeout" default:"10s"`
-	// ShutdownGrace limits how long a fast shutdown of Postgres waits for the same reason. Default 5s; 0s does not wait.
+	// ShutdownGrace limits how long walferry delays a fast shutdown of Postgres while waiting for Kafka's acknowledgements. Default 5s; 0s: no delay.
 	ShutdownGrace time.Duration `yaml:"shutdown_grace" default:"5s"`
-	// Retain keeps published WAL for `walferry replay`.
+	// Retain configures how much WAL Postgres keeps for `walferry replay` after its events are published.
 	Retain Retain `yaml:"retain"`
 }
 
-// RetentionSlot returns the name of the slot that keeps WAL for replays, "" if none does.
+// RetentionSlot returns the name of the slot that keeps WAL for replays, or "" if retain is not configured.
 func (db *Database) RetentionSlot() string {
 	if db.Retain == (Retain{}) {
 		return ""
@@ -76,117 +75,116 @@ func (db *Database) RetentionSlot() string {
 	return db.RetentionName()
 }
 
-// RetentionName returns the name that the retention slot has or would have.
+// RetentionName returns the name of the slot that keeps WAL for replays, whether or not retain is configured.
 func (db *Database) RetentionName() string { return db.Slot + retentionSuffix }
 
-// retentionSuffix follows the slot's name in the name of its retention slot.
+// retentionSuffix is appended to the main slot's name to name the slot that keeps WAL for replays.
 const retentionSuffix = "_retain"
 
-// Retain says how much published WAL is kept for `walferry replay`. A second slot keeps it, with the name of the first one plus _retain. The
-// bridge advances it as soon as one limit is exceeded. Without limits there is no such slot. The WAL needs disk space, and the slot prevents
-// VACUUM from removing old rows of the catalog. It needs [Checkpoint].
+// Retain configures how much already published WAL is kept for `walferry replay`. A second slot, named <slot>_retain, keeps that WAL. walferry
+// advances this slot as soon as either limit is exceeded. If neither limit is set, there is no such slot. The WAL takes disk space, and the slot
+// prevents VACUUM from removing old catalog rows. Retain requires [Checkpoint].
 type Retain struct {
-	// MaxBytes limits the WAL from the retention slot to the end of WAL. Default 0B: no limit.
+	// MaxBytes limits the size of the WAL kept for replays, measured from the retention slot to the end of WAL. Default 0B: no limit.
 	MaxBytes Size `yaml:"max_bytes"`
-	// MaxAge limits the age of the WAL, from the time when it was published: 1m to 720h. Default 0s: no limit.
+	// MaxAge limits how long WAL is kept for replays after its events were published: 1m to 720h. Default 0s: no limit.
 	MaxAge time.Duration `yaml:"max_age"`
 }
 
 // Outbox is one outbox table and the topic its rows go to.
 type Outbox struct {
-	// Table is schema.table, exactly as in the catalog, without quotes. Required. "outbox" alone means public.outbox, which is then the value here.
+	// Table is schema.table, spelled exactly as in the catalog, without quotes. Required. If the schema is omitted, parsing adds "public.".
 	Table   string  `yaml:"table,required"`
 	Columns Columns `yaml:"columns"`
 	// Topic is the name of the topic. {aggregatetype} is replaced by the row's aggregate type; there is no other placeholder. Default
 	// outbox.event.{aggregatetype}.
 	Topic string `yaml:"topic" default:"outbox.event.{aggregatetype}"`
-	// Headers are Kafka headers that carry columns, by the header's name. A value is sent as Postgres prints it, and NULL sends no header. A
-	// column can be in one header. Default none.
+	// Headers maps Kafka header names to the columns that supply their values. Values are sent in Postgres' text format, and NULL omits the header.
+	// Each column may be used for only one header. Default none.
 	Headers map[string]string `yaml:"headers"`
 	// AllowNullKey publishes rows whose aggregate ID is NULL, as records without a key. Kafka spreads them over all partitions, so they have no
 	// order. Default false: such a row can never be published.
 	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
-	// OrderColumn is a column that orders the rows of one key, such as a sequence or a timestamp, exactly as in the catalog. Only commands that
-	// read the table use it, such as `walferry recover`. Default "": none.
+	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
+	// Only commands that query the table use it, such as `walferry recover`. Default "": none.
 	OrderColumn string `yaml:"order_column"`
-	// OnPoison says what becomes of a row that can never be published: halt, and the bridge waits for a decision, or dead_letter, and its
-	// original goes to [Kafka.DeadLetterTopic]. The bridge halts all the same if every row of the table is affected, or if a topic is missing
-	// or may not be written to. dead_letter needs [Checkpoint]. Default halt.
+	// OnPoison is the policy for a row that can never be published. With halt, the default, publishing stops until an operator decides what to do.
+	// With dead_letter, which requires [Checkpoint], the row's original bytes go to [Kafka.DeadLetterTopic]. If every row of the table is affected,
+	// or a topic is missing or not writable, publishing halts under either policy.
 	OnPoison string `yaml:"on_poison" default:"halt" enum:"halt|dead_letter"`
 }
 
-// Columns are the names of an outbox table's columns by role, exactly as in the catalog. The table needs no type unless a header carries it. The keys are the names of [decode.Roles], and so are the
-// defaults.
+// Columns holds the name of the outbox column for each part of an event (ID, payload and so on), spelled exactly as in the catalog. The names in
+// [decode.Roles] are both the YAML keys and the defaults. The event type column is optional unless a header uses it.
 type Columns [len(decode.Roles)]string
 
 // Messages says which transactional messages of pg_logical_emit_message are events, and where they go.
 type Messages struct {
-	// Prefix is the message prefix that marks an event. Default "": no message is an event, because any database role can write messages.
-	// Earlier versions had the default [FormerPrefix]. If one of them has written the checkpoint, that prefix stays in force until the
-	// configuration has this key.
+	// Prefix is the logical message prefix that marks an event. The default "" publishes no messages, because any database
+	// role can emit them. Earlier walferry versions defaulted to [FormerPrefix]. If such a version wrote the checkpoint, its
+	// default applies until messages.prefix is set explicitly.
 	Prefix string `yaml:"prefix"`
-	// PrefixGiven is true if the configuration has the key prefix, also for "".
+	// PrefixGiven is true if the configuration file sets messages.prefix, even to "".
 	PrefixGiven bool
-	// Topic is as in [Outbox]. Default outbox.event.{aggregatetype}.
+	// Topic is the Kafka topic for logical messages; {aggregatetype} is replaced by the event's aggregate type. Default outbox.event.{aggregatetype}.
 	Topic string `yaml:"topic" default:"outbox.event.{aggregatetype}"`
-	// Headers are as in [Outbox], with members of the JSON object instead of columns. Objects and arrays are sent as JSON.
+	// Headers maps Kafka header names to members of the logical message's JSON object; see [Outbox.Headers]. Objects and arrays are sent as JSON.
 	Headers map[string]string `yaml:"headers"`
-	// AllowNullKey is as in [Outbox].
+	// AllowNullKey publishes logical messages whose aggregate ID is null as Kafka records without a key; see [Outbox.AllowNullKey].
 	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
-	// OnPoison is as in [Outbox]. Default halt.
+	// OnPoison is the policy for a logical message that can never be published: halt (the default) or dead_letter; see [Outbox.OnPoison].
 	OnPoison string `yaml:"on_poison" default:"halt" enum:"halt|dead_letter"`
 }
 
-// FormerPrefix was the default of [Messages.Prefix].
+// FormerPrefix was the default of [Messages.Prefix] in earlier versions of walferry.
 const FormerPrefix = "outbox"
 
-// DeadLetter is the value of OnPoison for sources whose events become dead letters without a decision.
+// DeadLetter is the OnPoison value that sends unpublishable events to the dead-letter topic without waiting for an operator.
 const DeadLetter = "dead_letter"
 
 // Kafka is the cluster that all databases publish to.
 type Kafka struct {
-	// Brokers are the seed brokers, each host:port. In YAML they may be one text with commas, which can come from an environment variable.
-	// Required without [Sink].
+	// Brokers are the seed brokers, each host:port. YAML accepts a list or a comma-separated string, which can come from an environment variable.
+	// Required unless sink.file is set.
 	Brokers []string `yaml:"brokers"`
 	// ClientID names the client in the logs and quotas of the brokers. Default walferry.
 	ClientID string `yaml:"client_id" default:"walferry"`
 	Topics   Topics `yaml:"topics"`
 	// Compression is none, gzip, snappy, lz4 or zstd. Default lz4.
 	Compression string `yaml:"compression" default:"lz4" enum:"none|gzip|snappy|lz4|zstd"`
-	// Linger is how long a record may wait for others, to share a batch, at most 1m. It applies only in a backlog, that is, to events that are
-	// more than eight times as old. Fewer and larger requests save CPU time, here and on the brokers. Default 20ms.
+	// Linger is how long a Kafka record may wait for its batch to fill, at most 1m. It applies only in a backlog, to events older than eight times
+	// Linger. Fewer, larger requests save CPU time in walferry and on the brokers. Default 20ms.
 	Linger time.Duration `yaml:"linger" default:"20ms"`
-	// MaxBuffered limits the bytes of all records in flight; at least four times MaxRecord. All databases of the process share it equally. Each
-	// gets at least MaxRecord plus 1 KiB, so many databases may exceed it. Default 8MiB.
+	// MaxBuffered limits the total size of Kafka records in flight, and must be at least four times MaxRecord. It is split equally among the
+	// databases. Each gets at least MaxRecord plus 1 KiB, so with many databases the total may exceed MaxBuffered. Default 8MiB.
 	MaxBuffered Size `yaml:"max_buffered" default:"8MiB"`
-	// MaxRecord limits key, value and headers of one record together, 1KiB to 64MiB. It must be a little smaller than max.message.bytes of every
-	// topic, because the batch needs some bytes too. Default 1020KiB, which fits the brokers' default of 1 MiB.
+	// MaxRecord limits the combined size of a Kafka record's key, value and headers: 1KiB to 64MiB. It must be slightly below max.message.bytes of
+	// every topic, to leave room for batch overhead. Default 1020KiB, which fits the brokers' default of 1 MiB.
 	MaxRecord Size `yaml:"max_record" default:"1020KiB"`
 	// PositionHeader is the Kafka header that carries the event's position in the WAL. Default walferry-position; ""
 	// turns it off.
 	PositionHeader string `yaml:"position_header" default:"walferry-position"`
-	// DeadLetterTopic is where `walferry dlq add` and on_poison move events that can never be published. A missing topic is
-	// created if Topics.Create allows, to keep them forever. No event may go to it otherwise. Default
-	// walferry.dead-letters.
+	// DeadLetterTopic is where `walferry dlq add` and on_poison move events that can never be published. If it is missing and Topics.Create is true,
+	// it is created with unlimited retention. Ordinary events must not be routed to it. Default walferry.dead-letters.
 	DeadLetterTopic string `yaml:"dead_letter_topic" default:"walferry.dead-letters"`
 	TLS             TLS    `yaml:"tls"`
 	SASL            SASL   `yaml:"sasl"`
 }
 
-// Sink replaces Kafka. The keys of [Kafka] that concern events, such as MaxRecord, apply to it too. It has no checkpoints and no transactions.
+// Sink sends events to a file instead of Kafka, without checkpoints or transactions. Per-event options of [Kafka], such as MaxRecord, still apply.
 type Sink struct {
 	// File is a file that events are appended to, a JSON object on each line; - is standard output. Default "": events go to Kafka.
 	File string `yaml:"file"`
 }
 
-// Checkpoint says where checkpoints are stored in Kafka, for all databases.
+// Checkpoint configures where and how often the publishing progress of all databases is stored in Kafka.
 type Checkpoint struct {
-	// Topic is a compacted topic. It is created if it is missing and kafka.topics.create allows it. Default walferry.checkpoints. "" turns
-	// checkpoints off: then a crash of Postgres repeats more events, and walferry does not notice if events are skipped because the slot was
-	// recreated or moved.
+	// Topic is the compacted topic that stores checkpoints. If it is missing and kafka.topics.create is true, it is created. Default
+	// walferry.checkpoints; "" turns checkpoints off. Without them, a Postgres crash causes more duplicates, and walferry cannot detect events
+	// skipped by a recreated or advanced slot.
 	Topic string `yaml:"topic" default:"walferry.checkpoints"`
-	// Interval is the time between two checkpoints, 100ms to 1m. LSNs are confirmed to Postgres at the same rate. A crash may repeat the events of
-	// this time. Default 1s.
+	// Interval is the time between two checkpoints, 100ms to 1m. LSNs are confirmed to Postgres at the same rate. After a crash, the events of the
+	// last interval may be redelivered. Default 1s.
 	Interval time.Duration `yaml:"interval" default:"1s"`
 }
 
@@ -196,16 +194,16 @@ type Topics struct {
 	Create bool `yaml:"create" default:"true"`
 	// Partitions is the number of partitions of new topics for events. Default 0: num.partitions of the brokers.
 	Partitions int `yaml:"partitions" default:"0"`
-	// ReplicationFactor is that of all new topics, including those for checkpoints and dead letters. Default 0: the number of brokers, at most 3.
+	// ReplicationFactor applies to all new topics, including those for checkpoints and dead letters. Default 0: the number of brokers, at most 3.
 	ReplicationFactor int `yaml:"replication_factor" default:"0"`
 }
 
-// TLS secures the connections to Kafka. The other keys may be set only when Enabled is.
+// TLS configures TLS for the connections to Kafka. If Enabled is false, no other field may be set.
 type TLS struct {
-	Enabled bool `yaml:"enabled" default:"false"` // default false
-	// CAFile holds the PEM certificates that sign the brokers'. Default: the system's.
+	Enabled bool `yaml:"enabled" default:"false"` // TLS is off by default
+	// CAFile holds the PEM CA certificates that verify the brokers' certificates. Default: the system's root CAs.
 	CAFile string `yaml:"ca_file"`
-	// CertFile and KeyFile hold the client's certificate chain and its key, unencrypted, as PEM; both or neither.
+	// CertFile and KeyFile hold the client's certificate chain and its unencrypted key, as PEM. Set both or neither.
 	CertFile string `yaml:"cert_file"`
 	KeyFile  string `yaml:"key_file"`
 	// ServerName is the name in the brokers' certificates. Default: each broker's host.
@@ -218,7 +216,7 @@ type TLS struct {
 type SASL struct {
 	// Mechanism is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Default "": no authentication.
 	Mechanism string `yaml:"mechanism" enum:"PLAIN|SCRAM-SHA-256|SCRAM-SHA-512"`
-	// Username is required with a mechanism, and so is exactly one of Password and PasswordFile.
+	// Username is the SASL user. If Mechanism is set, Username and exactly one of Password and PasswordFile are required.
 	Username string `yaml:"username"`
 	Password Secret `yaml:"password"`
 	// PasswordFile is a file that holds the password. [SASL.Load] reads it again at every call.
@@ -227,8 +225,8 @@ type SASL struct {
 
 // Admin is the HTTP server for metrics and health.
 type Admin struct {
-	// Listen is host:port; an empty host means every interface. It has no authentication. Default 127.0.0.1:9400; ""
-	// turns the server off.
+	// Listen is the admin server's host:port; an empty host means all interfaces. The server has no authentication. Default
+	// 127.0.0.1:9400; "" turns the server off.
 	Listen string `yaml:"listen" default:"127.0.0.1:9400"`
 }
 

@@ -10,8 +10,8 @@ import (
 // reference matches ${NAME}, a malformed reference, and $${, which stands for a literal ${.
 var reference = regexp.MustCompile(`\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*\})?`)
 
-// expand replaces each ${NAME} by the variable's value, which is not expanded again, and each $${ by ${.
-// Its errors show nothing of the text but the name.
+// expand replaces each ${NAME} in text with the value of that environment variable, and each $${ with ${. Values are not expanded recursively. Errors
+// quote only the variable's name, because text may hold a secret.
 func expand(text string, env func(string) (string, bool)) (expanded string, err error) {
 	expanded = reference.ReplaceAllStringFunc(text, func(match string) string {
 		if match == "$${" {
@@ -20,7 +20,7 @@ func expand(text string, env func(string) (string, bool)) (expanded string, err 
 		name := strings.Trim(match, "${}")
 		value, ok := env(name)
 		switch {
-		case err != nil: // the first one counts
+		case err != nil: // keep the first error
 		case name == "":
 			err = errors.New("has a malformed reference: write ${NAME} for an environment variable, $${ for a literal ${")
 		case !ok:

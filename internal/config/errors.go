@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// Error is one problem of a configuration and the place to repair it. A missing key is reported at its parent.
+// Error is one problem in a configuration file, with its location. A missing key is reported at the location of its parent.
 type Error struct {
 	File         string
-	Line, Column int // from 1; columns count characters
+	Line, Column int // 1-based; columns count characters
 	Message      string
 }
 
@@ -17,7 +17,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s:%d:%d: %s", e.File, e.Line, e.Column, e.Message)
 }
 
-// Errors are all problems of one configuration, in the order of the file.
+// Errors lists all problems in a configuration file, sorted by line and column.
 type Errors []*Error
 
 // Error returns one problem per line.

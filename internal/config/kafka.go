@@ -8,8 +8,8 @@ import (
 	"os"
 )
 
-// Load returns the TLS settings, at least TLS 1.2, or nil if TLS is off. It reads the files at every call. An empty ServerName
-// is left for the dialer to fill in. The result is the caller's.
+// Load returns a new tls.Config that requires at least TLS 1.2, or nil if TLS is off. It reads the certificate and key files on every call. An empty
+// ServerName is left for the dialer to fill in. The caller may modify the result.
 func (t *TLS) Load() (*tls.Config, error) {
 	if !t.Enabled {
 		return nil, nil
@@ -41,7 +41,7 @@ func (t *TLS) Load() (*tls.Config, error) {
 	return config, nil
 }
 
-// Load returns what authenticates to Kafka, or three empty texts if SASL is off. It reads password_file at every call.
+// Load returns the SASL credentials for Kafka, or three empty strings if SASL is off. It reads password_file on every call.
 func (s *SASL) Load() (mechanism, username, password string, err error) {
 	if s.Mechanism == "" {
 		return "", "", "", nil

@@ -14,7 +14,7 @@ func nearest(name string, candidates []string) string {
 	return ""
 }
 
-// isNear reports whether a becomes b if at most so many bytes are inserted, deleted or replaced.
+// isNear reports whether the Levenshtein distance between a and b, counted in bytes, is at most edits.
 func isNear(a, b string, edits int) bool {
 	switch {
 	case edits < 0:

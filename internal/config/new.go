@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 )
 
-// New returns the example configuration, with these values in it by YAML path, such as databases[0].slot. They are not checked.
+// New returns the example configuration with values substituted, without validating them. The map keys are YAML paths, such as databases[0].slot.
 func New(values map[string]string) (string, error) {
 	d := &document{nodes: map[string]node{}, failed: map[string]bool{}, env: func(string) (string, bool) { return "", false }}
 	d.bind(d.parse([]byte(walferry.ExampleConfig)), "", reflect.ValueOf(new(Config)).Elem(), "")
@@ -27,14 +27,14 @@ func New(values map[string]string) (string, error) {
 	return strings.Join(lines, "\n"), nil
 }
 
-// ColumnKey returns the YAML path of a column of the first outbox table. role is one of [decode.Roles].
+// ColumnKey returns the YAML path of a column setting of the first outbox table. role is a name from [decode.Roles], such as "payload".
 func ColumnKey(role string) string { return "databases[0].outbox[0].columns." + role }
 
-// ForTable returns values for New that publish an outbox table with these columns. It goes by the names that Debezium and common libraries use. A
-// column that is missing is "", which a person must replace. unused are the other columns.
+// ForTable guesses the settings for an outbox table with the given columns, as values for [New]. It recognises the column names of Debezium and
+// common libraries. A required column without a match is set to "", for the user to fill in. unused lists the unmatched columns of the table.
 func ForTable(columns []string) (values map[string]string, unused []string) {
-	topics := []string{"topic", "destination", "channel"} // they name the topic, not a part of it
-	known := [...][]string{                               // without underscores, in lower case; the first one that the table has counts
+	topics := []string{"topic", "destination", "channel"} // columns with these names hold a complete topic name, not a part of one
+	known := [...][]string{                               // common column names, in lower case without underscores; the first match wins
 		decode.RoleID:            {"id", "eventid", "messageid", "uuid"},
 		decode.RoleAggregateType: append([]string{"aggregatetype", "entitytype", "aggregate", "entity", "streamname"}, topics...),
 		decode.RoleAggregateID:   {"aggregateid", "entityid", "partitionkey", "messagekey", "eventkey", "recordkey", "key", "streamid"},
@@ -55,7 +55,7 @@ func ForTable(columns []string) (values map[string]string, unused []string) {
 	values = map[string]string{}
 	for role, names := range known {
 		column, name := take(names)
-		if column != "" || role != decode.RoleType { // a table needs no type
+		if column != "" || role != decode.RoleType { // the event type column is optional
 			values[ColumnKey(decode.Roles[role].Name)] = column
 		}
 		if slices.Contains(topics, name) {

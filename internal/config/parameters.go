@@ -13,16 +13,16 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// ignoredParameters are parameters of libpq and pgx that change nothing for walferry, by the reason.
+// ignoredParameters lists the libpq and pgx connection parameters that walferry ignores, keyed by the reason shown to the user.
 var ignoredParameters = map[string][]string{
 	"walferry names its connections; application_name names them otherwise": {"fallback_application_name"},
-	"walferry does not use GSSAPI":                                          {"gssdelegation", "gssencmode", "gsslib"}, // but see clientParameters
+	"walferry does not use GSSAPI":                                          {"gssdelegation", "gssencmode", "gsslib"}, // gssencmode=require fails
 	"hosts are tried in their order, until one is the primary":              {"load_balance_hosts"},
 	"walferry asks for replication where it needs it":                       {"replication"},
 	"TLS compression does not exist any more":                               {"sslcompression"},
 	"walferry writes no keys to files":                                      {"sslkeylogfile"},
 	"pgx has had no such parameter since version 5":                         {"prefer_simple_protocol", "statement_cache_mode"},
-	// The server has a setting tcp_user_timeout too. There it would end a stream that waits for Kafka.
+	// tcp_user_timeout is also a server setting. If passed on to Postgres, it would end a replication stream that is waiting for Kafka.
 	"wal_sender_timeout says when a dead connection ends": {"keepalives", "keepalives_count", "keepalives_idle", "keepalives_interval", "tcp_user_timeout"},
 	"walferry has no connection pool": {
 		"pool_health_check_period", "pool_max_conn_idle_time", "pool_max_conn_lifetime", "pool_max_conn_lifetime_jitter", "pool_max_conns",
@@ -30,7 +30,7 @@ var ignoredParameters = map[string][]string{
 	},
 }
 
-// rejectedParameters are parameters of libpq that people rely on and that walferry does not support, by the reason.
+// rejectedParameters lists the unsupported libpq connection parameters that are unsafe to ignore, keyed by the reason shown to the user.
 var rejectedParameters = map[string][]string{
 	"walferry does not support OAuth: use a password or a client certificate": {"oauth_client_id", "oauth_client_secret", "oauth_issuer", "oauth_scope"},
 	"walferry does not check who owns a socket":                               {"requirepeer"},
@@ -38,7 +38,7 @@ var rejectedParameters = map[string][]string{
 	"walferry does not check revocation lists":                                {"sslcrl", "sslcrldir"},
 }
 
-// reason returns why a parameter is in a table, "" if it is not.
+// reason returns the explanation (the map key) under which table lists a connection parameter, or "" if it is not listed.
 func reason(table map[string][]string, parameter string) string {
 	for reason, parameters := range table {
 		if slices.Contains(parameters, parameter) {
@@ -48,11 +48,11 @@ func reason(table map[string][]string, parameter string) string {
 	return ""
 }
 
-// unread are the parameters above and below whose PG* variables matter and are not read by pgx.
+// unread lists the connection parameters whose PG* environment variables walferry reads itself, because pgx does not.
 var unread = []string{"gssencmode", "hostaddr", "requirepeer", "ssl_max_protocol_version", "ssl_min_protocol_version", "sslcrl", "sslcrldir"}
 
-// clientParameters follows, removes or rejects the parameters that are for the client and that pgx does not know: pgx would send them to the
-// server, which would reject the connection. The parameters that it leaves are for the server. It returns a text for each one that is ignored.
+// clientParameters applies, ignores or rejects the client-side DSN parameters that pgx does not know. pgx would send them to the server, which would
+// refuse the connection. Only server settings remain in config.RuntimeParams. The result has a warning for each ignored parameter.
 func clientParameters(config *pgx.ConnConfig) (ignored []string, err error) {
 	for _, name := range unread {
 		variable := "PG" + strings.ToUpper(strings.ReplaceAll(name, "_", ""))
@@ -86,7 +86,7 @@ func clientParameters(config *pgx.ConnConfig) (ignored []string, err error) {
 	return ignored, nil
 }
 
-// connectTo makes hostaddr's addresses those of the hosts. TLS still verifies the hosts' names.
+// connectTo implements libpq's hostaddr parameter: each host resolves to the matching address in the list. TLS still verifies the host names.
 func connectTo(config *pgx.ConnConfig, hostaddr string) error {
 	if hostaddr == "" {
 		return nil
@@ -110,7 +110,7 @@ func connectTo(config *pgx.ConnConfig, hostaddr string) error {
 	return nil
 }
 
-// limitTLS sets the lowest or highest version of TLS for all ways to connect.
+// limitTLS applies ssl_min_protocol_version or ssl_max_protocol_version to the first host of config and to all its fallbacks.
 func limitTLS(config *pgx.ConnConfig, name, value string) error {
 	version, ok := map[string]uint16{"": 0, "TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13}[value]
 	if !ok {

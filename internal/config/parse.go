@@ -25,9 +25,8 @@ func Load(path string) (*Config, error) {
 	return Parse(path, data, os.LookupEnv)
 }
 
-// Parse checks data and returns the complete configuration. name stands for the file in errors and warnings; env looks
-// up the variables that data refers to. Files that data names are opened to check them. The error is an [Errors] with
-// every problem found.
+// Parse validates the YAML in data and returns the configuration with its defaults filled in. name is the file name for errors and warnings; env
+// looks up environment variables. Files that the configuration refers to are opened to check them. The error is an [Errors] with every problem found.
 func Parse(name string, data []byte, env func(string) (string, bool)) (*Config, error) {
 	d := &document{file: name, env: env, nodes: map[string]node{"": {line: 1, column: 1}}, failed: make(map[string]bool)}
 	config := new(Config)
@@ -50,13 +49,13 @@ func Parse(name string, data []byte, env func(string) (string, bool)) (*Config, 
 type document struct {
 	file     string
 	env      func(string) (string, bool)
-	nodes    map[string]node // by YAML path, such as databases[0].slot
+	nodes    map[string]node // the location of each value, keyed by YAML path such as databases[0].slot
 	failed   map[string]bool // YAML paths that have an error already
 	errs     Errors
 	warnings []string
 }
 
-// node is where a value stands. text is a scalar as it was written, variables not expanded; secrets have none.
+// node is the location of a value in the YAML file. For scalars other than secrets, text is the value as written, with variables unexpanded.
 type node struct {
 	line, column int
 	text         string
@@ -70,7 +69,7 @@ func (d *document) parse(data []byte) ast.Node {
 		return nil
 	}
 	data = bytes.TrimPrefix(data, []byte("\ufeff"))
-	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")) // the scanner miscounts lines with CRLF
+	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")) // the YAML scanner miscounts lines that end in CRLF
 	file, err := parser.ParseBytes(data, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		d.syntaxError(err)
@@ -89,8 +88,8 @@ func (d *document) parse(data []byte) ast.Node {
 	return root
 }
 
-// syntaxError reports the parser's message without the source around it and without what it quotes from it: both may
-// hold a secret.
+// syntaxError reports a YAML syntax error. It strips the source excerpt and any quoted input from the parser's message,
+// because both may hold a secret.
 func (d *document) syntaxError(err error) {
 	at, message := node{line: 1, column: 1}, "the parser gave up"
 	if syntax, ok := errors.AsType[*yaml.SyntaxError](err); ok {
@@ -100,8 +99,8 @@ func (d *document) syntaxError(err error) {
 	d.errorAt(at, "not valid YAML: %s", strings.TrimRight(message, " :"))
 }
 
-// errorf reports a problem of the value at path, in words that continue the path. Only the first problem of a value and
-// of what is in it counts: the others follow from it.
+// errorf reports a problem with the value at a YAML path; the message is prefixed with the path. If the value or one of its parents already has an
+// error, the new one is dropped as a follow-on error.
 func (d *document) errorf(path, format string, args ...any) {
 	for p := path; ; p = parent(p) {
 		if d.failed[p] {
@@ -123,7 +122,7 @@ func (d *document) warnf(path, format string, args ...any) {
 	d.warnings = append(d.warnings, fmt.Sprintf("%s: %s %s", d.place(path), path, fmt.Sprintf(format, args...)))
 }
 
-// at finds the value at path or, when the file does not have it, the nearest parent.
+// at returns the location of the value at a YAML path. If the file lacks that value, it returns the location of the nearest parent.
 func (d *document) at(path string) node {
 	for {
 		if at, ok := d.nodes[path]; ok {
@@ -138,10 +137,10 @@ func (d *document) place(path string) string {
 	return fmt.Sprintf("%s:%d:%d", d.file, at.line, at.column)
 }
 
-// quote shows the value at path as it was written.
+// quote returns the value at a YAML path as it was written, quoted for an error message.
 func (d *document) quote(path string) string { return show(d.nodes[path].text) }
 
-// show quotes text unless it looks like a URL with a password, written in the wrong place.
+// show quotes text for an error message. If text contains @, show returns a placeholder, because text may be a misplaced URL with a password.
 func show(text string) string {
 	if strings.Contains(text, "@") {
 		return "the one given"

@@ -13,12 +13,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// connectTimeout limits the attempt to connect to each of several hosts, if the DSN has no connect_timeout. Otherwise a host that hangs would
-// use up the time of all attempts, and the next host would never be tried.
+// connectTimeout is the per-host timeout for a DSN with several hosts and no connect_timeout. Without it, a host that hangs would use up the overall
+// deadline, and the next host would never be tried.
 const connectTimeout = 3 * time.Second
 
-// ConnConfig returns how to connect to the database. It reads dsn_file and password_file at every call, so call it for every
-// connect. The result is the caller's. Errors name the database and the key that must change, and show no value.
+// ConnConfig returns new pgx connection settings, which the caller may modify. It reads dsn_file and password_file on every call, so call it for
+// every connection. Errors name the database and the configuration key to fix, but never show its value.
 func (db *Database) ConnConfig() (*pgx.ConnConfig, error) {
 	config, _, err := db.connConfig()
 	if err != nil {
@@ -27,7 +27,7 @@ func (db *Database) ConnConfig() (*pgx.ConnConfig, error) {
 	return config, nil
 }
 
-// connConfig also returns a text for each parameter that is ignored. Its errors are *keyError.
+// connConfig returns the pgx connection settings of db, and a warning for each ignored DSN parameter. Its errors are of type *keyError.
 func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err error) {
 	key, dsn := "dsn", db.DSN.Reveal()
 	if db.DSNFile != "" {
@@ -45,7 +45,7 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 	}
 	if len(hosts(config)) > 1 {
 		config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
-		if config.ValidateConnect == nil { // otherwise only the first host would be asked, even if it is a standby
+		if config.ValidateConnect == nil { // by default pgx would use the first reachable host, even if it is a standby
 			config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 		}
 	}
@@ -57,8 +57,8 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 	return config, ignored, nil
 }
 
-// explain says why a connection string was rejected. pgconn hides the passwords it recognises in its own errors, but
-// promises nothing for a malformed string, so nothing of them is kept.
+// explain replaces pgconn's error for an invalid connection string with one that is safe to print. pgconn redacts the passwords it recognises, but
+// guarantees nothing for a malformed string, so its message is discarded.
 func explain(err error) error {
 	if file, ok := errors.AsType[*os.PathError](err); ok {
 		return fmt.Errorf("needs a file that cannot be read (sslrootcert, sslcert, sslkey or servicefile): %w", file.Err)
@@ -67,18 +67,18 @@ func explain(err error) error {
 		"percent-encode : / ? # % @ and spaces in a URL's password, or use password_file; check the PG* variables too")
 }
 
-// ways returns all ways to connect, in their order. A host may have two: with TLS and without.
+// ways returns the connection attempts that pgx makes for config, in order. A host may appear twice: with TLS and without.
 func ways(config *pgx.ConnConfig) []*pgconn.FallbackConfig {
 	first := &pgconn.FallbackConfig{Host: config.Host, Port: config.Port, TLSConfig: config.TLSConfig}
 	return append([]*pgconn.FallbackConfig{first}, config.Fallbacks...)
 }
 
-// hosts returns the first way to connect to each host and port.
+// hosts returns one entry for each host and port in config, dropping fallbacks that differ only in their TLS settings.
 func hosts(config *pgx.ConnConfig) []*pgconn.FallbackConfig {
 	return slices.CompactFunc(ways(config), func(a, b *pgconn.FallbackConfig) bool { return a.Host == b.Host && a.Port == b.Port })
 }
 
-// plaintextPossible reports whether there is a way to connect to another machine without TLS.
+// plaintextPossible reports whether config allows a connection to a remote host without TLS.
 func plaintextPossible(config *pgx.ConnConfig) bool {
 	return slices.ContainsFunc(ways(config), func(way *pgconn.FallbackConfig) bool {
 		network, _ := pgconn.NetworkAddress(way.Host, way.Port)

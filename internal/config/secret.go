@@ -11,10 +11,10 @@ import (
 
 const redacted = "redacted"
 
-// Secret is a text that no formatting, logging or encoding shows. Only [Secret.Reveal] does.
+// Secret is a string that is redacted when it is formatted, logged or encoded. Only [Secret.Reveal] returns its value.
 type Secret string
 
-// Reveal returns the text.
+// Reveal returns the unredacted value.
 func (s Secret) Reveal() string { return string(s) }
 
 // String returns "redacted".
@@ -29,7 +29,7 @@ func (Secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 // Format writes "redacted" for every verb: otherwise the error text of an unsuitable verb, such as %d, would show the secret.
 func (Secret) Format(state fmt.State, _ rune) { _, _ = io.WriteString(state, redacted) }
 
-// keyError is a problem that shows only when the configuration is used. err continues the name of the key that must change.
+// keyError is a problem that appears when a configuration value is used, such as an unreadable file. Its message is the YAML key followed by err.
 type keyError struct {
 	key string
 	err error
@@ -38,8 +38,8 @@ type keyError struct {
 func (e *keyError) Error() string { return e.key + " " + e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
-// readSecret returns the content of the file that key names, without the line break at its end. Its errors are *keyError, and do not show the
-// path: people write the secret itself there by mistake.
+// readSecret returns the content of the file at path, without its trailing newline. Its errors are of type *keyError and name the configuration key.
+// They omit the path, because users sometimes put the secret itself there by mistake.
 func readSecret(key, path string) (string, error) {
 	data, err := os.ReadFile(path)
 	if pathError, ok := errors.AsType[*fs.PathError](err); ok {

@@ -20,12 +20,12 @@ const (
 	digits = "0123456789"
 
 	aggregateType = "{aggregatetype}"
-	eventIDHeader = "id" // always sent with the event's id
+	eventIDHeader = "id" // the Kafka header that always carries the event's ID
 
 	columnName = "be a column name of 1 to 63 bytes"
 	topicName  = "a topic name of 1 to 249 of a-z, A-Z, 0-9, '.', _ and -, without __ at its start"
 
-	maxIdentifier = 63 // bytes of a Postgres name
+	maxIdentifier = 63 // maximum length of a Postgres identifier, in bytes
 	maxLinger     = time.Minute
 	minInterval   = 100 * time.Millisecond
 	maxInterval   = time.Minute
@@ -33,10 +33,10 @@ const (
 	maxRecord     = Size(64 << 20)
 	minRetained   = time.Minute
 	maxRetained   = 30 * 24 * time.Hour
-	bufferRecords = 4 // the least number of largest records that MaxBuffered holds
+	bufferRecords = 4 // kafka.max_buffered must hold at least this many Kafka records of the maximum size
 )
 
-// validate checks what the types cannot say. It also completes table names.
+// validate checks the configuration rules that field types cannot express. It also adds the schema public to unqualified table names.
 func (d *document) validate(c *Config) {
 	d.sink(c)
 	names, slots := make(map[string]string), make(map[string]string)
@@ -66,7 +66,7 @@ func (d *document) validate(c *Config) {
 	d.must(c.Admin.Listen == "" || err == nil && isPort(port), "admin.listen", `be host:port such as 127.0.0.1:9400, or "" to turn it off`)
 }
 
-// must reports an error unless ok is true, and returns ok. format says what the value at path must be.
+// must returns ok, and reports an error if ok is false. format completes the message "<path> must ...".
 func (d *document) must(ok bool, path, format string, args ...any) bool {
 	if !ok {
 		d.errorf(path, "must "+format+", not %s", append(args, d.quote(path))...)
@@ -109,8 +109,8 @@ func (d *document) onPoison(path, policy string, c *Config) {
 	}
 }
 
-// connection checks the connection string and the files that it names. It returns the host and port of the server, whose databases share the
-// names of slots.
+// connection checks the connection string of db and the files that it refers to. It returns the server's host:port, so that the caller can check that
+// slot names are unique per server.
 func (d *document) connection(path string, db *Database) string {
 	if !d.oneOf(path, "dsn", db.DSN != "", "dsn_file", db.DSNFile != "") {
 		return ""
@@ -144,7 +144,7 @@ func (d *document) table(path string, outbox *Outbox) {
 	outbox.Table = schema + "." + table
 }
 
-// destination checks where events go to.
+// destination validates the topic template and the Kafka headers configured for an outbox table or for logical messages.
 func (d *document) destination(path, topic string, headers map[string]string, positionHeader string) {
 	name := strings.ReplaceAll(topic, aggregateType, "probe")
 	d.must(!strings.ContainsAny(name, "{}"), path+".topic", "have no placeholder but %s", aggregateType)
@@ -187,7 +187,7 @@ func (d *document) kafka(k *Kafka) {
 	}
 }
 
-// sink checks that events have one place to go to. With a file it turns checkpoints off.
+// sink checks that exactly one of kafka.brokers and sink.file is set. If sink.file is set, it turns checkpoints off.
 func (d *document) sink(c *Config) {
 	const needsKafka = "must be left out with sink.file: only Kafka has "
 	switch {
@@ -222,7 +222,7 @@ func (d *document) checkpoint(c *Config) {
 		}
 		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved")
 		for i, db := range c.Databases {
-			if !db.Messages.PrefixGiven { // a checkpoint would say whether an earlier version has written it
+			if !db.Messages.PrefixGiven { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
 				d.warnf(fmt.Sprintf("databases[%d]", i), "has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix %s: "+
 					`set messages.prefix to that, or to ""`, FormerPrefix)
 			}
@@ -248,7 +248,7 @@ func (d *document) retain(path string, c *Config, db *Database) {
 	d.must(age == 0 || minRetained <= age && age <= maxRetained, path+".max_age", "be from %v to %v, or 0s for no bound", minRetained, maxRetained)
 }
 
-// ownTopic checks a topic that is for walferry alone.
+// ownTopic checks that the checkpoint or dead-letter topic has a valid name and is not also configured as a topic for events.
 func (d *document) ownTopic(path, topic string, databases []Database) {
 	d.must(isTopic(topic), path, "be "+topicName)
 	for _, db := range databases {
@@ -277,7 +277,7 @@ func (d *document) tls(t *TLS) {
 	}
 }
 
-// unusable reports a *keyError with the complete path of its key.
+// unusable reports err as a configuration error if it is a *keyError. Its key must be a full YAML path.
 func (d *document) unusable(err error) {
 	if e, ok := errors.AsType[*keyError](err); ok {
 		d.errorf(e.key, "%v", e.err)
@@ -300,7 +300,7 @@ func (d *document) sasl(s *SASL) {
 	}
 }
 
-// oneOf checks that exactly one of two keys is set.
+// oneOf checks that exactly one of the YAML keys a and b is set under path.
 func (d *document) oneOf(path, a string, hasA bool, b string, hasB bool) bool {
 	switch {
 	case hasA && hasB:
@@ -311,7 +311,7 @@ func (d *document) oneOf(path, a string, hasA bool, b string, hasB bool) bool {
 	return hasA != hasB
 }
 
-// unique checks that no other path has the same value; seen maps values to paths.
+// unique reports an error if value is already used at another YAML path. seen maps the values found so far to their paths.
 func (d *document) unique(seen map[string]string, path, value, scope string) {
 	if first, ok := seen[value]; ok && value != "" {
 		d.errorf(path, "must be unique in %s: %s at %s is the same", scope, first, d.place(first))
@@ -324,7 +324,7 @@ func consistsOf(text, allowed string) bool {
 	return text != "" && strings.Trim(text, allowed) == ""
 }
 
-// IsName reports whether a text may name something of ours in a key: 1 to 63 of a-z, 0-9, _, . and -.
+// IsName reports whether text is a valid name for a saved checkpoint: 1 to 63 characters from a-z, 0-9, _, . and -.
 func IsName(text string) bool {
 	return consistsOf(text, lower+digits+"_.-") && len(text) <= maxIdentifier
 }

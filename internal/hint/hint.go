@@ -1,9 +1,9 @@
-// Package hint has the error that says what to do about it.
+// Package hint provides an error type that carries advice on how to fix the problem.
 package hint
 
 import "fmt"
 
-// Error is a condition that waiting does not change.
+// Error is an error that retrying cannot fix, with advice for the operator.
 type Error struct {
 	Reason string // what is wrong, and where
 	Hint   string // what to do next
@@ -11,7 +11,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Reason }
 
-// Errorf returns an *Error whose reason is formatted.
+// Errorf returns an *Error with the given hint, and a Reason formatted as by fmt.Sprintf.
 func Errorf(hint, format string, args ...any) error {
 	return &Error{fmt.Sprintf(format, args...), hint}
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Features are what a broker can do.
+// Features describes a broker's support for transactions.
 type Features struct {
-	TransactionVersion    int16 // the feature level transaction.version, 0: none
-	DescribesTransactions bool  // KIP-664, Kafka 3.0
+	TransactionVersion    int16 // the finalized level of the Kafka feature transaction.version, or 0 if there is none
+	DescribesTransactions bool  // the broker supports the DescribeTransactions request (KIP-664, Kafka 3.0)
 }
 
-// ReadFeatures asks a broker, or any broker of a client.
+// ReadFeatures reads a broker's features with an ApiVersions request. from is either a specific broker or a client, which picks any broker.
 func ReadFeatures(ctx context.Context, from kmsg.Requestor) (f Features, err error) {
 	request := kmsg.NewPtrApiVersionsRequest()
 	request.ClientSoftwareName, request.ClientSoftwareVersion = "walferry", "0"
@@ -34,7 +34,7 @@ func ReadFeatures(ctx context.Context, from kmsg.Requestor) (f Features, err err
 	return f, nil
 }
 
-// ConfigValues returns the configuration of a topic by key.
+// ConfigValues converts a topic's configuration to a map from setting name to value.
 func ConfigValues(config kadm.ResourceConfig) map[string]string {
 	values := map[string]string{}
 	for _, c := range config.Configs {
@@ -43,10 +43,10 @@ func ConfigValues(config kadm.ResourceConfig) map[string]string {
 	return values
 }
 
-// Weakness is why a topic may lose acknowledged records when one broker fails, although three brokers could prevent it.
+// Weakness is a topic setting that can lose acknowledged records when one broker fails, and that a cluster of three brokers can avoid.
 type Weakness struct {
-	Key, Value string // of the topic's configuration; Key is "" if the topic has one replica
-	Better     string // another value
+	Key, Value string // the unsafe topic setting; Key is "" if the problem is that the topic has only one replica
+	Better     string // the recommended value for the topic setting
 }
 
 func (w Weakness) String() string {
@@ -56,7 +56,7 @@ func (w Weakness) String() string {
 	return w.Key + "=" + w.Value
 }
 
-// Weaknesses judges a topic by its number of replicas and its configuration, which may be empty.
+// Weaknesses returns the settings that put a topic at risk of data loss, given its replica count and configuration. config may be empty.
 func Weaknesses(replicas int, config map[string]string) (found []Weakness) {
 	if replicas < 2 {
 		found = append(found, Weakness{})

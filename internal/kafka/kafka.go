@@ -1,4 +1,4 @@
-// Package kafka has what every client of the brokers needs: it connects, and finds, describes, creates and reads topics.
+// Package kafka provides helpers shared by walferry's Kafka clients: connecting, and looking up, describing, creating and reading topics.
 package kafka
 
 import (
@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// NewClient returns a client that fails everything that it is doing when ctx ends. The context of a request does not end a handshake. It
-// learns of a partition's new leader within half a second, not within five.
+// NewClient returns a Kafka client that aborts all its work when ctx ends. A request's own context is not enough: it does not interrupt a handshake.
+// The client discovers a partition's new leader within 0.5 s instead of the default 5 s.
 func NewClient(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
 	client, err := kgo.NewClient(append(opts, kgo.WithContext(ctx), kgo.MetadataMinAge(500*time.Millisecond))...)
 	if err != nil {
@@ -26,7 +26,7 @@ func NewClient(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
 	return client, nil
 }
 
-// WithCause adds the reason why ctx has ended to an error that follows from it. The client only says that it is closed.
+// WithCause adds context.Cause(ctx) to err if ctx has ended. On its own, the Kafka client reports only that it is closed.
 func WithCause(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil || errors.Is(err, context.Cause(ctx)) {
 		return err
@@ -34,7 +34,7 @@ func WithCause(ctx context.Context, err error) error {
 	return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
 }
 
-// Retry calls f again while the brokers answer that its error is temporary.
+// Retry calls f repeatedly while it returns a retriable Kafka error, until ctx ends.
 func Retry(ctx context.Context, f func() error) error {
 	for {
 		err := f()
@@ -52,7 +52,7 @@ func Retry(ctx context.Context, f func() error) error {
 // Partitioner chooses a partition by the murmur2 hash of the key, as Kafka's Java client does.
 func Partitioner() kgo.Partitioner { return kgo.StickyKeyPartitioner(nil) }
 
-// Header returns the value of a record's first header with a key.
+// Header returns the value of the first header of r that has the given key.
 func Header(r *kgo.Record, key string) (value []byte, ok bool) {
 	for _, h := range r.Headers {
 		if h.Key == key {
@@ -62,10 +62,10 @@ func Header(r *kgo.Record, key string) (value []byte, ok bool) {
 	return nil, false
 }
 
-// MissingTopicError is a topic that does not exist and may not be created.
+// MissingTopicError reports a topic that does not exist and that walferry is not allowed to create.
 type MissingTopicError struct {
 	Topic    NewTopic
-	Vanished bool // events went to it before, and were deleted with it
+	Vanished bool // the topic was deleted after events had been published to it
 }
 
 func (e *MissingTopicError) Error() string {
@@ -78,9 +78,9 @@ func (e *MissingTopicError) Error() string {
 // Creation says how missing topics are created.
 type Creation struct {
 	Allowed    bool
-	Partitions int32          // of topics of events, 0: the brokers' default
-	Replicas   int16          // of each topic, 0: as many as there are brokers, at most 3
-	DryRun     bool           // only ask the brokers whether they would create it
+	Partitions int32          // partition count of new event topics; 0 means the brokers' default
+	Replicas   int16          // replication factor of new topics; 0 means the number of brokers, at most 3
+	DryRun     bool           // only ask the brokers whether they would create the topic
 	Created    func(NewTopic) // if not nil, it is called with each topic that was created
 }
 
@@ -88,20 +88,20 @@ type Creation struct {
 type NewTopic struct {
 	Name       string
 	Partitions int32 // 0: the brokers' default
-	// PartitionsFrom is a topic that determines the number of partitions, if it exists.
+	// PartitionsFrom names another topic. If that topic exists, the new topic gets the same number of partitions.
 	PartitionsFrom string
-	Replicas       int16 // EnsureTopic sets it
-	// Configs are tried in order until the brokers accept one. The last has only what the topic needs.
+	Replicas       int16 // the replication factor, filled in by EnsureTopic
+	// Configs are alternative topic configurations, tried in order until the brokers accept one. The last has only the essential settings.
 	Configs []TopicConfig
 }
 
 // TopicConfig is the configuration of a topic, as key=value.
 type TopicConfig []string
 
-// CreateError is a topic that the brokers do not create.
+// CreateError reports a failed request to create a topic.
 type CreateError struct {
 	Topic   NewTopic
-	Message string // the brokers' own words, may be empty
+	Message string // the broker's error message; may be empty
 	Err     error
 }
 
@@ -115,8 +115,8 @@ func (e *CreateError) Error() string {
 
 func (e *CreateError) Unwrap() error { return e.Err }
 
-// EnsureTopic makes sure that a topic exists, and creates it if it does not. It fails with *MissingTopicError if it may not create
-// it, and with *CreateError if the brokers reject it. The ID is zero with brokers before 2.8.
+// EnsureTopic creates the topic t if it does not exist, and returns its ID, which is zero before Kafka 2.8. If creation is not allowed, the error is
+// a *MissingTopicError. If the brokers reject the topic, it is a *CreateError.
 func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creation) (kadm.TopicID, error) {
 	found, brokers, err := FindTopic(ctx, client, t.Name)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
@@ -124,7 +124,7 @@ func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creati
 		if err := t.create(ctx, client, how); err != nil || how.DryRun {
 			return kadm.TopicID{}, err
 		}
-		err = Retry(ctx, func() (err error) { // brokers learn of a new topic one after another
+		err = Retry(ctx, func() (err error) { // the metadata of a new topic takes time to reach all brokers
 			found, _, err = FindTopic(ctx, client, t.Name)
 			return err
 		})
@@ -132,8 +132,8 @@ func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creati
 	return found.TopicID, err
 }
 
-// FindTopic asks a broker for a topic, and how many brokers there are. If the topic does not exist, the error wraps
-// kerr.UnknownTopicOrPartition. The client's cache would miss a new topic for seconds.
+// FindTopic returns a topic's metadata and the number of brokers. It bypasses the client's metadata cache, which would miss a new topic for seconds.
+// If the topic does not exist, the error wraps kerr.UnknownTopicOrPartition.
 func FindTopic(ctx context.Context, client *kgo.Client, name string) (topic kmsg.MetadataResponseTopic, brokers int, err error) {
 	request := kmsg.NewPtrMetadataRequest()
 	request.AllowAutoTopicCreation = false
@@ -146,7 +146,7 @@ func FindTopic(ctx context.Context, client *kgo.Client, name string) (topic kmsg
 		topic, brokers = response.Topics[0], len(response.Brokers)
 		err = kerr.ErrorForCode(topic.ErrorCode)
 	}
-	if err != nil && !errors.Is(err, kerr.LeaderNotAvailable) { // the client waits for a leader
+	if err != nil && !errors.Is(err, kerr.LeaderNotAvailable) { // a leaderless topic still exists, and the Kafka client waits for its leader
 		return topic, brokers, fmt.Errorf("look up topic %q: %w", name, err)
 	}
 	return topic, brokers, nil
@@ -156,7 +156,7 @@ func (t NewTopic) String() string {
 	return fmt.Sprintf("%s (partitions: %d, replicas: %d)", t.Name, t.Partitions, t.Replicas)
 }
 
-// Command returns the command that creates the topic.
+// Command returns a kafka-topics.sh command line that creates the topic.
 func (t *NewTopic) Command() string {
 	partitions := "<n>"
 	if t.Partitions != 0 {
@@ -176,7 +176,7 @@ func (t *NewTopic) Command() string {
 	return command
 }
 
-// create creates the topic, unless another client does it first.
+// create creates the topic. It is not an error if another client creates the topic first.
 func (t *NewTopic) create(ctx context.Context, client *kgo.Client, how Creation) error {
 	if t.PartitionsFrom != "" {
 		from, _, err := FindTopic(ctx, client, t.PartitionsFrom)
@@ -207,7 +207,7 @@ func (t *NewTopic) create(ctx context.Context, client *kgo.Client, how Creation)
 		case errors.Is(err, kerr.TopicAlreadyExists):
 			return nil
 		case err == nil:
-			t.Partitions = max(t.Partitions, response.NumPartitions) // which brokers before 2.4 do not say
+			t.Partitions = max(t.Partitions, response.NumPartitions) // brokers before Kafka 2.4 do not return the partition count
 			if how.Created != nil && !how.DryRun {
 				how.Created(*t)
 			}
@@ -218,8 +218,8 @@ func (t *NewTopic) create(ctx context.Context, client *kgo.Client, how Creation)
 	}
 }
 
-// attempts returns Configs, first with min.insync.replicas=2. With Kafka's default of 1 the leader alone may acknowledge a record, and
-// its loss loses the record, whatever the number of replicas.
+// attempts returns the topic configurations to try, in order. With three or more replicas, all except the last include min.insync.replicas=2. With
+// Kafka's default of 1, the leader alone may acknowledge a record, which is lost if that leader fails.
 func (t *NewTopic) attempts() (attempts []TopicConfig) {
 	configs := t.Configs
 	if len(configs) == 0 {
@@ -234,7 +234,7 @@ func (t *NewTopic) attempts() (attempts []TopicConfig) {
 	return append(attempts, configs[len(configs)-1])
 }
 
-// TopicConfigs returns the configuration of a topic by key. It needs the right to DESCRIBE_CONFIGS.
+// TopicConfigs returns a topic's configuration as a map from setting name to value. It needs the DESCRIBE_CONFIGS permission.
 func TopicConfigs(ctx context.Context, client *kgo.Client, topic string) (map[string]string, error) {
 	described, err := kadm.NewClient(client).DescribeTopicConfigs(ctx, topic)
 	if err != nil {

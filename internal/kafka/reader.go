@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// fetchBytes, partitionBytes and fetches bound what the client buffers: it keeps fetched records, decompressed, until they are visited.
+	// fetchBytes, partitionBytes and fetches limit the Kafka client's memory: it buffers fetched records, decompressed, until they are consumed.
 	fetchBytes     = 4 << 20
 	partitionBytes = 512 << 10
 	fetches        = 2
-	// tail is how long a Reader receives nothing before it asks the brokers why. If a compacted partition has no open transaction,
-	// its records are complete after the same time again.
+	// tail is how long a Reader waits without receiving records before it rechecks the partitions' offsets. If a compacted partition has no open
+	// transaction, it counts as fully read after a second wait of this length.
 	tail = 10 * time.Second
 )
 
@@ -38,7 +38,7 @@ type Range struct{ From, To int64 }
 // lister is a method of kadm.Client that returns an offset for each partition of topics.
 type lister func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error)
 
-// Ranges returns a range of each partition of topics, between the offsets that from and to return.
+// Ranges returns an offset range for each partition of topics. from lists the start offsets, and to lists the end offsets.
 func Ranges(ctx context.Context, topics []string, from, to lister) (map[Partition]Range, error) {
 	starts, err := offsets(ctx, topics, from)
 	if err != nil {
@@ -52,9 +52,9 @@ func Ranges(ctx context.Context, topics []string, from, to lister) (map[Partitio
 	return ranges, err
 }
 
-// offsets fails if the offset of any partition is not known.
+// offsets calls list to get an offset for each partition of topics. If the lookup fails for any partition, it returns an error.
 func offsets(ctx context.Context, topics []string, list lister) (kadm.ListedOffsets, error) {
-	if len(topics) == 0 { // kadm would list all topics
+	if len(topics) == 0 { // given no topics, kadm would list the offsets of all topics
 		return nil, nil
 	}
 	listed, err := list(ctx, topics...)
@@ -69,31 +69,31 @@ func offsets(ctx context.Context, topics []string, list lister) (kadm.ListedOffs
 	return listed, nil
 }
 
-// ReaderOptions say how a Reader waits.
+// ReaderOptions configures how a Reader waits for unresponsive brokers and open Kafka transactions.
 type ReaderOptions struct {
-	// Timeout bounds how long the brokers may send nothing before the end of a partition, and how long an open transaction may
-	// hide its last records.
+	// Timeout limits how long a Reader waits for more records before it has reached the end of a partition. This includes waiting for records that an
+	// open Kafka transaction blocks.
 	Timeout time.Duration
-	// Waits, if not nil, is called once for each partition that ends with an open transaction, with the transaction's first offset.
-	// Then the Reader waits for the transaction without a limit.
+	// Waits is an optional callback, called once for each partition that an open Kafka transaction blocks, with the transaction's first offset. If
+	// Waits is set, the Reader waits for such transactions without a timeout.
 	Waits func(topic string, partition int32, offset int64)
 }
 
-// Reader reads the committed records of topics up to their current ends. One goroutine uses it.
+// Reader reads the committed records of Kafka topics up to their current end offsets. It is not safe for concurrent use.
 type Reader struct {
 	ReaderOptions
 	client  *kgo.Client
 	admin   *kadm.Client
-	waited  map[Partition]bool           // that Waits was called for
-	configs map[string]map[string]string // by topic; nil if the client may not read them
+	waited  map[Partition]bool           // partitions whose open transaction was already reported to the Waits callback
+	configs map[string]map[string]string // cached settings of each topic; an entry is nil if the client is not authorized to read them
 }
 
 // NewReader returns a Reader that reaches the brokers with opts. Its client is closed by Close, or when ctx ends.
 func NewReader(ctx context.Context, opts []kgo.Opt, o ReaderOptions) (*Reader, error) {
 	client, err := NewClient(ctx, slices.Concat(opts, []kgo.Opt{
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), // a partition may end with one
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), // a partition's last offset may be a transaction marker
 		kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(partitionBytes), kgo.MaxConcurrentFetches(fetches),
-		kgo.FetchMaxWait(500 * time.Millisecond), // brokers do not answer early when a transaction ends
+		kgo.FetchMaxWait(500 * time.Millisecond), // short, because brokers do not complete a waiting fetch when a transaction ends
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 	})...)
 	if err != nil {
@@ -102,7 +102,7 @@ func NewReader(ctx context.Context, opts []kgo.Opt, o ReaderOptions) (*Reader, e
 	return &Reader{o, client, kadm.NewClient(client), map[Partition]bool{}, map[string]map[string]string{}}, nil
 }
 
-// Close closes the connections.
+// Close closes the connections to the brokers.
 func (r *Reader) Close() { r.client.Close() }
 
 // Partitions returns how many partitions a topic has, 0 if it does not exist.
@@ -114,7 +114,7 @@ func (r *Reader) Partitions(ctx context.Context, topic string) (int, error) {
 	return len(found.Partitions), err
 }
 
-// Compacted reports whether a topic's cleanup.policy contains compact. If the client may not read it, known is false and compacted true.
+// Compacted reports whether a topic's cleanup.policy includes compact. If access to that setting is denied, compacted is true and known is false.
 func (r *Reader) Compacted(ctx context.Context, topic string) (compacted, known bool, err error) {
 	configs, ok := r.configs[topic]
 	if !ok {
@@ -128,34 +128,34 @@ func (r *Reader) Compacted(ctx context.Context, topic string) (compacted, known 
 	return !known || strings.Contains(policy, "compact"), known, nil
 }
 
-// Starts returns the first offsets of topics.
+// Starts returns the log start offset of each partition of topics.
 func (r *Reader) Starts(ctx context.Context, topics []string) (kadm.ListedOffsets, error) {
 	return offsets(ctx, topics, r.admin.ListStartOffsets)
 }
 
-// reading is the state of one Read.
+// reading is the state of one call to Reader.Read.
 type reading struct {
 	*Reader
 	left        map[Partition]*unread
-	done, total int64     // offsets
+	done, total int64     // progress, counted in offsets across all partitions
 	heard       time.Time // when the brokers last sent something
 }
 
-// unread is what is left to read of a partition.
+// unread is the offset range of a partition that remains to be read.
 type unread struct {
 	Range
-	// closed is the time since when no transaction is known to be open in the range; zero: not known. The records of one that has just
-	// ended are still on their way.
+	// closed is when the unread offsets were first seen to have no open Kafka transaction, or zero until then. The time matters because the records
+	// of a transaction that has just ended may still be in transit.
 	closed time.Time
 }
 
-// Read visits the committed records of topics, which must exist, up to their current ends. It starts with the first record that is not
-// older than from, or with the first of all if from is zero. It skips control records. The end is the last replicated offset, not the
-// last committed one, because a committed record may follow an open transaction of another producer. progress gets numbers of offsets.
+// Read calls visit for each committed record of topics, which must exist. It skips control records. It starts at the first record not older than
+// from, or at the beginning if from is zero. It ends at the current high watermark, not the last stable offset, because committed records may follow
+// another producer's open transaction. progress receives the number of offsets read and the total.
 func (r *Reader) Read(ctx context.Context, topics []string, from time.Time, visit func(*kgo.Record) error, progress func(done, total int64)) (err error) {
 	defer func() {
 		if err != nil {
-			err = cmp.Or(context.Cause(ctx), err) // the client only says that it is closed
+			err = cmp.Or(context.Cause(ctx), err) // prefer the reason for the cancellation: the Kafka client reports only that it is closed
 		}
 	}()
 	first := r.admin.ListStartOffsets
@@ -189,7 +189,7 @@ func (r *Reader) Read(ctx context.Context, topics []string, from time.Time, visi
 	return nil
 }
 
-// poll fetches and visits the next records.
+// poll fetches the next Kafka records and passes them to visit.
 func (w *reading) poll(ctx context.Context, visit func(*kgo.Record) error) error {
 	polling, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -214,7 +214,7 @@ func (w *reading) poll(ctx context.Context, visit func(*kgo.Record) error) error
 	return err
 }
 
-// record visits the next record of a partition.
+// record advances the read position of k's partition. It passes k to visit, unless k is a control record or beyond the offsets to read.
 func (w *reading) record(k *kgo.Record, visit func(*kgo.Record) error) (err error) {
 	p := Partition{k.Topic, k.Partition}
 	left := w.left[p]
@@ -230,13 +230,13 @@ func (w *reading) record(k *kgo.Record, visit func(*kgo.Record) error) (err erro
 	left.From = next
 	if next == left.To {
 		delete(w.left, p)
-		w.client.RemoveConsumePartitions(map[string][]int32{k.Topic: {k.Partition}}) // or the client would read new records too
+		w.client.RemoveConsumePartitions(map[string][]int32{k.Topic: {k.Partition}}) // stop fetching: this partition is fully read
 	}
 	return err
 }
 
-// silent handles brokers that send nothing. It completes partitions that have no more records before their end, because these were
-// deleted or compacted away. It fails after Timeout.
+// silent finds out why fetches return no records. If a partition's remaining records were deleted or compacted away, it marks the partition as fully
+// read. If the silence has lasted for ReaderOptions.Timeout, it fails.
 func (w *reading) silent(ctx context.Context, silence time.Duration) error {
 	topics := kadm.TopicsSet{}
 	for p := range w.left {
@@ -252,7 +252,7 @@ func (w *reading) silent(ctx context.Context, silence time.Duration) error {
 			return err
 		}
 		now := readable[p]
-		open := now.To < left.To // a transaction
+		open := now.To < left.To // an open Kafka transaction holds the last stable offset before the end offset
 		if !open && left.closed.IsZero() {
 			left.closed = time.Now()
 		}
@@ -261,7 +261,7 @@ func (w *reading) silent(ctx context.Context, silence time.Duration) error {
 			w.done += left.To - left.From
 			delete(w.left, p)
 		case open && w.Waits != nil:
-			w.heard = time.Now() // the transaction is the reason, not the brokers
+			w.heard = time.Now() // waiting for an open transaction does not count towards the broker timeout
 			if !w.waited[p] {
 				w.waited[p] = true
 				w.Waits(p.Topic, p.Number, now.To)
@@ -280,5 +280,5 @@ func (w *reading) silent(ctx context.Context, silence time.Duration) error {
 	return nil
 }
 
-// maxSilence returns how long the brokers may send nothing before silent asks why.
+// maxSilence returns how long fetches may return no records before the Reader rechecks the partitions' offsets.
 func (r *Reader) maxSilence() time.Duration { return min(tail, r.Timeout) }

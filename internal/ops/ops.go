@@ -1,4 +1,4 @@
-// Package ops has what the offline commands share. Each command has a package below it.
+// Package ops holds code shared by the commands that work outside a running bridge. Each command has its own subpackage.
 package ops
 
 import (
@@ -12,7 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// SavedCheckpoint returns the checkpoint that was saved under a name. values are those of the checkpoint topic, key is that of the database.
+// SavedCheckpoint returns the checkpoint that was saved under name. values holds the contents of the checkpoint topic by record key, and
+// key is the record key of the database's current checkpoint.
 func SavedCheckpoint(values map[string][]byte, key, name string) (*checkpoint.Checkpoint, error) {
 	value := values[checkpoint.SavedKey(key, name)]
 	if value == nil {
@@ -36,8 +37,8 @@ const (
 	lockFor   = 5 * time.Second
 )
 
-// Lock makes sure that no other process publishes rows of the tables for a slot. Postgres releases the lock when the connection ends,
-// which takes a moment if the process was killed.
+// Lock takes an advisory lock so that only one recovery or repair at a time publishes outbox rows for the slot. Postgres releases the
+// lock when the connection ends. That takes a moment if the holder was killed, so Lock retries briefly.
 func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
 	for began := time.Now(); ; {
 		var mine bool

@@ -8,8 +8,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// ReadMessages visits the rows of a query with the messages that they become. Rows that can never be published go to q.Broken, which must
-// be set. Row and message are valid until visit returns.
+// ReadMessages calls visit with each outbox row that q selects and the outgoing message built from it. Rows that can never be published
+// are passed to q.Broken, which must be set. The row and the message are valid only until visit returns.
 func ReadMessages(ctx context.Context, s *table.Snapshot, router *route.Router, q table.Query, visit func(*table.Row, *route.Message) error) error {
 	m := &route.Message{}
 	return s.Read(ctx, q, func(row *table.Row) error {

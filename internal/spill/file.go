@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// tempFile is a temporary file. It has no name, so that nothing is left of it even if the process is killed.
+// tempFile is a temporary file that is unlinked right after creation, so it disappears even if the process is killed.
 type tempFile struct{ *os.File }
 
 func createTemp(dir string) (*tempFile, error) {
@@ -21,7 +21,7 @@ func createTemp(dir string) (*tempFile, error) {
 	return &tempFile{file}, nil
 }
 
-// ReadAt reads bytes that were written before: the end of the file among them is an error.
+// ReadAt implements io.ReaderAt. It reports io.EOF as io.ErrUnexpectedEOF, because callers read only bytes that they have written.
 func (f *tempFile) ReadAt(b []byte, offset int64) (int, error) {
 	n, err := f.File.ReadAt(b, offset)
 	if errors.Is(err, io.EOF) {

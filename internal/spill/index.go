@@ -7,23 +7,23 @@ import (
 	"sort"
 )
 
-// Index finds sorted records by their first bytes, the key. The records lie in a temporary file: memory holds one block of them and the
-// first key of each other block. One goroutine uses it at a time. After an error only Close may be called.
+// Index looks up sorted fixed-width records by their leading bytes, the key. The records are stored in a temporary file; memory holds only one block
+// of records and the first key of each block. An Index is not safe for concurrent use. After an error, only Close may be called.
 type Index struct {
 	width, key int
 	file       *tempFile
 	out        *bufio.Writer
 	added      int
-	first      []byte // keys of the blocks' first records
-	block      []byte // the block that was read last
-	loaded     int    // its number, -1: none
+	first      []byte // the first key of each block of the file, concatenated
+	block      []byte // cache of the block most recently read from the file
+	loaded     int    // the number of the cached block, or -1 if there is none
 }
 
-// blockRecords is how many records one read returns.
+// blockRecords is the number of records in a block, the unit in which the index file is read.
 const blockRecords = 256
 
-// NewIndex returns an Index for records of width bytes, whose first key bytes are the key. Its file is in dir, or in the system's
-// directory for temporary files if dir is empty.
+// NewIndex returns an Index for records of width bytes. key is the length of the key at the start of each record. The index file is created in dir,
+// or in the system's temporary directory if dir is empty.
 func NewIndex(dir string, width, key int) (*Index, error) {
 	file, err := createTemp(dir)
 	if err != nil {
@@ -32,7 +32,7 @@ func NewIndex(dir string, width, key int) (*Index, error) {
 	return &Index{width: width, key: key, file: file, out: bufio.NewWriter(file), block: make([]byte, 0, blockRecords*width), loaded: -1}, nil
 }
 
-// Add copies the next record. Records must be added in order, and before the first Find.
+// Add appends a copy of record to the index. Records must be added in sorted order, and before the first call to Find.
 func (x *Index) Add(record []byte) error {
 	if x.added%blockRecords == 0 {
 		x.first = append(x.first, record[:x.key]...)
@@ -42,11 +42,11 @@ func (x *Index) Add(record []byte) error {
 	return err
 }
 
-// Find returns the records with a key, in order. A record's bytes are valid until the next one is returned. An error is the last element.
+// Find yields the records that have the given key, in order. Each record is valid only until the next iteration. An error ends the sequence.
 func (x *Index) Find(key []byte) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		blocks := len(x.first) / x.key
-		// Records with the key may begin in the block before the first one that begins with it.
+		// Find the first block whose first key is >= key, then step back by one: the previous block may end with matching records.
 		n := max(0, sort.Search(blocks, func(n int) bool { return bytes.Compare(x.first[n*x.key:][:x.key], key) >= 0 })-1)
 		for ; n < blocks && bytes.Compare(x.first[n*x.key:][:x.key], key) <= 0; n++ {
 			if err := x.load(n); err != nil {
@@ -65,7 +65,7 @@ func (x *Index) Find(key []byte) iter.Seq2[[]byte, error] {
 	}
 }
 
-// Has reports whether there is a record with a key.
+// Has reports whether the index contains a record with the given key.
 func (x *Index) Has(key []byte) (bool, error) {
 	for _, err := range x.Find(key) {
 		return err == nil, err
@@ -73,12 +73,12 @@ func (x *Index) Has(key []byte) (bool, error) {
 	return false, nil
 }
 
-// load reads a block, unless it is the one that was read last.
+// load reads block n of the index file into x.block, unless it is already there.
 func (x *Index) load(n int) error {
 	if n == x.loaded {
 		return nil
 	}
-	if err := x.out.Flush(); err != nil { // there is nothing to flush after the first time
+	if err := x.out.Flush(); err != nil { // writes the records that Add has buffered; a no-op after the first lookup
 		return err
 	}
 	x.loaded = n
@@ -87,5 +87,5 @@ func (x *Index) load(n int) error {
 	return err
 }
 
-// Close removes the file.
+// Close removes the index's temporary file.
 func (x *Index) Close() error { return x.file.Close() }

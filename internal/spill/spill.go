@@ -1,6 +1,6 @@
-// Package spill sorts more fixed-width records than memory holds. It writes sorted parts to a temporary file and merges them. 10,000,000
-// records of 64 bytes in 64 MiB take 5 s of CPU and 71 MB. lanrat/extsort, which sends each record through two channels and counts memory
-// in records, takes 24 s and 385 MB.
+// Package spill is an external merge sort for fixed-width byte records: it writes sorted runs to a temporary file and merges them. Sorting 10,000,000
+// records of 64 bytes with a 64 MiB budget takes 5 s of CPU and 71 MB. The library lanrat/extsort takes 24 s and 385 MB; it sends each record through
+// two channels and counts memory in records.
 package spill
 
 import (
@@ -16,43 +16,43 @@ import (
 	"slices"
 )
 
-// Sorter sorts records of one width by their bytes. One goroutine uses it at a time.
+// Sorter sorts fixed-width byte records lexicographically. It is not safe for concurrent use.
 type Sorter struct {
 	dir    string
 	width  int
-	block  []byte // records that are in memory, one after another
-	room   int    // bytes that block may have
+	block  []byte // the records not yet written to disk, concatenated
+	room   int    // maximum size of the in-memory records, in bytes
 	order  []place
-	file   *tempFile // nil: nothing was written
-	runs   []run     // in file, each sorted
-	end    int64     // of file
+	file   *tempFile // nil until the first sorted run is written to disk
+	runs   []run     // the sorted sections of the temporary file
+	end    int64     // size of the temporary file
 	sorted bool
 }
 
-// place is a record in memory: its first bytes, which decide most comparisons, and its number.
+// place is the sort entry of an in-memory record. It holds the record's first eight bytes, which decide most comparisons, and the record's index.
 type place struct {
 	prefix uint64
 	record uint32
 }
 
-// placeBytes is what a place takes in memory.
+// placeBytes is the size of the place struct, which is the memory overhead of sorting one record.
 const placeBytes = 16
 
-// leastRecords is how many records are always kept in memory.
+// leastRecords is the minimum capacity of the sort buffer, in records, however small the memory budget is.
 const leastRecords = 64
 
-// run is a sorted part of the file.
+// run is the byte range of a sorted section of the temporary file.
 type run struct{ from, to int64 }
 
-// New returns a Sorter for records of width bytes. It uses up to memory bytes to keep, sort and merge records. The rest is in one
-// temporary file in dir, or in the system's directory for temporary files if dir is empty. With more than memory² / (4096 × width)
-// records, the merge reads less than a page at a time.
+// New returns a Sorter for records of width bytes. It uses up to memory bytes to buffer, sort and merge them. Records that do not fit go to one
+// temporary file in dir, or in the system's temporary directory if dir is empty. With more than memory² / (4096 × width) records, the merge reads
+// less than a page at a time.
 func New(dir string, width int, memory int) *Sorter {
 	records := min(max(memory/(width+placeBytes), leastRecords), math.MaxInt32)
 	return &Sorter{dir: dir, width: width, room: records * width}
 }
 
-// Add copies a record. After an error only Close may be called.
+// Add adds a copy of record to the data to be sorted. After an error, only Close may be called.
 func (s *Sorter) Add(record []byte) error {
 	if len(record) != s.width || s.sorted {
 		panic(fmt.Sprintf("spill: a record of %d bytes, want %d, or one after Sorted", len(record), s.width))
@@ -62,7 +62,7 @@ func (s *Sorter) Add(record []byte) error {
 			return err
 		}
 	}
-	if s.block == nil { // the pages of what is not used are never touched
+	if s.block == nil { // allocate the whole sort buffer at once: unused pages are never touched, so they cost no RAM
 		s.block, s.order = make([]byte, 0, s.room), make([]place, 0, s.room/s.width)
 	}
 	s.order = append(s.order, place{prefix(record), uint32(len(s.order))})
@@ -70,17 +70,17 @@ func (s *Sorter) Add(record []byte) error {
 	return nil
 }
 
-// prefix returns the first eight bytes of a record as a number that is ordered as they are.
+// prefix returns the first eight bytes of record as a big-endian integer, which sorts in the same order as the bytes.
 func prefix(record []byte) uint64 {
 	var first [8]byte
 	copy(first[:], record)
 	return binary.BigEndian.Uint64(first[:])
 }
 
-// at returns the n-th record in memory, as it was added.
+// at returns the n-th in-memory record, counted in insertion order.
 func (s *Sorter) at(n uint32) []byte { return s.block[int(n)*s.width:][:s.width] }
 
-// sort orders the records in memory.
+// sort sorts s.order, the index of the in-memory records. The records themselves do not move.
 func (s *Sorter) sort() {
 	slices.SortFunc(s.order, func(a, b place) int {
 		if c := cmp.Compare(a.prefix, b.prefix); c != 0 || s.width <= 8 {
@@ -90,7 +90,7 @@ func (s *Sorter) sort() {
 	})
 }
 
-// spill writes the records in memory as a run.
+// spill sorts the in-memory records, appends them to the temporary file as one run, and empties the buffer.
 func (s *Sorter) spill() error {
 	if s.file == nil {
 		file, err := createTemp(s.dir)
@@ -116,8 +116,8 @@ func (s *Sorter) spill() error {
 	return nil
 }
 
-// Sorted returns all records in order. It may be called once, and nothing can be added after it. A record's bytes are valid until the next one
-// is returned. An error is the last element.
+// Sorted yields all records in ascending order. It may be called only once, and Add must not be called afterwards. Each record is valid only until
+// the next iteration. An error ends the sequence.
 func (s *Sorter) Sorted() iter.Seq2[[]byte, error] {
 	s.sorted = true
 	return func(yield func([]byte, error) bool) {
@@ -151,13 +151,13 @@ func (s *Sorter) Sorted() iter.Seq2[[]byte, error] {
 	}
 }
 
-// readers returns readers of all runs, the one with the lowest record first.
+// readers writes the remaining records to disk and returns a reader for each sorted run. The readers are ordered by their first record.
 func (s *Sorter) readers() ([]*reader, error) {
 	if err := s.spill(); err != nil {
 		return nil, err
 	}
 	size := max(s.room/len(s.runs)/s.width, 1) * s.width
-	buffers := s.block[:s.room] // memory that is there; a new one would come beside it
+	buffers := s.block[:s.room] // reuse the sort buffer for the merge; a new buffer would add to peak memory
 	if need := size * len(s.runs); need > s.room {
 		buffers = make([]byte, need)
 	}
@@ -165,7 +165,7 @@ func (s *Sorter) readers() ([]*reader, error) {
 	readers := make([]*reader, len(s.runs))
 	for i, r := range s.runs {
 		readers[i] = &reader{file: s.file, run: r, width: s.width, buffer: buffers[i*size:][:size]}
-		if err := readers[i].next(); err != nil { // no run is empty
+		if err := readers[i].next(); err != nil { // never io.EOF, because every sorted run has at least one record
 			return nil, err
 		}
 	}
@@ -173,7 +173,7 @@ func (s *Sorter) readers() ([]*reader, error) {
 	return readers, nil
 }
 
-// Close discards the records and removes the file, even after errors.
+// Close discards the records and removes the temporary file. It may be called after an error.
 func (s *Sorter) Close() error {
 	s.block, s.order = nil, nil
 	if s.file == nil {
@@ -184,18 +184,18 @@ func (s *Sorter) Close() error {
 	return err
 }
 
-// reader reads one run.
+// reader reads the records of one sorted run from the temporary file.
 type reader struct {
 	file   *tempFile
-	run    run // what was not read
+	run    run // the byte range of the file that remains to be read
 	width  int
 	buffer []byte
-	left   []byte // of buffer, after record
+	left   []byte // the buffered bytes after the current record
 	record []byte
-	prefix uint64 // of record
+	prefix uint64 // the first eight bytes of the current record, for fast comparison
 }
 
-// next reads the next record of the run. At its end it returns io.EOF.
+// next advances r.record to the next record of the sorted run. At the end of the run it returns io.EOF.
 func (r *reader) next() error {
 	if len(r.left) == 0 {
 		n := min(int64(len(r.buffer)), r.run.to-r.run.from)
@@ -213,7 +213,7 @@ func (r *reader) next() error {
 	return nil
 }
 
-// compare compares the records that two readers have read last.
+// compare orders two readers by their current records.
 func compare(a, b *reader) int {
 	if c := cmp.Compare(a.prefix, b.prefix); c != 0 {
 		return c

@@ -11,14 +11,14 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// place is the place of a row.
+// place is the physical location of a row: its tableoid and ctid.
 type place struct {
 	tableOID uint32
 	ctid     string
 }
 
-// readEach continues a query after its first rows with one statement per row, so that a row that the server cannot send does not hide the
-// others.
+// readEach resumes q with one SELECT per row; after is the number of rows already read. This way, a row that Postgres cannot send (an encoding error,
+// for example) does not hide the remaining rows.
 func (s *Snapshot) readEach(ctx context.Context, q Query, only bool, after int, visit func(*Row) error) error {
 	_, err := s.conn.Exec(ctx, fmt.Sprintf(
 		"rollback to savepoint walferry; declare walferry no scroll cursor for %s offset %d; savepoint walferry_row", s.placesSQL(q, only), after))
@@ -40,7 +40,7 @@ func (s *Snapshot) readEach(ctx context.Context, q Query, only bool, after int, 
 	return err
 }
 
-// places returns the places of the next rows.
+// places fetches the tableoid and ctid of the next batch of rows from the open cursor.
 func (s *Snapshot) places(ctx context.Context) ([]place, error) {
 	rows, err := s.conn.Query(ctx, fmt.Sprintf("fetch %d from walferry", fetched), pgx.QueryExecModeSimpleProtocol)
 	if err != nil {
@@ -51,7 +51,7 @@ func (s *Snapshot) places(ctx context.Context) ([]place, error) {
 	})
 }
 
-// refuse returns the error of a row that the server cannot send.
+// refuse returns a RowError which says that Postgres failed with err when sending the row at p.
 func (p *place) refuse(q Query, err *pgconn.PgError) *RowError {
 	row := Row{TableOID: p.tableOID, CTID: p.ctid}
 	return row.Refuse(q.Table, "", "Postgres cannot send it: "+replication.Redact(err).Error())

@@ -15,44 +15,44 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Query says which rows are read.
+// Query selects the rows to read from an outbox table.
 type Query struct {
 	Table       decode.Table
-	Source      int    // decode.Event.Source of its events
-	OrderColumn string // "": none
-	Since       uint64 // only rows whose xmin, with its epoch, is at or after this transaction ID; 0: all
-	// Of, if not nil, is the transaction whose rows are read.
+	Source      int    // identifies the outbox table in the resulting events; copied to decode.Event.Source
+	OrderColumn string // the column to sort the rows by, or "" for none
+	Since       uint64 // selects only rows whose xmin, extended to 64 bits, is at least this transaction ID; 0 selects all rows
+	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction
-	// Broken is called instead of visit for a row that violates the contract. If it is nil, Read ends with the error.
+	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.
 	Broken func(*RowError) error
 
-	at *place // nil: anywhere
+	at *place // if not nil, restricts the query to the row with this tableoid and ctid
 }
 
 // Transaction identifies a transaction that has written rows.
 type Transaction struct {
 	XID uint32
-	// Committed is the commit time by Postgres' clock. With Snapshot.CommitTimes it also finds the rows of savepoints, which have another
-	// xmin.
+	// Committed is the commit time by Postgres' clock. If track_commit_timestamp is on, it is used to find the rows written
+	// in subtransactions, whose xmin differs from XID.
 	Committed time.Time
 }
 
-// Row is a row; it and the bytes of its Event are valid until visit returns.
+// Row is an outbox row, read as an event. The Row and the bytes of its Event are valid only until the callback of Snapshot.Read returns.
 type Row struct {
-	Event    decode.Event // its Position is zero
-	XID      uint64       // xmin with its epoch
-	TableOID uint32       // of the partition, or the table itself
-	CTID     string       // its place in that table
+	Event    decode.Event // Event.Position is zero, because the row was not read from the WAL
+	XID      uint64       // the row's xmin, extended to 64 bits with its epoch
+	TableOID uint32       // OID of the table or partition that stores the row
+	CTID     string       // the row's physical location in its table or partition
 }
 
-// RowError is a row that violates the outbox contract. Its text has names and positions, never values.
+// RowError reports an outbox row that cannot become an event. Its message contains names and the row's location, never column values.
 type RowError struct {
 	Table    string // schema.table
-	TableOID uint32 // as in Row
-	CTID     string // as in Row
-	Column   string // may be empty
+	TableOID uint32 // OID of the table or partition that stores the row
+	CTID     string // the row's physical location in its table or partition
+	Column   string // the column that caused the error; may be empty
 	Reason   string
-	ID       string // of the event, empty if it cannot be read
+	ID       string // the event ID, or empty if it cannot be read
 }
 
 func (e *RowError) Error() string {
@@ -63,13 +63,13 @@ func (e *RowError) Error() string {
 	return fmt.Sprintf("the row of %s with tableoid %d and ctid '%s' breaks the outbox contract: %s: %s", e.Table, e.TableOID, e.CTID, where, e.Reason)
 }
 
-// Refuse returns the error of a row that cannot become an event.
+// Refuse returns a RowError which says why r cannot become an event.
 func (r *Row) Refuse(t decode.Table, column, reason string) *RowError {
 	return &RowError{Table: t.Schema + "." + t.Name, TableOID: r.TableOID, CTID: r.CTID, Column: column, Reason: reason, ID: string(r.Event.ID)}
 }
 
-// Done returns the function to call when the row is published or has failed. If the row cannot be published, it passes the error to fail, together with the row's place.
-// It may be called after the row has become invalid.
+// Done returns the completion callback for publishing r. If publishing fails, the callback adds the row's table and ctid to the error and calls fail.
+// The callback remains valid after r is reused.
 func (r *Row) Done(t decode.Table, fail func(error)) func(error) {
 	oid, ctid := r.TableOID, r.CTID
 	return func(err error) {
@@ -79,12 +79,12 @@ func (r *Row) Done(t decode.Table, fail func(error)) func(error) {
 	}
 }
 
-// fetched is the number of rows that the server sends at a time.
+// fetched is the number of rows requested by each FETCH from the cursor.
 const fetched = 500
 
-// Read visits the rows of a query in its order. It ends with the first error of visit. A row that violates the contract, or that the
-// server cannot send, is a *RowError, see Query.Broken. A *hint.Error says which privilege is missing. After any other error of the server
-// the Snapshot cannot be used again. As in a publication, the rows of partitions belong to their table, those of inheriting tables do not.
+// Read calls visit for each row that q selects, sorted as [Snapshot.Order] describes. It stops at the first error from visit. A row that is not a
+// valid event, or that Postgres cannot send, causes a *RowError; see Query.Broken. A missing privilege causes a *hint.Error. After any other server
+// error, the Snapshot is unusable. As in a publication, the rows of partitions are included, but those of inheritance children are not.
 func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) error {
 	only, err := s.only(ctx, q)
 	if err == nil {
@@ -101,22 +101,22 @@ func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) er
 		err = s.failed(ctx, q, err)
 	}
 	if !s.conn.IsClosed() {
-		_, _ = s.conn.Exec(ctx, "close walferry") // that fails if the transaction has, or the cursor was never there
+		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
 	}
 	return err
 }
 
-// visit visits the rows that a statement returns, and returns how many there were.
+// visit runs sql, passes each resulting row to the callback, and returns the number of rows.
 func (s *Snapshot) visit(ctx context.Context, q Query, sql string, visit func(*Row) error) (n int, err error) {
 	results := s.conn.PgConn().Exec(ctx, sql)
 	var row Row
 	fields := row.Event.Fields(q.Table.Columns)
 	for results.NextResult() {
 		r := results.ResultReader()
-		hex := r.FieldDescriptions()[firstColumn+decode.RolePayload].DataTypeOID == pgtype.ByteaOID // also of a domain over it
+		hex := r.FieldDescriptions()[firstColumn+decode.RolePayload].DataTypeOID == pgtype.ByteaOID // also true for a domain over bytea
 		for r.NextRow() {
 			if n++; err != nil {
-				continue // the server has sent the other rows already
+				continue // after an error, discard the remaining rows, which the server has already sent
 			}
 			if err = row.read(q, fields, r.Values(), hex); err == nil {
 				err = visit(&row)
@@ -131,7 +131,7 @@ func (s *Snapshot) visit(ctx context.Context, q Query, sql string, visit func(*R
 	return n, err
 }
 
-// broken passes a *RowError to Broken if that is set. It returns the error that ends Read.
+// broken lets the q.Broken callback, if set, handle a *RowError, and returns the callback's result. Otherwise it returns err unchanged.
 func (q *Query) broken(err error) error {
 	if e, ok := errors.AsType[*RowError](err); ok && q.Broken != nil {
 		return q.Broken(e)
@@ -139,16 +139,16 @@ func (q *Query) broken(err error) error {
 	return err
 }
 
-// The columns of selectSQL.
+// Indexes of the result columns of the query that selectSQL builds.
 const (
 	xid = iota
 	committed
 	tableOID
 	ctid
-	firstColumn // of Table.Columns
+	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
 )
 
-// read makes r the row of these values, which it keeps. fields are those of r.Event.
+// read fills r from the column values of one result row, without copying their bytes. fields points to the matching fields of r.Event.
 func (r *Row) read(q Query, fields []*[]byte, values [][]byte, hex bool) error {
 	x, xidErr := strconv.ParseUint(string(values[xid]), 10, 64)
 	oid, oidErr := strconv.ParseUint(string(values[tableOID]), 10, 32)
@@ -184,7 +184,7 @@ func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
 	return n, nil
 }
 
-// Newest returns the highest transaction ID of the rows that Query.Since leaves out, 0 if there are none.
+// Newest returns the highest 64-bit xmin below q.Since among the table's rows, or 0 if there is none.
 func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) {
 	only, err := s.only(ctx, q)
 	if err == nil {
@@ -198,8 +198,8 @@ func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) 
 	return xid, nil
 }
 
-// Updates returns the number of updated rows in the server's statistics of a table and its partitions, and the SQL that resets them. The
-// xmin of an updated row is that of the update, not of the insert.
+// Updates returns the number of row updates in Postgres' statistics for a table and its partitions, and the SQL that resets the counters. Updates
+// matter because the xmin of an updated row no longer identifies the transaction that inserted it.
 func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string, err error) {
 	only, err := s.only(ctx, q)
 	if err == nil {
@@ -216,14 +216,14 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 	return n, fmt.Sprintf("SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s)", name), nil
 }
 
-// only reports whether to leave out the rows of inheriting tables. pgoutput sends these under the name of their own table, except for
-// partitions.
+// only reports whether to query the table with FROM ONLY, which is true unless it is partitioned. This matches pgoutput, which sends the rows of
+// inheritance children under the child's name, not the parent's.
 func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
 	err = s.conn.QueryRow(ctx, `/* walferry:relkind */ select relkind <> 'p' from pg_catalog.pg_class where oid = to_regclass($1)`, tableName(q.Table)).Scan(&only)
 	return only, err
 }
 
-// failed explains why a table cannot be read.
+// failed turns an error from reading q's table into one for the user, with a hint on how to fix it if the cause is known.
 func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	name := tableName(q.Table)
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
@@ -240,7 +240,7 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 				name, replication.QuoteIdentifier(s.role())),
 		}
 	case ok && pgErr.Code == replication.LockNotAvailable:
-		_, _ = s.conn.Exec(ctx, "rollback") // the transaction has failed; without this, Locked finds out less
+		_, _ = s.conn.Exec(ctx, "rollback") // end the aborted transaction, so that LockedError can query who holds the lock
 		return replication.LockedError(ctx, s.conn, name)
 	case ok && pgErr.Code == "42703":
 		return &hint.Error{

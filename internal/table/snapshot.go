@@ -1,5 +1,5 @@
-// Package table reads the rows of outbox tables as events, which equal those from the WAL byte for byte but have no position. It knows
-// nothing of slots and Kafka.
+// Package table reads the rows of outbox tables as events. These are byte for byte the same as events decoded from the WAL, but have no WAL position.
+// The package knows nothing about slots or Kafka.
 package table
 
 import (
@@ -16,20 +16,20 @@ import (
 // Snapshot is a read-only REPEATABLE READ transaction on a connection of its own, so that each Read sees the same rows. While it is open,
 // Postgres cannot vacuum newer dead rows. It is not safe for concurrent use.
 type Snapshot struct {
-	XIDs        string    // its pg_current_snapshot()
-	LSN         event.LSN // pg_current_wal_insert_lsn() read after it: everything that it sees has committed before
+	XIDs        string    // the result of pg_current_snapshot() in this transaction
+	LSN         event.LSN // pg_current_wal_insert_lsn(), read after taking the snapshot; all visible transactions committed before this LSN
 	CommitTimes bool      // track_commit_timestamp is on
 
 	conn *pgx.Conn
 }
 
-// settings are those of the connection, in addition to those that fix the text form of values.
+// settings are the Postgres session settings for reading outbox tables. replication.ConnectToRead adds those that pin the text format of values.
 var settings = map[string]string{
-	"row_security":          "off", // a policy that would hide rows is an error, see failed
+	"row_security":          "off", // make a query fail if a row-level security policy would hide rows; see Snapshot.failed
 	"cursor_tuple_fraction": "1",   // plan for reading all rows, not for the first ones
 }
 
-// Open begins the transaction. exported is the name of a snapshot that another session exports, "" for a new one.
+// Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session; "" takes a new snapshot.
 func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
 	conn, err := replication.ConnectToRead(ctx, cfg, settings)
 	if err != nil {
@@ -44,7 +44,7 @@ func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot,
 }
 
 func (s *Snapshot) begin(ctx context.Context, exported string) error {
-	sql := "begin isolation level repeatable read read only; set local lock_timeout = '10s'" // see replication.Locked
+	sql := "begin isolation level repeatable read read only; set local lock_timeout = '10s'" // replication.LockedError reports a lock timeout
 	if exported != "" {
 		sql += "; set transaction snapshot " + replication.QuoteLiteral(exported)
 	}
@@ -66,12 +66,12 @@ func (s *Snapshot) begin(ctx context.Context, exported string) error {
 	return nil
 }
 
-// settleEvery is the time between two checks of settle.
+// settleEvery is how often Snapshot.settle polls pg_locks while it waits for transactions to finish committing.
 const settleEvery = 10 * time.Millisecond
 
-// settle waits until all transactions that are committed in an exported snapshot have released their locks. A slot's snapshot is built from
-// commit records, which reach the WAL shortly before pg_xact is updated. Until then the transaction looks aborted, and its rows would be
-// missing (heapam_visibility.c, HeapTupleSatisfiesMVCC).
+// settle waits until all transactions that an exported snapshot sees as committed have released their locks. A slot's snapshot is built from WAL
+// commit records, which are written shortly before pg_xact is updated. In between, the transaction looks aborted, and its rows would be missed
+// (heapam_visibility.c, HeapTupleSatisfiesMVCC).
 func (s *Snapshot) settle(ctx context.Context) error {
 	tick := time.NewTicker(settleEvery)
 	defer tick.Stop()
@@ -91,7 +91,7 @@ func (s *Snapshot) settle(ctx context.Context) error {
 	}
 }
 
-// Server describes the server of the snapshot.
+// Server returns a description of the Postgres server on which the snapshot was taken.
 func (s *Snapshot) Server(ctx context.Context) (replication.Server, error) {
 	return replication.ReadServer(ctx, s.conn)
 }
@@ -105,5 +105,5 @@ func (s *Snapshot) CheckStorage(ctx context.Context, tables []replication.Table)
 func (s *Snapshot) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = s.conn.Close(ctx) // it only read
+	_ = s.conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
 }

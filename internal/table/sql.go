@@ -9,37 +9,37 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// nextXID is an item of a FROM list. Its column x.n is the first transaction ID after the snapshot, with its epoch.
+// nextXID is a subquery for a FROM list. Its column x.n is the current snapshot's xmax, as a 64-bit transaction ID.
 const nextXID = `(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint as n) as x`
 
-// FullXID returns the SQL expression that adds the epoch to a transaction ID of type xid. The result is a bigint: the highest number below
-// next that has the same lower 32 bits. IDs below 3 are not transactions: they mark rows as old as the cluster (transam.h). If a row is
-// older than 2^32 transactions, the result is too high, because VACUUM does not change its ID.
+// FullXID returns an SQL expression that extends a 32-bit xid to a bigint with its epoch. The result is the highest number below next that has the
+// same lower 32 bits. IDs below 3 stay unchanged: they mark rows as old as the cluster (transam.h). If a row is older than 2^32 transactions, the
+// result is too high, because VACUUM does not change its xmin.
 func FullXID(xid, next string) string {
 	return fmt.Sprintf(`case when %[1]s < 3 then %[1]s
 		when (%[2]s >> 32 << 32) + %[1]s < %[2]s then (%[2]s >> 32 << 32) + %[1]s
 		else (%[2]s >> 32 << 32) + %[1]s - 4294967296 end`, xid+"::text::bigint", next)
 }
 
-// RunningXID is FullXID for a running transaction. Its ID may be newer than the snapshot, but is fewer than 2^31 away from it.
+// RunningXID returns an SQL expression that extends a running transaction's xid to 64 bits. The xid may be before or after next, by less than 2^31.
 func RunningXID(xid, next string) string {
 	return fmt.Sprintf("%[2]s + (%[1]s - (%[2]s & 4294967295) + 6442450944) %% 4294967296 - 2147483648", xid+"::text::bigint", next)
 }
 
-// fullXID is FullXID for a query with nextXID.
+// fullXID returns an SQL expression that extends a 32-bit xid to 64 bits. The query must have the nextXID subquery in its FROM list.
 func fullXID(xid string) string { return FullXID(xid, "x.n") }
 
-// Order is the order in which rows are read.
+// Order is the sort order in which outbox rows are read.
 type Order int
 
-// The orders, the least exact one first.
+// The sort orders for outbox rows, from the least to the most accurate approximation of commit order.
 const (
-	ByXID    Order = iota // by transaction ID
-	ByCommit              // by the time of the commit
-	ByColumn              // by Query.OrderColumn
+	ByXID    Order = iota // sort rows by transaction ID (xmin)
+	ByCommit              // sort rows by commit timestamp
+	ByColumn              // sort rows by the column that Query.OrderColumn names
 )
 
-// String says how exact the order is.
+// String describes the sort order to the user, and how closely it matches commit order.
 func (o Order) String() string {
 	switch o {
 	case ByColumn:
@@ -51,8 +51,8 @@ func (o Order) String() string {
 		"events of one key may change places if their transactions ran at the same time, or wrote them inside and outside of a savepoint"
 }
 
-// Order returns how Read orders the rows of a query. Rows that are equal in this order follow the order of the transaction's commands, then
-// that of the table. A DELETE changes the former, even if it was rolled back. ByXID takes a savepoint for another transaction.
+// Order returns how Read sorts the rows of q. Ties are broken by command ID (cmin), then by physical location. A DELETE overwrites cmin, even if it
+// is rolled back. ByXID treats each subtransaction as a separate transaction.
 func (s *Snapshot) Order(q Query) Order {
 	switch {
 	case q.OrderColumn != "":
@@ -63,7 +63,7 @@ func (s *Snapshot) Order(q Query) Order {
 	return ByXID
 }
 
-// selectSQL reads a query's rows. It has no casts, so that values have the same text form as in pgoutput.
+// selectSQL returns the SELECT statement for q. It does not cast the outbox columns, so their values have the same text format as in pgoutput.
 func (s *Snapshot) selectSQL(q Query, only bool) string {
 	columns := []string{fullXID("t.xmin"), "null::bigint", "t.tableoid", "t.ctid"}
 	if s.CommitTimes {
@@ -78,7 +78,7 @@ func (s *Snapshot) selectSQL(q Query, only bool) string {
 	return "select " + strings.Join(columns, ", ") + s.from(q, only) + s.orderBy(q)
 }
 
-// placesSQL reads the places of the rows of selectSQL, in the same order.
+// placesSQL returns a SELECT statement for the tableoid and ctid of q's rows, in the same order as selectSQL.
 func (s *Snapshot) placesSQL(q Query, only bool) string {
 	return "select t.tableoid, t.ctid::text" + s.from(q, only) + s.orderBy(q)
 }
@@ -91,8 +91,8 @@ const (
 func (s *Snapshot) orderBy(q Query) string {
 	order := []string{fullXID("t.xmin"), "t.cmin::text::bigint", "t.tableoid", "t.ctid"}
 	if s.CommitTimes {
-		// Rows without a time were written before track_commit_timestamp was turned on, so they are the oldest. Among rows with a time,
-		// commands come before transaction IDs, because they are counted across savepoints.
+		// Rows without a commit timestamp were written before track_commit_timestamp was turned on, so they sort first. Rows with the same timestamp
+		// sort by cmin before xmin, because command IDs keep counting across subtransactions.
 		order = append([]string{
 			commitTime + " nulls first", "case when " + commitTime + " is null then " + order[0] + " end", order[1],
 		}, order...)
@@ -127,7 +127,7 @@ func (s *Snapshot) from(q Query, only bool) string {
 	return sql + " where " + strings.Join(where, " and ")
 }
 
-// column returns the SQL of a column of t, or NULL for an empty name.
+// column returns the SQL reference to the named column of the table alias t, or NULL if name is empty.
 func column(name string) string {
 	if name == "" {
 		return "null"

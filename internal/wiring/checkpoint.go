@@ -11,23 +11,23 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// NoCheckpointError is the error of a slot without a checkpoint.
+// NoCheckpointError reports that the checkpoint topic has no checkpoint for a replication slot.
 type NoCheckpointError struct{ Topic, Key string }
 
 func (e *NoCheckpointError) Error() string {
 	return fmt.Sprintf("topic %q has no checkpoint %s: it is not known what was published from this slot", e.Topic, e.Key)
 }
 
-// NoCheckpoint returns the error for the slot of the options' database.
+// NoCheckpoint returns a *NoCheckpointError for the slot of o.Database.
 func (o Options) NoCheckpoint() error {
 	return &NoCheckpointError{o.Checkpoint.Topic, o.CheckpointKey()}
 }
 
-// CheckpointKey returns the key of the database's checkpoint.
+// CheckpointKey returns the Kafka record key of the database's checkpoint.
 func (o Options) CheckpointKey() string { return o.Database.Name + "/" + o.Database.Slot }
 
-// Checkpoints returns where the checkpoints of the database are kept. Without the system identifier of its cluster they can only be read.
-// The identifier is part of the transactional ID, so that two clusters never fence each other.
+// Checkpoints returns the configuration of the database's checkpoint store. systemID, the Postgres system identifier, may be empty unless a Store is
+// opened. It is part of the transactional ID, so that the bridges of two Postgres clusters never fence each other.
 func (o Options) Checkpoints(systemID string) (kafkastore.Config, error) {
 	key := o.CheckpointKey()
 	client, err := o.KafkaClient()
@@ -42,8 +42,8 @@ func (o Options) Checkpoints(systemID string) (kafkastore.Config, error) {
 	return cfg, err
 }
 
-// PrepareCheckpoints makes sure that checkpoints can be written, before there is a slot that needs them. It tells did if it had to
-// create the topic.
+// PrepareCheckpoints makes sure that checkpoints can be written; call it before creating the slot. If it creates the checkpoint topic, it reports
+// that through the did callback.
 func (o Options) PrepareCheckpoints(ctx context.Context, systemID string, did func(string)) error {
 	if o.Checkpoint.Topic == "" {
 		return nil
@@ -64,9 +64,9 @@ func (o Options) ReadCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, er
 	return c, err
 }
 
-// ReadCheckpoints returns, beside the checkpoint, all that is written of the slot and of others.
+// ReadCheckpoints returns the database's checkpoint, or nil if there is none, and all of the slot's values in the checkpoint topic, by key.
 func (o Options) ReadCheckpoints(ctx context.Context) (c *checkpoint.Checkpoint, values map[string][]byte, err error) {
-	if o.clients == nil { // a command, with somebody who waits
+	if o.clients == nil { // called from a CLI command: fail fast, because a user is waiting
 		var cancel context.CancelFunc
 		o, ctx, cancel = o.failFast(ctx)
 		defer cancel()
@@ -83,11 +83,11 @@ func (o Options) ReadCheckpoints(ctx context.Context) (c *checkpoint.Checkpoint,
 	return c, values, err
 }
 
-// FormerMessages reports whether logical messages with config.FormerPrefix are still events of the slot: an earlier version has written its
-// checkpoint, and the configuration has no prefix.
+// FormerMessages reports whether logical messages with the old default prefix, config.FormerPrefix, still count as events. They do if an older
+// version of walferry wrote the slot's checkpoint and no prefix is configured.
 func (o Options) FormerMessages(c *checkpoint.Checkpoint) bool {
 	return !o.Database.Messages.PrefixGiven && c != nil && !c.ConfiguredMessages
 }
 
-// IndexKept is how long entries of the index are kept. An entry must be older than the WAL or the rows that it is used for.
+// IndexKept returns how long to keep entries of the time-to-LSN index. The index must reach further back than the WAL or rows looked up with it.
 func (o Options) IndexKept() time.Duration { return o.Database.Retain.MaxAge + 24*time.Hour }

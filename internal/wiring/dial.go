@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// AdvertisedError is the error of an address that is not configured, but advertised by the brokers, and that has never been reached.
+// AdvertisedError reports a failure to connect to an advertised broker address that is not a seed and has never been reached.
 type AdvertisedError struct {
 	Addr string
 	Err  error
@@ -23,20 +23,20 @@ func (e *AdvertisedError) Error() string {
 
 func (e *AdvertisedError) Unwrap() error { return e.Err }
 
-// brokerDialer connects to brokers. It is shared by the clients that follow one another.
+// brokerDialer connects to brokers. All Kafka clients of a bridge share one, so that it remembers which addresses were reachable.
 type brokerDialer struct {
-	seeds []string // as configured
+	seeds []string // the addresses in kafka.brokers
 	dial  func(ctx context.Context, network, addr string) (net.Conn, error)
-	// unreachable, if not nil, is called after several attempts at an address that only the brokers know.
+	// unreachable, if not nil, is called after dialAttempts failures to connect to an advertised address that is not a seed.
 	unreachable func(error)
 
 	mu       sync.Mutex
-	attempts map[string]int // by address: that failed, -1 once it was reached
+	attempts map[string]int // failed connection attempts by address; -1 once the address has been reached
 }
 
 const (
 	dialTimeout  = 10 * time.Second
-	dialAttempts = 3 // a broker that has just gone is still advertised for a moment
+	dialAttempts = 3 // more than one, because a broker that has just gone down is still advertised briefly
 )
 
 func newBrokerDialer(o Options) *brokerDialer {
@@ -47,8 +47,8 @@ func newBrokerDialer(o Options) *brokerDialer {
 	return d
 }
 
-// dialer returns how a client connects. load returns the TLS settings, nil without TLS; it is called for each connection, for the
-// client may outlive its certificates.
+// dialer returns the dial function for a Kafka client. load returns the TLS settings, or nil if TLS is off. It is called for each connection, because
+// the client may outlive its certificates.
 func (d *brokerDialer) dialer(load func() (*tls.Config, error)) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := load()
@@ -73,7 +73,7 @@ func (d *brokerDialer) dialer(load func() (*tls.Config, error)) func(ctx context
 	}
 }
 
-// note records the result of an attempt. If addr was never reached, it explains err.
+// note records the result of a connection attempt. If addr has never been reached, it wraps err to say whether addr is a seed or was advertised.
 func (d *brokerDialer) note(ctx context.Context, addr string, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,8 +94,8 @@ func (d *brokerDialer) note(ctx context.Context, addr string, err error) error {
 	return err
 }
 
-// failFast returns options and a context for commands: the context ends, and its cause is an *AdvertisedError, when the brokers advertise
-// an address that cannot be reached. The client would try for half a minute.
+// failFast returns options and a context for CLI commands. If the brokers advertise an unreachable address, the context is canceled with an
+// *AdvertisedError as its cause. Without this, the Kafka client would retry for half a minute.
 func (o Options) failFast(ctx context.Context) (Options, context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	o = o.Shared()
@@ -103,7 +103,7 @@ func (o Options) failFast(ctx context.Context) (Options, context.Context, contex
 	return o, ctx, func() { cancel(nil) }
 }
 
-// unreachable returns what ended the context of failFast, if that is why err came, else err.
+// unreachable replaces a non-nil err with the *AdvertisedError that canceled ctx, if there is one. See failFast.
 func unreachable(ctx context.Context, err error) error {
 	if e, ok := errors.AsType[*AdvertisedError](context.Cause(ctx)); ok && err != nil {
 		return e

@@ -16,23 +16,23 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// clients is what the Kafka clients of one bridge share: a new session has new clients.
+// clients holds the state that all Kafka clients of one bridge share. It outlives them, because each session creates new clients.
 type clients struct {
 	log    *kafkaLogger
 	dialer *brokerDialer
 }
 
-// Shared returns options whose Kafka clients share one log, and what is known of the brokers' addresses.
+// Shared returns a copy of o whose Kafka clients share one logger and one dialer, which remembers the reachable broker addresses.
 func (o Options) Shared() Options {
 	o.clients = &clients{newKafkaLogger(o.Log), newBrokerDialer(o)}
 	return o
 }
 
-// WhyUnacknowledged returns why the brokers acknowledge nothing, as far as that is known, else "". Call it for as long as stalled is true, and
-// once more with false: the clients of Shared options look for the reason only in between.
+// WhyUnacknowledged returns why the brokers are not acknowledging records, or "" if that is unknown. Passing stalled = true starts the search for the
+// reason; pass false when the stall is over to stop it. o must come from Shared.
 func (o Options) WhyUnacknowledged(stalled bool) string { return o.clients.log.why(stalled) }
 
-// RouteConfig says how events become messages.
+// RouteConfig returns the settings that map events to Kafka topics and headers.
 func (o Options) RouteConfig() route.Config {
 	cfg := route.Config{
 		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord),
@@ -45,7 +45,7 @@ func (o Options) RouteConfig() route.Config {
 	return cfg
 }
 
-// SinkConfig is that of a sink, without how to reach the brokers and what it shares with others.
+// SinkConfig returns the Kafka sink's configuration. The caller adds the connection options and any state shared between sinks.
 func (o Options) SinkConfig() kafkasink.Config {
 	k, limits := o.Kafka, o.Limits()
 	return kafkasink.Config{
@@ -54,7 +54,7 @@ func (o Options) SinkConfig() kafkasink.Config {
 	}
 }
 
-// creation says how missing topics are created.
+// creation returns the settings for creating missing topics.
 func (o Options) creation() kafka.Creation {
 	t := o.Kafka.Topics
 	return kafka.Creation{Allowed: t.Create, Partitions: int32(t.Partitions), Replicas: int16(t.ReplicationFactor), Created: func(t kafka.NewTopic) {
@@ -62,14 +62,15 @@ func (o Options) creation() kafka.Creation {
 	}}
 }
 
-// TableSinkConfig is SinkConfig for rows that are read from the tables: no position is known of them, and they say where they are from.
+// TableSinkConfig is like SinkConfig, but for rows read from the outbox tables instead of the WAL. Their Kafka records have no position header, and
+// get a header that marks them as read from a table.
 func (o Options) TableSinkConfig() kafkasink.Config {
 	cfg := o.SinkConfig()
 	cfg.Route.PositionHeader, cfg.Route.Headers = "", []route.Header{{Key: event.HeaderSource, Value: []byte(event.SourceTable)}}
 	return cfg
 }
 
-// KafkaClient returns how a client reaches the brokers. It reads the secrets for each connection: a client may live longer than they do.
+// KafkaClient returns the kgo options for connecting to the brokers. Secrets are reread for each connection, because they may be rotated.
 func (o Options) KafkaClient() ([]kgo.Opt, error) {
 	if o.clients == nil {
 		o = o.Shared()
@@ -94,7 +95,7 @@ func compression(name string) kgo.Opt {
 	}[name])
 }
 
-// mechanisms returns how to authenticate, nil if SASL is off. Each connection reads the secrets.
+// mechanisms returns the configured SASL mechanism, or nil if SASL is off. The credentials are reread for each connection.
 func mechanisms(s config.SASL) []sasl.Mechanism {
 	load := func(context.Context) (scram.Auth, error) {
 		_, user, password, err := s.Load()

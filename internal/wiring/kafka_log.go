@@ -14,26 +14,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// kafkaLogger logs the warnings of the Kafka client. While the brokers acknowledge nothing, it also finds out why: the client retries, and
-// writes the reason only to its debug log.
+// kafkaLogger logs the Kafka client's warnings. While the brokers are not acknowledging records, it also scans the client's debug log for the reason.
+// The client keeps retrying and reports the reason nowhere else.
 type kafkaLogger struct {
 	log     zerolog.Logger
-	waiting zerolog.Logger // for brokers that cannot be reached
-	stalled atomic.Bool    // the reason is wanted
+	waiting zerolog.Logger // rate-limited logger for warnings about unreachable brokers
+	stalled atomic.Bool    // the brokers are not acknowledging, so debug messages are scanned for the reason
 
 	mu        sync.Mutex // guards the following
 	reason    string
-	throttled time.Time // until then the brokers take nothing
+	throttled time.Time // when the brokers' latest quota throttle ends
 }
 
 const (
 	warnEvery = time.Minute
-	// longThrottle is how long a throttle must be to be reported even if events are acknowledged.
+	// longThrottle is the threshold above which a broker's quota throttle is reported even though events are still being acknowledged.
 	longThrottle = 5 * time.Second
 )
 
-// newKafkaLogger samples warnings, because the client logs one for each attempt to connect. All clients of a bridge share one logger, because
-// each session has new clients.
+// newKafkaLogger returns a logger that rate-limits warnings, because the client logs one for each attempt to connect. All clients of a bridge share
+// one logger, because each session has new clients.
 func newKafkaLogger(log zerolog.Logger) *kafkaLogger {
 	log = log.With().Str("component", "kafka").Logger()
 	return &kafkaLogger{
@@ -64,22 +64,22 @@ func (l *kafkaLogger) Log(level kgo.LogLevel, msg string, keyvals ...any) {
 		return
 	}
 	to := zerolog.DebugLevel
-	if level <= kgo.LogLevelWarn && msg != noLeader { // the bridge says why the brokers do not acknowledge
+	if level <= kgo.LogLevelWarn && msg != noLeader { // the bridge reports a leaderless partition itself
 		to = zerolog.WarnLevel
 	}
 	l.log.WithLevel(to).Fields(keyvals).Msg(msg)
 }
 
-// Messages of the client.
+// Log messages of kgo that kafkaLogger recognizes.
 const (
-	// noConnection is for an attempt to connect that has failed. It has the address and the error.
+	// noConnection is kgo's log message for a failed connection attempt. Its fields hold the address and the error.
 	noConnection = "unable to open connection to broker"
-	// noLeader is for a partition whose leader is not known, if records wait for it.
+	// noLeader is kgo's log message for a partition that has buffered records but no known leader.
 	noLeader = "produce partition load error, bumping error count on first stored batch"
 )
 
-// explain returns why the brokers do not acknowledge, or "", from a line of the client's debug log. The line is about a produce request, such as
-// "orders[0{retrying@-1,1(NOT_ENOUGH_REPLICAS: …)}]", a partition without a leader, or a connection that failed.
+// explain extracts from a kgo log line why the brokers are not acknowledging, or returns "". It recognizes leaderless partitions, failed connections,
+// and produce results such as "orders[0{retrying@-1,1(NOT_ENOUGH_REPLICAS: …)}]".
 func explain(msg string, keyvals []any) string {
 	values := map[any]any{}
 	for i := 0; i+1 < len(keyvals); i += 2 {
@@ -100,7 +100,7 @@ func explain(msg string, keyvals []any) string {
 
 var producedPartition = regexp.MustCompile(`(?:([\w.-]+)\[)?(\d+)\{(?:[^}(]*\(([A-Z_]+)[^}]*)?`)
 
-// refusedPartition returns the first partition that the brokers have refused, and the reason.
+// refusedPartition parses kgo's log summary of a produce response. It returns the first failed partition with its error code, or "".
 func refusedPartition(produced string) string {
 	topic := ""
 	for _, m := range producedPartition.FindAllStringSubmatch(produced, -1) {
@@ -123,7 +123,7 @@ func leaderless(topic, partition any, broker string) string {
 	return fmt.Sprintf("%v/%v has no leader: %s", topic, partition, down)
 }
 
-// why returns the last reason for not acknowledging, "" if none is known. It is asked for as long as stalled is true.
+// why returns the latest known reason why the brokers are not acknowledging, or "". stalled turns the scanning of kgo's debug log on or off.
 func (l *kafkaLogger) why(stalled bool) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -5,24 +5,24 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// Limits are what one database may hold in memory. All databases of a process have the same limits, so they need no lock, and none takes memory
-// from another.
+// Limits are the memory limits for one database. Each database in a process gets an equal, fixed share, so no lock is needed and none can starve
+// another.
 type Limits struct {
-	Read     int // bytes of what Postgres sends
-	Buffered int // bytes of records that the brokers have not acknowledged
-	Records  int // such records, each of which costs more than its bytes
-	Chunks   int // of events, in the window of acknowledgements
-	Batch    int // events of a Kafka transaction, whose chunks stay in the window until it is committed
+	Read     int // size in bytes of the read buffer for the replication stream
+	Buffered int // maximum bytes of Kafka records that the brokers have not acknowledged
+	Records  int // maximum number of unacknowledged Kafka records; each has a memory overhead beyond its bytes
+	Chunks   int // maximum number of chunks (groups of consecutive events) that replication.Inflight tracks
+	Batch    int // maximum number of events per Kafka transaction; they count against Chunks until it commits
 }
 
-// What all databases of a process may hold together, beside kafka.max_buffered.
+// Process-wide limits, which are divided among the databases. They apply in addition to kafka.max_buffered.
 const (
 	processRecords = 16 << 10
 	processChunks  = 1 << 18
 	processBatch   = 100_000
 )
 
-// The least that each database may hold, because smaller batches are slow. It is less than a megabyte in all.
+// Minimum limits per database, because smaller batches are slow. Together they take less than a megabyte.
 const (
 	leastRead    = 128 << 10
 	leastRecords = 256
@@ -35,7 +35,7 @@ func (o Options) Limits() Limits {
 	n := max(1, o.Databases)
 	return Limits{
 		Read:     max(replication.ReadBuffer/n, leastRead),
-		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafkasink.BatchOverhead), // or the largest record would be refused
+		Buffered: max(int(o.Kafka.MaxBuffered)/n, int(o.Kafka.MaxRecord)+kafkasink.BatchOverhead), // the largest allowed record must fit
 		Records:  max(processRecords/n, leastRecords),
 		Chunks:   max(processChunks/n, leastChunks),
 		Batch:    max(processBatch/n, leastBatch),

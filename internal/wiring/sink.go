@@ -10,7 +10,7 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// OpenSink opens the sink of the configuration, with the secrets as they are now. Of cfg, other sinks than Kafka need only cfg.Config.
+// OpenSink opens the configured sink with freshly read secrets. Sinks other than Kafka use only cfg.Config.
 func (o Options) OpenSink(ctx context.Context, cfg kafkasink.Config) (_ sink.Sink, err error) {
 	if o.Sink.File != "" {
 		return file.Open(o.Sink.File, cfg.Config)
@@ -25,7 +25,7 @@ func (o Options) OpenSink(ctx context.Context, cfg kafkasink.Config) (_ sink.Sin
 	return opened, nil
 }
 
-// ClassifySink returns the class of an error of any sink, and what to do next. ok is false for other errors.
+// ClassifySink returns the class of a file or Kafka sink error, and a hint for the operator. ok is false for other errors.
 func ClassifySink(err error) (class sink.Class, hint string, ok bool) {
 	if class, hint, ok = file.Classify(err); ok {
 		return class, hint, ok

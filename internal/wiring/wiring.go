@@ -1,5 +1,5 @@
-// Package wiring opens the connections and parts that the configuration describes, for the bridge and for commands. Passwords and
-// certificates are read each time: they may have been rotated.
+// Package wiring builds connections, clients and sinks from the configuration, for the bridge and CLI commands. Passwords and certificates are read
+// each time: they may have been rotated.
 package wiring
 
 import (
@@ -18,26 +18,26 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Options say what to connect to, and how much memory its parts may take.
+// Options hold the connection settings for one database and its sink, and determine its memory limits.
 type Options struct {
 	Database   config.Database
 	Kafka      config.Kafka
 	Sink       config.Sink
 	Checkpoint config.Checkpoint
 	Log        zerolog.Logger
-	// Databases is the number of databases in the process, which share its memory equally; 0 is one.
+	// Databases is the number of databases in the process, which share its memory equally; 0 means 1.
 	Databases int
 	// ExactlyOnce commits events and the checkpoint that covers them in one Kafka transaction.
 	ExactlyOnce bool
-	// AcceptGap allows the bridge, init and recover to continue, once, after a gap.
+	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.
 	AcceptGap bool
-	// Admin, if not nil, connects as an administrator. `walferry init` and `walferry drop` use it for what only owners may do.
+	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.
 	Admin *pgx.ConnConfig
 	// Dial and DialPostgres, if not nil, open the connections to brokers and to Postgres; for tests.
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
-	clients *clients // nil: each Kafka client has its own
+	clients *clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 }
 
 // New returns the options for one of the configuration's databases.
@@ -45,7 +45,7 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 	return Options{Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log}
 }
 
-// ConnConfig returns how to connect to the database.
+// ConnConfig returns the settings for connecting to the database.
 func (o Options) ConnConfig() (*pgx.ConnConfig, error) {
 	cfg, err := o.Database.ConnConfig()
 	if err != nil {
@@ -57,7 +57,7 @@ func (o Options) ConnConfig() (*pgx.ConnConfig, error) {
 	return cfg, nil
 }
 
-// ConnectSQL opens an ordinary connection.
+// ConnectSQL opens a regular (non-replication) connection to the database.
 func (o Options) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	cfg, err := o.ConnConfig()
 	if err != nil {
@@ -66,17 +66,17 @@ func (o Options) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	return replication.ConnectSQL(ctx, cfg)
 }
 
-// WithSQL calls do with an ordinary connection. It is for statements that are complete in themselves.
+// WithSQL opens a regular (non-replication) connection, calls do, and closes the connection. It is meant for autocommit statements.
 func (o Options) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
 	conn, err := o.ConnectSQL(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = conn.Close(ctx) }() // every statement is committed by itself
+	defer func() { _ = conn.Close(ctx) }() // statements are autocommitted, so a failed Close loses nothing
 	return do(conn)
 }
 
-// Tables returns the outbox tables, and what the publication must publish of them.
+// Tables returns the outbox tables in two forms: for the decoder, and as the tables and columns that the publication must include.
 func (o Options) Tables() (tables []decode.Table, published []replication.Table) {
 	for _, t := range o.Database.Outbox {
 		table := OutboxTable(t)
@@ -85,7 +85,7 @@ func (o Options) Tables() (tables []decode.Table, published []replication.Table)
 	return tables, published
 }
 
-// OutboxTable is what the decoder knows of a configured outbox table.
+// OutboxTable converts an outbox table's configuration to the form that the decoder uses.
 func OutboxTable(o config.Outbox) decode.Table {
 	schema, name, _ := strings.Cut(o.Table, ".")
 	columns := decode.DefaultColumns()
@@ -95,7 +95,7 @@ func OutboxTable(o config.Outbox) decode.Table {
 	return decode.Table{Schema: schema, Name: name, Columns: withHeaders(columns, o.Headers, o.AllowNullKey)}
 }
 
-// withHeaders adds the headers to the columns that they carry, and the columns that have no role.
+// withHeaders assigns each Kafka header name to the column that supplies its value. It appends any such column that is not yet in columns.
 func withHeaders(columns decode.Columns, headers map[string]string, nullKey bool) decode.Columns {
 	columns[decode.RoleAggregateID].Nullable = nullKey
 	for _, header := range slices.Sorted(maps.Keys(headers)) {
@@ -108,7 +108,7 @@ func withHeaders(columns decode.Columns, headers map[string]string, nullKey bool
 	return columns
 }
 
-// Published is what the publication must publish of an outbox table.
+// Published returns the name of outbox table t and those of its columns that the publication must include.
 func Published(t decode.Table) replication.Table {
 	r := replication.Table{Schema: t.Schema, Name: t.Name}
 	for i, c := range t.Columns {
@@ -119,7 +119,7 @@ func Published(t decode.Table) replication.Table {
 	return r
 }
 
-// DecodeConfig says how the WAL becomes events. SystemID, OIDs and Timeline are missing: they depend on the server.
+// DecodeConfig returns the configuration of the pgoutput decoder. The caller must set SystemID, OIDs and Timeline, which depend on the server.
 func (o Options) DecodeConfig() decode.Config {
 	tables, _ := o.Tables()
 	messages := o.Database.Messages
@@ -127,7 +127,7 @@ func (o Options) DecodeConfig() decode.Config {
 	return decode.Config{Tables: tables, Prefix: messages.Prefix, Members: members, MaxRecord: int(o.Kafka.MaxRecord)}
 }
 
-// SecretsError is a password or a certificate that cannot be read.
+// SecretsError reports a password or a certificate that cannot be read.
 type SecretsError struct{ Err error }
 
 func (e *SecretsError) Error() string { return e.Err.Error() }

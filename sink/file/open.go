@@ -29,8 +29,8 @@ func Open(path string, cfg sink.Config) (*Sink, error) {
 	return start(output{f, syncOf(f), f.Close}, cfg), nil
 }
 
-// New returns a Sink that writes to w, and does not close it. If w is a file with content, it writes an empty line first: the last one may
-// be incomplete, and the first event would become a part of it.
+// New returns a Sink that writes to w and does not close it. If w is a non-empty file, the Sink writes a newline first. Otherwise the first event
+// could be appended to an incomplete last line.
 func New(w io.Writer, cfg sink.Config) *Sink {
 	s := start(output{w, syncOf(w), nothing}, cfg)
 	if regularSize(w) > 0 {
@@ -41,7 +41,7 @@ func New(w io.Writer, cfg sink.Config) *Sink {
 
 func nothing() error { return nil }
 
-// syncOf returns the fsync of a regular file, or a function that does nothing.
+// syncOf returns w's Sync method if w is a regular file, and a no-op otherwise.
 func syncOf(w io.Writer) func() error {
 	if regularSize(w) < 0 {
 		return nothing
@@ -65,30 +65,30 @@ func open(path string) (*os.File, error) {
 		return f, err
 	}
 	if err := prepare(f); err != nil {
-		_ = f.Close() // nothing was written
+		_ = f.Close() // nothing was written, so a close error is harmless
 		return nil, err
 	}
 	return f, nil
 }
 
-// prepare makes sure that the file survives a crash, that nobody else writes to it, and that it ends with a complete line.
+// prepare syncs the file's directory so that the file survives a crash, locks out other writers, and removes an incomplete last line.
 func prepare(f *os.File) error {
 	dir, err := os.Open(filepath.Dir(f.Name()))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = dir.Close() }() // it is only synced
+	defer func() { _ = dir.Close() }() // the directory is opened only for fsync, so a close error is harmless
 	if err := dir.Sync(); err != nil {
 		return err
 	}
-	// Closing the file ends the lock. An earlier sink may still have it: see closeTimeout.
+	// Closing the file releases the lock. A previous Sink that is stuck in a write may still hold it: see closeTimeout.
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return fmt.Errorf("lock %s: %w", f.Name(), err)
 	}
 	return repair(f)
 }
 
-// repair removes the last line if it is incomplete: its event was never confirmed, and is written again.
+// repair removes the file's last line if it is incomplete. That line's event was never confirmed, so Postgres redelivers it.
 func repair(f *os.File) error {
 	size := regularSize(f)
 	start, buffer := size, make([]byte, 64<<10) // start is where the last line begins
@@ -97,7 +97,7 @@ func repair(f *os.File) error {
 		if _, err := f.ReadAt(b, start-int64(len(b))); err != nil {
 			return err
 		}
-		newline := bytes.LastIndexByte(b, '\n') // -1 if there is none
+		newline := bytes.LastIndexByte(b, '\n') // -1 if b contains no newline
 		start, found = start-int64(len(b)-newline-1), newline >= 0
 	}
 	begin := make([]byte, min(size-start, int64(len(lineStart))))
@@ -115,7 +115,7 @@ type Error struct{ error }
 
 func (e *Error) Unwrap() error { return e.error }
 
-// Classify returns the class of an error of this package, and what to do next. ok is false for other errors.
+// Classify returns the class of an error from the file sink, and a hint for the operator. ok is false for other errors.
 func Classify(err error) (class sink.Class, hint string, ok bool) {
 	if _, ok := errors.AsType[*Error](err); !ok {
 		return "", "", false

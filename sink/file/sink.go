@@ -31,32 +31,32 @@ type Sink struct {
 	cfg     sink.Config
 	out     output
 	router  *route.Router
-	message route.Message // of the event that Publish writes
-	line    bytes.Buffer  // of that event
+	message route.Message // scratch space for the event that is being published
+	line    bytes.Buffer  // JSON encoding of the event that is being published
 	closed  bool          // Close was called
 
-	work     chan struct{} // has a value if there are lines to write
-	progress chan struct{} // has a value if events have ended
-	ended    chan struct{} // closed when the goroutine that writes has ended
-	calls    chan struct{} // a lock: who calls done has a value in it. Not a mutex, because done may wait
+	work     chan struct{} // signals that there are lines to write
+	progress chan struct{} // signals that events were written or have failed, which frees buffer space
+	ended    chan struct{} // closed when the writer goroutine exits
+	calls    chan struct{} // a lock that serializes done callbacks; not a mutex, because a callback may block
 	lastAck  atomic.Pointer[time.Time]
 
 	mu       sync.Mutex  // guards the following
-	lines    []byte      // not written yet
-	events   []published // for which done was not called yet, in order
-	buffered int         // bytes of their lines
+	lines    []byte      // encoded events that are not written yet
+	events   []published // events whose done callback has not run yet, in order
+	buffered int         // total size of the pending events' JSON lines, in bytes
 	failed   error
 }
 
-// published is an event that Publish has taken.
+// published is an event that Publish has accepted and whose done callback has not run yet.
 type published struct {
 	topic string
-	bytes int // of key, value and headers
+	bytes int // total size of key, value and header values
 	at    time.Time
 	done  func(error)
 }
 
-// output is where lines are written to.
+// output is the destination of the JSON lines, with functions to sync and close it.
 type output struct {
 	io.Writer
 	sync, close func() error
@@ -65,7 +65,7 @@ type output struct {
 var _ sink.Sink = (*Sink)(nil)
 
 func start(out output, cfg sink.Config) *Sink {
-	cfg.Route.PositionHeader = "" // each line has the position anyway
+	cfg.Route.PositionHeader = "" // no position header is needed: each JSON line has a position field
 	s := &Sink{
 		cfg: cfg, out: out, router: route.New(cfg.Route),
 		work: make(chan struct{}, 1), progress: make(chan struct{}, 1), ended: make(chan struct{}), calls: make(chan struct{}, 1),
@@ -95,7 +95,7 @@ func (s *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 	}
 }
 
-// add reports whether there was room for the line of an event.
+// add queues an event and its JSON line, s.line, for writing. It returns false if the buffer is full or the Sink has failed.
 func (s *Sink) add(event published) (added bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +109,7 @@ func (s *Sink) add(event published) (added bool, err error) {
 	return true, nil
 }
 
-// signal puts a value into a channel that has room for one.
+// signal sends on c without blocking. If a signal is already pending, it does nothing.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -117,17 +117,17 @@ func signal(c chan struct{}) {
 	}
 }
 
-// write writes all lines that there are, again and again. Publish adds lines meanwhile.
+// write is the writer goroutine. It writes and syncs the queued lines in batches until Close, while Publish queues more.
 func (s *Sink) write() {
 	defer close(s.ended)
-	defer func() { _ = s.out.close() }() // everything that was confirmed is synced
+	defer func() { _ = s.out.close() }() // a close error is harmless: all confirmed events are already synced
 	var lines []byte
 	for range s.work {
 		s.mu.Lock()
 		lines, s.lines = s.lines, lines[:0]
 		events := len(s.events)
 		s.mu.Unlock()
-		if len(lines) == 0 { // the write before had them
+		if len(lines) == 0 { // the previous batch already included the lines that caused this wake-up
 			continue
 		}
 		_, err := s.out.Write(lines)
@@ -143,7 +143,7 @@ func (s *Sink) write() {
 	}
 }
 
-// end calls done for the first events, whose lines have so many bytes. After an error it calls done for all events.
+// end runs the done callbacks of the given number of oldest events, and frees their bytes in the buffer. An error fails all pending events.
 func (s *Sink) end(events, bytes int, err error) {
 	s.calls <- struct{}{}
 	defer func() { <-s.calls }()
@@ -151,7 +151,7 @@ func (s *Sink) end(events, bytes int, err error) {
 	if err != nil && s.failed == nil {
 		s.failed, events, s.lines = err, len(s.events), nil
 	}
-	ended := s.events[:min(events, len(s.events))] // none if Close has given them up during the write
+	ended := s.events[:min(events, len(s.events))] // empty if Close abandoned the events during the write
 	s.mu.Unlock()
 	for _, e := range ended {
 		if err == nil && s.cfg.Observe != nil {
@@ -203,10 +203,10 @@ func (s *Sink) LastAck() time.Time {
 
 var errClosed = errors.New("the sink was closed before the event was written")
 
-// closeTimeout limits how long Close waits. A write cannot be interrupted: of a pipe that nobody reads, or of a disk that hangs.
+// closeTimeout limits how long Close waits for the writer goroutine. A write to an unread pipe or a hung disk cannot be interrupted.
 const closeTimeout = time.Second
 
-// Close implements sink.Sink. It writes what it can within closeTimeout, and gives up the rest.
+// Close implements sink.Sink. It waits up to closeTimeout for pending events to be written, and fails those that remain.
 func (s *Sink) Close() {
 	if s.closed {
 		return
@@ -220,7 +220,7 @@ func (s *Sink) Close() {
 	}
 }
 
-// line is an event as JSON. A key or value that is not UTF-8 is encoded as base64, in the field with that suffix.
+// line is the JSON form of an event. A key or value that is not valid UTF-8 goes into key_base64 or value_base64 instead.
 type line struct {
 	Position  string            `json:"position,omitempty"`
 	Committed time.Time         `json:"committed,omitzero"`
@@ -233,10 +233,10 @@ type line struct {
 	ValueBase64 []byte  `json:"value_base64,omitempty"`
 }
 
-// lineStart is how the line of each event with a position begins.
+// lineStart is the prefix of the JSON line of every event that has a position.
 const lineStart = `{"position":"`
 
-// encode replaces the content of buffer with the line of an event.
+// encode replaces the content of buffer with the event, encoded as one line of JSON.
 func encode(buffer *bytes.Buffer, m *route.Message, ev *decode.Event) error {
 	out := line{Committed: ev.Committed.UTC(), Topic: m.Topic, Headers: make(map[string]string, len(m.Headers))}
 	if ev.Position != (event.Position{}) {
@@ -257,7 +257,7 @@ func encode(buffer *bytes.Buffer, m *route.Message, ev *decode.Event) error {
 	return encoder.Encode(&out)
 }
 
-// text returns UTF-8 as text, and anything else as bytes.
+// text returns b as a string if it is valid UTF-8, and as bytes otherwise.
 func text(b []byte) (*string, []byte) {
 	if !utf8.Valid(b) {
 		return nil, b

@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Classify returns the class of an error of topics or records, and what to do next. ok is false for errors that any client of the
-// brokers may get, such as those of networks and permissions.
+// Classify returns the class of an error about Kafka topics or records, and a hint for the operator. ok is false for errors that any Kafka client may
+// get, such as network and authorization errors.
 func Classify(err error) (class sink.Class, hint string, ok bool) {
 	if missing, is := errors.AsType[*kafka.MissingTopicError](err); is {
 		if missing.Vanished {
@@ -35,9 +35,9 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 			"or lower kafka.max_record so that such events are found before they are sent", true
 	case isAny(err, kerr.InvalidRecord, kerr.InvalidTopicException):
 		return sink.Poison, "the brokers refuse this record: see the topic's configuration", true
-	case isAny(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, // the next session finds out whether it has vanished
+	case isAny(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, // the next session checks whether the topic was deleted
 		kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidProducerEpoch, kerr.ProducerFenced, kerr.InvalidProducerIDMapping,
-		kerr.SaslAuthenticationFailed, // the next session reads the secret again
+		kerr.SaslAuthenticationFailed, // worth a retry, because the next session reloads the credentials
 		kgo.ErrRecordTimeout, kgo.ErrRecordRetries, context.Canceled):
 		return sink.Retry, "", true
 	}

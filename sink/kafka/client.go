@@ -12,11 +12,11 @@ import (
 	"github.com/walferry/walferry/internal/kafka"
 )
 
-// options returns the options of the client that publishes.
+// options returns the kgo options for the sink's producer.
 func (k *Sink) options() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.WithHooks(k),
-		kgo.RequiredAcks(kgo.AllISRAcks()), // and idempotent, by default
+		kgo.RequiredAcks(kgo.AllISRAcks()), // acks=all; kgo enables idempotence by default
 		kgo.RecordPartitioner(kafka.Partitioner()),
 		k.cfg.Compression,
 		kgo.ProducerLinger(k.cfg.Linger),
@@ -24,26 +24,26 @@ func (k *Sink) options() []kgo.Opt {
 		kgo.MaxBufferedBytes(k.cfg.MaxBuffered),
 		kgo.BrokerMaxWriteBytes(int32(maxRequest(k.cfg))),
 		kgo.MaxBufferedRecords(k.cfg.MaxBufferedRecords),
-		// After a gap in the sequence the client would start a new sequence, and change the order.
+		// Without this option, kgo would reset its producer sequence numbers after a gap and continue, which could reorder records.
 		kgo.StopProducerOnDataLossDetected(),
 	}
 }
 
 const (
-	// requestShare is the part of MaxBuffered that one produce request may carry. The client builds each request in a buffer of its
-	// own, so one request for everything would double the memory.
+	// requestShare limits a produce request to MaxBuffered/requestShare bytes. kgo builds each request in a separate buffer, so sending all buffered
+	// records in one request would double memory use.
 	requestShare = 4
 	// requestMax is Kafka's default of socket.request.max.bytes: brokers close the connection after a larger request.
 	requestMax = 100 << 20
-	// requestOverhead is the room for client ID and topic in a request of one batch. recordOverhead is what kgo counts for each record
-	// before it knows the broker's version. A batch that exceeds the limit with them would never be sent.
+	// requestOverhead reserves bytes for the client ID and topic name in a single-batch produce request. recordOverhead is what kgo adds per record
+	// until it knows the broker's version. If a batch plus these overheads exceeded the maximum request size, kgo would never send it.
 	requestOverhead, recordOverhead = 4 << 10, 40
-	// BatchOverhead is the room for the framing of a batch of one record: 61 bytes and
-	// a few varints for the batch, the header keys, and lengths.
+	// BatchOverhead is the number of bytes reserved for framing a single-record batch: the 61-byte batch header, a few
+	// varints, header keys and lengths.
 	BatchOverhead = 1 << 10
 )
 
-// maxBatch returns the bytes that a batch for a topic may have. Nobody raises max.message.bytes of walferry's own topics.
+// maxBatch returns the maximum batch size for a topic in bytes. It assumes that walferry's own topics keep the default max.message.bytes.
 func (k *Sink) maxBatch(topic string) int32 {
 	limit := int32(k.cfg.Route.MaxRecord + BatchOverhead)
 	if slices.Contains(k.cfg.Route.Reserved, topic) {
@@ -52,18 +52,18 @@ func (k *Sink) maxBatch(topic string) int32 {
 	return limit
 }
 
-// maxRequest returns the bytes that a produce request may have before compression.
+// maxRequest returns the maximum size of a produce request in bytes, before compression.
 func maxRequest(cfg Config) int {
 	least := cfg.Route.MaxRecord + BatchOverhead + requestOverhead + cfg.MaxBufferedRecords*recordOverhead
 	return min(max(cfg.MaxBuffered/requestShare, least), requestMax)
 }
 
-// LZ4 returns an option that compresses in blocks of 64 KiB without a content checksum, as Kafka's Java client does. The blocks of
-// kgo.Lz4Compression have 4 MiB: each writer needs 8 MiB of buffers, and each consumer 4 MiB. Batches have a checksum of their own.
+// LZ4 returns an option that compresses in 64 KiB blocks without a content checksum, like Kafka's Java client. Batches already have a checksum.
+// kgo.Lz4Compression uses 4 MiB blocks, which need 8 MiB of buffers per writer and 4 MiB per consumer.
 func LZ4() kgo.Opt { return kgo.WithCompressor(&lz4Compressor{}) }
 
 type lz4Compressor struct {
-	writers sync.Pool // of *lz4.Writer
+	writers sync.Pool // holds *lz4.Writer values
 }
 
 // Compress implements kgo.Compressor.

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// deadLetterPart is the most bytes of a dead letter's value in one record.
+	// deadLetterPart is the maximum number of bytes of a dead letter's value per Kafka record. Larger values are split.
 	deadLetterPart = 512 << 10
-	// anyTopicTakes is the largest batch that a topic takes unless somebody has lowered its max.message.bytes.
+	// anyTopicTakes is a batch size in bytes that every topic accepts, unless its max.message.bytes is below Kafka's default.
 	anyTopicTakes = 1_000_000
 )
 
-// PublishDeadLetter publishes a record that has the original of an event. It is Publish for an event that cannot be published itself, and
-// calls done as that does. It splits a large value into consecutive records with a header walferry-part: 1/3, 2/3, 3/3. So the original
-// fits even if the event was too large. It copies the value.
+// PublishDeadLetter publishes letter, a Kafka record with the original data of the unpublishable event ev. The done callback works as
+// in Publish. A large value is split into consecutive records, numbered by the walferry-part header: 1/3, 2/3, 3/3. So even an
+// oversized event fits. The value is copied.
 func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *decode.Event, at time.Time, done func(error)) error {
 	if err := k.Failed(); err != nil {
 		return err
@@ -38,7 +38,7 @@ func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *de
 	}
 	parts := slices.Collect(slices.Chunk(letter.Value, min(deadLetterPart, max(room, k.cfg.Route.MaxRecord/4))))
 	left := len(parts)
-	acknowledge := func(err error) { // serially: done is called after the last part, or the first that fails
+	acknowledge := func(err error) { // calls done after the dead letter's last part or first failure; never runs concurrently
 		if left--; left == 0 || err != nil && left > 0 {
 			left = 0
 			done(err)

@@ -16,19 +16,19 @@ import (
 	"github.com/walferry/walferry/internal/kafka"
 )
 
-// Loss is a range of offsets whose events were acknowledged and are lost: the disk of the partition's only replica is gone, or a replica
-// became leader without having all of them. It shows because the partition ends earlier than its last acknowledged event.
+// Loss is a range of offsets that the brokers acknowledged and then lost. Either the disk of the only replica failed, or an out-of-sync replica
+// became leader. A loss is detected when a partition ends before its last acknowledged event.
 type Loss struct {
 	Topic     string
 	Partition int32
-	From, To  int64 // To is the offset after the last one
+	From, To  int64 // the lost offsets are [From, To)
 	// Last is the position of the last acknowledged event of the topic, zero if it is not known.
 	Last event.Position
 }
 
-// acknowledged notes an event that the brokers have acknowledged, in the order of its partition. An offset that repeats is a loss.
+// acknowledged stores the offset of an acknowledged Kafka record. Calls come in partition order, so a reused offset means the brokers lost data.
 func (t *Topics) acknowledged(r *record) {
-	if r.Offset < 0 { // the brokers do not say
+	if r.Offset < 0 { // the broker did not report an offset
 		return
 	}
 	t.mu.Lock()
@@ -44,7 +44,7 @@ func (t *Topics) acknowledged(r *record) {
 	ends.last = r.position
 }
 
-// lose notes a loss. The caller holds the lock.
+// lose records a range of lost offsets, rewinds the partition's expected end, and signals t.Found. The caller must hold t.mu.
 func (t *Topics) lose(l Loss, ends *topic) {
 	l.Last = ends.last
 	t.losses = append(t.losses, l)
@@ -55,7 +55,7 @@ func (t *Topics) lose(l Loss, ends *topic) {
 	}
 }
 
-// Losses returns the losses that were found since the last call.
+// Losses returns the ranges of acknowledged offsets that were found to be lost since the last call.
 func (t *Topics) Losses() []Loss {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,14 +64,14 @@ func (t *Topics) Losses() []Loss {
 	return losses
 }
 
-// savedEnds is the JSON of the ends of a topic.
+// savedEnds is the JSON form of the acknowledged end offsets of a topic's partitions.
 type savedEnds struct {
 	ID   string  `json:"id,omitempty"`
 	Next []int64 `json:"next"`
-	Last string  `json:"last"` // position
+	Last string  `json:"last"` // the event.Position of the last acknowledged event
 }
 
-// Ends returns by topic how far its events are acknowledged, in the form that RestoreEnds reads.
+// Ends returns the acknowledged end offsets of each topic's partitions, encoded as JSON for RestoreEnds.
 func (t *Topics) Ends() map[string][]byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,8 +84,8 @@ func (t *Topics) Ends() map[string][]byte {
 	return values
 }
 
-// RestoreEnds reads a value of Ends that this process or another one has stored. It ignores a value that it cannot read, or that is not newer
-// than what is known.
+// RestoreEnds loads a topic's acknowledged end offsets from a value that Ends returned, possibly in another process. It ignores a value that is
+// malformed, or not newer than the offsets in memory.
 func (t *Topics) RestoreEnds(name string, value []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,7 +93,7 @@ func (t *Topics) RestoreEnds(name string, value []byte) {
 	if json.Unmarshal(value, &saved) != nil {
 		return
 	}
-	last, _ := event.ParsePosition(saved.Last) // zero for rows that were read from their table
+	last, _ := event.ParsePosition(saved.Last) // zero if the event was read from the outbox table instead of the WAL
 	known := t.byName[name]
 	if known != nil && cmp.Or(cmp.Compare(last.Timeline, known.last.Timeline), cmp.Compare(last.CommitLSN, known.last.CommitLSN)) <= 0 {
 		return
@@ -105,10 +105,10 @@ func (t *Topics) RestoreEnds(name string, value []byte) {
 // end offset that is too low.
 const certainAfter = 10 * time.Second
 
-// FindLosses asks the brokers for the ends of all partitions, and notes losses in Config.Topics. It finds those of partitions that get no
-// events now. For the others, each acknowledgement shows the offset.
+// FindLosses compares the partitions' end offsets with the acknowledged offsets, and records any lost ranges in Config.Topics. It is needed for idle
+// partitions; on active ones, the next acknowledgement reveals a loss.
 func (k *Sink) FindLosses(ctx context.Context) error {
-	known := k.cfg.Topics.ends() // for both questions: no end of a broker that was paused since then is lower
+	known := k.cfg.Topics.ends() // both lookups use this snapshot: a broker that is paused later cannot report end offsets below it
 	first, err := k.lowerEnds(ctx, known)
 	if err != nil || len(first) == 0 {
 		return err
@@ -123,7 +123,7 @@ func (k *Sink) FindLosses(ctx context.Context) error {
 	return err
 }
 
-// ends returns the ends of all topics.
+// ends returns a copy of the acknowledged end offsets of all topics.
 func (t *Topics) ends() map[string]topic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -134,9 +134,9 @@ func (t *Topics) ends() map[string]topic {
 	return all
 }
 
-// lowerEnds returns the partitions that end before their known end.
+// lowerEnds returns a Loss for each partition whose end offset on the broker is lower than the acknowledged end offset in known.
 func (k *Sink) lowerEnds(ctx context.Context, known map[string]topic) (losses []Loss, err error) {
-	if len(known) == 0 { // kadm would list all topics
+	if len(known) == 0 { // given no names, kadm would list all topics
 		return nil, nil
 	}
 	admin, names := kadm.NewClient(k.client), slices.Collect(maps.Keys(known))
@@ -158,7 +158,7 @@ func (k *Sink) lowerEnds(ctx context.Context, known map[string]topic) (losses []
 	return losses, nil
 }
 
-// lost notes losses that the brokers' answers show, unless events were acknowledged since then that disprove them.
+// lost records the given ranges of lost offsets. It skips a partition whose acknowledged end has moved since the check, as that result is stale.
 func (t *Topics) lost(losses []Loss) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -169,10 +169,10 @@ func (t *Topics) lost(losses []Loss) {
 	}
 }
 
-// EventBefore returns the position of the last event before an offset of a partition. It is zero if the records have no position, or if
-// the client may not read them.
+// EventBefore returns the position of the last event before the given offset in a partition. It returns zero if the Kafka records have no position
+// header, or if the client is not authorized to read them.
 func (k *Sink) EventBefore(ctx context.Context, topic string, partition int32, offset int64) (last event.Position) {
-	const near = 16 // more than one, because markers of transactions have offsets too
+	const near = 16 // how many offsets to look back; more than one, because transaction markers occupy offsets too
 	if offset == 0 {
 		return last
 	}

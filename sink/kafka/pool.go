@@ -9,33 +9,33 @@ import (
 	"github.com/walferry/walferry/event"
 )
 
-// record is a Kafka record with what its promise needs. Once the brokers have acknowledged it, the pool reuses it and its buffer.
+// record is a Kafka record plus the state that its produce callback needs. Once it is acknowledged, the pool reuses it and its buffer.
 type record struct {
 	kgo.Record
-	headers  [3]kgo.RecordHeader // where Headers are stored
+	headers  [3]kgo.RecordHeader // backing array for Record.Headers
 	bytes    []byte              // key, value and header values
 	topic    *topic
 	position event.Position
 	source   int
-	at       time.Time // see Publish; the client rounds the record's own
+	at       time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it
 	done     func(error)
-	promise  func(*kgo.Record, error) // bound to this record once
+	promise  func(*kgo.Record, error) // the kgo produce callback; allocated once and reused with this record
 }
 
-// pool has the records that may be reused. It returns the last one first, because that is still in the CPU's caches.
+// pool holds Kafka records for reuse. It is a stack, because the most recently used record is still in the CPU's caches.
 type pool struct {
-	keep int // the most bytes that the large buffers may have together
+	keep int // maximum total size, in bytes, of the pooled buffers that exceed smallBuffer
 
 	mu   sync.Mutex
 	free []*record
-	kept int // bytes of their large buffers
+	kept int // current total size, in bytes, of the pooled buffers that exceed smallBuffer
 }
 
-// smallBuffer is the size up to which a record always keeps its buffer. For 16,384 records, all that a process has, these are 8 MiB,
-// the default of kafka.max_buffered.
+// smallBuffer is the size up to which a pooled record always keeps its buffer. A process has at most 16,384 records, so these buffers total at most 8
+// MiB, the default of kafka.max_buffered.
 const smallBuffer = 512
 
-// get returns nil if the pool is empty.
+// get takes a record from the pool, or returns nil if the pool is empty.
 func (p *pool) get() *record {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -49,8 +49,8 @@ func (p *pool) get() *record {
 	return r
 }
 
-// put takes a record back. It drops a large buffer if the pool has enough of them. Otherwise each record would end up with a buffer
-// for the largest event that it ever carried.
+// put returns a record to the pool. It drops the record's buffer if the pool's large buffers would exceed p.keep bytes. Otherwise every record would
+// keep a buffer for the largest event that it ever carried.
 func (p *pool) put(r *record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,7 +61,7 @@ func (p *pool) put(r *record) {
 	p.free = append(p.free, r)
 }
 
-// large returns the size of the record's buffer, 0 for one that is always kept.
+// large returns the capacity of the record's buffer if it exceeds smallBuffer, and 0 otherwise.
 func (r *record) large() int {
 	if size := cap(r.bytes); size > smallBuffer {
 		return size

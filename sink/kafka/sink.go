@@ -1,5 +1,5 @@
-// Package kafka publishes events to Kafka with acks=all, each at least once, or as part of a transaction. It also knows which
-// acknowledged events the brokers have lost.
+// Package kafka publishes events to Kafka with acks=all, either at least once or in Kafka transactions. It also detects when the brokers
+// have lost acknowledged events.
 package kafka
 
 import (
@@ -23,15 +23,15 @@ import (
 type Config struct {
 	sink.Config
 	Client      []kgo.Opt // how to reach the brokers: addresses, TLS, SASL, logger
-	Compression kgo.Opt   // LZ4, or one of kgo's
+	Compression kgo.Opt   // the result of LZ4(), or a compression option of kgo
 	Linger      time.Duration
 	// MaxBufferedRecords limits the number of unacknowledged records, because each takes memory besides its bytes.
 	MaxBufferedRecords int
 	Create             kafka.Creation
-	Topics             *Topics // shared by the sinks of consecutive sessions; nil: this one shares nothing
-	// PartitionsFrom, if not nil, names another topic for a new one. If that exists, the new topic gets as many partitions.
+	Topics             *Topics // topic state shared by the sinks of consecutive sessions; if nil, the sink creates its own
+	// PartitionsFrom, if not nil, returns the topic whose partition count a newly created topic should copy. A topic that does not exist is ignored.
 	PartitionsFrom func(topic string) string
-	// Acknowledged, if not nil, is called for each acknowledged record, serially. It must be quick. It may not keep the record.
+	// Acknowledged, if not nil, is called serially for each acknowledged Kafka record. It must be quick, and must not retain the record.
 	Acknowledged func(*kgo.Record)
 }
 
@@ -40,17 +40,17 @@ type Sink struct {
 	cfg     Config
 	client  *kgo.Client
 	close   func()
-	expired context.Context // see sendDue
+	expired context.Context // an already canceled context, which lets sendDue flush the client without waiting
 	router  *route.Router
-	next    route.Message     // what Publish makes a record of
-	topics  map[string]*topic // that this sink has seen to exist
+	next    route.Message     // scratch message from which Publish builds each Kafka record
+	topics  map[string]*topic // the topics that this sink has verified to exist
 
 	failed   atomic.Pointer[sink.PublishError] // the first failure; nothing is published after it
-	lastAck  atomic.Pointer[time.Time]         // see LastAck
+	lastAck  atomic.Pointer[time.Time]         // time of the latest produce response or transaction commit
 	requests atomic.Int64                      // produce requests in flight
-	due      atomic.Bool                       // FlushLinger was called, and its records wait for the request in flight
+	due      atomic.Bool                       // FlushLinger has requested a flush, which waits for a produce response
 	records  pool
-	txn      *transaction // nil: events are done when they are acknowledged
+	txn      *transaction // nil if the sink does not use Kafka transactions
 }
 
 var _ sink.Sink = (*Sink)(nil)
@@ -70,10 +70,10 @@ func Open(ctx context.Context, cfg Config) (*Sink, error) {
 	k.close = func() {
 		stop()
 		k.client.Close()
-		_ = k.client.Flush(context.WithoutCancel(ctx)) // Close fails all records, but does not wait for their promises
+		_ = k.client.Flush(context.WithoutCancel(ctx)) // Close fails all buffered records, but only Flush waits for their callbacks
 	}
-	// A handshake ignores the context of its request (kgo's broker.go, requestAPIVersions). A broker that accepts the connection and says
-	// nothing would block Ping, so the client is stopped too.
+	// kgo's handshake ignores the request's context (broker.go, requestAPIVersions). A broker that accepts the connection but never responds would
+	// block Ping, so the timeout also stops the whole client.
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, stop)()
@@ -98,8 +98,8 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	}
 }
 
-// Publish implements sink.Sink. It blocks while MaxBuffered is reached. It calls done(nil) when all in-sync replicas have the record,
-// or, in a transaction, when that is committed.
+// Publish implements sink.Sink. It blocks while MaxBuffered bytes are unacknowledged. It calls done(nil) once all in-sync replicas have the record
+// or, for a transactional sink, once the Kafka transaction is committed.
 func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
 	if err := k.failed.Load(); err != nil {
 		return err
@@ -134,8 +134,8 @@ func (k *Sink) newRecord() *record {
 	return r
 }
 
-// SetRecord makes r the record of m. r references m's bytes; its headers are stored in room if they fit. It copies field by
-// field. If Fill has just written the structs, copying them whole takes 20 ns more for each event.
+// SetRecord fills the Kafka record r from m, sharing m's bytes. The headers are stored in room if they fit. They are copied field by field, because
+// copying whole structs right after Router.Fill wrote them costs 20 ns more per event.
 func SetRecord(r *kgo.Record, m *route.Message, room []kgo.RecordHeader) {
 	*r = kgo.Record{}
 	r.Topic, r.Key, r.Value = m.Topic, m.Key, m.Value
@@ -145,14 +145,14 @@ func SetRecord(r *kgo.Record, m *route.Message, room []kgo.RecordHeader) {
 	}
 }
 
-// finish is the promise of every record. kgo calls it serially.
+// finish is the produce callback of every Kafka record. kgo calls it serially.
 func (k *Sink) finish(r *record, err error) {
 	if err != nil {
 		ref := route.EventRef{Position: r.position, Source: r.source, ID: string(r.Headers[0].Value), Topic: r.Topic}
 		failure := &sink.PublishError{EventRef: ref, Err: err}
 		k.failed.CompareAndSwap(nil, failure)
 		r.done(failure)
-		return // without reusing the record: a failed client may still reference it
+		return // do not return the record to the pool: a failed client may still reference it
 	}
 	k.cfg.Topics.acknowledged(r)
 	if k.cfg.Observe != nil {
@@ -195,13 +195,13 @@ func (k *Sink) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e2e kgo.BrokerE2E) {
 	k.sendDue()
 }
 
-// FlushLinger implements sink.Sink. If a produce request is in flight, the records wait for its answer, but not longer than Config.Linger.
-// So they form batches while the brokers are busy.
+// FlushLinger implements sink.Sink. If a produce request is in flight, buffered records wait for its response, but no longer than Config.Linger. This
+// lets batches form while the brokers are busy.
 func (k *Sink) FlushLinger() {
 	if k.cfg.Linger == 0 {
 		return
 	}
-	k.due.Store(true) // before the check, or the last answer could arrive in between and find nothing due
+	k.due.Store(true) // set before checking k.requests, or the last produce response could arrive in between and miss the flush
 	if k.requests.Load() == 0 {
 		k.sendDue()
 	}
@@ -209,11 +209,11 @@ func (k *Sink) FlushLinger() {
 
 func (k *Sink) sendDue() {
 	if k.due.CompareAndSwap(true, false) {
-		_ = k.client.Flush(k.expired) // ends every linger, and returns immediately because the context has expired
+		_ = k.client.Flush(k.expired) // sends all lingering batches, and returns immediately because the context is canceled
 	}
 }
 
-// Flush implements sink.Sink. In a transaction it waits for the brokers' acknowledgements, not for done.
+// Flush implements sink.Sink. A transactional sink waits only for the brokers' acknowledgements, because its done callbacks run at commit.
 func (k *Sink) Flush(ctx context.Context) error {
 	if err := k.client.Flush(ctx); err != nil {
 		return fmt.Errorf("wait for Kafka's acknowledgements: %w", err)
@@ -229,5 +229,5 @@ func (k *Sink) Failed() error {
 	return nil
 }
 
-// Close implements sink.Sink. It does not close a client that was set by Use.
+// Close implements sink.Sink. It does not close a Kafka client that the caller supplied through Sink.Use.
 func (k *Sink) Close() { k.close() }

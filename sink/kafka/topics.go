@@ -22,33 +22,33 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Topics is what is known of the topics that events go to. All sinks of one bridge share it.
+// Topics tracks the IDs and acknowledged offsets of the topics that events are published to. The sinks of consecutive sessions share it.
 type Topics struct {
-	Found chan struct{} // gets a value when there is a new Loss
+	Found chan struct{} // signals that the brokers have lost acknowledged events; call Losses for details
 
-	mu     sync.Mutex // guards the following, and the ends of each topic
+	mu     sync.Mutex // guards the following fields, and each topic's acknowledged end offsets
 	byName map[string]*topic
 	losses []Loss
 }
 
-// topic is what is known of one topic.
+// topic holds the ID, timestamp limit and acknowledged offsets of one Kafka topic.
 type topic struct {
-	id   string // "" with brokers before 2.8; a recreated topic has a new one
-	used bool   // this process has sent events to it
+	id   string // Kafka's topic ID, which changes if the topic is recreated; "" with brokers before 2.8
+	used bool   // this process has sent events to the topic
 
-	// maxAge is the greatest age that a record may have when it is appended. Only the goroutine that publishes uses it.
+	// maxAge is how old a Kafka record's timestamp may be when it is produced to this topic. Only the publishing goroutine uses it.
 	maxAge      time.Duration
-	maxAgeUntil time.Time // when to ask for it again
+	maxAgeUntil time.Time // when the cached maxAge expires
 
-	// The following are the ends of the topic's partitions: see Loss.
+	// The following fields track how far the topic is acknowledged, to detect data loss on the brokers: see Loss.
 	next []int64        // by partition: the offset after the last acknowledged event, 0 if there was none
-	last event.Position // of the last acknowledged event
+	last event.Position // position of the last acknowledged event
 }
 
-// NewTopics returns Topics that know nothing.
+// NewTopics returns an empty Topics.
 func NewTopics() *Topics { return &Topics{Found: make(chan struct{}, 1), byName: map[string]*topic{}} }
 
-// Names returns the names of all topics.
+// Names returns the sorted names of all tracked topics.
 func (t *Topics) Names() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +63,7 @@ func (t *Topics) used(name string) bool {
 	return found != nil && found.used
 }
 
-// use returns the topic with this name and ID. It forgets another one that had the name.
+// use marks a topic as used by this process and returns its state. If the topic's ID has changed, the old state is discarded.
 func (t *Topics) use(name string, id kadm.TopicID) *topic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,18 +80,18 @@ func (t *Topics) use(name string, id kadm.TopicID) *topic {
 
 const topicTimeout = 15 * time.Second
 
-// DeadLetterTopic returns the topic for dead letters as we create it: it never deletes them.
+// DeadLetterTopic returns the settings for creating the dead-letter topic: one partition and unlimited retention.
 func DeadLetterTopic(name string) kafka.NewTopic {
 	return kafka.NewTopic{Name: name, Partitions: 1, Configs: []kafka.TopicConfig{{"retention.ms=-1"}}}
 }
 
-// ensureTopic makes sure that the topic of an event exists before the first record goes to it. The client's own auto-creation would silently
-// bring a deleted topic back.
+// ensureTopic makes sure that an event's topic exists before the first record is produced to it. kgo's auto-creation is not used, because it would
+// silently recreate a deleted topic.
 func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (*topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
 	wanted := kafka.NewTopic{Name: name, Partitions: k.cfg.Create.Partitions}
-	if slices.Contains(k.cfg.Route.Reserved, name) { // that of dead letters
+	if slices.Contains(k.cfg.Route.Reserved, name) { // the only reserved topic that the sink publishes to is the dead-letter topic
 		wanted = DeadLetterTopic(name)
 	}
 	if k.cfg.PartitionsFrom != nil {
@@ -103,7 +103,7 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
 		missing.Vanished = vanished
 	}
-	if errors.Is(err, kerr.InvalidTopicException) { // for example because another name differs from it only in . and _
+	if errors.Is(err, kerr.InvalidTopicException) { // for example, the name collides with a topic that differs only in "." versus "_"
 		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Reason: err.Error()}
 	}
 	if err != nil {
@@ -114,16 +114,16 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 }
 
 const (
-	// youngest is the age up to which a record keeps its time without a look at the topic's retention, which is never that short. So
-	// we ask the brokers only in a backlog.
+	// youngest is the age up to which a commit time is used as the Kafka timestamp without checking the topic's retention. Retention is never that
+	// short, so the brokers are asked for it only during a backlog.
 	youngest = time.Minute
-	// maxAgeKnownFor is how long we use their answer.
+	// maxAgeKnownFor is how long a topic's retention and timestamp limits are cached.
 	maxAgeKnownFor = time.Minute
 	maxAgeTimeout  = 5 * time.Second
 )
 
-// timestamp returns the time of an event's record: the time of its commit, with two limits. It is not later than at, the present,
-// because brokers reject such records. It is not older than half of the topic's retention, because Kafka deletes records by their time.
+// timestamp returns the Kafka timestamp for an event: its commit time, clamped at both ends. It is never after at, the current time, because brokers
+// reject future timestamps. It is never older than half the topic's retention, because Kafka deletes records by timestamp.
 func (k *Sink) timestamp(ctx context.Context, r *record, committed, at time.Time) time.Time {
 	age := at.Sub(committed)
 	switch {
@@ -137,7 +137,8 @@ func (k *Sink) timestamp(ctx context.Context, r *record, committed, at time.Time
 	return at.Add(-min(age, r.topic.maxAge))
 }
 
-// maxAge asks the brokers for topic.maxAge. Without an answer, for example without the right to DESCRIBE_CONFIGS, only youngest is safe.
+// maxAge returns how old a record's timestamp may be: half of the topic's shortest retention or timestamp limit. If the lookup fails, for example
+// without the DESCRIBE_CONFIGS permission, it returns a safe minimum.
 func (k *Sink) maxAge(ctx context.Context, topic string) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, maxAgeTimeout)
 	defer cancel()
@@ -148,15 +149,15 @@ func (k *Sink) maxAge(ctx context.Context, topic string) time.Duration {
 	age := time.Duration(math.MaxInt64)
 	for _, key := range []string{"retention.ms", "message.timestamp.before.max.ms", "message.timestamp.difference.max.ms"} {
 		ms, err := strconv.ParseInt(configs[key], 10, 64)
-		if err == nil && ms >= 0 && ms < math.MaxInt64/int64(time.Millisecond) { // else there is no limit
+		if err == nil && ms >= 0 && ms < math.MaxInt64/int64(time.Millisecond) { // a missing, negative or huge value means no limit
 			age = min(age, time.Duration(ms)*time.Millisecond/2)
 		}
 	}
 	return age
 }
 
-// WeakTopics returns those topics that may lose acknowledged records although the cluster could prevent it, each with the reasons. It fails
-// if there are too few brokers now to prevent it.
+// WeakTopics returns the topics whose settings risk losing acknowledged records, each with the reasons. It fails if fewer than three brokers are
+// available, because safe settings need three.
 func (k *Sink) WeakTopics(ctx context.Context, names []string) (weak []string, err error) {
 	admin := kadm.NewClient(k.client)
 	found, err := admin.Metadata(ctx, names...)
@@ -176,7 +177,7 @@ func (k *Sink) WeakTopics(ctx context.Context, names []string) (weak []string, e
 			continue
 		}
 		var reasons []string
-		config, _ := configs.On(name, nil) // empty without the right to read it
+		config, _ := configs.On(name, nil) // empty if we lack permission to read the topic's configuration
 		for _, weakness := range kafka.Weaknesses(topic.Partitions.NumReplicas(), kafka.ConfigValues(config)) {
 			reasons = append(reasons, weakness.String())
 		}

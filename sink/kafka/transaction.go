@@ -10,18 +10,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// transaction has the published events that are not committed. The goroutine that publishes and the one that commits use it in turn;
-// the caller ensures that. Events that are published during a commit are held back for the next transaction.
+// transaction tracks the published events whose Kafka transaction is not committed yet. The caller must ensure that the publishing and committing
+// goroutines take turns using it. Events that are published during a commit are held back for the next transaction.
 type transaction struct {
-	done         []func(error) // of each event, in order
+	done         []func(error) // the done callback of each uncommitted event, in order
 	cut          bool          // a commit is in progress
-	events       int           // number of events in that commit: the first ones of done
-	held         []*record     // published after the cut
-	bytes        int           // of keys, values and header values in the transaction that is being filled
-	acknowledged atomic.Int64  // events before the cut
+	events       int           // number of events being committed; their callbacks are done[:events]
+	held         []*record     // records published during a commit, held back for the next transaction
+	bytes        int           // total size of keys, values and header values in the transaction that is being filled
+	acknowledged atomic.Int64  // number of events in the open Kafka transaction that the brokers have acknowledged
 }
 
-// add takes an event, and reports whether it is held back for the next transaction.
+// add registers r as uncommitted. If a commit is in progress, add holds r back for the next Kafka transaction and returns true.
 func (t *transaction) add(ctx context.Context, r *record) (held bool) {
 	t.done = append(t.done, r.done)
 	t.bytes += len(r.bytes)
@@ -32,19 +32,19 @@ func (t *transaction) add(ctx context.Context, r *record) (held bool) {
 	return t.cut
 }
 
-// NewTransactional returns a Sink that publishes into transactions, which its user commits. Then the events become visible to
-// consumers, and are done. Call Use before Publish, with a client that has the returned options.
+// NewTransactional returns a Sink that publishes into Kafka transactions, which the caller commits. After a commit, consumers see the events and
+// their done callbacks run. Before Publish, create a client with the returned options and pass it to Use.
 func NewTransactional(ctx context.Context, cfg Config) (*Sink, []kgo.Opt) {
 	k := newSink(ctx, cfg)
 	k.txn = &transaction{}
 	return k, k.options()
 }
 
-// Use sets the client, which must have an open transaction. Close does not close it.
+// Use sets the Kafka client of a transactional Sink. The client must have an open transaction. Sink.Close does not close it.
 func (k *Sink) Use(client *kgo.Client) { k.client = client }
 
-// Full reports whether the transaction that is being filled has this many events or bytes. During the commit of the one before it,
-// half of the client's buffer is the limit.
+// Full reports whether the Kafka transaction being filled has reached the given number of events or bytes. While the previous transaction is being
+// committed, both limits are capped at half of the client's buffer.
 func (k *Sink) Full(events, bytes int) bool {
 	t := k.txn
 	if t.cut {
@@ -59,8 +59,8 @@ func (k *Sink) Cut() {
 	t.cut, t.events, t.bytes = true, len(t.done), 0
 }
 
-// Settle waits until the brokers have acknowledged every event before the cut. Commit the transaction only if it returns nil: kgo would
-// commit the others even if one has failed. Another goroutine may publish meanwhile.
+// Settle waits until the brokers have acknowledged every event that was published before Cut. Commit the Kafka transaction only if Settle returns
+// nil, because kgo would commit even if a record has failed. Another goroutine may publish meanwhile.
 func (k *Sink) Settle(ctx context.Context) error {
 	if err := k.Flush(ctx); err != nil {
 		return err
@@ -71,7 +71,8 @@ func (k *Sink) Settle(ctx context.Context) error {
 	return nil
 }
 
-// Committed ends a commit, when the next transaction is open. The events before the cut are done, and those after it are sent.
+// Committed runs the done callbacks of the committed events, and produces the events that were held back during the commit. Call it once the
+// next Kafka transaction is open.
 func (k *Sink) Committed() {
 	t, now := k.txn, time.Now()
 	k.lastAck.Store(&now)

@@ -18,11 +18,11 @@ const (
 	maxRecord   = 16 << 10
 	maxBuffered = 64 << 10
 	keys        = 7
-	// patience limits every wait for something that must happen. moment is how long a test waits for something that must not.
+	// patience is the timeout for something that must happen. moment is how long a test waits to see that something does not happen.
 	patience, moment = 30 * time.Second, 200 * time.Millisecond
 )
 
-// config routes events by their aggregate type, to topics that no other test has.
+// config returns a sink configuration that routes events by aggregate type, to topics that no other test uses.
 func config() sink.Config {
 	return sink.Config{MaxBuffered: maxBuffered, Route: route.Config{
 		Sources:        []route.Source{{Topic: fmt.Sprintf("sinktest-%x.{aggregatetype}", time.Now().UnixNano())}},
@@ -35,16 +35,16 @@ func topicOf(c sink.Config, aggregateType string) string {
 	return strings.ReplaceAll(c.Route.Sources[0].Topic, "{aggregatetype}", aggregateType)
 }
 
-// session publishes numbered events through one sink, and notes what becomes of them.
+// session publishes numbered test events through one sink, and records the outcome of each.
 type session struct {
 	sink.Sink
 	t         *testing.T
-	ends      map[int]error // what done was called with; without a lock, because calls come one at a time
-	calling   atomic.Bool   // done is being called
-	accepted  atomic.Int64  // events that Publish has taken
-	confirmed atomic.Int64  // calls of done(nil)
-	observed  atomic.Int64  // calls of Observe
-	slow      time.Duration // what each call of done takes
+	ends      map[int]error // the argument of each event's done callback; needs no lock, because callbacks never overlap
+	calling   atomic.Bool   // a done callback is running
+	accepted  atomic.Int64  // number of events that Publish has accepted
+	confirmed atomic.Int64  // number of done callbacks that reported success
+	observed  atomic.Int64  // number of calls to sink.Config.Observe
+	slow      time.Duration // artificial delay in each done callback
 }
 
 func open(t *testing.T, d Destination, cfg sink.Config) *session {
@@ -61,7 +61,7 @@ func open(t *testing.T, d Destination, cfg sink.Config) *session {
 	return s
 }
 
-// order returns event i of the aggregate type order. Its value is i, filled up to size bytes.
+// order returns test event number i, with the aggregate type "order". Its payload is i, padded to size bytes.
 func order(i, size int) *decode.Event {
 	eventType := []byte("OrderPlaced")
 	return &decode.Event{
@@ -71,7 +71,7 @@ func order(i, size int) *decode.Event {
 	}
 }
 
-// publish publishes ev as event i.
+// publish passes ev to the sink, and records the result of its done callback in s.ends[i].
 func (s *session) publish(ctx context.Context, i int, ev *decode.Event) error {
 	at, id := time.Now(), string(ev.ID)
 	err := s.Publish(ctx, ev, at, func(err error) {
@@ -97,7 +97,7 @@ func (s *session) publish(ctx context.Context, i int, ev *decode.Event) error {
 	})
 	for _, b := range [][]byte{ev.ID, ev.AggregateType, ev.AggregateID, ev.Type, ev.Payload} {
 		for j := range b {
-			b[j] = '?' // the caller reuses these bytes
+			b[j] = '?' // overwrite the event as a real caller would, to catch a sink that did not copy it
 		}
 	}
 	if err == nil {
@@ -106,7 +106,7 @@ func (s *session) publish(ctx context.Context, i int, ev *decode.Event) error {
 	return err
 }
 
-// mustPublish publishes the events from..to-1.
+// mustPublish publishes the test events numbered [from, to), and fails the test on an error.
 func (s *session) mustPublish(from, to int) {
 	s.t.Helper()
 	for i := from; i < to; i++ {
@@ -116,7 +116,7 @@ func (s *session) mustPublish(from, to int) {
 	}
 }
 
-// mustFlush waits until all events that were published, n of them, are confirmed.
+// mustFlush flushes the sink, and fails the test unless exactly n events have been acknowledged in total.
 func (s *session) mustFlush(n int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
@@ -130,7 +130,7 @@ func (s *session) mustFlush(n int) {
 	}
 }
 
-// mustHaveEnded checks that done was called for the first n events.
+// mustHaveEnded checks that the done callback has run for exactly the first n events.
 func (s *session) mustHaveEnded(n int) {
 	s.t.Helper()
 	for i := range n {
@@ -143,7 +143,7 @@ func (s *session) mustHaveEnded(n int) {
 	}
 }
 
-// mustStore checks that a topic has the events from..to-1, and returns how often it has each. The first copies must be in order.
+// mustStore checks that stored contains the events numbered [from, to), in order apart from duplicates. It returns how often each event occurs.
 func mustStore(t *testing.T, f Features, stored []route.Message, from, to int) map[int]int {
 	t.Helper()
 	copies, last := map[int]int{}, map[string]int{}

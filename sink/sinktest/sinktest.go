@@ -1,5 +1,5 @@
-// Package sinktest is the conformance suite of sinks. A new sink needs a Destination, which opens the sink and injects faults, and then
-// passes Run.
+// Package sinktest is the conformance suite for implementations of sink.Sink. To test a new sink, implement Destination, which opens the sink
+// and injects faults, and call Run.
 package sinktest
 
 import (
@@ -10,27 +10,27 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Features are what sinks differ in. Run tests that a sink has those that it declares.
+// Features lists the optional guarantees of a sink. Run tests those that the sink declares.
 type Features struct {
 	TotalOrder   bool // all events of a topic stay in order, not only those with the same key
-	Deduplicates bool // an event whose answer was lost is sent again by the sink itself, and stored once
-	NamesEvent   bool // the error of an event that the destination rejects is a *sink.PublishError
+	Deduplicates bool // if an acknowledgement is lost, the sink itself retries, and the event is stored only once
+	NamesEvent   bool // if the destination rejects an event, the error is a *sink.PublishError that identifies it
 
 	// FakeTime runs each test in a bubble of testing/synctest, so that waiting takes no time. The destination must live in the bubble.
 	FakeTime bool
 }
 
-// Destination is where a sink publishes to, and what may go wrong there. A test opens one sink after another for it.
+// Destination is the system that a sink publishes to, with methods to inject faults. A test may open several sinks for it, one at a time.
 type Destination interface {
 	// Open opens a sink. The test closes it.
 	Open(t *testing.T, cfg sink.Config) sink.Sink
-	// Stored returns what the destination has stored safely in a topic. Events with the same key are in their order.
+	// Stored returns the messages that are durably stored in a topic. Messages with the same key are returned in the order they were stored.
 	Stored(t *testing.T, topic string) []route.Message
 	// Pause makes the destination acknowledge nothing until resume is called.
 	Pause() (resume func())
-	// LoseAnswer makes the destination store the next events without the sink learning of it. lost reports whether that has happened.
+	// LoseAnswer makes the destination store the next events but drop their acknowledgement. lost reports whether that has happened yet.
 	LoseAnswer() (lost func() bool)
-	// Reject makes the destination reject all events of a topic that has none yet. It returns the error that the sink's error wraps.
+	// Reject makes the destination reject all events for a topic, which must still be empty. It returns the error that the sink's error must wrap.
 	Reject(t *testing.T, topic string) error
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// testContent: topics, keys, values and headers are stored as route makes them.
+// testContent checks that topics, keys, values and headers are stored exactly as route.Router builds them.
 func testContent(t *testing.T, _ Features, d Destination) {
 	cfg := config()
 	s, router := open(t, d, cfg), route.New(cfg.Route)
@@ -61,7 +61,7 @@ func headers(m *route.Message) map[string]string {
 	return headers
 }
 
-// testOrder: events with the same key stay in order, and each is stored once.
+// testOrder checks that events with the same key stay in order, and that each is stored once.
 func testOrder(t *testing.T, f Features, d Destination) {
 	const n = 5000
 	cfg := config()
@@ -74,7 +74,7 @@ func testOrder(t *testing.T, f Features, d Destination) {
 	}
 }
 
-// testConfirmsOnlyWhatIsStored: done(nil) waits for the destination. The next session can repeat what was not confirmed.
+// testConfirmsOnlyWhatIsStored checks that a sink reports success only after the destination acknowledges. A new sink can resend the other events.
 func testConfirmsOnlyWhatIsStored(t *testing.T, f Features, d Destination) {
 	cfg := config()
 	s := open(t, d, cfg)
@@ -109,7 +109,7 @@ func testConfirmsOnlyWhatIsStored(t *testing.T, f Features, d Destination) {
 	}
 }
 
-// testBackPressure: Publish blocks at the limit, and continues when the destination does.
+// testBackPressure checks that Publish blocks while the sink's buffer is full, and continues once the destination acknowledges events again.
 func testBackPressure(t *testing.T, _ Features, d Destination) {
 	const n, size = 50, 10 << 10
 	s := open(t, d, config())
@@ -135,7 +135,7 @@ func testBackPressure(t *testing.T, _ Features, d Destination) {
 	s.mustFlush(n)
 }
 
-// testPublishEndsWithItsContext: at the limit, Publish returns when its context ends.
+// testPublishEndsWithItsContext checks that a Publish call that is blocked on a full buffer returns when its context ends.
 func testPublishEndsWithItsContext(t *testing.T, _ Features, d Destination) {
 	s := open(t, d, config())
 	s.mustPublish(0, 1)
@@ -157,7 +157,7 @@ func testPublishEndsWithItsContext(t *testing.T, _ Features, d Destination) {
 	s.mustHaveEnded(published)
 }
 
-// testPoison: an event that can never be published is an error of Publish. It does not harm the events before and after it.
+// testPoison checks that Publish returns an error for an event that can never be published. Earlier and later events must be unaffected.
 func testPoison(t *testing.T, f Features, d Destination) {
 	cfg := config()
 	s := open(t, d, cfg)
@@ -183,7 +183,7 @@ func isPoison(err error) bool {
 	return ok
 }
 
-// testRejected: an event that only the destination rejects ends the session. Nothing is published after it.
+// testRejected checks that the sink fails when the destination rejects an event, and publishes nothing afterwards.
 func testRejected(t *testing.T, f Features, d Destination) {
 	cfg := config()
 	rejection := d.Reject(t, topicOf(cfg, "refund"))
@@ -223,7 +223,7 @@ func testRejected(t *testing.T, f Features, d Destination) {
 	}
 }
 
-// testLostAnswer: if the sink does not learn what became of an event, it finds out, or does not confirm it.
+// testLostAnswer checks that, after a lost acknowledgement, the sink either retries successfully or reports the event as failed.
 func testLostAnswer(t *testing.T, f Features, d Destination) {
 	cfg := config()
 	s := open(t, d, cfg)
@@ -258,7 +258,7 @@ func testLostAnswer(t *testing.T, f Features, d Destination) {
 	}
 }
 
-// testFlush: Flush waits for done of all events, or until its context ends, which does not harm the session.
+// testFlush checks that Flush waits until every event's done callback has run, or its context ends. The sink must remain usable after a timeout.
 func testFlush(t *testing.T, _ Features, d Destination) {
 	s := open(t, d, config())
 	s.mustFlush(0)
@@ -275,7 +275,7 @@ func testFlush(t *testing.T, _ Features, d Destination) {
 	s.mustFlush(20)
 }
 
-// testFlushLinger: FlushLinger sends what the sink keeps back, and does not wait for the answer.
+// testFlushLinger checks that FlushLinger sends the events that are held for batching, without waiting for their acknowledgement.
 func testFlushLinger(t *testing.T, _ Features, d Destination) {
 	s := open(t, d, config())
 	s.mustPublish(0, 10)
@@ -297,7 +297,7 @@ func testFlushLinger(t *testing.T, _ Features, d Destination) {
 	}
 }
 
-// testClose: Close gives up what is not acknowledged, and returns after the last done.
+// testClose checks that Close fails all unacknowledged events, and returns only after their done callbacks have run.
 func testClose(t *testing.T, _ Features, d Destination) {
 	const n = 20
 	s := open(t, d, config())
@@ -313,6 +313,6 @@ func testClose(t *testing.T, _ Features, d Destination) {
 			t.Errorf("event %d is confirmed although the destination has acknowledged nothing", i)
 		}
 	}
-	s.Close() // may be called again
+	s.Close() // a second Close must be harmless
 	s.mustHaveEnded(n)
 }

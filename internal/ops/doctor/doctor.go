@@ -16,50 +16,50 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// Status says how much the result of a check matters.
+// Status is the severity of a check's result.
 type Status string
 
-// The results of a check.
+// The statuses that a check can report.
 const (
 	OK      Status = "ok"
-	Note    Status = "note"    // nothing has to be done
+	Note    Status = "note"    // for information only; no action is needed
 	Warning Status = "warning" // walferry runs, but may stop or lose events later
 	Failure Status = "error"   // walferry does not start, or publishes nothing
 )
 
 // Check is the result of one check.
 type Check struct {
-	On     string `json:"on"` // the configuration, Kafka, or database and its name
+	On     string `json:"on"` // what was checked: "configuration", "Kafka", or "database <name>"
 	Name   string `json:"check"`
 	Status Status `json:"status"`
 	Found  string `json:"found"`
-	Why    string `json:"why,omitempty"` // it matters
+	Why    string `json:"why,omitempty"` // why the finding matters
 	Cure   []Step `json:"cure,omitempty"`
 }
 
-// Step is one step of a cure.
+// Step is one command or instruction that helps to fix a problem found by a check.
 type Step struct {
 	In   Place  `json:"in"`
 	Text string `json:"text"`
 }
 
-// Place says where to type a Step.
+// Place says where the operator carries out a step of a suggested fix: in psql, in a shell, or by hand.
 type Place string
 
-// The places.
+// The places where the operator carries out a step of a suggested fix.
 const (
-	Psql    Place = "psql"  // as an administrator, in the database that was checked
-	Shell   Place = "shell" // with walferry and Kafka's tools on the PATH
-	Nowhere Place = "do"    // a person does it, or reads it before the next step
+	Psql    Place = "psql"  // SQL to run as an administrator, in the database that was checked
+	Shell   Place = "shell" // a shell command that needs walferry and Kafka's tools on the PATH
+	Nowhere Place = "do"    // not a command: an instruction to follow, or a note to read before the next step
 )
 
 // Options say what to check.
 type Options struct {
 	Config    *config.Config
-	Databases []config.Database // of Config
-	// File is the path of Config if commands must name it.
+	Databases []config.Database // the databases to check, a subset of Config.Databases
+	// File is the path of the configuration file. If it is set, suggested walferry commands get it as --config.
 	File string
-	// TransactionAge is how long a transaction may be open before it is reported; 0 is an hour.
+	// TransactionAge is how long a Postgres transaction may be open before it is reported. Zero means one hour.
 	TransactionAge time.Duration
 }
 
@@ -92,7 +92,7 @@ func Run(ctx context.Context, o Options) []Check {
 	return checks
 }
 
-// complete adds the flags that a command of walferry needs here.
+// complete appends --config and --database to a suggested walferry command, where they are needed.
 func (o *Options) complete(command string, db config.Database) string {
 	if !strings.HasPrefix(command, "walferry ") {
 		return command
@@ -108,7 +108,7 @@ func (o *Options) complete(command string, db config.Database) string {
 
 var plain = regexp.MustCompile(`^[\w.,:/=@%+-]+$`)
 
-// quote makes a text one word for a shell.
+// quote quotes a string, if necessary, so that a shell reads it as one word.
 func quote(text string) string {
 	if plain.MatchString(text) {
 		return text
@@ -116,7 +116,7 @@ func quote(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// report collects the results for Kafka or for one database.
+// report collects the check results for the configuration, for Kafka, or for one database.
 type report struct {
 	on     string
 	checks []Check
@@ -130,12 +130,12 @@ func (r *report) add(status Status, name, found, why string, cure ...string) {
 	r.checks = append(r.checks, Check{r.on, name, status, found, why, steps(cure)})
 }
 
-// fail adds the error of a check that a running bridge makes too, with the hint that the bridge would give, or else with cure.
+// fail reports err as a failed check. The suggested fix is the hint that `walferry run` gives for err, or cure if there is no hint.
 func (r *report) fail(name, why string, err error, cure ...string) {
-	found := strings.Join(strings.Fields(err.Error()), " ") // those of pgx have several lines
+	found := strings.Join(strings.Fields(err.Error()), " ") // pgx errors span several lines
 	if explained, ok := errors.AsType[*bridge.Error](bridge.Explain("", err)); ok && explained.Hint != "" {
 		cure = []string{explained.Hint}
-		// A hint that begins with a command says what that does.
+		// If the hint begins with a command in backquotes, also suggest that command as a separate step.
 		if rest, ok := strings.CutPrefix(explained.Hint, "`"); ok {
 			command, _, _ := strings.Cut(rest, "`")
 			cure = append(cure, command)
@@ -144,7 +144,7 @@ func (r *report) fail(name, why string, err error, cure ...string) {
 	r.add(Failure, name, found, why, cure...)
 }
 
-// recure replaces the cure of the last check.
+// recure replaces the suggested fix of the most recently reported check.
 func (r *report) recure(lines ...string) { r.checks[len(r.checks)-1].Cure = steps(lines) }
 
 var (
@@ -152,7 +152,7 @@ var (
 	program   = regexp.MustCompile(`^(walferry|kafka-[a-z-]+\.sh) `)
 )
 
-// steps tells commands from sentences. Hints of a bridge may be either.
+// steps classifies each line of a suggested fix as SQL, a shell command or prose. An error's hint may be any of these.
 func steps(lines []string) (s []Step) {
 	for _, line := range lines {
 		place := Nowhere

@@ -23,18 +23,18 @@ type brokers struct {
 	Options
 	report
 	answered bool // at least one seed broker has answered
-	sealed   bool // we have no right to read the checkpoint topic
+	sealed   bool // the Kafka client lacks a required ACL on the checkpoint topic
 
 	kafka   config.Kafka
 	client  *kgo.Client
 	admin   *kadm.Client
 	live    []int32 // ids of the brokers that the cluster has now
-	version int16   // transaction.version
+	version int16   // the highest transaction.version feature level that a broker reported
 }
 
 const (
-	answerTimeout = 5 * time.Second  // of a broker
-	kafkaTimeout  = 30 * time.Second // of all checks of Kafka
+	answerTimeout = 5 * time.Second  // how long one broker may take to respond
+	kafkaTimeout  = 30 * time.Second // how long all Kafka checks together may take
 )
 
 func (b *brokers) run(ctx context.Context) {
@@ -60,7 +60,7 @@ func (b *brokers) run(ctx context.Context) {
 	}
 }
 
-// ask asks brokers for their versions, all at the same time, and returns the errors in their order.
+// ask queries the brokers concurrently and stores the highest transaction.version in b.version. It returns one error, or nil, per broker.
 func (b *brokers) ask(ctx context.Context, brokers []*kgo.Broker) []error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -81,7 +81,7 @@ func (b *brokers) ask(ctx context.Context, brokers []*kgo.Broker) []error {
 	return errs
 }
 
-// checkSeeds checks the configured addresses.
+// checkSeeds checks that each seed broker in kafka.brokers responds.
 func (b *brokers) checkSeeds(ctx context.Context) {
 	var failed []error
 	errs := b.ask(ctx, b.client.SeedBrokers())
@@ -93,7 +93,7 @@ func (b *brokers) checkSeeds(ctx context.Context) {
 	b.answered = len(failed) < len(errs)
 	for _, err := range failed {
 		b.fail("kafka.brokers", "walferry finds the cluster by these addresses", err, "start the broker, or correct kafka.brokers")
-		if b.answered { // one is enough
+		if b.answered { // only a warning, because one reachable seed broker is enough
 			b.checks[len(b.checks)-1].Status = Warning
 		}
 	}
@@ -102,7 +102,7 @@ func (b *brokers) checkSeeds(ctx context.Context) {
 	}
 }
 
-// checkBrokers checks the addresses that the brokers advertise.
+// checkBrokers checks that this host can reach every broker at its advertised address.
 func (b *brokers) checkBrokers(ctx context.Context) error {
 	found, err := b.admin.BrokerMetadata(ctx)
 	if err != nil {
@@ -130,7 +130,7 @@ func (b *brokers) checkBrokers(ctx context.Context) error {
 	return nil
 }
 
-// checkFeatures checks what exactly-once needs of the brokers.
+// checkFeatures warns if exactly-once delivery is configured and the brokers' transaction.version is too low for it to be safe.
 func (b *brokers) checkFeatures(context.Context) error {
 	if b.Config.ExactlyOnce() && b.version < kafkastore.SafeTransactionVersion {
 		b.add(Warning, "transaction.version", fmt.Sprintf("is %d", b.version), kafkastore.UnsafeTransactions,
@@ -159,12 +159,12 @@ func (b *brokers) checkQuotas(ctx context.Context) error {
 	return nil
 }
 
-// tool returns a command of Kafka's tools for this cluster.
+// tool returns the command line that runs a Kafka script, such as kafka-configs.sh, against this cluster.
 func (b *brokers) tool(script, format string, args ...any) string {
 	return script + " " + b.bootstrap() + " " + fmt.Sprintf(format, args...)
 }
 
-// complete fills in what the command of another package leaves open.
+// complete fills in the <broker> placeholder of a suggested Kafka command, and removes its "--partitions <n>" placeholder.
 func (b *brokers) complete(command string) string {
 	if !strings.Contains(command, "<broker>") {
 		return command
@@ -172,7 +172,7 @@ func (b *brokers) complete(command string) string {
 	return strings.NewReplacer("--bootstrap-server <broker>", b.bootstrap(), " --partitions <n>", "").Replace(command)
 }
 
-// bootstrap returns the flags by which Kafka's tools reach the cluster.
+// bootstrap returns the flags that Kafka's command-line tools need to connect to this cluster.
 func (b *brokers) bootstrap() string {
 	options := "--bootstrap-server " + b.kafka.Brokers[0]
 	if b.kafka.TLS.Enabled || b.kafka.SASL.Mechanism != "" {

@@ -28,26 +28,26 @@ type postgres struct {
 	cfg         *pgx.ConnConfig
 	server      replication.Server
 	settings    settings
-	publication *replication.Publication // nil if it does not exist
-	timelines   replication.Timelines    // nil without a replication connection
+	publication *replication.Publication // nil if the publication does not exist
+	timelines   replication.Timelines    // the timeline history; nil if no replication connection could be opened
 	grant       []string                 // SQL that lets walferry's role read the outbox tables
 }
 
-// settings are of the server and of walferry's role.
+// settings holds the Postgres settings that the checks need, for the server and for walferry's role.
 type settings struct {
 	role                 string
-	connections          int // CONNECTION LIMIT of the role, -1: none
-	freeSlots, freeSends int // replication slots and walsenders
+	connections          int // the role's CONNECTION LIMIT; -1 means unlimited
+	freeSlots, freeSends int // the numbers of unused replication slots and walsenders
 	slots, sends         int // max_replication_slots and max_wal_senders
 	synchronous          string
-	standbys             string // application names that are connected, as a list for synchronous_standby_names
+	standbys             string // application names of the connected physical standbys, formatted for synchronous_standby_names
 	maxWAL               int64  // max_wal_size in bytes
 	encoding             string
 }
 
 const (
 	reload          = "SELECT pg_reload_conf();"
-	postgresTimeout = 30 * time.Second // of all checks of a database
+	postgresTimeout = 30 * time.Second // how long all checks of one database together may take
 )
 
 func (p *postgres) run(ctx context.Context) {
@@ -64,9 +64,9 @@ func (p *postgres) run(ctx context.Context) {
 		}
 		return
 	}
-	defer func() { _ = p.conn.Close(context.WithoutCancel(ctx)) }() // it only read
+	defer func() { _ = p.conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
 	server, problems, err := replication.InspectServer(ctx, p.conn)
-	if err == nil && !errors.Is(errors.Join(problems...), replication.ErrInRecovery) { // a standby cannot answer the rest
+	if err == nil && !errors.Is(errors.Join(problems...), replication.ErrInRecovery) { // the remaining checks cannot run on a standby
 		err = p.readSettings(ctx)
 	}
 	if err != nil {
@@ -93,7 +93,7 @@ func (p *postgres) run(ctx context.Context) {
 // rejected finds the client's address in "no pg_hba.conf entry for host …", in any language.
 var rejected = regexp.MustCompile(`"([0-9a-fA-F.:]+)"`)
 
-// missingHBA returns the line that pg_hba.conf lacks, "" if another reason prevents the connection.
+// missingHBA returns the pg_hba.conf line that would allow the rejected connection. If err has another cause, it returns "".
 func missingHBA(err error, cfg *pgx.ConnConfig) string {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok || refused.Code != "28000" || refused.Routine != "ClientAuthentication" {
@@ -126,7 +126,7 @@ func (p *postgres) readSettings(ctx context.Context) error {
 	return nil
 }
 
-// checkServer judges what was read already.
+// checkServer checks the Postgres version, the encoding and the role's connection limit. good is true if no server problem was found earlier.
 func (p *postgres) checkServer(good bool) {
 	s := &p.settings
 	version := fmt.Sprintf("Postgres %d.%d", p.server.Version/10000, p.server.Version%10000)
@@ -144,7 +144,7 @@ func (p *postgres) checkServer(good bool) {
 		p.add(Note, "encoding", "the database is in "+s.encoding,
 			"if an event has a character without a form in UTF-8, walferry stops before its transaction")
 	}
-	// Each instance has two connections for a database, and commands need more.
+	// Each walferry instance opens two connections per database, and commands such as `walferry status` need more.
 	if need := 4 * len(p.Config.Databases); s.connections >= 0 && s.connections < need {
 		p.add(Warning, "connection limit", fmt.Sprintf("role %s may have %d connections", s.role, s.connections),
 			"a second instance and commands such as `walferry status` may get no connection", fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT -1;", replication.QuoteIdentifier(s.role)))
@@ -159,7 +159,7 @@ func (p *postgres) checkReplication(ctx context.Context) (err error) {
 		p.add(Failure, "free slots", fmt.Sprintf("all %d replication slots are in use", p.settings.slots), "walferry needs one to read events",
 			fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d; -- then restart Postgres", p.settings.slots+5))
 	}
-	active := err == nil && slot.Active // so walferry has its walsender
+	active := err == nil && slot.Active // if the slot is active, walferry already has a walsender
 	if p.settings.freeSends < 1 && !active {
 		p.add(Failure, name, fmt.Sprintf("all %d walsenders are in use", p.settings.sends), "walferry needs one to read events",
 			fmt.Sprintf("ALTER SYSTEM SET max_wal_senders = %d; -- on standbys first; then restart Postgres", p.settings.sends+5))
@@ -181,7 +181,7 @@ func (p *postgres) checkReplication(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkStandbys checks the settings by which commits wait for walferry, or walferry for standbys.
+// checkStandbys checks whether synchronous_standby_names makes commits wait for walferry, and whether synchronized_standby_slots stalls walferry.
 func (p *postgres) checkStandbys(ctx context.Context) error {
 	names := p.settings.synchronous
 	application := cmp.Or(p.cfg.RuntimeParams["application_name"], "walferry/"+p.wiring.Database.Slot)
@@ -192,7 +192,7 @@ func (p *postgres) checkStandbys(ctx context.Context) error {
 		if !strings.Contains(names, "*") {
 			break
 		}
-		others := "" // no standby is connected, so nothing else would confirm a COMMIT
+		others := "" // if no standby is connected, suggest an empty list: nothing else would confirm a COMMIT
 		if p.settings.standbys != "" {
 			others = strings.Replace(names, "*", p.settings.standbys, 1)
 		}
@@ -214,13 +214,13 @@ func (p *postgres) checkStandbys(ctx context.Context) error {
 	return nil
 }
 
-// checkTransactions reports transactions that are open for long.
+// checkTransactions reports open or prepared Postgres transactions that are older than Options.TransactionAge.
 func (p *postgres) checkTransactions(ctx context.Context) error {
 	limit := cmp.Or(p.TransactionAge, time.Hour)
 	rows, _ := p.conn.Query(ctx, `select pid::text, '', datname::text, extract(epoch from now() - xact_start)::bigint from pg_catalog.pg_stat_activity
 		where backend_xid is not null and pid <> pg_backend_pid() and xact_start < now() - $1::bigint * interval '1 microsecond'
 		union all select '', gid, database, extract(epoch from now() - prepared)::bigint from pg_catalog.pg_prepared_xacts
-		where prepared < now() - $1::bigint * interval '1 microsecond' order by 4 desc`, limit.Microseconds()) // rows have the error
+		where prepared < now() - $1::bigint * interval '1 microsecond' order by 4 desc`, limit.Microseconds()) // ForEachRow returns the query's error
 	var pid, gid, database string
 	var seconds int64
 	const why = "Postgres keeps all WAL since it began, and `walferry init` waits for its end"

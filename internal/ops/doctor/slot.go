@@ -38,7 +38,7 @@ func (p *postgres) checkPublication(ctx context.Context) error {
 	return nil
 }
 
-// checkTables reports rights and subscriptions of the outbox tables.
+// checkTables reports outbox tables that walferry's role has no privilege to read, and those that a subscription writes to.
 func (p *postgres) checkTables(ctx context.Context) error {
 	var schemas, names []string
 	_, tables := p.wiring.Tables()
@@ -71,7 +71,7 @@ func (p *postgres) checkTables(ctx context.Context) error {
 	return nil
 }
 
-// checkKafkaTransactions checks whether the database's checkpoints can be written: they are, in transactions.
+// checkKafkaTransactions checks that Kafka transactions work, because walferry writes its checkpoints in them.
 func (p *postgres) checkKafkaTransactions(ctx context.Context) error {
 	if !p.brokers.answered || p.wiring.Checkpoint.Topic == "" {
 		return nil
@@ -86,8 +86,8 @@ func (p *postgres) checkKafkaTransactions(ctx context.Context) error {
 	return nil
 }
 
-// checkSlot checks the slot and its checkpoint. It reads the slot before the checkpoint, because a running bridge moves both: the slot is never
-// ahead of a checkpoint that is read later.
+// checkSlot checks the replication slot and its checkpoint in Kafka. A running bridge advances both, so the slot is read first: a slot is
+// never ahead of a checkpoint that is read later.
 func (p *postgres) checkSlot(ctx context.Context) error {
 	name := p.wiring.Database.Slot
 	const why = "Postgres keeps the events in WAL for the slot until Kafka has them"
@@ -130,14 +130,15 @@ func (p *postgres) checkSlot(ctx context.Context) error {
 	return nil
 }
 
-// failToRecover is fail for errors that `walferry recover` may cure. It reads the outbox tables.
+// failToRecover reports a failed check that `walferry recover` may fix. That command reads the outbox tables, so the suggested fix begins
+// with any missing GRANT statements.
 func (p *postgres) failToRecover(name, why string, err error) {
 	p.fail(name, why, err)
 	last := &p.checks[len(p.checks)-1]
 	last.Cure = append(steps(p.grant), last.Cure...)
 }
 
-// judgeSlot reports what may make a slot that is fine unusable later.
+// judgeSlot reports how much WAL a healthy slot retains, and the Postgres settings that could invalidate the slot later.
 func (p *postgres) judgeSlot(slot *replication.Slot) {
 	lag := slot.RestartLag()
 	keeps := fmt.Sprintf("slot %s keeps %s of WAL", slot.Name, humanize.IBytes(uint64(lag)))
@@ -165,7 +166,7 @@ func (p *postgres) judgeSlot(slot *replication.Slot) {
 	}
 }
 
-// checkCheckpoint compares the checkpoint with the server, as a bridge does when it starts. c is nil if there is none.
+// checkCheckpoint checks that checkpoint c matches the slot and the Postgres server, as a bridge does at startup. c is nil if no checkpoint exists.
 func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, c *checkpoint.Checkpoint) error {
 	const name, why = "checkpoint", "it says up to where Kafka has the events"
 	if c == nil {
@@ -181,9 +182,9 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 		return nil
 	}
 	if p.timelines == nil || p.publication == nil {
-		return nil // reported already
+		return nil // an earlier check has reported on the replication connection or the publication
 	}
-	now, err := replication.ReadSlot(ctx, p.conn, slot.Name) // for the end of WAL
+	now, err := replication.ReadSlot(ctx, p.conn, slot.Name) // read the slot again to get the current end of WAL
 	if err != nil {
 		return err
 	}
@@ -213,7 +214,7 @@ func (p *postgres) checkRetention(ctx context.Context) error {
 		p.add(Warning, "retention slot", fmt.Sprintf("slot %s does not exist, or is lost", name), "`walferry replay` needs the WAL that it keeps", "walferry init")
 	case wanted && err != nil:
 		return err
-	case err != nil || !wanted && slot.Active: // there is none, or something else uses it
+	case err != nil || !wanted && slot.Active: // there is no usable retention slot, or another process is using it
 	case !wanted:
 		p.add(Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))), "nobody reads the slot, and its WAL fills the disk",
 			fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))

@@ -22,12 +22,12 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// use says what walferry needs a topic for.
+// use describes a topic's purpose (events, checkpoints or dead letters) and what walferry requires of that topic.
 type use struct {
-	name    string // of the check
+	name    string // the name of the check in the report, such as "event topic"
 	why     string
-	missing Status         // if the topic does not exist and walferry may not create it
-	topic   kafka.NewTopic // as walferry would create it
+	missing Status         // the severity to report if the topic is missing and cannot be created, or if an ACL is missing
+	topic   kafka.NewTopic // the name and settings that walferry would create the topic with
 	rights  []kmsg.ACLOperation
 }
 
@@ -53,7 +53,7 @@ func (b *brokers) events(name string) use {
 	}
 }
 
-// checkTopics checks the topics that walferry uses: those that the configuration names, and those that exist and match a pattern for events.
+// checkTopics checks the topics that the configuration names, and the existing topics that match a name pattern for event topics.
 func (b *brokers) checkTopics(ctx context.Context) error {
 	uses := map[string]use{b.kafka.DeadLetterTopic: deadLetters(b.kafka.DeadLetterTopic)}
 	if name := b.Config.Checkpoint.Topic; name != "" {
@@ -77,7 +77,7 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	configs, _ := b.admin.DescribeTopicConfigs(ctx, names...) // empty without the right to read them
+	configs, _ := b.admin.DescribeTopicConfigs(ctx, names...) // empty if the client lacks the DESCRIBE_CONFIGS ACL
 	exist, fine, closed := len(names), 0, ""
 	for _, name := range names {
 		problems := len(b.checks)
@@ -116,14 +116,14 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 
 const placeholder = "{aggregatetype}"
 
-// addSource adds the topics of one outbox table.
+// addSource adds the event topics of one outbox table to uses, the set of topics to check. all holds the cluster's existing topics.
 func (b *brokers) addSource(ctx context.Context, uses map[string]use, source route.Source, all map[string]kmsg.MetadataResponseTopic) {
 	if !strings.Contains(source.Topic, placeholder) {
 		uses[source.Topic] = b.events(source.Topic)
 		return
 	}
 	found := false
-	if source.Topic != placeholder { // which would match the topics of others
+	if source.Topic != placeholder { // the bare pattern {aggregatetype} would also match other applications' topics
 		router := route.New(route.Config{Sources: []route.Source{source}})
 		for name := range all {
 			if _, known := uses[name]; !known && router.MayPublish(name) {
@@ -136,7 +136,7 @@ func (b *brokers) addSource(ctx context.Context, uses map[string]use, source rou
 	}
 }
 
-// checkNewTopic asks the brokers whether they would create the topic of a new aggregate type. found says whether there are topics of others.
+// checkNewTopic asks the brokers whether they would create the topic for a new aggregate type. found is true if existing topics match pattern.
 func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool) {
 	const name, why = "new event topic", "an event of a new aggregate type stops walferry until its topic exists"
 	err := b.wouldCreate(ctx, b.events(strings.ReplaceAll(pattern, placeholder, "doctor")).topic)
@@ -148,7 +148,7 @@ func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool)
 	default:
 		b.add(Failure, name, "the client has no right to create "+pattern, why, "grant the client CREATE, WRITE and DESCRIBE on these topics")
 	}
-	if found { // perhaps a person creates them all
+	if found { // other event topics exist, so an operator may be creating them all by hand
 		b.checks[len(b.checks)-1].Status = Note
 	}
 }
@@ -165,7 +165,7 @@ func isDenied(err error) bool {
 	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed)
 }
 
-// describe returns topics by their names, all for nil.
+// describe returns the metadata of the named topics, keyed by name. If names is nil, it describes all topics.
 func (b *brokers) describe(ctx context.Context, names []string) (map[string]kmsg.MetadataResponseTopic, error) {
 	request := kmsg.NewPtrMetadataRequest()
 	request.IncludeTopicAuthorizedOperations = true
@@ -198,7 +198,7 @@ func (b *brokers) missing(ctx context.Context, u use) {
 	}
 }
 
-// checkRights compares the operations that the brokers allow us with what we need. Old brokers do not say.
+// checkRights reports the ACL operations that walferry needs on a topic but that the bit set allowed lacks. Old brokers do not send that set.
 func (b *brokers) checkRights(u use, allowed int32) {
 	if allowed == math.MinInt32 {
 		return
@@ -209,7 +209,7 @@ func (b *brokers) checkRights(u use, allowed int32) {
 	}
 }
 
-// grant reports missing rights on a topic.
+// grant reports that the Kafka client lacks ACLs on a topic, and suggests granting them.
 func (b *brokers) grant(u use, rights []kmsg.ACLOperation) {
 	b.sealed = b.sealed || u.topic.Name == b.Config.Checkpoint.Topic
 	var names []string
@@ -220,13 +220,13 @@ func (b *brokers) grant(u use, rights []kmsg.ACLOperation) {
 	b.add(u.missing, u.name, fmt.Sprintf("the client has no right to %s on %s", missing, u.topic.Name), u.why, "grant the client "+missing+" on "+u.topic.Name)
 }
 
-// checkReplicas reports partitions that take no events now, and topics that may lose them when one broker fails.
+// checkReplicas reports partitions that currently reject writes, and topics that may lose events if one broker fails.
 func (b *brokers) checkReplicas(u use, partitions []kmsg.MetadataResponseTopicPartition, config map[string]string) {
 	configured, _ := strconv.Atoi(config["min.insync.replicas"])
 	replicas := math.MaxInt
 	for _, p := range partitions {
 		replicas = min(replicas, len(p.Replicas))
-		needed := max(min(configured, len(p.Replicas)), 1) // as the brokers judge it
+		needed := max(min(configured, len(p.Replicas)), 1) // brokers cap min.insync.replicas at the number of replicas
 		if p.Leader >= 0 && len(p.ISR) >= needed {
 			continue
 		}
@@ -238,7 +238,7 @@ func (b *brokers) checkReplicas(u use, partitions []kmsg.MetadataResponseTopicPa
 			"the brokers reject events until then, and walferry waits", step)
 	}
 	if len(b.live) < 3 {
-		return // it cannot be better
+		return // with fewer than three brokers, there is no safer replication to recommend
 	}
 	for _, weakness := range kafka.Weaknesses(replicas, config) {
 		const why = "if one broker fails, events may be lost that were acknowledged"
@@ -250,10 +250,10 @@ func (b *brokers) checkReplicas(u use, partitions []kmsg.MetadataResponseTopicPa
 	}
 }
 
-// leastRetention is how long consumers may be away, at least, before a topic is reported.
+// leastRetention is the shortest retention.ms that an event topic may have without a warning. It lets consumers be down for a day.
 const leastRetention = 24 * time.Hour
 
-// checkConfig reports settings by which records expire, or are rejected.
+// checkConfig reports topic settings that make Kafka delete records too early or reject large ones.
 func (b *brokers) checkConfig(u use, config map[string]string) {
 	policy := config["cleanup.policy"]
 	retention, _ := strconv.ParseInt(config["retention.ms"], 10, 64)
@@ -269,7 +269,7 @@ func (b *brokers) checkConfig(u use, config map[string]string) {
 		}
 	default:
 		if strings.Contains(policy, "compact") {
-			// Without retention.ms=-1, Kafka would delete what it has kept for long.
+			// Also suggest retention.ms=-1: otherwise switching to cleanup.policy=delete would delete the topic's old records.
 			b.setConfig(Note, u, config, "cleanup.policy", "delete,retention.ms=-1", "Kafka keeps only the last event of each key: a consumer that is late misses the others")
 		}
 		if retention >= 0 && retention < leastRetention.Milliseconds() && strings.Contains(policy, "delete") {
@@ -281,7 +281,7 @@ func (b *brokers) checkConfig(u use, config map[string]string) {
 	}
 }
 
-// setConfig reports a setting of a topic, and the command that corrects it.
+// setConfig reports an unsuitable topic setting, with the kafka-configs.sh command that corrects it. It changes nothing itself.
 func (b *brokers) setConfig(status Status, u use, config map[string]string, key, want, why string) {
 	b.add(status, u.name, fmt.Sprintf("%s has %s=%s", u.topic.Name, key, config[key]), why,
 		b.tool("kafka-configs.sh", "--alter --entity-type topics --entity-name %s --add-config %s=%s", u.topic.Name, key, want))

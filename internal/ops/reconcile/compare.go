@@ -6,15 +6,15 @@ import (
 	"github.com/walferry/walferry/internal/spill"
 )
 
-// Kind is a kind of defect.
+// Kind classifies a defect, which is a mismatch between an outbox table and its Kafka topic.
 type Kind uint8
 
-// The kinds.
+// The kinds of mismatch between outbox rows and Kafka records.
 const (
-	Missing    Kind = iota + 1 // a row without a record that the topic must still have
-	Duplicated                 // a further record of a row
-	Different                  // a record that differs from its row
-	OutOfOrder                 // a first copy after a later event of its key
+	Missing    Kind = iota + 1 // an outbox row has no Kafka record, and retention or compaction cannot explain that
+	Duplicated                 // a second or later Kafka record for the same outbox row
+	Different                  // a Kafka record whose content differs from its outbox row
+	OutOfOrder                 // an event's first Kafka record comes after a later event with the same key
 )
 
 // String returns the kind's name in reports.
@@ -22,27 +22,27 @@ func (k Kind) String() string {
 	return [...]string{Missing: "missing", Duplicated: "duplicated", Different: "different", OutOfOrder: "out_of_order"}[k]
 }
 
-// comparison compares rows with records. First all rows and records are added, in any order; then finish finds the defects. It uses a
-// limited amount of memory, and temporary files in dir. It knows neither Postgres nor Kafka.
+// comparison compares outbox rows with Kafka records. The caller adds all rows and records, in any order, and then calls finish to find
+// the mismatches. It uses bounded memory and spills to temporary files in dir. It accesses neither Postgres nor Kafka.
 //
-// A row and a record belong to the same event if their topic and id are the same, because consumers know events by their id. Records
+// A row and a record belong to the same event if they have the same topic and id, because consumers identify events by id. Records
 // without a row are only counted.
 type comparison struct {
 	dir      string
 	sources  []source
 	topics   []*topic
-	entries  *spill.Sorter // rows and records, by event
-	suspects *spill.Sorter // by key
-	defects  *spill.Sorter // by the location of their rows
+	entries  *spill.Sorter // outbox rows and Kafka records, sorted by the hash of topic and event id
+	suspects *spill.Sorter // events that may be missing or out of order, sorted by topic, partition and key
+	defects  *spill.Sorter // the mismatches found, sorted by the tableoid and ctid of their rows
 	buffer   []byte
 
-	newestMissing uint64 // the highest transaction ID of a missing row
+	newestMissing uint64 // the highest transaction ID among the rows that are missing from Kafka
 }
 
-// source is what is known of a table.
+// source says how reliably the order and age of an outbox table's rows can be determined.
 type source struct {
-	slack   uint64 // smaller differences of ranks say nothing about the order; 0: ranks are not commit times
-	undated bool   // the transaction IDs of its rows do not say when they were written
+	slack   uint64 // commit times within this many microseconds do not prove an order; 0 if rows are not ordered by commit time
+	undated bool   // xmin does not tell when the table's rows were inserted, because of updates or wraparound
 }
 
 func newComparison(dir string, memory int) *comparison {
@@ -59,13 +59,13 @@ func (c *comparison) Close() error {
 	return errors.Join(c.entries.Close(), c.suspects.Close(), c.defects.Close())
 }
 
-// row adds a row. Its topic must be in topics.
+// row adds an outbox row to the comparison. The row's topic must already be in c.topics.
 func (c *comparison) row(r *row) error {
 	c.topics[r.topic].counts.Rows++
 	return c.add(c.entries, entryWidth, r.fields())
 }
 
-// record adds a record.
+// record adds a Kafka record to the comparison.
 func (c *comparison) record(r *record) error {
 	c.topics[r.topic].counts.Records++
 	return c.add(c.entries, entryWidth, r.fields())
@@ -76,8 +76,8 @@ func (c *comparison) add(to *spill.Sorter, width int, fields []any) error {
 	return to.Add(c.buffer)
 }
 
-// finish finds the defects. history has earlier snapshots, the oldest first. step is called for each entry, and may return an error to
-// stop.
+// finish finds the mismatches among the outbox rows and Kafka records that were added. history holds past Postgres snapshots, oldest
+// first. The step callback is called for each item processed, and can abort the comparison by returning an error.
 func (c *comparison) finish(history []snapshot, step func() error) error {
 	for _, t := range c.topics {
 		t.fullCountXID = never
@@ -105,7 +105,7 @@ func (c *comparison) total() (sum Counts) {
 	return sum
 }
 
-// each visits the entries of a Sorter in order, and closes it.
+// each calls step and then visit for every entry of s, in sorted order. If all calls succeed, it closes s.
 func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 	for b, err := range s.Sorted() {
 		if err == nil {
@@ -121,7 +121,7 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 	return s.Close()
 }
 
-// pair compares the rows and records of each event.
+// pair groups the outbox rows and Kafka records by topic and event id, and compares them within each group.
 func (c *comparison) pair(step func() error) error {
 	e := &group{comparison: c}
 	err := each(c.entries, step, func(b []byte) error {
@@ -147,23 +147,23 @@ func (c *comparison) pair(step func() error) error {
 	return e.end()
 }
 
-// group has the rows and records of one topic and id.
+// group collects the outbox rows and Kafka records that share a topic and event id.
 type group struct {
 	*comparison
 	id        identity
-	rows      []twin // normally one
-	differing int    // records that differ from every row
-	hasFirst  bool   // first is set
-	first     record // except those of a replay
-	places    int    // partitions with a copy
+	rows      []twin // the outbox rows with this event id; normally exactly one
+	differing int    // the number of Kafka records whose content matches no row with their event id
+	hasFirst  bool   // whether the field first holds a Kafka record
+	first     record // the event's first Kafka record, ignoring those written by `walferry replay`
+	places    int    // the number of partitions that hold the event, ignoring replays and repairs
 	copy      suspect
 }
 
-// twin is one of several rows with the same topic and id. There is normally one.
+// twin is an outbox row being matched with Kafka records. There is normally one per topic and event id, but ids may be reused.
 type twin struct {
 	row
-	taken    bool // it has a record
-	replayed bool // it has a record of a replay
+	taken    bool // the row matches a Kafka record that is not from a replay
+	replayed bool // the row matches a Kafka record written by `walferry replay`
 }
 
 // maxTwins is how many rows with the same topic and id are compared. Ids should be unique, and further rows are counted as unknown.
@@ -211,7 +211,8 @@ func (e *group) record(k *record) error {
 	return nil
 }
 
-// match returns the row that a record was made from, if possible one without a record. If there is none, it returns any row and false.
+// match returns the outbox row with the same content as Kafka record k, preferring a row that is still unmatched. If no content matches,
+// it returns another row with k's event id, and false.
 func (e *group) match(k *record) (t *twin, same bool) {
 	for i := range e.rows {
 		if r := &e.rows[i]; r.content == k.content && (t == nil || t.taken && !r.taken) {
@@ -229,9 +230,9 @@ func (e *group) match(k *record) (t *twin, same bool) {
 	return t, false
 }
 
-// noteHeld records that a partition has the record of a row, see publishedAfter. Records that were deleted while the partition was read
-// do not count, because later ones may have been deleted unread. Nor do records of a replay or a repair, because they are not in the
-// order of commits.
+// noteHeld tracks each partition's oldest Kafka record that matches an outbox row. That record proves that later ones have not expired.
+// Records deleted while the partition was being read are ignored, because later ones may have been deleted unread. Replayed and repaired
+// records are ignored too, because they are not in commit order.
 func (e *group) noteHeld(t *twin, k *record) {
 	tp := e.topics[k.topic]
 	p := &tp.partitions[k.partition]
@@ -246,7 +247,7 @@ func (e *group) noteHeld(t *twin, k *record) {
 	}
 }
 
-// noteFirstCopy records where the first copy is.
+// noteFirstCopy remembers the event's first Kafka record in a partition, for the ordering check. It ignores replayed and repaired records.
 func (e *group) noteFirstCopy(t *twin, k *record) {
 	if k.replayed || k.repaired || e.places > 0 && e.copy.row.partition == k.partition {
 		return
@@ -264,9 +265,9 @@ func (e *group) report(kind Kind, t *twin, k *record) error {
 	return e.defect(&f, &t.row)
 }
 
-// end adds the group's suspects: rows without a record, and the first copy, whose order is to be checked. If there are records that match
-// no row, so many rows are different, not missing. The first copy is unknown if rows share an id, or if the event was repeated after
-// partitions were added.
+// end finishes one event id. It queues rows without a Kafka record for the expiry check, and the event's first record for the ordering
+// check. Each record that matches no row accounts for one unmatched row, which then counts as different instead of missing. The order
+// cannot be checked if rows share an id, or if the event was redelivered to another partition after partitions were added.
 func (e *group) end() error {
 	switch {
 	case e.places == 1 && len(e.rows) == 1:
@@ -300,7 +301,7 @@ func (c *comparison) defect(f *defect, r *row) error {
 	return c.add(c.defects, defectWidth, f.fields())
 }
 
-// defectIndex returns an index of the defects by the location of their row. It may be called once, after finish.
+// defectIndex returns the mismatches found, indexed by the tableoid and ctid of their rows. It may be called once, after finish.
 func (c *comparison) defectIndex() (*spill.Index, error) {
 	x, err := spill.NewIndex(c.dir, defectWidth, locationWidth)
 	if err != nil {
@@ -312,7 +313,7 @@ func (c *comparison) defectIndex() (*spill.Index, error) {
 	return x, nil
 }
 
-// judgeSuspects finds the suspects that are missing or out of order.
+// judgeSuspects decides which rows without a Kafka record are certainly missing rather than expired, and which events are out of order.
 func (c *comparison) judgeSuspects(step func() error) error {
 	var l keyOrder
 	return each(c.suspects, step, func(b []byte) error {
@@ -320,9 +321,9 @@ func (c *comparison) judgeSuspects(step func() error) error {
 		unpack(b, s.fields())
 		t, source, xid := c.topics[s.row.topic], c.sources[s.row.source], s.row.xid
 		if source.undated {
-			xid = 0 // older than everything
+			xid = 0 // the row's age is unknown, so treat it as older than every other row
 			if source.slack > 0 {
-				s.row.rank = 0 // the commit time belongs to the same transaction ID
+				s.row.rank = 0 // the commit time is looked up by the row's xmin, so it is equally unreliable
 			}
 		}
 		certain := t.mustHold(s.row.partition, xid)
@@ -336,7 +337,7 @@ func (c *comparison) judgeSuspects(step func() error) error {
 		}
 		before, known := l.check(&s, source.slack)
 		switch {
-		case !known, before >= 0 && !certain: // an earlier copy may have expired
+		case !known, before >= 0 && !certain: // order unknown: nothing to order by, or an earlier record of this event may have expired
 			t.counts.OrderUnknown++
 		case before >= 0:
 			return c.defect(&defect{

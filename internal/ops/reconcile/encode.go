@@ -8,22 +8,22 @@ import (
 // identity is a hash of an event's topic and id. Two events have the same one with a probability of 2^-128.
 type identity [16]byte
 
-// row is what the comparison keeps of a row.
+// row is the fixed-size summary of an outbox row that is compared with Kafka records.
 type row struct {
 	id        identity
-	topic     uint32 // number of its topic
-	partition int32  // that its key belongs to now, or anyPartition
-	relation  uint32 // OID of the table or partition that holds it
-	tuple     uint64 // its ctid there
-	content   uint64 // hash of the record's key, value and type
-	key       uint64 // hash of the key
-	xid       uint64 // of the transaction that wrote it, with its epoch
-	rank      uint64 // see keyOrder; 0: none
-	source    uint16 // number of its table
-	dead      bool   // it is a dead letter
+	topic     uint32 // index of the row's topic in comparison.topics
+	partition int32  // the Kafka partition that the row's key currently maps to; anyPartition if the row has no key
+	relation  uint32 // OID of the table or table partition that holds the row
+	tuple     uint64 // the row's ctid, packed into one number
+	content   uint64 // hash of the key, value and column headers that the row's Kafka record should have
+	key       uint64 // hash of the row's Kafka key
+	xid       uint64 // ID (with epoch) of the transaction that wrote the row
+	rank      uint64 // the row's expected order: its ordinal by the order column, or its commit time; 0 if unknown
+	source    uint16 // index of the row's outbox table in comparison.sources
+	dead      bool   // the row's event is in the dead-letter topic
 }
 
-// record is what the comparison keeps of a Kafka record.
+// record is the fixed-size summary of a Kafka record that is compared with outbox rows.
 type record struct {
 	id         identity
 	topic      uint32
@@ -32,13 +32,13 @@ type record struct {
 	content    uint64
 	key        uint64
 	at         position
-	positioned bool // at is known
+	positioned bool // the Kafka record has a header with its WAL position, stored in the field at
 	replayed   bool // published by `walferry replay`
-	repaired   bool // made from a row, not from the WAL: out of order, and without a position
-	fullCount  bool // published with the present number of partitions: with fewer, the key would belong to another one
+	repaired   bool // published from a table instead of the WAL, so it is not in commit order and has no WAL position
+	fullCount  bool // published with the topic's current partition count: with fewer partitions, its key would map to another one
 }
 
-// position is an event.Position of fixed size.
+// position is an event's place in the WAL: an event.Position in a fixed-size form, for sorting on disk.
 type position struct {
 	system   uint64 // hash of the system identifier
 	timeline uint32
@@ -46,45 +46,45 @@ type position struct {
 	index    uint64
 }
 
-// suspect is a row without a record, or the first copy of an event, whose order is to be checked.
+// suspect is an event that needs a second check: an outbox row without a Kafka record, or an event's first record, which may be out of order.
 type suspect struct {
 	row        row
 	missing    bool
-	offset     int64 // of the first copy
+	offset     int64 // the offset of the event's first Kafka record
 	at         position
-	positioned bool // at is known
+	positioned bool // the field at holds the event's WAL position
 }
 
-// defect is a defect of the row at a location.
+// defect is a mismatch between Kafka and one outbox row. relation and tuple are the row's tableoid and ctid.
 type defect struct {
 	relation  uint32
 	tuple     uint64
 	kind      Kind
 	topic     uint32
 	partition int32
-	offset    int64 // -1: there is no record
-	// The other record. For a duplicate this is the first copy, for a record out of order the later event that precedes it.
+	offset    int64 // the offset of the Kafka record; -1 if the record is missing
+	// The location of a related Kafka record: the original of a duplicate, or the later event that precedes an out-of-order record.
 	otherPartition int32
 	otherOffset    int64
 }
 
-// The sizes of the sorted entries, in bytes.
+// The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
 	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 4
 	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 1
 	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8
 
-	locationWidth = 4 + 8 // of relation and tuple
+	locationWidth = 4 + 8 // the size of a row's tableoid and ctid
 	positionWidth = 8 + 4 + 8 + 8
 )
 
-// The first fields of an entry after its identity: of one event, rows come before records.
+// These tags follow the event's hash in an encoded entry, so that an event's outbox rows sort before its Kafka records.
 const (
 	rowSide = uint8(iota)
 	recordSide
 )
 
-// Entries are sorted by their fields, in this order.
+// Each fields method lists a struct's fields in the order in which they are encoded, and therefore sorted.
 
 func (r *row) fields() []any {
 	return []any{r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, &r.dead}
@@ -108,7 +108,7 @@ func (f *defect) fields() []any {
 	return []any{&f.relation, &f.tuple, (*uint8)(&f.kind), &f.topic, &f.partition, &f.offset, &f.otherPartition, &f.otherOffset}
 }
 
-// pack writes fields to b, big-endian, so that entries are in the order of their fields. It adds zeros up to width.
+// pack encodes fields into b and pads the result with zeros to width. It uses big-endian order, so that sorting the bytes sorts by the fields.
 func pack(b []byte, width int, fields []any) []byte {
 	b = b[:0]
 	for _, f := range fields {
@@ -139,7 +139,7 @@ func pack(b []byte, width int, fields []any) []byte {
 	return append(b, make([]byte, width-len(b))...)
 }
 
-// unpack sets fields to what pack has written.
+// unpack decodes b, which pack has encoded, into fields.
 func unpack(b []byte, fields []any) {
 	for _, f := range fields {
 		switch f := f.(type) {
@@ -165,7 +165,7 @@ func unpack(b []byte, fields []any) {
 	}
 }
 
-// location returns the key of a row's defects. No other row of the snapshot has it.
+// location encodes a row's tableoid and ctid as the key for looking up its mismatches. The key is unique within a snapshot.
 func location(relation uint32, tuple uint64) []byte {
 	return pack(nil, locationWidth, []any{&relation, &tuple})
 }
@@ -175,7 +175,7 @@ type hasher [2]maphash.Seed
 
 func newHasher() *hasher { return &hasher{maphash.MakeSeed(), maphash.MakeSeed()} }
 
-// identity returns the identity of an event. topic is the number of its topic.
+// identity returns the 128-bit hash of an event's topic and id. topic is an index into comparison.topics.
 func (h *hasher) identity(topic uint32, id []byte) (v identity) {
 	number := binary.BigEndian.AppendUint32(nil, topic)
 	for i, seed := range h {

@@ -2,29 +2,30 @@ package reconcile
 
 import "cmp"
 
-// keyOrder checks the order of the first copies of one key in one partition, by offset. Later copies do not count, because a bridge may
-// repeat part of the stream.
+// keyOrder checks that the events with one key appear in the right order in a Kafka partition. Only each event's first record counts,
+// because a bridge may redeliver part of the stream.
 //
-// The order of events is that of their positions. If kafka.position_header is empty, it is that of the rows' ranks: by the order column,
-// or by commit time. Positions have priority, because a sequence value is drawn before the commit: of two concurrent transactions, the
-// later one may have the lower value.
+// The expected order comes from the WAL positions in the record headers. If kafka.position_header is empty, it comes from each row's
+// rank: its order column or commit time. WAL positions take priority, because sequence values are assigned before commit. Of two
+// concurrent transactions, the one that commits later may have the lower value.
 type keyOrder struct {
 	topic     uint32
 	partition int32
 	key       uint64
 
-	positioned bool // at is known
+	positioned bool // the field at holds the highest WAL position seen so far for this Kafka key
 	at         position
 	atOffset   int64
 
-	ranked     bool // rank is known
+	ranked     bool // the field rank holds the highest row ordinal or commit time seen so far for this Kafka key
 	source     uint16
 	rank       uint64
 	rankOffset int64
 }
 
-// check checks the next first copy. It starts again if that has another key than the previous one. before is the offset of an earlier record that should come later, or -1. known is false if the copy
-// has neither a position nor a rank. Ranks that differ by no more than slack are ignored.
+// check compares event s with the preceding events of the same Kafka key; a new key resets the state. before is the offset of an earlier
+// record that should have come after s, or -1. known is false if s has neither a WAL position nor a rank (row ordinal or commit time).
+// Rank differences of at most slack are ignored.
 func (l *keyOrder) check(s *suspect, slack uint64) (before int64, known bool) {
 	if l.topic != s.row.topic || l.partition != s.row.partition || l.key != s.row.key {
 		*l = keyOrder{topic: s.row.topic, partition: s.row.partition, key: s.row.key}
@@ -33,7 +34,7 @@ func (l *keyOrder) check(s *suspect, slack uint64) (before int64, known bool) {
 	switch {
 	case s.positioned && l.positioned && l.at.system == s.at.system && s.at.compare(&l.at) < 0:
 		before = l.atOffset
-	case s.positioned: // positions of two clusters cannot be compared
+	case s.positioned: // in order, or from another Postgres cluster, whose WAL positions are not comparable
 		l.positioned, l.at, l.atOffset = true, s.at, s.offset
 	case l.ranked && l.source == s.row.source && s.row.rank < l.rank && l.rank-s.row.rank > slack:
 		before = l.rankOffset

@@ -21,7 +21,7 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
-// readDeadLetters reads the dead letters of this slot.
+// readDeadLetters loads the events of this database and slot from the dead-letter topic, so that their rows are not reported as missing.
 func (w *run) readDeadLetters(ctx context.Context) error {
 	name := w.o.Kafka.DeadLetterTopic
 	n, err := w.reader.Partitions(ctx, name)
@@ -38,7 +38,7 @@ func (w *run) readDeadLetters(ctx context.Context) error {
 	}, func(int64, int64) {})
 }
 
-// readTables adds the rows that can be published, and counts the others.
+// readTables reads the outbox tables and adds their rows to the comparison with Kafka. Rows that can never be published are only counted.
 func (w *run) readTables(ctx context.Context) error {
 	total, done := int64(0), int64(0)
 	for i := range w.tables {
@@ -84,9 +84,9 @@ func (w *run) readTables(ctx context.Context) error {
 	return nil
 }
 
-// checkXIDs finds out whether the transaction IDs of a table's rows say when the rows were written. oldest is the lowest of them.
+// checkXIDs marks an outbox table as undated if updates or wraparound make xmin useless for telling a row's age. oldest is the table's lowest xmin.
 func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
-	updates, reset, err := w.snapshot.Updates(ctx, w.query(source)) // after the rows, because statistics may lag by seconds
+	updates, reset, err := w.snapshot.Updates(ctx, w.query(source)) // read after the table scan, because Postgres statistics may lag by seconds
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (w *run) query(source int) table.Query {
 
 func where(t decode.Table) string { return t.Schema + "." + t.Name }
 
-// parseCTID returns a ctid, that is a block and an index in it, as one number.
+// parseCTID parses a ctid of the form "(block,index)" and packs it into one number.
 func parseCTID(text string) (uint64, error) {
 	block, n, _ := strings.Cut(strings.Trim(text, "()"), ",")
 	b, err := strconv.ParseUint(block, 10, 32)
@@ -122,7 +122,7 @@ func parseCTID(text string) (uint64, error) {
 	return b<<16 | i, nil
 }
 
-// row returns what the comparison keeps of a row. ordinal must ascend in the order of the table.
+// row summarizes outbox row t, whose expected Kafka record is k, for the comparison. ordinal must increase with each row read from the table.
 func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *kgo.Record) (*row, error) {
 	number, err := w.topicNumber(ctx, k.Topic)
 	if err != nil {
@@ -153,11 +153,11 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *kgo.Reco
 	return r, nil
 }
 
-// commitSlack is how many microseconds two commit times must differ to prove the order of the commits. A transaction reads the clock
-// before it writes its commit record.
+// commitSlack is the difference, in microseconds, that two commit times must exceed to prove the commit order. Closer times may be out of
+// order, because a transaction reads the clock before it writes its commit record to the WAL.
 const commitSlack = 1_000_000
 
-// topicNumber returns the number of a topic. It describes a new topic first.
+// topicNumber returns a topic's index in comparison.topics. On first use, it fetches the topic's partition count and cleanup policy.
 func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
 	if n, ok := w.topicNumbers[name]; ok {
 		return n, nil
@@ -181,7 +181,7 @@ func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
 	return n, nil
 }
 
-// content hashes a record's key, value and type.
+// content hashes a Kafka record's key, its value, and the headers that come from outbox columns, such as the event type.
 func (w *run) content(k *kgo.Record) uint64 {
 	parts := [][]byte{k.Key, k.Value}
 	for _, h := range k.Headers {
@@ -192,7 +192,7 @@ func (w *run) content(k *kgo.Record) uint64 {
 	return w.hash.bytes(parts...)
 }
 
-// readTopics adds the records of all topics that rows go to.
+// readTopics reads every topic that an outbox row is routed to, and adds its Kafka records to the comparison with the rows.
 func (w *run) readTopics(ctx context.Context) error {
 	var names []string
 	for _, t := range w.comparison.topics {
@@ -203,7 +203,7 @@ func (w *run) readTopics(ctx context.Context) error {
 	if err := w.reader.Read(ctx, names, time.Time{}, w.record, w.progress(StageTopics)); err != nil {
 		return err
 	}
-	start, err := w.reader.Starts(ctx, names) // after reading, because records may have been deleted unread
+	start, err := w.reader.Starts(ctx, names) // fetch log start offsets last, because Kafka may have deleted records before they were read
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (w *run) readTopics(ctx context.Context) error {
 	return w.checkAbsent(ctx)
 }
 
-// checkAbsent fails if a topic exists that did not exist before. A broker that does not know a topic yet reports it as absent.
+// checkAbsent fails if a topic that was reported as nonexistent during the table scan exists now. A broker with stale metadata can cause that.
 func (w *run) checkAbsent(ctx context.Context) error {
 	for _, t := range w.comparison.topics {
 		if len(t.partitions) > 0 {
@@ -236,7 +236,7 @@ func (w *run) checkAbsent(ctx context.Context) error {
 	return nil
 }
 
-// record adds a record, or counts it if it is not an event.
+// record adds a Kafka record to the comparison with the outbox rows. A record without an event id header is only counted, as foreign.
 func (w *run) record(k *kgo.Record) error {
 	number := w.topicNumbers[k.Topic]
 	t := w.comparison.topics[number]
@@ -267,7 +267,8 @@ func (w *run) record(k *kgo.Record) error {
 	return w.comparison.record(&r)
 }
 
-// fullCount reports whether a key belongs to its record's partition if there are n partitions, but not if there are fewer.
+// fullCount reports whether k must have been published while its topic had all n partitions. That is so if k's key maps to k's partition
+// with n partitions, but not with any smaller number.
 func (w *run) fullCount(k *kgo.Record, n int) bool {
 	if k.Key == nil {
 		return false

@@ -29,24 +29,24 @@ import (
 // Options say what is compared, and how.
 type Options struct {
 	wiring.Options
-	// Repair publishes missing rows, unless there are more than MaxRepair.
+	// Repair makes Run publish the outbox rows that are missing from Kafka, unless there are more than MaxRepair of them.
 	Repair    bool
 	MaxRepair int64
-	// Report, if not nil, gets a line of JSON for each defect, with its kind, the event's id and the record's place.
+	// Report, if not nil, receives one JSON line per mismatch, with its kind, the event id, and the topic, partition and offset.
 	Report io.Writer
-	// Memory is about how many bytes of rows and records are kept in memory. The rest is in temporary files in Dir; "" is the system's
-	// directory.
+	// Memory is the approximate number of bytes used to sort outbox rows and Kafka records in memory. The rest spills to temporary files
+	// in Dir. An empty Dir means the system's temporary directory.
 	Memory int
 	Dir    string
-	// Timeout limits how long the slot may take to confirm the snapshot, and how long the brokers may send or acknowledge nothing.
+	// Timeout limits the wait for the slot to reach the table snapshot's LSN, and each wait for data or acknowledgements from Kafka.
 	Timeout time.Duration
 	// Say, if not nil, is called with each line of text for the user that is not part of the result.
 	Say func(string)
-	// Progress, if not nil, is called about once a row or record, and at the end of a stage. total is 0 if it is unknown.
+	// Progress, if not nil, is called about once per row or Kafka record, and at the end of each stage. total is 0 if it is unknown.
 	Progress func(stage string, done, total int64)
 }
 
-// The stages of Progress. Each follows the number of what is done.
+// The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
 const (
 	StageWait    = "KiB of WAL confirmed by the slot"
 	StageTables  = "rows read"
@@ -55,33 +55,33 @@ const (
 	StageReport  = "rows read again for the report"
 )
 
-// run is one comparison of one database.
+// run holds the state of one `walferry reconcile` for one database.
 type run struct {
 	o      Options
 	began  time.Time
 	tables []decode.Table
-	rows   []TableResult // by table
-	conn   *pgx.Conn     // holds the lock
+	rows   []TableResult // the row count and ordering of each outbox table
+	conn   *pgx.Conn     // during a repair, holds the advisory lock that excludes other repairs and recoveries
 	server replication.Server
 
 	snapshot     *table.Snapshot
-	lsn          event.LSN // the snapshot's
+	lsn          event.LSN // the WAL position at which the table snapshot was taken
 	taken        time.Time
 	reader       *kafka.Reader
 	router       *route.Router
 	partition    func(k *kgo.Record, n int) int // returns the partition of a record in a topic with n partitions
-	types        []string                       // headers that carry a type
+	types        []string                       // names of the Kafka headers that come from outbox columns, such as the event type
 	comparison   *comparison
 	hash         *hasher
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
 	dead         bridge.DeadLetters
 	history      []snapshot
-	outside      Counts // rows that cannot be published
+	outside      Counts // counts the rows that can never be published, and so belong to no topic
 	hints        []string
 }
 
-// Run compares one database. Defects are no error. If there are too many to repair, it returns an error and the result. Its errors are
-// *bridge.Error.
+// Run compares one database's outbox tables with Kafka. Mismatches are reported in the result, not as an error. If too many rows are
+// missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	w := &run{o: o, began: time.Now(), hash: newHasher(), topicNumbers: map[string]uint32{}, dead: bridge.DeadLetters{}}
 	err := w.run(ctx)
@@ -107,13 +107,13 @@ func (w *run) run(ctx context.Context) (err error) {
 	cfg := w.o.RouteConfig()
 	cfg.PositionHeader = ""
 	w.router = route.New(cfg)
-	w.partition = kafka.Partitioner().ForTopic("").Partition // only for records with keys, so it has no state
+	w.partition = kafka.Partitioner().ForTopic("").Partition // called only for records with keys, for which the partitioner is stateless
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
 	return ops.Steps(ctx, w.open, w.waitForSlot, w.readDeadLetters, w.readTables, w.readTopics, w.compare, w.reportDefects)
 }
 
-// open connects to Postgres and Kafka, and takes the snapshot. For a repair it takes the lock.
+// open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.
 func (w *run) open(ctx context.Context) (err error) {
 	cfg, err := w.o.ConnConfig()
 	if err != nil {
@@ -156,14 +156,14 @@ func (w *run) open(ctx context.Context) (err error) {
 	return err
 }
 
-// close closes what was opened, and removes the temporary files.
+// close closes the table snapshot and the Kafka and Postgres connections, and removes the temporary files.
 func (w *run) close(ctx context.Context) error {
 	w.closeSnapshot(ctx)
 	if w.reader != nil {
 		w.reader.Close()
 	}
 	if w.conn != nil {
-		_ = w.conn.Close(context.WithoutCancel(ctx)) // it only read
+		_ = w.conn.Close(context.WithoutCancel(ctx)) // no data was written on this connection
 	}
 	return w.comparison.Close()
 }
@@ -176,7 +176,7 @@ func (w *run) closeSnapshot(ctx context.Context) {
 	}
 }
 
-// readsAgain reports whether the tables are read a second time if there are defects.
+// readsAgain reports whether mismatches require a second scan of the outbox tables, to repair them or to list them in the report.
 func (w *run) readsAgain() bool { return w.o.Repair || w.o.Report != nil }
 
 // progress returns a function that reports the progress of a stage.
@@ -188,14 +188,14 @@ func (w *run) progress(stage string) func(done, total int64) {
 	return func(done, total int64) { w.o.Progress(stage, done, total) }
 }
 
-// compare finds the defects.
+// compare finds the missing, duplicated, different and out-of-order events among the outbox rows and Kafka records that were read.
 func (w *run) compare(ctx context.Context) error {
 	if err := w.readHistory(ctx); err != nil {
 		return err
 	}
 	total := int64(0)
 	for _, t := range w.comparison.topics {
-		total += 2*t.counts.Rows + t.counts.Records // each row can become a suspect
+		total += 2*t.counts.Rows + t.counts.Records // a row may be visited twice: to match it, then to check expiry or order
 	}
 	report, done := w.progress(StageCompare), int64(0)
 	err := w.comparison.finish(w.history, func() error {

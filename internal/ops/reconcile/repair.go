@@ -14,19 +14,19 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// repair publishes rows. It fails if the brokers acknowledge nothing for a time, because the client retries some errors forever, such as
-// too few in-sync replicas.
+// repair publishes the outbox rows that are missing from Kafka. It fails if no acknowledgement arrives within timeout, because the Kafka
+// client retries some errors forever, such as too few in-sync replicas.
 type repair struct {
 	sink.Sink
 	fail    func(error)
 	timeout time.Duration
 
 	mu       sync.Mutex
-	inFlight int // records without an acknowledgement
+	inFlight int // the number of records that Kafka has not acknowledged yet
 	watchdog *time.Timer
 }
 
-// newRepair opens the sink. It fails if the lock was lost, or if a topic was created since the comparison.
+// newRepair opens the Kafka producer for the missing rows. It fails if the advisory lock was lost, or if a previously absent topic now exists.
 func (w *run) newRepair(ctx context.Context, fail func(error)) (*repair, error) {
 	if err := w.conn.Ping(ctx); err != nil {
 		return nil, fmt.Errorf("the connection that has the lock: %w", err)
@@ -52,13 +52,13 @@ func (r *repair) close() {
 	r.Close()
 }
 
-// publish publishes a row. Flush waits for its acknowledgement.
+// publish sends an outbox row to Kafka asynchronously. Call Flush to wait for the acknowledgement.
 func (r *repair) publish(ctx context.Context, of decode.Table, t *table.Row) error {
 	r.count(1)
 	return r.Publish(ctx, &t.Event, time.Now(), t.Done(of, r.fail))
 }
 
-// count adds n to the records in flight, and restarts the watchdog.
+// count adds n to the number of unacknowledged Kafka records, and restarts or stops the acknowledgement timeout as needed.
 func (r *repair) count(n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,22 +12,22 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-// line is a defect in the report. It has no payload and no key.
+// line is one JSON line of the --report output, describing a mismatch. It omits the event's payload and key.
 type line struct {
 	Database  string `json:"database"`
 	Kind      string `json:"kind"`
 	ID        string `json:"id"`
 	Table     string `json:"table"`
 	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"` // for a missing record, the one that its key belongs to, or -1 without a key
+	Partition int32  `json:"partition"` // for a missing record, the partition that its key maps to, or -1 if it has no key
 	Offset    *int64 `json:"offset,omitempty"`
-	// The first copy of a duplicate, or the record that a record out of order should precede.
+	// The location of a related Kafka record: the original of a duplicate, or the later event that precedes an out-of-order record.
 	OtherPartition *int32 `json:"other_partition,omitempty"`
 	OtherOffset    *int64 `json:"other_offset,omitempty"`
 	Repaired       bool   `json:"repaired,omitempty"`
 }
 
-// reportDefects writes the report and publishes missing rows.
+// reportDefects writes the mismatches to Options.Report, if set, and publishes the missing outbox rows if Options.Repair is set.
 func (w *run) reportDefects(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -53,8 +53,8 @@ func (w *run) reportDefects(ctx context.Context) (err error) {
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// readDefective reads the rows again, in the same snapshot, and reports the defects of each. It finds them by the row's location: a
-// concurrent DELETE may change the order of rows, but not their location.
+// readDefective scans the outbox tables again, in the same snapshot, and reports each row's mismatches with Kafka. It looks them up by
+// tableoid and ctid, because a concurrent DELETE may change the order of the rows but not their ctid.
 func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *repair) error {
 	report, done, total := w.progress(StageReport), int64(0), int64(0)
 	for _, t := range w.rows {
@@ -62,7 +62,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *repai
 	}
 	for i := range w.tables {
 		q := w.query(i)
-		q.Broken = func(*table.RowError) error { return nil } // it has no defects
+		q.Broken = func(*table.RowError) error { return nil } // an invalid row was never compared, so there is nothing to report
 		if err := w.snapshot.Read(ctx, q, func(t *table.Row) error {
 			done++
 			report(done, total)
@@ -89,7 +89,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *repai
 	return nil
 }
 
-// checkMaxRepair fails if a repair would publish too many rows.
+// checkMaxRepair fails if a repair would publish more rows than --max-repair allows.
 func (w *run) checkMaxRepair() error {
 	missing := w.comparison.total().Missing
 	if !w.o.Repair || missing <= w.o.MaxRepair {
@@ -100,7 +100,8 @@ func (w *run) checkMaxRepair() error {
 		"%d rows are missing, which is more than --max-repair %d: nothing was published", missing, w.o.MaxRepair)
 }
 
-// reportDefect reports a defect of a row. If the row is missing and to is not nil, it publishes the row.
+// reportDefect writes one mismatch of row t to the JSON report. If the row is missing from Kafka and a repair is running (to != nil), it
+// also publishes the row.
 func (w *run) reportDefect(ctx context.Context, to *repair, t *table.Row, f *defect) error {
 	counts := &w.comparison.topics[f.topic].counts
 	l := line{
@@ -118,7 +119,7 @@ func (w *run) reportDefect(ctx context.Context, to *repair, t *table.Row, f *def
 			return err
 		}
 		l.Repaired = true
-		counts.Repaired++ // provided that Flush succeeds
+		counts.Repaired++ // not acknowledged yet; if the final Flush fails, the whole result is discarded
 	}
 	if w.o.Report == nil {
 		return nil

@@ -8,60 +8,60 @@ import (
 	"time"
 )
 
-// Result is the result of a comparison.
+// Result is the outcome of comparing one database's outbox tables with Kafka.
 type Result struct {
 	Database string    `json:"database"`
 	Delivery string    `json:"delivery"`
-	Time     time.Time `json:"time"` // of the snapshot, by our clock
-	LSN      string    `json:"lsn"`  // of the snapshot: transactions that commit before it are compared
-	// Agree is false if there are defects that the delivery mode excludes. At least once allows duplicates.
+	Time     time.Time `json:"time"` // when the table snapshot was taken, by this host's clock
+	LSN      string    `json:"lsn"`  // the LSN of the table snapshot; transactions that committed before it are compared
+	// Agree is true if no unrepaired mismatch remains between the outbox tables and Kafka. With at-least-once delivery, duplicates do not count.
 	Agree   bool          `json:"agree"`
-	Seconds float64       `json:"seconds"` // duration
+	Seconds float64       `json:"seconds"` // how long the reconciliation took
 	Total   Counts        `json:"total"`
 	Topics  []TopicResult `json:"topics"`
 	Tables  []TableResult `json:"tables"`
-	Hints   []string      `json:"hints,omitempty"` // what the defects mean, and what to do
+	Hints   []string      `json:"hints,omitempty"` // advice for the user: what the mismatches mean, and what to do
 }
 
-// TopicResult is the result for a topic that rows go to.
+// TopicResult is the reconciliation result for one Kafka topic that outbox rows are routed to.
 type TopicResult struct {
 	Topic      string `json:"topic"`
-	Partitions int    `json:"partitions"` // 0: it does not exist
+	Partitions int    `json:"partitions"` // 0 if the topic does not exist
 	Compacted  bool   `json:"compacted"`
 	Counts
 }
 
-// TableResult is the result for an outbox table.
+// TableResult says how many rows were read from an outbox table, and in what order.
 type TableResult struct {
 	Table string `json:"table"`
-	Order string `json:"order"` // how its rows are ordered, and how reliable that is
+	Order string `json:"order"` // how the table's rows were ordered, and how reliable that order is
 	Rows  int64  `json:"rows"`
 }
 
-// Counts count rows, except where they say records.
+// Counts holds the totals of a reconciliation. Each field counts outbox rows, unless its comment says Kafka records.
 type Counts struct {
-	Rows    int64 `json:"rows"`    // all rows
-	Records int64 `json:"records"` // records with an id
+	Rows    int64 `json:"rows"`    // all outbox rows that were read
+	Records int64 `json:"records"` // Kafka records that have an event id header
 
 	Missing    int64 `json:"missing"`
-	Duplicated int64 `json:"duplicated"` // records: further copies
-	Different  int64 `json:"different"`  // records
+	Duplicated int64 `json:"duplicated"` // Kafka records that duplicate an earlier record of the same row
+	Different  int64 `json:"different"`  // Kafka records whose content differs from their outbox row
 	OutOfOrder int64 `json:"out_of_order"`
 
-	// Unknown rows have no record, but it may have expired or been compacted. OrderUnknown is the number of first copies whose order
-	// cannot be checked.
+	// Unknown counts outbox rows whose Kafka record was not found, but may have expired or been compacted. OrderUnknown counts events
+	// that are in Kafka, but whose order cannot be checked.
 	Unknown      int64 `json:"unknown"`
 	OrderUnknown int64 `json:"order_unknown"`
-	// Unpublishable rows break the contract, or are dead letters.
+	// Unpublishable counts outbox rows that are not valid events, or that were dead-lettered.
 	Unpublishable int64 `json:"unpublishable"`
 
-	Pruned   int64 `json:"pruned"`   // records without a row, because it was deleted or is newer than the snapshot, or because they are not of these tables
-	Replayed int64 `json:"replayed"` // records of a replay
-	Foreign  int64 `json:"foreign"`  // records without an id, which are not walferry's
-	Repaired int64 `json:"repaired"` // missing rows that were published
+	Pruned   int64 `json:"pruned"`   // Kafka records whose row was deleted, is newer than the table snapshot, or is not from the compared tables
+	Replayed int64 `json:"replayed"` // Kafka records written by `walferry replay`
+	Foreign  int64 `json:"foreign"`  // Kafka records without an event id header, which other producers wrote
+	Repaired int64 `json:"repaired"` // missing rows that --repair published
 }
 
-// of returns the count of a kind of defect.
+// of returns a pointer to the counter for the given kind of mismatch.
 func (c *Counts) of(kind Kind) *int64 {
 	return [...]*int64{Missing: &c.Missing, Duplicated: &c.Duplicated, Different: &c.Different, OutOfOrder: &c.OutOfOrder}[kind]
 }
@@ -74,7 +74,7 @@ func (c *Counts) add(other *Counts) {
 	}
 }
 
-// defects returns the number of defects that the delivery mode excludes, without repaired ones. At least once allows duplicates.
+// defects returns the number of unrepaired mismatches between outbox rows and Kafka. Duplicates count only if exactlyOnce is true.
 func (c *Counts) defects(exactlyOnce bool) int64 {
 	n := c.Missing - c.Repaired + c.Different + c.OutOfOrder
 	if exactlyOnce {
@@ -83,7 +83,6 @@ func (c *Counts) defects(exactlyOnce bool) int64 {
 	return n
 }
 
-// result returns the result.
 func (w *run) result() *Result {
 	r := &Result{
 		Database: w.o.Database.Name, Delivery: "at_least_once", Time: w.taken.UTC().Truncate(time.Second), LSN: w.lsn.String(),
@@ -103,7 +102,7 @@ func (w *run) result() *Result {
 	return r
 }
 
-// advice returns hints on what the defects mean, and what to do.
+// advice returns hints that tell the user what the mismatches counted in c mean, and what to do about them.
 func (w *run) advice(c *Counts) (hints []string) {
 	say := func(n int64, format string, args ...any) {
 		if n > 0 {

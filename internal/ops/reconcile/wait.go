@@ -18,9 +18,9 @@ import (
 // waitEvery is how often waitForSlot polls the slot.
 const waitEvery = 250 * time.Millisecond
 
-// waitForSlot waits until the slot has confirmed everything that the snapshot sees, so that Kafka has it.
+// waitForSlot waits until the slot's confirmed_flush_lsn reaches the LSN of the table snapshot. By then Kafka should have every visible row.
 func (w *run) waitForSlot(ctx context.Context) error {
-	_, published := w.o.Tables() // rows of a table that is not published would all be missing
+	_, published := w.o.Tables() // check the publication first: if it lacks a table, all of that table's rows would be reported missing
 	if _, err := replication.CheckPublication(ctx, w.conn, w.o.Database.Publication, published); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (w *run) waitForSlot(ctx context.Context) error {
 	}
 }
 
-// notConfirmed returns the error of a slot that has not confirmed the snapshot in time.
+// notConfirmed returns the timeout error for a slot whose confirmed_flush_lsn has not reached the LSN of the table snapshot.
 func (w *run) notConfirmed(slot *replication.Slot) error {
 	next, who := "if `walferry status` says that it lags, wait until it has caught up, or raise --timeout", "a bridge reads it"
 	if !slot.Active {
@@ -64,21 +64,21 @@ func (w *run) notConfirmed(slot *replication.Slot) error {
 		slot.Name, w.lsn, w.o.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(w.lsn-slot.ConfirmedFlush)), who)
 }
 
-// readHistory reads the earlier snapshots of this server from the checkpoint's index.
+// readHistory loads this server's Postgres snapshots from past checkpoints. They help to tell missing Kafka records from expired ones.
 func (w *run) readHistory(ctx context.Context) error {
 	if w.o.Checkpoint.Topic == "" {
 		return nil
 	}
 	_, values, err := w.o.ReadCheckpoints(ctx)
-	if _, corrupt := errors.AsType[*checkpoint.CorruptError](err); err != nil && !corrupt { // only the index is needed
+	if _, corrupt := errors.AsType[*checkpoint.CorruptError](err); err != nil && !corrupt { // only past checkpoints must be readable
 		return err
 	}
 	w.history = snapshots(checkpoint.Index(values, w.o.CheckpointKey()), w.server)
 	return nil
 }
 
-// snapshots returns the snapshots that can be compared with rows. They must be of this cluster and timeline, because transaction IDs may
-// be assigned again after a promotion. If transaction IDs went back, as after a restore, only later entries count.
+// snapshots extracts the Postgres snapshots from past checkpoints. It keeps only those of this cluster and timeline, because a promotion
+// may reuse transaction IDs. If the IDs ever moved backwards, as after a restore, it keeps only the snapshots from that point on.
 func snapshots(entries []checkpoint.Entry, server replication.Server) (history []snapshot) {
 	last := event.LSN(0)
 	for _, e := range entries {

@@ -10,11 +10,11 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 )
 
-// bound says which rows are candidates, that is, may not have been published, and which records are read to find out. The zero bound
-// selects all.
+// bound limits the search for unpublished outbox rows. It selects the candidates (rows that may not have been published) and the Kafka
+// records to compare them with. The zero bound selects all rows and records.
 type bound struct {
-	since uint64    // the lowest transaction ID of a candidate, with its epoch; 0: all
-	from  time.Time // the time of the oldest record that is read; zero: all
+	since uint64    // the lowest transaction ID (with epoch) whose rows may be unpublished; 0 selects all rows
+	from  time.Time // the timestamp from which topics are read; zero means from the beginning
 	why   string
 }
 
@@ -29,11 +29,12 @@ func (b bound) String() string {
 // clockSkew is how much the clocks of this host, the bridge's host, Postgres and the brokers may differ.
 const clockSkew = 10 * time.Minute
 
-// newBound returns the bound for what a checkpoint does not cover. shared is the LSN up to which the server has the checkpoint's history.
+// newBound returns a bound that selects the outbox rows that may still have been unpublished at checkpoint c. shared is the LSN up to
+// which this server has the same WAL as the server that c was written for.
 //
-// All transactions below a snapshot's xmin had ended when it was taken, which was before the position that it is stored with. So the rows
-// that they committed are before that position, and published. This includes savepoints: snapshots do not list their transaction IDs, but
-// these are higher than that of their transaction.
+// A checkpoint stores a snapshot that was taken before the checkpoint's LSN. Transactions below that snapshot's xmin had already ended,
+// so their rows were committed before that LSN and are published. Savepoints are handled too: snapshots do not list subtransaction IDs,
+// but those are always higher than the parent's ID.
 func newBound(c *checkpoint.Checkpoint, shared event.LSN, f checkpoint.ServerState, entries []checkpoint.Entry) bound {
 	if changed := c.Membership.Changed(f.Membership); changed != "" {
 		return bound{why: "every row is a candidate, because " + changed + ": rows that were written meanwhile may be before the checkpoint"}
@@ -41,9 +42,9 @@ func newBound(c *checkpoint.Checkpoint, shared event.LSN, f checkpoint.ServerSta
 	entries = ofHistory(entries, f)
 	snapshot, why := c.Snapshot, fmt.Sprintf("the checkpoint at %s", c.Pos)
 	if c.Pos > shared {
-		// New transactions may reuse the IDs of those that the promotion has lost.
+		// A promotion discarded the checkpoint's WAL, and the lost transaction IDs may be reused. Use the snapshot of an earlier checkpoint.
 		snapshot = ""
-		for _, e := range entries { // the oldest first
+		for _, e := range entries { // oldest first, so the newest matching checkpoint wins
 			if e.Pos <= shared && e.Snapshot != "" {
 				snapshot, why = e.Snapshot, fmt.Sprintf("the position %s of %s, because the server does not have the checkpoint's WAL after %s", e.Pos, e.Time.UTC().Format(time.RFC3339), shared)
 			}
@@ -56,17 +57,17 @@ func newBound(c *checkpoint.Checkpoint, shared event.LSN, f checkpoint.ServerSta
 	return bound{since: xmin, from: earliestRecord(xmin, entries), why: fmt.Sprintf("rows of transaction %d and later ones are candidates, by %s", xmin, why)}
 }
 
-// ofHistory returns the entries that are in the server's history.
+// ofHistory returns the past checkpoints that belong to this server's cluster and timeline history.
 func ofHistory(entries []checkpoint.Entry, f checkpoint.ServerState) []checkpoint.Entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e checkpoint.Entry) bool { return !e.On(f.SystemID, f.Timelines) })
 }
 
-// earliestRecord returns a time before all records of the transaction xid and of later ones. The time of a record is that of the commit,
-// or a later one.
+// earliestRecord returns a time before the timestamps of all Kafka records of transaction xid and later transactions. A record's
+// timestamp is its commit time or later. entries are past checkpoints, each with a Postgres snapshot.
 //
-// If a snapshot's xmax is not above xid, the transaction had no ID yet when the snapshot was taken. But an entry is written later than
-// its snapshot was taken: when the bridge has reached the snapshot's position. The keeper takes a new snapshot only after it has written
-// the previous one. So snapshot N is newer than the last entry that has snapshot N-2.
+// If a snapshot's xmax is at most xid, the transaction committed after the snapshot was taken. An entry's time is later than its
+// snapshot, though: the entry is written only once the bridge has reached the snapshot's LSN. checkpoint.Keeper takes a new snapshot only
+// after writing the previous one. So snapshot N is newer than the last entry with snapshot N-2.
 func earliestRecord(xid uint64, entries []checkpoint.Entry) time.Time {
 	seen, different := "", 0
 	for i := len(entries) - 1; i >= 0; i-- {

@@ -15,21 +15,21 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// coveredRow is the newest row that the checkpoint covers, so that it is no candidate.
+// coveredRow is the newest outbox row that, according to the checkpoint, has already been published.
 type coveredRow struct {
-	xid              uint64 // 0: there is no such row
+	xid              uint64 // the ID of the transaction that wrote the row; 0 if no row was found
 	table, id, topic string
 	identity         []byte
 }
 
-// errFound ends a read when it has found what it looks for.
+// errFound is returned by a callback to stop reading a topic or table at the first match.
 var errFound = errors.New("found")
 
-// checkCovered warns if the newest covered row is not in its topic. Then the checkpoint may be of a copy of this server, or of the time
-// before this server was restored from a backup. Such a checkpoint covers transaction IDs that this server has assigned again: their rows
-// are no candidates, but were never published. Without a slot there is no other sign of it.
+// checkCovered warns if the newest row that the checkpoint claims is published is missing from its topic. The checkpoint may then come
+// from a clone of this server, or predate a restore from backup. In both cases this server has reused transaction IDs, so recovery skips
+// rows that were never published. Without a slot, nothing else reveals this.
 func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead bridge.DeadLetters) error {
-	if r.bound.since == 0 || r.Database.SkipReplicated { // rows with a replication origin are in no topic
+	if r.bound.since == 0 || r.Database.SkipReplicated { // with skip_replicated, rows that have a replication origin are never published
 		return nil
 	}
 	w, err := r.newestCovered(ctx, dead)
@@ -53,7 +53,7 @@ func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead 
 	return err
 }
 
-// newestCovered finds the newest covered row that was published.
+// newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
 func (r *recovery) newestCovered(ctx context.Context, dead bridge.DeadLetters) (w coveredRow, err error) {
 	newest, of := uint64(0), 0
 	for i := range r.tables {
@@ -72,7 +72,7 @@ func (r *recovery) newestCovered(ctx context.Context, dead bridge.DeadLetters) (
 	q := table.Query{Table: t, Source: of, Of: &table.Transaction{XID: uint32(newest)}, Broken: func(*table.RowError) error { return nil }}
 	err = ops.ReadMessages(ctx, r.snapshot, route.New(r.RouteConfig()), q, func(row *table.Row, m *route.Message) error {
 		if dead.Has(t, row.Event.ID) {
-			return nil // its event was never published
+			return nil // the row was dead-lettered, so it is not in its event topic
 		}
 		w = coveredRow{newest, t.Schema + "." + t.Name, string(row.Event.ID), m.Topic, identity(m.Topic, m.Key, row.Event.ID)}
 		return errFound

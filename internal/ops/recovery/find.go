@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// identityBytes is the size of an identity. The probability that two of 10^9 events have the same one is 10^-21.
+	// identityBytes is the size of the hash that identifies an event. The probability of a collision among 10^9 events is 10^-21.
 	identityBytes = 16
-	// sorterMemory is the memory of each of two sorters, in bytes.
+	// sorterMemory is the memory budget, in bytes, of each of the two external sorts: one for outbox rows, one for Kafka records.
 	sorterMemory = 8 << 20
 )
 
@@ -42,11 +42,11 @@ func identity(topic string, key, id []byte) []byte {
 	return h.Sum(nil)[:identityBytes]
 }
 
-// find returns the identities of the candidates that no topic has, and counts these candidates. It returns identities, not row numbers,
-// because the next read may return the rows in another order: they are sorted by cmin, and a concurrent DELETE overwrites it.
+// find checks the possibly unpublished outbox rows against their topics, counts the missing ones, and returns their identity hashes. Row
+// numbers would not work, because the next read may use another order: rows are sorted by cmin, which a concurrent DELETE overwrites.
 func (r *recovery) find(ctx context.Context) (missing *spill.Index, err error) {
 	candidates, published := spill.New("", identityBytes, sorterMemory), spill.New("", identityBytes, sorterMemory)
-	defer func() { _, _ = candidates.Close(), published.Close() }() // they were only read
+	defer func() { _, _ = candidates.Close(), published.Close() }() // the sorters hold only temporary data
 	reader, err := r.reader(ctx)
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (r *recovery) find(ctx context.Context) (missing *spill.Index, err error) {
 		if id, ok := kafka.Header(rec, event.HeaderID); ok {
 			return published.Add(identity(rec.Topic, rec.Key, id))
 		}
-		return nil // not an event of a bridge
+		return nil // a record without an id header was not written by walferry
 	})
 	if err == nil {
 		err = r.checkCovered(ctx, reader, dead)
@@ -76,17 +76,17 @@ func (r *recovery) find(ctx context.Context) (missing *spill.Index, err error) {
 		return nil, err
 	}
 	if r.report.Missing, err = join(candidates, published, missing); err != nil {
-		_ = missing.Close() // it was not used
+		_ = missing.Close() // the incomplete index is discarded anyway
 		return nil, err
 	}
 	r.tell("%d of them are in no topic", r.report.Missing)
 	return missing, nil
 }
 
-// readTimeout is how long the brokers may send nothing before the end of a partition.
+// readTimeout is how long a read may wait for data from the brokers while it has not reached the end of a partition.
 const readTimeout = time.Minute
 
-// reader returns a reader of topics that waits for open transactions.
+// reader returns a topic reader that waits for open Kafka transactions to end, and tells the user when it does.
 func (r *recovery) reader(ctx context.Context) (*kafka.Reader, error) {
 	opts, err := r.KafkaClient()
 	if err != nil {
@@ -97,7 +97,7 @@ func (r *recovery) reader(ctx context.Context) (*kafka.Reader, error) {
 	}})
 }
 
-// read visits the records of those topics that exist, from a time on. If the time is zero, it visits all.
+// read calls visit for each Kafka record in the named topics, starting at time from (zero: the beginning). It skips topics that do not exist.
 func (r *recovery) read(ctx context.Context, reader *kafka.Reader, names []string, from time.Time, visit func(*kgo.Record) error) error {
 	var exist []string
 	for _, name := range names {
@@ -112,8 +112,8 @@ func (r *recovery) read(ctx context.Context, reader *kafka.Reader, names []strin
 	return reader.Read(ctx, exist, from, visit, func(done, total int64) { r.progress(stageTopics, done, total) })
 }
 
-// readCandidates adds the identities of the candidates to a sorter, and returns their topics. If a row can never be published, it fails
-// before anything is changed, because a bridge would halt there too.
+// readCandidates adds the identity hash of each possibly unpublished outbox row to the sorter, and returns the rows' topics. If a row can
+// never be published, it fails before anything is changed, as a bridge would halt there too. `dlq skip` instead reports the row as lost.
 func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead bridge.DeadLetters) (topics []string, err error) {
 	router := route.New(r.RouteConfig())
 	seen, broken, others, total := map[string]bool{}, error(nil), 0, int64(0)
@@ -150,7 +150,7 @@ func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead br
 	return slices.Sorted(maps.Keys(seen)), broken
 }
 
-// deadLetters reads the dead letters of the database. They fit in memory, because people create them one by one.
+// deadLetters reads this database's events from the dead-letter topic. They are assumed to fit in memory, since operators usually approve each one.
 func (r *recovery) deadLetters(ctx context.Context, reader *kafka.Reader) (bridge.DeadLetters, error) {
 	dead := bridge.DeadLetters{}
 	return dead, r.read(ctx, reader, []string{r.Kafka.DeadLetterTopic}, time.Time{}, func(rec *kgo.Record) error {
@@ -161,8 +161,8 @@ func (r *recovery) deadLetters(ctx context.Context, reader *kafka.Reader) (bridg
 	})
 }
 
-// join adds the candidates whose identity is not among the published ones to missing, and counts them. Of candidates with the same
-// identity, either all are missing or none.
+// join adds each event hash that is in candidates but not in published to missing, and returns how many it added. Rows with the same hash
+// are either all missing or all present.
 func join(candidates, published *spill.Sorter, missing *spill.Index) (n int64, err error) {
 	next, stop := iter.Pull2(published.Sorted())
 	defer stop()

@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// plan finds out from the checkpoint and the slot which rows may be missing. It fails if there is nothing to recover, or if it cannot
-// prove that nothing is left out.
+// plan uses the checkpoint and the slot to determine which outbox rows may be missing from Kafka. It fails if there is nothing to
+// recover, or if it cannot be sure of finding all such rows.
 func (r *recovery) plan(ctx context.Context) error {
 	current, values, err := r.ReadCheckpoints(ctx)
 	if err != nil {
@@ -30,7 +30,7 @@ func (r *recovery) plan(ctx context.Context) error {
 		return hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry reconcile --repair` for older rows. If not, `walferry init --backfill` publishes all rows",
 			"topic %q has no checkpoint %s: it is not known what was published", r.Checkpoint.Topic, key)
 	}
-	c := current // what to recover from
+	c := current // the checkpoint to recover from
 	if r.From != "" {
 		if c, err = ops.SavedCheckpoint(values, key, r.From); err != nil {
 			return err
@@ -49,7 +49,8 @@ func (r *recovery) plan(ctx context.Context) error {
 	return nil
 }
 
-// planWithSlot keeps a slot that is intact. It fails if the slot agrees with its checkpoint and no other checkpoint is named.
+// planWithSlot plans a recovery that keeps the existing, intact slot. It fails if there is nothing to recover: the slot matches the
+// current checkpoint, and Options.From names no saved one.
 func (r *recovery) planWithSlot(c, current *checkpoint.Checkpoint) error {
 	resume, err := current.Resume(r.server)
 	gap, ok := errors.AsType[*replication.GapError](err)
@@ -66,7 +67,7 @@ func (r *recovery) planWithSlot(c, current *checkpoint.Checkpoint) error {
 	return nil
 }
 
-// boundOf returns the bound for what a checkpoint does not cover. It fails if the checkpoint says nothing about this server.
+// boundOf selects the outbox rows that may still have been unpublished at checkpoint c. It fails if c does not match this server's WAL history.
 func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry) (bound, error) {
 	if r.From != "" && c.OfCluster(r.Database.Slot, r.server.SystemID) != nil {
 		return bound{why: "every row is a candidate, because the checkpoint is of the cluster that this one has replaced"}, nil
@@ -86,13 +87,13 @@ func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry)
 	return newBound(c, shared, r.server, r.entries), nil
 }
 
-// SlotExists returns the error of a backfill for a slot that exists.
+// SlotExists returns the error that rejects `walferry init --backfill` because the replication slot already exists.
 func SlotExists(name string) error {
 	return hint.Errorf("`walferry recover` if it is lost; else `walferry reconcile --repair` publishes rows that are older than it",
 		"slot %q exists already: what it does not send was decided when it was made", name)
 }
 
-// planBackfill is plan for a backfill.
+// planBackfill checks that the slot and the checkpoint allow a backfill, and selects all outbox rows for comparison with the topics.
 func (r *recovery) planBackfill(current *checkpoint.Checkpoint) error {
 	var moved error
 	if current != nil {
@@ -103,7 +104,7 @@ func (r *recovery) planBackfill(current *checkpoint.Checkpoint) error {
 		return moved
 	case r.slot != nil && moved == nil:
 		return SlotExists(r.Database.Slot)
-	case r.slot != nil && !r.lost: // pg_upgrade has copied it, or it was created before the rows were written
+	case r.slot != nil && !r.lost: // keep the slot: pg_upgrade copied it, or it was created before the rows were written
 		r.kept = &checkpoint.Resume{From: replication.Progress{Flushed: r.slot.ConfirmedFlush}}
 	case current != nil && !r.AcceptGap:
 		return &replication.GapError{Slot: r.Database.Slot, Reason: "there is a checkpoint, but the slot does not exist any more"}
@@ -130,7 +131,8 @@ func (r *recovery) fence(ctx context.Context) error {
 	return nil
 }
 
-// openSnapshot opens the snapshot of a new slot. If the slot is kept, or nothing is to be changed, it opens one without a slot.
+// openSnapshot creates a temporary slot and opens its exported snapshot. In a dry run, or if the existing slot is kept, it opens an
+// ordinary snapshot.
 func (r *recovery) openSnapshot(ctx context.Context) error {
 	if r.kept == nil && !r.DryRun {
 		r.Say("creating a slot, which waits for all transactions that are open now")
@@ -154,19 +156,19 @@ func (r *recovery) openSnapshot(ctx context.Context) error {
 	return nil
 }
 
-// The stages of a run, for Options.Progress. Each follows the number of what is done.
+// The stage names passed to Options.Progress. Each is printed after a count, as in "120 rows read".
 const (
 	stageCandidates = "rows read"
 	stageTopics     = "records read"
 	stageSending    = "rows published"
 )
 
-// query returns the query for the candidates of a table.
+// query returns the query for the rows of outbox table i that may not have been published.
 func (r *recovery) query(i int) table.Query {
 	return table.Query{Table: r.tables[i], Source: i, OrderColumn: r.Database.Outbox[i].OrderColumn, Since: r.bound.since, Of: r.transaction}
 }
 
-// count counts the candidates, and tells the user in which order they are published.
+// count counts the outbox rows that may not have been published, and tells the user in which order they would be sent.
 func (r *recovery) count(ctx context.Context) error {
 	for i, t := range r.tables {
 		q := r.query(i)

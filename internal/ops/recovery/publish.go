@@ -19,8 +19,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// publish publishes the missing candidates in their order, and returns when all in-sync replicas have them. It uses no transaction, even
-// for an exactly-once bridge: consumers see the records immediately. If it is killed, the next run finds them in the topics.
+// publish sends the missing outbox rows to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with
+// exactly-once delivery, so consumers see the records immediately. If the process is killed, the next run finds them in the topics.
 func (r *recovery) publish(ctx context.Context, missing *spill.Index) (err error) {
 	r.report.Topics = map[string]int64{}
 	if r.report.Missing == 0 {
@@ -43,7 +43,7 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Index) (err error
 	router := route.New(cfg.Route)
 	for i := range r.tables {
 		q := r.query(i)
-		q.Broken = func(*table.RowError) error { return nil } // a dead letter
+		q.Broken = func(*table.RowError) error { return nil } // skip invalid rows: they were already dead-lettered or reported as lost
 		if err := ops.ReadMessages(ctx, r.snapshot, router, q, func(row *table.Row, m *route.Message) error {
 			if is, err := missing.Has(identity(m.Topic, m.Key, row.Event.ID)); !is {
 				return err
@@ -57,7 +57,7 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Index) (err error
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// sent records that all in-sync replicas have a record.
+// sent counts an acknowledged Kafka record in the recovery report, and calls the Progress and Sent callbacks.
 func (r *recovery) sent(rec *kgo.Record) error {
 	s := Sent{string(rec.Headers[0].Value), rec.Topic, rec.Partition, rec.Offset}
 	if r.report.Sent == 0 {
@@ -73,7 +73,8 @@ func (r *recovery) sent(rec *kgo.Record) error {
 	return r.Sent(s)
 }
 
-// finish writes the checkpoint, and then creates the slot. See run for the reason for this order.
+// finish writes the new checkpoint and then, unless the old slot is kept, creates the permanent slot. In the reverse order, a crash could
+// leave the slot ahead of the checkpoint, which looks like lost events.
 func (r *recovery) finish(ctx context.Context) error {
 	resume := checkpoint.Resume{From: replication.Progress{Flushed: r.server.Start}, Snapshot: r.snapshot.XIDs}
 	if r.kept != nil {
@@ -105,7 +106,7 @@ func (r *recovery) finish(ctx context.Context) error {
 	return nil
 }
 
-// checkSlotUnmoved fails if somebody has used the slot that is kept.
+// checkSlotUnmoved fails if another process is using the existing slot, or has advanced it during the recovery.
 func (r *recovery) checkSlotUnmoved(ctx context.Context) error {
 	now, err := replication.ReadSlot(ctx, r.conn, r.Database.Slot)
 	switch {
@@ -117,7 +118,7 @@ func (r *recovery) checkSlotUnmoved(ctx context.Context) error {
 	return nil
 }
 
-// dropLostSlot drops the lost slot if it still exists.
+// dropLostSlot drops the slot that Postgres has invalidated, if it still exists.
 func (r *recovery) dropLostSlot(ctx context.Context) error {
 	now, err := replication.ReadSlot(ctx, r.conn, r.Database.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {

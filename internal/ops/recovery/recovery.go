@@ -1,8 +1,8 @@
 // Package recovery publishes rows of the outbox tables that a lost slot has not sent, and creates a new slot: `walferry recover`. For a
 // database that never had a slot it publishes all rows: `walferry init --backfill`.
 //
-// A new slot has a position and a snapshot. Transactions that the snapshot sees have committed before the position, all others commit after
-// it. So the rows that the snapshot sees are published from the tables, unless the topics have them, and the slot sends the rest.
+// A new slot has a start LSN and an exported snapshot. Transactions visible in the snapshot committed before that LSN; all others commit
+// after it. So recovery publishes the visible rows that the topics lack, and the new slot streams everything later.
 package recovery
 
 import (
@@ -27,21 +27,21 @@ import (
 // Options say what is recovered, and how.
 type Options struct {
 	wiring.Options
-	// From, if not "", names a saved checkpoint. Rows that it does not cover are recovered, even if the slot agrees with the current
-	// checkpoint, as after an accepted gap.
+	// From, if set, names a saved checkpoint to recover from. Missing rows after it are published even if the slot matches the current
+	// checkpoint, as it does after a gap was accepted.
 	From string
 	// DryRun only reports what would be done.
 	DryRun bool
 	// Say is called with each line of text for the user.
 	Say func(string)
-	// Progress, if not nil, is called with the progress of a stage, about once a row.
+	// Progress, if not nil, is called about once per row with the progress of the current recovery stage.
 	Progress func(stage string, done, total int64)
-	// Sent, if not nil, is called for each published row, once all in-sync replicas have it. Another goroutine makes the calls, one at a
-	// time. An error ends the run.
+	// Sent, if not nil, is called for each published row once all in-sync replicas have it. The calls come from another goroutine, one at
+	// a time. If Sent returns an error, the recovery stops.
 	Sent func(Sent) error
 }
 
-// Sent is where the record of a published row is.
+// Sent is the location in Kafka of an outbox row that the recovery has published.
 type Sent struct {
 	ID        string `json:"id"` // the event's id
 	Topic     string `json:"topic"`
@@ -49,16 +49,16 @@ type Sent struct {
 	Offset    int64  `json:"offset"`
 }
 
-// Report is what was done.
+// Report summarizes what a recovery or backfill found and published.
 type Report struct {
 	Candidates int64            // rows that may not have been published
-	Missing    int64            // candidates that no topic has
+	Missing    int64            // rows that were not found in their topic
 	Sent       int64            // rows that were published
-	Lost       int64            // rows of a skipped transaction that cannot be published
+	Lost       int64            // rows that `walferry dlq skip` could not publish from the skipped transaction
 	Topics     map[string]int64 // published rows by topic
 	First      Sent             // the first and the last published row, if Sent > 0
 	Last       Sent
-	Start      event.LSN // where a bridge resumes
+	Start      event.LSN // the LSN at which streaming resumes after the recovery
 }
 
 // Run recovers the lost slot of o.Database. If it is killed, run it again. Its errors are *bridge.Error.
@@ -74,24 +74,24 @@ func Backfill(ctx context.Context, o Options) (*Report, error) {
 	return report, bridge.Explain(o.Database.Name, err)
 }
 
-// recovery is one run.
+// recovery holds the state of one call to Run, Backfill or Skip.
 type recovery struct {
 	Options
 	backfill bool
 
-	transaction *table.Transaction // only its rows are candidates; nil: all rows since bound
+	transaction *table.Transaction // if not nil, only the rows of this transaction are recovered
 	tables      []decode.Table
-	conn        *pgx.Conn // holds the lock
+	conn        *pgx.Conn // holds the advisory lock that excludes other recoveries and repairs
 	creator     *replication.SlotCreator
-	slot        *replication.Slot // nil: it does not exist
+	slot        *replication.Slot // nil if the replication slot does not exist
 	lost        bool              // the slot exists, but the server has invalidated it
 	server      checkpoint.ServerState
 
-	value   []byte             // of the current checkpoint; nil: there is none
-	kept    *checkpoint.Resume // if the slot is kept, where a bridge resumes; nil: a new slot is created
+	value   []byte             // the current checkpoint as stored in Kafka; nil if there is none
+	kept    *checkpoint.Resume // where streaming resumes if the existing slot is kept; nil if a new slot is created
 	bound   bound
-	entries []checkpoint.Entry // of the index, if they are in this server's history
-	reason  string             // why there is something to recover
+	entries []checkpoint.Entry // the past checkpoints that belong to this server's timeline history
+	reason  string             // why recovery is needed, shown to the user
 
 	store    *kafkastore.Store // nil for a dry run
 	snapshot *table.Snapshot
@@ -100,15 +100,15 @@ type recovery struct {
 
 // run runs the steps of a recovery. It can be killed at any point and run again, because:
 //
-//   - Until the checkpoint is written, rows are published and nothing else changes. The next run selects the same candidates, or
-//     more, and finds the published ones in the topics.
-//   - The new checkpoint is at the start of the new slot. Everything before it is published by then, so it is true even if no slot
-//     exists. Its snapshot selects the candidates of the next run: no row that commits after it is left out.
-//   - The slot is created last. With an older checkpoint it would look as if somebody had advanced it.
-//   - Until then a temporary slot retains the WAL. It ends with its connection.
+//   - Until the checkpoint is written, the only change is that rows are published. The next run selects at least the same rows,
+//     and finds the published ones in the topics.
+//   - The new checkpoint is at the new slot's start LSN. All earlier rows are published by then, so the checkpoint is valid even
+//     without a slot. The next run selects rows by the checkpoint's snapshot, and so misses no row that commits later.
+//   - The permanent slot is created last. Next to an older checkpoint, it would look as if another process had advanced it.
+//   - Until then a temporary slot retains the WAL. Postgres drops that slot when its connection ends.
 //
-// No bridge publishes meanwhile: without a slot it has no session. Former writers of the checkpoint are fenced before the topics are
-// read, which also aborts their open transactions.
+// No bridge publishes during a recovery, because it cannot stream without a slot. Earlier checkpoint writers are fenced before the topics
+// are read, which also aborts their open Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	defer r.close(ctx)
 	err := ops.Steps(ctx, r.inspect, r.plan, r.announce, r.fence, r.openSnapshot, r.publishMissing)
@@ -121,7 +121,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	return &r.report, nil
 }
 
-// publishMissing publishes the candidates that no topic has. A dry run only counts them.
+// publishMissing finds and publishes the outbox rows that are missing from their topics. A dry run only counts them.
 func (r *recovery) publishMissing(ctx context.Context) error {
 	if err := r.count(ctx); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = missing.Close() }() // it was only read
+	defer func() { _ = missing.Close() }() // the index holds only temporary data
 	if r.DryRun {
 		return nil
 	}
@@ -156,11 +156,11 @@ func (r *recovery) close(ctx context.Context) {
 		r.store.Close()
 	}
 	if r.conn != nil {
-		_ = r.conn.Close(context.WithoutCancel(ctx)) // there is no open transaction
+		_ = r.conn.Close(context.WithoutCancel(ctx)) // safe to ignore: the connection has no open transaction
 	}
 }
 
-// connect connects to Postgres and takes the lock.
+// connect connects to Postgres and takes the advisory lock that excludes other recoveries and repairs of the slot.
 func (r *recovery) connect(ctx context.Context) (cfg *pgx.ConnConfig, err error) {
 	if cfg, err = r.ConnConfig(); err != nil {
 		return nil, err
@@ -171,7 +171,7 @@ func (r *recovery) connect(ctx context.Context) (cfg *pgx.ConnConfig, err error)
 	return cfg, ops.Lock(ctx, r.conn, r.Database.Slot)
 }
 
-// inspect takes the lock, and reads the state of the server, the publication and the slot.
+// inspect connects to Postgres, takes the recovery's advisory lock, and reads the state of the server, the publication and the slot.
 func (r *recovery) inspect(ctx context.Context) error {
 	if r.Checkpoint.Topic == "" {
 		return hint.Errorf("set checkpoint.topic: only a checkpoint tells which rows may not have been published",

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// retryDelay is the pause after a failed recovery. Another instance may hold the lock and recover the slot.
+// retryDelay is the pause after a failed recovery. Meanwhile another walferry instance may hold the advisory lock and recover the slot.
 const retryDelay = 5 * time.Second
 
 // RunBridge runs a bridge. If its slot is lost, it recovers the slot and runs the bridge again immediately, because Patroni drops slots
@@ -22,7 +22,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 			return err
 		}
 		if gap, ok := errors.AsType[*replication.GapError](err); ok && gap.SlotIntact {
-			return err // the slot has everything, so there is nothing to recover
+			return err // the slot can still send all unpublished events, so there is nothing to recover
 		}
 		if refused != nil {
 			return refused
@@ -30,12 +30,12 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 		_, err = Run(ctx, o)
 		switch {
 		case ctx.Err() != nil:
-			return nil // the next start recovers the slot
+			return nil // shutting down; walferry recovers the slot the next time it starts
 		case err == nil:
 			continue
 		}
 		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry {
-			refused = err // unless another instance has recovered the slot
+			refused = err // returned after one more attempt to run the bridge, unless another instance has recovered the slot by then
 		}
 		select {
 		case <-ctx.Done():

@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-// Skip makes the bridge skip the rest of a transaction, from a change on that Postgres cannot send: `walferry dlq skip`. Before, it
-// publishes the transaction's rows that are still in the outbox tables and in no topic. If it is killed, run it again. Its errors are
-// *bridge.Error.
+// Skip implements `walferry dlq skip`: it makes the bridge skip the rest of a transaction, starting at a change that Postgres cannot
+// send. First it publishes the transaction's rows that are still in the outbox tables but missing from Kafka. If it is killed, run it
+// again. Its errors are *bridge.Error.
 func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
 	r := &recovery{Options: o}
 	defer r.close(ctx)
@@ -20,7 +20,7 @@ func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
 	return &r.report, bridge.Explain(o.Database.Name, err)
 }
 
-// publishTransaction publishes the rows of a transaction that no topic has.
+// publishTransaction publishes the outbox rows of Postgres transaction t that are missing from their topics.
 func (r *recovery) publishTransaction(ctx context.Context, t decode.Transaction) error {
 	cfg, err := r.connect(ctx)
 	if err != nil {
@@ -50,5 +50,5 @@ func (r *recovery) reportLost(e *table.RowError) {
 	}
 }
 
-// maxNamedRows is how many lost rows are reported by name.
+// maxNamedRows is how many unpublishable rows are listed individually. Further rows are only counted.
 const maxNamedRows = 100

@@ -14,16 +14,16 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// fromTable is a hint for events that the WAL does not have any more.
+// fromTable is the advice shown to the user when the requested events are no longer in the WAL.
 const fromTable = "`walferry replay --from-table` replays the rows that the outbox tables still hold"
 
-// outsideWindow returns the error of a range that is not in the window.
+// outsideWindow returns an error saying that a requested LSN, time or checkpoint is outside w, the WAL range that can be replayed.
 func outsideWindow(w *Window, format string, args ...any) error {
 	return hint.Errorf("choose a range in it, or "+fromTable+". To keep more WAL from now on, raise retain.max_bytes and retain.max_age",
 		"%s is outside of what can be replayed: %s", fmt.Sprintf(format, args...), w)
 }
 
-// replayError replaces errors that have hints for a bridge. A replay needs no recovery, and cannot move events to dead letters.
+// replayError gives err a hint that suits a replay. The usual hints suggest slot recovery or dead letters, and neither applies to a replay.
 func replayError(err error) error {
 	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
 		return hint.Errorf("run `walferry init` to create a new one, and set retain.max_bytes to less than max_slot_wal_keep_size. For earlier events, "+fromTable,
@@ -35,7 +35,7 @@ func replayError(err error) error {
 	if gap, ok := errors.AsType[*replication.GapError](err); ok {
 		return hint.Errorf("connect to the server that the bridge reads from, or "+fromTable, "this server does not have the WAL of the published events: %s", gap.Reason)
 	}
-	if poison, ok := errors.AsType[*decode.ContractError](err); ok { // of all rows: the table had other columns
+	if poison, ok := errors.AsType[*decode.ContractError](err); ok { // affects all rows: the table had different columns when they were written
 		return hint.Errorf("if only a header needs the column, remove it from outbox.headers for this replay; else choose a later range, or "+fromTable, "%v", poison)
 	}
 	if poison, ok := errors.AsType[*route.PoisonError](err); ok {
@@ -47,7 +47,7 @@ func replayError(err error) error {
 	return err
 }
 
-// interrupted returns the error of a replay that was stopped before its end. id is "" if it cannot be resumed.
+// interrupted returns an error saying that the replay stopped early, and how to continue. id is "" if the replay cannot be resumed.
 func interrupted(id string, cause error) error {
 	next, why := "start it again", ""
 	if id != "" {

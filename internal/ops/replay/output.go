@@ -14,14 +14,14 @@ import (
 	"github.com/walferry/walferry/sink/file"
 )
 
-// output publishes, prints or counts events. See sink.Sink.
+// output is the destination of replayed events: it publishes, prints or counts them. Its methods behave like those of sink.Sink.
 type output interface {
 	Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error
 	Flush(context.Context) error
 	Close()
 }
 
-// output opens the output that the options name.
+// output opens the destination of the replayed events: a counter for a dry run, JSON lines if Options.Lines is set, or else Kafka.
 func (r *run) output(ctx context.Context) (output, error) {
 	cfg := r.SinkConfig()
 	cfg.Route.PositionHeader = cmp.Or(cfg.Route.PositionHeader, event.HeaderPosition)
@@ -51,10 +51,10 @@ func (r *run) output(ctx context.Context) (output, error) {
 	return r.OpenSink(ctx, cfg)
 }
 
-// counter checks whether events can be published, for a dry run.
+// counter is the output of a dry run. It checks that each event could be published, but sends nothing.
 type counter struct {
 	router  *route.Router
-	message route.Message // of the last event
+	message route.Message // scratch space, reused for each event
 }
 
 func (c *counter) Publish(_ context.Context, ev *decode.Event, _ time.Time, done func(error)) error {

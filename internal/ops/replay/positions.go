@@ -13,12 +13,12 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// Positions are the checkpoints of a database, and when each was written.
+// Positions lists the current, past and named checkpoints of a database, each with the time it was written.
 type Positions struct {
 	Database string                 `json:"database"`
 	Current  *checkpoint.Checkpoint `json:"current"`
-	Index    []checkpoint.Entry     `json:"index"` // the oldest first
-	Saved    []Saved                `json:"saved"` // by name
+	Index    []checkpoint.Entry     `json:"index"` // past checkpoints, oldest first
+	Saved    []Saved                `json:"saved"` // named checkpoints, sorted by name
 }
 
 // Saved is a checkpoint that was saved under a name.
@@ -27,8 +27,8 @@ type Saved struct {
 	Checkpoint *checkpoint.Checkpoint `json:"checkpoint"`
 }
 
-// ReadPositions reads them from the checkpoint topic. It needs neither Postgres nor the slot. The errors of ReadPositions, Save and
-// Forget are *bridge.Error.
+// ReadPositions reads a database's current, past and named checkpoints from the checkpoint topic. It does not connect to Postgres.
+// ReadPositions, Save and Forget return errors of type *bridge.Error.
 func ReadPositions(ctx context.Context, o wiring.Options) (result *Positions, err error) {
 	defer func() { err = bridge.Explain(o.Database.Name, err) }()
 	p, err := read(ctx, o)
@@ -75,7 +75,7 @@ func Forget(ctx context.Context, o wiring.Options, name string) error {
 	return bridge.Explain(o.Database.Name, err)
 }
 
-// put stores a saved checkpoint; a nil value deletes it.
+// put writes a named checkpoint to the checkpoint topic. A nil value deletes that checkpoint.
 func (p *positions) put(ctx context.Context, name string, value []byte) error {
 	notes := &kafkastore.Notes{Config: p.cfg}
 	defer notes.Close()

@@ -29,44 +29,44 @@ import (
 type Options struct {
 	wiring.Options
 	Request Request
-	// Resume, if not "", is the ID of an interrupted replay to resume. Its own range and target are used.
+	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved range and target override Request and Target.
 	Resume string
-	// Target names the topics.
+	// Target selects the topics that receive the replayed events.
 	Target Target
-	Lines  io.Writer // if not nil, events are written here, as a line of JSON each, not to Kafka
-	DryRun bool      // only counts the events
-	Rate   float64   // events per second, 0: no limit
+	Lines  io.Writer // if not nil, events are written here as JSON lines instead of to Kafka
+	DryRun bool      // count the events without publishing them
+	Rate   float64   // maximum events per second; 0 means unlimited
 	// Say is called with each line of text for the user.
 	Say func(string)
-	// Progress, if not nil, is called often by one goroutine: with the number of events that were published, and with the part of the WAL or
-	// of the table's rows that was read, from 0 to 1.
+	// Progress, if not nil, is called frequently, always from the same goroutine. events is the number of events published so far. part
+	// is the fraction (0 to 1) of the WAL range or of the table's rows that has been read.
 	Progress func(events int64, part float64)
 }
 
-// Target says which topics get the events: the bridge's own, or others with a prefix.
+// Target says where replayed events go: to their original topics, or to topics with a prefix before the original name.
 type Target struct {
 	InPlace bool   `json:"in_place,omitempty"`
-	Prefix  string `json:"prefix,omitempty"` // of the names of the topics, unless InPlace
+	Prefix  string `json:"prefix,omitempty"` // prepended to each topic name, unless InPlace is set
 }
 
-// run is one replay.
+// run holds the state of one replay.
 type run struct {
 	Options
 	started   time.Time
 	positions *positions
-	notes     *kafkastore.Notes // store the state
+	notes     *kafkastore.Notes // writes the replay's progress to the checkpoint topic
 	span      Range
-	resumed   *State               // nil: it is not resumed
-	from      replication.Progress // the progress of the earlier attempt
-	stream    *replication.Stream  // nil: the tables are read, not the WAL
+	resumed   *State               // the saved state of the replay being resumed; nil for a new replay
+	from      replication.Progress // how far a resumed replay got before it was interrupted
+	stream    *replication.Stream  // nil if events are read from the outbox tables instead of the WAL
 	decoder   *decode.Decoder
 	inflight  *replication.Inflight
-	router    *route.Router // of the target
+	router    *route.Router // maps events to the replay's target topics
 	out       output
 	report    Report
-	limit     *rate.Limiter // nil: no limit
+	limit     *rate.Limiter // limits events per second; nil means unlimited
 	fail      context.CancelCauseFunc
-	at        event.LSN // the end of the last transaction. Keepalives are ahead of a large one that Postgres has read but not sent
+	at        event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
 }
 
 // Run replays events from the WAL. If it fails, the report says how far it got. Its errors are *bridge.Error.
@@ -76,7 +76,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	})
 }
 
-// start calls replay with a new run, and explains its error.
+// start sets up a new run and passes it to replay. If replay fails, start adds a hint for the user to the error.
 func start(ctx context.Context, o Options, replay func(context.Context, *run) error) (*Report, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -91,7 +91,7 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		err = interrupted(r.resumable(), err)
 	}
-	if r.positions != nil { // it replays the WAL
+	if r.positions != nil { // only a replay from the WAL loads checkpoints; a replay from tables does not
 		err = replayError(err)
 	}
 	err = bridge.Explain(o.Database.Name, err)
@@ -122,7 +122,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	if err := r.saveState(ctx); err != nil {
 		return err
 	}
-	// Last, because the server expects answers from here on.
+	// Start streaming last, because from then on Postgres expects replies to its keepalives.
 	if err := r.stream.StartAt(ctx, r.inflight.Flushed()); err != nil {
 		return err
 	}
@@ -137,11 +137,11 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	return r.finish(ctx, err)
 }
 
-// prepare chooses an ID, or loads the state of the replay to resume.
+// prepare generates the ID of a new replay, or loads the saved state of the replay being resumed.
 func (r *run) prepare() error {
 	if r.Resume == "" {
 		var random [3]byte
-		_, _ = rand.Read(random[:]) // it never fails
+		_, _ = rand.Read(random[:]) // crypto/rand.Read never fails
 		r.started = time.Now().UTC()
 		r.report.ID = r.started.Format("20060102_150405_") + hex.EncodeToString(random[:])
 		return nil
@@ -156,7 +156,7 @@ func (r *run) prepare() error {
 	return nil
 }
 
-// open copies the retention slot and resolves the range.
+// open makes a temporary copy of the slot that retains WAL for replays, determines the LSN range to replay, and sets up the decoder.
 func (r *run) open(ctx context.Context, conn *pgx.Conn) error {
 	_, published := r.Tables()
 	db := r.Database
@@ -186,10 +186,11 @@ func (r *run) open(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// windowChunks limits the events in flight, in chunks of at most 512.
+// windowChunks limits how many events may await Kafka's acknowledgement. The unit is a chunk of up to 512 events.
 const windowChunks = 4096
 
-// locate resolves the range against the copy of the slot. The retention slot itself may advance at any time.
+// locate determines the LSN range to replay and checks that its WAL is still retained. It checks against the temporary copy of the
+// retention slot, because the original may advance at any time.
 func (r *run) locate() error {
 	found := checkpoint.ServerState{Slot: r.Database.RetentionSlot(), SystemID: r.stream.Server.SystemID, Timelines: r.stream.Timelines, WALEnd: r.stream.WALEnd}
 	w, err := r.positions.window(r.stream.Start, found)
@@ -203,15 +204,16 @@ func (r *run) locate() error {
 	return err
 }
 
-// startBackground answers the server and saves the progress until the returned function is called. It takes over the connection.
+// startBackground starts goroutines that reply to keepalives, monitor Postgres and save the replay's progress. They take ownership of the
+// sql connection, and run until end is called.
 func (r *run) startBackground(ctx context.Context, sql *pgx.Conn) (end func()) {
 	beside, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	feedback := &replication.Feedback{
-		// Nobody else uses the copy, so it need not keep WAL that is published.
+		// Only this replay uses the temporary copy of the retention slot, so WAL can be confirmed as soon as its events are published.
 		Stream: r.stream, Confirmable: r.inflight.Flushed, Tick: func(event.LSN) {},
 	}
-	// A server that shuts down waits for its walsenders, so the replay ends immediately then.
+	// Postgres waits for its walsenders when it shuts down, so watch for a shutdown and end the replay immediately.
 	watch := &replication.Watch{
 		Conn: sql, Stream: r.stream, Connect: r.ConnectSQL, Interval: 5 * time.Second,
 		Report: func(*replication.Slot) {}, Checked: func(error) {}, Connected: func(bool) {},
@@ -231,7 +233,7 @@ func (r *run) startBackground(ctx context.Context, sql *pgx.Conn) (end func()) {
 	}
 }
 
-// pump publishes the range. It returns nil at the end of the range.
+// pump reads the replication stream and publishes the events in the replay's LSN and time range. It returns nil at the end of that range.
 func (r *run) pump(ctx context.Context) error {
 	if r.span.From >= r.span.To || r.from.Flushed >= r.span.To {
 		return nil
@@ -272,7 +274,7 @@ func (r *run) pump(ctx context.Context) error {
 			r.stream.SetCommitTime(c.CommitTime)
 			r.inflight.Begin(c.CommitLSN, c.CommitTime)
 		case decode.Row, decode.Message:
-			if now := time.Now(); now.Sub(ended) >= saveInterval { // a large transaction may take longer at a low rate
+			if now := time.Now(); now.Sub(ended) >= saveInterval { // let the saved progress advance within a large, rate-limited transaction
 				ended = now
 				r.inflight.EndChunk()
 			}
@@ -300,7 +302,8 @@ func (r *run) pump(ctx context.Context) error {
 	}
 }
 
-// unsendable returns an error that says how to continue after a transaction with a change that Postgres cannot send.
+// unsendable adds a hint on how to skip the current transaction if err means that Postgres cannot send one of its changes. It returns
+// other errors unchanged.
 func (r *run) unsendable(err error) error {
 	t, open := r.decoder.Transaction()
 	if _, refused := errors.AsType[*replication.ServerError](err); !refused || !open || !replication.CannotSend(err) {
@@ -310,8 +313,8 @@ func (r *run) unsendable(err error) error {
 		"transaction %d cannot be replayed from event %s on: %v", t.XID, t.Next, err)
 }
 
-// publish publishes an event, unless the bridge could not publish it either. For a row of a table, done is called when it is published,
-// or never will be. For an event of the WAL, done is nil.
+// publish sends an event to the replay's output. A poison event that the bridge could not publish either is counted and skipped. For an
+// event read from a table, the done callback is called once the event is published or has failed. For a WAL event, done must be nil.
 func (r *run) publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
 	if r.limit != nil {
 		if err := r.limit.Wait(ctx); err != nil {
@@ -349,7 +352,7 @@ func (r *run) publish(ctx context.Context, ev *decode.Event, at time.Time, done 
 	return nil
 }
 
-// finish deletes the state of a complete replay, and saves that of an interrupted one.
+// finish deletes the replay's saved state if the replay is complete. Otherwise it saves the progress so that the replay can be resumed.
 func (r *run) finish(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
 	defer cancel()

@@ -7,25 +7,25 @@ import (
 	"github.com/walferry/walferry/event"
 )
 
-// Report is what was replayed.
+// Report summarizes what a replay published.
 type Report struct {
 	ID           string
 	Range        Range
-	Transactions int64 // with events
+	Transactions int64 // the number of transactions that contained events to replay
 	Events       int64
-	Topics       map[string]int64 // events by topic
-	Unpublished  int64            // events that can never be published, as dead letters
+	Topics       map[string]int64 // the number of replayed events per topic
+	Unpublished  int64            // the number of events skipped because they can never be published, such as dead-lettered ones
 	First, Last  Place
 	Complete     bool // the replay reached the end of its range
 }
 
-// Place identifies an event.
+// Place identifies a replayed event by its WAL position and commit time.
 type Place struct {
-	Position  event.Position // zero: a row of a table
-	Committed time.Time      // by Postgres' clock; zero if unknown
+	Position  event.Position // zero if the event was read from a table instead of the WAL
+	Committed time.Time      // the commit time according to Postgres' clock; zero if unknown
 }
 
-// announce tells the user which range is replayed.
+// announce tells the user which range of LSNs and commit times will be replayed.
 func (r *run) announce() {
 	r.report.Range = r.span
 	text := fmt.Sprintf("replay %s: transactions with %s <= commit LSN < %s", r.report.ID, r.span.From, r.span.To)
@@ -41,7 +41,7 @@ func (r *run) announce() {
 	r.Say(text)
 }
 
-// progress calls Progress for a replay of the WAL.
+// progress passes the number of published events and the fraction of the WAL range read so far to the Progress callback.
 func (r *run) progress() {
 	if r.Progress != nil {
 		from, to := r.span.From, r.span.To

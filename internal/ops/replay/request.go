@@ -10,18 +10,18 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 )
 
-// Request says which events to replay. Exactly one of FromLSN, FromTime and FromName is set, and at most one of ToLSN and ToTime. Without
-// an end the replay ends at the bridge's checkpoint.
+// Request says which events to replay. Exactly one of FromLSN, FromTime and FromName is set, and at most one of ToLSN and ToTime. If
+// neither ToLSN nor ToTime is set, the replay ends at the bridge's current checkpoint.
 type Request struct {
 	FromLSN  event.LSN
 	FromTime time.Time
-	FromName string // of a saved checkpoint
+	FromName string // the name of a saved checkpoint to start from
 	ToLSN    event.LSN
 	ToTime   time.Time
 }
 
-// Range is a range of transactions: From <= commit LSN < To, and Since <= commit time <= Until by Postgres' clock. If Since or Until is
-// zero, it is no limit.
+// Range selects the transactions with From <= commit LSN < To and Since <= commit time <= Until, according to Postgres' clock. A zero
+// Since or Until leaves that side of the time range open.
 type Range struct {
 	From  event.LSN `json:"from"`
 	To    event.LSN `json:"to"`
@@ -29,18 +29,18 @@ type Range struct {
 	Until time.Time `json:"until,omitzero"`
 }
 
-// contains reports whether a commit time is in the range.
+// contains reports whether a commit time is between r.Since and r.Until, inclusive.
 func (r *Range) contains(committed time.Time) bool {
 	return !committed.Before(r.Since) && (r.Until.IsZero() || !committed.After(r.Until))
 }
 
-// endedBefore reports whether the range ends before a commit time, and before those of all later transactions. Commit times may deviate
-// from the order of commits by up to skew.
+// endedBefore reports whether a commit time is so far after r.Until that no later transaction can be in the range. Commit times may be
+// out of commit order by up to the constant skew.
 func (r *Range) endedBefore(committed time.Time) bool {
 	return !r.Until.IsZero() && committed.Sub(r.Until) > skew
 }
 
-// resolve returns the range that is requested, or an error if it is not in the window.
+// resolve converts the request into a range of LSNs and commit times. It fails if that range is outside w, the WAL that can be replayed.
 func (q *Request) resolve(w *Window, p *positions, found checkpoint.ServerState) (r Range, err error) {
 	r.To = w.To
 	what := ""
@@ -80,12 +80,12 @@ func (q *Request) resolve(w *Window, p *positions, found checkpoint.ServerState)
 	case !q.ToTime.IsZero() && len(w.entries) > 0 && q.ToTime.Before(w.entries[0].Time.Add(-skew)):
 		return r, outsideWindow(w, "time %s", q.ToTime.Format(time.RFC3339))
 	case !q.ToTime.IsZero():
-		r.Until = q.ToTime // the bridge still publishes what was committed until then and is not published yet
+		r.Until = q.ToTime // events committed by ToTime but not yet published are left to the bridge
 	}
 	return r, nil
 }
 
-// entryAt returns the newest entry that was written at a time or earlier, or nil.
+// entryAt returns the newest past checkpoint in w that was written at or before the given time, or nil if there is none.
 func (w *Window) entryAt(at time.Time) (last *checkpoint.Entry) {
 	for i := range w.entries {
 		if !w.entries[i].Time.After(at) {

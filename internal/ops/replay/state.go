@@ -14,26 +14,27 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// State is the state of an interrupted replay, which it needs to be resumed. It is stored in the checkpoint topic.
+// State holds what is needed to resume an interrupted replay. It is stored in the checkpoint topic.
 type State struct {
 	ID     string `json:"id"`
 	Range  Range  `json:"range"`
 	Target Target `json:"target"`
-	// SystemID and Timeline identify the history that the positions belong to.
+	// SystemID and Timeline identify the Postgres cluster and timeline that the saved LSNs belong to.
 	SystemID string    `json:"system_id"`
 	Timeline uint32    `json:"timeline"`
 	Started  time.Time `json:"started"`
-	Time     time.Time `json:"time"` // when this was written
-	// Reached, OpenCommit and OpenIndex are as in a checkpoint.
+	Time     time.Time `json:"time"` // when this state was saved
+	// Reached is the LSN before which Kafka has acknowledged all replayed events. OpenCommit, if not 0, is the commit LSN of a partly
+	// replayed transaction, whose events before OpenIndex are acknowledged.
 	Reached    event.LSN `json:"reached"`
 	OpenCommit event.LSN `json:"open_commit_lsn,omitzero"`
 	OpenIndex  uint64    `json:"open_index,omitempty"`
 }
 
-// replayKey follows the checkpoint's key in the keys of replays, and precedes their ID.
+// replayKey is the middle part of the Kafka record key that stores a replay's state: <checkpoint key>/replay/<replay ID>.
 const replayKey = "/replay/"
 
-// saveInterval is how often the progress is saved. After a kill, the events of up to this time are published again.
+// saveInterval is how often a replay saves its progress. If it is killed and resumed, events published since the last save are duplicated.
 const saveInterval = time.Second
 
 // state returns the state of an interrupted replay.
@@ -49,7 +50,7 @@ func (p *positions) state(id string) (*State, error) {
 	return &s, nil
 }
 
-// checkResumable returns an error if this server does not have the history of the replay, or does not retain the rest of its range.
+// checkResumable returns an error if the replay's WAL is not in this server's timeline history, or if the part still to replay is no longer retained.
 func (s *State) checkResumable(w *Window, found checkpoint.ServerState) error {
 	_, left, shared := found.Timelines.Bounds(s.Timeline)
 	switch {
@@ -81,7 +82,7 @@ func (r *run) resumable() string {
 	return r.report.ID
 }
 
-// saveState saves the progress, or deletes the state if the replay is complete.
+// saveState writes the replay's progress to the checkpoint topic. If the replay is complete, it deletes the saved progress instead.
 func (r *run) saveState(ctx context.Context) (err error) {
 	id := r.resumable()
 	if id == "" {
@@ -101,7 +102,7 @@ func (r *run) saveState(ctx context.Context) (err error) {
 	return r.notes.Put(ctx, r.positions.cfg.Key+replayKey+id, value)
 }
 
-// saveRegularly saves the progress every saveInterval until ctx is done.
+// saveRegularly saves the replay's progress every saveInterval until ctx is done.
 func (r *run) saveRegularly(ctx context.Context) error {
 	for {
 		select {

@@ -9,9 +9,9 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-// FromTable publishes the rows that the outbox tables still hold. Deleted rows and logical messages are missing. Records have no
-// position, and Say tells their order. It needs SELECT on the tables, but no slot. Of Request it uses only FromTime and ToTime, which
-// need track_commit_timestamp. Its errors are *bridge.Error.
+// FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The
+// Kafka records have no position header, and the row order is reported through o.Say. It needs SELECT on the tables, but no slot. The
+// only fields of o.Request that apply are FromTime and ToTime, which need track_commit_timestamp. Its errors are *bridge.Error.
 func FromTable(ctx context.Context, o Options) (*Report, error) {
 	return start(ctx, o, func(ctx context.Context, r *run) error { return r.fromTable(ctx) })
 }
@@ -58,7 +58,7 @@ func (r *run) readTable(ctx context.Context, snapshot *table.Snapshot, q table.Q
 		return err
 	}
 	r.Say(fmt.Sprintf("replay %s: %d rows of %s.%s, %s. Deleted rows and logical messages are missing", r.report.ID, total, q.Table.Schema, q.Table.Name, snapshot.Order(q)))
-	q.Broken = func(*table.RowError) error { // the bridge has skipped it too, or halts before it
+	q.Broken = func(*table.RowError) error { // skip an invalid row: the bridge has also skipped it, or halts at it
 		r.report.Unpublished++
 		return nil
 	}

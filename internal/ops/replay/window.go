@@ -1,5 +1,5 @@
-// Package replay publishes events again that a bridge has published. It reads them from the WAL that the retention slot keeps, and rejects
-// a range that is not retained. It never changes the bridge's slot or checkpoint.
+// Package replay republishes events that a bridge has already published. It reads them from the WAL kept by a second replication slot,
+// the retention slot, and rejects requests for WAL that is no longer kept. It never changes the bridge's slot or checkpoint.
 package replay
 
 import (
@@ -18,18 +18,18 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Window is what can be replayed: transactions with From <= commit LSN < To.
+// Window is the WAL range that can be replayed: the transactions with From <= commit LSN < To.
 type Window struct {
-	Slot string    `json:"slot"` // the retention slot
+	Slot string    `json:"slot"` // the name of the slot that retains WAL for replays
 	From event.LSN `json:"from_lsn"`
 	To   event.LSN `json:"to_lsn"`
-	// FromTime and ToTime are the times that can be requested, according to the index. If there are none yet, both are zero.
+	// FromTime and ToTime bound the times that a replay can request. They come from past checkpoints, and are zero until one is old enough.
 	FromTime time.Time `json:"from_time,omitzero"`
 	ToTime   time.Time `json:"to_time,omitzero"`
 	// Interrupted are the replays that can be resumed, the oldest first.
 	Interrupted []*State `json:"interrupted,omitempty"`
 
-	entries []checkpoint.Entry // in the window, the oldest first
+	entries []checkpoint.Entry // the past checkpoints between From and To, oldest first
 }
 
 // String describes the window in LSNs and times.
@@ -44,10 +44,10 @@ func (w *Window) String() string {
 // skew is how much the clocks of Postgres and of the bridge may differ.
 const skew = time.Minute
 
-// ReadWindow returns what can be replayed now.
+// ReadWindow returns the WAL range that can currently be replayed.
 func ReadWindow(ctx context.Context, o wiring.Options) (w *Window, err error) {
 	err = withConnection(ctx, o, func(conn *pgx.Conn) error {
-		p, err := read(ctx, o) // before the end of WAL, which must not be older than the checkpoint
+		p, err := read(ctx, o) // read the checkpoint first, so that it cannot be newer than the end of WAL read below
 		if err != nil {
 			return err
 		}
@@ -81,14 +81,14 @@ func withConnection(ctx context.Context, o wiring.Options, do func(*pgx.Conn) er
 	return o.WithSQL(ctx, do)
 }
 
-// positions are the contents of the checkpoint topic.
+// positions holds a database's data from the checkpoint topic: its checkpoints and the states of interrupted replays.
 type positions struct {
 	cfg     kafkastore.Config
 	values  map[string][]byte
 	current *checkpoint.Checkpoint
 }
 
-// read reads them. It fails if there is no checkpoint.
+// read loads the database's checkpoints and replay states from the checkpoint topic. It fails if there is no current checkpoint.
 func read(ctx context.Context, o wiring.Options) (*positions, error) {
 	cfg, err := o.Checkpoints("")
 	if err != nil {
@@ -101,7 +101,7 @@ func read(ctx context.Context, o wiring.Options) (*positions, error) {
 	return p, err
 }
 
-// window returns what the retention slot found.Slot can replay, which starts at from.
+// window returns the WAL range that can be replayed. It begins at from, the retention slot's LSN, and ends no later than the current checkpoint.
 func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Window, error) {
 	left, err := p.current.CommonHistory(found)
 	if err != nil {

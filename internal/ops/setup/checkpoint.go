@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// firstCheckpoint writes the first checkpoint of the slot, if it needs one. The slot exists and keeps WAL, so this tries again as long as waiting may help, for
-// example while brokers load the state of transactions.
+// firstCheckpoint writes the slot's first checkpoint to Kafka, if one is needed. The slot already exists and retains WAL, so temporary
+// errors are retried, for example while brokers load their transaction state.
 func (s *setup) firstCheckpoint(ctx context.Context) error {
 	if !s.needsCheckpoint {
 		return nil
@@ -35,8 +35,8 @@ func (s *setup) firstCheckpoint(ctx context.Context) error {
 	}
 }
 
-// writeCheckpoint writes a checkpoint at the start of the slot, before anything is streamed from it. If there is a checkpoint of an earlier
-// slot, it is saved under a name.
+// writeCheckpoint writes a checkpoint at the slot's start LSN, before anything is streamed. If an earlier slot left a checkpoint, that
+// one is first saved under a name, for `walferry recover --from`.
 func (s *setup) writeCheckpoint(ctx context.Context) error {
 	slot, err := replication.ReadSlot(ctx, s.conn, s.Database.Slot)
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 			return err
 		}
 	}
-	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // there is no history to parse
+	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty
 	start := slot.ConfirmedFlush
 	k := &checkpoint.Keeper{Store: store, Key: cfg.Key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.Messages.PrefixGiven}
 	if err := k.Begin(ctx, checkpoint.ServerState{

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// Columns returns the names of the columns of the first outbox table of the database, in their order. It needs no right on the table.
+// Columns returns the column names of the database's first outbox table, in table order. It needs no privilege on the table.
 func Columns(ctx context.Context, o wiring.Options) (names []string, err error) {
 	s := &setup{Options: o}
 	defer s.close(ctx)

@@ -16,23 +16,23 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// removal is something to drop.
+// removal is one thing that `walferry drop` will remove: a slot, the publication, the checkpoints or a table.
 type removal struct {
 	what string
-	lost string // what is lost with it, "" for nothing
+	lost string // tells the user what dropping this object loses; "" if nothing
 	do   func(context.Context) error
-	slot bool // see drop
+	slot bool // the object is a replication slot; if dropping it fails, nothing further is dropped
 }
 
-// dropping is one run of Drop.
+// dropping holds the state of one `walferry drop` command.
 type dropping struct {
 	setup
 	removals []removal
 }
 
-// Drop removes what Run has created: slots, the publication and checkpoints; with tables, also the outbox tables. It fails while a bridge
-// uses the slot. Before it drops anything, it asks agree, with a line for each thing and what is lost with it. It tells say what it does. If
-// it fails halfway, run it again.
+// Drop removes the slots, the publication and the checkpoints that Run created. If tables is true, it also drops the outbox tables. It
+// fails while a bridge uses the slot. Before dropping anything, it calls agree for confirmation, with one line per object that says what
+// would be lost. It reports each action through say. If it fails halfway, run it again.
 func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]string) (bool, error), say func(string)) error {
 	d := &dropping{setup: setup{Options: o, did: say}}
 	defer d.close(ctx)
@@ -61,7 +61,7 @@ func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]strin
 	return bridge.Explain(o.Database.Name, d.drop(ctx))
 }
 
-// drop drops the slots first. If one stays, so does the rest, because a bridge may have started meanwhile, and needs all of it.
+// drop carries out d.removals, slots first. If a slot cannot be dropped, it stops: a bridge may have just started, and would need the other objects.
 func (d *dropping) drop(ctx context.Context) error {
 	var failed []error
 	for _, r := range d.removals {
@@ -78,7 +78,7 @@ func (d *dropping) drop(ctx context.Context) error {
 	return errors.Join(failed...)
 }
 
-// connectRole connects as walferry's role. If that is gone already, the administrator drops the slots too.
+// connectRole connects as walferry's role. If that role can no longer log in, the administrator's connection is used to drop the slots.
 func (d *dropping) connectRole(ctx context.Context) error {
 	err := d.connectOwn(ctx)
 	if cannotLogIn(err) {
@@ -111,7 +111,8 @@ func (d *dropping) findSlots(ctx context.Context) error {
 	return nil
 }
 
-// findCheckpoints finds all that is written of the slot, saved checkpoints too. If they are of another cluster, another bridge may use them.
+// findCheckpoints schedules all of the slot's data in the checkpoint topic for removal, including named checkpoints. If the checkpoints
+// belong to another Postgres cluster, they are kept, because another bridge may use them.
 func (d *dropping) findCheckpoints(ctx context.Context) error {
 	if d.Checkpoint.Topic == "" {
 		return nil
@@ -119,7 +120,7 @@ func (d *dropping) findCheckpoints(ctx context.Context) error {
 	what := "checkpoints " + d.CheckpointKey() + " in topic " + d.Checkpoint.Topic
 	c, values, err := d.ReadCheckpoints(ctx)
 	switch {
-	case err != nil: // the rest can be dropped without Kafka, which may be gone already
+	case err != nil: // Kafka may already be gone; the Postgres objects can still be dropped
 		d.removals = append(d.removals, removal{what, "Kafka does not answer, so they will stay", func(context.Context) error { return err }, false})
 		return nil
 	case len(values) == 0:
@@ -149,7 +150,7 @@ func (d *dropping) dropCheckpoints(ctx context.Context) error {
 	return store.Write(ctx, deleted)
 }
 
-// findPublication finds the publication if Run has created it, and nobody else needs it.
+// findPublication schedules the publication for removal if `walferry init` created it, the connected role owns it, and no other slot may need it.
 func (d *dropping) findPublication(ctx context.Context) error {
 	name := "publication " + replication.QuoteIdentifier(d.Database.Publication)
 	var created, owned, shared bool
@@ -188,7 +189,7 @@ func (d *dropping) findTables(ctx context.Context) error {
 	return nil
 }
 
-// add adds what the administrator can drop. what is its kind and its quoted name.
+// add schedules a DROP statement on the administrator's connection. what is the object's type and quoted name, such as `table "outbox"`.
 func (d *dropping) add(what, lost string) {
 	d.removals = append(d.removals, removal{what, lost, func(ctx context.Context) error {
 		_, err := d.owner.Exec(ctx, "DROP "+what)

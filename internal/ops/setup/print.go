@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// script creates, for one database, what an administrator creates in Run. It has no slot: Postgres creates none in a transaction that has
-// written, and migration tools use one.
+// script is the SQL template that creates the role, outbox tables and publication for one database. It omits the slot: migration tools
+// run in a transaction, and Postgres cannot create a slot in a transaction that has written data.
 var script = template.Must(template.New("").Funcs(template.FuncMap{
 	"literal": replication.QuoteLiteral, "identifier": replication.QuoteIdentifier,
 	"tableSQL": tableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL,
@@ -65,8 +65,8 @@ BEGIN
 {{end}}
 `))
 
-// SQL returns the SQL of Run, except for the slot, for a migration or for psql. It creates the role that walferry needs, with LOGIN and
-// REPLICATION and no right on any table. It can be run again, also if a part of it exists already.
+// SQL returns a script, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
+// LOGIN and REPLICATION, but no table privileges. The script is safe to rerun, even if some of the objects already exist.
 func SQL(databases []config.Database) (string, error) {
 	var b strings.Builder
 	for _, db := range databases {

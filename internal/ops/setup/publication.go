@@ -14,8 +14,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// publicationSQL creates a publication of inserts into the tables, under the name of a
-// partitioned table's root.
+// publicationSQL returns the statement that creates an insert-only publication for the tables. Rows of a partitioned table are published
+// under the root table's name.
 func publicationSQL(name string, tables []replication.Table) string {
 	sql := "CREATE PUBLICATION " + replication.QuoteIdentifier(name)
 	if len(tables) > 0 {
@@ -36,11 +36,11 @@ func list(tables []replication.Table) string {
 	return strings.Join(names, ", ")
 }
 
-// lockSQL waits, inside of a transaction, until nobody writes to the tables, and fails after a second: new writers queue behind it.
+// lockSQL returns SQL, for use in a transaction, that locks the tables against writes. It times out after a second, because new writers wait too.
 //
-// A walsender decides for each row by the catalog of the time when the row was written. So it leaves out what an open
-// transaction has written to a table before the table was published, and commits later. Minors before May 2025 (14.18, 15.13,
-// 16.9, 17.5) then leave out every later row of the table too, until the walsender ends.
+// A walsender filters each row by the catalog as it was when the row was written. So it omits rows written before their table joined the
+// publication, even if they commit later. Minor releases before May 2025 (14.18, 15.13, 16.9, 17.5) then also omit every later row of
+// that table, until the walsender exits.
 func lockSQL(tables []replication.Table) string {
 	return "SET LOCAL lock_timeout = '1s'; LOCK TABLE " + list(tables) + " IN SHARE ROW EXCLUSIVE MODE"
 }
@@ -75,10 +75,10 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 	return nil
 }
 
-// createdBy is the comment of a publication that ensurePublication has created, so that Drop knows it.
+// createdBy is the COMMENT that marks a publication as created by `walferry init`. Drop removes only publications with this comment.
 const createdBy = "created by walferry init"
 
-// explainPublish names the right that is missing to publish the tables: to own them, or CREATE on the database.
+// explainPublish adds a hint to a permission error from CREATE or ALTER PUBLICATION: the role needs table ownership, or CREATE on the database.
 func (s *setup) explainPublish(ctx context.Context, err error) error {
 	for _, t := range s.tables {
 		if owned, askErr := s.owns(ctx, t); askErr == nil && !owned {
@@ -88,17 +88,17 @@ func (s *setup) explainPublish(ctx context.Context, err error) error {
 	return s.explain(err, "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
 }
 
-// owns reports whether the role may do what only the owner of a table may. The error wraps pgx.ErrNoRows if there is no such table.
+// owns reports whether the role that runs the setup has owner privileges on t. If the table does not exist, the error wraps pgx.ErrNoRows.
 func (s *setup) owns(ctx context.Context, t replication.Table) (bool, error) {
 	return s.ask(ctx, "the owner of table "+t.String(), `/* walferry:owner */ select pg_has_role(relowner, 'USAGE') from pg_catalog.pg_class
 		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1)`, t.Schema, t.Name)
 }
 
-// lockPause is for writers that have queued behind an attempt to lock their table.
+// lockPause is the delay between attempts to lock the outbox tables. It lets the writers that the last attempt blocked proceed.
 const lockPause = 2 * time.Second
 
-// publish runs sql, which publishes the tables, while nobody writes to them. Without a slot there is no need: the first one
-// begins after every transaction that is open when it is made.
+// publish runs sql, which adds the tables to a publication, while the tables are locked against writes. If the database has no slot yet,
+// no lock is needed: a new slot starts after all transactions that were open at its creation.
 func (s *setup) publish(ctx context.Context, sql string, tables []replication.Table) error {
 	slots, err := s.ask(ctx, "slots", `/* walferry:exists */ select exists(select from pg_catalog.pg_replication_slots where database = current_database())`)
 	if err != nil {
@@ -115,7 +115,7 @@ func (s *setup) publish(ctx context.Context, sql string, tables []replication.Ta
 			return err
 		})
 		refused, ok := errors.AsType[*pgconn.PgError](err)
-		busy := ok && slices.Contains([]string{replication.LockNotAvailable, "40P01"}, refused.Code) // or a deadlock
+		busy := ok && slices.Contains([]string{replication.LockNotAvailable, "40P01"}, refused.Code) // 40P01 is deadlock_detected
 		if !busy && ctx.Err() == nil {
 			return err
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// connect is connectOwner, and checks the server. Then it waits until no other process sets up the database or undoes that: each replica of a
-// deployment may do it when it starts. Postgres releases the lock when the connection ends.
+// connect opens the connection that runs DDL, checks the server, and waits for an advisory lock, which is held until the connection ends.
+// The lock serializes `walferry init` and `walferry drop`, because every replica of a deployment may run init at startup.
 func (s *setup) connect(ctx context.Context) error {
 	err := s.connectOwner(ctx)
 	if err == nil {
@@ -34,7 +34,7 @@ func (s *setup) connect(ctx context.Context) error {
 	return err
 }
 
-// connectOwner connects as the administrator if there is one, else as walferry's role.
+// connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
 func (s *setup) connectOwner(ctx context.Context) error {
 	own, err := s.ConnConfig()
 	if err != nil {
@@ -58,7 +58,7 @@ func (s *setup) connectOwner(ctx context.Context) error {
 
 func (s *setup) close(ctx context.Context) {
 	if s.conn != nil {
-		_ = s.conn.Close(context.WithoutCancel(ctx)) // every statement is committed by itself
+		_ = s.conn.Close(context.WithoutCancel(ctx)) // safe to ignore: every statement is already committed
 	}
 	if s.owner != nil {
 		_ = s.owner.Close(context.WithoutCancel(ctx))
@@ -68,7 +68,7 @@ func (s *setup) close(ctx context.Context) {
 // ownerRole returns the quoted name of the role that creates tables and publication.
 func (s *setup) ownerRole() string { return replication.QuoteIdentifier(s.owner.Config().User) }
 
-// ensureRole has the administrator create walferry's role and give it the rights that it lacks. Then it connects as that role.
+// ensureRole creates walferry's role, grants its missing privileges, and connects as that role. Without --admin-dsn it does nothing.
 func (s *setup) ensureRole(ctx context.Context) error {
 	if s.Admin == nil {
 		return nil
@@ -107,7 +107,7 @@ func (s *setup) ensureRole(ctx context.Context) error {
 	return s.connectOwn(ctx)
 }
 
-// connectOwn connects as walferry's role, unless connect did.
+// connectOwn connects as walferry's role and checks that it reached the administrator's server. Without --admin-dsn, that connection is already open.
 func (s *setup) connectOwn(ctx context.Context) (err error) {
 	if s.Admin == nil {
 		return nil
@@ -122,7 +122,7 @@ func (s *setup) connectOwn(ctx context.Context) (err error) {
 	return err
 }
 
-// noteSuperuser says that walferry's own role has more rights than it needs.
+// noteSuperuser tells the user if walferry's role is a superuser, and so has more privileges than it needs.
 func (s *setup) noteSuperuser(context.Context) error {
 	if s.conn.PgConn().ParameterStatus("is_superuser") == "on" {
 		s.did("note: the dsn names a superuser. For production, let it name a role of walferry's own, and run `walferry init` again with --admin-dsn")
@@ -130,7 +130,7 @@ func (s *setup) noteSuperuser(context.Context) error {
 	return nil
 }
 
-// grantSelect has the administrator let walferry's role read the outbox tables.
+// grantSelect grants walferry's role SELECT on the outbox tables. Without --admin-dsn it does nothing.
 func (s *setup) grantSelect(ctx context.Context) error {
 	if s.Admin == nil {
 		return nil
@@ -150,7 +150,7 @@ func cannotLogIn(err error) bool {
 	return ok && strings.HasPrefix(refused.Code, "28")
 }
 
-// explain adds what to do to the error of a statement that the role has no right to. It returns any other error as it is.
+// explain attaches do, a hint for the user, to an insufficient_privilege error from Postgres. It returns other errors unchanged.
 func (s *setup) explain(err error, do string) error {
 	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege {
 		return err
@@ -161,15 +161,15 @@ func (s *setup) explain(err error, do string) error {
 	return &hint.Error{Reason: err.Error(), Hint: do}
 }
 
-// insufficientPrivilege is the SQLSTATE of a statement that the role has no right to.
+// insufficientPrivilege is the SQLSTATE for "permission denied".
 const insufficientPrivilege = "42501"
 
-// scramSHA256 returns what Postgres stores of a password, so that the password itself appears in no log of the server.
+// scramSHA256 returns the SCRAM-SHA-256 verifier that Postgres stores for a password. Sending the verifier keeps the password out of server logs.
 func scramSHA256(password string) string {
 	const iterations = 4096
 	salt := make([]byte, 16)
-	_, _ = rand.Read(salt)                                                       // it never fails
-	salted, _ := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size) // it fails only for other hashes, in FIPS mode
+	_, _ = rand.Read(salt)                                                       // crypto/rand.Read never fails
+	salted, _ := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size) // fails only in FIPS mode, and not with SHA-256
 	key := func(name string) []byte {
 		mac := hmac.New(sha256.New, salted)
 		mac.Write([]byte(name))

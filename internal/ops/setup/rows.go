@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// OlderRows says which outbox tables have rows, if Run would create the slot: the slot will not send these rows. It changes nothing, and
-// fails where Run would fail before it changes something.
+// OlderRows describes the outbox tables that already have rows, which a new slot would never send. If the slot exists, it returns
+// nothing. It makes no changes, and fails on the same preliminary checks as Run.
 func OlderRows(ctx context.Context, o wiring.Options) (found []string, err error) {
 	s := &setup{Options: o}
 	defer s.close(ctx)
@@ -25,8 +25,8 @@ func OlderRows(ctx context.Context, o wiring.Options) (found []string, err error
 	return found, bridge.Explain(o.Database.Name, err)
 }
 
-// noteOldRows says which tables have rows that no slot will send. It comes after the slot, whose creation may have waited for transactions
-// that wrote such rows.
+// noteOldRows tells the user which outbox tables have rows that are too old for the slot to send. It runs after the slot is created,
+// because slot creation may wait for transactions that write such rows.
 func (s *setup) noteOldRows(ctx context.Context) error {
 	tables := s.added
 	if s.slot == nil || s.needsCheckpoint {
@@ -43,12 +43,12 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	return err
 }
 
-// withRows returns a text for each of the tables that has rows, or may have rows that the role cannot read.
+// withRows returns one message for each table that has rows, or that may have rows which the connected role cannot read.
 func (s *setup) withRows(ctx context.Context, tables []replication.Table) (found []string, err error) {
 	if _, err := s.owner.Exec(ctx, "set lock_timeout = '10s'"); err != nil {
 		return nil, fmt.Errorf("set lock_timeout: %w", err)
 	}
-	defer func() { _, _ = s.owner.Exec(ctx, "set lock_timeout = 0") }() // a slot's creation waits for locks for longer
+	defer func() { _, _ = s.owner.Exec(ctx, "set lock_timeout = 0") }() // reset the timeout: creating a slot may need to wait longer for locks
 	for _, t := range tables {
 		name := t.String()
 		ask := func(sql string, args ...any) (yes bool) {

@@ -1,4 +1,4 @@
-// Package setup makes what a bridge needs in Postgres: outbox tables, publication and slot.
+// Package setup creates what a bridge needs in Postgres: the outbox tables, the publication and the replication slot.
 package setup
 
 import (
@@ -16,33 +16,33 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// setup is one run for a database.
+// setup holds the connections and state used while setting up one database.
 type setup struct {
 	wiring.Options
-	did      func(string)                // is told what was done, a line each
-	backfill func(context.Context) error // if not nil, it makes the slot
+	did      func(string)                // reports each action to the user, one line per call
+	backfill func(context.Context) error // if not nil, publishes the existing outbox rows and creates the slot
 
-	owner           *pgx.Conn // of the administrator if there is one, else conn: creates the tables and the publication
-	conn            *pgx.Conn // of walferry's own role: creates the slot
+	owner           *pgx.Conn // creates the tables and the publication; logged in as the administrator, or else the same as conn
+	conn            *pgx.Conn // logged in as walferry's own role; creates the slot
 	role            string    // the quoted name of walferry's own role
 	server          replication.Server
-	slot            *replication.Slot // nil: it did not exist
-	needsCheckpoint bool              // the slot needs a first one
+	slot            *replication.Slot // nil if the slot did not exist when the setup began
+	needsCheckpoint bool              // the slot's first checkpoint must be written to Kafka
 	snapshot        string            // a pg_current_snapshot() from before the slot was created, "" if none is known
 	publication     *replication.Publication
 	tables          []replication.Table
-	added           []replication.Table // those of tables that were not published before
+	added           []replication.Table // the outbox tables that this run added to the publication
 }
 
-// Run makes what a bridge needs and is not there yet, in this order: the topic of checkpoints, outbox tables, the publication, the slot, and
-// its first checkpoint. The slot comes after the publication, because it cannot decode WAL that is older than its publication. Run makes the
-// checks that a bridge makes, and tells did what it did, a line each. If it fails, run it again. It does not replace a slot that had a
-// checkpoint, unless o.AcceptGap.
+// Run creates whichever of these are missing, in order: the checkpoint topic, the outbox tables, the publication, the slot and its first
+// checkpoint. The slot comes after the publication, because it cannot decode WAL that is older than the publication. Run performs the
+// same checks as a bridge, and calls did with one line per action. If it fails, run it again. If a checkpoint exists but its slot is
+// gone, Run creates a new slot only if o.AcceptGap is set.
 func Run(ctx context.Context, o wiring.Options, did func(string)) error {
 	return bridge.Explain(o.Database.Name, (&setup{Options: o, did: did}).run(ctx))
 }
 
-// Backfill does what Run does, and publishes the rows that are older than the slot, which must not exist. It tells o.Say.
+// Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.
 func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report, err error) {
 	err = (&setup{Options: o.Options, did: o.Say, backfill: func(ctx context.Context) error {
 		report, err = recovery.Backfill(ctx, o)
@@ -53,7 +53,7 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 
 func (s *setup) run(ctx context.Context) error {
 	defer s.close(ctx)
-	// Kafka comes before the slot: a slot keeps WAL as soon as it exists, whether a bridge can start or not.
+	// Prepare Kafka before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
 	if err := ops.Steps(ctx, s.connect, s.look, s.prepareTopic, s.ensureRole, s.ensureTables); err != nil {
 		return err
 	}
@@ -67,8 +67,8 @@ func (s *setup) prepareTopic(ctx context.Context) error {
 	return s.PrepareCheckpoints(ctx, s.server.SystemID, s.did)
 }
 
-// look finds out, before anything is changed, whether the slot needs a first checkpoint. It fails if a checkpoint says that there
-// was a slot and there is none, and if somebody has read the slot and no checkpoint says how far.
+// look determines, before anything is changed, whether the slot needs a first checkpoint. It fails if a checkpoint exists but its slot is
+// gone, or if the slot has been read from but has no checkpoint.
 func (s *setup) look(ctx context.Context) (err error) {
 	s.slot, err = replication.ReadSlot(ctx, s.owner, s.Database.Slot)
 	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
@@ -86,7 +86,7 @@ func (s *setup) look(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	var moved error // the checkpoint is of another cluster
+	var moved error // not nil if the checkpoint belongs to another Postgres cluster
 	if c != nil {
 		moved = c.OfCluster(s.Database.Slot, s.server.SystemID)
 	}
@@ -107,7 +107,7 @@ func (s *setup) look(ctx context.Context) (err error) {
 	return nil
 }
 
-// ask returns the answer of a query for true or false. what says what it is about.
+// ask runs a query that returns one boolean. what names the subject of the query in error messages.
 func (s *setup) ask(ctx context.Context, what, sql string, args ...any) (yes bool, err error) {
 	if err = s.owner.QueryRow(ctx, sql, args...).Scan(&yes); err != nil {
 		err = fmt.Errorf("look up %s: %w", what, err)
@@ -115,7 +115,7 @@ func (s *setup) ask(ctx context.Context, what, sql string, args ...any) (yes boo
 	return yes, err
 }
 
-// ensureTables creates tables and publication as far as they are missing, and checks them.
+// ensureTables creates the outbox tables and the publication if they are missing, and then validates the publication.
 func (s *setup) ensureTables(ctx context.Context) error {
 	tables, published := s.Tables()
 	s.tables = published

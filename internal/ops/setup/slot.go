@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// slotSQL creates a slot on a server of the given server_version_num: since Postgres 17
-// one that synchronizes to standbys.
+// slotSQL returns the statement that creates a logical slot, for the given server_version_num. On Postgres 17 and later it creates a
+// failover slot, which is synchronized to standbys.
 func slotSQL(name string, version int) string {
 	if version >= 170000 {
 		return fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, 'pgoutput', temporary => false, twophase => false, failover => true)", replication.QuoteLiteral(name))
@@ -18,8 +18,8 @@ func slotSQL(name string, version int) string {
 	return fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", replication.QuoteLiteral(name))
 }
 
-// createSlot creates the slot of the bridge if there is none. While Postgres waits for open transactions, one of them may alter the
-// publication. Then the first checkpoint would not say what was published from the start of the slot on, so createSlot begins again.
+// createSlot creates the bridge's slot if it does not exist. Slot creation waits for open transactions, which may alter the publication.
+// If one does, createSlot recreates the slot, because the first checkpoint must describe the publication as of the slot's start.
 func (s *setup) createSlot(ctx context.Context) error {
 	for {
 		if err := s.ensureSlot(ctx, s.Database.Slot); err != nil || s.slot != nil {
@@ -41,8 +41,8 @@ func (s *setup) dropSlot(ctx context.Context, name string) error {
 	return err
 }
 
-// ensureSlot creates a slot if there is none, and sets s.snapshot: all transactions that it sees commit before the start of the slot.
-// Creation waits for every transaction that is open when it begins.
+// ensureSlot creates the named slot if it does not exist, which waits for all open transactions. Just before that, it stores a snapshot
+// in s.snapshot. Every transaction visible in that snapshot committed before the slot's start LSN.
 func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	_, err := replication.ReadSlot(ctx, s.conn, name)
 	switch {
@@ -55,12 +55,12 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	if err := s.conn.QueryRow(ctx, `/* walferry:before */ select pg_current_snapshot()::text`).Scan(&s.snapshot); err != nil {
 		return fmt.Errorf("read the present snapshot: %w", err)
 	}
-	if !strings.HasSuffix(s.snapshot, ":") { // it ends with the open transactions
+	if !strings.HasSuffix(s.snapshot, ":") { // a snapshot lists the open transactions after its last colon
 		s.did("waits for transactions that are open, to create slot " + name)
 	}
 	if _, err := s.conn.Exec(ctx, slotSQL(name, s.server.Version)); err != nil {
 		if ctx.Err() != nil {
-			<-s.conn.PgConn().CleanupDone() // it cancels the statement: else the slot would still appear, with nobody to read it
+			<-s.conn.PgConn().CleanupDone() // wait until pgconn cancels the statement, or Postgres would still create a slot that nobody reads
 			return replication.OpenTransactionsError("slot %q was not created in time: it waits for transactions that were open before", name)
 		}
 		return s.explain(fmt.Errorf("create slot %q: %w", name, err), replication.GrantSQL(ctx, s.owner, s.conn.Config().User))
@@ -69,8 +69,8 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	return nil
 }
 
-// checkUnread makes sure that nobody has read the slot, so that its first checkpoint may say that everything before it is published. An
-// init that failed leaves such a slot, and so does a DBA who runs the SQL of --print.
+// checkUnread fails if the slot has been read from. Only for an unread slot may a first checkpoint claim that everything before it is
+// published. Such a slot is left by a failed `walferry init`, or by a DBA who creates it by hand.
 func (s *setup) checkUnread(ctx context.Context) error {
 	read, err := s.slot.WasRead(ctx, s.conn)
 	if err == nil && read {
@@ -79,7 +79,7 @@ func (s *setup) checkUnread(ctx context.Context) error {
 	return err
 }
 
-// ensureRetention creates the slot that keeps WAL for replays, if there shall be one, and replaces one that is lost: it is of no use to anybody.
+// ensureRetention creates the slot that retains WAL for replays, if one is configured. If Postgres has invalidated that slot, it is recreated.
 func (s *setup) ensureRetention(ctx context.Context) error {
 	name := s.Database.RetentionSlot()
 	if name == "" {

@@ -10,14 +10,14 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// uuidv7 does what the function of Postgres 18 does: it makes a random UUID, writes the milliseconds since 1970 over its first 6 bytes, and
-// changes its version from 4 to 7. IDs in the order of time keep the end of the primary key's index in memory.
+// uuidv7 is an SQL expression that emulates uuidv7() of Postgres 18. It overwrites the first 6 bytes of a random UUID with the Unix time in
+// milliseconds, and changes the version from 4 to 7. Time-ordered IDs are inserted at the end of the primary key index, which stays in memory.
 const uuidv7 = `encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
     PLACING substring(int8send((extract(epoch FROM clock_timestamp()) * 1000)::bigint) FROM 3) FROM 1 FOR 6), 52, 1), 53, 1), 'hex')::uuid`
 
-// tableSQL creates an outbox table on a server of the given server_version_num.
+// tableSQL returns the statement that creates an outbox table, for the given server_version_num.
 //
-// The payload is json, not jsonb: Postgres keeps the text as it was written, and prints it for less CPU.
+// The payload column is json, not jsonb: Postgres stores json exactly as written, and needs less CPU to output it.
 func tableSQL(t decode.Table, version int) string {
 	var columns []string
 	for role, r := range decode.Roles {
