@@ -176,7 +176,8 @@ func (k *Keeper) writeProgress(ctx context.Context, wait time.Duration) error {
 	return k.write(ctx, p)
 }
 
-// cut returns the progress for the next checkpoint. If there is new progress or due is true, it closes any Kafka transaction to new events.
+// cut returns the progress for the next checkpoint. due is true if a checkpoint must be written even without new progress. If one will be
+// written, later events are held back for the next Kafka transaction.
 func (k *Keeper) cut(ctx context.Context, due bool) (p replication.Progress, err error) {
 	if k.Transaction == nil {
 		return Merge(k.resumed, k.Progress()), nil

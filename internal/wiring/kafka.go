@@ -28,8 +28,8 @@ func (o Options) Shared() Options {
 	return o
 }
 
-// WhyUnacknowledged returns why the brokers are not acknowledging records, or "" if that is unknown. Passing stalled = true starts the search for the
-// reason; pass false when the stall is over to stop it. o must come from Shared.
+// WhyUnacknowledged returns why the brokers are not acknowledging records, or "" if that is unknown. Call it regularly. While stalled is true,
+// the Kafka client's log is watched for a reason, which a later call returns. o must come from Shared.
 func (o Options) WhyUnacknowledged(stalled bool) string { return o.clients.log.why(stalled) }
 
 // RouteConfig returns the settings that map events to Kafka topics and headers.

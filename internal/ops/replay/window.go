@@ -101,7 +101,8 @@ func read(ctx context.Context, o wiring.Options) (*positions, error) {
 	return p, err
 }
 
-// window returns the WAL range that can be replayed. It begins at from, the retention slot's LSN, and ends no later than the current checkpoint.
+// window returns the WAL range that can be replayed. It begins at from, the LSN of the second slot that keeps WAL for replays.
+// It ends no later than the current checkpoint.
 func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Window, error) {
 	left, err := p.current.CommonHistory(found)
 	if err != nil {
