@@ -46,6 +46,16 @@ func TestInitWithAnAdministrator(t *testing.T) {
 	})
 }
 
+// A slot without a checkpoint is what an init that failed leaves. The administrator looks at it before walferry's role has connected.
+func TestInitWithAnAdministratorFindsASlot(t *testing.T) {
+	w, _ := roleWorld(t, newest(t))
+	w.exec("CREATE TABLE outbox (id uuid, aggregatetype text, aggregateid text, type text, payload json); CREATE PUBLICATION walferry FOR TABLE outbox")
+	w.exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.prefix)
+	path := w.configFile("")
+	walferry(t, "init", "--config", path, "--admin-dsn-file", writeFile(t, w.admin)).exit(0)
+	walferry(t, "run", "--until-lsn", w.walEnd(), "--config", path).exit(0)
+}
+
 func TestInitCreatesARoleWithItsPassword(t *testing.T) {
 	pg, secure := securePostgres(t)
 	secure.exec("DROP ROLE known")

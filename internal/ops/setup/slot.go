@@ -72,7 +72,7 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 // checkUnread fails if the slot has been read from. Only for an unread slot may a first checkpoint claim that everything before it is
 // published. Such a slot is left by a failed `walferry init`, or by a DBA who creates it by hand.
 func (s *setup) checkUnread(ctx context.Context) error {
-	read, err := s.slot.WasRead(ctx, s.conn)
+	read, err := s.slot.WasRead(ctx, s.owner)
 	if err == nil && read {
 		err = s.NoCheckpoint()
 	}
