@@ -109,7 +109,8 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 	}
 	var report io.Writer
 	if f.report != "" {
-		file, err := os.OpenFile(f.report, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) // owner only: event IDs may be personal data
+		var file *os.File
+		file, err = os.OpenFile(f.report, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) // owner only: event IDs may be personal data
 		if err != nil {
 			return &usageError{fmt.Errorf("--report: %w", err)}
 		}

@@ -66,8 +66,9 @@ func recovering(cfg *config.Config, db config.Database, file string, w io.Writer
 	say := progress.say(w)
 	o := recovery.Options{Options: progress.options(cfg, db), Say: say, Progress: progress.show}
 	if file != "" {
+		var f *os.File
 		// Append, because the report may list rows that an earlier, killed run published. This run does not publish them again.
-		f, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+		f, err = os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			return &usageError{fmt.Errorf("--report: %w", err)}
 		}
@@ -86,7 +87,7 @@ func recovering(cfg *config.Config, db config.Database, file string, w io.Writer
 	if report.Sent > 0 {
 		say(fmt.Sprintf("the first is %s, the last %s", place(report.First), place(report.Last)))
 	}
-	if !o.DryRun && report.Start != 0 {
+	if report.Start != 0 { // 0 after a dry run
 		say(fmt.Sprintf("start `walferry run` now: it continues at %s", report.Start))
 	}
 	return nil

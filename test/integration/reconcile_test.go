@@ -309,6 +309,7 @@ func TestReconcileCommand(t *testing.T) {
 	report, metrics := filepath.Join(dir, "report"), filepath.Join(dir, "walferry.prom")
 	file := w.configFile("")
 
+	mustExit(t, 1, []string{"reconcile", "--config", file, "--report", "/dev/full"}, "--report")
 	stdout, stderr := walferry(t, "reconcile", "--config", file, "--json", "--report", report, "--metrics", metrics, "--dir", dir, "--memory", "1MiB").exit(68)
 	var results []reconcile.Result
 	if err := json.Unmarshal([]byte(stdout), &results); err != nil || len(results) != 1 {
