@@ -62,11 +62,14 @@ func newHangingRig(t *testing.T) *hangingRig {
 // hangs appends a record for the last producer of the transactional ID, as part of its next transaction.
 func (r *hangingRig) hangs(topic string, partition int32, key, value string) {
 	r.Helper()
-	described, err := kadm.NewClient(r.client).DescribeTransactions(r.Context(), r.cfg.TransactionalID)
-	if err != nil {
-		r.Fatal(err)
-	}
-	last := described[r.cfg.TransactionalID]
+	var last kadm.DescribedTransaction
+	await(r.T, "the last transaction to be complete", func() error { // the broker writes its markers after it has answered
+		described, err := kadm.NewClient(r.client).DescribeTransactions(r.Context(), r.cfg.TransactionalID)
+		if last = described[r.cfg.TransactionalID]; strings.HasPrefix(last.State, "Prepare") {
+			return errors.New(last.State)
+		}
+		return err
+	})
 	request := kmsg.NewPtrProduceRequest()
 	request.TransactionID, request.Acks, request.TimeoutMillis = &r.cfg.TransactionalID, -1, 10_000
 	t, p := kmsg.NewProduceRequestTopic(), kmsg.NewProduceRequestTopicPartition()
