@@ -123,3 +123,33 @@ func ExampleInbox_Schema() {
 	//   PRIMARY KEY (consumer, id)
 	// )
 }
+
+// Maintain creates the partitions of the next days, so call it after the migration too.
+func ExampleInbox_PartitionedSchema() {
+	ctx := context.Background()
+	db, err := pgx.Connect(ctx, os.Getenv("DSN"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	clicks := inbox.Inbox{Table: "clicks_inbox"}
+	if _, err := db.Exec(ctx, clicks.PartitionedSchema()); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(clicks.Maintain(ctx, db, 8*24*time.Hour))
+	// Output: 0 <nil>
+}
+
+// The result is for consume.WithInbox, which calls it with the ID of each record.
+func ExampleInbox_ForSQL() {
+	db, err := sql.Open("pgx", os.Getenv("DSN"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	once := events.ForSQL(db, "reports")
+	for range 2 {
+		fmt.Println(once(context.Background(), "order 1", func(*sql.Tx) error { return nil }))
+	}
+	// Output:
+	// true <nil>
+	// false <nil>
+}

@@ -56,6 +56,13 @@ func (b Inbox) Handle(ctx context.Context, db Beginner, consumer, id string, fn 
 	return fresh && err == nil, err
 }
 
+// For returns [Inbox.Handle] for one database and consumer. It is the first argument of consume.WithInbox.
+func (b Inbox) For(db Beginner, consumer string) func(ctx context.Context, id string, fn func(pgx.Tx) error) (fresh bool, err error) {
+	return func(ctx context.Context, id string, fn func(pgx.Tx) error) (bool, error) {
+		return b.Handle(ctx, db, consumer, id, fn)
+	}
+}
+
 // HandleBatch is [Inbox.Handle] for many events in one transaction, which is much faster. fn gets the indexes of the IDs that are
 // new, in ascending order. An ID that is there twice is new once. If all are duplicates, fn is not called. HandleBatch returns how
 // many events have taken effect.
@@ -181,7 +188,10 @@ func (b Inbox) explain(action string, err error) error {
 }
 
 // name returns the quoted name of the table.
-func (b Inbox) name() string {
+func (b Inbox) name() string { return b.nameWith("") }
+
+// nameWith returns the quoted name of the partition with that suffix.
+func (b Inbox) nameWith(suffix string) string {
 	schema, table, ok := strings.Cut(b.Table, ".")
 	switch {
 	case b.Table == "":
@@ -189,5 +199,5 @@ func (b Inbox) name() string {
 	case !ok:
 		schema, table = "public", b.Table
 	}
-	return pgx.Identifier{schema, table}.Sanitize()
+	return pgx.Identifier{schema, table + suffix}.Sanitize()
 }

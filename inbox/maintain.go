@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Schema returns the statement that creates the table, for a migration. The service needs the rights SELECT, INSERT and DELETE.
 func (b Inbox) Schema() string {
-	// There are no partitions to drop. Their key would have to be in the ID, to keep it unique, but the time in an ID is not when the event is
-	// handled: a new consumer begins with old events. And a partition that nobody has created in time would stop all consumers.
 	return "CREATE TABLE IF NOT EXISTS " + b.name() + ` (
   consumer text COLLATE "C" NOT NULL,
   id text COLLATE "C" NOT NULL,
@@ -23,53 +22,84 @@ func (b Inbox) Schema() string {
 // Querier is a *pgxpool.Pool or a *pgx.Conn.
 type Querier interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 }
 
 // Maintain forgets the events that were handled longer ago than keep, and returns how many. Call it once a day, from any number of instances:
 // one does it, the others return at once. It deletes in small steps with pauses, so that [Inbox.Handle] does not wait for it. If it
 // fails or is never called, events are still handled once, and the table grows. It needs Postgres 14 or later.
 //
+// With [Inbox.PartitionedSchema] it creates and drops partitions. Handlers may wait 100 ms for each, or a second if their ID is in the default
+// partition. What would take longer is left to the next call. An ID of a partition that is being dropped waits until that has been read.
+//
 // A duplicate of an event that is forgotten is handled again. So keep IDs for longer than a duplicate can be late: the retention.ms of
 // the topic, because a consumer can go back that far, and the time that you may reach back with walferry replay.
 func (b Inbox) Maintain(ctx context.Context, db Querier, keep time.Duration) (removed int64, err error) {
-	return b.maintain(ctx, keep, func(query string, args ...any) row { return db.QueryRow(ctx, query, args...) })
+	m := maintenance{Inbox: b, keep: keep}
+	m.query = func(sql string, args ...any) row { return db.QueryRow(ctx, sql, args...) }
+	m.exec = func(sql string) error { _, err := db.Exec(ctx, sql); return err }
+	return m.run(ctx)
+}
+
+// maintenance is one call of Maintain, with either driver.
+type maintenance struct {
+	Inbox
+	keep    time.Duration
+	query   func(sql string, args ...any) row
+	exec    func(sql string) error // runs several statements as one transaction
+	removed int64
 }
 
 type row interface{ Scan(dest ...any) error }
 
+func (m *maintenance) run(ctx context.Context) (int64, error) {
+	if m.keep < time.Hour {
+		return 0, fmt.Errorf("inbox: maintain: keep is %s, want at least an hour: duplicates of forgotten events are handled again", m.keep)
+	}
+	var partitioned bool
+	var now time.Time
+	err := m.query("SELECT relkind = 'p', now() FROM pg_class WHERE oid = $1::text::regclass", m.name()).Scan(&partitioned, &now)
+	if partitioned {
+		if err = m.partitions(ctx, now); sqlState(err) == "42501" { // insufficient privilege
+			return m.removed, fmt.Errorf("inbox: maintain: %w; use the role that owns %s, and may create tables in its schema", err, m.name())
+		}
+	} else if err == nil {
+		err = m.deleteRows(ctx, m.name())
+	}
+	if err != nil {
+		err = m.explain("maintain", err)
+	}
+	return m.removed, err
+}
+
 // stepPages is how much of the table a step looks at: 128 KiB, or about 1,400 events.
 const stepPages = 16
 
-func (b Inbox) maintain(ctx context.Context, keep time.Duration, query func(query string, args ...any) row) (removed int64, err error) {
-	if keep < time.Hour {
-		return 0, fmt.Errorf("inbox: maintain: keep is %s, want at least an hour: duplicates of forgotten events are handled again", keep)
-	}
+// deleteRows deletes the expired events of a table or partition, unless another instance is doing that.
+func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 	var table, pages int64
-	err = query("SELECT oid::bigint, pg_relation_size(oid) / current_setting('block_size')::int FROM (SELECT $1::text::regclass AS oid) AS t", b.name()).
+	err := m.query("SELECT oid::bigint, coalesce(pg_relation_size(oid), 0) / current_setting('block_size')::int FROM (SELECT $1::text::regclass AS oid) AS t", name).
 		Scan(&table, &pages)
 	if err != nil {
-		return 0, b.explain("maintain", err)
+		return err
 	}
 	// The table is read by physical position, from beginning to end. An index of time would cost each event more.
 	step := `WITH turn AS MATERIALIZED (SELECT pg_try_advisory_xact_lock($1::bigint) AS mine),
-		gone AS (DELETE FROM ` + b.name() + ` WHERE (SELECT mine FROM turn) AND ctid >= $2::text::tid AND ctid < $3::text::tid
+		gone AS (DELETE FROM ` + name + ` WHERE (SELECT mine FROM turn) AND ctid >= $2::text::tid AND ctid < $3::text::tid
 			AND handled_at < now() - make_interval(secs => $4::float8) RETURNING 1)
 		SELECT mine, (SELECT count(*) FROM gone) FROM turn`
 	for page := int64(0); page < pages; page += stepPages {
 		start := time.Now()
 		var mine bool
 		var n int64
-		err := query(step, 0x696e626f<<32|table, fmt.Sprintf("(%d,0)", page), fmt.Sprintf("(%d,0)", page+stepPages), keep.Seconds()).Scan(&mine, &n)
-		if err != nil {
-			return removed, b.explain("maintain", err)
+		err := m.query(step, 0x696e626f<<32|table, fmt.Sprintf("(%d,0)", page), fmt.Sprintf("(%d,0)", page+stepPages), m.keep.Seconds()).Scan(&mine, &n)
+		if err != nil || !mine {
+			return err
 		}
-		if !mine {
-			break
-		}
-		removed += n
+		m.removed += n
 		if n > 0 {
 			pause(ctx, 4*time.Since(start))
 		}
 	}
-	return removed, nil
+	return nil
 }

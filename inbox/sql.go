@@ -27,6 +27,13 @@ func (b Inbox) HandleSQL(ctx context.Context, db *sql.DB, consumer, id string, f
 	return fresh && err == nil, err
 }
 
+// ForSQL is [Inbox.For] for database/sql.
+func (b Inbox) ForSQL(db *sql.DB, consumer string) func(ctx context.Context, id string, fn func(*sql.Tx) error) (fresh bool, err error) {
+	return func(ctx context.Context, id string, fn func(*sql.Tx) error) (bool, error) {
+		return b.HandleSQL(ctx, db, consumer, id, fn)
+	}
+}
+
 // SeenSQL is [Inbox.Seen] for database/sql. The transactions of sqlx and bun have the *sql.Tx as field Tx.
 func (b Inbox) SeenSQL(ctx context.Context, tx *sql.Tx, consumer, id string) (bool, error) {
 	if err := check(consumer, id); err != nil {
@@ -42,5 +49,8 @@ func (b Inbox) SeenSQL(ctx context.Context, tx *sql.Tx, consumer, id string) (bo
 
 // MaintainSQL is [Inbox.Maintain] for database/sql.
 func (b Inbox) MaintainSQL(ctx context.Context, db *sql.DB, keep time.Duration) (removed int64, err error) {
-	return b.maintain(ctx, keep, func(query string, args ...any) row { return db.QueryRowContext(ctx, query, args...) })
+	m := maintenance{Inbox: b, keep: keep}
+	m.query = func(query string, args ...any) row { return db.QueryRowContext(ctx, query, args...) }
+	m.exec = func(query string) error { _, err := db.ExecContext(ctx, query); return err }
+	return m.run(ctx)
 }

@@ -181,7 +181,7 @@ func TestI9MaintainBesideHandle(t *testing.T) {
 }
 
 // I8, I10: the table and its only index stop growing, because Postgres uses the room of removed events again.
-func TestI10SizeIsBounded(t *testing.T) {
+func TestI8I10SizeIsBounded(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		newInbox(t, db)
 		var sizes []string

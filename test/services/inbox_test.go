@@ -129,7 +129,7 @@ func TestHandle(t *testing.T) {
 }
 
 // I1, I13: the connection breaks at any point. The event takes effect once, and what fn did elsewhere comes again with the same ID.
-func TestI1BrokenAtEachStep(t *testing.T) {
+func TestI1I13BrokenAtEachStep(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		payments := 0
@@ -263,7 +263,7 @@ func TestI4ADuplicateWaits(t *testing.T) {
 
 // I15, I16: a consumer freezes in its transaction. Its successor waits until Postgres ends the idle transaction, and handles the event. When the
 // first one wakes up, it cannot commit.
-func TestI15TheOwnerFreezes(t *testing.T) {
+func TestI15I16TheOwnerFreezes(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		owner := connect(t, db.dsn)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -196,7 +197,7 @@ func (db *database) records(topic string) (records []*kgo.Record) {
 	if err != nil {
 		db.t.Fatal(err)
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(brokers, ",")...), kgo.ConsumeTopics(topic))
+	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(brokers, ",")...), kgo.ConsumeTopics(topic), kgo.KeepControlRecords())
 	if err != nil {
 		db.t.Fatal(err)
 	}
@@ -215,5 +216,5 @@ func (db *database) records(topic string) (records []*kgo.Record) {
 		}
 		records = append(records, fetches.Records()...)
 	}
-	return records
+	return slices.DeleteFunc(records, func(r *kgo.Record) bool { return r.Attrs.IsControl() })
 }
