@@ -43,11 +43,20 @@ linters:
         inbox:
           list-mode: strict
           files:
-            - ${base-path}/inbox/**
+            - ${base-path}/inbox/*.go
             - "!$test"
           allow:
             - $gostd
             - github.com/jackc/pgx/v5
+        # Services import it: they get the Redis client, and nothing else.
+        redisinbox:
+          list-mode: strict
+          files:
+            - ${base-path}/inbox/redisinbox/**
+            - "!$test"
+          allow:
+            - $gostd
+            - github.com/redis/go-redis/v9
         # Services import it: they get the Kafka client, and nothing else.
         consume:
           list-mode: strict

@@ -1,0 +1,154 @@
+//go:build redis
+
+package redisinbox_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/walferry/walferry/inbox/redisinbox"
+)
+
+// client is connected to a real server, which TestMain starts.
+var client *redis.Client
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "redisinbox")
+	if err != nil {
+		log.Panic(err)
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	socket := filepath.Join(dir, "socket")
+	server := exec.Command("redis-server", "--port", "0", "--unixsocket", socket, "--dir", dir, "--save", "")
+	if err := server.Start(); err != nil {
+		log.Panicf("%v: install Redis (Debian: apt-get install redis-server)", err)
+	}
+	defer func() { _ = errors.Join(server.Process.Kill(), server.Wait()) }()
+	client = redis.NewClient(&redis.Options{Network: "unix", Addr: socket})
+	await("Redis answers", func() bool { return client.Ping(context.Background()).Err() == nil })
+	m.Run()
+}
+
+func await(what string, reached func() bool) {
+	for deadline := time.Now().Add(time.Minute); !reached(); <-time.After(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			log.Panic("not reached: ", what)
+		}
+	}
+}
+
+func mustBe(t *testing.T, what string, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// An event comes twice, and one e-mail is sent.
+func ExampleInbox_Handle() {
+	ctx, events := context.Background(), redisinbox.Inbox{Client: client}
+	if err := events.Check(ctx); err != nil {
+		log.Fatal(err)
+	}
+	for range 2 {
+		fmt.Println(events.Handle(ctx, "mail", "0199c2b0-7c2e-7000-8000-000000000001", func(context.Context) error {
+			fmt.Println("send the e-mail")
+			return nil
+		}))
+	}
+	// Output:
+	// send the e-mail
+	// true <nil>
+	// false <nil>
+}
+
+// I12: of many handlers that get an event at the same time, one runs.
+func TestI12OneClaimWins(t *testing.T) {
+	var calls atomic.Int64
+	var wg sync.WaitGroup
+	for i := range 1000 {
+		wg.Go(func() {
+			_, err := redisinbox.Inbox{Client: client}.Handle(t.Context(), t.Name(), fmt.Sprint(i/10), func(context.Context) error { calls.Add(1); return nil })
+			if err != nil && !errors.Is(err, redisinbox.ErrClaimed) {
+				t.Error(err)
+			}
+		})
+	}
+	if wg.Wait(); calls.Load() != 100 {
+		t.Errorf("%d calls for 100 events", calls.Load())
+	}
+	if left := client.TTL(t.Context(), "inbox:"+t.Name()+":0").Val(); left < 7*24*time.Hour {
+		t.Errorf("an event is remembered for %s, want 8 days", left)
+	}
+}
+
+// I12: a handler whose claim has expired cannot change the claim of its successor.
+func TestI12AnExpiredClaim(t *testing.T) {
+	ctx, events := t.Context(), redisinbox.Inbox{Client: client}
+	old, err := redisinbox.Inbox{Client: client, Lease: 50 * time.Millisecond}.Claim(ctx, t.Name(), "1")
+	mustBe(t, "the first claim", err, nil)
+	var next *redisinbox.Claim
+	await("the claim expires", func() bool { next, err = events.Claim(ctx, t.Name(), "1"); return err == nil })
+	mustBe(t, "renew the old claim", old.Renew(ctx), redisinbox.ErrLost)
+	mustBe(t, "complete the old claim", old.Complete(ctx), redisinbox.ErrLost)
+	mustBe(t, "release the old claim", old.Release(ctx), nil)
+	_, err = events.Claim(ctx, t.Name(), "1")
+	mustBe(t, "a third claim", err, redisinbox.ErrClaimed)
+	mustBe(t, "complete twice, then release", errors.Join(next.Complete(ctx), next.Complete(ctx), next.Release(ctx)), nil)
+	_, err = events.Claim(ctx, t.Name(), "1")
+	mustBe(t, "a claim after that", err, redisinbox.ErrDuplicate)
+}
+
+// I12: a slow handler keeps its claim, and learns when another one has taken it.
+func TestI12ASlowHandler(t *testing.T) {
+	events := redisinbox.Inbox{Client: client, Lease: time.Second}
+	_, err := events.Handle(t.Context(), t.Name(), "1", func(ctx context.Context) error {
+		<-time.After(2 * events.Lease)
+		_, err := events.Claim(ctx, t.Name(), "1")
+		mustBe(t, "a claim after two leases", err, redisinbox.ErrClaimed)
+		client.Set(ctx, "inbox:"+t.Name()+":1", "the token of another handler", time.Minute)
+		<-ctx.Done()
+		return context.Cause(ctx)
+	})
+	mustBe(t, "Handle", err, redisinbox.ErrLost)
+}
+
+// I2: an event that failed is not remembered, even if its context has ended.
+func TestI2AFailureReleases(t *testing.T) {
+	events := redisinbox.Inbox{Client: client}
+	ctx, cancel := context.WithCancel(t.Context())
+	_, err := events.Handle(ctx, t.Name(), "1", func(ctx context.Context) error { cancel(); return ctx.Err() })
+	mustBe(t, "Handle", err, context.Canceled)
+	_, err = events.Claim(t.Context(), t.Name(), "1")
+	mustBe(t, "the next claim", err, nil)
+}
+
+// If Redis has lost a claim and nobody has taken the event, the work need not be repeated.
+func TestCompleteAfterTheClaimIsGone(t *testing.T) {
+	for _, want := range []bool{true, false} {
+		fresh, err := redisinbox.Inbox{Client: client}.Handle(t.Context(), t.Name(), "1", func(ctx context.Context) error { return client.FlushAll(ctx).Err() })
+		if fresh != want || err != nil {
+			t.Errorf("got %t, %v, want %t", fresh, err, want)
+		}
+	}
+}
+
+func TestCheckFindsEviction(t *testing.T) {
+	for _, policy := range []string{"allkeys-lru", "volatile-ttl", "noeviction"} {
+		mustBe(t, "set the policy", client.ConfigSet(t.Context(), "maxmemory-policy", policy).Err(), nil)
+		if err := (redisinbox.Inbox{Client: client}).Check(t.Context()); (err == nil) != (policy == "noeviction") {
+			t.Errorf("%s: %v", policy, err)
+		}
+	}
+}
