@@ -57,6 +57,10 @@ databases:
         # recover, init --backfill); "" if there is none.
         order_column: ""
 
+        # The column that tells `walferry prune` the age of a row: a timestamptz, or a timestamp or date in UTC.
+        # "": the id tells it, and must be a UUIDv7.
+        time_column: ""
+
         # What becomes of a row that can never be published. halt: the bridge of this database waits until somebody decides with
         # `walferry dlq`. dead_letter: the row goes to kafka.dead_letter_topic, and the events after it are published.
         on_poison: halt

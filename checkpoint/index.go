@@ -95,6 +95,9 @@ func SavedNames(values map[string][]byte, key string) (names []string) {
 	return names
 }
 
+// GapPrefix begins the names of the checkpoints that SaveGap saves.
+const GapPrefix = "gap-"
+
 // SaveGap saves a copy of the current checkpoint, named after its timestamp, when the operator accepts that events may be missing. The next
 // checkpoint overwrites the original, and `walferry recover --from` needs it to find the events that were never published.
 func SaveGap(ctx context.Context, store Store, key string) (name string, err error) {
@@ -103,7 +106,7 @@ func SaveGap(ctx context.Context, store Store, key string) (name string, err err
 	if err != nil {
 		return "", err
 	}
-	name = "gap-" + c.Time.UTC().Format("20060102-150405")
+	name = GapPrefix + c.Time.UTC().Format("20060102-150405")
 	saved := SavedKey(key, name)
 	if store.Values()[saved] != nil {
 		return name, nil // this checkpoint is already saved, or an older one from the same second, which serves recovery as well

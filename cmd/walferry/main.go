@@ -67,7 +67,8 @@ func execute(args []string) int {
 	}
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
-	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(), replayCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
+	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
+		pruneCommand(), replayCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if e, ok := errors.AsType[*usageError](err); ok {

@@ -189,6 +189,8 @@ func TestHelp(t *testing.T) {
 		{"dlq", "show"},
 		{"dlq", "add"},
 		{"dlq", "skip"},
+		{"dlq", "list"},
+		{"dlq", "replay"},
 		{"replay", "window"},
 		{"checkpoint", "list"},
 		{"checkpoint", "show"},
@@ -200,7 +202,7 @@ func TestHelp(t *testing.T) {
 			commands = append(commands, []string{name})
 		}
 	}
-	if got, want := len(commands), 23; got != want {
+	if got, want := len(commands), 26; got != want {
 		t.Errorf("%d commands, want %d: %q", got, want, commands)
 	}
 	odd := regexp.MustCompile(`(?m)^ +(-\w, +)?--\S+ \S+ \S+  .*`) // pflag takes the first words in backquotes for the name of the flag's value

@@ -108,6 +108,8 @@ type Outbox struct {
 	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
 	// Only commands that query the table use it, such as `walferry recover`. Default "": none.
 	OrderColumn string `yaml:"order_column"`
+	// TimeColumn is the column that tells `walferry prune` the age of a row, exactly as in the catalog. Default "": the ID, a UUIDv7, tells it.
+	TimeColumn string `yaml:"time_column"`
 	// OnPoison is the policy for a row that can never be published. With halt, the default, publishing stops until an operator decides what to do.
 	// With dead_letter, which requires [Checkpoint], the row's original bytes go to [Kafka.DeadLetterTopic]. If every row of the table is affected,
 	// or a topic is missing or not writable, publishing halts under either policy.

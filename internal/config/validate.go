@@ -90,6 +90,7 @@ func (d *document) database(path string, db *Database, positionHeader string) {
 			d.unique(columns, at, name, "its table")
 		}
 		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
+		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)
 		d.destination(path, outbox.Topic, outbox.Headers, positionHeader)
 	}
 	_, messages := d.nodes[path+".messages"]

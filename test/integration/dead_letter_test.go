@@ -359,6 +359,13 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 			}
 			r.drain()
 			w.mustPublish("order", want)
+			listed, _ := walferry(t, "dlq", "list", "--config", w.configFile("")).exit(0)
+			for _, letter := range w.deadLetters() { // one of them has several parts
+				line := fmt.Sprintf("shop  public.outbox %s  id %q", letter.Key, header(letter, "walferry-id"))
+				if n := strings.Count(listed, line); n != 1 {
+					t.Errorf("dlq list has %q %d times, want once", line, n)
+				}
+			}
 		})
 	}
 }

@@ -3,10 +3,6 @@ package reconcile
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
-
-	"github.com/dustin/go-humanize"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
@@ -15,53 +11,15 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// waitEvery is how often waitForSlot polls the slot.
-const waitEvery = 250 * time.Millisecond
-
 // waitForSlot waits until the slot's confirmed_flush_lsn reaches the LSN of the table snapshot. By then Kafka should have every visible row.
 func (w *run) waitForSlot(ctx context.Context) error {
 	_, published := w.o.Tables() // check the publication first: if it lacks a table, all of that table's rows would be reported missing
 	if _, err := replication.CheckPublication(ctx, w.conn, w.o.Database.Publication, published); err != nil {
 		return err
 	}
-	report, first := w.progress(StageWait), event.LSN(0)
-	over := time.After(w.o.Timeout)
-	for {
-		slot, err := replication.ReadSlot(ctx, w.conn, w.o.Database.Slot)
-		if err == nil {
-			err = slot.Check(w.server.Database)
-		}
-		if err != nil {
-			return err
-		}
-		if replication.Reached(slot.ConfirmedFlush, w.lsn) {
-			return nil
-		}
-		if first == 0 {
-			first = slot.ConfirmedFlush
-			if !slot.Active && w.o.Say != nil {
-				w.o.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. reconcile waits for it up to %s", slot.Name, w.o.Timeout))
-			}
-		}
-		report(int64(slot.ConfirmedFlush-first)>>10, int64(w.lsn-first)>>10)
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-over:
-			return w.notConfirmed(slot)
-		case <-time.After(waitEvery):
-		}
-	}
-}
-
-// notConfirmed returns the timeout error for a slot whose confirmed_flush_lsn has not reached the LSN of the table snapshot.
-func (w *run) notConfirmed(slot *replication.Slot) error {
-	next, who := "if `walferry status` says that it lags, wait until it has caught up, or raise --timeout", "a bridge reads it"
-	if !slot.Active {
-		next, who = "start `walferry run`, then run `walferry reconcile` again", "nobody reads it"
-	}
-	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so Kafka may not have all rows yet: it is at %s, %s before that, and %s",
-		slot.Name, w.lsn, w.o.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(w.lsn-slot.ConfirmedFlush)), who)
+	return ops.Wait{
+		Command: "reconcile", Slot: w.o.Database.Slot, Database: w.server.Database, Timeout: w.o.Timeout, Say: w.o.Say, Progress: w.progress(StageWait),
+	}.Confirmed(ctx, w.conn, w.lsn)
 }
 
 // readHistory loads this server's Postgres snapshots from past checkpoints. They help to tell missing Kafka records from expired ones.

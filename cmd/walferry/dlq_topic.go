@@ -1,0 +1,90 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/walferry/walferry/internal/ops/dlq"
+)
+
+func dlqListCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "list [TOPIC]",
+		Short: "List the dead letters of the bridge or of consumers",
+		Long: "Print a line for each dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads\n" +
+			"are not shown. Without TOPIC, list the dead letters of the bridge, in kafka.dead_letter_topic. It needs only Kafka.",
+		Example: "  walferry dlq list\n  walferry dlq list billing.dead-letters --json",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return nil
+			}
+			return oneArg(cmd, args)
+		},
+	}
+	path, asJSON := configFlag(cmd), cmd.Flags().Bool("json", false, "print a line of JSON for each dead letter")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cfg, databases, err := chosen(*path, "", true)
+		if err != nil {
+			return err
+		}
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		topic, n := cmp.Or(strings.Join(args, ""), cfg.Kafka.DeadLetterTopic), 0
+		err = dlq.List(ctx, options(cfg, databases[0]), topic, func(l dlq.Letter) error {
+			if n++; *asJSON {
+				return json.NewEncoder(cmd.OutOrStdout()).Encode(l)
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason)
+			return err
+		})
+		if len(args) == 0 && errors.Is(err, kerr.UnknownTopicOrPartition) { // the bridge creates the topic for its first dead letter
+			err = nil
+		}
+		if err == nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "dead letters in topic %s: %d\n", topic, n)
+		}
+		return err
+	}
+	return cmd
+}
+
+func dlqReplayCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "replay TOPIC",
+		Short: "Send the dead letters of a consumer group back to that group",
+		Long: "Send the dead letters that a group has written to TOPIC, with the Go package consume, to the topic GROUP.replay.\n" +
+			"Only that group reads it. Dead letters with the same key are sent in their original order. They are sorted in memory.\n\n" +
+			"The next replay sends only new dead letters, for as long as Kafka keeps the offsets of the group GROUP.replay.\n" +
+			"If the command fails, run it again. That may send duplicates, with the same id. It needs only Kafka.\n\n" +
+			"Dead letters of the bridge cannot be published as they are. INSERT a correct row instead: see docs/operate.md.",
+		Example: "  walferry dlq replay billing.dead-letters --group billing",
+		Args:    oneArg,
+	}
+	path, group := configFlag(cmd), cmd.Flags().String("group", "", "`name` of the consumer group; required")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *group == "" {
+			return &usageError{fmt.Errorf("--group is required: `walferry dlq list %s` shows the groups", args[0])}
+		}
+		cfg, databases, err := chosen(*path, "", true)
+		if err != nil {
+			return err
+		}
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		r, err := dlq.Replay(ctx, options(cfg, databases[0]), args[0], *group)
+		fmt.Fprintf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to topic %s, %d replayed earlier\n", *group, r.Sent, r.Topic, r.Earlier)
+		if err == nil && len(r.Expired) > 0 {
+			err = fmt.Errorf("not sent, because the dead letter has no value and Kafka has deleted the original record: %s "+
+				"(hint: `walferry dlq list %s` shows their ids; write these events again)", strings.Join(r.Expired, ", "), args[0])
+		}
+		return err
+	}
+	return cmd
+}

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/ops/prune"
+)
+
+func pruneCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "prune",
+		Short: "Delete old outbox rows that the bridge has confirmed",
+		Long: "Delete outbox rows that are older than --keep, in small transactions. Drop partitions that can only hold such rows.\n" +
+			"The age of a row is the time in its id, a UUIDv7, or in the column that outbox.time_column names.\n\n" +
+			"The command first waits until the bridge has confirmed all rows, so `walferry run` must be running. After a gap it\n" +
+			"deletes nothing. But it does delete rows that the slot never sent: those from before `walferry init` added their\n" +
+			"table, and those after a `walferry dlq skip`. To publish them, run `walferry reconcile --repair` first. Rows of\n" +
+			"dead letters are deleted too.\n\n" +
+			"Needs SELECT and DELETE on the tables, and must own partitioned ones. Use --admin-dsn if walferry's role may not.",
+		Example: "  walferry prune --keep 7d --dry-run\n  walferry prune --keep 7d",
+		Args:    noArgs,
+	}
+	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
+	var o prune.Options
+	keep := cmd.Flags().String("keep", "", "keep rows that are younger than this `duration`, such as 7d or 12h; required")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only count what would be removed")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "wait for the bridge for this `duration` at most")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if o.Keep, err = parseDays(*keep); err != nil || o.Keep <= 0 {
+			return &usageError{fmt.Errorf("--keep must be a positive duration such as 7d or 12h, not %q", *keep)}
+		}
+		cfg, databases, err := chosen(*path, *name, true)
+		if err != nil {
+			return err
+		}
+		administrator, err := admin(databases)
+		if err != nil {
+			return err
+		}
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		for _, db := range databases { // if one fails, the others must not fill their disks
+			o.Options = options(cfg, db)
+			o.Admin = administrator
+			o.Say = func(line string) { fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
+			err = errors.Join(err, prune.Run(ctx, o))
+		}
+		return err
+	}
+	return cmd
+}
+
+// parseDays is time.ParseDuration that also accepts whole days, such as 7d.
+func parseDays(text string) (time.Duration, error) {
+	if number, ok := strings.CutSuffix(text, "d"); ok {
+		days, err := strconv.ParseUint(number, 10, 16)
+		return time.Duration(days) * 24 * time.Hour, err
+	}
+	return time.ParseDuration(text)
+}

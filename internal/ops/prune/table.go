@@ -1,0 +1,190 @@
+package prune
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+)
+
+const (
+	// stepPages is how many pages one DELETE visits: 2 MiB of the table. Going by physical position needs no index.
+	stepPages = 256
+	// shortWait limits the wait for a table lock. New writers queue up while we wait.
+	shortWait = `set local lock_timeout = '100ms'; `
+)
+
+// table prunes one outbox table, with all of its partitions.
+type table struct {
+	conn   *pgx.Conn
+	dryRun bool
+	name   string // quoted
+	column string // the column that tells a row's age, not quoted
+
+	// These three are SQL conditions on a row.
+	dated, old, confirmed string
+	// expired is an SQL condition on the string `bound`, a partition's upper bound: the partition can only hold old rows.
+	expired string
+
+	deleted, undated, unconfirmed int64 // rows
+	dropped, busy                 int   // partitions
+}
+
+func newTable(conn *pgx.Conn, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *table {
+	t := &table{conn: conn, dryRun: dryRun, name: wiring.Published(wiring.OutboxTable(outbox)).String()}
+	t.column = cmp.Or(outbox.TimeColumn, outbox.Columns[decode.RoleID])
+	column := replication.QuoteIdentifier(t.column)
+	if outbox.TimeColumn != "" {
+		limit := "timestamptz " + replication.QuoteLiteral(cutoff.UTC().Format(time.RFC3339Nano))
+		t.dated, t.old, t.expired = column+" is not null", column+" < "+limit, "bound::timestamptz <= "+limit
+	} else {
+		// A UUIDv7 begins with 48 bits of milliseconds, and then its version (RFC 9562, 5.7). Other UUIDs may begin with anything.
+		ms := max(cutoff.UnixMilli(), 0)
+		before := fmt.Sprintf(` collate "C" < '%08x-%04x'`, ms>>16, ms&0xffff)
+		t.dated = column + `::text like '________-____-7___-____-____________'`
+		t.old = t.dated + " and lower(" + column + "::text)" + before
+		t.expired = `bound like '________-%' and lower(bound)` + before
+	}
+	// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it is, but never older.
+	const next = `(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint)`
+	t.confirmed = fmt.Sprintf(`((%s - xmin::text::bigint) & 4294967295) > %[1]s - %d`, next, horizon)
+	return t
+}
+
+// leaf is a table that stores rows: the outbox table itself, or one of its partitions.
+type leaf struct {
+	Name, Parent string // quoted; Parent is empty if it is no partition
+	Pages        int64
+	Expired      bool // its range can only hold old rows
+}
+
+func (t *table) prune(ctx context.Context) error {
+	rows, _ := t.conn.Query(ctx, `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
+			pg_relation_size(c.oid) / current_setting('block_size')::int,
+			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (`+t.expired+`) is true else false end
+		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
+			substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$') as bound
+		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by 1`, t.name, t.column)
+	leaves, err := pgx.CollectRows(rows, pgx.RowToStructByPos[leaf])
+	if err != nil {
+		return err
+	}
+	for _, l := range leaves {
+		if err := t.pruneLeaf(ctx, l); err != nil {
+			return err
+		}
+	}
+	if t.undated > 0 {
+		return hint.Errorf("set outbox.time_column to a column that has the time of each row",
+			"%d rows of table %s were kept, because column %q does not tell their age: it is NULL, or no UUIDv7", t.undated, t.name, t.column)
+	}
+	return nil
+}
+
+// pruneLeaf drops a partition if all of its rows may go. Otherwise it deletes rows.
+//
+// DROP TABLE blocks all writers of the parent, so no rows are read under its lock. The partition is first checked and truncated, which
+// locks only the partition itself. If TRUNCATE waited for its stronger lock, it could deadlock with an application.
+func (t *table) pruneLeaf(ctx context.Context, l leaf) error {
+	if !l.Expired {
+		return t.deleteRows(ctx, l)
+	}
+	done, err := t.ifRemovable(ctx, l, l.Name+" in share row exclusive mode", "lock table "+l.Name+" nowait; truncate ")
+	if done && !t.dryRun {
+		done, err = t.ifRemovable(ctx, l, "only "+l.Parent+", "+l.Name, "drop table ")
+	}
+	switch refused, ok := errors.AsType[*pgconn.PgError](err); {
+	case done:
+		t.dropped++
+		return nil
+	case ok && refused.Code == replication.LockNotAvailable:
+		t.busy++
+	case err != nil:
+		return err
+	}
+	return t.deleteRows(ctx, l)
+}
+
+// ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and confirmed. A dry run only checks the rows.
+func (t *table) ifRemovable(ctx context.Context, l leaf, lock, command string) (removable bool, err error) {
+	check := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.confirmed)
+	if t.dryRun {
+		err = t.conn.QueryRow(ctx, check).Scan(&removable)
+		return removable, err
+	}
+	err = pgx.BeginFunc(ctx, t.conn, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, shortWait+"lock table "+lock); err != nil {
+			return err
+		}
+		if err := tx.QueryRow(ctx, check).Scan(&removable); err != nil || !removable {
+			return err
+		}
+		_, err := tx.Exec(ctx, command+l.Name)
+		return err
+	})
+	return removable && err == nil, err
+}
+
+// deleteRows deletes the rows that are old and confirmed, in one transaction per step.
+func (t *table) deleteRows(ctx context.Context, l leaf) error {
+	step := "from only " + l.Name + " where ctid >= $1::tid and ctid < $2::tid"
+	removable := step + " and " + t.old + " and " + t.confirmed
+	remove := "delete " + removable + " returning 1"
+	if t.dryRun {
+		remove = "select " + removable
+	}
+	sql := fmt.Sprintf(`/* walferry:prune */ with gone as (%s) select (select count(*) from gone),
+		count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`, remove, t.dated, t.old, t.confirmed, step)
+	for page := int64(0); page < l.Pages; page += stepPages {
+		var deleted, undated, unconfirmed int64
+		err := t.conn.QueryRow(ctx, sql, fmt.Sprintf("(%d,0)", page), fmt.Sprintf("(%d,0)", page+stepPages)).Scan(&deleted, &undated, &unconfirmed)
+		if err != nil {
+			return err
+		}
+		t.deleted, t.undated, t.unconfirmed = t.deleted+deleted, t.undated+undated, t.unconfirmed+unconfirmed
+	}
+	return nil
+}
+
+// summary says what was removed, and what was left for the next run.
+func (t *table) summary() string {
+	text := fmt.Sprintf("table %s: deleted %d rows, dropped %d partitions", t.name, t.deleted, t.dropped)
+	if t.dryRun {
+		text = fmt.Sprintf("table %s: would delete %d rows and drop %d partitions", t.name, t.deleted, t.dropped)
+	}
+	if t.unconfirmed > 0 {
+		text += fmt.Sprintf("; %d old rows stay until the next run, because they were written just now or after a transaction that is still open", t.unconfirmed)
+	}
+	if t.busy > 0 {
+		text += fmt.Sprintf("; %d partitions stay until the next run, because other transactions hold locks", t.busy)
+	}
+	return text
+}
+
+// explain adds to an error of Postgres what the user can do about it.
+func (t *table) explain(err error) error {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return err
+	}
+	next := "correct that, and run `walferry prune` again"
+	switch refused.Code {
+	case "42501": // insufficient privilege
+		next = "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
+	case "42703", "42883": // undefined column or operator
+		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
+	case replication.LockNotAvailable:
+		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
+	}
+	return hint.Errorf(next, "prune table %s: %v", t.name, replication.Redact(refused))
+}
