@@ -6,7 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
+	"regexp"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 
 // Handler handles one record. nil says that it is finished. After any other result the record is handled again, and later records of its key
 // wait: see [Permanent] and [RetryAfter] for exceptions.
+//
+// A record from a retry topic, or a replayed dead letter, has its original topic, partition, offset and timestamp.
 //
 // The context ends only if the handler takes too long: see [ErrRevoked], [ErrDraining] and [ErrTimeout]. Do not keep the record, and do not
 // finish its work in another goroutine after the return. A panic counts as an error.
@@ -40,13 +43,23 @@ type Config struct {
 	// Defaults: 100 ms and 1 minute.
 	MinBackoff, MaxBackoff time.Duration
 
-	// DeadLetters is the topic for records that the consumer gives up, after so many Attempts or a [Permanent] error. It must exist. If the
+	// Attempts is how often a record is tried in place, while its key waits. Then it moves to the first retry topic, or else to DeadLetters.
+	// Choose enough attempts to outlast an outage of what the handler needs. The count begins again when the partition moves or the service
+	// restarts. Default: no limit, or 1 with RetryDelays.
+	Attempts int
+
+	// RetryDelays turns on retry topics, and gives up the order of a key: later records do not wait for one that is in a retry topic.
+	//
+	// Each delay has a topic, which must exist: GROUP.retry.1, GROUP.retry.2, and so on. A record waits there for the delay and gets one
+	// attempt. After the last topic it becomes a dead letter. Without DeadLetters, or if the next topic rejects it, it is retried in place.
+	// Shorten the list only when the group has no lag in the last topic.
+	RetryDelays []time.Duration
+
+	// DeadLetters is the topic for records that the consumer gives up, after all attempts or a [Permanent] error. It must exist. If the
 	// record cannot be written there, it keeps its place, and the consumer tries again. Empty: no record is ever given up.
 	//
-	// Choose enough attempts to outlast an outage of what the handler needs. The count begins again when the partition moves or the service
-	// restarts. Attempts 0: only permanent errors.
+	// With DeadLetters the consumer also reads the topic GROUP.replay, to which `walferry dlq replay` sends them.
 	DeadLetters string
-	Attempts    int
 
 	// Timeout ends the context of a handler. The result of the handler still decides. Default: none.
 	Timeout time.Duration
@@ -68,6 +81,7 @@ type Consumer struct {
 	cfg    Config
 	handle Handler
 	opts   []kgo.Opt
+	tiers  map[string]int // see Config.tiers
 	engine *engine
 	errors checker
 	client *kgo.Client // set by Run
@@ -76,8 +90,11 @@ type Consumer struct {
 	committed sync.Mutex // held during a commit, so that there is one at a time, and none after a partition has moved
 	limit     int        // of metadata, guarded by committed
 
-	letters sync.RWMutex // held for writing by a dead letter that must be alone in its batch
+	letters sync.RWMutex // held for writing by a forwarded record that must be alone in its batch
 }
+
+// legalTopic is Kafka's rule for topic names.
+var legalTopic = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
 // New returns a Consumer. The options are for the client of franz-go, at least kgo.SeedBrokers. They come after those of this package, so they
 // can replace them: see the package's documentation.
@@ -85,12 +102,25 @@ func New(cfg Config, handle Handler, opts ...kgo.Opt) (*Consumer, error) {
 	switch {
 	case cfg.Group == "" || len(cfg.Topics) == 0 || handle == nil:
 		return nil, errors.New("consume: Config.Group, Config.Topics and a handler are required")
-	case cfg.Attempts > 0 && cfg.DeadLetters == "":
-		return nil, errors.New("consume: Config.Attempts needs Config.DeadLetters, the topic for records that are given up")
+	case cfg.Attempts > 0 && cfg.DeadLetters == "" && len(cfg.RetryDelays) == 0:
+		return nil, errors.New("consume: Config.Attempts needs Config.DeadLetters or Config.RetryDelays, where records go after the last attempt")
 	case min(cfg.Concurrency, cfg.MaxRecords, cfg.MaxBytes, cfg.Attempts) < 0:
 		return nil, errors.New("consume: a number in Config is negative")
-	case min(cfg.MinBackoff, cfg.MaxBackoff, cfg.Timeout, cfg.DrainTimeout, cfg.CommitInterval) < 0:
+	case min(cfg.MinBackoff, cfg.MaxBackoff, cfg.Timeout, cfg.DrainTimeout, cfg.CommitInterval) < 0,
+		len(cfg.RetryDelays) > 0 && slices.Min(cfg.RetryDelays) < 0:
 		return nil, errors.New("consume: a duration in Config is negative")
+	}
+	tiers := cfg.tiers()
+	for topic := range tiers {
+		if !legalTopic.MatchString(topic) {
+			return nil, fmt.Errorf("consume: %q is no legal topic name: use only a-z, A-Z, 0-9, '.', '_' and '-' in Config.Group", topic)
+		}
+	}
+	if _, own := tiers[cfg.DeadLetters]; own || slices.Contains(cfg.Topics, cfg.DeadLetters) {
+		return nil, errors.New("consume: Config.DeadLetters is a topic that the consumer reads, so dead letters would come back forever")
+	}
+	if len(cfg.RetryDelays) > 0 {
+		cfg.Attempts = cmp.Or(cfg.Attempts, 1)
 	}
 	cfg.Concurrency = cmp.Or(cfg.Concurrency, 100)
 	cfg.MaxRecords = cmp.Or(cfg.MaxRecords, 20_000)
@@ -100,68 +130,8 @@ func New(cfg Config, handle Handler, opts ...kgo.Opt) (*Consumer, error) {
 	cfg.DrainTimeout = cmp.Or(cfg.DrainTimeout, 30*time.Second)
 	cfg.CommitInterval = cmp.Or(cfg.CommitInterval, time.Second)
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
-	c := &Consumer{cfg: cfg, handle: handle, opts: opts, limit: metadataLimit}
+	c := &Consumer{cfg: cfg, handle: handle, opts: opts, tiers: tiers, limit: metadataLimit}
 	c.errors = checker{group: cfg.Group, log: cfg.Log, absent: map[place]period{}}
 	c.engine = newEngine(cfg, c.attempt)
 	return c, nil
-}
-
-// backoff returns the pause after so many failures.
-func (cfg *Config) backoff(failures int, err error) time.Duration {
-	var delayed delayedError
-	if errors.As(err, &delayed) {
-		return delayed.after
-	}
-	pause := cfg.MinBackoff
-	for range failures - 1 {
-		if pause >= cfg.MaxBackoff/2 {
-			return cfg.MaxBackoff
-		}
-		pause *= 2
-	}
-	return pause
-}
-
-// attempt handles a record, or writes it to the dead letters if that was decided. It returns the decision, so that a failed write is tried
-// again without the handler.
-func (c *Consumer) attempt(ctx context.Context, r *kgo.Record, failures int, v *verdict) (*verdict, error) {
-	if v == nil {
-		err := c.call(ctx, r)
-		if err == nil {
-			return nil, nil
-		}
-		var permanent permanentError
-		attempts := failures + 1
-		giveUp := errors.As(err, &permanent) || c.cfg.Attempts > 0 && attempts >= c.cfg.Attempts
-		// A handler that fails because its partition moves has not used up an attempt.
-		if ctx.Err() != nil || !giveUp || c.cfg.DeadLetters == "" {
-			c.cfg.Log.Warn("consume: a handler failed, the key waits for another attempt",
-				"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "attempts", attempts, "error", err)
-			return nil, err
-		}
-		v = &verdict{reason: err, attempts: attempts}
-	}
-	if err := c.bury(ctx, r, v); err != nil {
-		err = fmt.Errorf("write to the dead letters in %s: %w", c.cfg.DeadLetters, err)
-		c.cfg.Log.Error("consume: a record keeps its place, because it cannot become a dead letter",
-			"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "error", err)
-		return v, err
-	}
-	c.cfg.Log.Error("consume: a record became a dead letter",
-		"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "attempts", v.attempts, "error", v.reason)
-	return nil, nil
-}
-
-func (c *Consumer) call(ctx context.Context, r *kgo.Record) (err error) {
-	if c.cfg.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, c.cfg.Timeout, ErrTimeout)
-		defer cancel()
-	}
-	defer func() {
-		if v := recover(); v != nil {
-			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
-		}
-	}()
-	return c.handle(ctx, r)
 }

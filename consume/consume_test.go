@@ -286,6 +286,8 @@ func TestNewRejects(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"required":                func(cfg *Config) { cfg.Group = "" },
 		"Attempts needs":          func(cfg *Config) { cfg.Attempts = 3 },
+		"no legal topic":          func(cfg *Config) { cfg.Group, cfg.DeadLetters = "a b", "d" },
+		"come back forever":       func(cfg *Config) { cfg.DeadLetters = "t" },
 		"a number in Config is":   func(cfg *Config) { cfg.Concurrency = -1 },
 		"a duration in Config is": func(cfg *Config) { cfg.DrainTimeout = -1 },
 	} {

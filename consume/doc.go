@@ -4,13 +4,13 @@
 //
 // # What it promises
 //
-//   - Each record is handled at least once: a [Handler] returns nil, or the dead letter is written. Remember the header id in the
-//     transaction of the handler, to recognize duplicates.
+//   - Each record is handled at least once: a [Handler] returns nil, or the dead letter is written. [WithInbox] skips duplicates.
 //   - Records of a partition with the same key are handled one after another, in order. Records without a key have no order.
-//   - A record that fails is handled again after a pause, forever if there is no [Config.DeadLetters]. Only its key waits.
+//   - A record that fails is handled again after a pause, by default forever. Only its key waits.
 //   - A rebalance or an orderly end of Run causes no duplicates, if the handlers return in time. After a crash, the last second may repeat.
+//     One exception: if more than about 3,000 records of a partition wait for failing keys, finished records after those are handled again.
 //
-// There are no retry topics with delays. They would lose the order of a key.
+// Retry topics ([Config.RetryDelays]) give up the order of a key, so they are off by default.
 //
 // # Rules of the implementation
 //
@@ -26,8 +26,8 @@
 //
 // The package sets these options of franz-go, and yours can replace them: kgo.ConsumeStartOffset (a new group starts at the oldest record),
 // kgo.ConsumeResetOffset (Run ends with an error if records were deleted before the group has handled them), kgo.FetchIsolationLevel (only
-// committed transactions), kgo.FetchMaxWait and kgo.RebalanceTimeout. Do not replace the callbacks for partitions, kgo.DisableAutoCommit and
-// kgo.BlockRebalanceOnPoll.
+// committed transactions), kgo.FetchMaxWait, kgo.ProducerBatchMaxBytes and kgo.RebalanceTimeout. Do not replace the callbacks for
+// partitions, kgo.DisableAutoCommit and kgo.BlockRebalanceOnPoll.
 //
 // A handler that ignores the end of its context may still run when another member handles the next record of its key.
 package consume

@@ -151,7 +151,6 @@ func (e *engine) settle(l *lane, items []*item, n int, v *verdict, err error) {
 	case err != nil:
 		if l.failures == 0 {
 			l.move(&p.active, &p.waiting)
-			l.failedAt = time.Now()
 		}
 		l.failures++
 		l.err = err

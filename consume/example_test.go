@@ -98,3 +98,19 @@ func ExampleKeyHash() {
 	fmt.Println(consume.KeyHash([]byte("42")))
 	// Output: 73475cb40a568e8d
 }
+
+// In a service, once is events.For(pool, "billing") of the package inbox, and the transaction is a pgx.Tx. docs/consume.md has that program.
+func ExampleWithInbox() {
+	type transaction struct{ eventID string }
+	once := func(_ context.Context, id string, fn func(transaction) error) (bool, error) {
+		return true, fn(transaction{id})
+	}
+	handle := consume.WithInbox(once, func(_ context.Context, tx transaction, r *kgo.Record) error {
+		fmt.Printf("bill order %s in the transaction of event %s\n", r.Key, tx.eventID)
+		return nil
+	})
+	fmt.Println(handle(context.Background(), &kgo.Record{Key: []byte("42"), Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("7")}}}))
+	// Output:
+	// bill order 42 in the transaction of event 7
+	// <nil>
+}

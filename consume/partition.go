@@ -33,11 +33,10 @@ type lane struct {
 	key       string // empty for records without a key, which have a lane each
 	keyed     bool
 	queue     []*item
-	one       [1]*item  // memory for a queue of one
-	failures  int       // of the first record in the queue
-	verdict   *verdict  // that record is to become a dead letter
-	failedAt  time.Time // of its first failure
-	err       error     // of its last failure
+	one       [1]*item // memory for a queue of one
+	failures  int      // of the first record in the queue
+	verdict   *verdict // that record is to become a dead letter
+	err       error    // of its last failure
 }
 
 // load is where the records of the lane count.
@@ -96,7 +95,7 @@ func newPartition(ctx context.Context, at place, found progress) *partition {
 	return p
 }
 
-// receive notes a record, and returns nil if it was finished before the assignment. Offsets may have gaps, of compaction and transactions.
+// receive notes a record, and returns nil if no handler needs it. Offsets may have gaps, of compaction and transactions.
 func (p *partition) receive(r *kgo.Record, now time.Time) *item {
 	if r.Offset < p.next { // the brokers have lost the end of the partition, and the user's options say to continue
 		p.items, p.found, p.highest = nil, progress{offset: r.Offset, until: r.Offset, epoch: r.LeaderEpoch}, -1
@@ -113,6 +112,10 @@ func (p *partition) receive(r *kgo.Record, now time.Time) *item {
 			return nil
 		}
 		p.found.open = p.found.open[1:]
+	}
+	// The commit must pass the marker that ends a transaction. Otherwise it is out of range once retention has emptied a quiet partition.
+	if r.Attrs.IsControl() {
+		return nil
 	}
 	if len(p.blank) == 0 {
 		p.blank = make([]item, 16) // fewer allocations; few enough that one stuck record does not keep many alive

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -12,7 +14,7 @@ import (
 )
 
 // Run handles records until ctx ends or an error needs a person. Then it waits for running handlers, commits, and leaves the group. It returns
-// nil if ctx has ended and everything that was finished is committed. Call it once.
+// nil if ctx has ended and the last commit has succeeded. Call it once.
 func (c *Consumer) Run(ctx context.Context) error {
 	work := context.WithoutCancel(ctx) // handlers keep its values, and may finish after its end
 	alive, kill := context.WithCancel(work)
@@ -47,12 +49,14 @@ func (c *Consumer) Run(ctx context.Context) error {
 func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 	return []kgo.Opt{
 		kgo.ConsumerGroup(c.cfg.Group),
-		kgo.ConsumeTopics(c.cfg.Topics...),
+		kgo.ConsumeTopics(slices.AppendSeq(slices.Clone(c.cfg.Topics), maps.Keys(c.tiers))...),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.KeepControlRecords(),                 // see partition.receive
 		kgo.KeepRetryableFetchErrors(),           // to notice a topic that was created again
 		kgo.FetchMaxWait(500 * time.Millisecond), // a partition that is resumed waits for the fetch of the others
+		kgo.ProducerBatchMaxBytes(64 << 20),      // so that the topic decides whether a forwarded record is too large
 		kgo.RebalanceTimeout(c.cfg.DrainTimeout + 30*time.Second),
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),

@@ -18,9 +18,7 @@ import (
 	"github.com/walferry/walferry/consume"
 )
 
-// The speed of consume beside franz-go alone, in interleaved rounds:
-//
-//	go test -tags speed -count=1 -v -run TestSpeed .
+// The speed of consume beside franz-go alone. `make speed` runs it.
 
 const rounds = 7
 
@@ -119,7 +117,8 @@ func (s *stream) runner(n int, handle func(ctx context.Context, r *kgo.Record) e
 	return m.rate(s.t)
 }
 
-func compareRates(t *testing.T, what string, target float64, base, ours func() float64) {
+// interleave measures base and ours in turns, and logs medians and ranges. Unless what says otherwise, they are events per second.
+func interleave(t *testing.T, what string, target float64, base, ours func() float64) {
 	t.Helper()
 	var a, b, ratios []float64
 	for range rounds {
@@ -129,7 +128,8 @@ func compareRates(t *testing.T, what string, target float64, base, ours func() f
 	for _, all := range [][]float64{a, b, ratios} {
 		slices.Sort(all)
 	}
-	t.Logf("%s: %.0f/s against %.0f/s: %.2f × (%.2f to %.2f), target %.2f", what, b[rounds/2], a[rounds/2], ratios[rounds/2], ratios[0], ratios[rounds-1], target)
+	t.Logf("%s: %.0f against %.0f (%.0f to %.0f): %.2f × (%.2f to %.2f), target %.2f",
+		what, b[rounds/2], a[rounds/2], a[0], a[rounds-1], ratios[rounds/2], ratios[0], ratios[rounds-1], target)
 }
 
 func tenMilliseconds() { <-time.After(10 * time.Millisecond) }
@@ -139,7 +139,7 @@ func TestSpeedWithoutWork(t *testing.T) {
 	for _, keys := range []int{1000, n} {
 		s := newStream(t, 4)
 		s.fill(n, keys)
-		compareRates(t, fmt.Sprint("no work, keys: ", keys), 0.5, func() float64 { return s.bare(n, nil) }, func() float64 {
+		interleave(t, fmt.Sprint("no work, keys: ", keys), 0.5, func() float64 { return s.bare(n, nil) }, func() float64 {
 			return s.runner(n, func(context.Context, *kgo.Record) error { return nil })
 		})
 	}
@@ -148,7 +148,7 @@ func TestSpeedWithoutWork(t *testing.T) {
 func TestSpeedOfOnePartition(t *testing.T) {
 	s := newStream(t, 1)
 	s.fill(20_000, 100)
-	compareRates(t, "one partition, 100 keys, 10 ms", 90, func() float64 { return s.bare(200, tenMilliseconds) }, func() float64 {
+	interleave(t, "one partition, 100 keys, 10 ms", 90, func() float64 { return s.bare(200, tenMilliseconds) }, func() float64 {
 		return s.runner(20_000, func(context.Context, *kgo.Record) error { tenMilliseconds(); return nil })
 	})
 }
@@ -166,5 +166,5 @@ func TestSpeedWithPoisonedKeys(t *testing.T) {
 			return nil
 		})
 	}
-	compareRates(t, "1 % of the keys always fail", 0.95, func() float64 { return run(0) }, func() float64 { return run(10) })
+	interleave(t, "1 % of the keys always fail", 0.95, func() float64 { return run(0) }, func() float64 { return run(10) })
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/walferry/walferry/internal/servers"
 )
 
-// The traps of consumers have numbers. Those that need no broker are tested in the package itself.
+// README.md lists the traps by number. Those that need no broker are tested in the package itself.
 
 // stream is a topic, and a group that reads it.
 type stream struct {
@@ -181,7 +181,7 @@ func (s *stream) checkCommits() {
 
 // C1, C4, C8, C14: members come and go under load, with partitions that are paused most of the time. Nothing is lost, out of order, or handled
 // twice, and no commit goes back, whichever way the group shares its partitions.
-func TestC1MembersComeAndGo(t *testing.T) {
+func TestC1C4C8MembersComeAndGo(t *testing.T) {
 	for name, balancer := range map[string]kgo.Opt{
 		"cooperative": kgo.Balancers(kgo.CooperativeStickyBalancer()), "eager": kgo.Balancers(kgo.RangeBalancer()), "server": kgo.ServerSideBalancer(),
 	} {
@@ -257,16 +257,23 @@ func TestC3Gaps(t *testing.T) {
 		}
 	}
 	m := s.start(consume.Config{CommitInterval: 10 * time.Millisecond}, func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil })
-	// The last transaction was aborted: its record and the two markers are after the last record that anybody gets.
-	eventually(t, "offset 37 is committed", func() bool { at, _ := s.offset(); return at == 37 })
+	// After the last record come its marker, an aborted record, and another marker. If retention deletes these, the group has missed nothing.
+	s.awaitCommit(s.name, 40)
 	m.stop(t)
-	if n, _ := s.count(); n != 10 {
-		t.Errorf("%d records, want 10", n)
+	if _, err := s.admin.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: s.name, At: 40}}.Offsets()); err != nil {
+		t.Fatal(err)
+	}
+	s.produce(10, 11, 1)
+	m = s.start(consume.Config{}, func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil })
+	eventually(t, "the next record is handled", func() bool { n, _ := s.count(); return n > 10 || len(m.result) > 0 })
+	m.stop(t)
+	if n, _ := s.count(); n != 11 {
+		t.Errorf("%d records, want 11", n)
 	}
 }
 
 // C5, C19: one record is stuck, and the later ones are finished. The commit says so, and the next member gets only the stuck one.
-func TestC5OnlyFinishedWorkIsCommitted(t *testing.T) {
+func TestC5C15C19OnlyFinishedWorkIsCommitted(t *testing.T) {
 	s := newStream(t, 1)
 	s.produce(0, 100, 100)
 	m := s.start(consume.Config{CommitInterval: 10 * time.Millisecond}, func(_ context.Context, r *kgo.Record) error {
@@ -436,12 +443,7 @@ func TestConsumeBeforeTheTopicExists(t *testing.T) {
 func TestR1DeadLetters(t *testing.T) {
 	s := newStream(t, 1)
 	s.produce(0, 10, 10)
-	incompressible := make([]byte, 100_000)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(incompressible)
-	large := &kgo.Record{Topic: s.name, Key: []byte("large"), Value: incompressible, Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("7")}}}
-	if err := s.client.ProduceSync(t.Context(), large).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
+	s.send("large", "7", incompressible())
 	cfg := consume.Config{DeadLetters: s.name + ".dead", Attempts: 3, CommitInterval: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond}
 	m := s.start(cfg, func(_ context.Context, r *kgo.Record) error {
 		switch {
@@ -456,11 +458,8 @@ func TestR1DeadLetters(t *testing.T) {
 		status := m.Status()
 		return len(status) > 0 && status[0].Blocking != nil && strings.Contains(status[0].Blocking.Error, "write to the dead letters")
 	})
-	if at, _ := s.offset(); at != 5 {
-		t.Errorf("committed %d, want 5", at)
-	}
-	limit := "10000"
-	s.create(cfg.DeadLetters, 1, map[string]*string{"max.message.bytes": &limit})
+	s.awaitCommit(s.name, 5)
+	s.create(cfg.DeadLetters, 1, small)
 	eventually(t, "all is committed", func() bool { at, _ := s.offset(); return at == 11 })
 	m.stop(t)
 	db := database{t: t}
@@ -468,7 +467,9 @@ func TestR1DeadLetters(t *testing.T) {
 	for _, r := range db.records(cfg.DeadLetters) {
 		text := fmt.Sprintf("%s %d", r.Key, len(r.Value))
 		for _, h := range r.Headers {
-			text += fmt.Sprintf(" %s=%s", h.Key, h.Value)
+			if h.Key != consume.HeaderTimestamp { // TestR4RetryTopics checks it
+				text += fmt.Sprintf(" %s=%s", h.Key, h.Value)
+			}
 		}
 		got = append(got, strings.ReplaceAll(text, s.name, "T"))
 	}
@@ -536,19 +537,38 @@ func TestConsumeExamples(t *testing.T) {
 	}
 }
 
-// The program in docs/consume.md compiles.
+// The program in docs/consume.md gets an event twice, writes one invoice, and stops at SIGTERM.
 func TestConsumeProgramOfTheDocs(t *testing.T) {
+	db, s := newDatabase(t, newest, ""), newStream(t, 1)
+	db.exec(box.Schema())
+	db.exec("CREATE TABLE invoices (order_id text)")
 	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "consume.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, program, _ := strings.Cut(string(page), "```go\npackage main")
 	program, _, _ = strings.Cut("package main"+program, "```")
-	file := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(file, []byte(program), 0o600); err != nil {
+	program = strings.NewReplacer("billing", s.name, "outbox.event.order", s.name).Replace(program)
+	binary := filepath.Join(t.TempDir(), "billing")
+	if err := os.WriteFile(binary+".go", []byte(program), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if output, err := exec.CommandContext(t.Context(), "go", "vet", file).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, output)
+	if output, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, binary+".go").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	s.send("42", "1", nil)
+	s.send("42", "1", nil)
+	brokers, _ := kafka()
+	cmd := exec.CommandContext(t.Context(), binary)
+	cmd.Env, cmd.Stderr = []string{"KAFKA=" + brokers, "DSN=" + db.dsn}, os.Stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitCommit(s.name, 2)
+	if err := errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()); err != nil {
+		t.Error(err)
+	}
+	if got := db.query("SELECT string_agg(order_id, ' ') FROM invoices"); got != "42" {
+		t.Errorf("invoices for %q, want 42 once", got)
 	}
 }

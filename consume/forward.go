@@ -1,0 +1,109 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// A record in a retry topic or in the dead-letter topic has these headers, in addition to its original key, value and headers.
+const (
+	HeaderTopic     = "consume-topic"     // the original topic
+	HeaderPartition = "consume-partition" // the original partition
+	HeaderOffset    = "consume-offset"    // the original offset
+	HeaderTimestamp = "consume-timestamp" // the original timestamp, in milliseconds since 1970
+	HeaderGroup     = "consume-group"     // the group whose handler failed
+	HeaderAttempts  = "consume-attempts"  // how often the handler failed
+	HeaderError     = "consume-error"     // the first 1000 bytes of the last error
+	HeaderOmitted   = "consume-omitted"   // true: the value was too large for the dead-letter topic, and is only at the original offset
+)
+
+// header returns the value of a record's header, "" if there is none.
+func header(r *kgo.Record, key string) string {
+	for _, h := range r.Headers {
+		if h.Key == key {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
+// number returns the value of a numeric header, 0 if there is none.
+func number(r *kgo.Record, key string) int64 {
+	n, _ := strconv.ParseInt(header(r, key), 10, 64)
+	return n
+}
+
+// original returns a copy of a forwarded record with its original topic, partition, offset and timestamp.
+func original(r *kgo.Record) *kgo.Record {
+	o := *r
+	if topic := header(r, HeaderTopic); topic != "" { // a record that somebody wrote by hand has none
+		o.Topic, o.Partition, o.Offset = topic, int32(number(r, HeaderPartition)), number(r, HeaderOffset)
+		o.Timestamp = time.UnixMilli(number(r, HeaderTimestamp))
+	}
+	return &o
+}
+
+// forward writes a record to the verdict's topic, and waits until all in-sync replicas have it.
+func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *verdict) error {
+	c.letters.RLock()
+	err := c.produce(ctx, c.letter(r, v))
+	c.letters.RUnlock()
+	if !errors.Is(err, kerr.MessageTooLarge) {
+		return err
+	}
+	// The brokers reject a whole batch, so another record may be the one that is too large. This one is sent again alone.
+	c.letters.Lock()
+	defer c.letters.Unlock()
+	err = c.produce(ctx, c.letter(r, v))
+	if errors.Is(err, kerr.MessageTooLarge) && v.topic == c.cfg.DeadLetters { // a retry needs the value
+		letter := c.letter(r, v)
+		letter.Value = nil
+		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: HeaderOmitted, Value: []byte("true")})
+		err = c.produce(ctx, letter)
+	}
+	return err
+}
+
+// letter returns the record that forward writes.
+func (c *Consumer) letter(r *kgo.Record, v *verdict) *kgo.Record {
+	reason := v.reason.Error()
+	reason = strings.ToValidUTF8(reason[:min(len(reason), 1000)], "")
+	// The client sets the current time. A retry's delay counts from it, and so does Kafka's retention.
+	letter := &kgo.Record{Topic: v.topic, Key: r.Key, Value: r.Value}
+	// If the record was forwarded before, it has these headers already.
+	letter.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool { return strings.HasPrefix(h.Key, "consume-") })
+	for _, h := range [][2]string{
+		{HeaderTopic, r.Topic},
+		{HeaderPartition, strconv.Itoa(int(r.Partition))},
+		{HeaderOffset, strconv.FormatInt(r.Offset, 10)},
+		{HeaderTimestamp, strconv.FormatInt(r.Timestamp.UnixMilli(), 10)},
+		{HeaderGroup, c.cfg.Group},
+		{HeaderAttempts, strconv.Itoa(v.attempts)},
+		{HeaderError, reason},
+	} {
+		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
+	}
+	return letter
+}
+
+// produce returns when the brokers have answered, or after 10 s. After an error the record may be written all the same.
+func (c *Consumer) produce(ctx context.Context, r *kgo.Record) error {
+	// While brokers lack replicas, the client tries forever. Failing keys would then hold all workers.
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	answer := make(chan error, 1)
+	c.client.Produce(ctx, r, func(_ *kgo.Record, err error) { answer <- err })
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
