@@ -23,9 +23,10 @@ LDFLAGS = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
 # The race detector needs a C compiler. Without one the tests run all the same, and say so.
 ifneq ($(shell command -v $(firstword $(shell $(GO) env CC)) 2>/dev/null),)
-TEST = CGO_ENABLED=1 $(GO) test -race
+# With the race detector in xz, unpacking each Postgres would take half a minute.
+TEST = env CGO_ENABLED=1 $(GO) test -race -gcflags=github.com/xi2/xz=-race=false
 else
-TEST = echo 'no C compiler: testing without the race detector' && CGO_ENABLED=0 $(GO) test
+TEST = $(info no C compiler: testing without the race detector)env CGO_ENABLED=0 $(GO) test
 endif
 
 GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
@@ -35,7 +36,7 @@ GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim)|/internal/servers$$')
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
-MODULES := bench consume inbox outbox test/services
+MODULES := bench consume inbox inbox/redisinbox outbox test/services
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -63,7 +64,7 @@ test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds
 vet: ## Run go vet
 	$(GO) vet ./...
 	$(GO) vet -tags faults,capture,snippets ./test/integration
-	for module in $(MODULES); do (cd $$module && $(GO) vet ./...) || exit 1; done
+	for module in $(MODULES); do (cd $$module && $(GO) vet -tags redis,speed ./...) || exit 1; done
 
 .PHONY: lint
 lint: $(GOLANGCI_LINT) ## Run golangci-lint, formatting included
@@ -77,11 +78,15 @@ fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 .PHONY: unit
 unit: ## Run the unit tests and every fuzz seed, under the race detector
 	$(unit_packages) && $(TEST) $$packages
-	for module in bench consume inbox outbox; do (cd $$module && $(TEST) ./...) || exit 1; done
+	for module in $(filter-out test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 .PHONY: page
 page: ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
 	$(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+
+.PHONY: redis
+redis: ## Test inbox/redisinbox on a real Redis (needs redis-server)
+	cd inbox/redisinbox && $(TEST) -count=1 -tags redis .
 
 # The seed of a panic is in its traceback, by a label of the goroutine.
 simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m -run TestSimulation
@@ -117,6 +122,10 @@ bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=
 	cd bench && $(GO) build -o ../bin/bench .
 	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
 
+.PHONY: speed
+speed: servers ## Measure outbox, inbox and consume beside hand-written code
+	cd test/services && $(GO) test -tags speed -count=1 -v -run TestSpeed .
+
 .PHONY: switch
 switch: servers build ## Switch from a real Debezium Server to walferry and back, under load (780 MB once; Java 21+ in JAVA_HOME)
 	cd bench && $(GO) test -tags debezium -count=1 -v -run TestSwitchFromDebeziumAndBack .
@@ -144,18 +153,18 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 
 .PHONY: integration
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
-	$(in_memory); $(TEST) -timeout 30m -count=1 ./test/integration/... && cd test/services && $(TEST) -timeout 10m -count=1 ./...
+	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
 
-# Drivers for the programs in docs/write-events.md.
+# Drivers for the programs in the docs.
 DRIVERS := $(CURDIR)/.cache/drivers
 
 .PHONY: snippets
-snippets: servers ## Run the programs of docs/write-events.md (needs Python 3 with pip, and Node with npm)
+snippets: servers ## Run the programs of docs/write-events.md and docs/consume.md (needs Python 3 with pip, and Node with npm)
 	[ -d $(DRIVERS)/python ] || python3 -m pip install --quiet --target $(DRIVERS)/python 'psycopg[binary]==3.3.10'
 	[ -d $(DRIVERS)/node_modules ] || npm install --silent --no-save --prefix $(DRIVERS) pg@8.23.1
 	[ -d $(DRIVERS)/java ] || mvn --quiet --batch-mode -Dmaven.repo.local=$(CURDIR)/.cache/m2 dependency:copy \
 		-Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory=$(DRIVERS)/java
-	$(GO) test -tags snippets -count=1 -run TestSnippetsOfWriteEvents ./test/integration
+	$(GO) test -tags snippets -count=1 -run TestSnippets ./test/integration
 
 .PHONY: cover
 cover: ## Measure the unit tests' coverage into cover.out

@@ -37,6 +37,7 @@ jobs:
         with:
           go-version: '1.26'
       - run: make unit
+      - run: sudo apt-get update && sudo apt-get install --yes redis-server && make redis
 
   simulation:
     runs-on: ubuntu-24.04

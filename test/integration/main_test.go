@@ -62,6 +62,9 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) (code int, err error) {
+	if flag.Lookup("test.list").Value.String() != "" { // needs no servers
+		return m.Run(), nil
+	}
 	if shared.dir, err = os.MkdirTemp("", "walferry-test-"); err != nil {
 		return 1, err
 	}
