@@ -9,66 +9,88 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
 )
 
-// Each program of docs/write-events.md writes an order and its event, and the event is published. `make snippets` fetches their drivers.
-func TestSnippetsOfWriteEvents(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "write-events.md"))
+// snippets returns the blocks of code in a page of the docs. Each has the whole block, its language, and its code.
+func snippets(t *testing.T, page string) [][]string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
 	if err != nil {
 		t.Fatal(err)
 	}
+	return regexp.MustCompile("(?s)```([a-z]+)\n(.*?)```").FindAllStringSubmatch(string(text), -1)
+}
+
+// runProgram runs a program against the world's database. `make snippets` fetches the drivers.
+func (w *world) runProgram(language, program string) {
+	w.t.Helper()
 	drivers, err := filepath.Abs(filepath.Join("..", "..", ".cache", "drivers"))
 	if err != nil {
-		t.Fatal(err)
+		w.t.Fatal(err)
 	}
-	w := newWorld(t, newest(t), func(c *config.Config) { c.Databases[0].Messages.Prefix = "outbox" })
-	dsn := dsnOf(t, w.admin, w.prefix)
+	dsn := dsnOf(w.t, w.admin, w.prefix)
 	at, err := url.Parse(dsn)
 	if err != nil {
-		t.Fatal(err)
+		w.t.Fatal(err)
 	}
-	environment := append(os.Environ(), "DSN="+dsn, "JDBC_URL=jdbc:postgresql://"+at.Host+at.Path+"?"+at.RawQuery,
-		"PYTHONPATH="+filepath.Join(drivers, "python"), "NODE_PATH="+filepath.Join(drivers, "node_modules"))
 	run := map[string][]string{
 		"go":     {"go", "run"},
 		"java":   {"java", "-cp", filepath.Join(drivers, "java", "*")},
 		"python": {"python3"},
 		"js":     {"node"},
+	}[language]
+	if run == nil {
+		w.t.Fatalf("nothing runs %s", language)
 	}
-	snippets := regexp.MustCompile("(?s)```([a-z]+)\n(.*?)```").FindAllStringSubmatch(string(text), -1)
-	for i, snippet := range snippets {
-		language, program := snippet[1], snippet[2]
-		if language == "sql" {
-			w.exec(strings.ReplaceAll(program, "your_service", "CURRENT_USER"))
-			continue
+	file := filepath.Join(w.t.TempDir(), "snippet."+language)
+	if err := os.WriteFile(file, []byte(program), 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+	cmd := exec.CommandContext(w.t.Context(), run[0], append(run[1:], file)...)
+	cmd.Env = append(os.Environ(), "DSN="+dsn, "JDBC_URL=jdbc:postgresql://"+at.Host+at.Path+"?"+at.RawQuery,
+		"PYTHONPATH="+filepath.Join(drivers, "python"), "NODE_PATH="+filepath.Join(drivers, "node_modules"))
+	cmd.Dir = filepath.Join("..", "services") // a module that has the Go packages for services
+	if output, err := cmd.CombinedOutput(); err != nil {
+		w.t.Errorf("%s: %v\n%s", language, err, output)
+	}
+}
+
+// Each program of docs/consume.md gets an event twice, and handles it once. test/services runs the page's Go and SQL.
+func TestSnippetsOfConsume(t *testing.T) {
+	w := bareWorld(t, newest(t), "", nil)
+	w.exec("CREATE TABLE invoices (order_id text)")
+	for _, snippet := range snippets(t, "consume.md") {
+		switch language, program := snippet[1], snippet[2]; {
+		case strings.HasPrefix(program, "CREATE TABLE"):
+			w.exec(program)
+		case language == "java" || language == "python" || language == "js":
+			w.runProgram(language, program)
 		}
-		if language == "yaml" { // options of an outbox table
+	}
+	if got := w.query("SELECT string_agg(order_id, ' ' ORDER BY order_id) FROM invoices"); got != "3 4 5" {
+		t.Errorf("invoices for %q, want 3 4 5", got)
+	}
+}
+
+// Each program of docs/write-events.md writes an order and its event, and the event is published.
+func TestSnippetsOfWriteEvents(t *testing.T) {
+	w := newWorld(t, newest(t), func(c *config.Config) { c.Databases[0].Messages.Prefix = "outbox" })
+	for _, snippet := range snippets(t, "write-events.md") {
+		switch language, program := snippet[1], snippet[2]; language {
+		case "sql":
+			w.exec(strings.ReplaceAll(program, "your_service", "CURRENT_USER"))
+		case "yaml": // options of an outbox table
 			text := "databases: [{name: shop, dsn: 'postgres://127.0.0.1/shop', slot: s, publication: p, outbox: [{table: outbox, " +
 				strings.TrimSpace(program) + "}]}]\nkafka: {brokers: ['127.0.0.1:9092']}\n"
 			if _, err := config.Parse("snippet", []byte(text), os.LookupEnv); err != nil {
 				t.Error(err)
 			}
-			continue
-		}
-		file := filepath.Join(t.TempDir(), "snippet"+strconv.Itoa(i)+"."+language)
-		if err := os.WriteFile(file, []byte(program), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if len(run[language]) == 0 {
-			t.Fatalf("nothing runs %s", language)
-		}
-		cmd := exec.CommandContext(t.Context(), run[language][0], append(run[language][1:], file)...)
-		cmd.Env = environment
-		if language == "go" {
-			cmd.Dir = filepath.Join("..", "services") // a module that has the packages for services
-		}
-		if output, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", language, err, output)
+		default:
+			w.runProgram(language, program)
 		}
 	}
 	w.drainAll()
