@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/servers"
 )
 
@@ -54,6 +56,17 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 			defer run.terminate()
 			continue
 		}
+		// psql is not among the servers' binaries. On a machine without it, the same SQL goes through the driver.
+		if _, err := exec.LookPath("psql"); err != nil && strings.HasPrefix(command[1], "psql ") {
+			conn, err := pgx.Connect(ctx, pg.DSN("postgres"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close(ctx)
+			_, sql, _ := strings.Cut(strings.TrimSuffix(command[1], "END\n"), "\n")
+			(&world{t: t, conn: conn}).exec(sql)
+			continue
+		}
 		if output, err = bash(command[1]).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", command[1], err, output)
 		}
@@ -78,15 +91,12 @@ func replaceInFile(t *testing.T, path, old, with string) {
 	}
 }
 
-// toolsOfTheQuickStart returns a PATH with walferry, psql and Kafka's console consumer.
+// toolsOfTheQuickStart returns a PATH with walferry and Kafka's console consumer.
 func toolsOfTheQuickStart(t *testing.T) string {
 	t.Helper()
 	built, err := binary()
 	if err != nil {
 		t.Fatal(err)
-	}
-	if _, err := exec.LookPath("psql"); err != nil {
-		t.Fatalf("%v: install Postgres' client (Debian and Ubuntu: apt-get install postgresql-client)", err)
 	}
 	jars, err := filepath.Abs(filepath.Join("..", "..", ".cache", "servers", "kafka", "lib", "*"))
 	if err != nil {
