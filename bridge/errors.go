@@ -2,6 +2,7 @@ package bridge
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -71,6 +72,9 @@ func classify(err error) classification {
 		if r.matches(err) {
 			return classification{r.class, r.hint}
 		}
+	}
+	if errors.Is(err, context.Canceled) {
+		return classification{Fatal, "it was interrupted: run the command again"}
 	}
 	return classification{Fatal, "walferry does not know this error and will not guess; report it unless its text says what to do"}
 }

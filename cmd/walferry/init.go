@@ -155,7 +155,7 @@ func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, er
 func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
 	const variable = "WALFERRY_ADMIN_DSN"
 	var admin config.Database
-	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of a role that may create roles, tables and publications; better in "+variable+" if it has a password")
+	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for what walferry's own role may not do; better in "+variable+" if it has a password")
 	cmd.Flags().StringVar(&admin.DSNFile, "admin-dsn-file", "", "`file` that holds this DSN")
 	return func(databases []config.Database) (*pgx.ConnConfig, error) {
 		if *dsn == "" && admin.DSNFile == "" {

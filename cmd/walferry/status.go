@@ -45,7 +45,8 @@ func statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show slots, lag and running bridges",
 		Long: "Show the state of each slot in Postgres, and of each bridge in the process that answers at admin.listen.\n" +
-			"Fail if a slot cannot be read or is lost, or if a bridge has halted.",
+			"Fail if a slot cannot be read or is lost, or if a bridge has halted. If no walferry answers, that is shown but does\n" +
+			"not fail, because it may run on another host. `walferry healthcheck` fails then.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",
 		Args:    noArgs,
 	}

@@ -39,7 +39,8 @@ func (w Wait) Confirmed(ctx context.Context, conn *pgx.Conn, lsn event.LSN) erro
 		if first == 0 {
 			first = slot.ConfirmedFlush
 			if !slot.Active && w.Say != nil {
-				w.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. %s waits for it up to %s", slot.Name, w.Command, w.Timeout))
+				w.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. %s waits for it up to %s. If it is running, `walferry status` says why it has halted",
+					slot.Name, w.Command, w.Timeout))
 			}
 		}
 		if w.Progress != nil {
@@ -59,7 +60,7 @@ func (w Wait) Confirmed(ctx context.Context, conn *pgx.Conn, lsn event.LSN) erro
 func (w Wait) timedOut(slot *replication.Slot, lsn event.LSN) error {
 	next, who := "if `walferry status` says that it lags, wait until it has caught up, or raise --timeout", "a bridge reads it"
 	if !slot.Active {
-		next, who = "start `walferry run`, then run `walferry "+w.Command+"` again", "nobody reads it"
+		next, who = "start `walferry run`, then run `walferry "+w.Command+"` again. If it is running, `walferry status` says why it has halted", "nobody reads it"
 	}
 	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so Kafka may not have all rows yet: it is at %s, %s before that, and %s",
 		slot.Name, lsn, w.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(lsn-slot.ConfirmedFlush)), who)

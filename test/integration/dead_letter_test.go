@@ -135,6 +135,12 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 			if status, _ := walferry(t, "status", "--config", path).exit(1); !strings.Contains(status, "halted before event "+position[1]+": `walferry dlq show`") {
 				t.Errorf("the status does not say that it has halted:\n%s", status)
 			}
+			if i == 0 {
+				w.awaitNoWalsender()
+				if found, _ := walferry(t, "doctor", "--config", path).exit(1); !strings.Contains(found, "halted before event "+position[1]) {
+					t.Errorf("the doctor does not say that it has halted:\n%s", found)
+				}
+			}
 			for _, part := range []string{test.where, test.reason, test.id, "--database shop " + position[1]} {
 				if !strings.Contains(shown, part) {
 					t.Errorf("show does not say %q:\n%s", part, shown)

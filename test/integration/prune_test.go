@@ -1,7 +1,9 @@
 package integration
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -60,6 +62,16 @@ func TestPrune(t *testing.T) {
 	walferry(t, "prune", "--config", path).exit(64)
 	if _, said := walferry(t, "prune", "--config", path, "--keep", "7d", "--timeout", "10ms").exit(1); !strings.Contains(said, "start `walferry run`") {
 		t.Errorf("without a bridge it says %q", said)
+	}
+	waiting := walferry(t, "prune", "--config", path, "--keep", "7d")
+	await(t, "prune to wait", func() error {
+		if waiting.stdout.String() == "" {
+			return errors.New("it says nothing")
+		}
+		return waiting.cmd.Process.Signal(os.Interrupt)
+	})
+	if _, said := waiting.exit(1); !strings.Contains(said, "interrupted") {
+		t.Errorf("after Ctrl-C it says %q", said)
 	}
 	w.run("")
 	await(t, "a dry run to count the old rows", func() error {

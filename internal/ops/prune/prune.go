@@ -144,8 +144,11 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 	}
 	for _, outbox := range o.Database.Outbox {
 		t := newTable(conn, outbox, now.Add(-o.Keep), horizon, o.DryRun)
-		err = errors.Join(err, t.explain(t.prune(ctx)))
-		o.Say(t.summary())
+		failed := t.prune(ctx)
+		if failed == nil || t.deleted > 0 || t.dropped > 0 {
+			o.Say(t.summary())
+		}
+		err = errors.Join(err, t.explain(failed))
 		if conn.IsClosed() || ctx.Err() != nil {
 			break
 		}
