@@ -24,7 +24,7 @@ const (
 // load is a set of writers that fill the outbox until stop, over any fault of Postgres.
 type load struct {
 	w           *world
-	ledger      *ledger
+	ledger      *loadLedger
 	lost        lostWAL         // see audit
 	ignore      string          // a topic of other events than the ledger's
 	overtaking  map[string]bool // see audit
@@ -171,7 +171,7 @@ func (w *world) ids() map[string]bool {
 
 // writer writes transactions, one after another, and owns some keys.
 type writer struct {
-	ledger *ledger
+	ledger *loadLedger
 	dsn    string
 	keys   []int
 	random *rand.Rand

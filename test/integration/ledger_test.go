@@ -4,14 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/ledger"
 )
 
 // ref names an event of a ledger: the seq-th of its key. Everything else about the event
@@ -44,83 +44,50 @@ func parseRef(id string) (ref, error) {
 	return r, nil
 }
 
-// outcome is what a writer knows of an event.
-type outcome int
+// Place implements ledger.Event.
+func (r ref) Place() (key string, seq int64) { return r.aggregateID(), int64(r.seq) }
 
-const (
-	unwritten outcome = iota
-	committed
-	rolledBack // or never came as far as COMMIT
-	unclear    // the connection died at COMMIT
-	undone     // committed, or unclear, on a primary whose WAL the next one does not have
-)
+type outcome = ledger.Outcome
 
-// ledger records what became of every event. One writer owns a key, so that the order of a
+const committed, rolledBack, unclear, undone = ledger.Committed, ledger.RolledBack, ledger.Unclear, ledger.Undone
+
+// loadLedger numbers the events of a load, and has their outcomes. One writer owns a key, so that the order of a
 // key's sequence numbers is the order of its commits.
-type ledger struct {
-	mu     sync.Mutex
-	events [][]outcome // by key and seq
-	txns   int         // that committed
+type loadLedger struct {
+	ledger.Ledger[ref]
+	counts []atomic.Int64 // events by key
+	txns   atomic.Int64   // that committed
 }
 
-func newLedger(keys int) *ledger { return &ledger{events: make([][]outcome, keys)} }
+func newLedger(keys int) *loadLedger { return &loadLedger{counts: make([]atomic.Int64, keys)} }
 
 // next returns the next event of a key.
-func (l *ledger) next(key int) ref {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.events[key] = append(l.events[key], unwritten)
-	return ref{key, len(l.events[key]) - 1}
-}
+func (l *loadLedger) next(key int) ref { return ref{key, int(l.counts[key].Add(1)) - 1} }
 
 // settle notes what became of the events of one transaction.
-func (l *ledger) settle(o outcome, refs ...ref) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, r := range refs {
-		l.events[r.key][r.seq] = o
-	}
-	if o == committed {
-		l.txns++
+func (l *loadLedger) settle(o outcome, refs ...ref) {
+	if l.Settle(o, refs...); o == committed {
+		l.txns.Add(1)
 	}
 }
 
 // commits returns how many transactions are known to have committed.
-func (l *ledger) commits() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.txns
-}
-
-// of returns what became of an event, unwritten if it is not in the ledger.
-func (l *ledger) of(r ref) outcome {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if r.key < 0 || r.key >= len(l.events) || r.seq < 0 || r.seq >= len(l.events[r.key]) {
-		return unwritten
-	}
-	return l.events[r.key][r.seq]
-}
+func (l *loadLedger) commits() int { return int(l.txns.Load()) }
 
 // ends returns how many events each key has.
-func (l *ledger) ends() []int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	ends := make([]int, len(l.events))
-	for key, events := range l.events {
-		ends[key] = len(events)
+func (l *loadLedger) ends() (ends []int) {
+	for key := range l.counts {
+		ends = append(ends, int(l.counts[key].Load()))
 	}
 	return ends
 }
 
-// undo notes that a promotion has lost what was committed behind these ends. No writer may be at work.
-func (l *ledger) undo(ends []int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for key, events := range l.events {
-		for seq := ends[key]; seq < len(events); seq++ {
-			if events[seq] == committed || events[seq] == unclear {
-				events[seq] = undone
+// undo notes that a promotion has lost what was committed after these ends. No writer may be at work.
+func (l *loadLedger) undo(ends []int) {
+	for key, end := range l.ends() {
+		for r := (ref{key, ends[key]}); r.seq < end; r.seq++ {
+			if o := l.Of(r); o == committed || o == unclear {
+				l.Settle(undone, r)
 			}
 		}
 	}
@@ -128,21 +95,15 @@ func (l *ledger) undo(ends []int) {
 
 // resolve clears up from the table which unclear rows were committed. Messages leave
 // no trace: theirs stays unclear. It fails when the table contradicts the ledger.
-func (l *ledger) resolve(table map[string]bool) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for key, events := range l.events {
-		for seq, o := range events {
-			r := ref{key, seq}
-			if r.message() {
-				continue
-			}
-			there := table[r.id()]
-			switch {
+func (l *loadLedger) resolve(table map[string]bool) error {
+	for key, end := range l.ends() {
+		for r := (ref{key, 0}); r.seq < end; r.seq++ {
+			switch o, there := l.Of(r), table[r.id()]; {
+			case r.message():
 			case o == unclear && there:
-				events[seq] = committed
+				l.Settle(committed, r)
 			case o == unclear:
-				events[seq] = rolledBack
+				l.Settle(rolledBack, r)
 			case there != (o == committed):
 				return fmt.Errorf("event %s: outcome %d, in the table: %t", r.id(), o, there)
 			}
@@ -153,15 +114,14 @@ func (l *ledger) resolve(table map[string]bool) error {
 
 // audit compares the topics with a ledger, record by record.
 type audit struct {
-	ledger *ledger
+	ledger *loadLedger
 	prefix string                 // of the topics
 	first  map[ref]string         // the position of every event's first copy
-	byKey  map[int][]int          // sequence numbers as they came
+	seen   []ref                  // as they came, without phantoms
 	home   map[int]string         // the key's partition
 	last   map[string]walPosition // by partition: of the latest first copy
 	faults map[string]int         // by kind: lost, phantom, altered, order
 	report []string               // the first faults in words
-	copies int
 	// overtaking are events that a client sent behind one of its batches that brokers had refused for good: they
 	// alone may come early (docs/adr/0006).
 	overtaking map[string]bool
@@ -184,9 +144,9 @@ func (l lostWAL) has(p walPosition) bool {
 	return p.timeline == l.timeline && p.commit >= l.from && p.commit <= l.to
 }
 
-func (l *ledger) audit(prefix string) *audit {
+func (l *loadLedger) audit(prefix string) *audit {
 	return &audit{
-		ledger: l, prefix: prefix, first: map[ref]string{}, byKey: map[int][]int{},
+		ledger: l, prefix: prefix, first: map[ref]string{},
 		home: map[int]string{}, last: map[string]walPosition{}, faults: map[string]int{},
 	}
 }
@@ -208,7 +168,7 @@ func (a *audit) see(rec *kgo.Record) {
 	}
 	position := header(rec, "walferry-position")
 	p, positionErr := parsePosition(position)
-	switch o := a.ledger.of(r); {
+	switch o := a.ledger.Of(r); {
 	case o == committed, o == unclear:
 	case o == undone && a.lost.has(p):
 		a.phantoms++
@@ -216,7 +176,6 @@ func (a *audit) see(rec *kgo.Record) {
 		a.fault("phantom", "%s at %d: %s (%s) was never committed (outcome %d)", where, rec.Offset, r.id(), position, o)
 		return
 	}
-	a.copies++
 	if rec.Topic != a.prefix+"."+r.aggregateType() || string(rec.Key) != r.aggregateID() || !bytes.Equal(rec.Value, []byte(r.payload())) {
 		a.fault("altered", "%s at %d: %s", where, rec.Offset, r.id())
 	}
@@ -224,7 +183,7 @@ func (a *audit) see(rec *kgo.Record) {
 		a.fault("order", "%s at %d: key %d was in %s before", where, rec.Offset, r.key, home)
 	}
 	a.home[r.key] = where
-	a.byKey[r.key] = append(a.byKey[r.key], r.seq)
+	a.seen = append(a.seen, r)
 	if first, again := a.first[r]; again {
 		if first != position {
 			a.fault("altered", "%s at %d: %s was %s before and is %s now", where, rec.Offset, r.id(), first, position)
@@ -240,37 +199,24 @@ func (a *audit) see(rec *kgo.Record) {
 	}
 }
 
-// finish looks for what is missing and at the order of each key: a record is the
-// successor of the one before it, or goes back and starts a repetition. So first copies
-// are in commit order, and no repetition leaves anything out.
+// finish looks for lost events, and at the order of each key.
 func (a *audit) finish() {
-	for key, events := range a.ledger.events {
-		for seq, o := range events {
-			if _, there := a.first[ref{key, seq}]; o == committed && !there {
-				a.fault("lost", "%s", ref{key, seq}.id())
-			}
-		}
+	proof := a.ledger.Check(a.seen)
+	for _, r := range proof.Lost {
+		a.fault("lost", "%s", r.id())
 	}
-	for key, seqs := range a.byKey {
-		order := slices.Clone(seqs)
-		slices.Sort(order)
-		order = slices.Compact(order)
-		previous := -1
-		for _, seq := range seqs {
-			at, _ := slices.BinarySearch(order, seq)
-			switch {
-			case at <= previous+1, a.interleaved:
-			case a.overtaking[ref{key, seq}.id()]:
-				a.early++
-			default:
-				a.fault("order", "key %d: %d came before %d", key, seq, order[previous+1])
-			}
-			previous = at
+	for _, r := range proof.Skipping {
+		switch {
+		case a.interleaved:
+		case a.overtaking[r.id()]:
+			a.early++
+		default:
+			a.fault("order", "key %d: %d came before an earlier event", r.key, r.seq)
 		}
 	}
 }
 
-func (a *audit) duplicates() int { return a.copies - len(a.first) }
+func (a *audit) duplicates() int { return len(a.seen) - len(a.first) }
 
 // walPosition is where an event lies in the WAL.
 type walPosition struct {
@@ -490,8 +436,10 @@ func TestLedgerResolvesTheUnclearFromTheTable(t *testing.T) {
 	if err := l.resolve(table); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := fmt.Sprint(l.events[0]), fmt.Sprint([]outcome{committed, rolledBack, committed, rolledBack, committed, unclear}); got != want {
-		t.Errorf("outcomes %s, want %s", got, want)
+	for seq, want := range []outcome{committed, rolledBack, committed, rolledBack, committed, unclear} {
+		if got := l.Of(ref{0, seq}); got != want {
+			t.Errorf("event %d has outcome %d, want %d", seq, got, want)
+		}
 	}
 	delete(table, ref{0, 4}.id())
 	if err := l.resolve(table); err == nil {

@@ -184,7 +184,7 @@ func (f *faultRun) verifyBut(l *load, kind string) *audit {
 	seen := map[string]delivery{}
 	a := l.inspect(func(r *kgo.Record) {
 		id := header(r, "id")
-		if event, err := parseRef(id); err == nil && l.ledger.of(event) == undone {
+		if event, err := parseRef(id); err == nil && l.ledger.Of(event) == undone {
 			return // no WAL holds it any more
 		}
 		if seen[id].position == "" {
