@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
@@ -44,9 +44,6 @@ func dlqListCommand() *cobra.Command {
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason)
 			return err
 		})
-		if len(args) == 0 && errors.Is(err, kerr.UnknownTopicOrPartition) { // the bridge creates the topic for its first dead letter
-			err = nil
-		}
 		if err == nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "dead letters in topic %s: %d\n", topic, n)
 		}
@@ -70,7 +67,7 @@ func dlqReplayCommand() *cobra.Command {
 	path, group := configFlag(cmd), cmd.Flags().String("group", "", "`name` of the consumer group; required")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *group == "" {
-			return &usageError{fmt.Errorf("--group is required: `walferry dlq list %s` shows the groups", args[0])}
+			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", args[0])}
 		}
 		cfg, databases, err := chosen(*path, "", true)
 		if err != nil {
@@ -79,7 +76,12 @@ func dlqReplayCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		r, err := dlq.Replay(ctx, options(cfg, databases[0]), args[0], *group)
-		fmt.Fprintf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to topic %s, %d replayed earlier\n", *group, r.Sent, r.Topic, r.Earlier)
+		if err == nil || r.Sent > 0 {
+			fmt.Fprintf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to topic %s, %d replayed earlier\n", *group, r.Sent, r.Topic, r.Earlier)
+		}
+		if e, ok := errors.AsType[*hint.Error](err); ok {
+			return fmt.Errorf("%w (hint: %s)", err, e.Hint)
+		}
 		if err == nil && len(r.Expired) > 0 {
 			err = fmt.Errorf("not sent, because the dead letter has no value and Kafka has deleted the original record: %s "+
 				"(hint: `walferry dlq list %s` shows their ids; write these events again)", strings.Join(r.Expired, ", "), args[0])

@@ -365,6 +365,8 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 			}
 			r.drain()
 			w.mustPublish("order", want)
+			mustExit(t, 1, []string{"dlq", "list", "--config", w.configFile(""), w.prefix + ".missing"}, "does not exist")
+			mustExit(t, 1, []string{"dlq", "replay", "--config", w.configFile(""), "--group", "shop", w.cfg.Kafka.DeadLetterTopic}, "INSERT a correct row")
 			listed, _ := walferry(t, "dlq", "list", "--config", w.configFile("")).exit(0)
 			for _, letter := range w.deadLetters() { // one of them has several parts
 				line := fmt.Sprintf("shop  public.outbox %s  id %q", letter.Key, header(letter, "walferry-id"))

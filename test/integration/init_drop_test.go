@@ -44,6 +44,7 @@ func TestDropUndoesInit(t *testing.T) {
 			}
 		}
 		bridge.terminate()
+		w.walEnd() // WAL that is not confirmed
 
 		stdout, stderr := walferry(t, "drop", "--config", path, "--admin-dsn-file", dsn).exit(64)
 		if !strings.Contains(stdout, "\n  slot "+w.prefix+": events in the last ") || !strings.Contains(stderr, "--yes") {

@@ -98,7 +98,10 @@ func newRunnerDatabase(t *testing.T) *database {
 // inOrder waits until so many records are handled, and fails unless each took effect once, and after the earlier ones of its key.
 func (db *database) inOrder(records int) {
 	db.t.Helper()
-	db.waitFor(fmt.Sprintf("SELECT (count(*) >= %d)::text FROM handled", records))
+	for n := 0; n < records; { // in steps, because many kills leave a backlog of minutes on a busy machine
+		n = min(n+5000, records)
+		db.waitFor(fmt.Sprintf("SELECT (count(*) >= %d)::text FROM handled", n))
+	}
 	if got, want := db.query("SELECT count(*) || ' ' || count(DISTINCT number) FROM handled"), fmt.Sprint(records, records); got != want {
 		db.t.Errorf("effects, records: %s, want %s", got, want)
 	}

@@ -31,8 +31,8 @@ type Letter struct {
 	Reason string    `json:"reason"`
 }
 
-// List visits the dead letters of a topic, in the order of each partition. If the topic does not exist, the error wraps
-// kerr.UnknownTopicOrPartition.
+// List visits the dead letters of a topic, in the order of each partition. A missing topic is an error, except for kafka.dead_letter_topic:
+// the bridge creates that for its first dead letter.
 func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter) error) error {
 	return read(ctx, o, topic, func(r *kgo.Record) error {
 		if group := header(r, "consume-group"); group != "" {
@@ -58,6 +58,12 @@ func read(ctx context.Context, o wiring.Options, topic string, visit func(*kgo.R
 		return err
 	}
 	defer reader.Close()
+	switch partitions, err := reader.Partitions(ctx, topic); {
+	case err != nil, partitions == 0 && topic == o.Kafka.DeadLetterTopic:
+		return err
+	case partitions == 0:
+		return fmt.Errorf("topic %q does not exist: name the topic that the consumer has in Config.DeadLetters", topic)
+	}
 	return reader.Read(ctx, []string{topic}, time.Time{}, visit, func(int64, int64) {})
 }
 

@@ -46,8 +46,14 @@ func Replay(ctx context.Context, o wiring.Options, topic, group string) (Replaye
 	}
 	defer client.Close()
 	admin := kadm.NewClient(client)
-	committed, err := admin.FetchOffsets(ctx, result.Topic)
-	if err := cmp.Or(err, committed.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+	var committed kadm.OffsetResponses
+	asking, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = kafka.Retry(asking, func() (err error) { // kadm does not wait for a coordinator that is being elected
+		committed, err = admin.FetchOffsets(asking, result.Topic)
+		return cmp.Or(err, committed.Error())
+	})
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return result, fmt.Errorf("read the progress of earlier replays, the offsets of group %q: %w", result.Topic, err)
 	}
 	var letters []*kgo.Record
@@ -61,6 +67,10 @@ func Replay(ctx context.Context, o wiring.Options, topic, group string) (Replaye
 		}
 		return nil
 	})
+	if err == nil && len(letters)+result.Earlier == 0 {
+		err = hint.Errorf("`walferry dlq list "+topic+"` shows whose they are. Those of the bridge cannot be replayed: INSERT a correct row instead",
+			"topic %q has no dead letter of consumer group %q", topic, group)
+	}
 	if err != nil || len(letters) == 0 {
 		return result, err
 	}

@@ -63,7 +63,7 @@ func (p *postgres) checkTables(ctx context.Context) error {
 	}
 	if len(p.grant) > 0 {
 		p.add(Note, "right to read", fmt.Sprintf("role %s cannot read all outbox tables", p.settings.role),
-			"`walferry run` does not read them; recover, reconcile, prune, init --backfill and replay --from-table do", p.grant...)
+			"`walferry run` does not read them; recover, reconcile, init --backfill and replay --from-table do. prune needs DELETE as well", p.grant...)
 	}
 	if subscribed != "" && !p.wiring.Database.SkipReplicated {
 		p.add(Note, "subscription", "a subscription writes to "+subscribed, "its rows are events here too; skip_replicated: true leaves them out")
@@ -202,7 +202,8 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 	}
 	poison, err := bridge.ReadPoison(ctx, p.wiring)
 	if err == nil && poison.Note != nil {
-		p.add(Failure, "bridge", "halted before event "+poison.Note.Position, "no later event is published, and Postgres keeps their WAL", "walferry dlq show")
+		p.add(Failure, "bridge", "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
+			"no later event is published, and Postgres keeps their WAL", "walferry dlq show")
 	}
 	return err
 }

@@ -103,6 +103,9 @@ func (d *dropping) findSlots(ctx context.Context) error {
 			return hint.Errorf("stop `walferry run` first, every instance of it", "slot %q is in use by %s", name, slot.Holder)
 		}
 		lost := fmt.Sprintf("events in the last %s of WAL may not be published yet, and will never be", humanize.IBytes(uint64(slot.ConfirmedLag())))
+		if slot.ConfirmedLag() == 0 {
+			lost = "events that are written from now on will not be published"
+		}
 		if name != d.Database.Slot {
 			lost = "`walferry replay` cannot publish older events again"
 		}
