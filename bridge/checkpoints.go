@@ -32,7 +32,7 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 	stop := s.background(ctx, func(ctx context.Context) error {
 		for {
 			err := k.Run(ctx, writing)
-			if !errors.Is(err, checkpoint.ErrUnanswered) || ctx.Err() != nil || s.txn != nil {
+			if !errors.Is(err, checkpoint.ErrUnanswered) || ctx.Err() != nil || s.txn() != nil {
 				return err
 			}
 			s.log.Warn().Err(err).Msg("nothing is confirmed until Kafka takes a checkpoint")

@@ -32,7 +32,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.loadPoison(ctx); err != nil {
 		return err
 	}
-	if s.txn != nil {
+	if s.txn() != nil {
 		return nil
 	}
 	opened, err := s.options.OpenSink(ctx, s.sinkConfig())

@@ -31,8 +31,8 @@ func (s *session) resume(ctx context.Context) error {
 		return err
 	}
 	if s.options.ExactlyOnce {
-		s.txn = s.newExactlyOnce(ctx, &cfg)
-		s.sink, s.out = s.txn.kafka, s.txn
+		txn := s.newExactlyOnce(ctx, &cfg)
+		s.sink, s.out = txn.kafka, txn
 	}
 	if s.store, err = kafkastore.Open(ctx, cfg); err != nil {
 		return err
@@ -43,8 +43,8 @@ func (s *session) resume(ctx context.Context) error {
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.options.IndexKept(), Hurry: s.hurries,
 		ConfiguredMessages: s.db.Messages.PrefixGiven,
 	}
-	if s.txn != nil {
-		s.txn.attach(s.store, k, s.log)
+	if s.txn() != nil {
+		s.txn().attach(s.store, k, s.log)
 	}
 	r, rewrite, err := s.resumePoint(ctx, s.store.Values()[cfg.Key], found)
 	if err != nil {
@@ -111,7 +111,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	if err != nil {
 		return r, false, err
 	}
-	if s.txn == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
+	if s.txn() == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
 		found.Sent = s.sent.CommitLSN
 	}
 	r, err = c.Resume(found)

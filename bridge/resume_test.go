@@ -407,14 +407,14 @@ func TestLostWALIsReportedAsFarAsItWasSent(t *testing.T) {
 		value, _ := json.Marshal(&checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 0x14fff00})
 		for name, test := range map[string]struct {
 			timeline uint32
-			txn      *exactlyOnce
+			out      delivery
 			want     checkpoint.Range
 		}{
 			"at least once":        {1, nil, checkpoint.Range{From: 0x1500000, To: 0x1500100}},
 			"exactly once":         {1, &exactlyOnce{}, checkpoint.Range{}},
 			"on the next timeline": {2, nil, checkpoint.Range{}},
 		} {
-			s := &session{Bridge: &Bridge{sent: event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}}, txn: test.txn}
+			s := &session{Bridge: &Bridge{sent: event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}}, out: test.out}
 			got, _, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 0x14fff00, WALEnd: 0x1500200})
 			if err != nil || got.LostWAL != test.want {
 				t.Errorf("%s: lost %v, want %v: %v", name, got.LostWAL, test.want, err)

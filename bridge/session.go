@@ -22,7 +22,6 @@ type session struct {
 	stream   *replication.Stream
 	decoder  *decode.Decoder
 	out      delivery
-	txn      *exactlyOnce // the out field as its concrete type; nil with at-least-once delivery
 	sink     sink.Sink
 	inflight *replication.Inflight
 	feedback *replication.Feedback

@@ -56,7 +56,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	repeats := timedOut || s.inflight.Pending() > 0 || s.inflight.InTransaction() && s.keeper.Load() == nil
 	if confirmErr = cmp.Or(confirmErr, toldErr); confirmErr != nil || repeats {
 		will := "may be delivered a second time"
-		if s.txn != nil {
+		if s.txn() != nil {
 			will = "are delivered"
 		}
 		s.log.Warn().AnErr("cause", confirmErr).Stringer("confirmed_lsn", s.confirmable()).

@@ -46,8 +46,14 @@ func (s *session) newExactlyOnce(ctx context.Context, store *kafkastore.Config) 
 	}
 }
 
+// txn returns the session's exactly-once delivery, or nil with at-least-once.
+func (s *session) txn() *exactlyOnce {
+	txn, _ := s.out.(*exactlyOnce)
+	return txn
+}
+
 // txnFailed reports whether an event in the open Kafka transaction has failed, so that the transaction cannot be committed.
-func (s *session) txnFailed() bool { return s.txn != nil && s.txn.kafka.Failed() != nil }
+func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Failed() != nil }
 
 // attach makes the sink publish through the checkpoint store's Kafka client, and makes k commit the events together with its checkpoints.
 func (d *exactlyOnce) attach(store *kafkastore.Store, k *checkpoint.Keeper, log zerolog.Logger) {
