@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/servers"
@@ -126,5 +128,30 @@ func TestSynchronousStandby(t *testing.T) {
 				t.Errorf("%d warnings, want 1", n)
 			}
 		})
+	}
+}
+
+// While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/consume.md warns of that.
+func TestAnEventArrivesBeforeItsRowIsVisible(t *testing.T) {
+	pg := ownPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})
+	w := newWorld(t, pg.DSN("postgres"), nil)
+	r := w.run("")
+	writer, err := pgconn.Connect(t.Context(), w.dsn())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer writer.Close(t.Context())
+	commit := writer.Exec(t.Context(), "SET synchronous_commit = on; INSERT INTO outbox (aggregatetype, aggregateid, type) VALUES ('order', 'k', 'T')")
+	await(t, "the event", func() error {
+		if r.bridge.Status().Events == 0 {
+			return errors.New("none is acknowledged")
+		}
+		return nil
+	})
+	if rows := w.query("SELECT count(*)::text FROM outbox"); rows != "0" {
+		t.Errorf("%s rows are visible, want none yet", rows)
+	}
+	if err := errors.Join(pg.SetConf(t.Context(), map[string]string{"synchronous_standby_names": ""}), commit.Close()); err != nil {
+		t.Error(err)
 	}
 }
