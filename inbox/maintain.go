@@ -26,7 +26,7 @@ type Querier interface {
 }
 
 // Maintain forgets the events that were handled longer ago than keep, and returns how many. Call it once a day, from any number of instances:
-// one does it, the others return at once. It deletes in small steps with pauses, so that [Inbox.Handle] does not wait for it. If it
+// one does it, the others return at once. It deletes at most 14,000 events a second, so that [Inbox.Handle] hardly notices. If it
 // fails or is never called, events are still handled once, and the table grows. It needs Postgres 14 or later.
 //
 // With [Inbox.PartitionedSchema] it creates and drops partitions. Handlers may wait 100 ms for each, or a second if their ID is in the default
@@ -75,6 +75,9 @@ func (m *maintenance) run(ctx context.Context) (int64, error) {
 // stepPages is how much of the table a step looks at: 128 KiB, or about 1,400 events.
 const stepPages = 16
 
+// stepPause follows each step that has deleted something. A step delays the commits that run beside it, so steps must be rare.
+const stepPause = 100 * time.Millisecond
+
 // deleteRows deletes the expired events of a table or partition, unless another instance is doing that.
 func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 	var table, pages int64
@@ -89,7 +92,6 @@ func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 			AND handled_at < now() - make_interval(secs => $4::float8) RETURNING 1)
 		SELECT mine, (SELECT count(*) FROM gone) FROM turn`
 	for page := int64(0); page < pages; page += stepPages {
-		start := time.Now()
 		var mine bool
 		var n int64
 		err := m.query(step, 0x696e626f<<32|table, fmt.Sprintf("(%d,0)", page), fmt.Sprintf("(%d,0)", page+stepPages), m.keep.Seconds()).Scan(&mine, &n)
@@ -98,7 +100,7 @@ func (m *maintenance) deleteRows(ctx context.Context, name string) error {
 		}
 		m.removed += n
 		if n > 0 {
-			pause(ctx, 4*time.Since(start))
+			pause(ctx, stepPause)
 		}
 	}
 	return nil

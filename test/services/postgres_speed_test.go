@@ -4,6 +4,7 @@ package services
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -96,10 +97,12 @@ func TestSpeedDuringCleanup(t *testing.T) {
 			db.exec("CHECKPOINT")
 			return p99()
 		}, func() float64 {
+			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error)
-			go func() { _, err := box.Maintain(context.Background(), pool, day); done <- err }()
+			go func() { _, err := box.Maintain(ctx, pool, day); done <- err }()
 			during := p99()
-			if err := <-done; err != nil {
+			cancel()
+			if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
 				t.Fatal(err)
 			}
 			return during
