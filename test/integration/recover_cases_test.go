@@ -312,9 +312,10 @@ func TestRowThatTheBrokersRefuse(t *testing.T) {
 	w := newWorld(t, newest(t), nil)
 	small := "2000"
 	topic := w.createTopic("order", 1, map[string]*string{"max.message.bytes": &small})
-	w.insert("k", "1")
 	w.exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 		SELECT 'order', 'k', 'T', to_jsonb(string_agg(md5(n::text), '')) FROM generate_series(1, 200) n`) // which cannot be compressed
+	// The error names the first row of a batch. Timing decides whether this row shares the batch, so it comes second.
+	w.insert("k", "1")
 	stop := w.confirmAll()
 	where := w.query("SELECT format('the row of public.outbox with tableoid %s and ctid ''(0,1)'', or one that shares its batch', 'outbox'::regclass::oid)")
 	mustSay := func(err error) {
