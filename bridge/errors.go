@@ -73,9 +73,6 @@ func classify(err error) classification {
 			return classification{r.class, r.hint}
 		}
 	}
-	if errors.Is(err, context.Canceled) {
-		return classification{Fatal, "it was interrupted: run the command again"}
-	}
 	return classification{Fatal, "walferry does not know this error and will not guess; report it unless its text says what to do"}
 }
 
@@ -170,6 +167,9 @@ var rules = []struct {
 	{of[*pgconn.ConnectError], Fatal, "the server does not offer what the DSN asks for: " +
 		"compare sslmode with the server's ssl, channel_binding and require_auth with pg_hba.conf"},
 	{of[*sink.PublishError], Fatal, "the brokers refuse the record: see their logs and the topic's configuration"},
+
+	// This rule comes last, because other errors may wrap a cancelled context.
+	{is(context.Canceled), Fatal, "it was interrupted: run the command again"},
 }
 
 const (
