@@ -117,6 +117,10 @@ soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats t
 	$(GO) test -c -tags faults -o bin/faults.test ./test/integration
 	cd test/integration && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' ../../bin/faults.test -test.run '^TestSoak$$' -test.timeout 0
 
+.PHONY: poison
+poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
+	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration
+
 .PHONY: bench
 bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=1: Debezium as well; BASE=commit: its build as well; BENCH: more flags)
 	cd bench && $(GO) build -o ../bin/bench .

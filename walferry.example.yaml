@@ -32,18 +32,31 @@ databases:
     # Outbox tables. Required unless logical messages are on.
     outbox:
       - # schema.table, exactly as the catalog has it, without quotes; a bare name is in public. Required.
+        # * stands for any text: "*.outbox" is the table outbox in each schema, also in later ones. docs/events.md has examples.
         table: public.outbox
 
-        # The columns of the table. It needs no type unless a header carries it.
+        # The columns of the table. It needs no type unless something uses it. "" means none: without an aggregateid, records
+        # have no key. Only id and payload must be named. One column may have several roles.
         columns:
           id: id
           aggregatetype: aggregatetype
           aggregateid: aggregateid
           type: type
           payload: payload
+          # The record's partition, instead of the one that its key gives.
+          partition: ""
+          # The record's time, instead of that of the commit.
+          timestamp: ""
+          # A JSON object whose members become headers.
+          headers: ""
+          # A JSON object, or Debezium's properties text, with traceparent, tracestate and baggage.
+          tracecontext: ""
 
-        # Topic of a row. {aggregatetype} is the only placeholder; a constant is fine.
+        # Topic of a row. {NAME} is the column with that role or name; there are also {table.schema} and {table.name}.
         topic: outbox.event.{aggregatetype}
+
+        # The only topics that rows may go to, with * for any text: [orders, "billing.*"]. []: all topics.
+        allowed_topics: []
 
         # Kafka headers that carry columns: {eventType: type, traceparent: tracingspancontext}. Values are sent as Postgres prints
         # them; NULL sends no header.
@@ -52,6 +65,9 @@ databases:
         # true publishes rows whose aggregateid is NULL, as records without a key. Kafka spreads these over all partitions, so they
         # have no order. false: such a row can never be published.
         allow_null_key: false
+
+        # Which payloads become tombstones, records without a value: on_null, on_empty (NULL or no bytes), or never.
+        tombstones: on_null
 
         # A column that orders the rows of one key, a sequence or a time stamp, for what reads the table itself (walferry
         # recover, init --backfill); "" if there is none.
@@ -65,16 +81,20 @@ databases:
         # `walferry dlq`. dead_letter: the row goes to kafka.dead_letter_topic, and the events after it are published.
         on_poison: halt
 
-    # Transactional logical messages: pg_logical_emit_message(true, prefix, content).
+        # Another policy for some kinds of poison: invalid, unroutable, format, too_large, refused. For too_large there is also
+        # claim_check, which publishes a reference to the row: {too_large: claim_check, invalid: dead_letter}.
+        on_poison_kind: {}
+
+        # true: while a key has a dead letter, its later events become dead letters too. `walferry dlq retry` publishes all in order.
+        park_keys: false
+
+    # Transactional logical messages: pg_logical_emit_message(true, prefix, content). For several prefixes, write a list.
     messages:
       # Only messages with this prefix are events, for example outbox. "": none are. Any database role can write messages.
       prefix: ""
 
-      # As above.
+      # As above, and so are all other keys of a table but table, order_column and time_column.
       topic: outbox.event.{aggregatetype}
-      headers: {}
-      allow_null_key: false
-      on_poison: halt
 
     # Leaves out what came with a replication origin: the rows that a subscription writes, say. Postgres 16 and later.
     skip_replicated: false
@@ -113,6 +133,9 @@ kafka:
 
   # none, gzip, snappy, lz4 or zstd.
   compression: lz4
+
+  # The hash of a key that chooses its partition: murmur2, as in Kafka's Java client and Debezium, or crc32, as in librdkafka.
+  partitioner: murmur2
 
   # How long a record may wait for others to share its batch; at most 1m. Events that are late by eight times as much, those
   # of a backlog, wait for it: fewer and larger requests cost bridge and brokers less. Others wait only while a request

@@ -168,7 +168,7 @@ func TestWalferryConfig(t *testing.T) {
 	}
 	const topic = "topic.{aggregatetype}"
 	if db := cfg.Databases[0]; len(cfg.Databases) != 1 || string(db.DSN) != "postgres://postgres@127.0.0.1:5432/a?sslmode=disable" || db.Slot != "slot_1" ||
-		db.Outbox[0].Topic != topic || db.Messages.Topic != topic || db.Messages.Prefix != messagePrefix {
+		db.Outbox[0].Topic != topic || db.Messages[0].Topic != topic || db.Messages[0].Prefix != messagePrefix {
 		t.Errorf("got %+v", cfg.Databases)
 	}
 	if k := cfg.Kafka; k.Brokers[0] != "127.0.0.1:9092" || k.TLS.Enabled || cfg.Admin.Listen != "" {

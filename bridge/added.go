@@ -14,10 +14,30 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
+// matched takes note of tables that have begun or ceased to match a pattern. The decoder needs no notice: it matches names itself.
+func (s *session) matched(ctx context.Context, before, now *replication.Publication) error {
+	s.publication.Store(now)
+	s.log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
+	return s.warnOfAdded(ctx, before.Membership, now.Membership, true)
+}
+
 // warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
 // omits rows written before their table joined the publication, even if they commit later.
-func (s *session) warnOfAdded(ctx context.Context, known, found replication.Membership) error {
+//
+// watched says that the patterns have been in effect since known was read. A table that was published from its start has then missed nothing.
+func (s *session) warnOfAdded(ctx context.Context, known, found replication.Membership, watched bool) error {
 	_, tables := s.options.Tables()
+	if p := s.publication.Load(); p != nil {
+		inEffect := map[int]bool{} // by pattern: one of its tables is known
+		for _, m := range p.Matches {
+			inEffect[m.Pattern] = inEffect[m.Pattern] || watched || known[m.Schema+"."+m.Name] != ""
+		}
+		for _, m := range p.Matches {
+			if !m.Always || !inEffect[m.Pattern] {
+				tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
+			}
+		}
+	}
 	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
 		name := t.Schema + "." + t.Name
 		return known[name] != "" || found[name] == ""
@@ -45,7 +65,7 @@ func (s *session) warnOfAdded(ctx context.Context, known, found replication.Memb
 			s.log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
 				"`walferry reconcile` finds them as soon as the transactions that are open now have ended, and `--repair` publishes them")
 			if s.stream.Server.SkipsAddedTables() {
-				s.staleUntil = next
+				s.staleUntil.Store(next)
 			}
 		}
 		return nil
@@ -74,11 +94,12 @@ var errStaleWalsender = errors.New("this minor version of Postgres may have left
 // replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once checkpoint
 // c covers every transaction that was open when the table was added.
 func (s *session) replaceStaleWalsender(c *checkpoint.Checkpoint) {
-	if s.staleUntil == 0 {
+	until := s.staleUntil.Load()
+	if until == 0 {
 		return
 	}
 	xmin, _, _ := strings.Cut(c.Snapshot, ":")
-	if oldest, err := strconv.ParseUint(xmin, 10, 64); err == nil && oldest >= s.staleUntil {
+	if oldest, err := strconv.ParseUint(xmin, 10, 64); err == nil && oldest >= until {
 		s.fail(errStaleWalsender)
 	}
 }

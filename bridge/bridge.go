@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -46,8 +47,9 @@ type Bridge struct {
 	decode  decode.Config      // each session fills in the server's system identifier, table OIDs and timelines
 	reached context.CancelFunc // ends Run; called once the LSN in Options.Until is confirmed
 
-	deadLetterSources []string       // the tables and message prefix configured with on_poison: dead_letter
-	letterLog         zerolog.Logger // logs dead letters, rate-limited to letterLines a minute
+	sources   []*config.Routing // indexed by decode.Event.Source
+	router    *route.Router     // tells the topics of parked keys; the sink has its own
+	letterLog zerolog.Logger    // logs dead letters, rate-limited to letterLines a minute
 
 	metrics                   *Metrics
 	skipped, nonTransactional prometheus.Counter // this and the following metrics are already labeled with the database
@@ -60,6 +62,7 @@ type Bridge struct {
 	passed     *event.Position                // a transaction that the operator has skipped; the next session starts after it
 	acceptsGap bool                           // starts as Options.AcceptGap; cleared once a session has accepted a gap or found none
 	decisions  map[event.Position]*PoisonNote // the operator's dead-letter decisions, as loaded by the last session
+	requested  time.Time                      // the last request to retry dead letters that a session has seen
 	trustsSlot bool                           // the next session ignores the checkpoint, because it belongs to another copy of the server
 	walsender  string                         // PID of the last session's walsender, which may briefly still hold the slot
 	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid
@@ -117,7 +120,7 @@ func New(o Options) *Bridge {
 		acceptsGap: o.AcceptGap,
 		status:     Status{Database: db.Name, Slot: db.Slot, State: Starting, Since: time.Now()},
 	}
-	b.deadLetterSources = deadLetterSources(&db, &b.decode)
+	b.sources, b.router = db.Sources(), route.New(o.RouteConfig())
 	b.letterLog = o.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute})
 	o.Metrics.add(b)
 	return b
@@ -142,6 +145,9 @@ func (b *Bridge) Run(ctx context.Context) error {
 		confirmed, err := b.session(stop)
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
+		}
+		if err == nil { // the session has drained for a retry of dead letters
+			continue
 		}
 		v := b.classify(err)
 		if v.class != Standby { // waiting for another instance to release the slot is not a restart
@@ -195,7 +201,9 @@ func pause(ctx context.Context, d time.Duration) {
 func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(stop))
 	defer fail(nil)
-	s := &session{Bridge: b, fail: fail}
+	stop, renew := context.WithCancel(stop)
+	defer renew()
+	s := &session{Bridge: b, fail: fail, renew: renew}
 	opening, cancel := context.WithTimeout(stop, openTimeout)
 	defer cancel()
 	if err := s.open(opening); err != nil {
@@ -251,6 +259,9 @@ func (s *session) open(ctx context.Context) error {
 		return err
 	}
 	_, tables := s.options.Tables()
+	for _, pattern := range s.decode.Tables[len(tables):] {
+		tables = append(tables, replication.Table{Schema: pattern.Schema, Name: pattern.Name}) // a new tenant's table may get its columns later
+	}
 	open := replication.Config{
 		Conn: cfg, Slot: s.db.Slot, Publication: s.db.Publication, Tables: tables,
 		LocalOnly: s.db.SkipReplicated, ReadBuffer: s.options.Limits().Read,
@@ -270,6 +281,7 @@ func (s *session) open(ctx context.Context) error {
 		return err
 	}
 	s.walsender = s.stream.PID()
+	s.publication.Store(s.stream.Publication)
 	s.decode.SystemID, s.decode.OIDs, s.decode.Timeline = s.stream.Server.SystemID, s.stream.Publication.OIDs, s.stream.Timelines.Of
 	s.decoder = decode.NewDecoder(s.decode)
 	s.stream.OnLargeMessage(s.decoder.Abridge)
@@ -278,7 +290,7 @@ func (s *session) open(ctx context.Context) error {
 	s.lastCheck = time.Now()
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.options.ConnectSQL, Interval: watchInterval, Grace: s.db.ShutdownGrace,
-		Report: s.updateSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) },
+		Report: s.updateSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.matched,
 	}
 	return nil
 }

@@ -2,19 +2,17 @@ package bridge
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -37,25 +35,38 @@ func DecideDeadLetter(ctx context.Context, o wiring.Options, at event.Position, 
 func (s *session) divert(ctx context.Context, m *replication.Message, err error) error {
 	n, wal := s.poisonOf(err), m.Data
 	t, _ := s.decoder.Transaction()
-	switch {
+	switch single := s.decoder.Single(wal); {
 	case n == nil:
 		return err
 	case s.skipPublished(&n.at):
 		return nil
 	case !s.becomesDeadLetter(n, t.Committed) || s.sink.Failed() != nil:
 		return err
+	case single != nil:
+		wal = single
 	case s.large.at == n.at:
 		if wal = s.large.wal; wal == nil { // the bytes were not kept: an event this large needs its own dead-letter decision
 			return err
 		}
 		s.large.wal = nil
 	}
-	letter := deadLetter{s.sink.(*kafkasink.Sink), s.letter(n, t.Committed, wal)} // dead letters require the Kafka sink
+	l := &deadletter.Letter{
+		Position: n.at, Committed: t.Committed, Where: s.decoder.Where(), ID: n.ID, Kind: n.kind, Reason: n.Reason, WAL: wal,
+		Key: deadletter.KeyOf(s.router, s.decoder.Event()),
+	}
+	l.Columns, l.Types = s.decoder.Attributes(wal)
+	if err := s.park(l, n.source); err != nil {
+		return err
+	}
+	if n.kind == route.Refused {
+		s.suspects = nil // the culprit is found
+	}
+	letter := deadLetter{s.sink.(*kafkasink.Sink), l.Record(&s.options.Options)} // dead letters require the Kafka sink
 	if err := s.out.publish(ctx, letter, &decode.Event{Position: n.at}, m.At); err != nil {
 		return err
 	}
 	s.deadLetters.Inc()
-	s.letterLog.Warn().Stringer("position", n.at).Str("from", n.Where).Str("reason", n.Reason).Str("topic", s.options.Kafka.DeadLetterTopic).
+	s.letterLog.Warn().Stringer("position", n.at).Str("from", l.Where).Str("kind", string(n.kind)).Str("reason", n.Reason).Str("topic", s.options.Kafka.DeadLetterTopic).
 		Msg("an event that cannot be published is a dead letter")
 	return nil
 }
@@ -94,58 +105,4 @@ func (s *session) keepLarge(part []byte, rest int) []byte {
 	}
 	s.large.rest = rest
 	return s.decoder.Abridge(part, rest)
-}
-
-// letter builds the Kafka record of a dead letter. Its value is the raw pgoutput message; its headers give the event's origin and why it failed.
-func (s *session) letter(n *PoisonNote, committed time.Time, wal []byte) *kgo.Record {
-	r := &kgo.Record{Topic: s.options.Kafka.DeadLetterTopic, Key: []byte(n.Position), Value: wal}
-	add := func(name, value string) {
-		if value != "" {
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: "walferry-" + name, Value: []byte(value)})
-		}
-	}
-	add("position", n.Position)
-	add("database", s.db.Name)
-	add("slot", s.db.Slot)
-	add("where", n.Where)
-	add("reason", n.Reason)
-	add("committed", committed.UTC().Format(time.RFC3339Nano))
-	if len(n.ID) > maxLetterID {
-		add("id-sha256", hashOf([]byte(n.ID)))
-	}
-	add("id", n.ID[:min(len(n.ID), maxLetterID)])
-	if names := s.decoder.ColumnNames(wal); names != nil {
-		columns, _ := json.Marshal(names) // marshaling strings cannot fail
-		add("columns", string(columns))
-	}
-	return r
-}
-
-// maxLetterID is the maximum size in bytes of a dead letter's event ID header. Any role can write an ID that would exceed the topic's size limit.
-const maxLetterID = 1 << 10
-
-// DeadLetters is a set of dead-lettered events, keyed by source (table or message prefix) and the hash of the event ID.
-type DeadLetters map[[2]string]bool
-
-func hashOf(id []byte) string {
-	sum := sha256.Sum256(id)
-	return hex.EncodeToString(sum[:])
-}
-
-// Add adds the event in r, a record from the dead-letter topic, to the set. It ignores records without an event ID.
-func (d DeadLetters) Add(r *kgo.Record) {
-	where, _ := kafka.Header(r, "walferry-where")
-	id, ok := kafka.Header(r, "walferry-id")
-	hash := hashOf(id)
-	if whole, shortened := kafka.Header(r, "walferry-id-sha256"); shortened {
-		hash = string(whole)
-	}
-	if ok {
-		d[[2]string{string(where), hash}] = true
-	}
-}
-
-// Has reports whether the event with this id from outbox table t was dead-lettered.
-func (d DeadLetters) Has(t decode.Table, id []byte) bool {
-	return len(d) > 0 && d[[2]string{t.Schema + "." + t.Name, hashOf(id)}]
 }

@@ -88,8 +88,10 @@ var rules = []struct {
 	{when(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If the column is newer than the row, " +
 		"and only a header needs it, remove it from outbox.headers until the older rows are published. Otherwise " + wayOut},
 	{of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
-	{when(func(e *route.PoisonError) bool { return e.Topic == "" }), Poison, wayOut + "; then correct what writes such aggregate types, or set outbox.topic to a constant"},
-	{of[*route.PoisonError], Poison, wayOut + "; or raise kafka.max_record"},
+	{poisonous(route.Unroutable), Poison, wayOut + "; then correct what writes such events, or the options topic and allowed_topics"},
+	{poisonous(route.TooLarge), Poison, wayOut + "; or raise kafka.max_record"},
+	{poisonous(route.Refused), Poison, wayOut + "; or change the topic"},
+	{of[*route.PoisonError], Poison, wayOut + "; then correct what writes such events"},
 	{of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
 	{of[*passedError], Retry, ""},
 	{beforeBegin, Fatal, "no command can skip this change. If a row filter of the publication fails, correct it first. " +
@@ -210,6 +212,10 @@ func wayOutOf(err error) string {
 }
 
 type matcher func(error) bool
+
+func poisonous(kind route.Kind) matcher {
+	return when(func(e *route.PoisonError) bool { return e.Kind == kind })
+}
 
 // of matches errors of type E.
 func of[E error](err error) bool {

@@ -65,7 +65,7 @@ const unknownHint = "does not know this error"
 
 func TestErrorsOfTheRooms(t *testing.T) {
 	at := event.Position{SystemID: "7000", Timeline: 1, CommitLSN: 0x1500000}
-	poison := &route.PoisonError{EventRef: route.EventRef{Position: at, Topic: "orders"}, Reason: "too large"}
+	poison := &route.PoisonError{EventRef: route.EventRef{Position: at, Topic: "orders"}, Kind: route.TooLarge, Reason: "too large"}
 	wrap := func(err error) error { return fmt.Errorf("session: %w", err) }
 	checkAll(t, wrap, []judged{
 		{"an event against the contract", &decode.ContractError{Position: at, Where: "public.outbox", Reason: "null"}, Poison, "what writes such events"},

@@ -2,7 +2,6 @@ package bridge
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -30,7 +29,7 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 		return false
 	}
 	waiting, cancel, next := ctx, context.CancelFunc(func() {}), "after a decision with `walferry dlq`"
-	if !of[*decode.ContractError](err) && !of[*route.PoisonError](err) && !of[*TransactionError](err) {
+	if n.kind == route.Refused || !of[*decode.ContractError](err) && !of[*route.PoisonError](err) && !of[*TransactionError](err) {
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 		next = "within a minute after the brokers accept the event"
 	}
@@ -41,23 +40,25 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	look.Go(func() { b.showSlot(looking) })
 	defer look.Wait()
 	defer stop()
-	for {
+	if b.awaitNotes(waiting, func(values map[string][]byte) bool { return b.decided(values, n) }) {
+		b.log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
+	}
+	return ctx.Err() == nil
+}
+
+// awaitNotes follows the slot's values in the checkpoint topic until done is true for them. It returns false if ctx ends first.
+func (b *Bridge) awaitNotes(ctx context.Context, done func(values map[string][]byte) bool) bool {
+	for ; ctx.Err() == nil; pause(ctx, notesRetry) {
 		cfg, err := b.options.Checkpoints("")
 		if err == nil {
-			err = kafkastore.Await(waiting, cfg, func(values map[string][]byte) bool { return b.decided(values, n) })
+			err = kafkastore.Await(ctx, cfg, done)
 		}
-		switch {
-		case ctx.Err() != nil:
-			return false
-		case err == nil:
-			b.log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
-			return true
-		case errors.Is(waiting.Err(), context.DeadlineExceeded):
+		if err == nil {
 			return true
 		}
 		b.log.Debug().Err(err).Msg("decisions cannot be read")
-		pause(waiting, notesRetry)
 	}
+	return false
 }
 
 // showSlot polls how much WAL the slot retains, and updates status and metrics, until ctx ends. A halted bridge has no session to do this, and
@@ -100,5 +101,5 @@ func (b *Bridge) decided(values map[string][]byte, n *PoisonNote) bool {
 			return true
 		}
 	}
-	return c.Progress().Covers(n.at.CommitLSN, n.at.Index)
+	return b.retryRequested(values) || c.Progress().Covers(n.at.CommitLSN, n.at.Index)
 }

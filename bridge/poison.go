@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -33,10 +36,11 @@ type PoisonNote struct {
 	Refused bool `json:"refused,omitempty"`
 	Scope        // which other events the operator's dead-letter decision covers
 
-	at event.Position // the Position field, parsed
-	// own is true if the event itself is at fault, so that on_poison applies. It is false for a missing topic, ACL or table column, which would
+	at     event.Position // the Position field, parsed
+	source int            // as decode.Event.Source
+	// kind is set if the event itself is at fault, so that on_poison applies. It is empty for a missing topic, ACL or table column, which would
 	// otherwise turn every event into a dead letter.
-	own bool
+	kind route.Kind
 }
 
 // Poisoned holds the notes from the checkpoint topic about unpublishable events that the bridge has not yet moved past.
@@ -126,15 +130,25 @@ func poisoned(values map[string][]byte, key, systemID string, progress replicati
 	return p, passed
 }
 
-// loadPoison reads the notes about unpublishable events from the checkpoint store and deletes obsolete ones. Call it after session.resume.
-func (s *session) loadPoison(ctx context.Context) error {
+// loadPoison reads the notes about unpublishable events from the checkpoint store and deletes obsolete ones. It also loads the parked keys.
+// Call it after session.resume.
+func (s *session) loadPoison(ctx context.Context) (err error) {
 	if s.store == nil {
 		return nil
 	}
+	if err := s.answerRetry(ctx); err != nil {
+		return err
+	}
+	if s.db.ParksKeys() {
+		if s.parked, err = deadletter.LoadParked(ctx, &s.options.Options, s.stream.Server.SystemID, s.resumed); err != nil {
+			return err
+		}
+	}
+	s.suspects = s.topics.TakeSuspects()
 	var passed map[string][]byte
 	s.poison, passed = poisoned(s.store.Values(), s.options.CheckpointKey(), s.stream.Server.SystemID, s.resumed)
 	s.decisions = s.poison.Decided
-	if len(s.poison.Decided) > 0 || len(s.deadLetterSources) > 0 {
+	if len(s.poison.Decided) > 0 || slices.ContainsFunc(s.sources, (*config.Routing).MakesDeadLetters) {
 		s.stream.OnLargeMessage(s.keepLarge)
 	}
 	if len(passed) == 0 {
@@ -152,16 +166,19 @@ func (s *session) skipPublished(p *event.Position) bool {
 	return true
 }
 
-// publishEvent publishes ev. If an earlier session halted at ev, it is sent in a batch of its own. Brokers reject whole batches and the error names
-// the first event, so only this retry proves that ev is at fault.
+// publishEvent publishes ev. If an earlier session failed at ev or with its batch, it is sent in a batch of its own. Brokers reject whole
+// batches, so only this retry proves that ev is at fault.
 func (s *session) publishEvent(ctx context.Context, ev *decode.Event, at time.Time) error {
 	n := s.poison.Note
-	switch {
-	case n == nil || n.at != ev.Position:
+	switch noted := n != nil && n.at == ev.Position; {
+	case s.isParked(ev):
+		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: deadletter.KindParked, Reason: deadletter.ReasonParked}
+	case !noted && (s.suspects == nil || !s.suspects[ev.Position]):
 		return s.out.publish(ctx, s.sink, ev, at)
-	case n.Refused:
-		return &route.PoisonError{EventRef: route.Ref(ev, ""), Reason: n.Reason}
+	case noted && n.Refused:
+		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: route.Refused, Reason: n.Reason}
 	}
+	s.alone = ev.Position
 	if err := s.out.settle(ctx); err != nil {
 		return err
 	}
@@ -192,13 +209,30 @@ func (b *Bridge) poisonOf(err error) *PoisonNote {
 		n.at, n.XID, n.Reason = e.Next, e.XID, e.Err.Error()
 		n.Where = fmt.Sprintf("transaction %d, committed %s", e.XID, e.Committed.UTC().Format(time.RFC3339))
 	} else if e, ok := errors.AsType[*decode.ContractError](err); ok {
-		n.at, n.Where, n.ID, n.Reason, n.own = e.Position, e.Where, e.ID, e.Why(), !e.AllRows
+		n.at, n.Where, n.ID, n.Reason, n.source = e.Position, e.Where, e.ID, e.Why(), e.Source
 	} else if e, ok := errors.AsType[sink.EventError](err); ok {
 		ev := e.Event()
-		n.at, n.Where, n.ID, n.Reason, n.own = ev.Position, b.decode.Where(ev.Source), ev.ID, e.Why(), classify(err).class == Poison
+		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, b.decode.Where(ev.Source), ev.ID, e.Why(), ev.Source
 	}
-	n.Position = n.at.String()
+	n.Position, n.kind = n.at.String(), poisonKind(err)
 	return n
+}
+
+// poisonKind returns what is wrong with the event that err is about, or "" if the event itself is not at fault.
+func poisonKind(err error) route.Kind {
+	contract, broken := errors.AsType[*decode.ContractError](err)
+	poison, rejected := errors.AsType[*route.PoisonError](err)
+	switch {
+	case broken && contract.TooLarge:
+		return route.TooLarge
+	case broken && !contract.AllRows:
+		return route.Invalid
+	case rejected:
+		return poison.Kind
+	case of[*sink.PublishError](err) && classify(err).class == Poison:
+		return route.Refused
+	}
+	return ""
 }
 
 // errDecided ends a session when the brokers reject an event that is to be dead-lettered. A sink publishes nothing after a failure, so a later
@@ -217,7 +251,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 		return err // the dead letter failed; keep the existing note, which says why the original event is unpublishable
 	}
 	if of[*sink.PublishError](err) && s.becomesDeadLetter(n, time.Time{}) {
-		n.Refused = s.poison.Note != nil && s.poison.Note.at == n.at
+		n.Refused = s.alone == n.at
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}
 	n.ID = n.ID[:min(len(n.ID), maxNotedID)]
@@ -228,7 +262,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 }
 
 // writeNote writes n to the checkpoint topic. The record key is the checkpoint's key followed by key.
-func writeNote(ctx context.Context, o wiring.Options, key string, n *PoisonNote) error {
+func writeNote(ctx context.Context, o wiring.Options, key string, n any) error {
 	cfg, err := o.Checkpoints("")
 	if err != nil {
 		return err

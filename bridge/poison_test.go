@@ -17,6 +17,8 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/refusal"
 	"github.com/walferry/walferry/internal/walsender"
@@ -191,14 +193,11 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				if isRow {
 					want["columns"] = `["id","aggregatetype","aggregateid","type","payload"]`
 				}
-				for _, h := range letters[0].Headers {
+				for name, want := range want {
 					// The brokers say how large the batch is.
-					if name := strings.TrimPrefix(h.Key, "walferry-"); kindOf(want[name]) != kindOf(string(h.Value)) || name != "reason" && want[name] != string(h.Value) {
-						t.Errorf("header %s is %q, want %q", h.Key, h.Value, want[name])
+					if got, _ := kafka.Header(letters[0], "walferry-"+name); kindOf(want) != kindOf(string(got)) || name != "reason" && want != string(got) {
+						t.Errorf("header %s is %q, want %q", name, got, want)
 					}
-				}
-				if len(letters[0].Headers) != len(want) {
-					t.Errorf("%d headers, want %d", len(letters[0].Headers), len(want))
 				}
 				if p := r.poisoned(); p.Note != nil || len(p.Decided) != 0 {
 					t.Errorf("when it is passed: %+v", p)
@@ -498,7 +497,7 @@ func TestALargeDeadLetterComesInParts(t *testing.T) {
 
 // Any producer with the right to write may have put something else into the dead-letter topic.
 func TestDeadLettersOfOthers(t *testing.T) {
-	outbox, dead := decode.Table{Schema: "public", Name: "outbox"}, DeadLetters{}
+	outbox, dead := decode.Table{Schema: "public", Name: "outbox"}, deadletter.Set{}
 	add := func(headers ...string) {
 		r := &kgo.Record{}
 		for i := 0; i < len(headers); i += 2 {

@@ -2,12 +2,11 @@ package bridge
 
 import (
 	"regexp"
-	"slices"
 	"time"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/deadletter"
 )
 
 // Scope extends the operator's decision to dead-letter one event to other unpublishable events. The zero Scope covers only that one event.
@@ -19,23 +18,10 @@ type Scope struct {
 	Until event.LSN `json:"until_lsn,omitzero"`
 }
 
-// deadLetterSources returns the tables and message prefix configured with on_poison: dead_letter, in the format of PoisonNote.Where.
-func deadLetterSources(db *config.Database, c *decode.Config) (sources []string) {
-	for i, outbox := range db.Outbox {
-		if outbox.OnPoison == config.DeadLetter {
-			sources = append(sources, c.Where(i))
-		}
-	}
-	if db.Messages.OnPoison == config.DeadLetter {
-		sources = append(sources, c.Where(len(db.Outbox)))
-	}
-	return sources
-}
-
 // becomesDeadLetter reports whether the unpublishable event n is dead-lettered instead of halting the bridge. That takes either the on_poison setting
 // or an operator's decision. committed is the commit time of the event's transaction.
 func (s *session) becomesDeadLetter(n *PoisonNote, committed time.Time) bool {
-	if n.own && slices.Contains(s.deadLetterSources, n.Where) {
+	if n.kind == deadletter.KindParked || n.kind != "" && s.sources[n.source].Policy(n.kind) == config.DeadLetter {
 		return true
 	}
 	for _, d := range s.poison.Decided {

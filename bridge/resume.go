@@ -41,7 +41,7 @@ func (s *session) resume(ctx context.Context) error {
 	k := &checkpoint.Keeper{
 		Ends: s.topics.Ends, Store: s.store, Key: cfg.Key, Interval: s.options.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.options.IndexKept(), Hurry: s.hurries,
-		ConfiguredMessages: s.db.Messages.PrefixGiven,
+		ConfiguredMessages: s.db.PrefixGiven, Membership: func() replication.Membership { return s.publication.Load().Membership },
 	}
 	if s.txn() != nil {
 		s.txn().attach(s.store, k, s.log)
@@ -82,14 +82,13 @@ var errUnknownMessages = &hint.Error{
 func (s *session) checkSources(value []byte) error {
 	c, err := checkpoint.Parse(value)
 	if err == nil && s.options.FormerMessages(c) {
-		if s.decode.Prefix == "" { // warn only in the first session of the process
+		if s.decode.Messages[0].Prefix == "" { // warn only in the first session of the process
 			s.log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
 				"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 		}
-		s.decode.Prefix = config.FormerPrefix
 		s.decoder.SetPrefix(config.FormerPrefix)
 	}
-	if s.decode.Prefix == "" && len(s.db.Outbox) == 0 {
+	if s.decode.Messages[0].Prefix == "" && len(s.decode.Tables) == 0 {
 		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.db.Name)
 	}
 	return nil
@@ -101,7 +100,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		if !s.options.AdoptSlot {
 			return r, false, s.options.NoCheckpoint()
 		}
-		if !s.db.Messages.PrefixGiven {
+		if !s.db.PrefixGiven {
 			return r, false, errUnknownMessages
 		}
 		s.log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
@@ -143,7 +142,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		return r, true, nil
 	}
 	if err == nil {
-		err = s.warnOfAdded(ctx, c.Membership, found.Membership)
+		err = s.warnOfAdded(ctx, c.Membership, found.Membership, false)
 	}
 	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(c.Membership, found.Membership), err
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
@@ -32,12 +34,17 @@ type session struct {
 	doubt   checkpoint.Resume       // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server
 	resumed replication.Progress    // what earlier sessions have published: if Postgres sends it again, it is skipped
 	fail    context.CancelCauseFunc // ends the session immediately
+	renew   context.CancelFunc      // drains the session, so that the next one starts
 
-	poison Poisoned   // stored notes about unpublishable events, and the operator's decisions about them
-	large  largeEvent // the latest oversized event, saved for a possible dead letter
+	poison   Poisoned                // stored notes about unpublishable events, and the operator's decisions about them
+	large    largeEvent              // the latest oversized event, saved for a possible dead letter
+	parked   deadletter.Parked       // nil without park_keys
+	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
+	alone    event.Position          // the last event that was sent in a batch of its own
 
-	staleUntil uint64             // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
-	index      []checkpoint.Entry // times and LSNs of past checkpoints, oldest first, for retain.max_age; guarded by mu
+	publication atomic.Pointer[replication.Publication] // with the tables that match patterns now
+	staleUntil  atomic.Uint64                           // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
+	index       []checkpoint.Entry                      // times and LSNs of past checkpoints, oldest first, for retain.max_age; guarded by mu
 
 	draining         atomic.Bool      // the session receives nothing more, and waits for the last acknowledgements
 	disconnected     atomic.Bool      // the monitoring SQL connection is down: the server may be shutting down
@@ -68,34 +75,37 @@ func (s *session) pump(ctx, stop context.Context) error {
 			s.inflight.Keepalive(m.WALEnd)
 			continue
 		}
-		c, err := s.decoder.Decode(m.Data)
-		if err != nil {
-			if err := s.divert(ctx, m, err); err != nil {
+		for more := true; more; more = s.decoder.More() {
+			if err := s.handle(ctx, m); err != nil {
 				return err
 			}
-			continue
 		}
-		switch c.Kind {
-		case decode.Begin:
-			s.prove(replication.Transaction{Commit: c.CommitLSN, Time: c.CommitTime.UnixMicro()})
-			s.stream.SetCommitTime(c.CommitTime)
-			s.inflight.Begin(c.CommitLSN, c.CommitTime)
-		case decode.Row, decode.Message:
-			if s.skipPublished(&c.Event.Position) {
-				continue
-			}
-			if err := s.publishEvent(ctx, &c.Event, m.At); err != nil {
-				if err := s.divert(ctx, m, err); err != nil {
-					return err
-				}
-			}
-		case decode.Commit:
-			if err := s.inflight.Commit(c.EndLSN); err != nil {
-				return err
-			}
-		case decode.NonTransactional:
-			s.ignoreMessage()
+	}
+	return nil
+}
+
+// handle decodes the next change in m, and publishes it if it is an event.
+func (s *session) handle(ctx context.Context, m *replication.Message) error {
+	c, err := s.decoder.Decode(m.Data)
+	if err != nil {
+		return s.divert(ctx, m, err)
+	}
+	switch c.Kind {
+	case decode.Begin:
+		s.prove(replication.Transaction{Commit: c.CommitLSN, Time: c.CommitTime.UnixMicro()})
+		s.stream.SetCommitTime(c.CommitTime)
+		s.inflight.Begin(c.CommitLSN, c.CommitTime)
+	case decode.Row, decode.Message:
+		if s.skipPublished(&c.Event.Position) {
+			return nil
 		}
+		if err := s.publishEvent(ctx, &c.Event, m.At); err != nil {
+			return s.divert(ctx, m, err)
+		}
+	case decode.Commit:
+		return s.inflight.Commit(c.EndLSN)
+	case decode.NonTransactional:
+		s.ignoreMessage()
 	}
 	return nil
 }
@@ -157,7 +167,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	defer s.sink.Close()
 	s.streamed = true
 	defer s.keepCheckpoints(ctx)()
-	defer s.background(ctx, s.retain, s.watchTopics)()
+	defer s.background(ctx, s.retain, s.watchTopics, s.awaitRetry)()
 	s.enter(Streaming)
 	s.log.Info().Stringer("confirmed_lsn", s.stream.Start).Str("system_id", s.stream.Server.SystemID).
 		Int("server_version", s.stream.Server.Version).Msg("streaming")

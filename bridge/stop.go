@@ -9,13 +9,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/replication"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
 // wouldRepeat reports whether the next session may hit err again at the same WAL position. If so, all earlier events must be published now, or they
 // never will be. It is false for a broken connection, and when another instance has taken over the slot.
 func wouldRepeat(err error) bool {
 	class := classify(err).class
-	return of[*replication.ServerError](err) || class != Retry && class != Standby
+	return of[*replication.ServerError](err) || errors.Is(err, kafkasink.ErrTopicChanged) || class != Retry && class != Standby
 }
 
 // errDrainTimeout ends a session that has been draining for drain_timeout.

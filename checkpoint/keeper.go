@@ -52,6 +52,8 @@ type Keeper struct {
 	// Ends, if not nil, returns the encoded end offsets of acknowledged events, by topic. Changed values are written with the next checkpoint, under
 	// Key + EndKey + topic.
 	Ends func() map[string][]byte
+	// Membership, if not nil, returns the current state of the publication. Tables that match a pattern come and go during a session.
+	Membership func() replication.Membership
 
 	// ConfiguredMessages, if true, sets Checkpoint.ConfiguredMessages. If false, the stored value is kept; a slot's first checkpoint gets true.
 	ConfiguredMessages bool
@@ -203,6 +205,9 @@ func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 		k.observed.Store(nil)
 	}
 	c := k.next
+	if k.Membership != nil {
+		c.Membership = k.Membership()
+	}
 	c.setProgress(p)
 	c.Time = time.Now().UTC()
 	value, err := json.Marshal(&c)

@@ -23,7 +23,7 @@ func (d *Decoder) Abridge(part []byte, rest int) []byte {
 	if d.large = nil; a.broken || a.drop > 0 {
 		return a.out[:1] // the original is malformed; return only its type byte, which Decode rejects too
 	}
-	d.content, d.omitted = a.json, a.omitted
+	d.content, d.omitted, d.dropped = a.json, a.omitted, a.dropped
 	return a.out
 }
 
@@ -43,6 +43,7 @@ type abridger struct {
 	columns []int // indexes in Table.Columns of the row's remaining columns
 	omitted []int
 	json    *members // parses a logical message's content, which is not copied; nil if the message is not an event
+	dropped int      // bytes that are dropped from the end of an array
 	broken  bool     // the message has extra bytes after its last field
 }
 
@@ -87,7 +88,7 @@ func (a *abridger) kind() {
 func (a *abridger) relation() {
 	rel := a.d.relations[binary.BigEndian.Uint32(a.out[1:])]
 	if a.next = nil; rel != nil && rel.source >= 0 && rel.missing == "" {
-		a.columns, a.omitted = rel.columns, make([]int, len(a.d.columns[rel.source]))
+		a.columns, a.omitted = rel.columns, make([]int, len(rel.layout.Columns))
 		a.copy(3, a.column) // the tuple type (1 byte) and the number of columns (2 bytes)
 	}
 }
@@ -128,23 +129,43 @@ func (a *abridger) text() {
 // messagePrefix is the offset of a logical message's prefix, after type byte, flags and LSN.
 const messagePrefix = 10
 
-// prefix handles one byte of a logical message's prefix. It keeps at most len(Config.Prefix)+1 bytes, which is enough to detect a mismatch.
+// prefix handles one byte of a logical message's prefix. It keeps at most MaxPrefix+1 bytes, which is enough to detect a mismatch.
 func (a *abridger) prefix() {
 	last := len(a.out) - 1
 	if a.out[last] == 0 {
 		a.copy(4, a.content)
 		return
 	}
-	a.out = a.out[:min(last, messagePrefix+len(a.d.cfg.Prefix))+1]
+	a.out = a.out[:min(last, messagePrefix+MaxPrefix)+1]
 	a.keep = 1
 }
 
+// content copies as much of a logical message's content as shows whether it is an array.
 func (a *abridger) content() {
-	size := a.out[len(a.out)-4:]
-	a.copy(0, a.leftOver)
-	a.drop = int(binary.BigEndian.Uint32(size)) // read as unsigned, a negative length makes the message count as truncated
-	if prefix := string(a.out[messagePrefix : len(a.out)-5]); a.out[1] == 1 && prefix != "" && prefix == a.d.cfg.Prefix {
-		a.json = newMembers(&a.d.cfg, a.d.cfg.MaxRecord)
+	start := len(a.out)
+	size := int(binary.BigEndian.Uint32(a.out[start-4:])) // read as unsigned, a negative length makes the message count as truncated
+	a.copy(min(size, arrayHeader), func() { a.restOfContent(start, size) })
+}
+
+// restOfContent copies an array of events unless it is too large, and parses JSON as it arrives. start is the offset of the content in a.out.
+func (a *abridger) restOfContent(start, size int) {
+	head, cfg := a.out[start:], &a.d.cfg
+	ours := a.d.prefixed(a.out[messagePrefix : start-5])
+	if a.out[1] != 1 { // not transactional
+		ours = nil
 	}
-	clear(size) // set the content length to zero, because the shortened message omits the content
+	switch events, isArray := readArray(head, size); {
+	case isArray && ours != nil && size <= events.limit(cfg.MaxRecord):
+		a.out = slices.Grow(a.out, size-len(head))
+		a.copy(size-len(head), a.leftOver)
+		return
+	case isArray:
+		a.dropped = size - len(head)
+	case ours != nil:
+		a.json = newMembers(ours.layout.Columns, cfg.MaxRecord, cfg.CompleteIDs)
+		a.json.write(head)
+	}
+	a.copy(0, a.leftOver)
+	a.drop = size - len(head)
+	binary.BigEndian.PutUint32(a.out[start-4:], uint32(len(head)))
 }

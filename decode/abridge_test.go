@@ -32,7 +32,7 @@ func limited(t *testing.T, maxRecord int) *decode.Decoder {
 			{Schema: "public", Name: "outbox", Columns: decode.DefaultColumns()},
 			{Schema: "public", Name: "outbox_bytea", Columns: typed},
 		},
-		Prefix: "outbox", Members: typed, SystemID: "7000", MaxRecord: maxRecord,
+		Messages: []decode.Messages{{Prefix: "outbox", Members: typed}}, SystemID: "7000", MaxRecord: maxRecord,
 	})
 	feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 1),
 		relation(outboxOID, "outbox", jsonbOID), relation(byteaOID, "outbox_bytea", 17), relation(otherOID, "other", jsonbOID))
@@ -144,7 +144,7 @@ func TestAbridgeKeepsCompleteIDs(t *testing.T) {
 	id := strings.Repeat("i", 1000)
 	for _, m := range [][]byte{row(outboxOID, id, "order", "", "NULL", "T", id), message(`{"payload":"` + id + `","id":"` + id + `"}`)} {
 		d := decode.NewDecoder(decode.Config{
-			Tables: []decode.Table{{Schema: "public", Name: "outbox", Columns: decode.DefaultColumns()}}, Prefix: "outbox", Members: decode.DefaultColumns(), MaxRecord: 10, CompleteIDs: true,
+			Tables: []decode.Table{{Schema: "public", Name: "outbox", Columns: decode.DefaultColumns()}}, Messages: []decode.Messages{{Prefix: "outbox", Members: decode.DefaultColumns()}}, MaxRecord: 10, CompleteIDs: true,
 		})
 		feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 1), relation(outboxOID, "outbox", jsonbOID))
 		_, err := d.Decode(abridged(d, m, 1))

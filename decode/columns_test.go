@@ -12,7 +12,7 @@ import (
 func TestHeaders(t *testing.T) {
 	columns := append(decode.DefaultColumns(), decode.Column{Name: "extra", Header: "tenant"})
 	columns[decode.RoleType].Header = "kind"
-	d := decode.NewDecoder(decode.Config{Tables: []decode.Table{{Schema: "public", Name: "outbox", Columns: columns}}, Prefix: "outbox", Members: columns})
+	d := decode.NewDecoder(decode.Config{Tables: []decode.Table{{Schema: "public", Name: "outbox", Columns: columns}}, Messages: []decode.Messages{{Prefix: "outbox", Members: columns}}})
 	feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 7), relation(outboxOID, "outbox", jsonbOID))
 	for _, c := range []struct {
 		message []byte
@@ -34,7 +34,7 @@ func TestHeaders(t *testing.T) {
 func TestColumnsThatMayBeMissing(t *testing.T) {
 	columns := decode.DefaultColumns()
 	columns[decode.RoleType].Name, columns[decode.RoleAggregateID].Nullable = "kind", true
-	d := decode.NewDecoder(decode.Config{Tables: []decode.Table{{Schema: "public", Name: "outbox", Columns: columns}}, Prefix: "outbox", Members: columns})
+	d := decode.NewDecoder(decode.Config{Tables: []decode.Table{{Schema: "public", Name: "outbox", Columns: columns}}, Messages: []decode.Messages{{Prefix: "outbox", Members: columns}}})
 	feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 7), relation(outboxOID, "outbox", jsonbOID))
 	for _, wal := range [][]byte{row(outboxOID, "i", "order", "x", "NULL", "T", "{}"), message(`{"id":1,"aggregatetype":"o","payload":1}`)} {
 		if ev := feed(t, d, wal).Event; ev.AggregateID != nil || ev.Type != nil || ev.Payload == nil {
@@ -46,7 +46,7 @@ func TestColumnsThatMayBeMissing(t *testing.T) {
 // Members without a role are sent as they are, objects too: a header is text.
 func TestAHeaderOfJSON(t *testing.T) {
 	members := append(decode.DefaultColumns(), decode.Column{Name: "trace", Header: "trace"})
-	d := decode.NewDecoder(decode.Config{Prefix: "outbox", Members: members})
+	d := decode.NewDecoder(decode.Config{Messages: []decode.Messages{{Prefix: "outbox", Members: members}}})
 	feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 7))
 	ev := feed(t, d, message(`{"id":1,"aggregatetype":"o","aggregateid":"k","payload":1,"trace":{"a": [1]}}`)).Event
 	if got := fmt.Sprintf("%s", ev.Headers); got != `[{trace {"a": [1]}}]` {

@@ -2,8 +2,6 @@ package decode
 
 import (
 	"fmt"
-	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -43,26 +41,31 @@ type Change struct {
 type Event struct {
 	Position  event.Position
 	Committed time.Time // commit time by Postgres' clock; zero if unknown
-	Source    int       // index in Config.Tables; len(Config.Tables) for logical messages
+	Source    int       // index in Config.Tables; for logical messages, len(Config.Tables) plus the index in Config.Messages
+	Layout    *Layout   // names and types of the columns; Value returns their values
 
-	ID, AggregateType []byte // never nil
-	AggregateID       []byte // nil for NULL, which is allowed only if the column is Nullable
-	Type              []byte // nil if the column is NULL or not configured
-	Payload           []byte // nil: NULL, a tombstone
-	PayloadHex        bool   // Payload is a bytea in Postgres' hex form, \x…
-	Headers           []Header
-	Omitted           int // number of bytes that Abridge cut from oversized values; they count towards the Kafka record's size
+	ID             []byte // never nil
+	AggregateType  []byte // nil if no column has the role
+	AggregateID    []byte // nil if no column has the role, and for NULL in a column that is Nullable
+	Type           []byte // nil if the column is NULL or not configured
+	Payload        []byte // nil: NULL, a tombstone
+	PayloadHex     bool   // Payload is a bytea in Postgres' hex form, \x…
+	Headers        []Header
+	Omitted        int // number of bytes that Abridge cut from oversized values; they count towards the Kafka record's size
+	PayloadOmitted int // how many of them were cut from the payload
 }
 
 // ContractError reports a row or logical message that does not have the required outbox format, and so can never be published. The error message
 // contains names and positions, never values.
 type ContractError struct {
 	Position event.Position
+	Source   int    // as Event.Source
 	Where    string // outbox table or message prefix
 	Column   string // column or JSON member; may be empty
 	Reason   string
 	ID       string // the event's id; empty if it cannot be read
 	AllRows  bool   // every row of the table has this error
+	TooLarge bool   // the message was not read because of its size
 }
 
 func (e *ContractError) Error() string {
@@ -78,8 +81,7 @@ type Config struct {
 	Tables []Table
 	// OIDs are the current OIDs of Tables. They identify the rows that were written under an earlier name of the table.
 	OIDs     []uint32
-	Prefix   string  // logical messages with this prefix are events; if empty, no logical message is
-	Members  Columns // the members to read from a logical message's JSON object
+	Messages []Messages // the first entry whose prefix matches applies
 	SystemID string
 	// Timeline returns the timeline of a commit LSN. It is called once per transaction.
 	Timeline func(event.LSN) uint32
@@ -94,38 +96,42 @@ type Config struct {
 type Decoder struct {
 	cfg       Config
 	relations map[uint32]*relation
-	bytea     map[uint32]bool // OIDs of bytea and of the domains over it
+	bytea     map[uint32]bool // OIDs of the domains over bytea
 	open      bool            // between BEGIN and COMMIT
 	txn       Transaction     // the open transaction, or else the most recent one
 	change    Change
-	columns   []Columns   // indexed by Event.Source
-	fields    [][]*[]byte // where each column's value is stored for the current event; indexed by Event.Source
-	unmapped  []byte      // scratch space for the values of columns that are not configured
-	json      *members    // parses the JSON of logical messages that arrive in one piece
-	large     *abridger   // shortens the oversized message that is arriving in parts; nil if there is none
+	messages  []prefixed // by index in Config.Messages
+	array     array      // the logical message whose events are being decoded
+	unmapped  []byte     // scratch space for the values of columns that are not configured
+	large     *abridger  // shortens the oversized message that is arriving in parts; nil if there is none
 
 	// Abridge sets these fields when it has shortened an oversized message, for the next call of Decode.
 	content *members // the already parsed content of a logical message; nil if the content is still in the message
 	omitted []int    // bytes that were dropped from the values of a row, by index in Columns
+	dropped int      // bytes that were dropped from the end of an array
 }
 
 // NewDecoder returns a Decoder at the start of a stream.
 func NewDecoder(cfg Config) *Decoder {
-	d := &Decoder{cfg: cfg, relations: map[uint32]*relation{}, bytea: map[uint32]bool{17: true}}
-	d.json = newMembers(&d.cfg, math.MaxInt)
-	for _, t := range append(slices.Clone(cfg.Tables), Table{Columns: cfg.Members}) {
-		d.columns, d.fields = append(d.columns, t.Columns), append(d.fields, d.change.Event.Fields(t.Columns))
+	d := &Decoder{cfg: cfg, relations: map[uint32]*relation{}, bytea: map[uint32]bool{}}
+	for i, m := range cfg.Messages {
+		d.messages = append(d.messages, newPrefixed(len(cfg.Tables)+i, m.Members, &d.change.Event))
 	}
 	return d
 }
 
-// SetPrefix replaces Config.Prefix. Call it before the first Decode.
-func (d *Decoder) SetPrefix(prefix string) { d.cfg.Prefix = prefix }
+// SetPrefix replaces the prefix of the first entry in Config.Messages. Call it before the first Decode.
+func (d *Decoder) SetPrefix(prefix string) { d.cfg.Messages[0].Prefix = prefix }
 
 // Decode parses one pgoutput message. After a *ContractError the Decoder remains usable; after a *MalformedError it does not.
+//
+// A logical message may have several events. Decode returns one at a time: see More.
 func (d *Decoder) Decode(wal []byte) (*Change, error) {
+	if d.More() {
+		return d.result(d.arrayRow())
+	}
 	r := reader{b: wal}
-	d.change.Kind = Skip
+	d.change.Kind, d.array.row, d.array.b = Skip, nil, nil
 	kind := r.uint8()
 	if !d.open && strings.IndexByte("CIUDT", kind) >= 0 {
 		return nil, r.malformed("it stands outside of a transaction")
@@ -151,7 +157,11 @@ func (d *Decoder) Decode(wal []byte) (*Change, error) {
 	default:
 		err = r.malformed("unknown type in protocol version 1")
 	}
-	d.content, d.omitted = nil, nil
+	d.content, d.omitted, d.dropped = nil, nil, 0
+	return d.result(err)
+}
+
+func (d *Decoder) result(err error) (*Change, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -197,38 +207,38 @@ func (d *Decoder) insert(r *reader) error {
 	if rel.source < 0 {
 		return nil
 	}
+	d.startEvent(rel.source, rel.layout)
 	if rel.missing != "" {
-		err := d.contract(rel.source, rel.missing, "is not among the columns that Postgres sends")
+		err := d.contract(rel.missing, "is not among the columns that Postgres sends")
 		err.AllRows = true
 		return err
 	}
-	d.startEvent(rel.source, rel.bytea)
 	if err := rel.read(r); err != nil {
 		return err
 	}
 	return d.finishEvent(Row, d.omitted)
 }
 
-// startEvent resets d.change.Event for a new event. The caller then stores the column values through d.fields.
-func (d *Decoder) startEvent(source int, hex bool) {
-	d.change.Event = Event{
-		Position: d.txn.Next, Committed: d.txn.Committed, Source: source, PayloadHex: hex,
-		Headers: d.change.Event.Headers[:0],
-	}
+// startEvent resets d.change.Event for a new event. The caller then stores the column values through the layout.
+func (d *Decoder) startEvent(source int, layout *Layout) {
+	d.change.Event = Event{Position: d.txn.Next, Committed: d.txn.Committed, Source: source, Layout: layout, Headers: d.change.Event.Headers[:0]}
 }
 
 // finishEvent completes the current event once its column values are stored, and fails if a required value is NULL. omitted holds the number of bytes
 // that were cut from each value, by index in Columns.
 func (d *Decoder) finishEvent(kind Kind, omitted []int) error {
-	ev, columns := &d.change.Event, d.columns[d.change.Event.Source]
-	if null := ev.Finish(columns, d.fields[ev.Source]); null >= 0 {
-		err := d.contract(ev.Source, columns[null].Name, "is NULL or missing")
+	ev, columns := &d.change.Event, d.change.Event.Layout.Columns
+	if null := ev.Layout.Finish(); null >= 0 {
+		err := d.contract(columns[null].Name, "is NULL or missing")
 		err.ID = string(ev.ID)
 		return err
 	}
 	for i, n := range omitted {
-		if i == RolePayload && ev.PayloadHex {
-			n /= 2
+		if i == RolePayload {
+			if ev.PayloadHex {
+				n /= 2
+			}
+			ev.PayloadOmitted = n
 		}
 		if i != RoleAggregateType && i != RoleType || columns[i].Header != "" { // these two columns add to the Kafka record's size only as headers
 			ev.Omitted += n
@@ -261,46 +271,6 @@ func (rel *relation) read(r *reader) error {
 	return r.end()
 }
 
-// message reads a logical message (pg_logical_emit_message).
-func (d *Decoder) message(r *reader) error {
-	flags := r.uint8()
-	r.uint64() // skip the message's own LSN: events are identified by their commit LSN
-	ours := string(r.cstring()) == d.cfg.Prefix && d.cfg.Prefix != ""
-	content := r.next(int(int32(r.uint32())))
-	if err := r.end(); err != nil {
-		return err
-	}
-	switch {
-	case flags > 1:
-		return r.malformed(fmt.Sprintf("unknown flags %#x", flags))
-	case flags == 0 && ours:
-		d.change.Kind = NonTransactional
-		return nil
-	case flags == 0:
-		return nil
-	case !d.open:
-		return r.malformed("a transactional message outside of a transaction")
-	}
-	defer func() { d.txn.Next.Index++ }()
-	if !ours {
-		return nil
-	}
-	source, json := len(d.cfg.Tables), d.content
-	if json == nil {
-		json = d.json
-		json.reset()
-		json.write(content)
-	}
-	if member, reason := json.finish(); reason != "" {
-		return d.contract(source, member, reason)
-	}
-	d.startEvent(source, false)
-	for i, value := range json.values {
-		*d.fields[source][i] = value
-	}
-	return d.finishEvent(Message, json.omitted)
-}
-
 // Transaction describes a Postgres transaction whose COMMIT has not been decoded yet.
 type Transaction struct {
 	Next      event.Position // the position that the transaction's next change will get
@@ -311,26 +281,37 @@ type Transaction struct {
 // Transaction returns the open transaction; ok is false if there is none.
 func (d *Decoder) Transaction() (t Transaction, ok bool) { return d.txn, d.open }
 
-func (d *Decoder) contract(source int, column, reason string) *ContractError {
-	return &ContractError{Position: d.txn.Next, Where: d.cfg.Where(source), Column: column, Reason: reason}
+// Event returns the event of the last Decode. After a *ContractError, it has the values that could be read.
+func (d *Decoder) Event() *Event { return &d.change.Event }
+
+// Where returns the name of the table, or the message prefix, that the event of the last Decode comes from.
+func (d *Decoder) Where() string {
+	if l := d.change.Event.Layout; l.Table != "" {
+		return l.Schema + "." + l.Table
+	}
+	return d.cfg.Where(d.change.Event.Source)
 }
 
-// Where returns the name of the outbox table, or the message prefix, of an Event.Source.
+func (d *Decoder) contract(column, reason string) *ContractError {
+	return &ContractError{Position: d.txn.Next, Source: d.change.Event.Source, Where: d.Where(), Column: column, Reason: reason}
+}
+
+// Where returns the configured name of the outbox table, or the message prefix, of an Event.Source.
 func (c *Config) Where(source int) string {
 	if source < len(c.Tables) {
 		return c.Tables[source].Schema + "." + c.Tables[source].Name
 	}
-	return "logical message " + c.Prefix
+	return "logical message " + c.Messages[source-len(c.Tables)].Prefix
 }
 
-// ColumnNames returns the column names, in tuple order, if wal is an insert into an outbox table, and nil otherwise. Call it after Decode.
-func (d *Decoder) ColumnNames(wal []byte) []string {
+// Attributes returns the names and types of all columns, in tuple order, if wal is an insert into an outbox table. Call it after Decode.
+func (d *Decoder) Attributes(wal []byte) (names []string, types []Type) {
 	if r := (reader{b: wal}); r.uint8() == 'I' {
 		if rel := d.relations[r.uint32()]; rel != nil {
-			return rel.names
+			return rel.names, rel.types
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // pgEpoch is the Postgres epoch, 2000-01-01 UTC, in Unix microseconds.

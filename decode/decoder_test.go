@@ -56,7 +56,7 @@ func newDecoder(oids ...uint32) *decode.Decoder {
 			{Schema: "public", Name: "outbox", Columns: decode.DefaultColumns()},
 			{Schema: "public", Name: "outbox_bytea", Columns: decode.DefaultColumns()},
 		},
-		Prefix: "outbox", Members: decode.DefaultColumns(), SystemID: "7000", OIDs: oids,
+		Messages: []decode.Messages{{Prefix: "outbox", Members: decode.DefaultColumns()}}, SystemID: "7000", OIDs: oids,
 		Timeline: func(l event.LSN) uint32 {
 			if l < 0x1000 {
 				return 1
@@ -407,16 +407,16 @@ func TestDecodingGoesOnBehindABrokenContract(t *testing.T) {
 	}
 }
 
-func TestColumnNames(t *testing.T) {
+func TestAttributes(t *testing.T) {
 	d := begun(t)
 	if _, err := d.Decode(row(outboxOID, "NULL", "order", "x", "42", "T", "{}")); err == nil {
 		t.Error("a NULL id is an event")
 	}
-	if got := strings.Join(d.ColumnNames(row(outboxOID)), " "); got != "id aggregatetype extra aggregateid type payload" {
+	if got, types := d.Attributes(row(outboxOID)); types[5].OID != jsonbOID || strings.Join(got, " ") != "id aggregatetype extra aggregateid type payload" {
 		t.Errorf("got %s", got)
 	}
 	for _, other := range [][]byte{nil, {'I'}, message("{}"), row(otherOID, "1"), row(4711, "1")} {
-		if got := d.ColumnNames(other); got != nil {
+		if got, _ := d.Attributes(other); got != nil {
 			t.Errorf("%q: got %s", other, got)
 		}
 	}

@@ -5,14 +5,16 @@ import "math"
 // members parses the JSON object of a logical message, which may arrive in parts. If a name occurs twice, the last value wins, as in jsonb,
 // but both values must be valid.
 type members struct {
-	cfg      *Config
-	limit    int // bytes to keep of each value
-	grammar  grammar
-	encoding encoding
-	object   bool     // the top-level JSON value is an object
-	values   [][]byte // by index in Config.Members; nil: NULL or missing
-	buffers  [][]byte // reusable storage for the members' values
-	omitted  []int    // number of bytes cut from each oversized value
+	columns     Columns
+	completeIDs bool // the limit does not apply to the event ID
+	limit       int  // bytes to keep of each value
+	grammar     grammar
+	encoding    encoding
+	object      bool     // the top-level JSON value is an object
+	values      [][]byte // by index in columns; nil: NULL or missing
+	types       []Type   // zero: missing
+	buffers     [][]byte // reusable storage for the members' values
+	omitted     []int    // number of bytes cut from each oversized value
 
 	// The name of the first invalid JSON member, and why it is invalid. reason is empty if all members are valid.
 	invalid, reason string
@@ -20,20 +22,24 @@ type members struct {
 	// The following fields describe the JSON member name or value that is being read.
 	reading bool
 	first   byte // first byte of the name or value, which tells its JSON type
-	index   int  // index of the current member in Config.Members, or -1
+	index   int  // index of the current member in columns, or -1
 	most    int  // maximum number of bytes to keep of the current name or value
 	kept    []byte
 	length  int // full length of the current name or value, including dropped bytes
 }
 
-func newMembers(cfg *Config, limit int) *members {
-	n := len(cfg.Members)
-	return &members{cfg: cfg, limit: limit, values: make([][]byte, n), buffers: make([][]byte, n), omitted: make([]int, n)}
+func newMembers(columns Columns, limit int, completeIDs bool) *members {
+	n := len(columns)
+	return &members{
+		columns: columns, limit: limit, completeIDs: completeIDs,
+		values: make([][]byte, n), types: make([]Type, n), buffers: make([][]byte, n), omitted: make([]int, n),
+	}
 }
 
 // reset prepares m for another message. It keeps the buffers.
 func (m *members) reset() {
 	clear(m.values)
+	clear(m.types)
 	m.grammar = grammar{open: m.grammar.open[:0], char: m.grammar.char}
 	m.encoding, m.object, m.reason, m.reading = encoding{}, false, "", false
 }
@@ -91,11 +97,11 @@ func (m *members) begin(first byte, value bool) {
 	m.reading, m.first, m.kept, m.length, m.most = true, first, m.kept[:0], 0, 0
 	switch {
 	case !value:
-		for _, c := range m.cfg.Members {
+		for _, c := range m.columns {
 			m.most = max(m.most, len(c.Name))
 		}
 	case m.index < 0 || m.reason != "":
-	case m.index == RoleID && m.cfg.CompleteIDs:
+	case m.index == RoleID && m.completeIDs:
 		m.most = math.MaxInt
 	default:
 		m.most = m.limit
@@ -120,18 +126,21 @@ func (m *members) end() {
 	case name && m.length > len(m.kept):
 		m.index = -1
 	case name:
-		m.index = m.cfg.Members.index(m.kept)
+		m.index = m.columns.Index(string(m.kept))
 	case i < 0:
 	case m.first == '"' && m.grammar.half:
-		m.invalid, m.reason = m.cfg.Members[i].Name, "holds half of a surrogate pair, which UTF-8 cannot express"
-	case i < len(Roles) && i != RolePayload && (m.first == '{' || m.first == '['):
-		m.invalid, m.reason = m.cfg.Members[i].Name, "is an object or array where text is needed"
+		m.invalid, m.reason = m.columns[i].Name, "holds half of a surrogate pair, which UTF-8 cannot express"
+	case i < StandardRoles && i != RolePayload && (m.first == '{' || m.first == '['):
+		m.invalid, m.reason = m.columns[i].Name, "is an object or array where text is needed"
 	case i != RolePayload && m.first == 'n':
-		m.values[i], m.omitted[i] = nil, 0
+		m.values[i], m.types[i], m.omitted[i] = nil, Type{JSONOID, -1}, 0
 	default:
 		m.omitted[i] = m.length - len(m.kept)
 		m.buffers[i], m.kept = m.kept, m.buffers[i]
-		m.values[i] = m.buffers[i]
+		m.values[i], m.types[i] = m.buffers[i], Type{JSONOID, -1}
+		if m.first == '"' {
+			m.types[i].OID = TextOID
+		}
 	}
 }
 
@@ -146,8 +155,8 @@ func (m *members) finish() (member, reason string) {
 		return "", "the content is not valid JSON"
 	case !m.object:
 		return "", "the content is not a JSON object"
-	case m.reason == "" && m.values[RolePayload] == nil:
-		return m.cfg.Members[RolePayload].Name, "is missing"
+	case m.reason == "" && m.values[m.columns.Index(m.columns[RolePayload].Name)] == nil:
+		return m.columns[RolePayload].Name, "is missing"
 	}
 	return m.invalid, m.reason
 }

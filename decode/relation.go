@@ -4,18 +4,24 @@ import "slices"
 
 // Table is one configured outbox table.
 type Table struct {
-	Schema, Name string
+	Schema, Name string // each may be a pattern for Match
 	Columns      Columns
+}
+
+// Matches reports whether t stands for the table with that name.
+func (t Table) Matches(schema, name string) bool {
+	return Match(t.Schema, schema) && Match(t.Name, name)
 }
 
 // relation describes a table, as announced by a pgoutput Relation message. If the table's definition changes, Postgres sends a new
 // Relation message before the next row.
 type relation struct {
-	source  int       // index of the outbox table in Config.Tables; -1: it is not an outbox table
-	columns []int     // for each column its index in Table.Columns, or -1
-	names   []string  // column names, in tuple order
-	missing string    // name of a required column that the table lacks; if set, rows cannot be decoded
-	bytea   bool      // the payload column's type is bytea, or a domain over it
+	source  int      // index of the outbox table in Config.Tables; -1: it is not an outbox table
+	columns []int    // for each column its index in Table.Columns, or -1
+	names   []string // column names, in tuple order
+	missing string   // name of a required column that the table lacks; if set, rows cannot be decoded
+	types   []Type   // column types, in tuple order
+	layout  *Layout
 	values  []*[]byte // for each column, where its decoded value is stored
 }
 
@@ -29,35 +35,40 @@ func (d *Decoder) readRelation(r *reader) error {
 		schema = []byte("pg_catalog") // Postgres sends "" for pg_catalog (proto.c, logicalrep_write_namespace)
 	}
 	r.uint8() // replica identity, which inserts do not depend on
-	rel := otherTable
-	source := d.source(oid, schema, name)
-	if source >= 0 {
-		rel = &relation{source: source}
-	}
-	for range r.uint16() {
+	var names []string
+	var types []Type
+	for n := r.uint16(); n > 0 && !r.short; n-- {
 		r.uint8() // skip the flag that says whether the column is part of the key
-		column, typeOID := r.cstring(), r.uint32()
-		r.uint32() // type modifier
-		if source < 0 {
-			continue
+		column, t := string(r.cstring()), Type{r.uint32(), int32(r.uint32())}
+		if d.bytea[t.OID] {
+			t.OID = ByteaOID
 		}
-		i := d.columns[source].index(column)
-		value := &d.unmapped
-		if i >= 0 {
-			value = d.fields[source][i]
-		}
-		rel.columns, rel.names, rel.values = append(rel.columns, i), append(rel.names, string(column)), append(rel.values, value)
-		rel.bytea = rel.bytea || i == RolePayload && d.bytea[typeOID]
+		names, types = append(names, column), append(types, t)
 	}
-	if source >= 0 {
-		for i, c := range d.columns[source] {
-			if d.columns[source].Needed(i) && !slices.Contains(rel.columns, i) {
-				rel.missing = c.Name
-			}
+	d.describe(oid, string(schema), string(name), names, types)
+	return r.end()
+}
+
+// describe notes the names and types of a table's columns.
+func (d *Decoder) describe(oid uint32, schema, name string, names []string, types []Type) {
+	source, table := d.source(oid, schema, name)
+	if d.relations[oid] = otherTable; source < 0 {
+		return
+	}
+	rel := &relation{source: source, names: names, types: types, layout: NewLayout(table, &d.change.Event)}
+	for n, column := range names {
+		i, value := table.Columns.Index(column), &d.unmapped
+		if i >= 0 {
+			value, rel.layout.Types[i] = rel.layout.fields[i], types[n]
+		}
+		rel.columns, rel.values = append(rel.columns, i), append(rel.values, value)
+	}
+	for i, c := range table.Columns {
+		if table.Columns.Needed(i) && !slices.Contains(rel.names, c.Name) {
+			rel.missing = c.Name
 		}
 	}
 	d.relations[oid] = rel
-	return r.end()
 }
 
 // readType remembers domains over bytea. Postgres describes each type that is not built in before the relation that uses it. It sends a
@@ -70,11 +81,19 @@ func (d *Decoder) readType(r *reader) error {
 	return r.end()
 }
 
-// source returns a table's index in Config.Tables, or -1. A recreated table is found by its name, a renamed table by its OID.
-func (d *Decoder) source(oid uint32, schema, name []byte) int {
-	i := slices.IndexFunc(d.cfg.Tables, func(t Table) bool { return t.Schema == string(schema) && t.Name == string(name) })
+// source returns a table's index in Config.Tables, or -1, and that entry with the table's name in place of a pattern. A recreated table is
+// found by its name, a renamed table by its OID. Patterns are tried last.
+func (d *Decoder) source(oid uint32, schema, name string) (int, Table) {
+	tables := d.cfg.Tables
+	i := slices.IndexFunc(tables, func(t Table) bool { return t.Schema == schema && t.Name == name })
 	if i < 0 {
-		return slices.Index(d.cfg.OIDs, oid)
+		i = slices.Index(d.cfg.OIDs, oid)
 	}
-	return i
+	if i >= 0 {
+		return i, tables[i]
+	}
+	if i = slices.IndexFunc(tables, func(t Table) bool { return t.Matches(schema, name) }); i < 0 {
+		return i, Table{}
+	}
+	return i, Table{schema, name, tables[i].Columns}
 }

@@ -295,7 +295,7 @@ func lacks(rel *pglogrepl.RelationMessage, names [5]string) bool {
 }
 
 func columnsOf(source int) (names [5]string) {
-	for i, c := range walTables[source].Columns {
+	for i, c := range walTables[source].Columns[:decode.StandardRoles] {
 		names[i] = c.Name
 	}
 	return names

@@ -39,7 +39,7 @@ var walTables = []decode.Table{
 
 // newWALDecoder returns a decoder for captures, and for what a fuzzer makes of them.
 func newWALDecoder() *decode.Decoder {
-	return decode.NewDecoder(decode.Config{Tables: walTables, Prefix: "outbox", Members: decode.DefaultColumns(), SystemID: "7000", Timeline: walTimeline})
+	return decode.NewDecoder(decode.Config{Tables: walTables, Messages: []decode.Messages{{Prefix: "outbox", Members: decode.DefaultColumns()}}, SystemID: "7000", Timeline: walTimeline})
 }
 
 func walTimeline(l event.LSN) uint32 { return 1 + uint32(l>>24) }

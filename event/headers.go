@@ -11,4 +11,13 @@ const (
 	SourceTable  = "table"
 	// HeaderReplay names the header with the ID of the `walferry replay` run that published the Kafka record.
 	HeaderReplay = "walferry-replay-id"
+	// HeaderClaimCheck names the header that marks a record whose value is a ClaimCheck as JSON, instead of the payload.
+	HeaderClaimCheck = "walferry-claim-check"
 )
+
+// ClaimCheck refers to the outbox row of an event whose payload is too large for a Kafka record. The consumer reads the payload from that row.
+type ClaimCheck struct {
+	Schema string `json:"schema"`
+	Table  string `json:"table"`
+	ID     string `json:"id"`
+}

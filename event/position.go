@@ -19,7 +19,7 @@ type Position struct {
 	Timeline  uint32
 	CommitLSN LSN // start of the commit record
 	// Index is the zero-based number of the pgoutput change or transactional message within its transaction. It is counted before any filtering, so
-	// changing walferry's configuration does not renumber events.
+	// changing walferry's configuration does not renumber events. A message with an array of events counts once for each.
 	Index uint64
 }
 

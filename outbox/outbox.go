@@ -51,7 +51,8 @@ type Config struct {
 	Table string
 
 	// MessagePrefix is databases.messages.prefix. If it is set, events are transactional logical messages
-	// (pg_logical_emit_message), and there is no table: nothing to delete, but also nothing for walferry recover to read.
+	// (pg_logical_emit_message), and there is no table: nothing to delete, but also nothing for walferry recover to read. The events
+	// of one call share one message, up to 1 MiB. That costs Postgres much less than a call for each.
 	MessagePrefix string
 
 	// Headers are the columns, of type text, that walferry's option headers turns into Kafka headers, for example traceparent. Of
@@ -68,7 +69,7 @@ type Config struct {
 	//	}
 	FromContext func(context.Context) map[string]string
 
-	// Binary says that the column payload is of type bytea, for example for Protobuf. Logical messages cannot be binary.
+	// Binary says that payloads are any bytes, for example Protobuf. In a table, the column payload is then of type bytea.
 	Binary bool
 
 	// Topic is walferry's option topic. Empty: outbox.event.{aggregatetype}.
@@ -108,8 +109,8 @@ func New(cfg Config) (*Writer, error) {
 		return nil, fmt.Errorf("outbox: Config.Topic %q: %s", cfg.Topic, reason)
 	}
 	if cfg.MessagePrefix != "" {
-		if cfg.Table != "" || cfg.Binary {
-			return nil, errors.New("outbox: Config.MessagePrefix excludes Table and Binary")
+		if cfg.Table != "" {
+			return nil, errors.New("outbox: Config.MessagePrefix excludes Table")
 		}
 		w.one = "SELECT pg_catalog.pg_logical_emit_message(true, $1::text, $2::bytea)"
 		w.many = "SELECT count(pg_catalog.pg_logical_emit_message(true, p, m)) FROM unnest($1::text[], $2::bytea[]) AS e(p, m)"

@@ -59,7 +59,7 @@ func TestChecks(t *testing.T) {
 		{cfg: outbox.Config{Topic: "{aggregatetype}"}, change: func(ev *outbox.Event) { ev.AggregateType = ".." }, want: "it is empty, . or .."},
 		{cfg: outbox.Config{Topic: "orders"}, change: func(ev *outbox.Event) { ev.AggregateType = "/" }},
 		{change: func(ev *outbox.Event) { ev.Headers = map[string]string{"tenant": "secret"} }, want: `header "tenant" is not in Config.Headers`},
-		{cfg: messages, change: func(ev *outbox.Event) { ev.Payload = nil }, want: "payload is nil, and a logical message cannot be a tombstone"},
+		{cfg: messages, change: func(ev *outbox.Event) { ev.Payload = nil }},
 		{cfg: messages, change: func(ev *outbox.Event) { ev.Payload = []byte("secret") }, want: "payload is not valid JSON"},
 		{cfg: outbox.Config{MaxRecord: 51}, change: func(*outbox.Event) {}}, // 36 of the ID, 2 + 11 + 2
 		{cfg: outbox.Config{MaxRecord: 50}, change: func(*outbox.Event) {}, want: "the record has 51 bytes, Config.MaxRecord allows 50"},
@@ -85,11 +85,10 @@ func TestChecks(t *testing.T) {
 
 func TestNewRejects(t *testing.T) {
 	for want, cfg := range map[string]outbox.Config{
-		"Config.Headers":                    {Headers: []string{"tenant", "tenant"}},
-		`"type" is`:                         {Headers: []string{"type"}},
-		"Config.Topic":                      {Topic: "events of {aggregatetype}"},
-		"MessagePrefix excludes Table":      {MessagePrefix: "outbox", Table: "outbox"},
-		"MessagePrefix excludes Table and ": {MessagePrefix: "outbox", Binary: true},
+		"Config.Headers":               {Headers: []string{"tenant", "tenant"}},
+		`"type" is`:                    {Headers: []string{"type"}},
+		"Config.Topic":                 {Topic: "events of {aggregatetype}"},
+		"MessagePrefix excludes Table": {MessagePrefix: "outbox", Table: "outbox"},
 	} {
 		if _, err := outbox.New(cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)

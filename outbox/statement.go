@@ -59,6 +59,9 @@ func (w *Writer) statement(ctx context.Context, events []Event) (query string, a
 		}
 		rows[i] = row
 	}
+	if w.cfg.MessagePrefix != "" {
+		rows = w.messages(rows)
+	}
 	if len(rows) == 1 {
 		return w.one, rows[0], nil
 	}
@@ -98,42 +101,7 @@ func (w *Writer) row(ev *Event, inherited map[string]string) ([]any, error) {
 			return nil, fmt.Errorf("header %q is not in Config.Headers", name)
 		}
 	}
-	if err := w.check(ev, row); err != nil {
-		return nil, err
-	}
-	if w.cfg.MessagePrefix != "" {
-		return []any{w.cfg.MessagePrefix, w.message(row)}, nil
-	}
-	return row, nil
-}
-
-// message returns the content of a logical message. It is sent as bytes, because Postgres would convert text to the encoding of the
-// database, and walferry reads UTF-8.
-func (w *Writer) message(row []any) []byte {
-	b := []byte{'{'}
-	for i, value := range row {
-		text, ok := value.(string)
-		if !ok {
-			continue // a header without a value
-		}
-		if len(b) > 1 {
-			b = append(b, ',')
-		}
-		b = append(appendString(b, w.columns[i]), ':')
-		// Of a string, walferry publishes the text. So a payload that is no object or array is sent as a string that holds its JSON.
-		if w.columns[i] == "payload" && (text[0] == '{' || text[0] == '[') && (text[len(text)-1] == '}' || text[len(text)-1] == ']') {
-			b = append(b, text...)
-		} else {
-			b = appendString(b, text)
-		}
-	}
-	return append(b, '}')
-}
-
-// appendString appends s as JSON.
-func appendString(b []byte, s string) []byte {
-	quoted, _ := json.Marshal(s) // a string has no error
-	return append(b, quoted...)
+	return row, w.check(ev, row)
 }
 
 // array returns a column of the rows as an array in Postgres' text form.
@@ -197,10 +165,7 @@ func (w *Writer) check(ev *Event, row []any) error {
 	if reason := illegalTopic(strings.ReplaceAll(w.cfg.Topic, placeholder, ev.AggregateType)); reason != "" {
 		return fmt.Errorf("aggregatetype does not make a legal topic name: %s", reason)
 	}
-	switch {
-	case ev.Payload == nil && w.cfg.MessagePrefix != "":
-		return errors.New("payload is nil, and a logical message cannot be a tombstone")
-	case ev.Payload != nil && !w.cfg.Binary && !json.Valid(ev.Payload):
+	if ev.Payload != nil && !w.cfg.Binary && !json.Valid(ev.Payload) {
 		return errors.New("payload is not valid JSON")
 	}
 	return nil

@@ -16,10 +16,12 @@ import (
 // The queries in this file avoid pg_publication_tables and pg_partition_tree, which open tables and so wait for table locks. With FOR ALL TABLES, a
 // lock on any table would block us. Reading the catalog directly takes a few milliseconds for thousands of tables.
 
-// Table is a published table that walferry reads, with the columns that walferry needs.
+// Table is a published table that walferry reads, with the columns that walferry needs. A name with * is a pattern: see MatchTables.
 type Table struct {
 	Schema, Name string
 	Columns      []string
+
+	matched bool // a pattern has found the table
 }
 
 func (t Table) String() string { return pgx.Identifier{t.Schema, t.Name}.Sanitize() }
@@ -28,6 +30,7 @@ func (t Table) String() string { return pgx.Identifier{t.Schema, t.Name}.Sanitiz
 type Publication struct {
 	OIDs       []uint32 // OIDs of the configured tables, in order; they identify rows that were written before a table was renamed
 	Membership Membership
+	Matches    []Match // the tables that were found by patterns
 }
 
 // Membership is a fingerprint of a publication, made from the OIDs and xmin of its catalog rows. It reveals even a change that was later reverted.
@@ -55,6 +58,10 @@ func (m Membership) Changed(now Membership) string {
 
 // CheckPublication verifies that every insert into the given tables is published, with all required columns and under the table's own name.
 func CheckPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*Publication, error) {
+	tables, matches, err := expand(ctx, conn, name, tables)
+	if err != nil {
+		return nil, err
+	}
 	p, problems, err := InspectPublication(ctx, conn, name, tables)
 	if err == nil && len(problems) > 0 {
 		err = problems[0]
@@ -62,11 +69,12 @@ func CheckPublication(ctx context.Context, conn *pgx.Conn, name string, tables [
 	if err != nil {
 		return nil, err
 	}
+	p.Matches = matches
 	return p, CheckStorage(ctx, conn, tables)
 }
 
-// InspectPublication is like CheckPublication, but returns all problems, at most one per table, and does not run CheckStorage. Tables with a problem
-// are omitted from p. If the publication is missing or cannot be read, err is set.
+// InspectPublication is like CheckPublication, but returns all problems, at most one per table, takes no patterns, and does not run CheckStorage.
+// Tables with a problem are omitted from p. If the publication is missing or cannot be read, err is set.
 func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (p *Publication, problems []error, err error) {
 	pub, err := readPublication(ctx, conn, name, tables)
 	if err != nil {
@@ -78,11 +86,16 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 	p = &Publication{Membership: Membership{publicationKey: pub.row}}
 	for i, t := range tables {
 		found := &pub.tables[i]
+		if t.matched && found.oid == 0 { // it was dropped a moment ago
+			continue
+		}
 		if err := found.check(pub, t); err != nil {
 			problems = append(problems, err)
 			continue
 		}
-		p.OIDs = append(p.OIDs, found.oid)
+		if !t.matched {
+			p.OIDs = append(p.OIDs, found.oid)
+		}
 		p.Membership[t.Schema+"."+t.Name] = *found.rows
 	}
 	return p, problems, nil
@@ -200,6 +213,10 @@ func (c *cataloged) check(p *publication, t Table) error {
 			"publication %q publishes the rows of %s under the name of the table that it is a partition of", p.name, t)
 	case c.rows == nil && c.bySchema: // if a table is published only through its schema, we cannot verify that it always was
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s;", name, t), "publication %q contains table %s only by its schema", p.name, t)
+	case c.rows == nil && t.matched:
+		return hint.Errorf("`walferry init` adds it. Then start walferry, and `walferry reconcile --repair` publishes the rows that it has. "+
+			"Add new tables to the publication in the transaction that creates them (docs/events.md)",
+			"table %s matches a pattern of outbox and was written to, but publication %q does not contain it", t, p.name)
 	case c.rows == nil:
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s; -- rows inserted before are not published by it", name, t),
 			"publication %q does not contain table %s", p.name, t)

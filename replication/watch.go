@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -33,6 +34,10 @@ type Watch struct {
 	// Connected is called with false when the SQL connection is lost, which may indicate a shutdown. It is called with true when reconnecting
 	// has succeeded or was given up.
 	Connected func(bool)
+	// Matched is called when other tables match the patterns of Config.Tables than before. If it fails, the next poll calls it again.
+	Matched func(ctx context.Context, before, now *Publication) error
+
+	known *Publication // as of the last poll
 }
 
 // ErrServerShutdown means that Postgres is shutting down and the grace period, Watch.Grace, has expired.
@@ -93,9 +98,20 @@ func (w *Watch) checkPublication(ctx context.Context, slot *Slot) error {
 	if err != nil {
 		return err
 	}
-	if changed := w.Stream.Publication.Membership.Changed(p.Membership); changed != "" {
+	before := cmp.Or(w.known, w.Stream.Publication)
+	if changed := before.Membership.Changed(p.Membership); changed != "" {
 		return &GapError{Slot: slot.Name, Reason: changed, From: slot.ConfirmedFlush}
 	}
+	if slices.Equal(before.Matches, p.Matches) {
+		return nil
+	}
+	if !w.Stream.cfg.LocalOnly {
+		p.Membership[replicatedKey] = "yes"
+	}
+	if err := w.Matched(ctx, before, p); err != nil {
+		return err
+	}
+	w.known = p
 	return nil
 }
 

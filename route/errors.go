@@ -23,10 +23,31 @@ func Ref(ev *decode.Event, topic string) EventRef {
 // Event returns r itself, so that every error that embeds an EventRef can identify its event.
 func (r *EventRef) Event() *EventRef { return r }
 
+// Kind says why an event can never be published. Each kind can have its own policy.
+type Kind string
+
+// The kinds of poison, as the configuration names them.
+const (
+	Invalid    Kind = "invalid"    // a value is NULL, missing or cannot be read
+	Unroutable Kind = "unroutable" // the topic's name is illegal or not allowed
+	Format     Kind = "format"     // the event does not fit the configured format or schema
+	TooLarge   Kind = "too_large"  // the record is larger than kafka.max_record
+	Refused    Kind = "refused"    // the brokers do not accept the record for its topic
+)
+
+// Kinds lists all kinds of poison.
+var Kinds = []Kind{Invalid, Unroutable, Format, TooLarge, Refused}
+
 // PoisonError reports an event that can never be published.
 type PoisonError struct {
 	EventRef
+	Kind   Kind
 	Reason string
+}
+
+// Reject returns the error by which a Step says that its event can never be published. The reason is logged, so it must not show any value.
+func Reject(kind Kind, format string, args ...any) error {
+	return &PoisonError{Kind: kind, Reason: fmt.Sprintf(format, args...)}
 }
 
 // Why returns the reason that the event cannot be published.

@@ -22,16 +22,12 @@ func FuzzTopic(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, template, aggregateType string) {
 		const reserved = "outbox.event.checkpoints"
-		rt := New(Config{Sources: []Source{{Topic: template}}, MaxRecord: 1 << 20, Reserved: []string{"dead", reserved}})
-		ev := orderEvent()
-		ev.AggregateType = []byte(aggregateType)
-		if !strings.Contains(template, topicPlaceholder) {
-			// The aggregate type has no part in the name, which the configuration has checked.
-			if name, err := rt.Topic(ev); name != template || err != nil {
-				t.Errorf("topic %q, %v", name, err)
-			}
+		if strings.Contains(strings.ReplaceAll(template, "{aggregatetype}", ""), "{") {
 			return
 		}
+		rt := New(Config{Sources: []Source{{Topic: MustTemplate(template)}}, MaxRecord: 1 << 20, Reserved: []string{"dead", reserved}})
+		ev := orderEvent()
+		ev.AggregateType = []byte(aggregateType)
 		want := strings.Join(strings.Split(template, "{aggregatetype}"), aggregateType)
 		for range 2 { // the second one is remembered
 			name, err := rt.Topic(ev)
@@ -94,7 +90,7 @@ func FuzzFill(f *testing.F) {
 		}
 		want, legal := naiveRecord(ev, flags)
 		m := &Message{Buffer: bytes.Repeat([]byte{0xA5}, 32)} // of the message before it
-		err := rt.Fill(m, ev)
+		err := rt.Fill(t.Context(), m, ev)
 		if err != nil {
 			poison, ok := errors.AsType[*PoisonError](err)
 			if !ok || legal && want.size() < rt.cfg.MaxRecord {
@@ -143,14 +139,14 @@ func naiveRecord(ev *decode.Event, flags uint8) (n naive, legal bool) {
 		topic: "outbox.event.order", key: string(ev.AggregateID), value: string(ev.Payload), kind: string(ev.Type),
 		tombstone: ev.Payload == nil, headers: [][2]string{{"id", string(ev.ID)}},
 	}
-	if flags&noPosition == 0 {
-		n.headers = append(n.headers, [2]string{"walferry-position", "7000/1/0/15A1DB3/2"})
-	}
 	if flags&typeHeader != 0 {
 		n.topic = "constant"
 		if ev.Type != nil {
 			n.headers = append(n.headers, [2]string{"eventType", string(ev.Type)})
 		}
+	}
+	if flags&noPosition == 0 {
+		n.headers = append(n.headers, [2]string{"walferry-position", "7000/1/0/15A1DB3/2"})
 	}
 	if !ev.PayloadHex || n.tombstone {
 		return n, true

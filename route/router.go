@@ -3,35 +3,54 @@ package route
 
 import (
 	"bytes"
+	"context"
 	"encoding/hex"
-	"fmt"
+	"errors"
 	"slices"
+	"time"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 )
 
-// Config says how events become messages.
+// Config says how events become messages. Its steps may have state, so all Routers of one Config must be used by the same goroutine.
 type Config struct {
 	Sources        []Source // indexed by decode.Event.Source
+	TopicPrefix    string   // is put before the name of each topic
 	PositionHeader string   // name of the header with the event's position; empty: no such header
 	Headers        []Header // appended to each message's own headers
 	MaxRecord      int      // maximum total size of a message's key, value and header values, in bytes
 	Reserved       []string // topics that no event may go to
 }
 
-// Source says how the events of one outbox table, or the logical messages, are routed.
+// Source says how the events of one outbox table, or of one message prefix, are routed.
 type Source struct {
-	// Topic is a topic name in which {aggregatetype} stands for the event's aggregate type. Without that placeholder, all events go to one topic.
-	Topic string
+	Topic   Template
+	Rename  func(topic string) string // if not nil, changes the name that Topic gives; its results are cached
+	Allowed []string                  // patterns for decode.Match; if there are any, the topic must match one
+	Steps   []Step                    // run in this order
+	// ClaimCheck replaces the value of a message that is too large with a reference to its row. The steps then see a NULL payload.
+	ClaimCheck bool
 }
+
+// A Step changes the message of an event. The message starts with its topic, the aggregate ID as key, the payload as value (a bytea is
+// decoded), the header id, and the headers of the event. A Step may replace any of these but the topic. It must keep a header named id, and
+// must not overwrite bytes that it did not create. What it puts into m has to stay valid only until its next call.
+//
+// If the event is at fault, the error comes from Reject. Any other error ends the session.
+type Step func(ctx context.Context, m *Message, ev *decode.Event) error
+
+// AnyPartition is the Partition of a message whose key chooses the partition.
+const AnyPartition = -1
 
 // Message is an event in the form in which any broker can publish it.
 type Message struct {
-	Topic   string
-	Key     []byte   // nil if the message has no key
-	Value   []byte   // nil: a tombstone
-	Headers []Header // the first header carries the event's id
+	Topic     string
+	Partition int32     // AnyPartition, or the partition that the event names
+	Time      time.Time // the event's own time, or else that of its commit; zero if unknown
+	Key       []byte    // nil if the message has no key
+	Value     []byte    // nil: a tombstone
+	Headers   []Header
 	// Buffer holds the bytes of Key, Value and the event's headers. Fill overwrites it, and replaces it if it is too small.
 	Buffer []byte
 }
@@ -39,10 +58,34 @@ type Message struct {
 // Header is a header of a message.
 type Header = decode.Header
 
-// Router turns events into messages. Only MayPublish is safe for concurrent use.
+// Header returns the value of the first header with that key.
+func (m *Message) Header(key string) (value []byte, ok bool) {
+	for i := range m.Headers {
+		if m.Headers[i].Key == key {
+			return m.Headers[i].Value, true
+		}
+	}
+	return nil, false
+}
+
+// ID returns the value of the header id, which identifies the event in its topic. A format may have encoded it.
+func (m *Message) ID() []byte {
+	id, _ := m.Header(event.HeaderID)
+	return id
+}
+
+// Add appends a header, without a copy of its value.
+func (m *Message) Add(key string, value []byte) {
+	m.Headers = append(m.Headers, Header{}) // setting the fields in place is faster than appending a complete Header
+	h := &m.Headers[len(m.Headers)-1]
+	h.Key, h.Value = key, value
+}
+
+// Router turns events into messages. It is not safe for concurrent use.
 type Router struct {
-	cfg    Config
-	topics []map[string]string // caches topic names, by source index and then by aggregate type
+	cfg           Config
+	topics        []map[string]string // caches checked names of topics, by source index and then by what the template gives
+	name, payload []byte              // scratch space for a topic's name, and for a decoded bytea
 }
 
 // New returns a Router.
@@ -51,63 +94,95 @@ func New(cfg Config) *Router {
 	for i := range topics {
 		topics[i] = map[string]string{}
 	}
-	return &Router{cfg, topics}
+	return &Router{cfg: cfg, topics: topics, payload: []byte{}}
 }
 
-// Fill builds the message for ev in m. It copies the event's bytes into m.Buffer once, so m shares no memory with ev. Its errors are *PoisonError.
-func (rt *Router) Fill(m *Message, ev *decode.Event) error {
+// Fill builds the message for ev in m. It copies the event's bytes into m.Buffer, so m shares no memory with ev. If the event can never be
+// published, the error is a *PoisonError.
+func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error {
 	topic, err := rt.Topic(ev)
 	if err != nil {
 		return err
 	}
+	m.Topic = topic[len(rt.cfg.TopicPrefix):] // steps do the same whatever the prefix is
+	size, err := rt.draft(ctx, m, ev)
+	if err == nil && size > rt.cfg.MaxRecord && rt.cfg.Sources[ev.Source].ClaimCheck {
+		size, err = rt.claimCheck(ctx, m, *ev)
+	}
 	// Check the size before sending. By the time the brokers reject a record, later records of its partition may be in flight (docs/adr/0006).
-	size := size(ev)
-	if size > rt.cfg.MaxRecord {
-		return &PoisonError{Ref(ev, topic), fmt.Sprintf("the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord)}
+	if err == nil && size > rt.cfg.MaxRecord {
+		err = Reject(TooLarge, "the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord)
 	}
-	b, key := append(slices.Grow(m.Buffer[:0], size+event.MaxPosition), ev.AggregateID...), len(ev.AggregateID)
-	if ev.PayloadHex && ev.Payload != nil { // the payload is a hex-encoded bytea: publish the decoded bytes
-		digits, ok := bytes.CutPrefix(ev.Payload, []byte(`\x`))
-		if b, err = hex.AppendDecode(b, digits); !ok || err != nil {
-			return &PoisonError{Ref(ev, topic), "the bytea payload is not in hex form"}
+	if err != nil {
+		if poison, ok := errors.AsType[*PoisonError](err); ok {
+			return &PoisonError{Ref(ev, topic), poison.Kind, poison.Reason}
 		}
-	} else {
-		b = append(b, ev.Payload...)
+		return err
 	}
-	m.Topic, m.Key, m.Value, m.Headers = topic, b[:key:key], b[key:len(b):len(b)], m.Headers[:0]
-	if ev.Payload == nil {
-		m.Value = nil
-	}
-	if ev.AggregateID == nil {
-		m.Key = nil
-	}
-	b = m.add(event.HeaderID, b, append(b, ev.ID...))
-	if rt.cfg.PositionHeader != "" {
-		b = m.add(rt.cfg.PositionHeader, b, ev.Position.AppendText(b))
-	}
-	for i := range ev.Headers {
-		b = m.add(ev.Headers[i].Key, b, append(b, ev.Headers[i].Value...))
-	}
-	m.Headers, m.Buffer = append(m.Headers, rt.cfg.Headers...), b
+	m.Topic = topic
+	rt.pack(m, ev, size)
 	return nil
 }
 
-// add appends a header whose value is after[len(before):], and returns after. Setting the fields in place is faster than appending a complete Header.
-func (m *Message) add(key string, before, after []byte) []byte {
-	m.Headers = append(m.Headers, Header{})
-	h := &m.Headers[len(m.Headers)-1]
-	h.Key, h.Value = key, after[len(before):len(after):len(after)]
-	return after
+// draft fills m with bytes that belong to the event and to the steps, and returns the size of the message.
+func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event) (size int, err error) {
+	m.Partition, m.Time, m.Key, m.Value, m.Headers = AnyPartition, ev.Committed, ev.AggregateID, ev.Payload, m.Headers[:0]
+	if ev.PayloadHex && ev.Payload != nil {
+		digits, ok := bytes.CutPrefix(ev.Payload, []byte(`\x`))
+		if rt.payload, err = hex.AppendDecode(rt.payload[:0], digits); !ok || err != nil {
+			return 0, Reject(Invalid, "the bytea payload is not in hex form")
+		}
+		m.Value = rt.payload
+	}
+	m.Add(event.HeaderID, ev.ID)
+	m.Headers = append(m.Headers, ev.Headers...)
+	if ev.Omitted > 0 { // steps must not see a value that was cut
+		return max(m.size()+ev.Omitted, rt.cfg.MaxRecord+1), nil
+	}
+	for _, step := range rt.cfg.Sources[ev.Source].Steps {
+		if err := step(ctx, m, ev); err != nil {
+			return 0, err
+		}
+	}
+	return m.size(), nil
 }
 
-// size returns the total size in bytes of the event's key, payload, id and own header values.
-func size(ev *decode.Event) int {
-	size := len(ev.AggregateID) + len(ev.ID) + len(ev.Payload) + ev.Omitted
-	if ev.PayloadHex && ev.Payload != nil {
-		size -= (len(ev.Payload) + len(`\x`)) / 2 // decoding drops the \x prefix and turns two hex digits into one byte
+// freeFraming is how many bytes the names and lengths of a message's headers may take before they count towards its size. A sink leaves
+// room for that many. Without a limit, an event that names its own headers could be of any size.
+const freeFraming = 512
+
+// size returns the total size in bytes of key, value and header values.
+func (m *Message) size() int {
+	size, framing := len(m.Key)+len(m.Value), 0
+	for i := range m.Headers {
+		size += len(m.Headers[i].Value)
+		framing += len(m.Headers[i].Key) + 8
 	}
-	for i := range ev.Headers {
-		size += len(ev.Headers[i].Value)
+	return size + max(framing-freeFraming, 0)
+}
+
+// pack copies the bytes of m into m.Buffer, and adds the headers that all messages have.
+func (rt *Router) pack(m *Message, ev *decode.Event, size int) {
+	b := slices.Grow(m.Buffer[:0], size+event.MaxPosition)
+	b = move(move(b, &m.Key), &m.Value)
+	for i := range m.Headers {
+		b = move(b, &m.Headers[i].Value)
 	}
-	return size
+	if rt.cfg.PositionHeader != "" {
+		start := len(b)
+		b = ev.Position.AppendText(b)
+		m.Add(rt.cfg.PositionHeader, b[start:len(b):len(b)])
+	}
+	m.Headers, m.Buffer = append(m.Headers, rt.cfg.Headers...), b
+}
+
+// move appends *value to b, and makes *value refer to the copy. nil stays nil.
+func move(b []byte, value *[]byte) []byte {
+	if *value == nil {
+		return b
+	}
+	start := len(b)
+	b = append(b, *value...)
+	*value = b[start:len(b):len(b)]
+	return b
 }

@@ -21,8 +21,8 @@ func orderEvent() *decode.Event {
 func testRouter() *Router {
 	return New(Config{
 		Sources: []Source{
-			{Topic: "outbox.event.{aggregatetype}"},
-			{Topic: "constant"},
+			{Topic: MustTemplate("outbox.event.{aggregatetype}")},
+			{Topic: MustTemplate("constant")},
 		},
 		PositionHeader: "walferry-position", MaxRecord: 1000, Reserved: []string{"outbox.event.checkpoints", "outbox.event.dead"},
 	})
@@ -43,11 +43,11 @@ func TestTheLargestRecordPasses(t *testing.T) {
 	room := rt.cfg.MaxRecord - len(ev.AggregateID) - len(ev.ID)
 	for name, payload := range map[string]string{"text": strings.Repeat("x", room), "bytea": `\x` + strings.Repeat("00", room)} {
 		ev.Payload, ev.PayloadHex = []byte(payload), name == "bytea"
-		if err := rt.Fill(m, ev); err != nil || len(m.Key)+len(m.Value)+len(ev.ID) != rt.cfg.MaxRecord {
+		if err := rt.Fill(t.Context(), m, ev); err != nil || len(m.Key)+len(m.Value)+len(ev.ID) != rt.cfg.MaxRecord {
 			t.Errorf("%s: %v", name, err)
 		}
 		ev.Payload = append(ev.Payload, "00"...)
-		if err := rt.Fill(m, ev); err == nil {
+		if err := rt.Fill(t.Context(), m, ev); err == nil {
 			t.Errorf("%s: a record that is larger passes", name)
 		}
 	}
@@ -59,7 +59,7 @@ func TestNoEventGoesToTheReservedTopic(t *testing.T) {
 	ev := orderEvent()
 	for _, name := range []string{"checkpoints", "dead"} {
 		ev.AggregateType = []byte(name)
-		err := rt.Fill(m, ev)
+		err := rt.Fill(t.Context(), m, ev)
 		if e, ok := errors.AsType[*PoisonError](err); !ok || !strings.Contains(err.Error(), "for walferry alone") || e.ID != "id-1" || e.Source != ev.Source {
 			t.Errorf("%s: %v (%+v), want a PoisonError", name, err, e)
 		}
@@ -68,7 +68,7 @@ func TestNoEventGoesToTheReservedTopic(t *testing.T) {
 
 func TestFillMakesDebeziumsRecord(t *testing.T) {
 	rt, m := testRouter(), &Message{}
-	if err := rt.Fill(m, orderEvent()); err != nil {
+	if err := rt.Fill(t.Context(), m, orderEvent()); err != nil {
 		t.Fatal(err)
 	}
 	if m.Topic != "outbox.event.order" || string(m.Key) != "42" || string(m.Value) != `{"a": 1}` {
@@ -85,14 +85,14 @@ func TestFillHeaders(t *testing.T) {
 	rt.cfg.PositionHeader = ""
 	ev := orderEvent()
 	ev.Source, ev.Headers = 1, []Header{{Key: "eventType", Value: ev.Type}}
-	if err := rt.Fill(m, ev); err != nil {
+	if err := rt.Fill(t.Context(), m, ev); err != nil {
 		t.Fatal(err)
 	}
 	if h := headersOf(m); m.Topic != "constant" || len(h) != 2 || h["eventType"] != "OrderPlaced" {
 		t.Errorf("topic %s, headers %v, want id and eventType", m.Topic, h)
 	}
 	ev.Headers = nil
-	if err := rt.Fill(m, ev); err != nil {
+	if err := rt.Fill(t.Context(), m, ev); err != nil {
 		t.Fatal(err)
 	}
 	if h := headersOf(m); len(h) != 1 {
@@ -116,7 +116,7 @@ func TestFillPayloads(t *testing.T) {
 	} {
 		rt, m, ev := testRouter(), &Message{}, orderEvent()
 		ev.Payload, ev.PayloadHex = c.payload, c.hex
-		if err := rt.Fill(m, ev); err != nil {
+		if err := rt.Fill(t.Context(), m, ev); err != nil {
 			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
@@ -128,7 +128,7 @@ func TestFillPayloads(t *testing.T) {
 
 func TestFillOwnsItsBytes(t *testing.T) {
 	rt, m, ev := testRouter(), &Message{}, orderEvent()
-	if err := rt.Fill(m, ev); err != nil {
+	if err := rt.Fill(t.Context(), m, ev); err != nil {
 		t.Fatal(err)
 	}
 	for _, b := range [][]byte{ev.ID, ev.AggregateType, ev.AggregateID, ev.Type, ev.Payload} {
@@ -155,7 +155,7 @@ func TestFillRefusesPoison(t *testing.T) {
 	} {
 		rt, m, ev := testRouter(), &Message{}, orderEvent()
 		c.change(ev)
-		err := rt.Fill(m, ev)
+		err := rt.Fill(t.Context(), m, ev)
 		if c.want == "" {
 			if err != nil {
 				t.Errorf("%s: %v", c.name, err)
@@ -186,7 +186,7 @@ func TestIllegalTopics(t *testing.T) {
 
 func TestFillDoesNotAllocate(t *testing.T) {
 	rt, m, ev := testRouter(), &Message{}, orderEvent()
-	if got := testing.AllocsPerRun(1000, func() { _ = rt.Fill(m, ev) }); got != 0 {
+	if got := testing.AllocsPerRun(1000, func() { _ = rt.Fill(t.Context(), m, ev) }); got != 0 {
 		t.Errorf("%v allocations a record", got)
 	}
 }
@@ -194,13 +194,13 @@ func TestFillDoesNotAllocate(t *testing.T) {
 // A record that is made of something else than the WAL has no position, and says so in headers that come last.
 func TestConstantHeadersComeLast(t *testing.T) {
 	rt, m := New(Config{
-		Sources: []Source{{Topic: "outbox.event.{aggregatetype}"}}, MaxRecord: 1000,
+		Sources: []Source{{Topic: MustTemplate("outbox.event.{aggregatetype}")}}, MaxRecord: 1000,
 		Headers: []Header{{Key: "walferry-source", Value: []byte("table")}, {Key: "more", Value: []byte("1")}},
 	}), &Message{}
 	ev := orderEvent()
 	ev.Headers = []Header{{Key: "eventType", Value: ev.Type}}
 	for range 2 { // a message is reused
-		if err := rt.Fill(m, ev); err != nil {
+		if err := rt.Fill(t.Context(), m, ev); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := fmt.Sprintf("%s %s %s", m.Topic, m.Key, m.Headers), "outbox.event.order 42 [{id id-1} {eventType OrderPlaced} {walferry-source table} {more 1}]"; got != want {
@@ -208,7 +208,7 @@ func TestConstantHeadersComeLast(t *testing.T) {
 		}
 	}
 	ev.AggregateType = []byte("no topic")
-	if err := rt.Fill(m, ev); err == nil {
+	if err := rt.Fill(t.Context(), m, ev); err == nil {
 		t.Error("an event without a topic has a message")
 	}
 }
@@ -218,7 +218,7 @@ func TestAnEventWithoutAKey(t *testing.T) {
 	rt, m, ev := testRouter(), &Message{}, orderEvent()
 	for _, key := range [][]byte{nil, {}} {
 		ev.AggregateID = key
-		if err := rt.Fill(m, ev); err != nil || (m.Key == nil) != (key == nil) || len(m.Key) > 0 {
+		if err := rt.Fill(t.Context(), m, ev); err != nil || (m.Key == nil) != (key == nil) || len(m.Key) > 0 {
 			t.Errorf("key %#v becomes %#v: %v", key, m.Key, err)
 		}
 	}

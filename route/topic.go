@@ -1,6 +1,7 @@
 package route
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,39 +10,136 @@ import (
 	"github.com/walferry/walferry/decode"
 )
 
-const topicPlaceholder = "{aggregatetype}"
+// Template gives the name of an event's topic.
+type Template []part
 
-// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved or illegal in Kafka. The check is needed because the name may
-// contain the aggregate type, which any writer to the outbox can choose.
-func (rt *Router) Topic(ev *decode.Event) (string, error) {
-	template := rt.cfg.Sources[ev.Source].Topic
-	if !strings.Contains(template, topicPlaceholder) {
-		return template, nil // a fixed name is not cached, because the number of aggregate types is unbounded
+// part is a piece of a Template.
+type part struct {
+	text   string // the text itself, or the name of the placeholder
+	column int    // an index in decode.Columns, or one of the following constants
+}
+
+const (
+	literal = -1 - iota
+	tableSchema
+	tableName
+)
+
+// ParseTemplate parses a topic's name with placeholders. {table.schema} and {table.name} stand for the outbox table. Any other {NAME} stands
+// for the column that has the role NAME, or else for the column with that name. ParseTemplate makes sure that columns has these columns.
+func ParseTemplate(text string, columns *decode.Columns) (t Template, err error) {
+	for text != "" {
+		before, rest, opened := strings.Cut(text, "{")
+		name, rest, closed := strings.Cut(rest, "}")
+		t, text = append(t, part{before, literal}), rest
+		switch role := decode.Role(name); {
+		case !opened:
+		case !closed || name == "" || strings.Contains(name, "{"):
+			return nil, errors.New("must have placeholders of the form {column}")
+		case name == "table.schema":
+			t = append(t, part{name, tableSchema})
+		case name == "table.name":
+			t = append(t, part{name, tableName})
+		case role >= 0 && (*columns)[role].Name != "":
+			t = append(t, part{name, columns.Need((*columns)[role].Name)})
+		case role == decode.RoleAggregateType:
+			return nil, errors.New("must not have {aggregatetype} if columns.aggregatetype is empty")
+		default:
+			t = append(t, part{name, columns.Need(name)})
+		}
 	}
-	if name, ok := rt.topics[ev.Source][string(ev.AggregateType)]; ok {
+	return t, nil
+}
+
+// MustTemplate is ParseTemplate for a text whose placeholders are standard roles. It panics if the text is invalid.
+func MustTemplate(text string) Template {
+	t, err := ParseTemplate(text, new(decode.DefaultColumns()))
+	if err != nil {
+		panic(err)
+	}
+	return t
+}
+
+// Pattern returns a pattern for decode.Match that matches every name that t can give.
+func (t Template) Pattern() (pattern string) {
+	for _, p := range t {
+		if p.column != literal {
+			p.text = "*"
+		}
+		pattern += p.text
+	}
+	return pattern
+}
+
+// Patterns returns patterns for decode.Match. Every topic of the source matches one of them.
+func (s Source) Patterns() []string {
+	switch pattern := s.Topic.Pattern(); {
+	case s.Rename == nil && (len(s.Allowed) == 0 || !strings.Contains(pattern, "*")):
+		return []string{pattern}
+	case len(s.Allowed) > 0:
+		return s.Allowed
+	}
+	return []string{"*"}
+}
+
+// Allows reports whether a topic matches one of the patterns, or there are none.
+func Allows(patterns []string, topic string) bool {
+	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(pattern string) bool { return decode.Match(pattern, topic) })
+}
+
+// maxCached limits the cached topics of a source, and the length of each entry. With Source.Rename, any number of values may give one topic.
+const maxCached = 1000
+
+// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved, not allowed, or illegal in Kafka. The check is needed because
+// any writer to the outbox can choose the values of the placeholders.
+func (rt *Router) Topic(ev *decode.Event) (string, error) {
+	source, cache, b := &rt.cfg.Sources[ev.Source], rt.topics[ev.Source], rt.name[:0]
+	for _, p := range source.Topic {
+		switch p.column {
+		case literal:
+			b = append(b, p.text...)
+		case tableSchema:
+			b = append(b, ev.Layout.Schema...)
+		case tableName:
+			b = append(b, ev.Layout.Table...)
+		default:
+			value := ev.Value(p.column)
+			if value == nil {
+				return "", &PoisonError{Ref(ev, ""), Unroutable, "{" + p.text + "} of its topic is NULL or missing"}
+			}
+			b = append(b, value...)
+		}
+	}
+	rt.name = b
+	if name, ok := cache[string(b)]; ok {
 		return name, nil
 	}
-	name := strings.ReplaceAll(template, topicPlaceholder, string(ev.AggregateType))
-	reason := IllegalTopic(name)
-	if reason == "" && slices.Contains(rt.cfg.Reserved, name) {
-		reason = "it is a topic for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
-	}
+	name, reason := rt.check(source, string(b))
 	if reason != "" {
-		// The topic name contains user data, so the error shows at most one character of it.
-		return "", &PoisonError{Ref(ev, ""), "its aggregate type does not make a legal topic name: " + reason}
+		return "", &PoisonError{Ref(ev, ""), Unroutable, reason}
 	}
-	rt.topics[ev.Source][string(ev.AggregateType)] = name
+	if len(cache) < maxCached && len(b) < maxCached {
+		cache[string(b)] = name
+	}
 	return name, nil
 }
 
-// MayPublish reports whether events may be routed to topic. It is true for every name that Topic returns, but may have false
-// positives. It is safe for concurrent use.
-func (rt *Router) MayPublish(topic string) bool {
-	return slices.ContainsFunc(rt.cfg.Sources, func(s Source) bool {
-		parts := strings.Split(s.Topic, topicPlaceholder)
-		last := len(parts) - 1
-		return s.Topic == topic || last > 0 && strings.HasPrefix(topic, parts[0]) && strings.HasSuffix(topic, parts[last])
-	})
+// check returns the topic for the name that a template has given, or why there is none. The name is user data, so the reason shows at most
+// one character of it.
+func (rt *Router) check(source *Source, name string) (topic, reason string) {
+	if source.Rename != nil {
+		name = source.Rename(name)
+	}
+	topic = rt.cfg.TopicPrefix + name
+	switch illegal := IllegalTopic(topic); {
+	case illegal != "":
+		return "", "its values do not make a legal topic name: " + illegal
+	case slices.Contains(rt.cfg.Reserved, topic):
+		return "", "its topic is for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
+	case !Allows(source.Allowed, name):
+		return "", "its topic is not among allowed_topics"
+	}
+	return topic, ""
 }
 
 // IllegalTopic says what is wrong with a topic name, "" if nothing is. The rule is Kafka's own

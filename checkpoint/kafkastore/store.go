@@ -27,7 +27,8 @@ type Config struct {
 	TransactionalID string    // opening a Store fences any earlier Store with the same ID
 	Create          kafka.Creation
 	// Producer, if not nil, holds the options that let the store's client publish events too (exactly-once). A transaction is then always open, and
-	// Write commits its events together with the checkpoint.
+	// Write commits its events together with the checkpoint. A partitioner among the options must keep the Partition of a record, as
+	// kafka.Partitioner does.
 	Producer []kgo.Opt
 	// Settle waits until the brokers have acknowledged the events in the open transaction. It is used only if Producer is set. If it fails, Write
 	// returns its error and commits nothing.
@@ -87,8 +88,7 @@ func open(ctx context.Context, cfg Config) (*Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, stop)()
-	client, err := cfg.newClient(alive, slices.Concat(cfg.Producer, []kgo.Opt{
-		kgo.RecordPartitioner(partitioner{own: cfg.Topic, events: kafka.Partitioner()}),
+	client, err := cfg.newClient(alive, slices.Concat([]kgo.Opt{kgo.RecordPartitioner(kgo.ManualPartitioner())}, cfg.Producer, []kgo.Opt{
 		kgo.TransactionalID(cfg.TransactionalID),
 		kgo.TransactionTimeout(cfg.timeout()),
 	})...)
@@ -218,20 +218,6 @@ func (s *Store) writeError(ctx context.Context, err error) error {
 		return fmt.Errorf("write checkpoints to topic %q: %w, or the brokers have forgotten transactional ID %q: %w", s.cfg.Topic, checkpoint.ErrFenced, s.cfg.TransactionalID, err)
 	}
 	return kafka.WithCause(ctx, fmt.Errorf("write checkpoints to topic %q: %w", s.cfg.Topic, err))
-}
-
-// partitioner sends checkpoints to partition 0, as set in their Kafka records, and partitions events by key.
-type partitioner struct {
-	own    string // name of the checkpoint topic
-	events kgo.Partitioner
-}
-
-// ForTopic implements kgo.Partitioner.
-func (p partitioner) ForTopic(topic string) kgo.TopicPartitioner {
-	if topic == p.own {
-		return kgo.ManualPartitioner().ForTopic(topic)
-	}
-	return p.events.ForTopic(topic)
 }
 
 // hasEvents reports whether the store keeps a Kafka transaction open for events. It does if Config.Producer is set and the topic has been read.

@@ -13,8 +13,6 @@ import (
 	"testing"
 
 	"github.com/goccy/go-yaml"
-
-	"github.com/walferry/walferry/internal/config"
 )
 
 // TestBridgeBinaryHasNoTestTools: what the demo needs must not end up in production.
@@ -146,11 +144,12 @@ func TestBridgeConfig(t *testing.T) {
 	if err != nil || conn.Password != `p${"x"}` {
 		t.Errorf("password: got error %v, or another password", err)
 	}
-	if db.Slot != "slot" || db.Publication != "pub" || db.Messages.Prefix != "msg" || len(cfg.Kafka.Brokers) != 2 {
+	if db.Slot != "slot" || db.Publication != "pub" || db.Messages[0].Prefix != "msg" || len(cfg.Kafka.Brokers) != 2 {
 		t.Errorf("got %+v", cfg)
 	}
-	want := config.Outbox{Table: "s.outbox", Topic: "t.{aggregatetype}", OnPoison: "halt", Headers: map[string]string{"type": "type"}, Columns: db.Outbox[0].Columns}
-	if !reflect.DeepEqual(db.Outbox[0], want) || db.Messages.Topic != want.Topic || p.topic() != "t.order" {
+	want := db.Outbox[0]
+	want.Table, want.Topic, want.Headers = "s.outbox", "t.{aggregatetype}", map[string]string{"type": "type"}
+	if !reflect.DeepEqual(db.Outbox[0], want) || db.Messages[0].Topic != want.Topic || p.topic() != "t.order" {
 		t.Errorf("got %+v and messages %+v, want %+v", db.Outbox[0], db.Messages, want)
 	}
 }

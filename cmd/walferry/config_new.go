@@ -100,7 +100,7 @@ func lookAtTable(cmd *cobra.Command, o wiring.Options) (map[string]string, error
 		return nil, err
 	}
 	values, unused := config.ForTable(columns)
-	for _, role := range decode.Roles {
+	for _, role := range decode.Roles[:decode.StandardRoles] {
 		column := values[config.ColumnKey(role.Name)]
 		if column == "" {
 			column = "none"

@@ -19,12 +19,12 @@ import (
 
 func dlqCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "dlq", Short: "Decide on the event that a bridge has halted before; list and replay dead letters",
+		Use: "dlq", Short: "Decide on the event that a bridge has halted before; list, retry and replay dead letters",
 		Long: "A bridge halts before an event that can never be published. Show the event, and move it to the dead-letter topic\n" +
 			"or skip it. A running walferry continues within seconds after the decision.",
 		Example: "  walferry dlq show\n  walferry dlq add 7312345678901234567/1/0/15A1DB3/0", Args: noArgs, RunE: help,
 	}
-	cmd.AddCommand(dlqShowCommand(), dlqAddCommand(), dlqSkipCommand(), dlqListCommand(), dlqReplayCommand())
+	cmd.AddCommand(dlqShowCommand(), dlqAddCommand(), dlqSkipCommand(), dlqListCommand(), dlqRetryCommand(), dlqReplayCommand())
 	return cmd
 }
 

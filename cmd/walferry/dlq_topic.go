@@ -60,7 +60,7 @@ func dlqReplayCommand() *cobra.Command {
 			"Only that group reads it. Dead letters with the same key are sent in their original order. They are sorted in memory.\n\n" +
 			"The next replay sends only new dead letters, for as long as Kafka keeps the offsets of the group GROUP.replay.\n" +
 			"If the command fails, run it again. That may send duplicates, with the same id. It needs only Kafka.\n\n" +
-			"Dead letters of the bridge cannot be published as they are. INSERT a correct row instead: see docs/operate.md.",
+			"For the dead letters of the bridge, use `walferry dlq retry`.",
 		Example: "  walferry dlq replay billing.dead-letters --group billing",
 		Args:    oneArg,
 	}

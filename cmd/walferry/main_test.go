@@ -190,7 +190,7 @@ func TestHelp(t *testing.T) {
 		{"dlq", "add"},
 		{"dlq", "skip"},
 		{"dlq", "list"},
-		{"dlq", "replay"},
+		{"dlq", "retry"}, {"dlq", "replay"},
 		{"replay", "window"},
 		{"checkpoint", "list"},
 		{"checkpoint", "show"},
@@ -202,7 +202,7 @@ func TestHelp(t *testing.T) {
 			commands = append(commands, []string{name})
 		}
 	}
-	if got, want := len(commands), 26; got != want {
+	if got, want := len(commands), 28; got != want {
 		t.Errorf("%d commands, want %d: %q", got, want, commands)
 	}
 	odd := regexp.MustCompile(`(?m)^ +(-\w, +)?--\S+ \S+ \S+  .*`) // pflag takes the first words in backquotes for the name of the flag's value

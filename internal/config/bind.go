@@ -118,6 +118,11 @@ func (d *document) texts(n ast.Node, path string, all *map[string]string) {
 }
 
 func (d *document) list(n ast.Node, path string, v reflect.Value) {
+	if all, ok := v.Addr().Interface().(*[]Messages); ok && n.Type() != ast.SequenceType { // a single entry needs no list
+		*all = []Messages{defaults[Messages]()}
+		d.mapping(n, path, v.Index(0))
+		return
+	}
 	switch n := n.(type) {
 	case *ast.NullNode:
 	case *ast.SequenceNode:
@@ -207,6 +212,12 @@ func setScalar(v reflect.Value, text string) (want string, ok bool) {
 	panic("config: no key can have the type " + v.Type().String())
 }
 
+// defaults returns a section of the configuration in which no key is set.
+func defaults[T any]() (section T) {
+	setDefaults(reflect.ValueOf(&section).Elem())
+	return section
+}
+
 // setDefaults recursively sets the fields of v to the values of their `default` struct tags.
 func setDefaults(v reflect.Value) {
 	for _, f := range fields(v) {
@@ -231,12 +242,15 @@ type field struct {
 // fields returns the fields of the struct v that have a YAML key. If v is a Columns array, it returns the elements.
 func fields(v reflect.Value) (all []field) {
 	if v.Kind() == reflect.Array {
-		for role, r := range decode.Roles {
-			all = append(all, field{Value: v.Index(role), key: r.Name, tag: reflect.StructTag(`default:"` + r.Name + `"`)})
+		for role, column := range decode.DefaultColumns() {
+			all = append(all, field{Value: v.Index(role), key: decode.Roles[role].Name, tag: reflect.StructTag(`default:"` + column.Name + `"`)})
 		}
 		return all
 	}
 	for i := range v.NumField() {
+		if v.Type().Field(i).Anonymous {
+			all = append(all, fields(v.Field(i))...)
+		}
 		tag := v.Type().Field(i).Tag
 		if key, option, _ := strings.Cut(tag.Get("yaml"), ","); key != "" {
 			all = append(all, field{v.Field(i), key, option == "required", tag})

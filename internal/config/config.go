@@ -8,8 +8,6 @@ package config
 import (
 	"slices"
 	"time"
-
-	"github.com/walferry/walferry/decode"
 )
 
 // Config is the complete configuration of a process. [Load] and [Parse] have filled in the defaults and checked all rules. The tags below
@@ -55,8 +53,13 @@ type Database struct {
 	Publication string `yaml:"publication,required"`
 	// Outbox lists the outbox tables, each at most once. If logical messages are published (see Messages), it may be empty.
 	Outbox []Outbox `yaml:"outbox"`
-	// Messages selects the transactional messages from pg_logical_emit_message that are published as events.
-	Messages Messages `yaml:"messages"`
+	// Patterns holds the entries of the YAML list outbox whose table has a *. They are not in Outbox.
+	Patterns []Outbox
+	// Messages selects the transactional messages from pg_logical_emit_message that are published as events. YAML has one entry or a list.
+	// There is always a first entry, whose prefix may be empty.
+	Messages []Messages `yaml:"messages"`
+	// PrefixGiven is true if the configuration file sets messages.prefix, even to "".
+	PrefixGiven bool
 	// SkipReplicated skips rows and messages that have a replication origin, such as those of a subscription. It needs Postgres 16.
 	SkipReplicated bool `yaml:"skip_replicated"`
 	// DrainTimeout limits how long walferry waits at shutdown for Kafka to acknowledge the events in flight. Default 10s; 0s does not wait.
@@ -94,55 +97,27 @@ type Retain struct {
 // Outbox is one outbox table and the topic its rows go to.
 type Outbox struct {
 	// Table is schema.table, spelled exactly as in the catalog, without quotes. Required. If the schema is omitted, parsing adds "public.".
-	Table   string  `yaml:"table,required"`
-	Columns Columns `yaml:"columns"`
-	// Topic is the name of the topic. {aggregatetype} is replaced by the row's aggregate type; there is no other placeholder. Default
-	// outbox.event.{aggregatetype}.
-	Topic string `yaml:"topic" default:"outbox.event.{aggregatetype}"`
-	// Headers maps Kafka header names to the columns that supply their values. Values are sent in Postgres' text format, and NULL omits the header.
-	// Each column may be used for only one header. Default none.
-	Headers map[string]string `yaml:"headers"`
-	// AllowNullKey publishes rows whose aggregate ID is NULL, as records without a key. Kafka spreads them over all partitions, so they have no
-	// order. Default false: such a row can never be published.
-	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
+	// In both parts, * stands for any text.
+	Table string `yaml:"table,required"`
+	Routing
 	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
 	// Only commands that query the table use it, such as `walferry recover`. Default "": none.
 	OrderColumn string `yaml:"order_column"`
 	// TimeColumn is the column that tells `walferry prune` the age of a row, exactly as in the catalog. Default "": the ID, a UUIDv7, tells it.
 	TimeColumn string `yaml:"time_column"`
-	// OnPoison is the policy for a row that can never be published. With halt, the default, publishing stops until an operator decides what to do.
-	// With dead_letter, which requires [Checkpoint], the row's original bytes go to [Kafka.DeadLetterTopic]. If every row of the table is affected,
-	// or a topic is missing or not writable, publishing halts under either policy.
-	OnPoison string `yaml:"on_poison" default:"halt" enum:"halt|dead_letter"`
 }
-
-// Columns holds the name of the outbox column for each part of an event (ID, payload and so on), spelled exactly as in the catalog. The names in
-// [decode.Roles] are both the YAML keys and the defaults. The event type column is optional unless a header uses it.
-type Columns [len(decode.Roles)]string
 
 // Messages says which transactional messages of pg_logical_emit_message are events, and where they go.
 type Messages struct {
 	// Prefix is the logical message prefix that marks an event. The default "" publishes no messages, because any database
 	// role can emit them. Earlier walferry versions defaulted to [FormerPrefix]. If such a version wrote the checkpoint, its
-	// default applies until messages.prefix is set explicitly.
+	// default applies until messages.prefix is set explicitly. A * stands for any text.
 	Prefix string `yaml:"prefix"`
-	// PrefixGiven is true if the configuration file sets messages.prefix, even to "".
-	PrefixGiven bool
-	// Topic is the Kafka topic for logical messages; {aggregatetype} is replaced by the event's aggregate type. Default outbox.event.{aggregatetype}.
-	Topic string `yaml:"topic" default:"outbox.event.{aggregatetype}"`
-	// Headers maps Kafka header names to members of the logical message's JSON object; see [Outbox.Headers]. Objects and arrays are sent as JSON.
-	Headers map[string]string `yaml:"headers"`
-	// AllowNullKey publishes logical messages whose aggregate ID is null as Kafka records without a key; see [Outbox.AllowNullKey].
-	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
-	// OnPoison is the policy for a logical message that can never be published: halt (the default) or dead_letter; see [Outbox.OnPoison].
-	OnPoison string `yaml:"on_poison" default:"halt" enum:"halt|dead_letter"`
+	Routing
 }
 
 // FormerPrefix was the default of [Messages.Prefix] in earlier versions of walferry.
 const FormerPrefix = "outbox"
-
-// DeadLetter is the OnPoison value that sends unpublishable events to the dead-letter topic without waiting for an operator.
-const DeadLetter = "dead_letter"
 
 // Kafka is the cluster that all databases publish to.
 type Kafka struct {
@@ -154,6 +129,8 @@ type Kafka struct {
 	Topics   Topics `yaml:"topics"`
 	// Compression is none, gzip, snappy, lz4 or zstd. Default lz4.
 	Compression string `yaml:"compression" default:"lz4" enum:"none|gzip|snappy|lz4|zstd"`
+	// Partitioner is the hash of a key that chooses its partition: murmur2, as in Kafka's Java client, or crc32, as in librdkafka. Default murmur2.
+	Partitioner string `yaml:"partitioner" default:"murmur2" enum:"murmur2|crc32"`
 	// Linger is how long a Kafka record may wait for its batch to fill, at most 1m. It applies only in a backlog, to events older than eight times
 	// Linger. Fewer, larger requests save CPU time in walferry and on the brokers. Default 20ms.
 	Linger time.Duration `yaml:"linger" default:"20ms"`

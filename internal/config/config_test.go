@@ -62,19 +62,18 @@ func write(t *testing.T, name, text string) string {
 }
 
 func TestMinimumHasDefaults(t *testing.T) {
+	routing := Routing{
+		Columns: Columns{"id", "aggregatetype", "aggregateid", "type", "payload"},
+		Topic:   "outbox.event.{aggregatetype}", Tombstones: "on_null", OnPoison: "halt",
+	}
 	want := &Config{
 		Databases: []Database{{
 			Name: "shop", DSN: "postgres://walferry@127.0.0.1:5432/shop", Slot: "walferry", Publication: "walferry",
-			Outbox: []Outbox{{
-				Table:   "public.outbox",
-				Columns: Columns{"id", "aggregatetype", "aggregateid", "type", "payload"},
-				Topic:   "outbox.event.{aggregatetype}", OnPoison: "halt",
-			}},
-			Messages:     Messages{Topic: "outbox.event.{aggregatetype}", OnPoison: "halt"},
+			Outbox: []Outbox{{Table: "public.outbox", Routing: routing}}, Messages: []Messages{{Routing: routing}},
 			DrainTimeout: 10 * time.Second, ShutdownGrace: 5 * time.Second,
 		}},
 		Kafka: Kafka{
-			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", Linger: 20 * time.Millisecond,
+			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", Partitioner: "murmur2", Linger: 20 * time.Millisecond,
 			MaxBuffered: 8 << 20, MaxRecord: 1020 << 10, PositionHeader: "walferry-position", DeadLetterTopic: "walferry.dead-letters",
 		},
 		Delivery:   "at_least_once",
@@ -95,7 +94,7 @@ func TestExampleShowsEveryKeyAndItsDefault(t *testing.T) {
 		t.Fatalf("Load: %v", err)
 	}
 	want := parse(t, minimum)
-	want.Databases[0].Messages.PrefixGiven = true
+	want.Databases[0].PrefixGiven = true
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %#v\nwant %#v", got, want)
 	}
@@ -116,6 +115,9 @@ func TestExampleShowsEveryKeyAndItsDefault(t *testing.T) {
 func keys(path string, v reflect.Value) (all []string) {
 	switch v.Kind() {
 	case reflect.Slice:
+		if v.Type().Elem() == reflect.TypeFor[Messages]() {
+			return []string{path + ".prefix"} // the other keys are shown for the table
+		}
 		return keys(path+"[0]", reflect.New(v.Type().Elem()).Elem())
 	case reflect.Struct, reflect.Array:
 		for _, f := range fields(v) {
@@ -190,7 +192,8 @@ log: {level: debug, format: json}
 		{db.Outbox[1].Table, "Sales.Out"},
 		{db.Outbox[1].OrderColumn, "No. 1"},
 		{db.Outbox[1].Topic, "outbox.event.{aggregatetype}"},
-		{db.Messages, Messages{PrefixGiven: true, OnPoison: "halt"}},
+		{db.Messages[0].Prefix, ""},
+		{db.PrefixGiven, true},
 		{db.DrainTimeout, 5 * time.Second},
 		{db.ShutdownGrace, time.Duration(0)},
 		{kafka.Brokers, []string{"[::1]:9092"}},

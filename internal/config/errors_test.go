@@ -150,12 +150,12 @@ func TestValueErrors(t *testing.T) {
 		{"no column", outbox("{table: t, columns: {id: ''}}"), `w.yaml:7:34: databases[0].outbox[0].columns.id must be a column name of 1 to 63 bytes, not ""`},
 		{"no order column", outbox("{table: t, order_column: \"a\\tb\"}"), `w.yaml:7:34: databases[0].outbox[0].order_column must be a column name of 1 to 63 bytes, not "a\tb"`},
 		{
-			"same column", outbox("{table: t, columns: {type: id}}"),
-			"w.yaml:7:36: databases[0].outbox[0].columns.type must be unique in its table: databases[0].outbox[0].columns.id at w.yaml:7:29 is the same",
+			"topic without its column", outbox("{table: t, columns: {aggregatetype: ''}}"),
+			"w.yaml:7:9: databases[0].outbox[0].topic must not have {aggregatetype} if columns.aggregatetype is empty",
 		},
 		{
-			"placeholder", outbox("{table: t, topic: 'a.{type}'}"),
-			`w.yaml:7:27: databases[0].outbox[0].topic must have no placeholder but {aggregatetype}, not "a.{type}"`,
+			"placeholder", outbox("{table: t, topic: 'a.{type'}"),
+			`w.yaml:7:27: databases[0].outbox[0].topic must have placeholders of the form {column}`,
 		},
 		{
 			"topic", outbox("{table: t, topic: 'a {aggregatetype}'}"),
@@ -179,7 +179,6 @@ func TestValueErrors(t *testing.T) {
 		},
 		{
 			"column in two headers", outbox("{table: t, headers: {a: x, b: x, a: y, c: ''}}"), strings.Join([]string{
-				"w.yaml:7:39: databases[0].outbox[0].headers.b must be unique in its headers: databases[0].outbox[0].headers.a at w.yaml:7:33 is the same",
 				`w.yaml:7:42: duplicate key "a" in databases[0].outbox[0].headers: it is set already on line 7`,
 				`w.yaml:7:51: databases[0].outbox[0].headers.c must be a column name of 1 to 63 bytes, not ""`,
 			}, "\n"),
@@ -214,7 +213,7 @@ func TestValueErrors(t *testing.T) {
 		{"checkpoint topic", other("kafka: {brokers: ['h:1']}\ncheckpoint: {topic: a b}\n"), `w.yaml:9:21: checkpoint.topic must be a topic name of 1 to 249 of a-z, A-Z, 0-9, '.', _ and -, without __ at its start, not "a b"`},
 		{
 			"checkpoint among events", text("dsn: host=localhost\n    slot: s", "{table: t, topic: events}", "kafka: {brokers: ['h:1']}\ncheckpoint: {topic: events}\n"),
-			"w.yaml:9:21: checkpoint.topic must not be a topic of events, as it is in outbox[0] of database a",
+			"w.yaml:9:21: checkpoint.topic must not be a topic of events, as it is in databases[0].outbox[0]",
 		},
 		{"checkpoint interval", other("kafka: {brokers: ['h:1']}\ncheckpoint: {interval: 10ms}\n"), `w.yaml:9:24: checkpoint.interval must be from 100ms to 1m0s, not "10ms"`},
 		{"size", inKafka("max_record: 1 MB"), `w.yaml:10:15: kafka.max_record must be a size such as 64MiB, 1MB or 1000000, not "1 MB"`},
@@ -225,7 +224,7 @@ func TestValueErrors(t *testing.T) {
 		{"dead letters among checkpoints", inKafka("dead_letter_topic: walferry.checkpoints"), `w.yaml:10:22: kafka.dead_letter_topic must differ from checkpoint.topic`},
 		{
 			"dead letters among events", text("dsn: host=localhost\n    slot: s", "{table: t, topic: events}", "kafka: {brokers: ['h:1'], dead_letter_topic: events}\n"),
-			"w.yaml:8:46: kafka.dead_letter_topic must not be a topic of events, as it is in outbox[0] of database a",
+			"w.yaml:8:46: kafka.dead_letter_topic must not be a topic of events, as it is in databases[0].outbox[0]",
 		},
 		{"position header", inKafka("position_header: id"), `w.yaml:10:20: kafka.position_header must not be "id": that header carries the event's id`},
 		{"tls is off", inKafka("tls: {ca_file: x}"), "w.yaml:10:8: kafka.tls.enabled must be true for the other keys of kafka.tls to have an effect"},

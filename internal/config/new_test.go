@@ -22,7 +22,7 @@ func TestNewKeepsWhatItIsNotTold(t *testing.T) {
 	want := parse(t, minimum)
 	want.Databases[0].DSN = `host=db user=u password='a "b": #c s' sslmode=verify-full`
 	want.Databases[0].Outbox[0].Columns[3] = "yes"
-	want.Databases[0].Messages.PrefixGiven = true
+	want.Databases[0].PrefixGiven = true
 	want.Kafka.Brokers = []string{"a:1", "b:2"}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %#v\nwant %#v", got, want)

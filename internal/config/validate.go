@@ -3,15 +3,12 @@ package config
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/route"
 )
 
@@ -42,7 +39,7 @@ func (d *document) validate(c *Config) {
 	names, slots := make(map[string]string), make(map[string]string)
 	for i := range c.Databases {
 		path, db := fmt.Sprintf("databases[%d]", i), &c.Databases[i]
-		d.database(path, db, c.Kafka.PositionHeader)
+		d.database(path, c, db)
 		d.unique(names, path+".name", db.Name, "the file")
 		if at := d.connection(path, db); at != "" && db.Slot != "" {
 			d.unique(slots, path+".slot", at+" "+db.Slot, "its Postgres server")
@@ -51,13 +48,9 @@ func (d *document) validate(c *Config) {
 			}
 		}
 		d.retain(path+".retain", c, db)
-		for i, o := range db.Outbox {
-			d.onPoison(fmt.Sprintf("%s.outbox[%d]", path, i), o.OnPoison, c)
-		}
-		d.onPoison(path+".messages", db.Messages.OnPoison, c)
 	}
 	d.kafka(&c.Kafka)
-	d.ownTopic("kafka.dead_letter_topic", c.Kafka.DeadLetterTopic, c.Databases)
+	d.must(isTopic(c.Kafka.DeadLetterTopic), "kafka.dead_letter_topic", "be "+topicName)
 	if c.Kafka.DeadLetterTopic == c.Checkpoint.Topic && c.Checkpoint.Topic != "" {
 		d.errorf("kafka.dead_letter_topic", "must differ from checkpoint.topic")
 	}
@@ -74,40 +67,12 @@ func (d *document) must(ok bool, path, format string, args ...any) bool {
 	return ok
 }
 
-func (d *document) database(path string, db *Database, positionHeader string) {
+func (d *document) database(path string, c *Config, db *Database) {
 	d.must(consistsOf(db.Name, lower+digits+"_-") && len(db.Name) <= maxIdentifier, path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
 	d.must(consistsOf(db.Slot, lower+digits+"_") && len(db.Slot) <= maxIdentifier, path+".slot", "be 1 to 63 of a-z, 0-9 and _")
 	d.must(isIdentifier(db.Publication), path+".publication", "be a name of 1 to 63 bytes without control characters")
-	tables := make(map[string]string)
-	for i := range db.Outbox {
-		path, outbox := fmt.Sprintf("%s.outbox[%d]", path, i), &db.Outbox[i]
-		d.table(path+".table", outbox)
-		d.unique(tables, path+".table", outbox.Table, "its database")
-		columns := make(map[string]string)
-		for role, name := range outbox.Columns {
-			at := path + ".columns." + decode.Roles[role].Name
-			d.must(isIdentifier(name) || name == "" && role == decode.RoleType, at, columnName)
-			d.unique(columns, at, name, "its table")
-		}
-		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
-		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)
-		d.destination(path, outbox.Topic, outbox.Headers, positionHeader)
-	}
-	_, messages := d.nodes[path+".messages"]
-	if _, db.Messages.PrefixGiven = d.nodes[path+".messages.prefix"]; messages && !db.Messages.PrefixGiven {
-		d.warnf(path+".messages", "has no prefix: no logical message is an event, unless an earlier version has written the checkpoint; set messages.prefix")
-	}
-	if db.Messages.Prefix != "" || messages && !db.Messages.PrefixGiven {
-		d.destination(path+".messages", db.Messages.Topic, db.Messages.Headers, positionHeader)
-	} else if len(db.Outbox) == 0 && db.Messages.PrefixGiven {
-		d.errorf(path+".outbox", "must list a table if messages.prefix is empty: otherwise there is nothing to publish")
-	}
-}
-
-func (d *document) onPoison(path, policy string, c *Config) {
-	if policy == DeadLetter && c.Checkpoint.Topic == "" {
-		d.errorf(path+".on_poison", "must be halt without checkpoint.topic")
-	}
+	d.outboxes(path+".outbox", c, db)
+	d.messages(path, c, db)
 }
 
 // connection checks the connection string of db and the files that it refers to. It returns the server's host:port, so that the caller can check that
@@ -143,23 +108,6 @@ func (d *document) table(path string, outbox *Outbox) {
 	valid := isIdentifier(schema) && isIdentifier(table) && !strings.Contains(table, ".")
 	d.must(valid, path, "be schema.table such as public.outbox, each part 1 to 63 bytes")
 	outbox.Table = schema + "." + table
-}
-
-// destination validates the topic template and the Kafka headers configured for an outbox table or for logical messages.
-func (d *document) destination(path, topic string, headers map[string]string, positionHeader string) {
-	name := strings.ReplaceAll(topic, aggregateType, "probe")
-	d.must(!strings.ContainsAny(name, "{}"), path+".topic", "have no placeholder but %s", aggregateType)
-	d.must(isTopic(name), path+".topic", "give "+topicName)
-	columns := make(map[string]string)
-	for _, name := range slices.Sorted(maps.Keys(headers)) {
-		at := path + ".headers." + name
-		if name == "" || name == positionHeader {
-			d.errorf(at, "must have another name: it is empty, or that of kafka.position_header")
-		}
-		d.header(at, name)
-		d.must(isIdentifier(headers[name]), at, columnName)
-		d.unique(columns, at, headers[name], "its headers")
-	}
 }
 
 func (d *document) header(path, name string) {
@@ -223,14 +171,14 @@ func (d *document) checkpoint(c *Config) {
 		}
 		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved")
 		for i, db := range c.Databases {
-			if !db.Messages.PrefixGiven { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
+			if !db.PrefixGiven { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
 				d.warnf(fmt.Sprintf("databases[%d]", i), "has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix %s: "+
 					`set messages.prefix to that, or to ""`, FormerPrefix)
 			}
 		}
 		return
 	}
-	d.ownTopic("checkpoint.topic", c.Checkpoint.Topic, c.Databases)
+	d.must(isTopic(c.Checkpoint.Topic), "checkpoint.topic", "be "+topicName)
 	interval := c.Checkpoint.Interval
 	d.must(minInterval <= interval && interval <= maxInterval, "checkpoint.interval", "be from %v to %v", minInterval, maxInterval)
 }
@@ -247,21 +195,6 @@ func (d *document) retain(path string, c *Config, db *Database) {
 		d.warnf(path+".max_bytes", "is 0: only max_age limits the WAL that is kept, and many writes may fill the disk; set a size")
 	}
 	d.must(age == 0 || minRetained <= age && age <= maxRetained, path+".max_age", "be from %v to %v, or 0s for no bound", minRetained, maxRetained)
-}
-
-// ownTopic checks that the checkpoint or dead-letter topic has a valid name and is not also configured as a topic for events.
-func (d *document) ownTopic(path, topic string, databases []Database) {
-	d.must(isTopic(topic), path, "be "+topicName)
-	for _, db := range databases {
-		for i, o := range db.Outbox {
-			if o.Topic == topic {
-				d.errorf(path, "must not be a topic of events, as it is in outbox[%d] of database %s", i, db.Name)
-			}
-		}
-		if db.Messages.Prefix != "" && db.Messages.Topic == topic {
-			d.errorf(path, "must not be a topic of events, as it is in messages of database %s", db.Name)
-		}
-	}
 }
 
 func isTopic(name string) bool { return route.IllegalTopic(name) == "" }

@@ -49,9 +49,6 @@ func Retry(ctx context.Context, f func() error) error {
 	}
 }
 
-// Partitioner chooses a partition by the murmur2 hash of the key, as Kafka's Java client does.
-func Partitioner() kgo.Partitioner { return kgo.StickyKeyPartitioner(nil) }
-
 // Header returns the value of the first header of r that has the given key.
 func Header(r *kgo.Record, key string) (value []byte, ok bool) {
 	for _, h := range r.Headers {
@@ -115,21 +112,21 @@ func (e *CreateError) Error() string {
 
 func (e *CreateError) Unwrap() error { return e.Err }
 
-// EnsureTopic creates the topic t if it does not exist, and returns its ID, which is zero before Kafka 2.8. If creation is not allowed, the error is
+// EnsureTopic creates the topic t if it does not exist, and returns its metadata. If creation is not allowed, the error is
 // a *MissingTopicError. If the brokers reject the topic, it is a *CreateError.
-func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creation) (kadm.TopicID, error) {
+func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creation) (kmsg.MetadataResponseTopic, error) {
 	found, brokers, err := FindTopic(ctx, client, t.Name)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Replicas = cmp.Or(how.Replicas, int16(min(brokers, 3)))
 		if err := t.create(ctx, client, how); err != nil || how.DryRun {
-			return kadm.TopicID{}, err
+			return found, err
 		}
 		err = Retry(ctx, func() (err error) { // the metadata of a new topic takes time to reach all brokers
 			found, _, err = FindTopic(ctx, client, t.Name)
 			return err
 		})
 	}
-	return found.TopicID, err
+	return found, err
 }
 
 // FindTopic returns a topic's metadata and the number of brokers. It bypasses the client's metadata cache, which would miss a new topic for seconds.

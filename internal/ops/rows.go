@@ -13,7 +13,7 @@ import (
 func ReadMessages(ctx context.Context, s *table.Snapshot, router *route.Router, q table.Query, visit func(*table.Row, *route.Message) error) error {
 	m := &route.Message{}
 	return s.Read(ctx, q, func(row *table.Row) error {
-		err := router.Fill(m, &row.Event)
+		err := router.Fill(ctx, m, &row.Event)
 		if e, ok := errors.AsType[*route.PoisonError](err); ok {
 			return q.Broken(row.Refuse(q.Table, "", e.Why()))
 		}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/hint"
@@ -26,7 +25,10 @@ type Query struct {
 	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.
 	Broken func(*RowError) error
 
-	at *place // if not nil, restricts the query to the row with this tableoid and ctid
+	at      *place         // if not nil, restricts the query to the row with this tableoid and ctid
+	row     *Row           // is reused for all rows
+	layout  *decode.Layout // stores values in row.Event
+	columns []string       // the columns that the table has
 }
 
 // Transaction identifies a transaction that has written rows.
@@ -86,7 +88,13 @@ const fetched = 500
 // valid event, or that Postgres cannot send, causes a *RowError; see Query.Broken. A missing privilege causes a *hint.Error. After any other server
 // error, the Snapshot is unusable. As in a publication, the rows of partitions are included, but those of inheritance children are not.
 func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) error {
+	q.row = &Row{}
+	q.layout = decode.NewLayout(q.Table, &q.row.Event)
 	only, err := s.only(ctx, q)
+	if err == nil {
+		err = s.conn.QueryRow(ctx, `/* walferry:columns */ select array_agg(attname::text) from pg_catalog.pg_attribute
+			where attrelid = to_regclass($1) and attnum > 0 and has_column_privilege(attrelid, attnum, 'select')`, tableName(q.Table)).Scan(&q.columns)
+	}
 	if err == nil {
 		_, err = s.conn.Exec(ctx, "savepoint walferry; declare walferry no scroll cursor for "+s.selectSQL(q, only))
 	}
@@ -109,17 +117,20 @@ func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) er
 // visit runs sql, passes each resulting row to the callback, and returns the number of rows.
 func (s *Snapshot) visit(ctx context.Context, q Query, sql string, visit func(*Row) error) (n int, err error) {
 	results := s.conn.PgConn().Exec(ctx, sql)
-	var row Row
-	fields := row.Event.Fields(q.Table.Columns)
+	row, layout := q.row, q.layout
 	for results.NextResult() {
 		r := results.ResultReader()
-		hex := r.FieldDescriptions()[firstColumn+decode.RolePayload].DataTypeOID == pgtype.ByteaOID // also true for a domain over bytea
+		for i, f := range r.FieldDescriptions() {
+			if i >= firstColumn && q.selects(i-firstColumn) {
+				layout.Types[i-firstColumn] = decode.Type{OID: f.DataTypeOID, Modifier: f.TypeModifier}
+			}
+		}
 		for r.NextRow() {
 			if n++; err != nil {
 				continue // after an error, discard the remaining rows, which the server has already sent
 			}
-			if err = row.read(q, fields, r.Values(), hex); err == nil {
-				err = visit(&row)
+			if err = row.read(q, r.Values()); err == nil {
+				err = visit(row)
 			} else {
 				err = q.broken(err)
 			}
@@ -148,16 +159,16 @@ const (
 	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
 )
 
-// read fills r from the column values of one result row, without copying their bytes. fields points to the matching fields of r.Event.
-func (r *Row) read(q Query, fields []*[]byte, values [][]byte, hex bool) error {
+// read fills r from the column values of one result row, without copying their bytes.
+func (r *Row) read(q Query, values [][]byte) error {
 	x, xidErr := strconv.ParseUint(string(values[xid]), 10, 64)
 	oid, oidErr := strconv.ParseUint(string(values[tableOID]), 10, 32)
 	if err := errors.Join(xidErr, oidErr); err != nil {
 		return fmt.Errorf("a row without xmin or tableoid: %w", err)
 	}
-	*r = Row{XID: x, TableOID: uint32(oid), CTID: string(values[ctid]), Event: decode.Event{Source: q.Source, PayloadHex: hex, Headers: r.Event.Headers[:0]}}
+	*r = Row{XID: x, TableOID: uint32(oid), CTID: string(values[ctid]), Event: decode.Event{Source: q.Source, Headers: r.Event.Headers[:0]}}
 	for i, value := range values[firstColumn:] {
-		*fields[i] = value
+		q.layout.Set(i, value)
 	}
 	if values[committed] != nil {
 		micros, err := strconv.ParseInt(string(values[committed]), 10, 64)
@@ -166,7 +177,7 @@ func (r *Row) read(q Query, fields []*[]byte, values [][]byte, hex bool) error {
 		}
 		r.Event.Committed = time.UnixMicro(micros)
 	}
-	if null := r.Event.Finish(q.Table.Columns, fields); null >= 0 {
+	if null := q.layout.Finish(); null >= 0 {
 		return r.Refuse(q.Table, q.Table.Columns[null].Name, "is NULL")
 	}
 	return nil

@@ -2,6 +2,7 @@ package table
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -70,12 +71,17 @@ func (s *Snapshot) selectSQL(q Query, only bool) string {
 		columns[committed] = commitMicros
 	}
 	for i, c := range q.Table.Columns {
-		if !q.Table.Columns.Needed(i) {
+		if !q.selects(i) {
 			c.Name = ""
 		}
 		columns = append(columns, column(c.Name))
 	}
 	return "select " + strings.Join(columns, ", ") + s.from(q, only) + s.orderBy(q)
+}
+
+// selects reports whether to read the column with index i in q.Table.Columns. An optional column is read if the table has it.
+func (q *Query) selects(i int) bool {
+	return q.Table.Columns.Needed(i) || slices.Contains(q.columns, q.Table.Columns[i].Name)
 }
 
 // placesSQL returns a SELECT statement for the tableoid and ctid of q's rows, in the same order as selectSQL.

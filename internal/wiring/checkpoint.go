@@ -36,8 +36,11 @@ func (o Options) Checkpoints(systemID string) (kafkastore.Config, error) {
 		TransactionalID: "walferry/" + systemID + "/" + key, Create: o.creation(),
 	}
 	if o.ExactlyOnce {
-		router := route.New(o.RouteConfig())
-		cfg.IsEvents = func(topic string) bool { return topic == o.Kafka.DeadLetterTopic || router.MayPublish(topic) }
+		patterns := []string{o.Kafka.DeadLetterTopic}
+		for _, source := range o.RouteConfig().Sources {
+			patterns = append(patterns, source.Patterns()...)
+		}
+		cfg.IsEvents = func(topic string) bool { return route.Allows(patterns, topic) }
 	}
 	return cfg, err
 }
@@ -86,7 +89,7 @@ func (o Options) ReadCheckpoints(ctx context.Context) (c *checkpoint.Checkpoint,
 // FormerMessages reports whether logical messages with the old default prefix, config.FormerPrefix, still count as events. They do if an older
 // version of walferry wrote the slot's checkpoint and no prefix is configured.
 func (o Options) FormerMessages(c *checkpoint.Checkpoint) bool {
-	return !o.Database.Messages.PrefixGiven && c != nil && !c.ConfiguredMessages
+	return !o.Database.PrefixGiven && c != nil && !c.ConfiguredMessages
 }
 
 // IndexKept returns how long to keep entries of the time-to-LSN index. The index must reach further back than the WAL or rows looked up with it.

@@ -2,6 +2,7 @@ package wiring
 
 import (
 	"context"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -32,25 +33,14 @@ func (o Options) Shared() Options {
 // the Kafka client's log is watched for a reason, which a later call returns. o must come from Shared.
 func (o Options) WhyUnacknowledged(stalled bool) string { return o.clients.log.why(stalled) }
 
-// RouteConfig returns the settings that map events to Kafka topics and headers.
-func (o Options) RouteConfig() route.Config {
-	cfg := route.Config{
-		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord),
-		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic},
-	}
-	for _, t := range o.Database.Outbox {
-		cfg.Sources = append(cfg.Sources, route.Source{Topic: t.Topic})
-	}
-	cfg.Sources = append(cfg.Sources, route.Source{Topic: o.Database.Messages.Topic})
-	return cfg
-}
-
 // SinkConfig returns the Kafka sink's configuration. The caller adds the connection options and any state shared between sinks.
 func (o Options) SinkConfig() kafkasink.Config {
 	k, limits := o.Kafka, o.Limits()
 	return kafkasink.Config{
 		Config:      sink.Config{Route: o.RouteConfig(), MaxBuffered: limits.Buffered},
 		Compression: compression(k.Compression), Linger: k.Linger, MaxBufferedRecords: limits.Records, Create: o.creation(),
+		Partitioner: k.Partitioner,
+		Screen:      slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
 	}
 }
 

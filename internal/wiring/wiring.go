@@ -4,16 +4,12 @@ package wiring
 
 import (
 	"context"
-	"maps"
 	"net"
-	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/replication"
 )
@@ -31,6 +27,8 @@ type Options struct {
 	ExactlyOnce bool
 	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.
 	AcceptGap bool
+	// Offline is set by `walferry route`, which has no servers. A format that would ask one uses placeholders, and says so with a warning in Log.
+	Offline bool
 	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.
 	Admin *pgx.ConnConfig
 	// Dial and DialPostgres, if not nil, open the connections to brokers and to Postgres; for tests.
@@ -74,57 +72,6 @@ func (o Options) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
 	}
 	defer func() { _ = conn.Close(ctx) }() // statements are autocommitted, so a failed Close loses nothing
 	return do(conn)
-}
-
-// Tables returns the outbox tables in two forms: for the decoder, and as the tables and columns that the publication must include.
-func (o Options) Tables() (tables []decode.Table, published []replication.Table) {
-	for _, t := range o.Database.Outbox {
-		table := OutboxTable(t)
-		tables, published = append(tables, table), append(published, Published(table))
-	}
-	return tables, published
-}
-
-// OutboxTable converts an outbox table's configuration to the form that the decoder uses.
-func OutboxTable(o config.Outbox) decode.Table {
-	schema, name, _ := strings.Cut(o.Table, ".")
-	columns := decode.DefaultColumns()
-	for role := range columns {
-		columns[role].Name = o.Columns[role]
-	}
-	return decode.Table{Schema: schema, Name: name, Columns: withHeaders(columns, o.Headers, o.AllowNullKey)}
-}
-
-// withHeaders assigns each Kafka header name to the column that supplies its value. It appends any such column that is not yet in columns.
-func withHeaders(columns decode.Columns, headers map[string]string, nullKey bool) decode.Columns {
-	columns[decode.RoleAggregateID].Nullable = nullKey
-	for _, header := range slices.Sorted(maps.Keys(headers)) {
-		i := slices.IndexFunc(columns, func(c decode.Column) bool { return c.Name == headers[header] })
-		if i < 0 {
-			i, columns = len(columns), append(columns, decode.Column{Name: headers[header]})
-		}
-		columns[i].Header = header
-	}
-	return columns
-}
-
-// Published returns the name of outbox table t and those of its columns that the publication must include.
-func Published(t decode.Table) replication.Table {
-	r := replication.Table{Schema: t.Schema, Name: t.Name}
-	for i, c := range t.Columns {
-		if t.Columns.Needed(i) {
-			r.Columns = append(r.Columns, c.Name)
-		}
-	}
-	return r
-}
-
-// DecodeConfig returns the configuration of the pgoutput decoder. The caller must set SystemID, OIDs and Timeline, which depend on the server.
-func (o Options) DecodeConfig() decode.Config {
-	tables, _ := o.Tables()
-	messages := o.Database.Messages
-	members := withHeaders(decode.DefaultColumns(), messages.Headers, messages.AllowNullKey)
-	return decode.Config{Tables: tables, Prefix: messages.Prefix, Members: members, MaxRecord: int(o.Kafka.MaxRecord)}
 }
 
 // SecretsError reports a password or a certificate that cannot be read.

@@ -58,7 +58,7 @@ func TestNewEndsAnIncompleteLine(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	cfg := sink.Config{MaxBuffered: 1 << 10, Route: route.Config{MaxRecord: 1 << 10, Sources: []route.Source{{Topic: "orders"}}}}
+	cfg := sink.Config{MaxBuffered: 1 << 10, Route: route.Config{MaxRecord: 1 << 10, Sources: []route.Source{{Topic: route.MustTemplate("orders")}}}}
 	for range 2 {
 		s := New(f, cfg)
 		if err := s.Publish(t.Context(), &decode.Event{}, time.Now(), func(error) {}); err != nil {

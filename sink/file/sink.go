@@ -76,7 +76,7 @@ func start(out output, cfg sink.Config) *Sink {
 
 // Publish implements sink.Sink.
 func (s *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
-	if err := s.router.Fill(&s.message, ev); err != nil {
+	if err := s.router.Fill(ctx, &s.message, ev); err != nil {
 		return err
 	}
 	if err := encode(&s.line, &s.message, ev); err != nil {
@@ -225,6 +225,8 @@ type line struct {
 	Position  string            `json:"position,omitempty"`
 	Committed time.Time         `json:"committed,omitzero"`
 	Topic     string            `json:"topic"`
+	Partition *int32            `json:"partition,omitempty"` // only if the event names it
+	Timestamp time.Time         `json:"timestamp,omitzero"`  // only if the event has a time of its own
 	Key       *string           `json:"key,omitempty"`
 	KeyBase64 []byte            `json:"key_base64,omitempty"`
 	Headers   map[string]string `json:"headers"`
@@ -241,6 +243,12 @@ func encode(buffer *bytes.Buffer, m *route.Message, ev *decode.Event) error {
 	out := line{Committed: ev.Committed.UTC(), Topic: m.Topic, Headers: make(map[string]string, len(m.Headers))}
 	if ev.Position != (event.Position{}) {
 		out.Position = ev.Position.String()
+	}
+	if m.Partition != route.AnyPartition {
+		out.Partition = &m.Partition
+	}
+	if !m.Time.Equal(ev.Committed) {
+		out.Timestamp = m.Time.UTC()
 	}
 	if m.Key != nil {
 		out.Key, out.KeyBase64 = text(m.Key)

@@ -26,6 +26,9 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 		isAny(rejected.Err, kerr.PolicyViolation, kerr.InvalidConfig, kerr.InvalidReplicationFactor, kerr.InvalidPartitions) {
 		return sink.Fatal, "create it with what the brokers ask for: " + rejected.Topic.Command(), true
 	}
+	if errors.Is(err, ErrTopicChanged) {
+		return sink.Retry, "", true
+	}
 	if _, is := errors.AsType[*sink.PublishError](err); !is {
 		return "", "", false
 	}

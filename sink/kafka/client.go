@@ -17,7 +17,7 @@ func (k *Sink) options() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.WithHooks(k),
 		kgo.RequiredAcks(kgo.AllISRAcks()), // acks=all; kgo enables idempotence by default
-		kgo.RecordPartitioner(kafka.Partitioner()),
+		kgo.RecordPartitioner(kafka.Partitioner(k.cfg.Partitioner)),
 		k.cfg.Compression,
 		kgo.ProducerLinger(k.cfg.Linger),
 		kgo.ProducerBatchMaxBytesFn(k.maxBatch),
@@ -46,6 +46,9 @@ const (
 // maxBatch returns the maximum batch size for a topic in bytes. It assumes that walferry's own topics keep the default max.message.bytes.
 func (k *Sink) maxBatch(topic string) int32 {
 	limit := int32(k.cfg.Route.MaxRecord + BatchOverhead)
+	if known, ok := k.batches.Load(topic); ok {
+		limit = min(limit, known.(int32))
+	}
 	if slices.Contains(k.cfg.Route.Reserved, topic) {
 		return min(limit, anyTopicTakes)
 	}

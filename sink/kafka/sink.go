@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -25,6 +27,10 @@ type Config struct {
 	Client      []kgo.Opt // how to reach the brokers: addresses, TLS, SASL, logger
 	Compression kgo.Opt   // the result of LZ4(), or a compression option of kgo
 	Linger      time.Duration
+	Partitioner string // see kafka.Partitioner
+	// Screen checks each record against the configuration of its topic, so that it cannot make a batch of other records fail. A topic's
+	// max.message.bytes then applies before compression.
+	Screen bool
 	// MaxBufferedRecords limits the number of unacknowledged records, because each takes memory besides its bytes.
 	MaxBufferedRecords int
 	Create             kafka.Creation
@@ -44,6 +50,7 @@ type Sink struct {
 	router  *route.Router
 	next    route.Message     // scratch message from which Publish builds each Kafka record
 	topics  map[string]*topic // the topics that this sink has verified to exist
+	batches sync.Map          // max.message.bytes by topic, as int32, if it is known
 
 	failed   atomic.Pointer[sink.PublishError] // the first failure; nothing is published after it
 	lastAck  atomic.Pointer[time.Time]         // time of the latest produce response or transaction commit
@@ -109,7 +116,7 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 		r = k.newRecord()
 	}
 	k.next.Buffer = r.bytes
-	if err := k.router.Fill(&k.next, ev); err != nil {
+	if err := k.router.Fill(ctx, &k.next, ev); err != nil {
 		return err
 	}
 	SetRecord(&r.Record, &k.next, r.headers[:])
@@ -120,7 +127,10 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 			return err
 		}
 	}
-	r.done, r.at, r.Timestamp = done, at, k.timestamp(ctx, r, ev.Committed, at)
+	if err := k.screen(ctx, ev, r); err != nil {
+		return err
+	}
+	r.done, r.at, r.Timestamp = done, at, k.timestamp(ctx, r, k.next.Time, at)
 	if k.txn != nil && k.txn.add(ctx, r) {
 		return nil
 	}
@@ -138,7 +148,7 @@ func (k *Sink) newRecord() *record {
 // copying whole structs right after Router.Fill wrote them costs 20 ns more per event.
 func SetRecord(r *kgo.Record, m *route.Message, room []kgo.RecordHeader) {
 	*r = kgo.Record{}
-	r.Topic, r.Key, r.Value = m.Topic, m.Key, m.Value
+	r.Topic, r.Partition, r.Key, r.Value = m.Topic, m.Partition, m.Key, m.Value
 	r.Headers = slices.Grow(room[:0], len(m.Headers))[:len(m.Headers)]
 	for i := range m.Headers {
 		r.Headers[i].Key, r.Headers[i].Value = m.Headers[i].Key, m.Headers[i].Value
@@ -148,9 +158,13 @@ func SetRecord(r *kgo.Record, m *route.Message, room []kgo.RecordHeader) {
 // finish is the produce callback of every Kafka record. kgo calls it serially.
 func (k *Sink) finish(r *record, err error) {
 	if err != nil {
-		ref := route.EventRef{Position: r.position, Source: r.source, ID: string(r.Headers[0].Value), Topic: r.Topic}
+		id, _ := kafka.Header(&r.Record, event.HeaderID)
+		ref := route.EventRef{Position: r.position, Source: r.source, ID: string(id), Topic: r.Topic}
 		failure := &sink.PublishError{EventRef: ref, Err: err}
 		k.failed.CompareAndSwap(nil, failure)
+		if class, _, _ := Classify(failure); class == sink.Poison && k.cfg.Screen {
+			k.cfg.Topics.suspect(r.position)
+		}
 		r.done(failure)
 		return // do not return the record to the pool: a failed client may still reference it
 	}

@@ -36,7 +36,7 @@ func testConfig(c *kfake.Cluster) Config {
 		Client: []kgo.Opt{kgo.SeedBrokers(c.ListenAddrs()...)}, Compression: LZ4(),
 		MaxBufferedRecords: 16 << 10, Create: kafka.Creation{Allowed: true}, Topics: NewTopics(),
 		Config: sink.Config{MaxBuffered: 8 << 20, Route: route.Config{
-			Sources: []route.Source{{Topic: "outbox.event.{aggregatetype}"}}, PositionHeader: "walferry-position", MaxRecord: 1 << 20,
+			Sources: []route.Source{{Topic: route.MustTemplate("outbox.event.{aggregatetype}")}}, PositionHeader: "walferry-position", MaxRecord: 1 << 20,
 		}},
 	}
 }

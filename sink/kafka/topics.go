@@ -26,9 +26,10 @@ import (
 type Topics struct {
 	Found chan struct{} // signals that the brokers have lost acknowledged events; call Losses for details
 
-	mu     sync.Mutex // guards the following fields, and each topic's acknowledged end offsets
-	byName map[string]*topic
-	losses []Loss
+	mu       sync.Mutex // guards the following fields, and each topic's acknowledged end offsets
+	byName   map[string]*topic
+	losses   []Loss
+	suspects map[event.Position]bool
 }
 
 // topic holds the ID, timestamp limit and acknowledged offsets of one Kafka topic.
@@ -39,6 +40,8 @@ type topic struct {
 	// maxAge is how old a Kafka record's timestamp may be when it is produced to this topic. Only the publishing goroutine uses it.
 	maxAge      time.Duration
 	maxAgeUntil time.Time // when the cached maxAge expires
+	limits      limits    // only the publishing goroutine uses it too
+	limitsRead  time.Time
 
 	// The following fields track how far the topic is acknowledged, to detect data loss on the brokers: see Loss.
 	next []int64        // by partition: the offset after the last acknowledged event, 0 if there was none
@@ -99,18 +102,26 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 	}
 	create, vanished := k.cfg.Create, k.cfg.Topics.used(name)
 	create.Allowed = create.Allowed && !vanished
-	id, err := kafka.EnsureTopic(ctx, k.client, wanted, create)
+	found, err := kafka.EnsureTopic(ctx, k.client, wanted, create)
 	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
 		missing.Vanished = vanished
 	}
 	if errors.Is(err, kerr.InvalidTopicException) { // for example, the name collides with a topic that differs only in "." versus "_"
-		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Reason: err.Error()}
+		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Kind: route.Unroutable, Reason: err.Error()}
+	}
+	var l limits
+	if err == nil {
+		l, err = k.readLimits(ctx, name, len(found.Partitions))
 	}
 	if err != nil {
 		return nil, &sink.TopicError{PublishError: sink.PublishError{EventRef: route.Ref(ev, name), Err: err}}
 	}
-	k.topics[name] = k.cfg.Topics.use(name, id)
-	return k.topics[name], nil
+	if l.maxBatch > 0 {
+		k.batches.Store(name, l.maxBatch)
+	}
+	t := k.cfg.Topics.use(name, found.TopicID)
+	k.topics[name], t.limits, t.limitsRead = t, l, time.Now()
+	return t, nil
 }
 
 const (
@@ -122,7 +133,7 @@ const (
 	maxAgeTimeout  = 5 * time.Second
 )
 
-// timestamp returns the Kafka timestamp for an event: its commit time, clamped at both ends. It is never after at, the current time, because brokers
+// timestamp returns the Kafka timestamp for an event: its own time or that of its commit, clamped at both ends. It is never after at, the current time, because brokers
 // reject future timestamps. It is never older than half the topic's retention, because Kafka deletes records by timestamp.
 func (k *Sink) timestamp(ctx context.Context, r *record, committed, at time.Time) time.Time {
 	age := at.Sub(committed)
@@ -134,7 +145,7 @@ func (k *Sink) timestamp(ctx context.Context, r *record, committed, at time.Time
 	case !at.Before(r.topic.maxAgeUntil):
 		r.topic.maxAge, r.topic.maxAgeUntil = k.maxAge(ctx, r.Topic), at.Add(maxAgeKnownFor)
 	}
-	return at.Add(-min(age, r.topic.maxAge))
+	return at.Add(-min(age, r.topic.maxAge, at.Sub(time.Unix(0, 0)))) // Kafka has no time before 1970
 }
 
 // maxAge returns how old a record's timestamp may be: half of the topic's shortest retention or timestamp limit. If the lookup fails, for example

@@ -25,14 +25,14 @@ const (
 // config returns a sink configuration that routes events by aggregate type, to topics that no other test uses.
 func config() sink.Config {
 	return sink.Config{MaxBuffered: maxBuffered, Route: route.Config{
-		Sources:        []route.Source{{Topic: fmt.Sprintf("sinktest-%x.{aggregatetype}", time.Now().UnixNano())}},
+		Sources:        []route.Source{{Topic: route.MustTemplate(fmt.Sprintf("sinktest-%x.{aggregatetype}", time.Now().UnixNano()))}},
 		PositionHeader: "walferry-position", MaxRecord: maxRecord,
 	}}
 }
 
 // topicOf returns the topic of an aggregate type.
 func topicOf(c sink.Config, aggregateType string) string {
-	return strings.ReplaceAll(c.Route.Sources[0].Topic, "{aggregatetype}", aggregateType)
+	return strings.ReplaceAll(c.Route.Sources[0].Topic.Pattern(), "*", aggregateType)
 }
 
 // session publishes numbered test events through one sink, and records the outcome of each.

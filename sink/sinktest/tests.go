@@ -31,7 +31,7 @@ func testContent(t *testing.T, _ Features, d Destination) {
 		ev := order(i, 0)
 		edit(ev)
 		var m route.Message
-		if err := router.Fill(&m, ev); err != nil {
+		if err := router.Fill(t.Context(), &m, ev); err != nil {
 			t.Fatal(err)
 		}
 		want[string(ev.ID)] = m

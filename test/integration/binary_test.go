@@ -149,7 +149,7 @@ func (w *world) configFile(admin string) string {
 	if db.RetentionSlot() != "" {
 		fmt.Fprintf(&b, "    retain: {max_bytes: %s, max_age: %s}\n", db.Retain.MaxBytes, db.Retain.MaxAge)
 	}
-	fmt.Fprintf(&b, "    messages: {prefix: %q, topic: %q}\n", db.Messages.Prefix, db.Messages.Topic)
+	fmt.Fprintf(&b, "    messages: {prefix: %q, topic: %q}\n", db.Messages[0].Prefix, db.Messages[0].Topic)
 	fmt.Fprintf(&b, "kafka: {brokers: %q, topics: {create: %t}, max_record: %s}\n",
 		strings.Join(kafka.Brokers, ","), kafka.Topics.Create, kafka.MaxRecord)
 	fmt.Fprintf(&b, "delivery: %s\ncheckpoint: {topic: %q}\nadmin: {listen: %q}\nlog: {format: json}\n", w.cfg.Delivery, w.cfg.Checkpoint.Topic, admin)

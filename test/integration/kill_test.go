@@ -43,7 +43,7 @@ delivery: %s
 checkpoint: {topic: %q, interval: %s}
 admin: {listen: %q}
 log: {format: json}
-`, db.Name, db.DSN.Reveal(), db.Slot, db.Publication, db.Outbox[0].Topic, db.Messages.Topic, db.DrainTimeout, db.ShutdownGrace,
+`, db.Name, db.DSN.Reveal(), db.Slot, db.Publication, db.Outbox[0].Topic, db.Messages[0].Topic, db.DrainTimeout, db.ShutdownGrace,
 		brokers, kafka.Linger, kafka.MaxRecord, kafka.MaxBuffered, w.cfg.Sink.File, w.cfg.Delivery, w.cfg.Checkpoint.Topic, w.cfg.Checkpoint.Interval, admin)))
 }
 

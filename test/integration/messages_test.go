@@ -14,7 +14,7 @@ const emitEvent = `SELECT pg_logical_emit_message(true, 'outbox', '{"id":"' || $
 
 // withoutPrefix is a configuration that does not say whether messages are events.
 func withoutPrefix(c *config.Config) {
-	c.Databases[0].Messages.Prefix, c.Databases[0].Messages.PrefixGiven = "", false
+	c.Databases[0].Messages[0].Prefix, c.Databases[0].PrefixGiven = "", false
 }
 
 // Earlier versions had the default prefix outbox, and did not write into the checkpoint that messages are configured. An upgrade keeps these
@@ -46,7 +46,7 @@ func TestAnUpgradeKeepsLogicalMessages(t *testing.T) {
 	}{{"first", false, true}, {"second", false, true}, {"configured", true, true}, {"removed", false, false}} {
 		withoutPrefix(w.cfg)
 		if run.given {
-			w.cfg.Databases[0].Messages.Prefix, w.cfg.Databases[0].Messages.PrefixGiven = "outbox", true
+			w.cfg.Databases[0].Messages[0].Prefix, w.cfg.Databases[0].PrefixGiven = "outbox", true
 		}
 		w.exec(emitEvent, run.id)
 		if run.event {
@@ -77,7 +77,7 @@ func TestLogicalMessagesAreOffByDefault(t *testing.T) {
 		return w.start(o)
 	}
 	adopt().mustStop(bridge.Fatal, `messages: {prefix: ""}`, "messages: {prefix: outbox}")
-	w.cfg.Databases[0].Messages.PrefixGiven = true
+	w.cfg.Databases[0].PrefixGiven = true
 	w.exec("SELECT pg_logical_emit_message(true, 'outbox', 'hello')")
 	want = append(want, w.order("k", "2")...)
 	r := adopt()

@@ -374,7 +374,7 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 		{"no table", func(o *reconcile.Options) {
 			w.confirmAll()
 			o.Timeout = patience
-			o.Database.Outbox = []config.Outbox{{Table: "public.absent", Columns: o.Database.Outbox[0].Columns, Topic: "t"}}
+			o.Database.Outbox = []config.Outbox{{Table: "public.absent", Routing: o.Database.Outbox[0].Routing}}
 		}, `table "public"."absent" does not exist`},
 	} {
 		if err := run(c.edit); err == nil || !strings.Contains(err.Error(), c.want) {

@@ -17,7 +17,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 
@@ -113,7 +112,7 @@ type publisher struct {
 
 func (w *world) publisher() *publisher {
 	w.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.cfg.Kafka.Brokers...), kgo.RecordPartitioner(kafka.Partitioner()), kgo.ProducerLinger(5*time.Millisecond))
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.cfg.Kafka.Brokers...), kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)), kgo.ProducerLinger(5*time.Millisecond))
 	if err != nil {
 		w.t.Fatal(err)
 	}

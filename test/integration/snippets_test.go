@@ -78,7 +78,7 @@ func TestSnippetsOfConsume(t *testing.T) {
 
 // Each program of docs/write-events.md writes an order and its event, and the event is published.
 func TestSnippetsOfWriteEvents(t *testing.T) {
-	w := newWorld(t, newest(t), func(c *config.Config) { c.Databases[0].Messages.Prefix = "outbox" })
+	w := newWorld(t, newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "outbox" })
 	for _, snippet := range snippets(t, "write-events.md") {
 		switch language, program := snippet[1], snippet[2]; language {
 		case "sql":
@@ -102,7 +102,7 @@ func TestSnippetsOfWriteEvents(t *testing.T) {
 		}
 	}
 	slices.Sort(got) // the topic may have partitions
-	want := `1 {"order":1,"total":"99.50"}|2 {"order":2,"total":"99.50"}|3 {"order":3,"total":"99.50"}|4 {"order":4,"total":"99.50"}|5 {"order":5,"total":"99.50"}|6 {"order":6}`
+	want := `1 {"order":1,"total":"99.50"}|2 {"order":2,"total":"99.50"}|3 {"order":3,"total":"99.50"}|4 {"order":4,"total":"99.50"}|5 {"order":5,"total":"99.50"}|6 {"order":6}|7 {"order":7}`
 	if strings.Join(got, "|") != want {
 		t.Errorf("the topic has\n%s, want\n%s", strings.Join(got, "|"), want)
 	}

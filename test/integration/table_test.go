@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -33,7 +32,7 @@ func (w *world) snapshot(exported string) *table.Snapshot {
 
 // querying returns the query of the i-th outbox table.
 func (w *world) querying(i int) table.Query {
-	return table.Query{Table: wiring.OutboxTable(w.cfg.Databases[0].Outbox[i]), Source: i}
+	return table.Query{Table: w.wiring().Table(w.cfg.Databases[0].Outbox[i]), Source: i}
 }
 
 // ids returns the ids of the rows of a query, in their order, with a space between them.
@@ -109,7 +108,7 @@ func TestRowsOfATableAreWhatTheWALCarries(t *testing.T) {
 				if e.Source != i || e.Position != (event.Position{}) || r.XID < 3 || r.CTID == "" || r.TableOID == 0 {
 					t.Errorf("%s: %+v", typ.name, r)
 				}
-				return route.New(route.Config{Sources: make([]route.Source, len(types)), MaxRecord: 1 << 20}).Fill(&route.Message{}, &e)
+				return route.New(route.Config{Sources: make([]route.Source, len(types)), MaxRecord: 1 << 20}).Fill(t.Context(), &route.Message{}, &e)
 			}); err != nil {
 				t.Error(err)
 			}

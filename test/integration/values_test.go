@@ -138,10 +138,10 @@ func TestMappedNamesTypesAndHeaders(t *testing.T) {
 			columns := config.Columns{"Event ID", "aggregate-Type", `"Key"`, "SELECT", "größe 🐘"}
 			c.Databases[0].Publication = `Wal"Ferry's`
 			c.Databases[0].Outbox = []config.Outbox{
-				{Table: "Sales Dept.Out'Box", Columns: columns, Topic: prefix + ".constant", Headers: map[string]string{"ce_type": "SELECT"}},
-				{Table: "Sales Dept.out'box", Columns: columns, Topic: prefix + ".{aggregatetype}.v1"},
+				{Table: "Sales Dept.Out'Box", Routing: config.Routing{Columns: columns, Topic: prefix + ".constant", Headers: map[string]string{"ce_type": "SELECT"}}},
+				{Table: "Sales Dept.out'box", Routing: config.Routing{Columns: columns, Topic: prefix + ".{aggregatetype}.v1"}},
 			}
-			c.Databases[0].Messages.Headers = map[string]string{"event-type": "type"}
+			c.Databases[0].Messages[0].Headers = map[string]string{"event-type": "type"}
 			c.Kafka.PositionHeader = ""
 		})
 		w.exec(`CREATE SCHEMA "Sales Dept"`)
@@ -178,7 +178,7 @@ func TestMappedNamesTypesAndHeaders(t *testing.T) {
 }
 
 func TestMessagesCanBeOff(t *testing.T) {
-	w := newWorld(t, newest(t), func(c *config.Config) { c.Databases[0].Messages.Prefix = "" })
+	w := newWorld(t, newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "" })
 	w.exec("SELECT pg_logical_emit_message(true, 'outbox', 'no JSON'), pg_logical_emit_message(true, '', 'no JSON')")
 	want := w.order("k", "1")
 	r := w.run("")

@@ -92,8 +92,8 @@ var mutants = []mutant{
 		repeats: "what cannot be read is logged and skipped: apache/iggy#3640, drasi-project/drasi-core#178",
 		edits: []edit{{
 			"bridge/session.go",
-			"if err := s.divert(ctx, m, err); err != nil {\n\t\t\t\treturn err\n\t\t\t}\n\t\t\tcontinue",
-			"s.log.Warn().Err(err).Msg(\"skipped\")\n\t\t\tcontinue",
+			"return s.divert(ctx, m, err)\n\t}\n\tswitch",
+			"return nil\n\t}\n\tswitch",
 		}},
 		checker: checker{"./bridge", "TestWhatIsNotUnderstoodStopsTheBridge"},
 		red:     hung, // the bridge never stops
@@ -206,8 +206,8 @@ var mutants = []mutant{
 		repeats: "the brokers refuse a batch, and its first event is taken for the bad one: ours",
 		edits: []edit{{
 			"bridge/poison.go",
-			"	case n.Refused:\n",
-			"	case s.poison.Decided[n.at] != nil:\n",
+			"	case noted && n.Refused:\n",
+			"	case noted && s.poison.Decided[n.at] != nil:\n",
 		}},
 		checker: checker{"./bridge", "TestOnlyWhatTheBrokersRefuseNowIsMoved"},
 		says:    "dead letters",

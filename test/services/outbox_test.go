@@ -1,6 +1,7 @@
 package services
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -83,6 +85,45 @@ func TestWrite(t *testing.T) {
 			for i := range want {
 				compare(t, got[i], &want[i])
 			}
+		}
+	})
+}
+
+// The events of one call are one WAL record, unless walferry could not hold that in memory.
+func TestOneMessageForMany(t *testing.T) {
+	onPostgres(t, func(t *testing.T, db *database) {
+		bridge := db.init("messages: {prefix: outbox, topic: '$.{aggregatetype}'}")
+		w := newWriter(t, outbox.Config{MessagePrefix: "outbox", Binary: true})
+		conn, err := pgx.Connect(t.Context(), db.dsn)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(t.Context())
+		var want []outbox.Event
+		for _, size := range []int{10, 500_000} {
+			events := make([]outbox.Event, 11)
+			for i := range events {
+				events[i] = outbox.Event{AggregateType: "order", AggregateID: "k", Type: "T", Payload: slices.Repeat([]byte{byte(-i)}, size)}
+			}
+			events[10].Payload = nil
+			if err := pgx.BeginFunc(t.Context(), conn, func(tx pgx.Tx) error { return w.Write(t.Context(), tx, events...) }); err != nil {
+				t.Fatal(err)
+			}
+			want = append(want, events...)
+		}
+		var messages int
+		err = conn.QueryRow(t.Context(), `SELECT count(*) FROM pg_replication_slots, pg_publication,
+			pg_logical_slot_peek_binary_changes(slot_name, NULL, NULL, 'proto_version', '1', 'publication_names', pubname::text, 'messages', 'true')
+			WHERE database = current_database() AND position('outbox' IN data) = 11`).Scan(&messages)
+		if err != nil || messages != 1+5 {
+			t.Errorf("%d messages: %v", messages, err)
+		}
+		bridge.publish()
+		same := func(r *kgo.Record, ev outbox.Event) bool {
+			return bytes.Equal(r.Value, ev.Payload) && (r.Value == nil) == (ev.Payload == nil)
+		}
+		if got := db.records(db.name + ".order"); !slices.EqualFunc(got, want, same) {
+			t.Errorf("the %d records are not the %d events", len(got), len(want))
 		}
 	})
 }
@@ -231,8 +272,8 @@ func TestChecksAreThoseOfWalferry(t *testing.T) {
 	row := &decode.Event{ID: []byte(ev.ID.String()), AggregateType: []byte("order"), AggregateID: []byte("é"), Payload: ev.Payload}
 	row.Headers = []decode.Header{{Key: "eventType", Value: []byte("T")}}
 	for limit, want := range map[int]bool{36 + 2 + 1 + 8: true, 36 + 2 + 1 + 7: false} {
-		router := route.New(route.Config{Sources: []route.Source{{Topic: "a"}}, MaxRecord: limit})
-		ours, theirs := accepts(outbox.Config{MaxRecord: limit}, ev), router.Fill(&route.Message{}, row)
+		router := route.New(route.Config{Sources: []route.Source{{Topic: route.MustTemplate("a")}}, MaxRecord: limit})
+		ours, theirs := accepts(outbox.Config{MaxRecord: limit}, ev), router.Fill(t.Context(), &route.Message{}, row)
 		if (ours == nil) != want || (theirs == nil) != want {
 			t.Errorf("limit %d: the package says %v, walferry %v", limit, ours, theirs)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -32,9 +33,9 @@ type Letter struct {
 }
 
 // List visits the dead letters of a topic, in the order of each partition. A missing topic is an error, except for kafka.dead_letter_topic:
-// the bridge creates that for its first dead letter.
+// the bridge creates that for its first dead letter. Of that topic, List leaves out what `walferry dlq retry` has closed.
 func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter) error) error {
-	return read(ctx, o, topic, func(r *kgo.Record) error {
+	each := func(r *kgo.Record) error {
 		if group := header(r, "consume-group"); group != "" {
 			return visit(Letter{r.Timestamp.UTC(), group, originOf(r).String(), header(r, event.HeaderID), header(r, "consume-error")})
 		}
@@ -44,7 +45,11 @@ func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter
 		}
 		from := header(r, "walferry-where") + " " + header(r, "walferry-position")
 		return visit(Letter{r.Timestamp.UTC(), header(r, "walferry-database"), from, header(r, "walferry-id"), header(r, "walferry-reason")})
-	})
+	}
+	if topic == o.Kafka.DeadLetterTopic {
+		return deadletter.Scan(ctx, &o, each)
+	}
+	return read(ctx, o, topic, each)
 }
 
 // read visits the committed records of a topic, up to its current end.

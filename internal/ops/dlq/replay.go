@@ -40,7 +40,7 @@ func Replay(ctx context.Context, o wiring.Options, topic, group string) (Replaye
 		return result, err
 	}
 	client, err := kafka.NewClient(ctx, append(opts, kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(maxRecord), kgo.RecordDeliveryTimeout(timeout),
-		kgo.RecordPartitioner(kafka.Partitioner()), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.KeepControlRecords())...)
+		kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.KeepControlRecords())...)
 	if err != nil {
 		return result, err
 	}

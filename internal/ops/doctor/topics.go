@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/wiring"
-	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -66,10 +66,12 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	patterns := map[string]bool{}
 	for _, db := range b.Databases {
 		for _, source := range wiring.New(b.Config, db, zerolog.Nop()).RouteConfig().Sources {
-			if !patterns[source.Topic] {
-				b.addSource(ctx, uses, source, all)
+			for _, pattern := range source.Patterns() {
+				if !patterns[pattern] {
+					b.addPattern(ctx, uses, pattern, all)
+				}
+				patterns[pattern] = true
 			}
-			patterns[source.Topic] = true
 		}
 	}
 	names := slices.Sorted(maps.Keys(uses))
@@ -114,32 +116,29 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	return nil
 }
 
-const placeholder = "{aggregatetype}"
-
-// addSource adds the event topics of one outbox table to uses, the set of topics to check. all holds the cluster's existing topics.
-func (b *brokers) addSource(ctx context.Context, uses map[string]use, source route.Source, all map[string]kmsg.MetadataResponseTopic) {
-	if !strings.Contains(source.Topic, placeholder) {
-		uses[source.Topic] = b.events(source.Topic)
+// addPattern adds the event topics that match a pattern to uses, the set of topics to check. all holds the cluster's existing topics.
+func (b *brokers) addPattern(ctx context.Context, uses map[string]use, pattern string, all map[string]kmsg.MetadataResponseTopic) {
+	if !strings.Contains(pattern, "*") {
+		uses[pattern] = b.events(pattern)
 		return
 	}
 	found := false
-	if source.Topic != placeholder { // the bare pattern {aggregatetype} would also match other applications' topics
-		router := route.New(route.Config{Sources: []route.Source{source}})
+	if pattern != "*" { // a bare * would also match other applications' topics
 		for name := range all {
-			if _, known := uses[name]; !known && router.MayPublish(name) {
+			if _, known := uses[name]; !known && decode.Match(pattern, name) {
 				uses[name], found = b.events(name), true
 			}
 		}
 	}
 	if b.kafka.Topics.Create {
-		b.checkNewTopic(ctx, source.Topic, found)
+		b.checkNewTopic(ctx, pattern, found)
 	}
 }
 
 // checkNewTopic asks the brokers whether they would create the topic for a new aggregate type. found is true if existing topics match pattern.
 func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool) {
 	const name, why = "new event topic", "an event of a new aggregate type stops walferry until its topic exists"
-	err := b.wouldCreate(ctx, b.events(strings.ReplaceAll(pattern, placeholder, "doctor")).topic)
+	err := b.wouldCreate(ctx, b.events(strings.ReplaceAll(pattern, "*", "doctor")).topic)
 	switch {
 	case err == nil:
 		return

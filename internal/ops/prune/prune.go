@@ -32,13 +32,16 @@ type Options struct {
 
 // Run prunes the outbox tables of one database. If it is interrupted, it can be run again. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) error {
-	if len(o.Database.Outbox) == 0 {
+	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
 		o.Say("no outbox table is configured, so there is nothing to prune")
 		return nil
 	}
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		server, err := replication.ReadServer(ctx, conn)
 		if err != nil {
+			return err
+		}
+		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		horizon, err := o.awaitHorizon(ctx, conn, server)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,7 +14,6 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -41,7 +41,7 @@ type table struct {
 }
 
 func newTable(conn *pgx.Conn, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *table {
-	t := &table{conn: conn, dryRun: dryRun, name: wiring.Published(wiring.OutboxTable(outbox)).String()}
+	t := &table{conn: conn, dryRun: dryRun, name: pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize()}
 	t.column = cmp.Or(outbox.TimeColumn, outbox.Columns[decode.RoleID])
 	column := replication.QuoteIdentifier(t.column)
 	if outbox.TimeColumn != "" {

@@ -132,11 +132,12 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *kgo.Reco
 	if err != nil {
 		return nil, err
 	}
+	id, _ := kafka.Header(k, event.HeaderID)
 	r := &row{
-		id: w.hash.identity(number, t.Event.ID), topic: number, relation: t.TableOID, tuple: tuple,
+		id: w.hash.identity(number, id), topic: number, relation: t.TableOID, tuple: tuple,
 		content: w.content(k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source),
 	}
-	if n := len(w.comparison.topics[number].partitions); k.Key == nil {
+	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
 		r.partition = anyPartition
 	} else if n > 0 {
 		r.partition = int32(w.partition(k, n))
@@ -273,10 +274,11 @@ func (w *run) fullCount(k *kgo.Record, n int) bool {
 	if k.Key == nil {
 		return false
 	}
+	byKey := &kgo.Record{Key: k.Key, Partition: route.AnyPartition}
 	for fewer := int(k.Partition) + 1; fewer < n; fewer++ {
-		if w.partition(k, fewer) == int(k.Partition) {
+		if w.partition(byKey, fewer) == int(k.Partition) {
 			return false
 		}
 	}
-	return w.partition(k, n) == int(k.Partition)
+	return w.partition(byKey, n) == int(k.Partition)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops"
@@ -74,7 +75,7 @@ type run struct {
 	comparison   *comparison
 	hash         *hasher
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
-	dead         bridge.DeadLetters
+	dead         deadletter.Set
 	history      []snapshot
 	outside      Counts // counts the rows that can never be published, and so belong to no topic
 	hints        []string
@@ -83,7 +84,7 @@ type run struct {
 // Run compares one database's outbox tables with Kafka. Mismatches are reported in the result, not as an error. If too many rows are
 // missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	w := &run{o: o, began: time.Now(), hash: newHasher(), topicNumbers: map[string]uint32{}, dead: bridge.DeadLetters{}}
+	w := &run{o: o, began: time.Now(), hash: newHasher(), topicNumbers: map[string]uint32{}, dead: deadletter.Set{}}
 	err := w.run(ctx)
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
@@ -94,10 +95,16 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 func (w *run) run(ctx context.Context) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	if err := w.o.WithSQL(ctx, func(conn *pgx.Conn) error { return w.o.Resolve(ctx, conn) }); err != nil {
+		return err
+	}
 	if w.tables, _ = w.o.Tables(); len(w.tables) == 0 {
 		return hint.Errorf("see databases.outbox", "no outbox table is configured, and logical messages have no rows to compare with topics")
 	}
-	columns := w.o.DecodeConfig().Members
+	var columns decode.Columns
+	for _, m := range w.o.DecodeConfig().Messages {
+		columns = append(columns, m.Members...)
+	}
 	for _, t := range w.tables {
 		columns = append(columns, t.Columns...)
 	}
@@ -107,7 +114,7 @@ func (w *run) run(ctx context.Context) (err error) {
 	cfg := w.o.RouteConfig()
 	cfg.PositionHeader = ""
 	w.router = route.New(cfg)
-	w.partition = kafka.Partitioner().ForTopic("").Partition // called only for records with keys, for which the partitioner is stateless
+	w.partition = kafka.Partitioner(w.o.Kafka.Partitioner).ForTopic("").Partition // called only for records with keys, for which the partitioner is stateless
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
 	return ops.Steps(ctx, w.open, w.waitForSlot, w.readDeadLetters, w.readTables, w.readTopics, w.compare, w.reportDefects)

@@ -17,7 +17,7 @@ func (r *recovery) announce(context.Context) error {
 	}
 	r.Say(will + which + ", except those that a topic already has")
 	messages := ""
-	if r.Database.Messages.Prefix != "" || !r.Database.Messages.PrefixGiven {
+	if r.Database.Messages[0].Prefix != "" || !r.Database.PrefixGiven {
 		messages = " and logical messages"
 	}
 	r.Say("cannot publish deleted rows" + messages + ", because only the WAL had them")

@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
@@ -28,7 +28,7 @@ var errFound = errors.New("found")
 // checkCovered warns if the newest row that the checkpoint claims is published is missing from its topic. The checkpoint may then come
 // from a clone of this server, or predate a restore from backup. In both cases this server has reused transaction IDs, so recovery skips
 // rows that were never published. Without a slot, nothing else reveals this.
-func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead bridge.DeadLetters) error {
+func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead deadletter.Set) error {
 	if r.bound.since == 0 || r.Database.SkipReplicated { // with skip_replicated, rows that have a replication origin are never published
 		return nil
 	}
@@ -54,7 +54,7 @@ func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead 
 }
 
 // newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
-func (r *recovery) newestCovered(ctx context.Context, dead bridge.DeadLetters) (w coveredRow, err error) {
+func (r *recovery) newestCovered(ctx context.Context, dead deadletter.Set) (w coveredRow, err error) {
 	newest, of := uint64(0), 0
 	for i := range r.tables {
 		xid, err := r.snapshot.Newest(ctx, r.query(i))
@@ -74,7 +74,7 @@ func (r *recovery) newestCovered(ctx context.Context, dead bridge.DeadLetters) (
 		if dead.Has(t, row.Event.ID) {
 			return nil // the row was dead-lettered, so it is not in its event topic
 		}
-		w = coveredRow{newest, t.Schema + "." + t.Name, string(row.Event.ID), m.Topic, identity(m.Topic, m.Key, row.Event.ID)}
+		w = coveredRow{newest, t.Schema + "." + t.Name, string(row.Event.ID), m.Topic, identity(m.Topic, m.Key, m.ID())}
 		return errFound
 	})
 	if errors.Is(err, errFound) {

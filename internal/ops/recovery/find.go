@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/spill"
@@ -114,7 +114,7 @@ func (r *recovery) read(ctx context.Context, reader *kafka.Reader, names []strin
 
 // readCandidates adds the identity hash of each possibly unpublished outbox row to the sorter, and returns the rows' topics. If a row can
 // never be published, it fails before anything is changed, as a bridge would halt there too. `dlq skip` instead reports the row as lost.
-func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead bridge.DeadLetters) (topics []string, err error) {
+func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead deadletter.Set) (topics []string, err error) {
 	router := route.New(r.RouteConfig())
 	seen, broken, others, total := map[string]bool{}, error(nil), 0, int64(0)
 	for i, t := range r.tables {
@@ -135,7 +135,7 @@ func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead br
 		if err := ops.ReadMessages(ctx, r.snapshot, router, q, func(row *table.Row, m *route.Message) (err error) {
 			if !dead.Has(t, row.Event.ID) {
 				seen[m.Topic] = true
-				err = to.Add(identity(m.Topic, m.Key, row.Event.ID))
+				err = to.Add(identity(m.Topic, m.Key, m.ID()))
 			}
 			total++
 			r.progress(stageCandidates, total, r.report.Candidates)
@@ -151,8 +151,8 @@ func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead br
 }
 
 // deadLetters reads this database's events from the dead-letter topic. They are assumed to fit in memory, since operators usually approve each one.
-func (r *recovery) deadLetters(ctx context.Context, reader *kafka.Reader) (bridge.DeadLetters, error) {
-	dead := bridge.DeadLetters{}
+func (r *recovery) deadLetters(ctx context.Context, reader *kafka.Reader) (deadletter.Set, error) {
+	dead := deadletter.Set{}
 	return dead, r.read(ctx, reader, []string{r.Kafka.DeadLetterTopic}, time.Time{}, func(rec *kgo.Record) error {
 		if database, _ := kafka.Header(rec, "walferry-database"); string(database) == r.Database.Name {
 			dead.Add(rec)

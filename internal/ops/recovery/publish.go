@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops"
@@ -45,7 +46,7 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Index) (err error
 		q := r.query(i)
 		q.Broken = func(*table.RowError) error { return nil } // skip invalid rows: they were already dead-lettered or reported as lost
 		if err := ops.ReadMessages(ctx, r.snapshot, router, q, func(row *table.Row, m *route.Message) error {
-			if is, err := missing.Has(identity(m.Topic, m.Key, row.Event.ID)); !is {
+			if is, err := missing.Has(identity(m.Topic, m.Key, m.ID())); !is {
 				return err
 			}
 			return k.Publish(ctx, &row.Event, time.Now(), row.Done(r.tables[i], fail))
@@ -59,7 +60,8 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Index) (err error
 
 // sent counts an acknowledged Kafka record in the recovery report, and calls the Progress and Sent callbacks.
 func (r *recovery) sent(rec *kgo.Record) error {
-	s := Sent{string(rec.Headers[0].Value), rec.Topic, rec.Partition, rec.Offset}
+	id, _ := kafka.Header(rec, event.HeaderID)
+	s := Sent{string(id), rec.Topic, rec.Partition, rec.Offset}
 	if r.report.Sent == 0 {
 		r.report.First = s
 	}
@@ -87,7 +89,7 @@ func (r *recovery) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	k := &checkpoint.Keeper{Store: r.store, Key: cfg.Key, Kept: r.IndexKept(), ConfiguredMessages: r.Database.Messages.PrefixGiven}
+	k := &checkpoint.Keeper{Store: r.store, Key: cfg.Key, Kept: r.IndexKept(), ConfiguredMessages: r.Database.PrefixGiven}
 	if err := k.Begin(ctx, r.server, resume, true); err != nil {
 		return err
 	}

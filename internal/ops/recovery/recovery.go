@@ -123,6 +123,10 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 
 // publishMissing finds and publishes the outbox rows that are missing from their topics. A dry run only counts them.
 func (r *recovery) publishMissing(ctx context.Context) error {
+	if err := r.Resolve(ctx, r.conn); err != nil { // a table that was created just before the snapshot has rows that the new slot does not send
+		return err
+	}
+	r.tables, _ = r.Tables()
 	if err := r.count(ctx); err != nil {
 		return err
 	}
@@ -185,8 +189,10 @@ func (r *recovery) inspect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var published []replication.Table
-	r.tables, published = r.Tables()
+	if err := r.Resolve(ctx, r.conn); err != nil {
+		return err
+	}
+	_, published := r.Tables()
 	publication, err := replication.CheckPublication(ctx, r.conn, r.Database.Publication, published)
 	if err != nil {
 		return err

@@ -29,7 +29,6 @@ func (r *recovery) publishTransaction(ctx context.Context, t decode.Transaction)
 	if r.snapshot, err = table.Open(ctx, cfg, ""); err != nil {
 		return err
 	}
-	r.tables, _ = r.Tables()
 	r.transaction, r.bound.from = &table.Transaction{XID: t.XID, Committed: t.Committed}, t.Committed.Add(-clockSkew)
 	r.tell("transaction %d, committed %s, is skipped from event %s on", t.XID, t.Committed.UTC().Format(time.RFC3339), t.Next)
 	if err := r.publishMissing(ctx); err != nil {

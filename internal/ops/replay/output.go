@@ -35,9 +35,7 @@ func (r *run) output(ctx context.Context) (output, error) {
 		if reason := route.IllegalTopic(r.Target.Prefix + "x"); reason != "" {
 			return nil, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
 		}
-		for i := range cfg.Route.Sources {
-			cfg.Route.Sources[i].Topic = r.Target.Prefix + cfg.Route.Sources[i].Topic
-		}
+		cfg.Route.TopicPrefix = r.Target.Prefix
 		cfg.PartitionsFrom = func(topic string) string { return strings.TrimPrefix(topic, r.Target.Prefix) }
 	}
 	r.router = route.New(cfg.Route)
@@ -57,8 +55,8 @@ type counter struct {
 	message route.Message // scratch space, reused for each event
 }
 
-func (c *counter) Publish(_ context.Context, ev *decode.Event, _ time.Time, done func(error)) error {
-	err := c.router.Fill(&c.message, ev)
+func (c *counter) Publish(ctx context.Context, ev *decode.Event, _ time.Time, done func(error)) error {
+	err := c.router.Fill(ctx, &c.message, ev)
 	if err == nil {
 		done(nil)
 	}

@@ -177,7 +177,7 @@ func (r *run) open(ctx context.Context, conn *pgx.Conn) error {
 	}
 	dec := r.DecodeConfig()
 	if r.FormerMessages(r.positions.current) {
-		dec.Prefix = config.FormerPrefix
+		dec.Messages[0].Prefix = config.FormerPrefix
 	}
 	dec.OIDs, dec.SystemID, dec.Timeline = r.stream.Publication.OIDs, r.stream.Server.SystemID, func(l event.LSN) uint32 { return r.stream.Timelines.Of(l) }
 	r.decoder = decode.NewDecoder(dec)
@@ -238,10 +238,14 @@ func (r *run) pump(ctx context.Context) error {
 	if r.span.From >= r.span.To || r.from.Flushed >= r.span.To {
 		return nil
 	}
-	var inRange, hasEvents bool
+	var inRange bool
+	var events int64 // of the open transaction
 	var ended time.Time
-	for {
-		m, err := r.stream.Receive()
+	for m := (*replication.Message)(nil); ; {
+		var err error
+		if !r.decoder.More() {
+			m, err = r.stream.Receive()
+		}
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -270,7 +274,7 @@ func (r *run) pump(ctx context.Context) error {
 			if c.CommitLSN >= r.span.To || r.span.endedBefore(c.CommitTime) {
 				return nil
 			}
-			inRange, hasEvents = r.span.contains(c.CommitTime), false
+			inRange, events = r.span.contains(c.CommitTime), 0
 			r.stream.SetCommitTime(c.CommitTime)
 			r.inflight.Begin(c.CommitLSN, c.CommitTime)
 		case decode.Row, decode.Message:
@@ -284,12 +288,10 @@ func (r *run) pump(ctx context.Context) error {
 			if err := r.publish(ctx, &c.Event, m.At, nil); err != nil {
 				return err
 			}
-			hasEvents = true
+			events++
 			r.progress()
 		case decode.Commit:
-			if hasEvents {
-				r.report.Transactions++
-			}
+			r.report.Transactions += min(events, 1)
 			if err := r.inflight.Commit(c.EndLSN); err != nil {
 				return err
 			}
@@ -335,7 +337,7 @@ func (r *run) publish(ctx context.Context, ev *decode.Event, at time.Time, done 
 	if err != nil && wal {
 		r.inflight.Withdraw(ev.Position.Index)
 	}
-	if _, poison := errors.AsType[*route.PoisonError](err); poison && route.New(r.RouteConfig()).Fill(&route.Message{}, ev) != nil {
+	if r.alwaysPoison(ctx, ev, err) {
 		r.report.Unpublished++
 		return nil
 	}
@@ -350,6 +352,15 @@ func (r *run) publish(ctx context.Context, ev *decode.Event, at time.Time, done 
 	r.report.Events++
 	r.report.Topics[topic]++
 	return nil
+}
+
+// alwaysPoison reports whether err says that ev is poison, and it would be so in its original topic too.
+func (r *run) alwaysPoison(ctx context.Context, ev *decode.Event, err error) bool {
+	_, poison := errors.AsType[*route.PoisonError](err)
+	if poison && !r.Target.InPlace {
+		_, poison = errors.AsType[*route.PoisonError](route.New(r.RouteConfig()).Fill(ctx, &route.Message{}, ev))
+	}
+	return poison
 }
 
 // finish deletes the replay's saved state if the replay is complete. Otherwise it saves the progress so that the replay can be resumed.

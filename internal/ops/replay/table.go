@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/table"
 )
@@ -18,6 +20,9 @@ func FromTable(ctx context.Context, o Options) (*Report, error) {
 
 func (r *run) fromTable(ctx context.Context) error {
 	if err := r.prepare(); err != nil {
+		return err
+	}
+	if err := r.WithSQL(ctx, func(conn *pgx.Conn) error { return r.Resolve(ctx, conn) }); err != nil {
 		return err
 	}
 	cfg, err := r.ConnConfig()

@@ -59,7 +59,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	}
 	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty
 	start := slot.ConfirmedFlush
-	k := &checkpoint.Keeper{Store: store, Key: cfg.Key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.Messages.PrefixGiven}
+	k := &checkpoint.Keeper{Store: store, Key: cfg.Key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven}
 	if err := k.Begin(ctx, checkpoint.ServerState{
 		Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, Start: start, Membership: s.publication.Membership,
 	}, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {

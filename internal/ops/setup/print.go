@@ -51,13 +51,15 @@ BEGIN
     {{addSQL $.Publication .}};
   END IF;
 {{end}}END $walferry$;
-{{with .Published}}
+{{range .Patterns}}
+-- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
+{{end}}{{with .Published}}
 -- Only the commands that read the tables need SELECT: recover, reconcile, replay --from-table and init --backfill.
 {{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO {{$role}}; {{end}}GRANT SELECT ON {{.}} TO {{$role}};
 {{end}}
 -- A service that writes events with a role of its own needs INSERT:
 {{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO your_service; {{end}}GRANT INSERT ON {{.}} TO your_service;
-{{end}}{{end}}{{if .Messages.Prefix}}
+{{end}}{{end}}{{if (index .Messages 0).Prefix}}
 -- Any role may write logical messages, and so events, unless this is revoked:
 -- REVOKE EXECUTE ON FUNCTION pg_logical_emit_message(boolean, text, text) FROM PUBLIC;
 -- REVOKE EXECUTE ON FUNCTION pg_logical_emit_message(boolean, text, bytea) FROM PUBLIC;

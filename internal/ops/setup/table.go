@@ -20,18 +20,18 @@ const uuidv7 = `encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
 // The payload column is json, not jsonb: Postgres stores json exactly as written, and needs less CPU to output it.
 func tableSQL(t decode.Table, version int) string {
 	var columns []string
-	for role, r := range decode.Roles {
-		column := t.Columns[role]
-		if column.Name == "" {
+	for i, column := range t.Columns {
+		if t.Columns.Index(column.Name) != i { // there is no such column, or it has an earlier role too
 			continue
 		}
-		if column.Nullable {
-			r.SQL = strings.TrimSuffix(r.SQL, " NOT NULL")
+		kind := "text"
+		if i < len(decode.Roles) {
+			kind = decode.Roles[i].SQL
 		}
-		columns = append(columns, pgx.Identifier{column.Name}.Sanitize()+" "+r.SQL)
-	}
-	for _, c := range t.Columns[len(decode.Roles):] {
-		columns = append(columns, pgx.Identifier{c.Name}.Sanitize()+" text")
+		if column.Nullable {
+			kind = strings.TrimSuffix(kind, " NOT NULL")
+		}
+		columns = append(columns, pgx.Identifier{column.Name}.Sanitize()+" "+kind)
 	}
 	sql := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n)", wiring.Published(t), strings.Join(columns, ",\n  "))
 	if version < 180000 {

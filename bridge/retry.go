@@ -1,0 +1,112 @@
+package bridge
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// With park_keys, the bridge adds to the dead letters of a key for as long as one of them is open. Another process could never be sure that it
+// has published the last one. So `walferry dlq retry` only leaves a request in the checkpoint topic. The bridge then drains its session, and the
+// next session retries the dead letters before it publishes anything else (docs/adr/0009).
+
+const (
+	requestKey = "/retry"
+	answerKey  = "/retried"
+)
+
+// retryNote is a request to retry dead letters, or the bridge's answer.
+type retryNote struct {
+	Requested time.Time         `json:"requested"` // identifies the request
+	Discard   []string          `json:"discard,omitempty"`
+	Result    deadletter.Result `json:"result,omitzero"`
+	Error     string            `json:"error,omitempty"`
+}
+
+// RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, it asks the running bridge, and waits for its answer.
+func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (result deadletter.Result, err error) {
+	if o.Checkpoint.Topic == "" {
+		return result, errNeedsCheckpoints
+	}
+	if !o.Database.ParksKeys() {
+		return deadletter.Retry(ctx, o, discard)
+	}
+	cfg, err := o.Checkpoints("")
+	if err != nil {
+		return result, err
+	}
+	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
+	if err := writeNote(ctx, o, requestKey, request); err != nil {
+		return result, err
+	}
+	err = kafkastore.Await(ctx, cfg, func(values map[string][]byte) bool {
+		answer = readRetryNote(values[cfg.Key+answerKey])
+		return answer.Requested.Equal(request.Requested)
+	})
+	switch {
+	case err != nil:
+		return result, hint.Errorf("the request stays: the bridge retries when it runs, and `walferry dlq list` shows what is left",
+			"with park_keys the bridge retries dead letters, and it has not answered: %v", err)
+	case answer.Error != "":
+		err = hint.Errorf("nothing is lost: correct the cause, and retry again", "the bridge could not finish the retry: %s", answer.Error)
+	}
+	return answer.Result, err
+}
+
+func readRetryNote(value []byte) (n retryNote) {
+	_ = json.Unmarshal(value, &n) // a note that is missing or unreadable is no request
+	return n
+}
+
+// retryRequested reports whether values, the contents of the checkpoint topic, have a request that this bridge has not seen yet.
+func (b *Bridge) retryRequested(values map[string][]byte) bool {
+	return !readRetryNote(values[b.options.CheckpointKey()+requestKey]).Requested.Equal(b.requested)
+}
+
+// answerRetry retries the dead letters if a person has asked for it. If that fails, the person gets the error, and the session goes on.
+func (s *session) answerRetry(ctx context.Context) (err error) {
+	key, values := s.options.CheckpointKey(), s.store.Values()
+	n := readRetryNote(values[key+requestKey])
+	if s.requested = n.Requested; n.Requested.IsZero() || n.Requested.Equal(readRetryNote(values[key+answerKey]).Requested) {
+		return nil
+	}
+	s.log.Info().Msg("retrying dead letters; new events wait")
+	if n.Result, err = deadletter.Retry(ctx, s.options.Options, n.Discard); err != nil {
+		n.Error = err.Error()
+	}
+	s.log.Info().Err(err).Int("published", n.Result.Published).Int("discarded", n.Result.Discarded).Int("open", n.Result.Open).Msg("retried dead letters")
+	answer, _ := json.Marshal(n) // marshaling strings, numbers and a time cannot fail
+	return s.store.Write(ctx, map[string][]byte{key + answerKey: answer})
+}
+
+// awaitRetry drains the session when a person asks for a retry. It runs until ctx ends.
+func (s *session) awaitRetry(ctx context.Context) error {
+	if s.db.ParksKeys() && s.awaitNotes(ctx, s.retryRequested) {
+		s.renew()
+	}
+	return nil
+}
+
+// park makes later events with the key of the dead letter l follow it, if its source has park_keys.
+func (s *session) park(l *deadletter.Letter, source int) error {
+	if !s.sources[source].ParkKeys {
+		return nil
+	}
+	if len(s.parked) >= deadletter.MaxParked && !s.parked.Has(l.Key, l.Position) {
+		return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
+			"event %s would park more than %d keys", l.Position, deadletter.MaxParked)
+	}
+	s.parked.Add(l.Key, l.Position)
+	return nil
+}
+
+// isParked reports whether ev has to follow an earlier event with its key into the dead-letter topic.
+func (s *session) isParked(ev *decode.Event) bool {
+	return len(s.parked) > 0 && s.sources[ev.Source].ParkKeys && s.parked.Has(deadletter.KeyOf(s.router, ev), ev.Position)
+}

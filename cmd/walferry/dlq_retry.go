@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/deadletter"
+)
+
+func dlqRetryCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "retry",
+		Short: "Publish the bridge's dead letters, after their cause is corrected",
+		Long: "Publish each dead letter of a database that the configuration and the topics now allow, in the original order. The others\n" +
+			"stay, and the first reasons are printed. Records get the header walferry-replay-id: " + deadletter.ReplayID + ". If the command is\n" +
+			"interrupted, run it again: consumers that read only committed records get no event twice.\n\n" +
+			"With park_keys, the running bridge does the work, with the configuration that it was started with. New events wait\n" +
+			"meanwhile. Without park_keys, no bridge is needed, and none is disturbed.\n\n" +
+			"--discard gives up a dead letter that can never be published. That frees the events that are parked behind it.\n\n" +
+			"Exits with 0 if no dead letter is left, and otherwise with 1.",
+		Example: "  walferry dlq retry\n  walferry dlq retry --database shop --discard 7312345678901234567/1/0/15A1DB3/0",
+		Args:    noArgs,
+	}
+	path, name := configFlag(cmd), databaseFlag(cmd)
+	discard := cmd.Flags().StringSlice("discard", nil, "never publish the dead letters with these `positions`")
+	timeout := cmd.Flags().Duration("timeout", 10*time.Minute, "give up after this `duration`")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		for _, position := range *discard {
+			if _, err := event.ParsePosition(position); err != nil {
+				return &usageError{fmt.Errorf("--discard: %w", err)}
+			}
+		}
+		cfg, db, err := chosenOne(*path, *name, true)
+		if err != nil {
+			return err
+		}
+		ctx, stop := within(cmd, *timeout)
+		defer stop()
+		if db.ParksKeys() {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
+		}
+		r, err := bridge.RetryDeadLetters(ctx, options(cfg, db), *discard)
+		if err != nil {
+			return bridge.Explain(db.Name, err)
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "%s: dead letters: %d published, %d discarded, %d left\n", db.Name, r.Published, r.Discarded, r.Open)
+		for _, reason := range r.Reasons {
+			fmt.Fprintln(cmd.OutOrStdout(), " ", reason)
+		}
+		if r.Open > 0 {
+			return fmt.Errorf("%d dead letters still cannot be published, and %d are parked behind them "+
+				"(hint: correct the configuration or the topic; or write the event again, and then --discard its dead letter)", r.Open-r.Parked, r.Parked)
+		}
+		return nil
+	}
+	return cmd
+}

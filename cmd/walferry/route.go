@@ -1,0 +1,58 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/ops/sample"
+)
+
+func routeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "route",
+		Short: "Show the record that a row would become, without any server",
+		Long: "Read a row as a JSON object, and print its record as a line of JSON: topic, key, headers and value. Position and commit\n" +
+			"time are placeholders. The types of columns are guessed from their values. Where that matters, add the type to the name:\n" +
+			"\"id::uuid\". With --prefix, the sample is the content of a logical message.\n\n" +
+			"Exits with 1 if the event could not be published, and says why. What only the brokers know is not checked.",
+		Example: "  walferry route --sample row.json\n" +
+			"  psql -Atc 'SELECT row_to_json(o) FROM acme.outbox o LIMIT 1' | walferry route --table acme.outbox --sample -",
+		Args: noArgs,
+	}
+	var s sample.Sample
+	path, name := configFlag(cmd), databaseFlag(cmd)
+	from := cmd.Flags().String("sample", "", "`file` with the row, - for standard input; required")
+	cmd.Flags().StringVar(&s.Table, "table", "", "the row's `schema.table`; default: the only outbox table")
+	cmd.Flags().StringVar(&s.Prefix, "prefix", "", "the sample is a logical message with this `prefix`")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		cfg, db, err := chosenOne(*path, *name, false)
+		switch {
+		case err != nil:
+			return err
+		case s.Table == "" && s.Prefix == "" && len(db.Outbox) == 1 && len(db.Patterns) == 0:
+			s.Table = db.Outbox[0].Table
+		case (s.Table == "") == (s.Prefix == ""):
+			return &usageError{errors.New("say where the sample comes from, with either --table or --prefix")}
+		case !strings.Contains(s.Table, "."):
+			s.Table = "public." + s.Table
+		}
+		switch *from {
+		case "":
+			err = errors.New("name a file, or - for standard input")
+		case "-":
+			s.JSON, err = io.ReadAll(cmd.InOrStdin())
+		default:
+			s.JSON, err = os.ReadFile(*from)
+		}
+		if err != nil {
+			return &usageError{fmt.Errorf("--sample: %w", err)}
+		}
+		return sample.Print(cmd.Context(), optionsLogging(cmd.ErrOrStderr(), cfg, db), s, cmd.OutOrStdout())
+	}
+	return cmd
+}

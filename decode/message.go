@@ -1,0 +1,93 @@
+package decode
+
+import (
+	"fmt"
+	"math"
+)
+
+// Messages says which logical messages are events, and what to read from them.
+type Messages struct {
+	Prefix  string // a pattern for Match; if empty, no message matches
+	Members Columns
+}
+
+// MaxPrefix is the length in bytes of the longest prefix that a logical message with events may have.
+const MaxPrefix = 1000
+
+// prefixed holds what a Decoder needs for one entry of Config.Messages.
+type prefixed struct {
+	source   int // as Event.Source
+	layout   *Layout
+	json     *members           // parses the JSON of messages that arrive in one piece
+	standard [StandardRoles]int // for each of the first elements of an array's row, its index in Messages.Members, or -1
+}
+
+func newPrefixed(source int, members Columns, ev *Event) prefixed {
+	p := prefixed{source: source, layout: NewLayout(Table{Columns: members}, ev), json: newMembers(members, math.MaxInt, true)}
+	for role := range p.standard {
+		p.standard[role] = members.Index(Roles[role].Name)
+	}
+	return p
+}
+
+// prefixed returns the first entry of Config.Messages that matches a prefix, or nil.
+func (d *Decoder) prefixed(prefix []byte) *prefixed {
+	for i := range d.cfg.Messages {
+		pattern := d.cfg.Messages[i].Prefix
+		if pattern != "" && len(prefix) <= MaxPrefix && (pattern == string(prefix) || Match(pattern, string(prefix))) {
+			return &d.messages[i]
+		}
+	}
+	return nil
+}
+
+// message reads a logical message (pg_logical_emit_message).
+func (d *Decoder) message(r *reader) error {
+	flags := r.uint8()
+	r.uint64() // skip the message's own LSN: events are identified by their commit LSN
+	ours := d.prefixed(r.cstring())
+	content := r.next(int(int32(r.uint32())))
+	if err := r.end(); err != nil {
+		return err
+	}
+	switch {
+	case flags > 1:
+		return r.malformed(fmt.Sprintf("unknown flags %#x", flags))
+	case flags == 0 && ours != nil:
+		d.change.Kind = NonTransactional
+		return nil
+	case flags == 0:
+		return nil
+	case !d.open:
+		return r.malformed("a transactional message outside of a transaction")
+	}
+	if a, ok := readArray(content, len(content)+d.dropped); ok {
+		return d.beginArray(ours, a)
+	}
+	var err error
+	if ours != nil {
+		err = d.object(ours, content)
+	}
+	d.txn.Next.Index++
+	return err
+}
+
+// object reads an event from a JSON object.
+func (d *Decoder) object(p *prefixed, content []byte) error {
+	d.startEvent(p.source, p.layout)
+	json := d.content
+	if json == nil {
+		json = p.json
+		json.reset()
+		json.write(content)
+	}
+	member, reason := json.finish()
+	for i, value := range json.values {
+		p.layout.Set(i, value)
+	}
+	if reason != "" {
+		return d.contract(member, reason)
+	}
+	copy(p.layout.Types, json.types)
+	return d.finishEvent(Message, json.omitted)
+}

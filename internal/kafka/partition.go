@@ -1,0 +1,39 @@
+package kafka
+
+import (
+	"hash/crc32"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Partitioner sends a record to its Partition. If that is negative, the hash of the key chooses. hash is the option kafka.partitioner:
+// crc32 chooses as librdkafka does by default, anything else as Kafka's Java client does, with murmur2.
+func Partitioner(hash string) kgo.Partitioner {
+	if hash == "crc32" {
+		return partitioner{kgo.StickyKeyPartitioner(func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) })}
+	}
+	return partitioner{kgo.StickyKeyPartitioner(nil)}
+}
+
+type partitioner struct{ byKey kgo.Partitioner }
+
+func (p partitioner) ForTopic(topic string) kgo.TopicPartitioner {
+	byKey := p.byKey.ForTopic(topic)
+	return &topicPartitioner{byKey, byKey.(kgo.TopicPartitionerOnNewBatch)}
+}
+
+type topicPartitioner struct {
+	byKey                          kgo.TopicPartitioner
+	kgo.TopicPartitionerOnNewBatch // moves records without a key to another partition
+}
+
+func (p *topicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+	return r.Partition >= 0 || r.Key != nil
+}
+
+func (p *topicPartitioner) Partition(r *kgo.Record, n int) int {
+	if r.Partition >= 0 {
+		return int(r.Partition)
+	}
+	return p.byKey.Partition(r, n)
+}

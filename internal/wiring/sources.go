@@ -1,0 +1,121 @@
+package wiring
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// source returns the columns to read for a valid routing, and what the router does with them. It connects to nothing.
+func (o Options) source(r *config.Routing) (decode.Columns, route.Source) {
+	columns := r.Columns.Decode()
+	columns[decode.RoleAggregateID].Nullable = r.AllowNullKey
+	for _, header := range slices.Sorted(maps.Keys(r.Headers)) {
+		if i := columns.Need(r.Headers[header]); columns[i].Header == "" {
+			columns[i].Header = header
+		} else {
+			columns = append(columns, decode.Column{Name: r.Headers[header], Header: header})
+		}
+	}
+	s := route.Source{
+		Allowed: r.AllowedTopics, ClaimCheck: r.OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck,
+		Steps: route.RoleSteps(columns, o.Kafka.PositionHeader),
+	}
+	s.Topic, _ = route.ParseTemplate(r.Topic, &columns) // config.Parse has checked it
+	switch r.Tombstones {
+	case "on_empty":
+		s.Steps = append(s.Steps, route.EmptyAsTombstone)
+	case "never":
+		s.Steps = append(s.Steps, route.NoTombstone)
+	}
+	return columns, s
+}
+
+// Tables returns the outbox tables in two forms: for the decoder, and as the tables and columns that the publication must include.
+func (o Options) Tables() (tables []decode.Table, published []replication.Table) {
+	for _, t := range o.Database.Outbox {
+		table := o.Table(t)
+		tables, published = append(tables, table), append(published, Published(table))
+	}
+	return tables, published
+}
+
+// Table converts an outbox table's configuration to the form that the decoder uses.
+func (o Options) Table(outbox config.Outbox) decode.Table {
+	schema, name, _ := strings.Cut(outbox.Table, ".")
+	columns, _ := o.source(&outbox.Routing)
+	return decode.Table{Schema: schema, Name: name, Columns: columns}
+}
+
+// Published returns the name of outbox table t and those of its columns that the publication must include.
+func Published(t decode.Table) replication.Table {
+	r := replication.Table{Schema: t.Schema, Name: t.Name}
+	for i, c := range t.Columns {
+		if t.Columns.Needed(i) {
+			r.Columns = append(r.Columns, c.Name)
+		}
+	}
+	return r
+}
+
+// DecodeConfig returns the configuration of the pgoutput decoder. The caller must set SystemID, OIDs and Timeline, which depend on the server.
+func (o Options) DecodeConfig() decode.Config {
+	cfg := decode.Config{MaxRecord: int(o.Kafka.MaxRecord)}
+	for _, t := range slices.Concat(o.Database.Outbox, o.Database.Patterns) {
+		cfg.Tables = append(cfg.Tables, o.Table(t))
+	}
+	for _, m := range o.Database.Messages {
+		members, _ := o.source(&m.Routing)
+		cfg.Messages = append(cfg.Messages, decode.Messages{Prefix: m.Prefix, Members: members})
+	}
+	return cfg
+}
+
+// RouteConfig returns the settings that make messages of events.
+func (o Options) RouteConfig() route.Config {
+	cfg := route.Config{
+		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord),
+		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic},
+	}
+	for _, r := range o.Database.Sources() {
+		_, source := o.source(r)
+		cfg.Sources = append(cfg.Sources, source)
+	}
+	return cfg
+}
+
+// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Commands that read or change tables call it first.
+func (o *Options) Resolve(ctx context.Context, conn *pgx.Conn) error {
+	db, known := &o.Database, map[string]bool{}
+	var patterns []string
+	for _, p := range db.Patterns {
+		patterns = append(patterns, p.Table)
+	}
+	if patterns == nil {
+		return nil
+	}
+	matches, err := replication.MatchTables(ctx, conn, db.Publication, patterns)
+	db.Outbox = slices.Clone(db.Outbox) // copies of o share the array
+	for _, t := range db.Outbox {
+		known[t.Table] = true
+	}
+	for _, m := range matches {
+		t := db.Patterns[m.Pattern]
+		if t.Table = m.Schema + "." + m.Name; strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
+			return hint.Errorf("rename it", "table %s matches a pattern, but walferry cannot read a table with * in its name, or with a dot in its schema's", t.Table)
+		}
+		if !known[t.Table] {
+			db.Outbox = append(db.Outbox, t)
+		}
+	}
+	return err
+}

@@ -1,0 +1,54 @@
+package outbox
+
+import "encoding/binary"
+
+// messageSize is how large a logical message with several events may grow. walferry holds it in memory, and accepts up to 4 MiB.
+const messageSize = 1 << 20
+
+// messages returns the arguments of pg_logical_emit_message for each of the logical messages that the rows need: prefix and content.
+//
+// The content is an array with a row for each event, as Postgres' array_send would write it. It is sent as bytes, because Postgres would
+// convert text to the encoding of the database, and walferry reads UTF-8.
+func (w *Writer) messages(rows [][]any) (messages [][]any) {
+	const textOID, byteaOID, standard = 25, 17, 5
+	const countAt = 12 // offset of the number of rows in the header
+	element := uint32(textOID)
+	if w.cfg.Binary {
+		element = byteaOID
+	}
+	for len(rows) > 0 {
+		b := make([]byte, 0, 512)
+		// The header: dimensions, whether there may be a NULL, the elements' type, and for each dimension its length and lower bound.
+		for _, field := range []uint32{2, 1, element, 0, 1, uint32(standard + 2*len(w.cfg.Headers)), 1} {
+			b = binary.BigEndian.AppendUint32(b, field)
+		}
+		n := 0
+		for ; n < len(rows); n++ {
+			before := len(b)
+			for i, value := range rows[n] {
+				if i >= standard {
+					b = appendElement(b, w.columns[i])
+				}
+				b = appendElement(b, value)
+			}
+			if n > 0 && len(b) > messageSize {
+				b = b[:before]
+				break
+			}
+		}
+		binary.BigEndian.PutUint32(b[countAt:], uint32(n))
+		messages, rows = append(messages, []any{w.cfg.MessagePrefix, b}), rows[n:]
+	}
+	return messages
+}
+
+// appendElement appends the length of a value and its bytes. NULL has the length -1.
+func appendElement(b []byte, value any) []byte {
+	switch value := value.(type) {
+	case string:
+		return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...)
+	case []byte:
+		return append(binary.BigEndian.AppendUint32(b, uint32(len(value))), value...)
+	}
+	return append(b, 0xff, 0xff, 0xff, 0xff)
+}

@@ -1,0 +1,149 @@
+package route
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+)
+
+// RoleSteps returns the steps that apply the columns with a role other than the standard ones. A NULL changes nothing. No column can add a
+// header that is named positionHeader.
+func RoleSteps(columns decode.Columns, positionHeader string) (steps []Step) {
+	effects := map[string]func(m *Message, value []byte) (problem string){
+		"partition":    setPartition,
+		"timestamp":    setTime,
+		"tracecontext": addTrace,
+		"headers": func(m *Message, value []byte) string {
+			return addMembers(m, value, func(name string) bool { return name != positionHeader && !strings.HasPrefix(name, "walferry-") })
+		},
+	}
+	for i, role := range decode.Roles {
+		effect, name := effects[role.Name], columns[i].Name
+		if effect == nil || name == "" {
+			continue
+		}
+		steps = append(steps, func(_ context.Context, m *Message, ev *decode.Event) error {
+			if value := ev.Value(i); value != nil {
+				if problem := effect(m, value); problem != "" {
+					return Reject(Invalid, "%s %s", name, problem)
+				}
+			}
+			return nil
+		})
+	}
+	return steps
+}
+
+func setPartition(m *Message, value []byte) string {
+	n, err := strconv.ParseUint(string(value), 10, 31)
+	if err != nil {
+		return "is not the number of a partition"
+	}
+	m.Partition = int32(n)
+	return ""
+}
+
+// timeLayouts are the forms in which Postgres prints a timestamptz, a timestamp and a date, as text and in JSON. Each may have a fraction.
+var timeLayouts = []string{time.DateTime + "Z07", time.DateTime, time.RFC3339, "2006-01-02T15:04:05", time.DateTime + "Z07:00", time.DateOnly}
+
+// setTime takes a time without a zone as UTC, and a number as milliseconds since 1970.
+func setTime(m *Message, value []byte) string {
+	text := string(value)
+	if !strings.Contains(text, "-") {
+		if ms, err := strconv.ParseUint(text, 10, 47); err == nil { // in 47 bits, a time in microseconds does not pass for milliseconds
+			m.Time = time.UnixMilli(int64(ms))
+			return ""
+		}
+	}
+	for _, layout := range timeLayouts {
+		if at, err := time.Parse(layout, text); err == nil {
+			m.Time = at
+			return ""
+		}
+	}
+	return "is neither a time nor a number of milliseconds"
+}
+
+// addMembers adds the wanted members of a JSON object as headers, in the order of their names. A string is sent as its text, null is left
+// out, and any other value is sent as JSON. A header that m has already is kept.
+func addMembers(m *Message, object []byte, wanted func(name string) bool) string {
+	var members map[string]json.RawMessage
+	if json.Unmarshal(object, &members) != nil {
+		return "is not a JSON object"
+	}
+	for _, h := range m.Headers {
+		delete(members, h.Key)
+	}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		switch value := members[name]; {
+		case !wanted(name), value[0] == 'n':
+		case value[0] == '"':
+			var text string
+			_ = json.Unmarshal(value, &text) // the object is valid, so its strings are
+			m.Add(name, []byte(text))
+		default:
+			m.Add(name, value)
+		}
+	}
+	return ""
+}
+
+// isTrace reports whether name is a header of W3C Trace Context or W3C Baggage.
+func isTrace(name string) bool {
+	return name == "traceparent" || name == "tracestate" || name == "baggage"
+}
+
+// addTrace adds the trace headers from a JSON object, or from lines that java.util.Properties.store has written. It ignores what it cannot
+// read, because a broken trace must not stop an event.
+func addTrace(m *Message, value []byte) string {
+	if value = bytes.TrimSpace(value); bytes.HasPrefix(value, []byte("{")) {
+		addMembers(m, value, isTrace)
+		return ""
+	}
+	for line := range strings.Lines(string(value)) {
+		name, text, _ := strings.Cut(line, "=")
+		name = strings.TrimSpace(name)
+		if _, known := m.Header(name); isTrace(name) && !known {
+			m.Add(name, []byte(propertyEscapes.Replace(strings.TrimSpace(text))))
+		}
+	}
+	return ""
+}
+
+// propertyEscapes undoes the escapes of java.util.Properties.store, for the characters that trace headers may have.
+var propertyEscapes = strings.NewReplacer(`\\`, `\`, `\t`, "\t", `\`, "")
+
+// EmptyAsTombstone is a Step that makes a tombstone of a payload without bytes.
+func EmptyAsTombstone(_ context.Context, m *Message, _ *decode.Event) error {
+	if len(m.Value) == 0 {
+		m.Value = nil
+	}
+	return nil
+}
+
+// NoTombstone is a Step that gives a tombstone an empty value, so that Kafka does not delete its key from a compacted topic.
+func NoTombstone(_ context.Context, m *Message, _ *decode.Event) error {
+	if m.Value == nil {
+		m.Value = []byte{}
+	}
+	return nil
+}
+
+// claimCheck is like draft, but the value is a reference to the event's row.
+func (rt *Router) claimCheck(ctx context.Context, m *Message, ev decode.Event) (size int, err error) {
+	ev.Payload, ev.Omitted = nil, ev.Omitted-ev.PayloadOmitted
+	if size, err = rt.draft(ctx, m, &ev); err != nil || ev.Omitted > 0 {
+		return size, err
+	}
+	m.Value, _ = json.Marshal(event.ClaimCheck{Schema: ev.Layout.Schema, Table: ev.Layout.Table, ID: string(ev.ID)}) // strings have no error
+	m.Add(event.HeaderClaimCheck, []byte("true"))
+	return m.size(), nil
+}

@@ -1,0 +1,109 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/route"
+)
+
+// limits say which records a topic accepts. Brokers reject a whole batch for one bad record, so the sink checks each record before it joins one.
+type limits struct {
+	partitions int32
+	maxBatch   int32 // max.message.bytes; 0 if it is unknown
+	compacted  bool
+}
+
+// limitsKnownFor is how long the sink rejects records without asking the brokers whether the topic has changed.
+const limitsKnownFor = time.Second
+
+// ErrTopicChanged reports that a topic now accepts a record that the Kafka client of this sink would not send. Nothing has failed: flush the
+// sink, and open a new one.
+var ErrTopicChanged = errors.New("its partitions or its configuration have changed")
+
+// readLimits returns the limits of a topic. Without Config.Screen, or without the right to read its configuration, only partitions is set.
+func (k *Sink) readLimits(ctx context.Context, name string, partitions int) (l limits, err error) {
+	if l.partitions = int32(partitions); !k.cfg.Screen {
+		return l, nil
+	}
+	var configs map[string]string
+	err = kafka.Retry(ctx, func() (err error) { // a new topic takes time to reach all brokers
+		configs, err = kafka.TopicConfigs(ctx, k.client, name)
+		return err
+	})
+	if err != nil && !errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return l, fmt.Errorf("look up the configuration of topic %q: %w", name, err)
+	}
+	size, _ := strconv.ParseInt(configs["max.message.bytes"], 10, 32)
+	l.maxBatch, l.compacted = int32(size), strings.Contains(configs["cleanup.policy"], "compact")
+	return l, nil
+}
+
+// rejects returns why the topic does not accept r, or "".
+func (l *limits) rejects(r *kgo.Record) string {
+	switch {
+	case r.Partition >= l.partitions:
+		return fmt.Sprintf("it names partition %d, and its topic has %d partitions", r.Partition, l.partitions)
+	case l.compacted && r.Key == nil:
+		return "it has no key, and its topic is compacted"
+	case l.maxBatch > 0 && batchSize(r) > int(l.maxBatch):
+		return fmt.Sprintf("it has %d bytes before compression, max.message.bytes of its topic allows %d", batchSize(r), l.maxBatch)
+	}
+	return ""
+}
+
+// batchSize returns at least the size that kgo computes for a batch with only r. A batch has 65 bytes of its own, a record up to 31.
+func batchSize(r *kgo.Record) int {
+	size := 65 + 31 + len(r.Key) + len(r.Value)
+	for i := range r.Headers {
+		size += 8 + len(r.Headers[i].Key) + len(r.Headers[i].Value)
+	}
+	return size
+}
+
+// screen returns a *route.PoisonError if the topic of r does not accept it.
+func (k *Sink) screen(ctx context.Context, ev *decode.Event, r *record) error {
+	t := r.topic
+	reason := t.limits.rejects(&r.Record)
+	if reason == "" {
+		return nil
+	}
+	if time.Since(t.limitsRead) > limitsKnownFor || t.limits.partitions == 0 {
+		before := t.limits
+		now, err := k.ensureTopic(ctx, ev, r.Topic)
+		if err != nil {
+			return err
+		}
+		if now.limits != before || before.partitions == 0 { // a new topic without leaders may be listed without partitions
+			return fmt.Errorf("topic %q: %w", r.Topic, ErrTopicChanged)
+		}
+	}
+	return &route.PoisonError{EventRef: route.Ref(ev, r.Topic), Kind: route.Refused, Reason: reason}
+}
+
+func (t *Topics) suspect(at event.Position) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.suspects == nil {
+		t.suspects = map[event.Position]bool{}
+	}
+	t.suspects[at] = true
+}
+
+// TakeSuspects returns and forgets the events that have failed because the brokers rejected a batch, although Config.Screen is set.
+func (t *Topics) TakeSuspects() (suspects map[event.Position]bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	suspects, t.suspects = t.suspects, nil
+	return suspects
+}
