@@ -49,9 +49,6 @@ func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *de
 	}
 	for i, value := range parts {
 		r := k.records.get()
-		if r == nil {
-			r = k.newRecord()
-		}
 		r.bytes = append(r.bytes[:0], value...)
 		r.Record = kgo.Record{Topic: letter.Topic, Key: letter.Key, Value: r.bytes, Headers: letter.Headers}
 		if value == nil {

@@ -1,7 +1,11 @@
 package kafka
 
 import (
+	"math"
+	"math/bits"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -20,51 +24,79 @@ type record struct {
 	at       time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it
 	done     func(error)
 	promise  func(*kgo.Record, error) // the kgo produce callback; allocated once and reused with this record
+	index    int                      // in the pool
+	small    [smallBuffer]byte        // backing array for bytes, if they fit
 }
 
-// pool holds Kafka records for reuse. It is a stack, because the most recently used record is still in the CPU's caches.
+// pool holds Kafka records for reuse. The records in flight do not fit the processor's caches. So the pool hands them out in the order of
+// their addresses, which lets the processor load the next one ahead of time.
 type pool struct {
-	keep int // maximum total size, in bytes, of the pooled buffers that exceed smallBuffer
+	keep   int                  // maximum total size, in bytes, of the pooled buffers that exceed smallBuffer
+	finish func(*record, error) // the produce callback of all records
 
+	// Only the goroutine that calls get uses these fields.
+	blocks  []*block
+	current *block
+	taken   uint64 // a bit for each record of current that get may hand out
+
+	kept atomic.Int64 // current total size, in bytes, of the pooled buffers that exceed smallBuffer
 	mu   sync.Mutex
-	free []*record
-	kept int // current total size, in bytes, of the pooled buffers that exceed smallBuffer
+	free []uint64 // for each block, a bit for each record that is neither in use nor taken
 }
 
-// smallBuffer is the size up to which a pooled record always keeps its buffer. A process has at most 16,384 records, so these buffers total at most 8
+const blockSize = 64
+
+type block [blockSize]record
+
+// smallBuffer is the size of the buffer that is part of each record. A process has at most 16,384 records, so these buffers total at most 8
 // MiB, the default of kafka.max_buffered.
 const smallBuffer = 512
 
-// get takes a record from the pool, or returns nil if the pool is empty.
+// get takes a record from the pool, which grows if it has none.
 func (p *pool) get() *record {
+	if p.taken == 0 {
+		p.take()
+	}
+	r := &p.current[bits.TrailingZeros64(p.taken)]
+	p.taken &= p.taken - 1
+	if size := r.large(); size > 0 {
+		p.kept.Add(-size)
+	}
+	return r
+}
+
+// take reserves the free records of the first block that has any.
+func (p *pool) take() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := len(p.free) - 1
+	n := slices.IndexFunc(p.free, func(free uint64) bool { return free != 0 })
 	if n < 0 {
-		return nil
+		n, p.blocks, p.free = len(p.blocks), append(p.blocks, new(block)), append(p.free, math.MaxUint64)
+		for i := range blockSize {
+			r := &p.blocks[n][i]
+			r.index, r.bytes, r.promise = n*blockSize+i, r.small[:0], func(_ *kgo.Record, err error) { p.finish(r, err) }
+		}
 	}
-	r := p.free[n]
-	p.free = p.free[:n]
-	p.kept -= r.large()
-	return r
+	p.current, p.taken, p.free[n] = p.blocks[n], p.free[n], 0
 }
 
 // put returns a record to the pool. It drops the record's buffer if the pool's large buffers would exceed p.keep bytes. Otherwise every record would
 // keep a buffer for the largest event that it ever carried.
 func (p *pool) put(r *record) {
+	if size := r.large(); size > 0 && p.kept.Add(size) > int64(p.keep) {
+		p.kept.Add(-size)
+		r.bytes, r.Record = r.small[:0], kgo.Record{}
+		clear(r.headers[:]) // they refer to the buffer too
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.kept+r.large() > p.keep {
-		r.bytes = nil
-	}
-	p.kept += r.large()
-	p.free = append(p.free, r)
+	p.free[r.index/blockSize] |= 1 << (r.index % blockSize)
 }
 
 // large returns the capacity of the record's buffer if it exceeds smallBuffer, and 0 otherwise.
-func (r *record) large() int {
+func (r *record) large() int64 {
 	if size := cap(r.bytes); size > smallBuffer {
-		return size
+		return int64(size)
 	}
 	return 0
 }

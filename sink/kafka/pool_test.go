@@ -1,9 +1,12 @@
 package kafka
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // However large the events are that the records have carried, by turns, their buffers have no more than the bound when
-// they are back, and those of small events stay.
+// they are back, and all records are used again.
 func TestBuffersOfRecordsAreBounded(t *testing.T) {
 	const keep = 1 << 20
 	p := &pool{keep: keep}
@@ -11,8 +14,8 @@ func TestBuffersOfRecordsAreBounded(t *testing.T) {
 		var out []*record
 		for i := range 1000 {
 			r := p.get()
-			if r == nil {
-				r = &record{}
+			if slices.Contains(out, r) {
+				t.Fatal("a record is in use twice")
 			}
 			size := 400
 			if i%50 == round {
@@ -26,19 +29,17 @@ func TestBuffersOfRecordsAreBounded(t *testing.T) {
 		for _, r := range out {
 			p.put(r)
 		}
-		large, without := 0, 0
-		for _, r := range p.free {
-			if size := cap(r.bytes); size > smallBuffer {
-				large += size
-			} else if size == 0 {
-				without++
+		large := int64(0)
+		for _, b := range p.blocks {
+			for i := range b {
+				large += b[i].large()
 			}
 		}
-		if large > keep || large < keep/2 || p.kept != large {
-			t.Fatalf("round %d: %d bytes of large buffers, %d by our own account, want up to %d", round, large, p.kept, keep)
+		if large > keep || large < keep/2 || p.kept.Load() != large {
+			t.Fatalf("round %d: %d bytes of large buffers, %d by our own account, want up to %d", round, large, p.kept.Load(), keep)
 		}
-		if without > 20 {
-			t.Fatalf("round %d: %d records have lost their buffers, of 20 with large events", round, without)
-		}
+	}
+	if len(p.blocks) != 16 {
+		t.Errorf("%d blocks for 1000 records", len(p.blocks))
 	}
 }

@@ -100,9 +100,11 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	if cfg.Topics == nil {
 		cfg.Topics = NewTopics()
 	}
-	return &Sink{
+	k := &Sink{
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
 	}
+	k.records.finish = k.finish
+	return k
 }
 
 // Publish implements sink.Sink. It blocks while MaxBuffered bytes are unacknowledged. It calls done(nil) once all in-sync replicas have the record
@@ -112,22 +114,8 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 		return err
 	}
 	r := k.records.get()
-	if r == nil {
-		r = k.newRecord()
-	}
-	k.next.Buffer = r.bytes
-	if err := k.router.Fill(ctx, &k.next, ev); err != nil {
-		return err
-	}
-	SetRecord(&r.Record, &k.next, r.headers[:])
-	r.bytes, r.position, r.source = k.next.Buffer, ev.Position, ev.Source
-	if r.topic = k.topics[r.Topic]; r.topic == nil {
-		var err error
-		if r.topic, err = k.ensureTopic(ctx, ev, r.Topic); err != nil {
-			return err
-		}
-	}
-	if err := k.screen(ctx, ev, r); err != nil {
+	if err := k.fill(ctx, r, ev); err != nil {
+		k.records.put(r)
 		return err
 	}
 	r.done, r.at, r.Timestamp = done, at, k.timestamp(ctx, r, k.next.Time, at)
@@ -138,10 +126,20 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 	return nil
 }
 
-func (k *Sink) newRecord() *record {
-	r := &record{}
-	r.promise = func(_ *kgo.Record, err error) { k.finish(r, err) }
-	return r
+// fill makes r the record of ev, and checks that its topic exists and accepts it.
+func (k *Sink) fill(ctx context.Context, r *record, ev *decode.Event) (err error) {
+	k.next.Buffer = r.bytes
+	if err := k.router.Fill(ctx, &k.next, ev); err != nil {
+		return err
+	}
+	SetRecord(&r.Record, &k.next, r.headers[:])
+	r.bytes, r.position, r.source = k.next.Buffer, ev.Position, ev.Source
+	if r.topic = k.topics[r.Topic]; r.topic == nil {
+		if r.topic, err = k.ensureTopic(ctx, ev, r.Topic); err != nil {
+			return err
+		}
+	}
+	return k.screen(ctx, ev, r)
 }
 
 // SetRecord fills the Kafka record r from m, sharing m's bytes. The headers are stored in room if they fit. They are copied field by field, because
