@@ -1,6 +1,7 @@
 package decode
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 )
@@ -75,13 +76,16 @@ func (d *Decoder) message(r *reader) error {
 // object reads an event from a JSON object.
 func (d *Decoder) object(p *prefixed, content []byte) error {
 	d.startEvent(p.source, p.layout)
-	json := d.content
-	if json == nil {
-		json = p.json
+	var member, reason string
+	json := cmp.Or(d.content, p.json)
+	switch {
+	case d.content != nil:
+		member, reason = json.finish()
+	case !json.scan(content):
 		json.reset()
 		json.write(content)
+		member, reason = json.finish()
 	}
-	member, reason := json.finish()
 	for i, value := range json.values {
 		p.layout.Set(i, value)
 	}
