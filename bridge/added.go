@@ -16,31 +16,24 @@ import (
 
 // matched takes note of tables that have begun or ceased to match a pattern. The decoder needs no notice: it matches names itself.
 func (s *session) matched(ctx context.Context, before, now *replication.Publication) error {
+	if err := s.warnOfAdded(ctx, before.Membership, now); err != nil {
+		return err
+	}
 	s.publication.Store(now)
 	s.log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
-	return s.warnOfAdded(ctx, before.Membership, now.Membership, true)
+	return nil
 }
 
 // warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
 // omits rows written before their table joined the publication, even if they commit later.
-//
-// watched says that the patterns have been in effect since known was read. A table that was published from its start has then missed nothing.
-func (s *session) warnOfAdded(ctx context.Context, known, found replication.Membership, watched bool) error {
+func (s *session) warnOfAdded(ctx context.Context, known replication.Membership, now *replication.Publication) error {
 	_, tables := s.options.Tables()
-	if p := s.publication.Load(); p != nil {
-		inEffect := map[int]bool{} // by pattern: one of its tables is known
-		for _, m := range p.Matches {
-			inEffect[m.Pattern] = inEffect[m.Pattern] || watched || known[m.Schema+"."+m.Name] != ""
-		}
-		for _, m := range p.Matches {
-			if !m.Always || !inEffect[m.Pattern] {
-				tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
-			}
-		}
+	for _, m := range now.Matches {
+		tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
 	}
 	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
 		name := t.Schema + "." + t.Name
-		return known[name] != "" || found[name] == ""
+		return known[name] != "" || now.Membership[name] == ""
 	})
 	if len(added) == 0 {
 		return nil
@@ -72,12 +65,13 @@ func (s *session) warnOfAdded(ctx context.Context, known, found replication.Memb
 	})
 }
 
-// wasWritten reports whether a table was ever written to. It needs no privilege on the table. The size shows rows of open transactions, the
+// wasWritten reports whether a table was ever written to. It needs no privilege on the table or its schema. The size shows rows of open transactions, the
 // statistics show rows that were deleted.
 func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (written bool, err error) {
-	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select $1::regclass::oid
+	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select c.oid from pg_catalog.pg_class c
+			join pg_catalog.pg_namespace n on n.oid = relnamespace where nspname = $1 and relname = $2
 			union select i.inhrelid from pg_catalog.pg_inherits i join tree on i.inhparent = tree.relid)
-		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 from tree`, t.String()).Scan(&written)
+		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 is true from tree`, t.Schema, t.Name).Scan(&written)
 	if sqlState(replication.LockNotAvailable)(err) {
 		return true, nil // another transaction has locked the table, so assume that it was written to
 	}

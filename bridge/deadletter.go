@@ -50,12 +50,9 @@ func (s *session) divert(ctx context.Context, m *replication.Message, err error)
 		}
 		s.large.wal = nil
 	}
-	l := &deadletter.Letter{
-		Position: n.at, Committed: t.Committed, Where: s.decoder.Where(), ID: n.ID, Kind: n.kind, Reason: n.Reason, WAL: wal,
-		Key: deadletter.KeyOf(s.router, s.decoder.Event()),
-	}
+	l := &deadletter.Letter{Position: n.at, Committed: t.Committed, Where: s.decoder.Where(), ID: n.ID, Kind: n.kind, Reason: n.Reason, WAL: wal}
 	l.Columns, l.Types = s.decoder.Attributes(wal)
-	if err := s.park(l, n.source); err != nil {
+	if err := s.park(ctx, s.decoder.Event()); err != nil {
 		return err
 	}
 	if n.kind == route.Refused {
@@ -68,6 +65,9 @@ func (s *session) divert(ctx context.Context, m *replication.Message, err error)
 	s.deadLetters.Inc()
 	s.letterLog.Warn().Stringer("position", n.at).Str("from", l.Where).Str("kind", string(n.kind)).Str("reason", n.Reason).Str("topic", s.options.Kafka.DeadLetterTopic).
 		Msg("an event that cannot be published is a dead letter")
+	if noted := s.poison.Note; noted != nil && noted.Refused && noted.at == n.at {
+		return s.out.settle(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
+	}
 	return nil
 }
 

@@ -84,7 +84,10 @@ func (d *atLeastOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Even
 	return nil
 }
 
-func (d *atLeastOnce) settle(ctx context.Context) error { return d.sink.Flush(ctx) }
+func (d *atLeastOnce) settle(ctx context.Context) error {
+	d.inflight.EndChunk() // if the next event fails, those before it must count as published
+	return d.sink.Flush(ctx)
+}
 
 func (d *atLeastOnce) end() {}
 

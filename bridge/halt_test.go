@@ -9,10 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/refusal"
 	"github.com/walferry/walferry/internal/walsender"
 	"github.com/walferry/walferry/replication"
 )
@@ -240,5 +245,39 @@ func TestLargeMessagesDoNotPileUp(t *testing.T) {
 	}
 	if !bytes.Equal(s.large.wal, message) {
 		t.Errorf("%d bytes are kept of a message of %d", len(s.large.wal), len(message))
+	}
+}
+
+// Brokers may reject records for reasons that the topic's configuration does not show, for example by a plugin that validates them.
+func TestSeveralCulpritsThatOnlyTheBrokersKnow(t *testing.T) {
+	for _, exactlyOnce := range []bool{false, true} {
+		bubble(t, func(t *testing.T) {
+			r := newCheckpointedRig(t, time.Second)
+			r.options.Kafka.DeadLetterTopic, r.options.Database.Outbox[0].OnPoison = deadLetterTopic, config.DeadLetter
+			r.options.Kafka.Compression, r.options.ExactlyOnce = "none", exactlyOnce
+			r.bridge = New(r.options)
+			r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
+				r.kafka.KeepControl()
+				for _, topic := range request.(*kmsg.ProduceRequest).Topics {
+					for _, p := range topic.Partitions {
+						if bytes.Contains(p.Records, []byte("id-10")) && !bytes.Contains(p.Records, []byte("reason")) { // not the note or the dead letter
+							return refusal.Of(request.(*kmsg.ProduceRequest), kerr.InvalidRecord.Code, -1), nil, true
+						}
+					}
+				}
+				return nil, nil, false
+			})
+			r.start()
+			r.commit(outboxRow(0), outboxRow(1), outboxRow(100), outboxRow(2), outboxRow(101), outboxRow(3))
+			r.finishAfter(time.Minute)
+			committed := kgo.FetchIsolationLevel(kgo.ReadCommitted())
+			var got []string
+			for _, record := range r.records("outbox.event.order", committed) {
+				got = append(got, string(record.Headers[0].Value))
+			}
+			if letters := len(r.records(deadLetterTopic, committed)); !slices.Equal(got, ids(0, 3)) || letters != 2 {
+				t.Errorf("exactly once %t: delivered %v, and %d dead letters", exactlyOnce, got, letters)
+			}
+		})
 	}
 }

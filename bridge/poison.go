@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -140,7 +141,7 @@ func (s *session) loadPoison(ctx context.Context) (err error) {
 		return err
 	}
 	if s.db.ParksKeys() {
-		if s.parked, err = deadletter.LoadParked(ctx, &s.options.Options, s.stream.Server.SystemID, s.resumed); err != nil {
+		if s.parked, err = deadletter.LoadParked(ctx, &s.options.Options, s.decode, s.stream.Server.SystemID, s.resumed); err != nil {
 			return err
 		}
 	}
@@ -212,7 +213,7 @@ func (b *Bridge) poisonOf(err error) *PoisonNote {
 		n.at, n.Where, n.ID, n.Reason, n.source = e.Position, e.Where, e.ID, e.Why(), e.Source
 	} else if e, ok := errors.AsType[sink.EventError](err); ok {
 		ev := e.Event()
-		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, b.decode.Where(ev.Source), ev.ID, e.Why(), ev.Source
+		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, cmp.Or(ev.Table, b.decode.Where(ev.Source)), ev.ID, e.Why(), ev.Source
 	}
 	n.Position, n.kind = n.at.String(), poisonKind(err)
 	return n

@@ -142,7 +142,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		return r, true, nil
 	}
 	if err == nil {
-		err = s.warnOfAdded(ctx, c.Membership, found.Membership, false)
+		err = s.warnOfAdded(ctx, c.Membership, s.stream.Publication)
 	}
 	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(c.Membership, found.Membership), err
 }

@@ -380,6 +380,7 @@ func testNewTable(t *testing.T) {
 	}{{before, false}, {after, true}} {
 		c := checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 100, Membership: before}
 		value, _ := json.Marshal(&c)
+		s.stream = &replication.Stream{Publication: &replication.Publication{Membership: test.now}}
 		_, rewrite, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 100, WALEnd: 100, Membership: test.now})
 		if err != nil || rewrite != test.want {
 			t.Errorf("%v: rewrite %t, want %t: %v", test.now, rewrite, test.want, err)
@@ -415,6 +416,7 @@ func TestLostWALIsReportedAsFarAsItWasSent(t *testing.T) {
 			"on the next timeline": {2, nil, checkpoint.Range{}},
 		} {
 			s := &session{Bridge: &Bridge{sent: event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}}, out: test.out}
+			s.stream = &replication.Stream{Publication: &replication.Publication{}}
 			got, _, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 0x14fff00, WALEnd: 0x1500200})
 			if err != nil || got.LostWAL != test.want {
 				t.Errorf("%s: lost %v, want %v: %v", name, got.LostWAL, test.want, err)

@@ -51,7 +51,7 @@ func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (
 	})
 	switch {
 	case err != nil:
-		return result, hint.Errorf("the request stays: the bridge retries when it runs, and `walferry dlq list` shows what is left",
+		return result, hint.Errorf("the request stays until another replaces it: the bridge retries when it runs, and `walferry dlq list` shows what is left",
 			"with park_keys the bridge retries dead letters, and it has not answered: %v", err)
 	case answer.Error != "":
 		err = hint.Errorf("nothing is lost: correct the cause, and retry again", "the bridge could not finish the retry: %s", answer.Error)
@@ -93,16 +93,23 @@ func (s *session) awaitRetry(ctx context.Context) error {
 	return nil
 }
 
-// park makes later events with the key of the dead letter l follow it, if its source has park_keys.
-func (s *session) park(l *deadletter.Letter, source int) error {
-	if !s.sources[source].ParkKeys {
+// park makes later events with the key of ev follow it into the dead-letter topic, if its source has park_keys.
+func (s *session) park(ctx context.Context, ev *decode.Event) error {
+	if !s.sources[ev.Source].ParkKeys {
 		return nil
 	}
-	if len(s.parked) >= deadletter.MaxParked && !s.parked.Has(l.Key, l.Position) {
+	key := deadletter.KeyOf(s.router, ev)
+	switch {
+	case s.parked.Has(key, ev.Position):
+	case len(s.parked) >= deadletter.MaxParked:
 		return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
-			"event %s would park more than %d keys", l.Position, deadletter.MaxParked)
+			"event %s would park more than %d keys", ev.Position, deadletter.MaxParked)
+	case s.txn() == nil: // if the brokers reject an earlier event of the key, that one must be the first dead letter
+		if err := s.out.settle(ctx); err != nil {
+			return err
+		}
 	}
-	s.parked.Add(l.Key, l.Position)
+	s.parked.Add(key, ev.Position)
 	return nil
 }
 

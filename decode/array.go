@@ -103,8 +103,9 @@ func (d *Decoder) More() bool { return d.array.rows > 0 }
 func (d *Decoder) arrayRow() (err error) {
 	a, l := &d.array, d.array.of.layout
 	d.startEvent(a.of.source, l)
-	for i := StandardRoles; i < len(l.fields); i++ {
-		*l.fields[i], l.Types[i] = nil, Type{}
+	clear(l.Types)
+	for _, field := range l.fields[StandardRoles:] {
+		*field = nil
 	}
 	start, valid := a.off, true
 	for n := 0; n < a.width; n++ {
@@ -127,6 +128,8 @@ func (d *Decoder) arrayRow() (err error) {
 	}
 	if err = d.finishEvent(Message, nil); !valid {
 		err = d.contract("", "the content is not valid UTF-8: array_send writes text in the client_encoding of its session")
+	} else if l.Types[RolePayload] == (Type{}) { // the payload is configured as another member, and must not pass for a tombstone
+		err = d.contract(l.Columns[RolePayload].Name, "is missing")
 	}
 	a.row = a.b[start:a.off]
 	a.rows--

@@ -114,3 +114,12 @@ func FuzzMatch(f *testing.F) {
 		}
 	})
 }
+
+func TestAnArrayWithoutItsPayloadIsNoTombstone(t *testing.T) {
+	members := decode.DefaultColumns()
+	members[decode.RolePayload].Name = "body"
+	saved := decode.Saved{WAL: message(string(arrayOf(1, 5, "a", "order", "k", "T", "p")))}
+	if _, err := saved.Decode(decode.Config{Messages: []decode.Messages{{Prefix: "outbox", Members: members}}}); !strings.Contains(fmt.Sprint(err), "body: is missing") {
+		t.Error(err)
+	}
+}

@@ -21,7 +21,8 @@ type Saved struct {
 // ErrNoSource reports a saved row or logical message that is not an event.
 var ErrNoSource = errors.New("the configuration does not have its table or its prefix")
 
-// Decode returns the event, which shares the bytes of s.WAL. It fails with ErrNoSource, or as Decoder.Decode does.
+// Decode returns the event, which shares the bytes of s.WAL. It fails with ErrNoSource, or as Decoder.Decode does. With a
+// *ContractError, the event has the values that could be read.
 func (s Saved) Decode(cfg Config) (*Event, error) {
 	d := NewDecoder(cfg)
 	d.open, d.txn = true, Transaction{Next: s.Position, Committed: s.Committed}
@@ -32,7 +33,7 @@ func (s Saved) Decode(cfg Config) (*Event, error) {
 	}
 	switch c, err := d.Decode(s.WAL); {
 	case err != nil:
-		return nil, err
+		return d.Event(), err
 	case c.Kind != Row && c.Kind != Message:
 		return nil, ErrNoSource
 	case d.More():

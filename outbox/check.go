@@ -44,6 +44,9 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 	if err != nil {
 		return fmt.Errorf("outbox: check: %w", err)
 	}
+	if w.cfg.MessagePrefix != "" {
+		args = w.messages([][]any{args})[0]
+	}
 	var found []error
 	var plan string
 	// EXPLAIN checks names, types and rights like the statement itself, and does not run it.

@@ -12,19 +12,15 @@ import (
 // Match is a table whose name matches a pattern.
 type Match struct {
 	Schema, Name string
-	Pattern      int // index of the first pattern that it matches
-	// Always is true if the table has been published since it was created: the publication has all tables, or one transaction did both.
-	Always bool
-	Empty  bool // the table is not published, and no row was ever written to it
+	Pattern      int  // index of the first pattern that it matches
+	Empty        bool // the table is not published, and no row was ever written to it
 }
 
 // matchSQL leaves out partitions, whose rows count as those of their root. It opens only tables that are not published, to read their size.
-// The row of a table in pg_class changes with each GRANT, so the row of its type tells which transaction has created it.
 const matchSQL = `/* walferry:match */ select nspname::text, relname::text, n::int - 1,
-		coalesce(puballtables or r.xmin = t.xmin, false),
 		case when published then false else (select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) = 0
 			from (select c.oid union select relid from pg_partition_tree(c.oid)) as tree(relid)) is not false end
-	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace join pg_catalog.pg_type t on t.oid = reltype
+	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 	join lateral (select min(n) as n from unnest($2::text[], $3::text[]) with ordinality as w(schema, name, n)
 		where nspname like schema and relname like name) w on n is not null
 	left join pg_catalog.pg_publication p on pubname = $1

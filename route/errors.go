@@ -13,11 +13,16 @@ type EventRef struct {
 	Source   int    // as decode.Event.Source
 	ID       string // the event's id; it is user data, so error messages never show it
 	Topic    string // may be empty
+	Table    string // schema.table of a row, if it is known
 }
 
 // Ref returns the EventRef of ev.
 func Ref(ev *decode.Event, topic string) EventRef {
-	return EventRef{ev.Position, ev.Source, string(ev.ID), topic}
+	ref := EventRef{Position: ev.Position, Source: ev.Source, ID: string(ev.ID), Topic: topic}
+	if l := ev.Layout; l != nil && l.Table != "" {
+		ref.Table = l.Schema + "." + l.Table
+	}
+	return ref
 }
 
 // Event returns r itself, so that every error that embeds an EventRef can identify its event.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -72,12 +73,22 @@ func setTime(m *Message, value []byte) string {
 	return "is neither a time nor a number of milliseconds"
 }
 
+// Sinks limit their memory by the bytes of values. So the number of headers from a JSON object, and the bytes of their names, need limits too.
+const maxMembers, maxNames = 64, 2048
+
 // addMembers adds the wanted members of a JSON object as headers, in the order of their names. A string is sent as its text, null is left
 // out, and any other value is sent as JSON. A header that m has already is kept.
 func addMembers(m *Message, object []byte, wanted func(name string) bool) string {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(object, &members) != nil {
 		return "is not a JSON object"
+	}
+	names := 0
+	for name := range members {
+		names += len(name)
+	}
+	if len(members) > maxMembers || names > maxNames {
+		return fmt.Sprintf("has more than %d members, or their names have more than %d bytes", maxMembers, maxNames)
 	}
 	for _, h := range m.Headers {
 		delete(members, h.Key)
@@ -110,8 +121,10 @@ func addTrace(m *Message, value []byte) string {
 	}
 	for line := range strings.Lines(string(value)) {
 		name, text, _ := strings.Cut(line, "=")
-		name = strings.TrimSpace(name)
-		if _, known := m.Header(name); isTrace(name) && !known {
+		if name = strings.TrimSpace(name); !isTrace(name) {
+			continue
+		}
+		if _, known := m.Header(name); !known {
 			m.Add(name, []byte(propertyEscapes.Replace(strings.TrimSpace(text))))
 		}
 	}

@@ -30,7 +30,6 @@ type Letter struct {
 	ID        string // empty if it cannot be read
 	Kind      route.Kind
 	Reason    string
-	Key       Key
 	Columns   []string      // of a row, in the order of its values
 	Types     []decode.Type // of Columns
 	WAL       []byte        // the pgoutput message
@@ -48,8 +47,6 @@ func (l *Letter) Record(o *wiring.Options) *kgo.Record {
 	add(r, "kind", string(l.Kind))
 	add(r, "reason", l.Reason)
 	add(r, "committed", l.Committed.UTC().Format(time.RFC3339Nano))
-	add(r, "topic", l.Key.Topic)
-	add(r, "key-sha256", l.Key.Hash)
 	if l.Columns != nil {
 		columns, _ := json.Marshal(l.Columns) // marshaling strings and numbers cannot fail
 		types, _ := json.Marshal(l.Types)
@@ -107,7 +104,7 @@ func hashOf(b []byte) string {
 func parse(r *kgo.Record) *Letter {
 	l := &Letter{
 		Where: header(r, "where"), ID: header(r, "id"), idHash: header(r, "id-sha256"), Kind: route.Kind(header(r, "kind")),
-		Reason: header(r, "reason"), Key: Key{header(r, "topic"), header(r, "key-sha256")},
+		Reason: header(r, "reason"),
 	}
 	l.Position, _ = event.ParsePosition(string(r.Key))
 	l.Committed, _ = time.Parse(time.RFC3339Nano, header(r, "committed"))
@@ -119,15 +116,15 @@ func parse(r *kgo.Record) *Letter {
 // timeout limits each wait for the brokers. It is longer than a dead producer's transaction can stay open.
 const timeout = time.Minute
 
-// Scan visits the records of all open dead letters in kafka.dead_letter_topic, of any database, in their order. A crash may have left a
+// Scan visits the records of the wanted open dead letters in kafka.dead_letter_topic, in their order. A crash may have left a
 // dead letter there twice. Scan reads the topic twice, and keeps the positions of the closed dead letters in memory.
-func Scan(ctx context.Context, o *wiring.Options, visit func(*kgo.Record) error) error {
+func Scan(ctx context.Context, o *wiring.Options, wanted func(*kgo.Record) bool, visit func(*kgo.Record) error) error {
 	closed := map[string]bool{}
 	name := func(r *kgo.Record) string {
 		return header(r, "database") + "/" + header(r, "slot") + "/" + string(r.Key)
 	}
 	err := read(ctx, o, func(r *kgo.Record) error {
-		if header(r, "closed") != "" {
+		if header(r, "closed") != "" && wanted(r) {
 			closed[name(r)] = true
 		}
 		return nil
@@ -136,7 +133,7 @@ func Scan(ctx context.Context, o *wiring.Options, visit func(*kgo.Record) error)
 		return err
 	}
 	return read(ctx, o, func(r *kgo.Record) error {
-		if header(r, "closed") != "" || closed[name(r)] {
+		if header(r, "closed") != "" || !wanted(r) || closed[name(r)] {
 			return nil
 		}
 		return visit(r)
@@ -160,10 +157,6 @@ func read(ctx context.Context, o *wiring.Options, visit func(*kgo.Record) error)
 	return reader.Read(ctx, []string{o.Kafka.DeadLetterTopic}, time.Time{}, visit, func(int64, int64) {})
 }
 
-func ours(o *wiring.Options, r *kgo.Record) bool {
-	return header(r, "database") == o.Database.Name && header(r, "slot") == o.Database.Slot
-}
-
 // eachOpen visits each open dead letter of the database once, with all parts of its WAL.
 func eachOpen(ctx context.Context, o *wiring.Options, visit func(*Letter) error) error {
 	type parts struct {
@@ -171,9 +164,12 @@ func eachOpen(ctx context.Context, o *wiring.Options, visit func(*Letter) error)
 		n   int
 	}
 	seen, begun := map[string]bool{}, map[string]parts{}
-	return Scan(ctx, o, func(r *kgo.Record) error {
+	ours := func(r *kgo.Record) bool {
+		return header(r, "database") == o.Database.Name && header(r, "slot") == o.Database.Slot
+	}
+	return Scan(ctx, o, ours, func(r *kgo.Record) error {
 		key, n, of := string(r.Key), 1, 1
-		if !ours(o, r) || seen[key] {
+		if seen[key] {
 			return nil
 		}
 		_, _ = fmt.Sscanf(header(r, "part"), "%d/%d", &n, &of) // without the header, there is one part

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/wiring"
@@ -41,16 +39,17 @@ type Parked map[Key]event.Position
 // MaxParked is the maximum number of parked keys of a database. They take about 20 MB.
 const MaxParked = 100_000
 
-// LoadParked reads the parked keys from the dead-letter topic. progress is where the session resumes.
-func LoadParked(ctx context.Context, o *wiring.Options, systemID string, progress replication.Progress) (Parked, error) {
-	p := Parked{}
-	return p, Scan(ctx, o, func(r *kgo.Record) error {
-		switch l := parse(r); {
-		case !ours(o, r):
+// LoadParked reads the parked keys from the dead-letter topic. progress is where the session resumes. It decodes each dead letter
+// with cfg, because the configuration may now give its key another topic or column.
+func LoadParked(ctx context.Context, o *wiring.Options, cfg decode.Config, systemID string, progress replication.Progress) (Parked, error) {
+	p, router, sources := Parked{}, route.New(o.RouteConfig()), o.Database.Sources()
+	return p, eachOpen(ctx, o, func(l *Letter) error {
+		switch ev, _ := l.event(cfg); {
+		case ev == nil || !sources[ev.Source].ParkKeys:
 		case l.passed(systemID, progress):
-			p.Add(l.Key, event.Position{})
+			p.Add(KeyOf(router, ev), event.Position{})
 		default:
-			p.Add(l.Key, l.Position)
+			p.Add(KeyOf(router, ev), l.Position)
 		}
 		return nil
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
@@ -68,6 +69,7 @@ func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, err
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
+	o.ExactlyOnce = true // whatever the bridge's delivery is, these events are in transactions
 	r := &retry{o: &o, from: c, decode: o.DecodeConfig(), discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
 	if o.FormerMessages(c) {
 		r.decode.Messages[0].Prefix = config.FormerPrefix
@@ -108,7 +110,7 @@ func (r *retry) attempt(ctx context.Context) error {
 	if r.store, err = kafkastore.Open(ctx, store); err != nil {
 		return err
 	}
-	defer r.store.Close()
+	defer r.abort(ctx)
 	r.sink.Use(r.store.Client)
 	r.router, r.parked, r.closing = route.New(cfg.Route), Parked{}, map[string]int{}
 	r.result = Result{Published: r.result.Published, Discarded: r.result.Discarded}
@@ -127,8 +129,8 @@ func (r *retry) attempt(ctx context.Context) error {
 // letter publishes or discards l, or notes why it stays open.
 func (r *retry) letter(ctx context.Context, l *Letter) error {
 	ev, reason := l.event(r.decode)
-	key := l.Key
-	if ev != nil {
+	var key Key
+	if ev != nil && r.o.Database.Sources()[ev.Source].ParkKeys {
 		key = KeyOf(r.router, ev)
 	}
 	switch {
@@ -137,7 +139,7 @@ func (r *retry) letter(ctx context.Context, l *Letter) error {
 	case slices.Contains(r.discard, l.Position.String()):
 		return r.close(ctx, l, discarded)
 	case reason != "":
-	case r.parked.Has(key, l.Position) && r.o.Database.Sources()[ev.Source].ParkKeys:
+	case r.parked.Has(key, l.Position):
 		r.result.Parked++
 	case r.refused[l.Position] != "":
 		reason = r.refused[l.Position]
@@ -182,14 +184,24 @@ func (r *retry) commit(ctx context.Context) error {
 	return nil
 }
 
-// event decodes l by today's configuration, or says why that gives no event.
+// abort ends an open Kafka transaction, which would make consumers wait, and closes the client. If that fails, the transaction times out.
+func (r *retry) abort(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
+	defer cancel()
+	if r.store.Client.AbortBufferedRecords(ctx) == nil {
+		_ = r.store.Client.EndTransaction(ctx, kgo.TryAbort)
+	}
+	r.store.Close()
+}
+
+// event decodes l by today's configuration. If there is a reason why it cannot be published, ev is incomplete or nil.
 func (l *Letter) event(cfg decode.Config) (ev *decode.Event, reason string) {
 	if len(l.Types) != len(l.Columns) {
 		return nil, "an earlier version of walferry has written it, without the types of its columns"
 	}
 	ev, err := decode.Saved{Position: l.Position, Committed: l.Committed, Table: l.Where, Columns: l.Columns, Types: l.Types, WAL: l.WAL}.Decode(cfg)
 	if e, ok := errors.AsType[*decode.ContractError](err); ok {
-		return nil, e.Why()
+		return ev, e.Why()
 	}
 	if err != nil {
 		return nil, err.Error()

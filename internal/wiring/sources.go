@@ -93,8 +93,18 @@ func (o Options) RouteConfig() route.Config {
 	return cfg
 }
 
-// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Commands that read or change tables call it first.
+// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Commands that read or change tables call it first. Like the
+// bridge, it ignores a table that is neither published nor written to.
 func (o *Options) Resolve(ctx context.Context, conn *pgx.Conn) error {
+	return o.resolve(ctx, conn, false)
+}
+
+// ResolveAll is like Resolve, but ignores no table.
+func (o *Options) ResolveAll(ctx context.Context, conn *pgx.Conn) error {
+	return o.resolve(ctx, conn, true)
+}
+
+func (o *Options) resolve(ctx context.Context, conn *pgx.Conn, all bool) error {
 	db, known := &o.Database, map[string]bool{}
 	var patterns []string
 	for _, p := range db.Patterns {
@@ -113,7 +123,7 @@ func (o *Options) Resolve(ctx context.Context, conn *pgx.Conn) error {
 		if t.Table = m.Schema + "." + m.Name; strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
 			return hint.Errorf("rename it", "table %s matches a pattern, but walferry cannot read a table with * in its name, or with a dot in its schema's", t.Table)
 		}
-		if !known[t.Table] {
+		if !known[t.Table] && (all || !m.Empty) {
 			db.Outbox = append(db.Outbox, t)
 		}
 	}

@@ -74,7 +74,7 @@ func poisonUnderCrashes(t *testing.T, delivery string, park bool, events int) {
 		times, last := make([]int, written), map[string]int{}
 		for _, r := range records {
 			n, _ := strconv.Atoi(header(r, id))
-			key := cmp.Or(header(r, "walferry-key-sha256"), string(r.Key))
+			key := strconv.Itoa(n % keys)
 			retried := header(r, event.HeaderReplay) != ""
 			if retried && !park {
 				key += " retried"
@@ -171,9 +171,17 @@ func TestDiscardingADeadLetterFreesItsKey(t *testing.T) {
 		t.Error(stderr)
 	}
 	w.mustHaveRecords("b k p id=1")
-	walferry(t, "dlq", "retry", "-c", path, "--discard", string(w.deadLetters()[0].Key)).exit(0)
-	w.exec(`SELECT pg_logical_emit_message(true, 'outbox', array_send(ARRAY['3', 'a', 'k', 'T', 'p']))`)
+	r.drain()
+
+	// The key stays parked although its topic has changed.
+	path = w.withSources("messages: {prefix: outbox, topic: '@.new', on_poison: dead_letter, park_keys: true}", "")
+	r = w.run("")
+	const emit = "SELECT pg_logical_emit_message(true, 'outbox', array_send(ARRAY[$1, 'a', 'k', 'T', 'p']))"
+	w.exec(emit, "3")
 	w.caughtUp()
-	w.mustHaveRecords("b k p id=1", "a k p id=2 walferry-replay-id=dlq-retry", "a k p id=3")
+	walferry(t, "dlq", "retry", "-c", path, "--discard", string(w.deadLetters()[0].Key)).exit(0)
+	w.exec(emit, "4")
+	w.caughtUp()
+	w.mustHaveRecords("b k p id=1", "new k p id=2 walferry-replay-id=dlq-retry", "new k p id=3 walferry-replay-id=dlq-retry", "new k p id=4")
 	r.drain()
 }

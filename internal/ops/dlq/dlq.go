@@ -47,7 +47,7 @@ func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter
 		return visit(Letter{r.Timestamp.UTC(), header(r, "walferry-database"), from, header(r, "walferry-id"), header(r, "walferry-reason")})
 	}
 	if topic == o.Kafka.DeadLetterTopic {
-		return deadletter.Scan(ctx, &o, each)
+		return deadletter.Scan(ctx, &o, func(*kgo.Record) bool { return true }, each)
 	}
 	return read(ctx, o, topic, each)
 }

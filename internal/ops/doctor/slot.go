@@ -17,7 +17,7 @@ import (
 func (p *postgres) checkPublication(ctx context.Context) error {
 	name := p.wiring.Database.Publication
 	const why = "only what is published becomes an event"
-	if err := p.wiring.Resolve(ctx, p.conn); err != nil {
+	if err := p.wiring.ResolveAll(ctx, p.conn); err != nil {
 		return err
 	}
 	_, tables := p.wiring.Tables()

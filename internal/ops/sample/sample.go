@@ -31,8 +31,8 @@ type Sample struct {
 	JSON []byte
 }
 
-// Print writes the record of s to w, in the form of the file sink. The decoder and the router are those of the bridge. The position is made
-// up, and the commit time is 2000-01-01.
+// Print writes the record of s to w, in the form of the file sink. The decoder and the router are those of the bridge. The position is a
+// placeholder, and the commit time is 2000-01-01.
 func Print(ctx context.Context, o wiring.Options, s Sample, w io.Writer) error {
 	o.Offline = true
 	saved := decode.Saved{Position: event.Position{SystemID: "1", Timeline: 1}, Committed: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), Table: s.Table}

@@ -177,6 +177,9 @@ func (d *dropping) findPublication(ctx context.Context) error {
 }
 
 func (d *dropping) findTables(ctx context.Context) error {
+	for _, pattern := range d.Database.Patterns {
+		d.did("the tables of " + pattern.Table + " stay: only tables that are named in outbox are dropped")
+	}
 	_, tables := d.Tables()
 	for _, t := range tables {
 		switch owned, err := d.owns(ctx, t); {

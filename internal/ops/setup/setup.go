@@ -117,7 +117,7 @@ func (s *setup) ask(ctx context.Context, what, sql string, args ...any) (yes boo
 
 // ensureTables creates the outbox tables and the publication if they are missing, and then validates the publication.
 func (s *setup) ensureTables(ctx context.Context) error {
-	if err := s.Resolve(ctx, s.owner); err != nil {
+	if err := s.ResolveAll(ctx, s.owner); err != nil {
 		return err
 	}
 	tables, published := s.Tables()
