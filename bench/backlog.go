@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,26 +11,29 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/servers"
 )
 
 const (
-	publication   = "walferry"
-	messagePrefix = "outbox" // of logical messages that are events
-	keys          = 10_000   // aggregate ids of a backlog
-	sampleSize    = 1_000    // payloads that produce repeats
+	publication       = "walferry"
+	narrowPublication = "narrow" // has a column list without the column "type"
+	messagePrefix     = "outbox" // of logical messages that are events
+	keys              = 10_000   // aggregate ids of a backlog
+	sampleSize        = 1_000    // payloads that produce repeats
 )
 
 // fill is a part of a backlog: so many transactions of one kind.
 type fill struct {
 	kind string // see schema
 	txns int64
-	per  int64 // rows or messages of each transaction
+	per  int64 // rows or events of each transaction
 }
 
 // events returns how many events the transactions carry.
 func (f fill) events() int64 {
 	switch f.kind {
-	case "rows", "messages":
+	case "rows", "messages", "compact", "batched":
 		return f.txns * f.per
 	case "mixed":
 		return f.txns
@@ -38,23 +42,34 @@ func (f fill) events() int64 {
 	}
 }
 
-// wal is a backlog that was written: it waits in a slot, in a database of its own.
+// changes returns how many rows and messages Postgres sends for the events.
+func (f fill) changes() int64 {
+	if f.kind == "batched" {
+		return f.txns
+	}
+	return f.events()
+}
+
+// wal is a backlog that waits in a slot. Each has its own server: a walsender reads the WAL of all databases, and would
+// read the next backlog while its contestant shuts down.
 type wal struct {
 	Backlog
-	database string
-	base     string // slot that stands at its beginning, of which every run gets a copy
-	until    string // LSN that every contestant must reach
-	sample   string // file of payloads like its own
-	conn     *pgx.Conn
+	pg      *servers.PG
+	changes int64  // see fill.changes
+	base    string // slot that stands at its beginning, of which every run gets a copy
+	until   string // LSN that every contestant must reach
+	sample  string // file of payloads like its own
+	conn    *pgx.Conn
 }
 
 // schema is what every database of a backlog has. The payload is that of an order, of about 245 bytes as text; filler
 // makes it larger, with hexadecimal digits that compress badly, by so many bytes. There are 200 different ones, which lie
 // farther apart than lz4 looks back.
 const schema = `
-CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text NOT NULL, aggregateid text NOT NULL, type text, payload jsonb);
+CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text NOT NULL, aggregateid text NOT NULL, type text, payload {payload});
 CREATE TABLE business (id bigint PRIMARY KEY, customer text NOT NULL, note text NOT NULL);
 CREATE PUBLICATION ` + publication + ` FOR TABLE outbox WITH (publish = 'insert');
+CREATE PUBLICATION ` + narrowPublication + ` FOR TABLE outbox (id, aggregatetype, aggregateid, payload) WITH (publish = 'insert');
 
 CREATE FUNCTION payload(n bigint, note text) RETURNS jsonb LANGUAGE sql AS $$
 	SELECT jsonb_build_object('order_id', n, 'customer', 'customer-' || (n % 997), 'amount', (n % 9973) * 1.25, 'currency', 'EUR',
@@ -67,6 +82,12 @@ CREATE FUNCTION notes(filler int) RETURNS text[] LANGUAGE sql AS $$
 	FROM generate_series(0, 199) n
 $$;
 
+CREATE FUNCTION events(first bigint, count bigint, notes text[])
+RETURNS TABLE (id uuid, aggregatetype text, aggregateid text, type text, payload jsonb) LANGUAGE sql STABLE AS $$
+	SELECT md5(n::text)::uuid, 'order', (n % 10000)::text, 'OrderPlaced', payload(n, notes[1 + n % 200])
+	FROM generate_series(first, first + count - 1) n
+$$;
+
 CREATE PROCEDURE fill(kind text, first bigint, txns bigint, per bigint, filler int) LANGUAGE plpgsql AS $$
 DECLARE
 	n bigint := first;
@@ -74,14 +95,18 @@ DECLARE
 BEGIN
 	FOR i IN 1..txns LOOP
 		IF kind = 'rows' THEN
-			INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
-				SELECT 'order', ((n + j) % 10000)::text, 'OrderPlaced', payload(n + j, notes[1 + (n + j) % 200]) FROM generate_series(0, per - 1) j;
+			INSERT INTO outbox SELECT * FROM events(n, per, notes);
 		ELSIF kind = 'messages' THEN
-			PERFORM pg_logical_emit_message(true, 'outbox', jsonb_build_object('id', gen_random_uuid(), 'aggregatetype', 'order',
-				'aggregateid', ((n + j) % 10000)::text, 'type', 'OrderPlaced', 'payload', payload(n + j, notes[1 + (n + j) % 200]))::text) FROM generate_series(0, per - 1) j;
+			PERFORM pg_logical_emit_message(true, 'outbox', to_jsonb(e)::text) FROM events(n, per, notes) e;
+		ELSIF kind = 'compact' THEN
+			PERFORM pg_logical_emit_message(true, 'outbox', array_send(ARRAY[id, aggregatetype, aggregateid, type, payload]::text[]))
+				FROM events(n, per, notes);
+		ELSIF kind = 'batched' THEN
+			PERFORM pg_logical_emit_message(true, 'outbox', array_send(array_agg(ARRAY[id, aggregatetype, aggregateid, type, payload]::text[])))
+				FROM events(n, per, notes);
 		ELSE -- rows of a table that is not published; in "mixed" one row of each transaction is an event
 			IF kind = 'mixed' THEN
-				INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', (i % 10000)::text, 'OrderPlaced', payload(i, notes[1 + i % 200]));
+				INSERT INTO outbox SELECT * FROM events(i, 1, notes);
 			END IF;
 			INSERT INTO business (id, customer, note)
 				SELECT n + j, 'customer-' || (n + j) % 997, repeat(md5((n + j)::text), 1 + filler / 32) FROM generate_series(1, per - (kind = 'mixed')::int) j;
@@ -92,30 +117,31 @@ BEGIN
 END $$;
 `
 
-// writeBacklog creates the database and the slot, and then the WAL.
-func (bed *testbed) writeBacklog(ctx context.Context, s spec) (*wal, error) {
-	w := &wal{Backlog: Backlog{Name: s.name}, database: "bench_" + s.name, base: "base_" + s.name, sample: filepath.Join(bed.dir, s.name+".sample")}
-	if err := execute(ctx, bed.pg.DSN("postgres"), "CREATE DATABASE "+w.database); err != nil {
+// writeBacklog starts a server, creates the slot, and writes the WAL. The caller must close the backlog.
+func (bed *testbed) writeBacklog(ctx context.Context, s spec) (_ *wal, err error) {
+	w := &wal{Backlog: Backlog{Name: s.name}, base: "base_" + s.name, sample: filepath.Join(bed.dir, s.name+".sample")}
+	if w.pg, err = startPostgres(ctx, false); err != nil {
 		return nil, err
 	}
-	var err error
-	if w.conn, err = pgx.Connect(ctx, bed.pg.DSN(w.database)); err != nil {
-		return nil, err
+	if w.conn, err = pgx.Connect(ctx, w.dsn()); err != nil {
+		return nil, errors.Join(err, w.pg.Close())
 	}
 	if err := w.write(ctx, s); err != nil {
-		return nil, errors.Join(fmt.Errorf("write backlog %s: %w", s.name, err), w.conn.Close(ctx))
+		return nil, errors.Join(fmt.Errorf("write backlog %s: %w", s.name, err), w.close(ctx))
 	}
 	return w, nil
 }
 
+func (w *wal) dsn() string { return w.pg.DSN("postgres") }
+
 func (w *wal) write(ctx context.Context, s spec) error {
 	var start string
-	err := w.exec(ctx, schema)
+	err := w.exec(ctx, strings.Replace(schema, "{payload}", cmp.Or(s.payload, "json"), 1))
 	if err == nil {
 		err = w.conn.QueryRow(ctx, `SELECT lsn::text FROM pg_create_logical_replication_slot($1, 'pgoutput')`, w.base).Scan(&start)
 	}
 	if err == nil {
-		err = w.exec(ctx, "SET synchronous_commit = off")
+		err = w.exec(ctx, "SET synchronous_commit = off; SET plan_cache_mode = force_generic_plan")
 	}
 	if err != nil {
 		return err
@@ -126,6 +152,7 @@ func (w *wal) write(ctx context.Context, s spec) error {
 			return err
 		}
 		w.Events += f.events()
+		w.changes += f.changes()
 	}
 	// Two transactions that are no events: one that waits until all before it is on disk, and one behind until, so that
 	// a COMMIT with an end LSN beyond it comes to whoever does not look at keepalives.
@@ -189,8 +216,7 @@ func (w *wal) dropSlot(ctx context.Context, slot string) error {
 	return nil
 }
 
-// drop makes room for the next backlog.
-func (bed *testbed) drop(ctx context.Context, w *wal) error {
-	return errors.Join(w.dropSlot(ctx, w.base), w.conn.Close(ctx),
-		execute(ctx, bed.pg.DSN("postgres"), "DROP DATABASE "+w.database+" WITH (FORCE)", "CHECKPOINT"))
+// close stops the server and removes its files.
+func (w *wal) close(ctx context.Context) error {
+	return errors.Join(w.conn.Close(context.WithoutCancel(ctx)), w.pg.Close())
 }

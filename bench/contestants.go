@@ -34,14 +34,16 @@ type contestant struct {
 // contestants returns all of them, by name.
 func contestants() map[string]contestant {
 	return map[string]contestant{
-		recvlogical: {reads: true, command: recvlogicalCommand},
-		plainReader: {reads: true, command: readerCommand()},
-		coalescer:   {reads: true, command: readerCommand("--pace")},
-		producer:    {publishes: true, command: produceCommand},
-		walferry:    {reads: true, publishes: true, command: walferryCommand("")},
-		baseBuild:   {reads: true, publishes: true, command: walferryCommand("")},
-		exactlyOnce: {reads: true, publishes: true, transactional: true, command: walferryCommand(deliverOnce)},
-		debezium:    {reads: true, publishes: true, command: debeziumCommand, finished: awaitRecords},
+		recvlogical:  {reads: true, command: recvlogicalCommand},
+		plainReader:  {reads: true, command: readerCommand()},
+		coalescer:    {reads: true, command: readerCommand("--pace")},
+		binaryReader: {reads: true, command: readerCommand("--pace", "--binary")},
+		narrowReader: {reads: true, command: readerCommand("--pace", "--publication", narrowPublication)},
+		producer:     {publishes: true, command: produceCommand},
+		walferry:     {reads: true, publishes: true, command: walferryCommand("")},
+		baseBuild:    {reads: true, publishes: true, command: walferryCommand("")},
+		exactlyOnce:  {reads: true, publishes: true, transactional: true, command: walferryCommand(deliverOnce)},
+		debezium:     {reads: true, publishes: true, command: debeziumCommand, finished: awaitRecords},
 	}
 }
 
@@ -79,16 +81,16 @@ func majorOf(path string) int {
 }
 
 func recvlogicalCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
-	return exec.CommandContext(ctx, h.tools.recvlogical, "--dbname", h.bed.pg.DSN(r.wal.database), "--slot", r.id, "--start",
+	return exec.CommandContext(ctx, h.tools.recvlogical, "--dbname", r.wal.dsn(), "--slot", r.id, "--start",
 		"-o", "proto_version=1", "-o", "publication_names="+publication, "-o", "messages=true",
 		"--endpos", r.wal.until, "--no-loop", "-f", "/dev/null"), nil
 }
 
 func readerCommand(more ...string) func(context.Context, *harness, run) (*exec.Cmd, error) {
-	return func(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
+	return func(ctx context.Context, _ *harness, r run) (*exec.Cmd, error) {
 		args := append([]string{
-			"read", "--dsn", h.bed.pg.DSN(r.wal.database), "--slot", r.id, "--until", r.wal.until,
-			"--events", strconv.FormatInt(r.wal.Events, 10),
+			"read", "--dsn", r.wal.dsn(), "--slot", r.id, "--until", r.wal.until,
+			"--events", strconv.FormatInt(r.wal.changes, 10),
 		}, more...)
 		return again(ctx, args...)
 	}
@@ -115,15 +117,11 @@ const deliverOnce = "delivery: exactly_once\n"
 func walferryCommand(more string) func(context.Context, *harness, run) (*exec.Cmd, error) {
 	return func(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
 		path := filepath.Join(h.bed.dir, r.id+".yaml")
-		config := walferryConfig(h.bed.kafka.Addr(), bridged{dsn: h.bed.pg.DSN(r.wal.database), slot: r.id, topic: r.id})
+		config := walferryConfig(h.bed.kafka.Addr(), bridged{dsn: r.wal.dsn(), slot: r.id, topic: r.id})
 		if err := os.WriteFile(path, []byte(config+more), 0o600); err != nil {
 			return nil, err
 		}
-		binary := h.bed.walferry
-		if r.name == baseBuild {
-			binary = h.bed.base
-		}
-		return exec.CommandContext(ctx, binary, "run", "--config", path, "--until-lsn", r.wal.until, "--adopt-slot"), nil
+		return exec.CommandContext(ctx, h.bed.binary(r.name), "run", "--config", path, "--until-lsn", r.wal.until, "--adopt-slot"), nil
 	}
 }
 

@@ -86,7 +86,7 @@ func debeziumCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) 
 	if err := os.MkdirAll(filepath.Join(dir, "config"), 0o755); err != nil {
 		return nil, err
 	}
-	properties := debeziumProperties(h.bed.pg.Port(), h.bed.kafka.Addr(), r.wal.database, r.id, filepath.Join(dir, "offsets"))
+	properties := debeziumProperties(r.wal.pg.Port(), h.bed.kafka.Addr(), r.id, filepath.Join(dir, "offsets"))
 	if err := os.WriteFile(filepath.Join(dir, "config", "application.properties"), []byte(properties), 0o600); err != nil {
 		return nil, err
 	}
@@ -105,13 +105,13 @@ func debeziumCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) 
 
 // debeziumProperties are those of a Debezium Server that publishes what walferry does, with large batches, and with
 // strings where JSON would have to be built.
-func debeziumProperties(port int, broker, database, id, offsets string) string {
+func debeziumProperties(port int, broker, id, offsets string) string {
 	return fmt.Sprintf(`debezium.source.connector.class=io.debezium.connector.postgresql.PostgresConnector
 debezium.source.database.hostname=127.0.0.1
 debezium.source.database.port=%d
 debezium.source.database.user=postgres
 debezium.source.database.password=postgres
-debezium.source.database.dbname=%s
+debezium.source.database.dbname=postgres
 debezium.source.database.sslmode=disable
 debezium.source.topic.prefix=bench
 debezium.source.plugin.name=pgoutput
@@ -145,7 +145,7 @@ debezium.sink.kafka.producer.batch.size=1000000
 debezium.sink.kafka.producer.buffer.memory=134217728
 quarkus.http.port=0
 quarkus.log.level=WARN
-`, port, database, id, publication, offsets, id, broker)
+`, port, id, publication, offsets, id, broker)
 }
 
 // awaitRecords returns when the topic has all events of the backlog.

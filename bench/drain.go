@@ -58,7 +58,7 @@ func (h *harness) timed(ctx context.Context, c contestant, r run) (Drain, error)
 	d := Drain{Backlog: r.wal.Name, Contestant: r.name, Round: r.round, Events: r.wal.Events, Load: load1()}
 	var walsender sampledWalsender
 	if c.reads {
-		walsender.start(ctx, h.watch, r.id)
+		walsender.start(ctx, r.wal.conn, r.id)
 	}
 	before, err := h.cpu()
 	if err != nil {

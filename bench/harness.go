@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -18,7 +17,6 @@ type harness struct {
 	tools       tools
 	contestants map[string]contestant
 	client      *kgo.Client // for topics and offsets
-	watch       *pgx.Conn   // for looking at slots while they are drained
 	results     *Results
 	out         io.Writer
 	began       time.Time
@@ -27,22 +25,22 @@ type harness struct {
 
 // benchmark measures what o asks for, says how it goes, and writes the report.
 func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
-	specs, err := plan(o)
+	experiments, err := plan(o)
 	if err != nil {
 		return err
 	}
 	h := &harness{contestants: contestants(), out: out, began: time.Now()}
 	h.results = &Results{Commit: commitOf(ctx), Time: h.began.UTC(), Quick: o.quick}
 	h.findTools(ctx, o)
-	h.say("starting Postgres and Kafka")
+	h.say("starting Kafka")
 	if h.bed, err = newTestbed(ctx, o.walferry); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, h.bed.close()) }()
-	if err := h.connect(ctx); err != nil {
+	if err := h.connect(); err != nil {
 		return err
 	}
-	defer h.disconnect(ctx)
+	defer h.client.Close()
 	if h.results.Machine, err = h.machine(ctx); err != nil {
 		return err
 	}
@@ -53,7 +51,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 			return err
 		}
 	}
-	if err := h.measureAll(ctx, specs, o); err != nil {
+	if err := h.measureAll(ctx, experiments, o); err != nil {
 		return err
 	}
 	if cores := othersCores(h.results.Drains); cores > quiet {
@@ -68,22 +66,22 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 	return nil
 }
 
-// measureAll measures one backlog after another, and then the rest.
-func (h *harness) measureAll(ctx context.Context, specs []spec, o options) error {
-	warmups := 4 // the broker's JVM compiles for about as many drains
+// measureAll runs the experiments, and then measures the latency.
+func (h *harness) measureAll(ctx context.Context, experiments []experiment, o options) error {
+	warmups := 10 // the broker's JVM compiles for about as many drains
 	if o.quick {
-		warmups = 2
+		warmups = 5
 	}
-	for _, s := range specs {
-		if err := h.measureBacklog(ctx, s, warmups); err != nil {
+	for _, e := range experiments {
+		if err := h.runExperiment(ctx, e, warmups); err != nil {
 			return err
 		}
 		warmups = 0
 	}
-	if o.latency && o.wants(latencyExperiment) {
+	if o.latency && (o.wants(latencyExperiment) || o.wants(latencyPair)) {
 		h.attempt(ctx, latencyExperiment, func() error {
 			var err error
-			h.results.Latencies, err = measureLatency(ctx, h.bed, o.quick, func(line string) { h.say("%s", line) })
+			h.results.Latencies, err = measureLatency(ctx, h.bed, newLatencyPlan(o), func(line string) { h.say("%s", line) })
 			return err
 		})
 	}
@@ -104,35 +102,36 @@ func (h *harness) attempt(ctx context.Context, what string, do func() error) {
 	}
 }
 
-// measureBacklog writes a backlog and has everybody drain it, a round after the other. The warm-ups come first, for the
-// broker: its JVM compiles what is used often.
-func (h *harness) measureBacklog(ctx context.Context, s spec, warmups int) (err error) {
-	h.say("writing backlog %s", s.name)
-	w, err := h.bed.writeBacklog(ctx, s)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, h.bed.drop(context.WithoutCancel(ctx), w)) }()
-	h.results.Backlogs = append(h.results.Backlogs, w.Backlog)
-	h.say("backlog %s: %d events, payloads of %d bytes, %d MB of WAL", w.Name, w.Events, w.Payload, w.WALBytes/1e6)
-
-	var names []string
-	for _, name := range s.contestants {
-		if h.tools.available(name) == nil {
-			names = append(names, name)
+// runExperiment writes the backlogs and drains them round after round. The first warmups drains are not recorded.
+func (h *harness) runExperiment(ctx context.Context, e experiment, warmups int) (err error) {
+	wals := map[string]*wal{}
+	defer func() {
+		for _, w := range wals {
+			err = errors.Join(err, w.close(ctx))
 		}
+	}()
+	for _, s := range e.backlogs {
+		h.say("writing backlog %s", s.name)
+		w, err := h.bed.writeBacklog(ctx, s)
+		if err != nil {
+			return err
+		}
+		wals[s.name] = w
+		h.results.Backlogs = append(h.results.Backlogs, w.Backlog)
+		h.say("backlog %s: %d events, payloads of %d bytes, %d MB of WAL", w.Name, w.Events, w.Payload, w.WALBytes/1e6)
 	}
-	for range warmups {
-		for _, name := range names {
-			if h.contestants[name].publishes && name != debezium {
-				h.attempt(ctx, "warm-up of "+name, func() error { _, err := h.drain(ctx, w, name, 0); return err })
+	publishers := slices.DeleteFunc(e.turns(1), func(t turn) bool { return !h.contestants[t.contestant].publishes || t.contestant == debezium })
+	for i := 0; i < warmups && len(publishers) > 0; i++ {
+		t := publishers[i%len(publishers)]
+		h.attempt(ctx, "warm-up of "+t.String(), func() error { _, err := h.drain(ctx, wals[t.backlog], t.contestant, 0); return err })
+	}
+	for round := 1; round <= e.rounds; round++ {
+		for _, t := range e.turns(round) {
+			if h.tools.available(t.contestant) != nil {
+				continue
 			}
-		}
-	}
-	for round := range s.rounds {
-		for _, name := range rotated(names, round) {
-			h.attempt(ctx, fmt.Sprintf("%s, round %d, %s", w.Name, round+1, name), func() error {
-				d, err := h.drain(ctx, w, name, round+1)
+			h.attempt(ctx, fmt.Sprintf("%s, round %d", t, round), func() error {
+				d, err := h.drain(ctx, wals[t.backlog], t.contestant, round)
 				if err == nil {
 					h.results.Drains = append(h.results.Drains, d)
 					h.say("%s", describeDrain(d))
@@ -179,17 +178,9 @@ func (h *harness) note(text string) {
 	h.say("NOTE   %s", text)
 }
 
-func (h *harness) connect(ctx context.Context) (err error) {
-	if h.watch, err = pgx.Connect(ctx, h.bed.pg.DSN("postgres")); err != nil {
-		return err
-	}
+func (h *harness) connect() (err error) {
 	h.client, err = kgo.NewClient(kgo.SeedBrokers(h.bed.kafka.Addr()), kgo.MetadataMinAge(50*time.Millisecond))
 	return err
-}
-
-func (h *harness) disconnect(ctx context.Context) {
-	_ = h.watch.Close(context.WithoutCancel(ctx)) // it has only read
-	h.client.Close()
 }
 
 // say writes a line about how it goes.
@@ -200,7 +191,7 @@ func (h *harness) say(format string, args ...any) {
 
 // describeDrain is a line about a run.
 func describeDrain(d Drain) string {
-	line := fmt.Sprintf("%-6s round %d  %-14s %6.2f s", d.Backlog, d.Round, d.Contestant, d.Seconds)
+	line := fmt.Sprintf("%-9s round %d  %-14s %6.2f s", d.Backlog, d.Round, d.Contestant, d.Seconds)
 	if d.Events > 0 {
 		line += fmt.Sprintf("  %8s events/s  %5.2f µs CPU/event", thousands(d.rate()), d.cpuPerEvent())
 	} else {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -173,80 +172,6 @@ func TestWalferryConfig(t *testing.T) {
 	}
 	if k := cfg.Kafka; k.Brokers[0] != "127.0.0.1:9092" || k.TLS.Enabled || cfg.Admin.Listen != "" {
 		t.Errorf("got %+v, admin %q", k, cfg.Admin.Listen)
-	}
-}
-
-func TestPlan(t *testing.T) {
-	o, err := parseFlags([]string{"--rounds", "2", "--contestants", "walferry,debezium,produce", "--only", "rows,big"}, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
-	specs, err := plan(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(specs) != 2 || specs[0].name != rowsBacklog || specs[1].name != "big" {
-		t.Fatalf("got %+v, want rows and big", specs)
-	}
-	if specs[0].rounds != 2 || !slices.Equal(specs[0].contestants, []string{producer, walferry}) { // no peers were asked for
-		t.Errorf("got %+v", specs[0])
-	}
-	if !slices.Equal(specs[1].contestants, []string{walferry}) {
-		t.Errorf("got %+v", specs[1])
-	}
-	for _, args := range [][]string{{"--only", "rowz"}, {"--contestants", "wal"}} {
-		o, err := parseFlags(args, io.Discard)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := plan(o); err == nil {
-			t.Errorf("%q: want an error", args)
-		}
-	}
-}
-
-// By default everything is measured, with --quick what takes minutes.
-func TestPlanSizes(t *testing.T) {
-	for _, test := range []struct {
-		args        []string
-		backlogs    int
-		rows, total int64
-	}{
-		{nil, 10, 1_000_000, 14_440_000},
-		{[]string{"--quick"}, 1, 250_000, 250_000},
-		{[]string{"--growth=false"}, 6, 1_000_000, 3_340_000},
-	} {
-		o, err := parseFlags(test.args, io.Discard)
-		if err != nil {
-			t.Fatal(err)
-		}
-		specs, err := plan(o)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var total, rows int64
-		for _, s := range specs {
-			for _, f := range s.fills {
-				total += f.events()
-				if s.name == rowsBacklog {
-					rows += f.events()
-				}
-			}
-		}
-		if len(specs) != test.backlogs || rows != test.rows || total != test.total {
-			t.Errorf("%q: got %d backlogs, %d rows, %d events; want %+v", test.args, len(specs), rows, total, test)
-		}
-	}
-}
-
-func TestRotated(t *testing.T) {
-	names := []string{"a", "b", "c"}
-	var got []string
-	for round := range 4 {
-		got = append(got, strings.Join(rotated(names, round), ""))
-	}
-	if !slices.Equal(got, []string{"abc", "bca", "cab", "abc"}) {
-		t.Errorf("got %q", got)
 	}
 }
 

@@ -1,17 +1,22 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/walferry/walferry/internal/servers"
 )
 
-// latencyExperiment is what --only chooses it by.
-const latencyExperiment = "latency"
+// The names of the latency measurements in --only.
+const (
+	latencyExperiment = "latency"     // all cases
+	latencyPair       = "latency1000" // only comparedRate: walferry and the base build, or direct if there is no base build
+)
+
+// comparedRate is the events per second at which the base build and exactly-once are measured too.
+const comparedRate = 1000
 
 // direct is walferry's contestant: an application that publishes by itself.
 const direct = "direct"
@@ -33,24 +38,32 @@ func (c latencyCase) String() string {
 // latencyPlan is what is measured for how long.
 type latencyPlan struct {
 	cases    []latencyCase
+	compared []string // the contestants at comparedRate
 	rounds   int
 	jit      time.Duration // of load by each contestant on the broker beforehand, for its JVM to compile what they use
 	warmup   time.Duration // of a block: its events do not count
 	measured time.Duration
 }
 
-func newLatencyPlan(quick bool) latencyPlan {
-	draining := latencyCase{rate: 1000, draining: true}
-	if quick {
-		return latencyPlan{
-			cases: []latencyCase{{rate: 1000}, draining}, rounds: 1,
-			jit: 10 * time.Second, warmup: time.Second, measured: 3 * time.Second,
-		}
+func newLatencyPlan(o options) latencyPlan {
+	steady, draining := latencyCase{rate: comparedRate}, latencyCase{rate: 1000, draining: true}
+	p := latencyPlan{
+		cases: []latencyCase{{rate: 100}, steady, {rate: 3000}, draining}, compared: []string{walferry, direct, exactlyOnce},
+		rounds: 5, jit: 45 * time.Second, warmup: 2 * time.Second, measured: 10 * time.Second,
 	}
-	return latencyPlan{
-		cases: []latencyCase{{rate: 100}, {rate: 1000}, {rate: 3000}, draining}, rounds: 5,
-		jit: 45 * time.Second, warmup: 2 * time.Second, measured: 10 * time.Second,
+	if o.base != "" {
+		p.compared = slices.Insert(p.compared, 1, baseBuild)
 	}
+	if !o.wants(latencyExperiment) {
+		p.cases, p.compared = []latencyCase{steady}, p.compared[:2]
+		p.rounds, p.jit, p.warmup, p.measured = 8, 20*time.Second, time.Second, 6*time.Second
+	}
+	if o.quick {
+		p.cases = slices.DeleteFunc(p.cases, func(c latencyCase) bool { return c != steady && c != draining })
+		p.rounds, p.jit, p.warmup, p.measured = 1, 10*time.Second, time.Second, 3*time.Second
+	}
+	p.rounds = cmp.Or(o.rounds, p.rounds)
+	return p
 }
 
 // latencyBlock is one stretch of load on one contestant.
@@ -77,8 +90,8 @@ func (b latencyBlock) name() string {
 func (p latencyPlan) blocks(c latencyCase) []latencyBlock {
 	var blocks []latencyBlock
 	contestants := []string{walferry, direct}
-	if c == (latencyCase{rate: 1000}) {
-		contestants = append(contestants, exactlyOnce)
+	if c == (latencyCase{rate: comparedRate}) {
+		contestants = slices.Clone(p.compared)
 	}
 	for round := 1; round <= p.rounds; round++ {
 		for _, contestant := range contestants {
@@ -112,10 +125,8 @@ func eventsIn(d time.Duration, rate int) int { return int(d.Seconds() * float64(
 //
 // Each block has a topic of its own. An event that does not arrive exactly once is an error,
 // not a number. report is told how it goes, a line at a time.
-func measureLatency(ctx context.Context, t *testbed, quick bool, report func(string)) (_ []Latency, err error) {
-	options := postgresOptions()
-	options.Fsync = true
-	pg, err := servers.Postgres(ctx, "18", options)
+func measureLatency(ctx context.Context, t *testbed, plan latencyPlan, report func(string)) (_ []Latency, err error) {
+	pg, err := startPostgres(ctx, true)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +136,6 @@ func measureLatency(ctx context.Context, t *testbed, quick bool, report func(str
 		return nil, fmt.Errorf("prepare the latency: %w", err)
 	}
 	defer site.close()
-	plan := newLatencyPlan(quick)
 	if err := site.warm(ctx, plan.jit); err != nil {
 		return nil, err
 	}

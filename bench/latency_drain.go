@@ -73,7 +73,7 @@ func (d *latencyDrain) start(ctx context.Context) (stop func() error, err error)
 	if _, err := admin.CreateTopic(ctx, partitions, 1, nil, topic); err != nil {
 		return nil, fmt.Errorf("create topic %s: %w", topic, err)
 	}
-	bridge, err := startBridge(ctx, d.site.bed, config, "--adopt-slot")
+	bridge, err := startBridge(ctx, d.site.bed, walferry, config, "--adopt-slot")
 	if err != nil {
 		return nil, err
 	}

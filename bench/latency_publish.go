@@ -27,7 +27,7 @@ func (s *latencySite) publisher(ctx context.Context, load *latencyLoad, topic st
 	if load.block.contestant == exactlyOnce {
 		config = s.once
 	}
-	bridge, err := startBridge(ctx, s.bed, config)
+	bridge, err := startBridge(ctx, s.bed, load.block.contestant, config)
 	if err != nil {
 		return nil, err
 	}
@@ -89,9 +89,9 @@ type bridgeProcess struct {
 }
 
 // startBridge starts walferry run. When ctx ends it is told to stop as well.
-func startBridge(ctx context.Context, bed *testbed, config string, args ...string) (_ *bridgeProcess, err error) {
+func startBridge(ctx context.Context, bed *testbed, contestant, config string, args ...string) (_ *bridgeProcess, err error) {
 	p := &bridgeProcess{done: make(chan struct{})}
-	p.cmd = exec.CommandContext(ctx, bed.walferry, append([]string{"run", "--config", config}, args...)...)
+	p.cmd = exec.CommandContext(ctx, bed.binary(contestant), append([]string{"run", "--config", config}, args...)...)
 	if p.explain, err = logged(p.cmd, filepath.Join(bed.dir, filepath.Base(config)+".log")); err != nil {
 		return nil, err
 	}

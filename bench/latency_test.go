@@ -50,9 +50,9 @@ func TestSummarize(t *testing.T) {
 
 // The contestants take turns, every block has a topic of its own, and the load is that of the rate.
 func TestBlocks(t *testing.T) {
-	plan := latencyPlan{cases: []latencyCase{{rate: 1000}}, rounds: 3, warmup: 2 * time.Second, measured: 10 * time.Second}
+	plan := newLatencyPlan(options{rounds: 3})
 	var order []string
-	for _, b := range plan.blocks(plan.cases[0]) {
+	for _, b := range plan.blocks(latencyCase{rate: 1000}) {
 		order = append(order, fmt.Sprint(b.contestant, " ", b.round))
 		if b.warmup != 2001 || b.events != 10000 || b.total() != 12001 {
 			t.Errorf("%s: %d and %d events, %d in all; want the probe, 2 s and 10 s of them", b.name(), b.warmup, b.events, b.total())
@@ -64,7 +64,7 @@ func TestBlocks(t *testing.T) {
 		t.Errorf("got %q, want %q", order, want)
 	}
 	for _, quick := range []bool{true, false} {
-		plan, names := newLatencyPlan(quick), map[string]bool{}
+		plan, names := newLatencyPlan(options{quick: quick, base: "abc"}), map[string]bool{}
 		for _, c := range plan.cases {
 			for _, b := range plan.blocks(c) {
 				if names[b.name()] {
@@ -73,6 +73,19 @@ func TestBlocks(t *testing.T) {
 				names[b.name()] = true
 			}
 		}
+	}
+}
+
+func TestLatencyPair(t *testing.T) {
+	plan := newLatencyPlan(options{only: []string{latencyPair}, base: "abc", rounds: 2})
+	var got []string
+	for _, c := range plan.cases {
+		for _, b := range plan.blocks(c) {
+			got = append(got, b.name())
+		}
+	}
+	if want := []string{"walferry-1000-1", "base-1000-1", "base-1000-2", "walferry-1000-2"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/walferry/walferry/replication"
@@ -46,7 +47,7 @@ func (h *harness) machine(ctx context.Context) (Machine, error) {
 	if m.ReceiveBuffer, err = effectiveReceiveBuffer(ctx, h.bed.kafka.Addr()); err != nil {
 		return m, err
 	}
-	if err := h.watch.QueryRow(ctx, "SHOW server_version").Scan(&m.Postgres); err != nil {
+	if m.Postgres, err = postgresVersion(ctx); err != nil {
 		return m, err
 	}
 	versions, err := kadm.NewClient(h.client).ApiVersions(ctx)
@@ -57,6 +58,19 @@ func (h *harness) machine(ctx context.Context) (Machine, error) {
 		m.Kafka = strings.TrimPrefix(v.VersionGuess(), "v")
 	}
 	return m, nil
+}
+
+// postgresVersion starts a server like those of the experiments, and asks it.
+func postgresVersion(ctx context.Context) (string, error) {
+	pg, err := startPostgres(ctx, false)
+	if err != nil {
+		return "", err
+	}
+	conn, err := pgconn.Connect(ctx, pg.DSN("postgres"))
+	if err != nil {
+		return "", errors.Join(err, pg.Close())
+	}
+	return conn.ParameterStatus("server_version"), errors.Join(conn.Close(ctx), pg.Close())
 }
 
 func cpuModel(cpuinfo []byte) string {

@@ -20,6 +20,7 @@ import (
 type options struct {
 	quick, peers, latency, growth bool
 	rounds                        int
+	events                        int64
 	only, contestants             []string
 	out, walferry, base, cache    string
 }
@@ -63,9 +64,10 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.BoolVar(&o.peers, "peers", false, "measure Debezium Server as well; needs Maven, and Java 21 or newer in JAVA_HOME")
 	flags.BoolVar(&o.latency, "latency", true, "measure the latency")
 	flags.BoolVar(&o.growth, "growth", false, "measure what grows: up to 10,000,000 events, 5 GB of unrelated WAL (by default unless --quick)")
-	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every backlog; 0: as many as each needs")
-	flags.StringVar(&only, "only", "", "backlogs to measure, separated by commas")
-	flags.StringVar(&contestants, "contestants", "", "contestants to measure, separated by commas")
+	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every experiment; 0: as many as each needs")
+	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick")
+	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000")
+	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas")
 	flags.StringVar(&o.out, "out", "bench/results", "directory for the results")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "binary to measure")
 	flags.StringVar(&o.base, "base", "", "commit whose walferry to build and measure as well, as contestant \"base\"")

@@ -1,102 +1,170 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 )
 
-// spec is a backlog to write, and who drains it how often.
+// experiment is a group of backlogs that are drained in the same rounds.
+type experiment struct {
+	rounds   int
+	backlogs []spec
+}
+
+// spec is a backlog to write, and who drains it.
 type spec struct {
 	name        string
 	fills       []fill
-	filler      int // bytes to add to a payload
-	rounds      int
+	payload     string // type of the payload column; "": json
+	filler      int    // bytes to add to a payload
 	contestants []string
 }
 
 // The contestants.
 const (
-	recvlogical = "pg_recvlogical"
-	plainReader = "plain"
-	coalescer   = "coalescing"
-	producer    = "produce"
-	walferry    = "walferry"
-	exactlyOnce = "exactly_once" // walferry with delivery: exactly_once
-	debezium    = "debezium"
-	baseBuild   = "base" // walferry as of the commit of --base
+	recvlogical  = "pg_recvlogical"
+	plainReader  = "plain"
+	coalescer    = "coalescing"
+	binaryReader = "binary"  // the coalescing reader, with column values in binary format
+	narrowReader = "columns" // the coalescing reader, with a column list in the publication
+	producer     = "produce"
+	walferry     = "walferry"
+	exactlyOnce  = "exactly_once" // walferry with delivery: exactly_once
+	debezium     = "debezium"
+	baseBuild    = "base" // walferry as of the commit of --base
 )
 
-// rowsBacklog is the backlog of the plot, and the only one of a quick run.
-const rowsBacklog = "rows"
+// The forms are backlogs that hold the same events, written in different ways.
+const (
+	jsonbForm   = "jsonb"     // rows with a jsonb payload
+	jsonForm    = "json"      // rows of the table that `walferry init` creates
+	messageForm = "messages"  // a JSON message for each event
+	compactForm = "compact"   // a compact message for each event
+	batchedForm = "compact10" // ten events in each transaction, in one compact message
+	controlForm = "jsonb10"   // ten jsonb rows in each transaction; measured only if --only names it
 
-// plan returns what is to be measured.
-func plan(o options) ([]spec, error) {
-	all := []string{recvlogical, plainReader, coalescer, producer, walferry}
-	specs := []spec{
-		{rowsBacklog, []fill{{"rows", 500_000, 1}, {"rows", 5_000, 100}}, 0, 8, append(slices.Clone(all), exactlyOnce, debezium)},
-		{"messages", []fill{{"messages", 500_000, 1}, {"messages", 5_000, 100}}, 0, 4, all},
-		{"1kb", []fill{{"rows", 200_000, 1}}, 864, 4, all},
-		{"8kb", []fill{{"rows", 40_000, 1}}, 8000, 4, all},
-		{"mixed", []fill{{"mixed", 100_000, 10}}, 0, 4, all},
-		{"big", []fill{{"rows", 1, 1_000_000}}, 0, 3, []string{recvlogical, coalescer, walferry}},
-	}
-	if o.quick {
-		specs = []spec{{rowsBacklog, []fill{{"rows", 125_000, 1}, {"rows", 1_250, 100}}, 0, 3, append(slices.Clone(all), exactlyOnce, debezium)}}
-	}
-	if o.growth {
-		specs = append(specs,
-			spec{"100k", []fill{{"rows", 10_000, 10}}, 0, 4, []string{walferry}},
-			spec{"1m", []fill{{"rows", 100_000, 10}}, 0, 4, []string{walferry}},
-			spec{"10m", []fill{{"rows", 1_000_000, 10}}, 0, 2, []string{walferry}},
-			// 5 GB of WAL in transactions of 100 rows of about 1 KB
-			spec{"unrelated", []fill{{"business", 44_000, 100}}, 992, 3, []string{walferry}})
-	}
-	return choose(specs, o)
+	allForms = "forms" // in --only: all except controlForm
+)
+
+func formNames() []string {
+	return []string{jsonbForm, jsonForm, messageForm, compactForm, batchedForm, controlForm}
 }
 
-// choose leaves what the flags name.
-func choose(specs []spec, o options) ([]spec, error) {
-	known := []string{latencyExperiment}
-	var chosen []spec
-	for _, s := range specs {
-		known = append(known, s.name)
-		if len(o.only) > 0 && !slices.Contains(o.only, s.name) {
-			continue
-		}
-		if o.rounds > 0 {
-			s.rounds = o.rounds
-		}
-		s.contestants = slices.Clone(s.contestants)
-		if o.base != "" {
-			s.contestants = slices.Insert(s.contestants, slices.Index(s.contestants, walferry)+1, baseBuild)
-		}
-		s.contestants = slices.DeleteFunc(s.contestants, func(name string) bool {
-			return len(o.contestants) > 0 && !slices.Contains(o.contestants, name) || name == debezium && !o.peers
-		})
-		if len(s.contestants) > 0 {
-			chosen = append(chosen, s)
-		}
+// forms returns the backlogs of the main experiment. By default the base build gets no compact messages: it may be too old to read them.
+func forms(events int64) []spec {
+	// Half of the events have a transaction each, and half are in transactions of 100.
+	mix := func(kind string) []fill { return []fill{{kind, events / 2, 1}, {kind, events / 200, 100}} }
+	both, today := []string{recvlogical, baseBuild, walferry}, []string{walferry, recvlogical}
+	return []spec{
+		{name: jsonbForm, fills: mix("rows"), payload: "jsonb", contestants: both},
+		{name: jsonForm, fills: mix("rows"), contestants: []string{walferry, exactlyOnce, coalescer, producer, recvlogical, debezium}},
+		{name: messageForm, fills: mix("messages"), contestants: both},
+		{name: compactForm, fills: mix("compact"), contestants: today},
+		{name: batchedForm, fills: []fill{{"batched", events / 10, 10}}, contestants: today},
+		{name: controlForm, fills: []fill{{"rows", events / 10, 10}}, payload: "jsonb", contestants: both},
 	}
-	for _, name := range o.only {
-		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("--only %s: no such backlog in this run; there are %s", name, strings.Join(known, ", "))
-		}
+}
+
+// plan returns the experiments that the flags ask for.
+func plan(o options) ([]experiment, error) {
+	single := func(name string, f fill, filler, rounds int, others ...string) experiment {
+		names := append([]string{walferry, baseBuild}, others...)
+		return experiment{rounds, []spec{{name: name, fills: []fill{f}, filler: filler, contestants: names}}}
 	}
-	for _, name := range o.contestants {
-		if name == baseBuild && o.base == "" {
-			return nil, errors.New("--contestants base: name its commit with --base")
-		}
-		if !slices.Contains([]string{recvlogical, plainReader, coalescer, producer, walferry, baseBuild, exactlyOnce, debezium}, name) {
-			return nil, fmt.Errorf("--contestants %s: no such contestant", name)
+	others := []string{recvlogical, plainReader, coalescer, producer}
+	all := []experiment{
+		{8, forms(cmp.Or(o.events, 1_000_000))},
+		single("1kb", fill{"rows", 200_000, 1}, 864, 4, others...),
+		single("8kb", fill{"rows", 40_000, 1}, 8000, 4, others...),
+		single("mixed", fill{"mixed", 100_000, 10}, 0, 4, others...),
+		single("big", fill{"rows", 1, 1_000_000}, 0, 3, recvlogical, coalescer),
+	}
+	if o.quick {
+		all = []experiment{{3, forms(cmp.Or(o.events, 100_000))}}
+	}
+	if o.growth {
+		all = append(all,
+			single("100k", fill{"rows", 10_000, 10}, 0, 4),
+			single("1m", fill{"rows", 100_000, 10}, 0, 4),
+			single("10m", fill{"rows", 1_000_000, 10}, 0, 2),
+			single("unrelated", fill{"business", 44_000, 100}, 992, 3)) // 5 GB of WAL
+	}
+	if err := o.check(all); err != nil {
+		return nil, err
+	}
+	var chosen []experiment
+	for _, e := range all {
+		if backlogs := o.choose(e.backlogs); len(backlogs) > 0 {
+			chosen = append(chosen, experiment{cmp.Or(o.rounds, e.rounds), backlogs})
 		}
 	}
 	return chosen, nil
 }
 
-// rotated returns the names in the order of a round, each round beginning with another one.
-func rotated(names []string, round int) []string {
-	first := round % len(names)
-	return slices.Concat(names[first:], names[:first])
+// choose returns the backlogs that the flags select, each with its selected contestants.
+func (o options) choose(backlogs []spec) (chosen []spec) {
+	for _, s := range backlogs {
+		implied := len(o.only) == 0 || slices.Contains(o.only, allForms) && slices.Contains(formNames(), s.name)
+		if !slices.Contains(o.only, s.name) && (!implied || s.name == controlForm) {
+			continue
+		}
+		if len(o.contestants) > 0 {
+			s.contestants = o.contestants
+		}
+		s.contestants = slices.DeleteFunc(slices.Clone(s.contestants), func(name string) bool {
+			return name == baseBuild && o.base == "" || name == debezium && (!o.peers || s.fills[0].kind != "rows")
+		})
+		if len(s.contestants) > 0 {
+			chosen = append(chosen, s)
+		}
+	}
+	return chosen
+}
+
+// check rejects unknown names, and a number of events that the transactions cannot add up to.
+func (o options) check(all []experiment) error {
+	if o.events < 0 || o.events%200 != 0 {
+		return fmt.Errorf("--events %d: must be a positive multiple of 200", o.events)
+	}
+	known := []string{latencyExperiment, latencyPair, allForms}
+	for _, e := range all {
+		for _, s := range e.backlogs {
+			known = append(known, s.name)
+		}
+	}
+	for _, name := range o.only {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("--only %s: no such backlog in this run; there are %s", name, strings.Join(known, ", "))
+		}
+	}
+	for _, name := range o.contestants {
+		if name == baseBuild && o.base == "" {
+			return errors.New("--contestants base: name its commit with --base")
+		}
+		if _, ok := contestants()[name]; !ok {
+			return fmt.Errorf("--contestants %s: no such contestant", name)
+		}
+	}
+	return nil
+}
+
+// turn is a contestant on a backlog.
+type turn struct{ backlog, contestant string }
+
+func (t turn) String() string { return t.contestant + " on " + t.backlog }
+
+// turns returns the drains of a round. Even rounds run backwards, so that of any two turns each is first equally often.
+func (e experiment) turns(round int) (turns []turn) {
+	for _, s := range e.backlogs {
+		for _, name := range s.contestants {
+			turns = append(turns, turn{s.name, name})
+		}
+	}
+	if round%2 == 0 {
+		slices.Reverse(turns)
+	}
+	return turns
 }

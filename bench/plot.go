@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"image/color"
@@ -28,12 +27,13 @@ const (
 )
 
 // ink is what the figure is drawn with.
-type ink struct{ text, faint, grid, walferry, others color.Color }
+type ink struct{ text, faint, grid, walferry, base, others color.Color }
 
 func newInk() ink {
 	return ink{
 		text: color.Gray{0x22}, faint: color.Gray{0x66}, grid: color.Gray{0xdd},
 		walferry: color.RGBA{0x1f, 0x5f, 0xae, 0xff}, others: color.RGBA{0xc8, 0x7a, 0x2c, 0xff},
+		base: color.RGBA{0x9d, 0xc3, 0xec, 0xff},
 	}
 }
 
@@ -85,7 +85,7 @@ func drawFigure(c draw.Canvas, panels []*plot.Plot, caption string, ink ink) {
 	for i, panel := range panels {
 		share := vg.Length(1)
 		if len(panels) == 2 {
-			share = []vg.Length{0.4, 0.6}[i] // the latencies need more room
+			share = []vg.Length{0.55, 0.45}[i] // the names of the bars need room
 		}
 		part := inner
 		part.Min.X, part.Max.X = x, x+share*width
@@ -131,24 +131,19 @@ func restyle(s text.Style, size vg.Length, c color.Color) text.Style {
 	return n
 }
 
-// throughputPanel shows how fast each contestant drained the backlog "rows": the median of
+// throughputPanel shows how fast the bridges drained each form: the median of
 // the rounds as a bar, from the slowest to the fastest as a line. It is nil without drains.
 func throughputPanel(r *Results, ink ink) (*plot.Plot, error) {
-	drained := drainedBy(r.Drains, rowsBacklog)
+	drained := bars(r.Drains)
 	if len(drained) == 0 {
 		return nil, nil
 	}
-	p := newPanel("Throughput: draining a backlog", ink)
-	for _, b := range r.Backlogs {
-		if b.Name == rowsBacklog {
-			p.Title.Text = fmt.Sprintf("Throughput: a backlog of %s rows", thousands(float64(b.Events)))
-		}
-	}
-	slices.Reverse(drained) // the fastest on top
+	p := newPanel("Throughput: a backlog of "+thousands(float64(drained[0].events))+" events", ink)
+	slices.Reverse(drained) // the first on top
 	var names []string
 	var most float64
 	for i, s := range drained {
-		names = append(names, plainName(s.contestant))
+		names = append(names, barName(s))
 		most = max(most, s.rate.most)
 		if err := addBar(p, i, s, ink); err != nil {
 			return nil, err
@@ -171,7 +166,10 @@ func addBar(p *plot.Plot, at int, s summary, ink ink) error {
 	}
 	bar.Horizontal, bar.XMin, bar.LineStyle.Width = true, float64(at), 0
 	bar.Color = color.Gray{0xb4}
-	if s.contestant == walferry {
+	switch s.contestant {
+	case baseBuild:
+		bar.Color = ink.base
+	case walferry:
 		bar.Color = ink.walferry
 	}
 	y := float64(at)
@@ -193,24 +191,25 @@ func addBar(p *plot.Plot, at int, s summary, ink ink) error {
 	return nil
 }
 
-// drainedBy returns the summaries of those that drained the backlog, the fastest first.
-func drainedBy(drains []Drain, backlog string) []summary {
-	known := contestants()
-	all := slices.DeleteFunc(summarizeDrains(drains), func(s summary) bool {
-		return s.backlog != backlog || !known[s.contestant].reads // who does not read drains nothing
-	})
-	slices.SortStableFunc(all, func(a, b summary) int { return cmp.Compare(b.rate.median, a.rate.median) })
-	return all
+// bars returns the summaries that the plot shows: form by form, the other bridges and then walferry.
+func bars(drains []Drain) (shown []summary) {
+	all := summarizeDrains(drains)
+	for _, form := range formNames() {
+		for _, name := range []string{debezium, baseBuild, walferry} {
+			if s, ok := find(all, form, name); ok {
+				shown = append(shown, s)
+			}
+		}
+	}
+	return shown
 }
 
-// plainName is a contestant's name for somebody who has not read the report.
-func plainName(contestant string) string {
-	names := map[string]string{plainReader: "plain reader", coalescer: "coalescing reader", debezium: "Debezium Server"}
-	name := cmp.Or(names[contestant], contestant)
-	if !contestants()[contestant].publishes {
-		name += "*"
-	}
-	return name
+// barName names a bar for somebody who has not read the report.
+func barName(s summary) string {
+	return map[string]string{
+		jsonbForm: "jsonb table", jsonForm: "json table", messageForm: "JSON messages", compactForm: "compact messages",
+		batchedForm: "10 events in a message", controlForm: "10 jsonb rows at a time",
+	}[s.backlog] + map[string]string{debezium: ", Debezium Server", baseBuild: ", before"}[s.contestant]
 }
 
 // median returns that of sorted values, at least one.
@@ -238,11 +237,11 @@ func caption(r *Results) string {
 	m := r.Machine
 	text := fmt.Sprintf("%s, %d cores, %.0f GB, Linux %s; Postgres %s, Kafka %s, %s. Servers, contestants and consumer share the machine.\n",
 		m.CPU, m.Cores, float64(m.Memory)/1e9, m.Kernel, m.Postgres, m.Kafka, m.Go)
-	if len(drainedBy(r.Drains, rowsBacklog)) > 0 {
-		text += "* reads to nowhere; the others publish to Kafka. "
+	if r.Base != "" {
+		text += "Before: walferry " + r.Base + ". "
 	}
 	if r.Quick {
 		text += "A quick run, too short to rely on. "
 	}
-	return text + fmt.Sprintf("walferry %s, %s.", r.Commit, r.Time.Format("2006-01-02"))
+	return text + fmt.Sprintf("Dark blue: walferry %s, %s.", r.Commit, r.Time.Format("2006-01-02"))
 }

@@ -28,6 +28,9 @@ type latencyLine struct {
 func latencyLines(latencies []Latency) []latencyLine {
 	var lines []latencyLine
 	for _, l := range summarizeLatencies(latencies) {
+		if l.contestant == exactlyOnce {
+			continue // only the table has it
+		}
 		line := latencyLine{latencyCase: l.latencyCase, contestant: l.contestant}
 		for _, ms := range l.medians[:len(quantiles())] {
 			line.quantiles = append(line.quantiles, max(ms, 0.001)) // µs are the resolution, and 0 has no logarithm
@@ -37,7 +40,7 @@ func latencyLines(latencies []Latency) []latencyLine {
 	return lines
 }
 
-// latencyPanel shows the quantiles of both contestants, case by case. It is nil without latencies.
+// latencyPanel shows the quantiles of the contestants, case by case. It is nil without latencies.
 func latencyPanel(r *Results, ink ink) (*plot.Plot, error) {
 	lines := latencyLines(r.Latencies)
 	if len(lines) == 0 {
@@ -73,8 +76,9 @@ func latencyPanel(r *Results, ink ink) (*plot.Plot, error) {
 	}
 	// walferry comes last, thinner, so that neither hides the other where they are equal.
 	slices.SortStableFunc(lines, func(a, b latencyLine) int { return strings.Compare(a.contestant, b.contestant) })
-	for _, line := range lines {
-		if err := addLatencyLine(p, line, slices.Index(cases, line.latencyCase), ink); err != nil {
+	for i, line := range lines {
+		first := i == 0 || lines[i-1].contestant != line.contestant
+		if err := addLatencyLine(p, line, slices.Index(cases, line.latencyCase), first, ink); err != nil {
 			return nil, err
 		}
 	}
@@ -126,7 +130,7 @@ func caseLabel(c latencyCase) string {
 	return s
 }
 
-func addLatencyLine(p *plot.Plot, line latencyLine, at int, ink ink) error {
+func addLatencyLine(p *plot.Plot, line latencyLine, at int, inLegend bool, ink ink) error {
 	var points plotter.XYs
 	for q, ms := range line.quantiles {
 		points = append(points, plotter.XY{X: float64(at)*latencyStride + float64(q), Y: ms})
@@ -138,13 +142,16 @@ func addLatencyLine(p *plot.Plot, line latencyLine, at int, ink ink) error {
 	name := "application publishes by itself"
 	l.LineStyle.Width, l.LineStyle.Color = 2.6, ink.others
 	marks.GlyphStyle = draw.GlyphStyle{Color: ink.others, Radius: 3.2, Shape: draw.BoxGlyph{}}
-	if line.contestant == walferry {
+	switch line.contestant {
+	case baseBuild:
+		name, l.LineStyle.Color, marks.GlyphStyle.Color = "walferry before", ink.base, ink.base
+	case walferry:
 		name = walferry
 		l.LineStyle.Width, l.LineStyle.Color = 1.2, ink.walferry
 		marks.GlyphStyle = draw.GlyphStyle{Color: ink.walferry, Radius: 2.2, Shape: draw.CircleGlyph{}}
 	}
 	p.Add(l, marks)
-	if at == 0 {
+	if inLegend {
 		p.Legend.Add(name, l, marks)
 	}
 	return nil

@@ -19,17 +19,17 @@ import (
 // made returns results with numbers that nobody has measured.
 func made() *Results {
 	r := &Results{
-		Commit: "0123456", Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+		Commit: "0123456", Base: "abcdef0", Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Machine: Machine{
 			CPU: "Made-up CPU @ 2.00GHz", Cores: 2, Memory: 8 << 30, Kernel: "6.1.0", Postgres: "18.1", Kafka: "4.1.0",
 			Go: "go1.26", Partitions: 6,
 		},
-		Backlogs: []Backlog{{Name: "rows", Events: 1_000_000}},
+		Backlogs: []Backlog{{Name: jsonForm, Events: 1_000_000}},
 	}
-	for i, name := range []string{coalescer, walferry, recvlogical, plainReader, debezium, producer} {
+	for i, name := range []string{coalescer, walferry, recvlogical, baseBuild, debezium, producer} {
 		for round, factor := range []float64{1.1, 1, 0.97} {
 			r.Drains = append(r.Drains,
-				Drain{Backlog: "rows", Contestant: name, Round: round + 1, Events: 1_000_000, Seconds: (5 + 3*float64(i)) * factor},
+				Drain{Backlog: jsonForm, Contestant: name, Round: round + 1, Events: 1_000_000, Seconds: (5 + 3*float64(i)) * factor},
 				Drain{Backlog: "messages", Contestant: name, Round: round + 1, Events: 1_000_000, Seconds: 1})
 		}
 	}
@@ -58,9 +58,9 @@ func TestDrawPlot(t *testing.T) {
 		results  *Results
 		has, not []string
 	}{
-		{"all", all, []string{"Throughput: a backlog of 1,000,000 rows", "Debezium Server", "coalescing reader*", "125,000", "Latency", "1,000/s", "99.9", "Made-up CPU", "9 GB", "Arial"}, []string{"quick", "produce"}},
+		{"all", all, []string{"Throughput: a backlog of 1,000,000 events", "Debezium Server", "json table, before", "abcdef0", "125,000", "Latency", "1,000/s", "99.9", "Made-up CPU", "9 GB", "Arial"}, []string{"quick", "produce"}},
 		{"drains", &onlyDrains, []string{"Throughput", "walferry"}, []string{"Latency"}},
-		{"latencies", &onlyLatencies, []string{"Latency", "during a drain"}, []string{"Throughput", "nowhere"}},
+		{"latencies", &onlyLatencies, []string{"Latency", "during a drain"}, []string{"Throughput", "json table"}},
 	}
 	for _, test := range tests {
 		path := filepath.Join(dir, test.name+".svg")
@@ -154,20 +154,20 @@ func TestDrawPlotFails(t *testing.T) {
 	}
 }
 
-// The fastest comes first; who only publishes is left out.
-func TestDrainedBy(t *testing.T) {
+// The plot has only bridges and forms, with the base build before today's.
+func TestBars(t *testing.T) {
 	var got []string
-	for _, s := range drainedBy([]Drain{
-		{Backlog: "rows", Contestant: recvlogical, Events: 100, Seconds: 10},
-		{Backlog: "rows", Contestant: walferry, Events: 100, Seconds: 1},
-		{Backlog: "rows", Contestant: walferry, Events: 100, Seconds: 4},
-		{Backlog: "rows", Contestant: walferry, Events: 100, Seconds: 2},
-		{Backlog: "rows", Contestant: producer, Events: 100, Seconds: 0.1},
-		{Backlog: "messages", Contestant: walferry, Events: 100, Seconds: 0.1},
-	}, "rows") {
+	for _, s := range bars([]Drain{
+		{Backlog: jsonForm, Contestant: baseBuild, Events: 100, Seconds: 10},
+		{Backlog: jsonForm, Contestant: walferry, Events: 100, Seconds: 1},
+		{Backlog: jsonForm, Contestant: walferry, Events: 100, Seconds: 4},
+		{Backlog: jsonForm, Contestant: walferry, Events: 100, Seconds: 2},
+		{Backlog: jsonForm, Contestant: producer, Events: 100, Seconds: 0.1},
+		{Backlog: "1kb", Contestant: walferry, Events: 100, Seconds: 0.1},
+	}) {
 		got = append(got, fmt.Sprint(s.contestant, s.rate))
 	}
-	if want := []string{"walferry{50 25 100}", "pg_recvlogical{10 10 10}"}; !slices.Equal(got, want) {
+	if want := []string{"base{10 10 10}", "walferry{50 25 100}"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -178,7 +178,7 @@ func TestLatencyLines(t *testing.T) {
 	}
 	draining := at(direct, 1, 0)
 	draining.Draining = true
-	got := latencyLines([]Latency{at(direct, 1, 5), at(walferry, 1, 10), at(direct, 2, 1), draining, at(direct, 3, 2)})
+	got := latencyLines([]Latency{at(direct, 1, 5), at(walferry, 1, 10), at(direct, 2, 1), draining, at(direct, 3, 2), at(exactlyOnce, 1, 30)})
 	want := []latencyLine{
 		{latencyCase{rate: 100}, direct, []float64{2, 4, 6, 8}},
 		{latencyCase{rate: 100}, walferry, []float64{10, 20, 30, 40}},

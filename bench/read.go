@@ -22,8 +22,10 @@ func read(ctx context.Context, args []string) error {
 	dsn := flags.String("dsn", "", "connection string")
 	slot := flags.String("slot", "", "replication slot")
 	until := flags.String("until", "", "LSN to stop at")
-	events := flags.Int64("events", 0, "events that must come")
+	events := flags.Int64("events", 0, "rows and messages that must come")
 	paced := flags.Bool("pace", false, "read as walferry does in a backlog: let the kernel join the walsender's messages")
+	inBinary := flags.Bool("binary", false, "ask for column values in binary format")
+	published := flags.String("publication", publication, "publication to read")
 	_ = flags.Parse(args) // it exits
 	end, err := event.ParseLSN(*until)
 	if err != nil {
@@ -36,7 +38,9 @@ func read(ctx context.Context, args []string) error {
 		}
 		return conn, err
 	}
-	conn, err := startReplication(ctx, *dsn, *slot, dial)
+	command := fmt.Sprintf(`START_REPLICATION SLOT "%s" LOGICAL 0/0 (proto_version '1', publication_names '%s', messages 'true', binary '%t')`,
+		*slot, *published, *inBinary)
+	conn, err := startReplication(ctx, *dsn, command, dial)
 	if err != nil {
 		return err
 	}
@@ -52,7 +56,7 @@ func read(ctx context.Context, args []string) error {
 }
 
 // startReplication connects and asks for the stream; the answer is not read yet.
-func startReplication(ctx context.Context, dsn, slot string, dial pgconn.DialFunc) (net.Conn, error) {
+func startReplication(ctx context.Context, dsn, command string, dial pgconn.DialFunc) (net.Conn, error) {
 	cfg, err := pgconn.ParseConfig(dsn)
 	if err != nil {
 		return nil, err
@@ -68,7 +72,6 @@ func startReplication(ctx context.Context, dsn, slot string, dial pgconn.DialFun
 	if err != nil {
 		return nil, err
 	}
-	command := fmt.Sprintf(`START_REPLICATION SLOT "%s" LOGICAL 0/0 (proto_version '1', publication_names '%s', messages 'true')`, slot, publication)
 	query, err := (&pgproto3.Query{String: command}).Encode(nil)
 	if err != nil {
 		return nil, err

@@ -55,8 +55,8 @@ func (h *harness) report(dir string) error {
 func tablesOf(r *Results) []table {
 	all := summarizeDrains(r.Drains)
 	drains := table{title: "Drains", rows: [][]string{{
-		"backlog", "contestant", "runs", "events/s", "min–max", "× limit", "× plain", "× recvlogical", "µs CPU/event",
-		"peak RSS MB", "walsender user+sys s", "broker CPU s",
+		"backlog", "contestant", "runs", "events/s", "min–max", "max/min", "max/min of pg_recvlogical", "× limit", "µs CPU/event",
+		"peak RSS MB", "walsender µs/event (user)", "its max/min", "broker CPU s",
 	}}}
 	costs := table{title: "Without events", rows: [][]string{{"what", "WAL MB", "runs", "elapsed s", "CPU s", "peak RSS MB"}}}
 	for _, b := range r.Backlogs {
@@ -73,7 +73,7 @@ func tablesOf(r *Results) []table {
 			}
 		}
 	}
-	tables := []table{drains, baseTable(r), costs, latencyTable(r.Latencies)}
+	tables := []table{drains, ratioTable(r), costs, latencyTable(r.Latencies), latencyRatioTable(r.Latencies)}
 	var filled []table
 	for _, t := range tables {
 		if len(t.rows) > 1 {
@@ -84,17 +84,16 @@ func tablesOf(r *Results) []table {
 }
 
 func drainRow(all []summary, s summary) []string {
-	plain, _ := find(all, s.backlog, plainReader)
 	tool, _ := find(all, s.backlog, recvlogical)
-	row := []string{
+	sender := ""
+	if s.sender.median > 0 {
+		sender = fmt.Sprintf("%.2f (%.2f)", s.sender.median, s.senderUser)
+	}
+	return []string{
 		s.backlog, s.contestant, strconv.Itoa(s.runs), thousands(s.rate.median), thousands(s.rate.least) + "–" + thousands(s.rate.most),
-		factor(s.rate.median, limit(all, s.backlog)), factor(s.rate.median, plain.rate.median), factor(s.rate.median, tool.rate.median),
-		fmt.Sprintf("%.2f", s.cpu.median), megabytes(s.peakRSS), "", fmt.Sprintf("%.2f", s.broker),
+		s.rate.spread(), tool.rate.spread(), factor(s.rate.median, limit(all, s.backlog)),
+		fmt.Sprintf("%.2f", s.cpu.median), megabytes(s.peakRSS), sender, s.sender.spread(), fmt.Sprintf("%.2f", s.broker),
 	}
-	if s.sender.total() > 0 {
-		row[10] = fmt.Sprintf("%.2f+%.2f", s.sender.user, s.sender.sys)
-	}
-	return row
 }
 
 // latencyTable has the medians over the rounds.
@@ -153,6 +152,9 @@ func markdown(r *Results, tables []table, plot string) string {
 	if r.Quick {
 		b.WriteString("A quick run: small backlog, few rounds. Do not rely on its figures.\n\n")
 	}
+	if r.Base != "" {
+		fmt.Fprintf(&b, "The contestant `base` is walferry as of commit %s.\n\n", r.Base)
+	}
 	b.WriteString(describeMachine(r.Machine) + ".\n\n" + method + "\n")
 	for _, t := range tables {
 		fmt.Fprintf(&b, "\n## %s\n\n", t.title)
@@ -179,7 +181,9 @@ func markdown(r *Results, tables []table, plot string) string {
 
 // method says how the numbers came about.
 const method = "Postgres, Kafka and the contestant share the machine. Each contestant is a process of its own, timed from its start to its exit; " +
-	"its CPU is user and system time, its peak RSS the kernel's VmHWM. All drain the same WAL, each from a copy of one slot, in rounds that are interleaved. " +
+	"its CPU is user and system time, its peak RSS the kernel's VmHWM. Each backlog has its own Postgres, and each drain a copy of its slot. " +
+	"The backlogs jsonb, json, messages, compact, compact10 and jsonb10 hold the same events, and are drained in the same rounds. " +
+	"The last two have ten events in each transaction. In the others, half of the events are alone and half in transactions of 100. " +
 	"The limit is the best run of the coalescing reader, which reads as walferry does, to nowhere. `produce` only publishes. " +
 	"Debezium's rate counts from the first record in the topic, without the start of its JVM; its CPU and memory are of the whole run. " +
 	"Topics that do not hold exactly the events of the backlog fail the run."

@@ -13,16 +13,15 @@ import (
 // partitions is how many partitions every topic of an experiment has.
 const partitions = 6
 
-// testbed is what everything is measured on: the servers and the binary.
+// testbed is what everything is measured on: the broker and the binaries.
 type testbed struct {
-	pg       *servers.PG
 	kafka    *servers.Broker
 	walferry string // path of the walferry binary
 	base     string // the same of the base build, empty: there is none
 	dir      string // scratch directory
 }
 
-// newTestbed starts one Postgres 18 and one Kafka broker, both empty. The caller must close it.
+// newTestbed starts an empty Kafka broker. The caller must close it.
 func newTestbed(ctx context.Context, walferry string) (*testbed, error) {
 	binary, err := filepath.Abs(walferry)
 	if err != nil {
@@ -36,18 +35,15 @@ func newTestbed(ctx context.Context, walferry string) (*testbed, error) {
 		return nil, err
 	}
 	bed := &testbed{walferry: binary, dir: dir}
-	if bed.pg, err = servers.Postgres(ctx, "18", postgresOptions()); err != nil {
-		return nil, errors.Join(err, bed.close())
-	}
 	if bed.kafka, err = servers.Kafka(ctx, kafkaOptions()); err != nil {
 		return nil, errors.Join(err, bed.close())
 	}
 	return bed, nil
 }
 
-// postgresOptions keep what Postgres does by itself, at its own times, out of the runs.
-func postgresOptions() servers.PostgresOptions {
-	return servers.PostgresOptions{Settings: map[string]string{
+// startPostgres starts an empty Postgres 18 that runs no checkpoint and no vacuum during a measurement.
+func startPostgres(ctx context.Context, fsync bool) (*servers.PG, error) {
+	return servers.Postgres(ctx, "18", servers.PostgresOptions{Fsync: fsync, Settings: map[string]string{
 		"shared_buffers":        "256MB",
 		"max_wal_size":          "64GB",
 		"checkpoint_timeout":    "1h",
@@ -55,7 +51,7 @@ func postgresOptions() servers.PostgresOptions {
 		"max_replication_slots": "60",
 		"max_wal_senders":       "60",
 		"max_connections":       "200",
-	}}
+	}})
 }
 
 func kafkaOptions() servers.KafkaOptions {
@@ -64,12 +60,9 @@ func kafkaOptions() servers.KafkaOptions {
 	}}
 }
 
-// close ends the servers and removes everything they have written.
+// close stops the broker and removes all files.
 func (bed *testbed) close() error {
 	err := os.RemoveAll(bed.dir)
-	if bed.pg != nil {
-		err = errors.Join(err, bed.pg.Close())
-	}
 	if bed.kafka != nil {
 		err = errors.Join(err, bed.kafka.Close())
 	}

@@ -8,8 +8,18 @@ func (d Drain) rate() float64 { return float64(d.Events) / (d.Seconds - d.FirstR
 // cpuPerEvent returns microseconds of CPU time, user and system.
 func (d Drain) cpuPerEvent() float64 { return (d.User + d.Sys) * 1e6 / float64(d.Events) }
 
+// senderPerEvent returns microseconds of the walsender's CPU time, user and system.
+func (d Drain) senderPerEvent() float64 {
+	return (d.WalsenderUser + d.WalsenderSys) * 1e6 / float64(d.Events)
+}
+
+func (d Drain) turn() turn { return turn{d.Backlog, d.Contestant} }
+
 // series is what several rounds have found.
 type series struct{ median, least, most float64 }
+
+// spread returns the largest value divided by the smallest, or "" if there is none.
+func (s series) spread() string { return factor(s.most, s.least) }
 
 // seriesOf returns zeros for no values.
 func seriesOf(values []float64) series {
@@ -25,10 +35,11 @@ type summary struct {
 	backlog, contestant string
 	runs                int
 	events              int64
-	rate, cpu, seconds  series // events/s, µs of CPU per event, s
-	totalCPU            series // s
-	peakRSS             int64  // of all runs
-	sender              cpuTime
+	rate, cpu, seconds  series  // events/s, µs of CPU per event, s
+	totalCPU            series  // s
+	peakRSS             int64   // of all runs
+	sender              series  // µs of the walsender's CPU per event
+	senderUser          float64 // the same, user time only; the median
 	broker              float64
 }
 
@@ -45,7 +56,7 @@ func summarizeDrains(drains []Drain) []summary {
 
 func summarizeOne(drains []Drain, backlog, contestant string) summary {
 	s := summary{backlog: backlog, contestant: contestant}
-	var rates, cpus, seconds, totals, users, systems, brokers []float64
+	var rates, cpus, seconds, totals, senders, users, brokers []float64
 	for _, d := range drains {
 		if d.Backlog != backlog || d.Contestant != contestant {
 			continue
@@ -55,12 +66,13 @@ func summarizeOne(drains []Drain, backlog, contestant string) summary {
 		s.peakRSS = max(s.peakRSS, d.PeakRSS)
 		if d.Events > 0 {
 			rates, cpus = append(rates, d.rate()), append(cpus, d.cpuPerEvent())
+			senders, users = append(senders, d.senderPerEvent()), append(users, d.WalsenderUser*1e6/float64(d.Events))
 		}
 		seconds, totals = append(seconds, d.Seconds), append(totals, d.User+d.Sys)
-		users, systems, brokers = append(users, d.WalsenderUser), append(systems, d.WalsenderSys), append(brokers, d.BrokerCPU)
+		brokers = append(brokers, d.BrokerCPU)
 	}
 	s.rate, s.cpu, s.seconds, s.totalCPU = seriesOf(rates), seriesOf(cpus), seriesOf(seconds), seriesOf(totals)
-	s.sender = cpuTime{seriesOf(users).median, seriesOf(systems).median}
+	s.sender, s.senderUser = seriesOf(senders), seriesOf(users).median
 	s.broker = seriesOf(brokers).median
 	return s
 }

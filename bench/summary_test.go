@@ -11,7 +11,7 @@ func drainsOf(backlog, contestant string, cpu float64, rates ...float64) []Drain
 	for i, rate := range rates {
 		drains = append(drains, Drain{
 			Backlog: backlog, Contestant: contestant, Round: i + 1, Events: 1_000_000, Seconds: 1_000_000 / rate,
-			User: cpu * 0.75, Sys: cpu * 0.25, PeakRSS: int64(40e6 + rate),
+			User: cpu * 0.75, Sys: cpu * 0.25, PeakRSS: int64(40e6 + rate), WalsenderSys: cpu + float64(i),
 		})
 	}
 	return drains
@@ -32,8 +32,8 @@ func TestSummarizeDrains(t *testing.T) {
 	if x.peakRSS != 40e6+400 || x.cpu.median != 2 || x.totalCPU.median != 2 {
 		t.Errorf("got %+v", x)
 	}
-	if x.sender.user != 0 || x.broker != 0 { // medians
-		t.Errorf("walsender %.1f s, broker %.1f s, want the medians, 0", x.sender.user, x.broker)
+	if x.senderUser != 0 || x.broker != 0 { // medians
+		t.Errorf("walsender %.1f µs, broker %.1f s, want the medians, 0", x.senderUser, x.broker)
 	}
 	if y := all[1]; y.contestant != "y" || y.rate.median < 14.999 || y.rate.median > 15.001 {
 		t.Errorf("got %+v, want the median of two rounds between them", y)
@@ -42,14 +42,14 @@ func TestSummarizeDrains(t *testing.T) {
 
 func TestTables(t *testing.T) {
 	r := &Results{
-		Backlogs:  []Backlog{{Name: "unrelated", WALBytes: 4_000e6}, {Name: rowsBacklog, Events: 1_000_000}},
+		Backlogs:  []Backlog{{Name: "unrelated", WALBytes: 4_000e6}, {Name: jsonForm, Events: 1_000_000}},
 		Latencies: []Latency{{Contestant: walferry, Rate: 3000, P50: 2.2, P99: 15, Cores: 1.5}},
 	}
 	for _, drains := range [][]Drain{
-		drainsOf(rowsBacklog, recvlogical, 1, 99e3, 100e3, 101e3),
-		drainsOf(rowsBacklog, plainReader, 1, 80e3, 90e3, 95e3),
-		drainsOf(rowsBacklog, coalescer, 1, 100e3, 190e3, 200e3),
-		drainsOf(rowsBacklog, walferry, 2.9, 160e3, 180e3, 170e3, 180e3, 190e3, 180e3, 180e3, 180e3),
+		drainsOf(jsonForm, recvlogical, 1, 99e3, 100e3, 101e3),
+		drainsOf(jsonForm, plainReader, 1, 80e3, 90e3, 95e3),
+		drainsOf(jsonForm, coalescer, 1, 100e3, 190e3, 200e3),
+		drainsOf(jsonForm, walferry, 2.9, 160e3, 180e3, 170e3, 180e3, 190e3, 180e3, 180e3, 180e3),
 		{{Backlog: "unrelated", Contestant: walferry, Seconds: 20, User: 0.5, Sys: 0.3}},
 	} {
 		r.Drains = append(r.Drains, drains...)
@@ -63,8 +63,8 @@ func TestTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"rows pg_recvlogical 3 100,000 99,000–101,000 0.50 1.11 1.00 1.00 40.1 0.00",
-		"rows walferry 8 180,000 160,000–190,000 0.90 2.00 1.80 2.90 40.2 0.00",
+		"json pg_recvlogical 3 100,000 99,000–101,000 1.02 1.02 0.50 1.00 40.1 2.00 (0.00) 3.00 0.00",
+		"json walferry 8 180,000 160,000–190,000 1.19 1.02 0.90 2.90 40.2 6.40 (0.00) 3.41 0.00",
 		"unrelated 4000 1 20.0 0.80 0.0",
 		"3000 walferry 1 2.20 0.00 15.00 0.00 0.00 1.50",
 	} {

@@ -39,17 +39,12 @@ func TestSwitchFromDebeziumAndBack(t *testing.T) {
 	h.bed, err = newTestbed(ctx, "../bin/walferry")
 	must(err)
 	defer func() { _ = h.bed.close() }()
-	must(h.connect(ctx))
-	defer h.disconnect(ctx)
+	must(h.connect())
+	defer h.client.Close()
 	must(h.createTopic(ctx, switched))
-	_, err = h.watch.Exec(ctx, `CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text NOT NULL,
-		aggregateid text NOT NULL, type text, payload text);
-		CREATE PUBLICATION walferry FOR TABLE outbox`)
-	must(err)
-	_, err = h.watch.Exec(ctx, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", switched)
-	must(err)
+	w := switchedDatabase(t)
 
-	written, end := writeOrders(t, h.bed.pg.DSN("postgres"))
+	written, end := writeOrders(t, w.dsn())
 	// publishes runs a program until the topic has got 2,000 events more, and ends it with the signal.
 	publishes := func(ends syscall.Signal, cmd *exec.Cmd, err error) {
 		t.Helper()
@@ -73,13 +68,13 @@ func TestSwitchFromDebeziumAndBack(t *testing.T) {
 		must(cmd.Process.Signal(ends))
 		h.say("%s is stopped: %v, %d written", filepath.Base(cmd.Path), <-ended, written.Load())
 	}
-	r := run{name: debezium, id: switched, wal: &wal{database: "postgres"}}
+	r := run{name: debezium, id: switched, wal: w}
 	config := filepath.Join(h.bed.dir, "walferry.yaml")
 	must(os.WriteFile(config, fmt.Appendf(nil, `databases:
   - {name: shop, dsn: %q, slot: %s, publication: walferry, outbox: [{table: public.outbox, topic: %s}], messages: {prefix: ""}}
 kafka: {brokers: [%q], tls: {enabled: false}}
 admin: {listen: ""}
-`, h.bed.pg.DSN("postgres"), switched, switched, h.bed.kafka.Addr()), 0o600))
+`, w.dsn(), switched, switched, h.bed.kafka.Addr()), 0o600))
 
 	walferry := func(flags ...string) *exec.Cmd {
 		return exec.CommandContext(ctx, h.bed.walferry, append([]string{"run", "--config", config}, flags...)...)
@@ -91,11 +86,31 @@ admin: {listen: ""}
 	}
 	end()
 	var until string
-	must(h.watch.QueryRow(ctx, "SELECT pg_current_wal_lsn()::text").Scan(&until))
+	must(w.conn.QueryRow(ctx, "SELECT pg_current_wal_lsn()::text").Scan(&until))
 	last := walferry("--until-lsn", until)
 	last.Stderr = os.Stderr
 	must(last.Run())
 	checkSwitched(t, h, written.Load())
+}
+
+// switchedDatabase starts a Postgres with the outbox table, its publication and the slot.
+func switchedDatabase(t *testing.T) *wal {
+	pg, err := startPostgres(t.Context(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = pg.Close() })
+	w := &wal{pg: pg}
+	err = execute(t.Context(), w.dsn(), `CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text NOT NULL,
+		aggregateid text NOT NULL, type text, payload text)`,
+		"CREATE PUBLICATION walferry FOR TABLE outbox", "SELECT pg_create_logical_replication_slot('"+switched+"', 'pgoutput')")
+	if err == nil {
+		w.conn, err = pgx.Connect(t.Context(), w.dsn())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
 }
 
 // writeOrders writes events for 20 keys, numbered from 1, until end is called. The numbers of a key ascend.
