@@ -1,0 +1,94 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/ops/doctor"
+)
+
+// The SQL that doctor prints for a jsonb payload runs while writers write and the bridge has a backlog. Each event arrives once.
+func TestDoctorChangesJSONBToJSON(t *testing.T) {
+	onOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
+		w := newWorld(t, admin, nil)
+		w.exec(`CREATE DOMAIN document AS jsonb; CREATE DOMAIN body AS document;
+			ALTER TABLE outbox ALTER payload TYPE body, ALTER payload SET DEFAULT '{}'::jsonb, ALTER payload SET NOT NULL;
+			CREATE INDEX searched ON outbox USING gin (payload)`)
+		if note, sql := w.payloadNote(); !strings.Contains(note, "searched") || sql != "" {
+			t.Fatalf("with a GIN index: got %q, want its name and no SQL", note)
+		}
+		w.exec("DROP INDEX searched")
+		if w.query("SHOW server_version_num") >= "150000" {
+			w.exec("CREATE PUBLICATION narrow FOR TABLE outbox (id, payload)")
+			if note, sql := w.payloadNote(); !strings.Contains(note, "that a publication names") || sql != "" {
+				t.Fatalf("with a column list: got %q, want the reason and no SQL", note)
+			}
+			w.exec("DROP PUBLICATION narrow")
+		}
+		note, sql := w.payloadNote()
+		if !strings.Contains(note, "constraints of domain") || sql == "" {
+			t.Fatalf("got %q, want a warning about the domain, and SQL", note)
+		}
+
+		var pause sync.RWMutex
+		w.dialPostgres = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
+			return pausableConn{conn, &pause}, err
+		}
+		l := w.startLoad(newSeed(t))
+		r := w.run("")
+		r.awaitState(bridge.Streaming)
+		l.more(20)
+		func() {
+			pause.Lock()
+			defer pause.Unlock()
+			l.more(50)
+			w.exec(sql)
+			l.more(50)
+		}()
+		r.drain() // the next session decodes old rows after the change, and compares the publication with its checkpoint
+		r = w.run("")
+		if duplicates := l.audit(); duplicates != 0 {
+			t.Errorf("%d duplicates, want none", duplicates)
+		}
+		r.drain()
+		w.mustBeHealthy()
+		if note, _ := w.payloadNote(); note != "" {
+			t.Errorf("after the change: got %q, want no note", note)
+		}
+	})
+}
+
+// payloadNote returns doctor's note about the payload's type, and the SQL in it. Both are empty if there is no note.
+func (w *world) payloadNote() (note, sql string) {
+	for _, c := range doctor.Run(w.t.Context(), doctor.Options{Config: w.cfg, Databases: w.cfg.Databases}) {
+		if c.Name != "payload type" || c.Status != doctor.Note {
+			continue
+		}
+		note = fmt.Sprint(c)
+		for _, step := range c.Cure {
+			if step.In == doctor.Psql {
+				sql = step.Text
+			}
+		}
+	}
+	return note, sql
+}
+
+// pausableConn delivers no bytes while pause is locked.
+type pausableConn struct {
+	net.Conn
+	pause *sync.RWMutex
+}
+
+func (c pausableConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.pause.RLock()
+	defer c.pause.RUnlock()
+	return n, err
+}
