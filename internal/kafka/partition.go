@@ -8,6 +8,8 @@ import (
 
 // Partitioner sends a record to its Partition. If that is negative, the hash of the key chooses. hash is the option kafka.partitioner:
 // crc32 chooses as librdkafka does by default, anything else as Kafka's Java client does, with murmur2.
+//
+// An empty key is hashed like any other, so its events keep their order. librdkafka's default gives them random partitions.
 func Partitioner(hash string) kgo.Partitioner {
 	if hash == "crc32" {
 		return partitioner{kgo.StickyKeyPartitioner(func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) })}
