@@ -100,6 +100,19 @@ linters:
             - $gostd
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
+        # Steps of the router. The SDK of CloudEvents is for their tests only.
+        formats:
+          list-mode: strict
+          files:
+            - ${base-path}/internal/format/**
+            - ${base-path}/internal/schema/**
+            - "!$test"
+          allow:
+            - $gostd
+            - github.com/emicklei/proto
+            - github.com/twmb/franz-go/pkg/sr$
+            - github.com/walferry/walferry/decode
+            - github.com/walferry/walferry/route
         # Says what a sink must do; knows no broker.
         sink:
           list-mode: strict
@@ -224,6 +237,7 @@ linters:
             - github.com/walferry/walferry$ # the example configuration
             - github.com/walferry/walferry/decode # the roles of columns
             - github.com/walferry/walferry/internal/config
+            - github.com/walferry/walferry/internal/format # the rules of CloudEvents
             - github.com/walferry/walferry/route # Kafka's rule for names of topics
         # Publishes while it runs; knows nothing of commands and HTTP.
         bridge:

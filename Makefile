@@ -63,7 +63,7 @@ test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds
 .PHONY: vet
 vet: ## Run go vet
 	$(GO) vet ./...
-	$(GO) vet -tags faults,capture,snippets ./test/integration
+	$(GO) vet -tags faults,capture,snippets,interop ./test/integration
 	for module in $(MODULES); do (cd $$module && $(GO) vet -tags redis,speed ./...) || exit 1; done
 
 .PHONY: lint
@@ -133,6 +133,17 @@ speed: servers ## Measure outbox, inbox and consume beside hand-written code
 .PHONY: switch
 switch: servers build ## Switch from a real Debezium Server to walferry and back, under load (780 MB once; Java 21+ in JAVA_HOME)
 	cd bench && $(GO) test -tags debezium -count=1 -v -run TestSwitchFromDebeziumAndBack .
+
+.PHONY: interop
+interop: servers .cache/interop/registry.jar ## Read the formats with a real schema registry and real deserializers (needs Python 3.10+)
+	$(GO) test -tags interop -count=1 -v -run '^TestInterop$$' ./test/integration
+
+.cache/interop/registry.jar:
+	python3 -m venv $(@D)/python
+	$(@D)/python/bin/pip install -q 'confluent-kafka[avro,protobuf]==2.16.2' cloudevents==2.2.0 grpcio-tools==1.86.0
+	mvn -q -B org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy -DoutputDirectory='$(CURDIR)/$(@D)' \
+		-Dartifact=io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all
+	cd $(@D) && tar xzf apicurio-*.tar.gz && mv apicurio-*-runner.jar registry.jar
 
 .PHONY: fuzz
 fuzz: ## Fuzz each target for TIME (60s)

@@ -51,6 +51,8 @@ databases:
           headers: ""
           # A JSON object, or Debezium's properties text, with traceparent, tracestate and baggage.
           tracecontext: ""
+          # The version of the payload's schema, for format and schema.
+          version: ""
 
         # Topic of a row. {NAME} is the column with that role or name; there are also {table.schema} and {table.name}.
         topic: outbox.event.{aggregatetype}
@@ -68,6 +70,28 @@ databases:
 
         # Which payloads become tombstones, records without a value: on_null, on_empty (NULL or no bytes), or never.
         tombstones: on_null
+
+        # The value of a record: payload (as it is), envelope, cloudevents_binary or cloudevents_structured.
+        format: payload
+
+        # Media type of the payloads, for envelope and CloudEvents. "": JSON for json and jsonb, bytes for bytea, else text.
+        content_type: ""
+
+        # The attribute source of CloudEvents. "": /NAME/{table.schema}/{table.name}, with the name of the database from above.
+        cloudevents_source: ""
+
+        # Puts the ID of a schema from kafka.schema_registry before payloads that are encoded in a bytea column.
+        schema:
+          # avro or protobuf; "" turns it off.
+          type: ""
+          # The subject, with {topic} and {type}.
+          subject: "{topic}-value"
+          # The version of the subject that payloads are written with, if columns.version does not say it. 0: none.
+          version: 0
+          # The Protobuf message, which may have {type}. "": the only message of the schema.
+          message: ""
+          # true: payloads begin with their schema ID already, and walferry checks that it belongs to the subject.
+          framed: false
 
         # A column that orders the rows of one key, a sequence or a time stamp, for what reads the table itself (walferry
         # recover, init --backfill); "" if there is none.
@@ -176,13 +200,48 @@ kafka:
     insecure_skip_verify: false
 
   sasl:
-    # PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; "" does not authenticate, and then no other key may be set.
+    # PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER; "" does not authenticate, and then no other key may be set.
     mechanism: ""
     username: ""
 
-    # Exactly one of these with a mechanism. The file is read again at every connect.
+    # Exactly one of these with PLAIN and SCRAM. The file is read again at every connect.
     password: ""
     password_file: ""
+
+    # For OAUTHBEARER: exactly one of token_file and token_url.
+    oauth:
+      # A file that holds a token, read again at every authentication.
+      token_file: ""
+
+      # A token endpoint for the client-credentials flow. It needs client_id, and client_secret or client_secret_file.
+      token_url: ""
+      client_id: ""
+      client_secret: ""
+      client_secret_file: ""
+
+      # More parameters of the request for a token: {scope: kafka}.
+      parameters: {}
+
+      # PEM certificates that sign the endpoint's certificate; "" takes the system's.
+      ca_file: ""
+
+      # SASL extensions, which the brokers get with the token.
+      extensions: {}
+
+  # A registry with the API of Confluent's Schema Registry, for the option schema. Files are read again for every look-up.
+  schema_registry:
+    url: ""
+
+    # Basic authentication, with password or password_file; or else a file that holds a bearer token.
+    username: ""
+    password: ""
+    password_file: ""
+    token_file: ""
+
+    # As in tls, for a URL with https.
+    ca_file: ""
+    cert_file: ""
+    key_file: ""
 
 # Where events go instead of Kafka: leave kafka.brokers out then. For trying walferry, or for a program that reads lines. There are
 # no checkpoints and no transactions, so delivery and checkpoint.topic must be left out too.

@@ -22,6 +22,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/schema"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -53,7 +54,7 @@ type classification struct {
 	hint  string // what to do next, may be empty
 }
 
-// classify returns the class of err and a hint for the operator. Sink errors, *hint.Error and *kafkastore.NoLeaderError are handled first. For other
+// classify returns the class of err and a hint for the operator. Errors that bring their own hint are handled first. For other
 // errors, the first matching entry in rules decides. An unknown error is fatal: anything else would be a guess.
 func classify(err error) classification {
 	if class, hint, ok := wiring.ClassifySink(err); ok {
@@ -64,6 +65,12 @@ func classify(err error) classification {
 	}
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		return classification{Fatal, e.Hint}
+	}
+	if e, ok := errors.AsType[*schema.Error](err); ok {
+		if e.Topic == "" { // doctor has no event
+			return classification{Fatal, e.Hint}
+		}
+		return classification{Fatal, e.Hint + "; " + wayOutOf(err)}
 	}
 	if e, ok := errors.AsType[*kafkastore.NoLeaderError](err); ok {
 		return classification{Retry, fmt.Sprintf(electLeader, e.Topic, e.Partition)}
@@ -161,6 +168,7 @@ var rules = []struct {
 	{tlsAlert, Fatal, "the server rejected the TLS handshake: it may require a client certificate, or one from another CA"},
 	{of[tls.RecordHeaderError], Fatal, "the other side does not speak TLS on this port"},
 	{when(func(e net.Error) bool { return e.Timeout() }), Retry, ""},
+	{is(schema.ErrUnavailable, wiring.ErrNoToken), Retry, ""},
 	{of[*net.OpError], Retry, ""},
 	{of[*net.DNSError], Retry, ""},
 	{kerr.IsRetriable, Retry, ""},

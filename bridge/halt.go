@@ -31,7 +31,7 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	waiting, cancel, next := ctx, context.CancelFunc(func() {}), "after a decision with `walferry dlq`"
 	if n.kind == route.Refused || !of[*decode.ContractError](err) && !of[*route.PoisonError](err) && !of[*TransactionError](err) {
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
-		next = "within a minute after the brokers accept the event"
+		next = "within a minute after the brokers, or the schema registry, accept the event"
 	}
 	defer cancel()
 	b.log.Info().Str("position", n.Position).Msg("halted; the bridge continues without a restart " + next)

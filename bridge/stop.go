@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/schema"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -16,7 +17,7 @@ import (
 // never will be. It is false for a broken connection, and when another instance has taken over the slot.
 func wouldRepeat(err error) bool {
 	class := classify(err).class
-	return of[*replication.ServerError](err) || errors.Is(err, kafkasink.ErrTopicChanged) || class != Retry && class != Standby
+	return of[*replication.ServerError](err) || is(kafkasink.ErrTopicChanged, schema.ErrUnavailable)(err) || class != Retry && class != Standby
 }
 
 // errDrainTimeout ends a session that has been draining for drain_timeout.

@@ -31,6 +31,7 @@ var Roles = [...]struct {
 	{"timestamp", false, "timestamptz"},
 	{"headers", false, "json"},
 	{"tracecontext", false, "text"},
+	{"version", false, "integer"},
 }
 
 // Role returns the index in Roles of the role with that name, or -1.
@@ -93,7 +94,7 @@ type Header struct {
 
 // Type is the type of a column in Postgres. It is zero if the table or message has no such column.
 type Type struct {
-	OID      uint32 `json:"oid"` // of a domain over bytea: ByteaOID. Of another domain: its own in the WAL, its base type's in a query
+	OID      uint32 `json:"oid"` // of a domain over bytea, json or jsonb: that type's. Of another domain: its own in the WAL, its base type's in a query
 	Modifier int32  `json:"mod"` // atttypmod
 }
 
@@ -103,6 +104,9 @@ const (
 	TextOID  = 25
 	JSONOID  = 114
 )
+
+// JSONBOID is the type of a jsonb column.
+const JSONBOID = 3802
 
 // Layout is what the events of one table, or of one message prefix, have in common. If a table is altered, its rows get a new Layout.
 type Layout struct {

@@ -96,9 +96,9 @@ type Config struct {
 type Decoder struct {
 	cfg       Config
 	relations map[uint32]*relation
-	bytea     map[uint32]bool // OIDs of the domains over bytea
-	open      bool            // between BEGIN and COMMIT
-	txn       Transaction     // the open transaction, or else the most recent one
+	domains   map[uint32]uint32 // the base types of domains over bytea, json and jsonb
+	open      bool              // between BEGIN and COMMIT
+	txn       Transaction       // the open transaction, or else the most recent one
 	change    Change
 	messages  []prefixed // by index in Config.Messages
 	array     array      // the logical message whose events are being decoded
@@ -113,7 +113,7 @@ type Decoder struct {
 
 // NewDecoder returns a Decoder at the start of a stream.
 func NewDecoder(cfg Config) *Decoder {
-	d := &Decoder{cfg: cfg, relations: map[uint32]*relation{}, bytea: map[uint32]bool{}}
+	d := &Decoder{cfg: cfg, relations: map[uint32]*relation{}, domains: map[uint32]uint32{}}
 	for i, m := range cfg.Messages {
 		d.messages = append(d.messages, newPrefixed(len(cfg.Tables)+i, m.Members, &d.change.Event))
 	}

@@ -40,8 +40,8 @@ func (d *Decoder) readRelation(r *reader) error {
 	for n := r.uint16(); n > 0 && !r.short; n-- {
 		r.uint8() // skip the flag that says whether the column is part of the key
 		column, t := string(r.cstring()), Type{r.uint32(), int32(r.uint32())}
-		if d.bytea[t.OID] {
-			t.OID = ByteaOID
+		if base, ok := d.domains[t.OID]; ok {
+			t.OID = base
 		}
 		names, types = append(names, column), append(types, t)
 	}
@@ -71,12 +71,13 @@ func (d *Decoder) describe(oid uint32, schema, name string, names []string, type
 	d.relations[oid] = rel
 }
 
-// readType remembers domains over bytea. Postgres describes each type that is not built in before the relation that uses it. It sends a
+// readType remembers domains over bytea, json and jsonb. Postgres describes each type that is not built in before the relation that uses it. It sends a
 // domain under the name of its base type (proto.c, logicalrep_write_typ).
 func (d *Decoder) readType(r *reader) error {
 	oid, schema, name := r.uint32(), r.cstring(), r.cstring()
-	if len(schema) == 0 && string(name) == "bytea" { // "" is pg_catalog
-		d.bytea[oid] = true
+	base := map[string]uint32{"bytea": ByteaOID, "json": JSONOID, "jsonb": JSONBOID}[string(name)]
+	if len(schema) == 0 && base != 0 { // "" is pg_catalog
+		d.domains[oid] = base
 	}
 	return r.end()
 }

@@ -31,6 +31,8 @@ type Source struct {
 	Steps   []Step                    // run in this order
 	// ClaimCheck replaces the value of a message that is too large with a reference to its row. The steps then see a NULL payload.
 	ClaimCheck bool
+	// Format, if not nil, is the last step. For a claim check, it sees a NULL payload, and the reference as the value.
+	Format Step
 }
 
 // A Step changes the message of an event. The message starts with its topic, the aggregate ID as key, the payload as value (a bytea is
@@ -105,7 +107,7 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 		return err
 	}
 	m.Topic = topic[len(rt.cfg.TopicPrefix):] // steps do the same whatever the prefix is
-	size, err := rt.draft(ctx, m, ev)
+	size, err := rt.draft(ctx, m, ev, nil)
 	if err == nil && size > rt.cfg.MaxRecord && rt.cfg.Sources[ev.Source].ClaimCheck {
 		size, err = rt.claimCheck(ctx, m, *ev)
 	}
@@ -124,8 +126,9 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 	return nil
 }
 
-// draft fills m with bytes that belong to the event and to the steps, and returns the size of the message.
-func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event) (size int, err error) {
+// draft fills m with bytes that belong to the event and to the steps, and returns the size of the message. reference is nil, or the
+// value of a claim check.
+func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, reference []byte) (size int, err error) {
 	m.Partition, m.Time, m.Key, m.Value, m.Headers = AnyPartition, ev.Committed, ev.AggregateID, ev.Payload, m.Headers[:0]
 	if ev.PayloadHex && ev.Payload != nil {
 		digits, ok := bytes.CutPrefix(ev.Payload, []byte(`\x`))
@@ -139,12 +142,20 @@ func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event) (size
 	if ev.Omitted > 0 { // steps must not see a value that was cut
 		return max(m.size()+ev.Omitted, rt.cfg.MaxRecord+1), nil
 	}
-	for _, step := range rt.cfg.Sources[ev.Source].Steps {
+	source := &rt.cfg.Sources[ev.Source]
+	for _, step := range source.Steps {
 		if err := step(ctx, m, ev); err != nil {
 			return 0, err
 		}
 	}
-	return m.size(), nil
+	if reference != nil {
+		m.Value = reference
+		m.Add(event.HeaderClaimCheck, []byte("true"))
+	}
+	if source.Format != nil {
+		err = source.Format(ctx, m, ev)
+	}
+	return m.size(), err
 }
 
 // freeFraming is how many bytes the names and lengths of a message's headers may take before they count towards its size. A sink leaves

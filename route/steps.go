@@ -153,10 +153,6 @@ func NoTombstone(_ context.Context, m *Message, _ *decode.Event) error {
 // claimCheck is like draft, but the value is a reference to the event's row.
 func (rt *Router) claimCheck(ctx context.Context, m *Message, ev decode.Event) (size int, err error) {
 	ev.Payload, ev.Omitted = nil, ev.Omitted-ev.PayloadOmitted
-	if size, err = rt.draft(ctx, m, &ev); err != nil || ev.Omitted > 0 {
-		return size, err
-	}
-	m.Value, _ = json.Marshal(event.ClaimCheck{Schema: ev.Layout.Schema, Table: ev.Layout.Table, ID: string(ev.ID)}) // strings have no error
-	m.Add(event.HeaderClaimCheck, []byte("true"))
-	return m.size(), nil
+	reference, _ := json.Marshal(event.ClaimCheck{Schema: ev.Layout.Schema, Table: ev.Layout.Table, ID: string(ev.ID)}) // strings have no error
+	return rt.draft(ctx, m, &ev, reference)
 }

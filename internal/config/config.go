@@ -148,6 +148,8 @@ type Kafka struct {
 	DeadLetterTopic string `yaml:"dead_letter_topic" default:"walferry.dead-letters"`
 	TLS             TLS    `yaml:"tls"`
 	SASL            SASL   `yaml:"sasl"`
+	// SchemaRegistry is needed by sources that have a [Schema].
+	SchemaRegistry SchemaRegistry `yaml:"schema_registry"`
 }
 
 // Sink sends events to a file instead of Kafka, without checkpoints or transactions. Per-event options of [Kafka], such as MaxRecord, still apply.
@@ -193,13 +195,14 @@ type TLS struct {
 
 // SASL authenticates to Kafka.
 type SASL struct {
-	// Mechanism is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Default "": no authentication.
-	Mechanism string `yaml:"mechanism" enum:"PLAIN|SCRAM-SHA-256|SCRAM-SHA-512"`
-	// Username is the SASL user. If Mechanism is set, Username and exactly one of Password and PasswordFile are required.
+	// Mechanism is PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. Default "": no authentication.
+	Mechanism string `yaml:"mechanism" enum:"PLAIN|SCRAM-SHA-256|SCRAM-SHA-512|OAUTHBEARER"`
+	// Username is the SASL user. For PLAIN and SCRAM, Username and exactly one of Password and PasswordFile are required.
 	Username string `yaml:"username"`
 	Password Secret `yaml:"password"`
 	// PasswordFile is a file that holds the password. [SASL.Load] reads it again at every call.
 	PasswordFile string `yaml:"password_file"`
+	OAuth        OAuth  `yaml:"oauth"`
 }
 
 // Admin is the HTTP server for metrics and health.

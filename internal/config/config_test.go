@@ -65,6 +65,7 @@ func TestMinimumHasDefaults(t *testing.T) {
 	routing := Routing{
 		Columns: Columns{"id", "aggregatetype", "aggregateid", "type", "payload"},
 		Topic:   "outbox.event.{aggregatetype}", Tombstones: "on_null", OnPoison: "halt",
+		Format: Payload, Schema: Schema{Subject: "{topic}-value"},
 	}
 	want := &Config{
 		Databases: []Database{{

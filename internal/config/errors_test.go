@@ -238,7 +238,7 @@ func TestValueErrors(t *testing.T) {
 			"no pair", inKafka("tls: {enabled: true, cert_file: /nowhere/x, key_file: /nowhere/y}"),
 			"w.yaml:10:35: kafka.tls.cert_file and key_file cannot be used: open /nowhere/x: no such file or directory",
 		},
-		{"mechanism", inKafka("sasl: {mechanism: GSSAPI}"), `w.yaml:10:21: kafka.sasl.mechanism must be one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, not "GSSAPI"`},
+		{"mechanism", inKafka("sasl: {mechanism: GSSAPI}"), `w.yaml:10:21: kafka.sasl.mechanism must be one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, not "GSSAPI"`},
 		{"no mechanism", inKafka("sasl: {username: u}"), "w.yaml:10:9: kafka.sasl.mechanism is required for the other keys of kafka.sasl to have an effect"},
 		{
 			"no user", inKafka("sasl: {mechanism: PLAIN}"),

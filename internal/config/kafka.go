@@ -14,28 +14,33 @@ func (t *TLS) Load() (*tls.Config, error) {
 	if !t.Enabled {
 		return nil, nil
 	}
+	return t.load("kafka.tls")
+}
+
+// load is Load for the keys at a YAML path. It ignores Enabled.
+func (t *TLS) load(path string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName, InsecureSkipVerify: t.InsecureSkipVerify}
 	if t.CAFile != "" {
 		pem, err := os.ReadFile(t.CAFile)
 		if err != nil {
-			return nil, &keyError{"kafka.tls.ca_file", fmt.Errorf("cannot be read: %w", err)}
+			return nil, &keyError{path + ".ca_file", fmt.Errorf("cannot be read: %w", err)}
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, &keyError{"kafka.tls.ca_file", errors.New("holds no PEM certificate")}
+			return nil, &keyError{path + ".ca_file", errors.New("holds no PEM certificate")}
 		}
 	}
 	switch {
 	case t.CertFile == "" && t.KeyFile == "":
 		return config, nil
 	case t.KeyFile == "":
-		return nil, &keyError{"kafka.tls.key_file", errors.New("is required with cert_file")}
+		return nil, &keyError{path + ".key_file", errors.New("is required with cert_file")}
 	case t.CertFile == "":
-		return nil, &keyError{"kafka.tls.cert_file", errors.New("is required with key_file")}
+		return nil, &keyError{path + ".cert_file", errors.New("is required with key_file")}
 	}
 	certificate, err := tls.LoadX509KeyPair(t.CertFile, t.KeyFile)
 	if err != nil {
-		return nil, &keyError{"kafka.tls.cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
+		return nil, &keyError{path + ".cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
 	}
 	config.Certificates = []tls.Certificate{certificate}
 	return config, nil

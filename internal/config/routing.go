@@ -25,6 +25,13 @@ type Routing struct {
 	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
 	// Tombstones says which payloads become records without a value: on_null, on_empty (NULL or no bytes), or never. Default on_null.
 	Tombstones string `yaml:"tombstones" default:"on_null" enum:"on_null|on_empty|never"`
+	// Format says what the value of a record is. Default payload: the payload as it is.
+	Format string `yaml:"format" default:"payload" enum:"payload|envelope|cloudevents_binary|cloudevents_structured"`
+	// ContentType is the media type of the payloads, for the other formats. Default "": the type of the payload column decides.
+	ContentType string `yaml:"content_type"`
+	// CloudEventsSource is the attribute source. Default /NAME/{table.schema}/{table.name}, or /NAME for logical messages; NAME is [Database.Name].
+	CloudEventsSource string `yaml:"cloudevents_source"`
+	Schema            Schema `yaml:"schema"`
 	// OnPoison is the policy for an event that can never be published. With halt, the default, publishing stops until an operator decides what to do.
 	// With dead_letter, which requires [Checkpoint], the event's original bytes go to [Kafka.DeadLetterTopic]. If every row of the table is affected,
 	// or a topic is missing or not writable, publishing halts under either policy.
@@ -140,6 +147,8 @@ func (d *document) routing(path string, c *Config, r *Routing, table bool) {
 		d.must(isIdentifier(r.Headers[name]), at, columnName)
 	}
 	d.topic(path, c, r, table)
+	d.format(path, r, table)
+	d.schema(path, c, r)
 	d.policies(path, c, r, table)
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -131,6 +132,10 @@ func (d *document) kafka(k *Kafka) {
 	d.header("kafka.position_header", k.PositionHeader)
 	d.tls(&k.TLS)
 	d.sasl(&k.SASL)
+	d.registry(&k.SchemaRegistry)
+	if k.SASL.Mechanism == OAuthBearer && !k.TLS.Enabled && !loopback {
+		d.warnf("kafka.sasl.mechanism", "is OAUTHBEARER without TLS: the token travels in clear text; enable kafka.tls")
+	}
 	if k.SASL.Mechanism == "PLAIN" && !k.TLS.Enabled && !loopback {
 		d.warnf("kafka.sasl.mechanism", "is PLAIN without TLS: the password travels in clear text; enable kafka.tls or use SCRAM-SHA-512")
 	}
@@ -220,10 +225,17 @@ func (d *document) unusable(err error) {
 
 func (d *document) sasl(s *SASL) {
 	if s.Mechanism == "" {
-		if *s != (SASL{}) {
+		if !reflect.ValueOf(*s).IsZero() {
 			d.errorf("kafka.sasl.mechanism", "is required for the other keys of kafka.sasl to have an effect")
 		}
 		return
+	}
+	if s.Mechanism == OAuthBearer {
+		d.oauth(s)
+		return
+	}
+	if !reflect.ValueOf(s.OAuth).IsZero() {
+		d.errorf(oauthPath, "needs the mechanism OAUTHBEARER")
 	}
 	if s.Username == "" {
 		d.errorf("kafka.sasl.username", "is required with a mechanism")

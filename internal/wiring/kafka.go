@@ -21,11 +21,12 @@ import (
 type clients struct {
 	log    *kafkaLogger
 	dialer *brokerDialer
+	sasl   []sasl.Mechanism // OAUTHBEARER keeps its token
 }
 
 // Shared returns a copy of o whose Kafka clients share one logger and one dialer, which remembers the reachable broker addresses.
 func (o Options) Shared() Options {
-	o.clients = &clients{newKafkaLogger(o.Log), newBrokerDialer(o)}
+	o.clients = &clients{newKafkaLogger(o.Log), newBrokerDialer(o), mechanisms(o.Kafka.SASL)}
 	return o
 }
 
@@ -73,7 +74,7 @@ func (o Options) KafkaClient() ([]kgo.Opt, error) {
 	if _, _, _, err := o.Kafka.SASL.Load(); err != nil {
 		return nil, &SecretsError{err}
 	}
-	return append(opts, kgo.Dialer(dialer.dialer(o.Kafka.TLS.Load)), kgo.SASL(mechanisms(o.Kafka.SASL)...)), nil
+	return append(opts, kgo.Dialer(dialer.dialer(o.Kafka.TLS.Load)), kgo.SASL(o.clients.sasl...)), nil
 }
 
 func compression(name string) kgo.Opt {
@@ -95,6 +96,8 @@ func mechanisms(s config.SASL) []sasl.Mechanism {
 		return scram.Auth{User: user, Pass: password}, err
 	}
 	switch s.Mechanism {
+	case config.OAuthBearer:
+		return []sasl.Mechanism{&bearer{OAuth: s.OAuth}}
 	case "PLAIN":
 		return []sasl.Mechanism{plain.Plain(func(ctx context.Context) (plain.Auth, error) {
 			auth, err := load(ctx)

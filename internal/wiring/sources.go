@@ -37,6 +37,7 @@ func (o Options) source(r *config.Routing) (decode.Columns, route.Source) {
 	case "never":
 		s.Steps = append(s.Steps, route.NoTombstone)
 	}
+	o.format(r, &columns, &s)
 	return columns, s
 }
 

@@ -59,7 +59,7 @@ func (w *world) runVerbosely(until string) *running {
 func (r *running) keepsSecrets() {
 	r.t.Helper()
 	said := r.log.String() + r.bridge.Status().LastError + fmt.Sprint(r.err)
-	for _, secret := range []string{secretKey, secretPayload, secretPassword, wrongPassword, privateKey} {
+	for _, secret := range []string{secretKey, secretPayload, secretPassword, wrongPassword, privateKey, tokenHeader} {
 		if strings.Contains(said, secret) {
 			r.t.Errorf("%q is in the log or in an error", secret)
 		}
@@ -294,7 +294,7 @@ func secureKafka(t *testing.T, ca *authority) *servers.Broker {
 	)
 	opts := servers.KafkaOptions{
 		Listeners: map[string]string{
-			"TLS": "SSL", "ELSEWHERE": "SSL", "EXPIRED": "SSL", "MUTUAL": "SSL", "LOGIN": "SASL_SSL", "SCRAM": "SASL_PLAINTEXT",
+			"TLS": "SSL", "ELSEWHERE": "SSL", "EXPIRED": "SSL", "MUTUAL": "SSL", "LOGIN": "SASL_SSL", "SCRAM": "SASL_PLAINTEXT", "TOKEN": "SASL_PLAINTEXT",
 		},
 		Properties: map[string]string{
 			"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -307,6 +307,10 @@ func secureKafka(t *testing.T, ca *authority) *servers.Broker {
 			listener + "login.scram-sha-512.sasl.jaas.config": scram,
 			listener + "scram.sasl.enabled.mechanisms":        "SCRAM-SHA-512",
 			listener + "scram.scram-sha-512.sasl.jaas.config": scram,
+
+			listener + "token.sasl.enabled.mechanisms":               "OAUTHBEARER",
+			listener + "token.oauthbearer.sasl.jaas.config":          "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
+			listener + "token.oauthbearer.connections.max.reauth.ms": "2000",
 		},
 	}
 	for name, pair := range map[string]keyPair{
@@ -357,6 +361,7 @@ func TestKafkaSecurity(t *testing.T) {
 	broker := secureKafka(t, ca)
 	t.Run("TLS", func(t *testing.T) { testKafkaOverTLS(t, broker, ca) })
 	t.Run("SASL", func(t *testing.T) { testKafkaWithSASL(t, broker, ca) })
+	t.Run("OAUTHBEARER", func(t *testing.T) { testKafkaWithTokens(t, broker, ca) })
 	t.Run("ACLs", func(t *testing.T) { testKafkaWithACLs(t, broker) })
 	t.Run("ACLs of checkpoints", func(t *testing.T) { testCheckpointsWithACLs(t, broker) })
 	t.Run("ACLs of reconcile", func(t *testing.T) { testReconcileWithACLs(t, broker) })

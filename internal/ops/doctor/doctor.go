@@ -77,6 +77,7 @@ func Run(ctx context.Context, o Options) []Check {
 	for _, db := range o.Databases {
 		p := &postgres{Options: o, wiring: wiring.New(o.Config, db, zerolog.Nop()), brokers: k, report: report{on: "database " + db.Name}}
 		p.run(ctx)
+		p.checkSchemas(ctx)
 		for _, c := range p.checks {
 			for i := range c.Cure {
 				c.Cure[i].Text = o.complete(c.Cure[i].Text, db)

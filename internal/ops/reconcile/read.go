@@ -132,10 +132,13 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *kgo.Reco
 	if err != nil {
 		return nil, err
 	}
+	for _, h := range k.Headers {
+		w.compareHeader(h.Key)
+	}
 	id, _ := kafka.Header(k, event.HeaderID)
 	r := &row{
 		id: w.hash.identity(number, id), topic: number, relation: t.TableOID, tuple: tuple,
-		content: w.content(k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source),
+		content: w.content(number, k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source),
 	}
 	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
 		r.partition = anyPartition
@@ -179,18 +182,8 @@ func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
 	}
 	n := uint32(len(w.comparison.topics))
 	w.comparison.topics, w.topicNumbers[name] = append(w.comparison.topics, t), n
+	w.ignored = append(w.ignored, w.ignoredIn(name))
 	return n, nil
-}
-
-// content hashes a Kafka record's key, its value, and the headers that come from outbox columns, such as the event type.
-func (w *run) content(k *kgo.Record) uint64 {
-	parts := [][]byte{k.Key, k.Value}
-	for _, h := range k.Headers {
-		if h.Key != "" && slices.Contains(w.types, h.Key) {
-			parts = append(parts, []byte(h.Key), h.Value)
-		}
-	}
-	return w.hash.bytes(parts...)
 }
 
 // readTopics reads every topic that an outbox row is routed to, and adds its Kafka records to the comparison with the rows.
@@ -251,7 +244,7 @@ func (w *run) record(k *kgo.Record) error {
 	}
 	r := record{
 		id: w.hash.identity(number, id), topic: number, partition: k.Partition, offset: k.Offset,
-		content: w.content(k), key: w.hash.bytes(k.Key), fullCount: w.fullCount(k, len(t.partitions)),
+		content: w.content(number, k), key: w.hash.bytes(k.Key), fullCount: w.fullCount(k, len(t.partitions)),
 	}
 	for _, h := range k.Headers {
 		switch h.Key {

@@ -71,7 +71,9 @@ type run struct {
 	reader       *kafka.Reader
 	router       *route.Router
 	partition    func(k *kgo.Record, n int) int // returns the partition of a record in a topic with n partitions
-	types        []string                       // names of the Kafka headers that come from outbox columns, such as the event type
+	routes       []route.Source
+	headers      map[uint64]bool // hashes of the names of the headers that are compared
+	ignored      []ignored       // by index in comparison.topics
 	comparison   *comparison
 	hash         *hasher
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
@@ -84,7 +86,7 @@ type run struct {
 // Run compares one database's outbox tables with Kafka. Mismatches are reported in the result, not as an error. If too many rows are
 // missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	w := &run{o: o, began: time.Now(), hash: newHasher(), topicNumbers: map[string]uint32{}, dead: deadletter.Set{}}
+	w := &run{o: o, began: time.Now(), hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}, dead: deadletter.Set{}}
 	err := w.run(ctx)
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
@@ -109,11 +111,11 @@ func (w *run) run(ctx context.Context) (err error) {
 		columns = append(columns, t.Columns...)
 	}
 	for _, c := range columns {
-		w.types = append(w.types, c.Header)
+		w.compareHeader(c.Header) // even if it is NULL in every row
 	}
 	cfg := w.o.RouteConfig()
 	cfg.PositionHeader = ""
-	w.router = route.New(cfg)
+	w.router, w.routes = route.New(cfg), cfg.Sources
 	w.partition = kafka.Partitioner(w.o.Kafka.Partitioner).ForTopic("").Partition // called only for records with keys, for which the partitioner is stateless
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()

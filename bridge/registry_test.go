@@ -1,0 +1,17 @@
+package bridge
+
+import (
+	"fmt"
+	"io"
+	"testing"
+
+	"github.com/walferry/walferry/internal/schema"
+)
+
+// Each session of an outage stops at the same event. Without a drain, each would send the unacknowledged events before it again.
+func TestAnOutageOfTheRegistryIsRetriedAfterADrain(t *testing.T) {
+	err := fmt.Errorf("%w: %w", schema.ErrUnavailable, io.EOF)
+	if class := classify(err).class; class != Retry || !wouldRepeat(err) {
+		t.Errorf("class %s, drain %t", class, wouldRepeat(err))
+	}
+}
