@@ -100,6 +100,7 @@ linters:
             - $gostd
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
+            - github.com/walferry/walferry/route$
         # Steps of the router. The SDK of CloudEvents is for their tests only.
         formats:
           list-mode: strict
