@@ -145,6 +145,10 @@ interop: servers .cache/interop/registry.jar ## Read the formats with a real sch
 		-Dartifact=io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all
 	cd $(@D) && tar xzf apicurio-*.tar.gz && mv apicurio-*-runner.jar registry.jar
 
+.PHONY: debezium
+debezium: servers build ## Compare records with a real Debezium, in Kafka Connect and as Server, on generated rows (needs what switch needs)
+	cd bench && $(GO) test -tags debezium -count=1 -timeout 30m -v -run TestRecordsEqual .
+
 .PHONY: fuzz
 fuzz: ## Fuzz each target for TIME (60s)
 	@grep -rHo --include='*_test.go' --exclude-dir=.cache '^func Fuzz[A-Za-z0-9_]*' . | \

@@ -112,6 +112,10 @@ databases:
         # true: while a key has a dead letter, its later events become dead letters too. `walferry dlq retry` publishes all in order.
         park_keys: false
 
+        # Options of Debezium's outbox event router, for records that are equal to Debezium's: see docs/debezium.md. They replace columns,
+        # topic, headers, allow_null_key and tombstones. `walferry config from-debezium` writes them. {}: walferry's own records.
+        debezium: {}
+
     # Transactional logical messages: pg_logical_emit_message(true, prefix, content). For several prefixes, write a list.
     messages:
       # Only messages with this prefix are events, for example outbox. "": none are. Any database role can write messages.

@@ -83,22 +83,26 @@ func javaMajor(output string) int {
 
 func debeziumCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
 	dir := filepath.Join(h.bed.dir, r.id)
+	return h.tools.debezium.command(ctx, dir, debeziumProperties(r.wal.pg.Port(), h.bed.kafka.Addr(), r.id, filepath.Join(dir, "offsets")))
+}
+
+// command returns the command that runs the server in dir, with these properties.
+func (d *debeziumServer) command(ctx context.Context, dir, properties string) (*exec.Cmd, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "config"), 0o755); err != nil {
 		return nil, err
 	}
-	properties := debeziumProperties(r.wal.pg.Port(), h.bed.kafka.Addr(), r.id, filepath.Join(dir, "offsets"))
 	if err := os.WriteFile(filepath.Join(dir, "config", "application.properties"), []byte(properties), 0o600); err != nil {
 		return nil, err
 	}
-	runner, err := filepath.Glob(filepath.Join(h.tools.debezium.home, "debezium-server-*runner.jar"))
+	runner, err := filepath.Glob(filepath.Join(d.home, "debezium-server-*runner.jar"))
 	if err != nil {
 		return nil, err
 	}
 	if len(runner) != 1 {
-		return nil, fmt.Errorf("%d files debezium-server-*runner.jar in %s, want 1", len(runner), h.tools.debezium.home)
+		return nil, fmt.Errorf("%d files debezium-server-*runner.jar in %s, want 1", len(runner), d.home)
 	}
-	cmd := exec.CommandContext(ctx, h.tools.debezium.java, "--add-opens", "java.base/java.lang=ALL-UNNAMED", "-Xmx2g",
-		"-cp", runner[0]+":"+filepath.Join(dir, "config")+":"+filepath.Join(h.tools.debezium.home, "lib", "*"), "io.debezium.server.Main")
+	cmd := exec.CommandContext(ctx, d.java, "--add-opens", "java.base/java.lang=ALL-UNNAMED", "-Xmx2g",
+		"-cp", runner[0]+":"+filepath.Join(dir, "config")+":"+filepath.Join(d.home, "lib", "*"), "io.debezium.server.Main")
 	cmd.Dir = dir
 	return cmd, nil
 }

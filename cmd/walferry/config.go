@@ -29,6 +29,6 @@ func configCommand() *cobra.Command {
 		fmt.Fprintf(cmd.OutOrStdout(), "%s is valid: %d database(s)\n", *path, len(cfg.Databases))
 		return nil
 	}
-	cmd.AddCommand(configNewCommand(), validate)
+	cmd.AddCommand(configNewCommand(), fromDebeziumCommand(), validate)
 	return cmd
 }

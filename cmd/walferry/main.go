@@ -68,7 +68,7 @@ func execute(args []string) int {
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
-		pruneCommand(), routeCommand(), replayCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
+		pruneCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if e, ok := errors.AsType[*usageError](err); ok {
@@ -101,7 +101,7 @@ func exitCode(err error) int {
 	if _, ok := errors.AsType[*usageError](err); ok {
 		return exitUsage
 	}
-	if _, ok := errors.AsType[*defectsError](err); ok {
+	if _, ok := errors.AsType[*defectsError](err); ok || errors.Is(err, errShadowDiffers) {
 		return exitDefects
 	}
 	return 1

@@ -185,6 +185,7 @@ func TestHelp(t *testing.T) {
 	list, _, _ = strings.Cut(list, "\n\n")
 	commands := [][]string{
 		{"config", "new"},
+		{"config", "from-debezium"},
 		{"config", "validate"},
 		{"dlq", "show"},
 		{"dlq", "add"},
@@ -202,7 +203,7 @@ func TestHelp(t *testing.T) {
 			commands = append(commands, []string{name})
 		}
 	}
-	if got, want := len(commands), 28; got != want {
+	if got, want := len(commands), 30; got != want {
 		t.Errorf("%d commands, want %d: %q", got, want, commands)
 	}
 	odd := regexp.MustCompile(`(?m)^ +(-\w, +)?--\S+ \S+ \S+  .*`) // pflag takes the first words in backquotes for the name of the flag's value

@@ -171,6 +171,10 @@ func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.
 		at.text = text
 		d.nodes[path] = at
 	}
+	if strings.HasSuffix(path, replacementKey) { // document.debezium expands it
+		v.SetString(text)
+		return
+	}
 	expanded, err := expand(text, d.env)
 	if err != nil {
 		d.errorf(path, "%v", err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/route/debezium"
 )
 
 // Routing says what becomes of the events of one source: an outbox table, or the logical messages with one prefix. For logical messages,
@@ -40,6 +41,11 @@ type Routing struct {
 	OnPoisonKind map[string]string `yaml:"on_poison_kind"`
 	// ParkKeys makes dead letters of events whose key has a dead letter, so that `walferry dlq retry` can publish all in order. Default false.
 	ParkKeys bool `yaml:"park_keys" default:"false"`
+	// Debezium holds options of Debezium's outbox event router and its converters. If there are any, records are those that Debezium writes,
+	// and parsing sets Columns, Topic and AllowNullKey from them. docs/debezium.md lists them.
+	Debezium map[string]string `yaml:"debezium"`
+	// DebeziumOptions is the parsed form of Debezium, or nil.
+	DebeziumOptions *debezium.Options `json:"-"`
 }
 
 // Columns holds the name of the column for each of [decode.Roles], spelled exactly as in the catalog, or "" for none. The names of the roles
@@ -134,6 +140,7 @@ func (d *document) messages(database string, c *Config, db *Database) {
 
 // routing checks the options that tables and logical messages have in common.
 func (d *document) routing(path string, c *Config, r *Routing, table bool) {
+	d.debezium(path, c, r)
 	for role, name := range r.Columns {
 		unused := name == "" && role != decode.RoleID && role != decode.RolePayload
 		d.must(isIdentifier(name) || unused, path+".columns."+decode.Roles[role].Name, columnName)

@@ -31,6 +31,9 @@ func (o Options) source(r *config.Routing) (decode.Columns, route.Source) {
 		Steps: route.RoleSteps(columns, o.Kafka.PositionHeader),
 	}
 	s.Topic, _ = route.ParseTemplate(r.Topic, &columns) // config.Parse has checked it
+	if d := r.DebeziumOptions; d != nil {
+		s.Rename, s.Steps = d.Rename, slices.Insert(s.Steps, 0, d.Step(&columns, o.describe, int(o.Kafka.MaxRecord)))
+	}
 	switch r.Tombstones {
 	case "on_empty":
 		s.Steps = append(s.Steps, route.EmptyAsTombstone)

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/ops/importer"
+)
+
+func fromDebeziumCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "from-debezium FILE",
+		Short: "Write a configuration file that does what a Debezium connector does",
+		Long: "Write a configuration file with the slot, the topics and the records of a Debezium connector. FILE is the connector\n" +
+			"as JSON or properties, or application.properties of Debezium Server. An existing file is not replaced.\n\n" +
+			"Settings without an equivalent are listed. If one of them may change the records, the file is still written, but the\n" +
+			"exit code is 78. Passwords are copied into the file, which only you can read.",
+		Example: "  walferry config from-debezium application.properties\n" +
+			"  walferry config from-debezium connector.json --worker connect-distributed.properties",
+		Args: oneArg,
+	}
+	var in importer.Input
+	path := configFlag(cmd)
+	worker := cmd.Flags().String("worker", "", "properties `file` of the Kafka Connect worker, for its brokers and converters")
+	cmd.Flags().StringVar(&in.Brokers, "brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if in.Connector, err = os.ReadFile(args[0]); err == nil && *worker != "" {
+			in.Worker, err = os.ReadFile(*worker)
+		}
+		if err != nil {
+			return &configError{err}
+		}
+		result, err := importer.Import(in)
+		if err != nil {
+			return &configError{fmt.Errorf("%s: %w", args[0], err)}
+		}
+		if err := writeNew(cmd, *path, result.YAML); err != nil {
+			return err
+		}
+		if len(result.Unused) > 0 {
+			fmt.Fprintln(cmd.ErrOrStderr(), "not used:", strings.Join(result.Unused, ", "))
+		}
+		for _, note := range result.Notes {
+			fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
+		}
+		if len(result.Differences) > 0 {
+			return &configError{errors.New("check these before you switch:\n  " + strings.Join(result.Differences, "\n  "))}
+		}
+		return nil
+	}
+	return cmd
+}

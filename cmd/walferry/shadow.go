@@ -1,0 +1,77 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/ops/shadow"
+)
+
+// errShadowDiffers has the exit code exitDefects.
+var errShadowDiffers = errors.New("the records are not those of Debezium: docs/debezium.md lists the options, and the differences on purpose")
+
+func shadowCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "shadow",
+		Short: "Publish beside a running Debezium, to other topics, and compare the records",
+		Long: "Read a temporary copy of Debezium's slot, and publish its events to topics with a prefix. Then find Debezium's record\n" +
+			"of each event by topic and id, and compare key, value, headers and partition. The report names records as\n" +
+			"topic/partition@offset, and shows none of their content.\n\n" +
+			"Debezium's slot and topics do not change, and no slot is left behind. Delete the topics with the prefix afterwards.\n" +
+			"The Kafka client needs READ on both kinds of topics.\n\n" +
+			"Exit codes: 0 if the records are equal, 68 if not, 1 if they could not be compared or there was no event.",
+		Example: "  walferry shadow --duration 10m\n  walferry shadow --events 1000 --json",
+		Args:    noArgs,
+	}
+	path, name, flags := configFlag(cmd), databaseFlag(cmd), cmd.Flags()
+	o := shadow.Options{Say: func(line string) { fmt.Fprintln(cmd.ErrOrStderr(), line) }}
+	flags.StringVar(&o.Prefix, "topic-prefix", "shadow.", "put this `text` before the names of walferry's topics")
+	flags.DurationVar(&o.Duration, "duration", time.Minute, "publish for this `duration`")
+	flags.IntVar(&o.Events, "events", 100_000, "stop publishing earlier, after this `number` of events")
+	flags.DurationVar(&o.Wait, "wait", time.Minute, "then wait for Debezium's records for this `duration` at most")
+	asJSON := flags.Bool("json", false, "print JSON")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if o.Duration <= 0 || o.Events <= 0 {
+			return &usageError{errors.New("--duration and --events must be positive")}
+		}
+		cfg, db, err := chosenOne(*path, *name, true)
+		if err != nil {
+			return err
+		}
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		o.Options = options(cfg, db)
+		report, err := shadow.Run(ctx, o)
+		if err != nil {
+			return err
+		}
+		if *asJSON {
+			err = printJSON(cmd.OutOrStdout(), report)
+		} else {
+			printShadow(cmd.OutOrStdout(), report)
+		}
+		if err == nil && len(report.Differences) > 0 {
+			return errShadowDiffers
+		}
+		return err
+	}
+	return cmd
+}
+
+func printShadow(w io.Writer, r *shadow.Report) {
+	fmt.Fprintf(w, "%7d events\n%7d equal\n", r.Events, r.Equal)
+	if r.Reordered > 0 {
+		fmt.Fprintf(w, "%7d equal except for the order of fields inside arrays, which Debezium changes at each start\n", r.Reordered)
+	}
+	const indent = "\n          "
+	for _, what := range slices.Sorted(maps.Keys(r.Differences)) {
+		fmt.Fprintf(w, "%7d %s%s\n", r.Differences[what].Count, what, indent+strings.Join(r.Differences[what].Examples, indent))
+	}
+}
