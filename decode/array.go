@@ -128,8 +128,11 @@ func (d *Decoder) arrayRow() (err error) {
 	}
 	if err = d.finishEvent(Message, nil); !valid {
 		err = d.contract("", "the content is not valid UTF-8: array_send writes text in the client_encoding of its session")
-	} else if l.Types[RolePayload] == (Type{}) { // the payload is configured as another member, and must not pass for a tombstone
-		err = d.contract(l.Columns[RolePayload].Name, "is missing")
+	}
+	for _, i := range [...]int{RoleAggregateID, RolePayload} {
+		if l.Types[i].OID == 0 && l.Columns[i].Name != "" { // it is configured as another member, and must not pass for NULL
+			err = d.contract(l.Columns[i].Name, "is missing")
+		}
 	}
 	a.row = a.b[start:a.off]
 	a.rows--

@@ -47,7 +47,7 @@ func eventsOf(t *testing.T, wal []byte, part int) (lines string) {
 			lines += fmt.Sprintf("%d %s %.9s; ", c.Event.Position.Index, c.Event.ID, c.Event.Payload)
 		}
 		if single := d.Single(wal); single != nil && err == nil {
-			if ev, err := (decode.Saved{WAL: single}).Decode(cfg); err != nil || !valuesOf(ev).equal(valuesOf(&c.Event)) {
+			if ev, err := decode.NewDecoder(cfg).DecodeSaved(decode.Saved{WAL: single}); err != nil || !valuesOf(ev).equal(valuesOf(&c.Event)) {
 				t.Errorf("alone, the event is %v: %v", ev, err)
 			}
 		}
@@ -115,11 +115,13 @@ func FuzzMatch(f *testing.F) {
 	})
 }
 
-func TestAnArrayWithoutItsPayloadIsNoTombstone(t *testing.T) {
-	members := decode.DefaultColumns()
-	members[decode.RolePayload].Name = "body"
-	saved := decode.Saved{WAL: message(string(arrayOf(1, 5, "a", "order", "k", "T", "p")))}
-	if _, err := saved.Decode(decode.Config{Messages: []decode.Messages{{Prefix: "outbox", Members: members}}}); !strings.Contains(fmt.Sprint(err), "body: is missing") {
-		t.Error(err)
+func TestAMissingMemberOfAnArrayIsNoNULL(t *testing.T) {
+	for _, role := range []int{decode.RoleAggregateID, decode.RolePayload} {
+		members := decode.DefaultColumns()
+		members[role] = decode.Column{Name: "other", Nullable: true}
+		d := decode.NewDecoder(decode.Config{Messages: []decode.Messages{{Prefix: "outbox", Members: members}}})
+		if _, err := d.DecodeSaved(decode.Saved{WAL: message(string(arrayOf(1, 5, "a", "order", "k", "T", "p")))}); !strings.Contains(fmt.Sprint(err), "other: is missing") {
+			t.Error(err)
+		}
 	}
 }

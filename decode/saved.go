@@ -1,7 +1,9 @@
 package decode
 
 import (
+	"cmp"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,15 +23,19 @@ type Saved struct {
 // ErrNoSource reports a saved row or logical message that is not an event.
 var ErrNoSource = errors.New("the configuration does not have its table or its prefix")
 
-// Decode returns the event, which shares the bytes of s.WAL. It fails with ErrNoSource, or as Decoder.Decode does. With a
-// *ContractError, the event has the values that could be read.
-func (s Saved) Decode(cfg Config) (*Event, error) {
-	d := NewDecoder(cfg)
-	d.open, d.txn = true, Transaction{Next: s.Position, Committed: s.Committed}
+// DecodeSaved returns the event of s, which is valid until the next call. It fails with ErrNoSource, or as Decode does. With a *ContractError,
+// the event has the values that could be read. Do not use d for a stream too.
+func (d *Decoder) DecodeSaved(s Saved) (*Event, error) {
+	d.open, d.txn, d.array = true, Transaction{Next: s.Position, Committed: s.Committed}, array{}
 	r := reader{b: s.WAL}
 	if r.uint8() == 'I' {
-		schema, name, _ := strings.Cut(s.Table, ".")
-		d.describe(r.uint32(), schema, name, s.Columns, s.Types)
+		oid := r.uint32()
+		rel := cmp.Or(d.relations[oid], otherTable)
+		// If nothing has changed, the Layout stays the same, because steps of the router may ask a server for each new one.
+		if rel.source < 0 || rel.layout.Schema+"."+rel.layout.Table != s.Table || !slices.Equal(rel.names, s.Columns) || !slices.Equal(rel.types, s.Types) {
+			schema, name, _ := strings.Cut(s.Table, ".")
+			d.describe(oid, schema, name, s.Columns, s.Types)
+		}
 	}
 	switch c, err := d.Decode(s.WAL); {
 	case err != nil:

@@ -139,7 +139,8 @@ func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, refer
 	}
 	m.Add(event.HeaderID, ev.ID)
 	m.Headers = append(m.Headers, ev.Headers...)
-	if ev.Omitted > 0 { // steps must not see a value that was cut
+	// Steps must not see a value that was cut. Nor do they get one of that size from a table, because parsing it may take many times as much memory.
+	if ev.Omitted > 0 || len(m.Value) > 2*rt.cfg.MaxRecord {
 		return max(m.size()+ev.Omitted, rt.cfg.MaxRecord+1), nil
 	}
 	source := &rt.cfg.Sources[ev.Source]

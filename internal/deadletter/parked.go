@@ -42,9 +42,9 @@ const MaxParked = 100_000
 // LoadParked reads the parked keys from the dead-letter topic. progress is where the session resumes. It decodes each dead letter
 // with cfg, because the configuration may now give its key another topic or column.
 func LoadParked(ctx context.Context, o *wiring.Options, cfg decode.Config, systemID string, progress replication.Progress) (Parked, error) {
-	p, router, sources := Parked{}, route.New(o.RouteConfig()), o.Database.Sources()
+	p, decoder, router, sources := Parked{}, decode.NewDecoder(cfg), route.New(o.RouteConfig()), o.Database.Sources()
 	return p, eachOpen(ctx, o, func(l *Letter) error {
-		switch ev, _ := l.event(cfg); {
+		switch ev, _ := l.event(decoder); {
 		case ev == nil || !sources[ev.Source].ParkKeys:
 		case l.passed(systemID, progress):
 			p.Add(KeyOf(router, ev), event.Position{})

@@ -44,7 +44,7 @@ const (
 type retry struct {
 	o       *wiring.Options
 	from    *checkpoint.Checkpoint
-	decode  decode.Config
+	decoder *decode.Decoder
 	discard []string
 	refused map[event.Position]string // dead letters that the brokers have rejected, with the reason
 	batch   int                       // maximum number of dead letters in a Kafka transaction
@@ -70,9 +70,9 @@ func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, err
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
 	o.ExactlyOnce = true // whatever the bridge's delivery is, these events are in transactions
-	r := &retry{o: &o, from: c, decode: o.DecodeConfig(), discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
+	r := &retry{o: &o, from: c, decoder: decode.NewDecoder(o.DecodeConfig()), discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
 	if o.FormerMessages(c) {
-		r.decode.Messages[0].Prefix = config.FormerPrefix
+		r.decoder.SetPrefix(config.FormerPrefix)
 	}
 	for {
 		err := r.attempt(ctx)
@@ -128,7 +128,7 @@ func (r *retry) attempt(ctx context.Context) error {
 
 // letter publishes or discards l, or notes why it stays open.
 func (r *retry) letter(ctx context.Context, l *Letter) error {
-	ev, reason := l.event(r.decode)
+	ev, reason := l.event(r.decoder)
 	var key Key
 	if ev != nil && r.o.Database.Sources()[ev.Source].ParkKeys {
 		key = KeyOf(r.router, ev)
@@ -195,11 +195,11 @@ func (r *retry) abort(ctx context.Context) {
 }
 
 // event decodes l by today's configuration. If there is a reason why it cannot be published, ev is incomplete or nil.
-func (l *Letter) event(cfg decode.Config) (ev *decode.Event, reason string) {
+func (l *Letter) event(d *decode.Decoder) (ev *decode.Event, reason string) {
 	if len(l.Types) != len(l.Columns) {
 		return nil, "an earlier version of walferry has written it, without the types of its columns"
 	}
-	ev, err := decode.Saved{Position: l.Position, Committed: l.Committed, Table: l.Where, Columns: l.Columns, Types: l.Types, WAL: l.WAL}.Decode(cfg)
+	ev, err := d.DecodeSaved(decode.Saved{Position: l.Position, Committed: l.Committed, Table: l.Where, Columns: l.Columns, Types: l.Types, WAL: l.WAL})
 	if e, ok := errors.AsType[*decode.ContractError](err); ok {
 		return ev, e.Why()
 	}

@@ -197,14 +197,3 @@ func TestNoAllocations(t *testing.T) {
 		}
 	}
 }
-
-func BenchmarkFormats(b *testing.B) {
-	for name, format := range formats() {
-		b.Run(name, func(b *testing.B) {
-			r, ev := router(format), row(decode.JSONOID, fmt.Appendf(nil, `"%0254d"`, 0))
-			for m, ctx := fill(b, r, ev), b.Context(); b.Loop(); {
-				_ = r.Fill(ctx, m, ev)
-			}
-		})
-	}
-}

@@ -183,14 +183,3 @@ func TestCheck(t *testing.T) {
 		}
 	}
 }
-
-func BenchmarkFrame(b *testing.B) {
-	_, connect := registry(b)
-	step, ev := Config{Subject: "t-value", Connect: connect}.Step(), row("", "1", strings.Repeat("aa", 256))
-	for m, ctx := (&route.Message{Topic: "t"}), b.Context(); b.Loop(); {
-		m.Value = ev.Payload
-		if err := step(ctx, m, ev); err != nil {
-			b.Fatal(err)
-		}
-	}
-}

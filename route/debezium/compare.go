@@ -23,13 +23,18 @@ func SortFields(b []byte) []byte {
 	if !bytes.HasPrefix(b, []byte("{")) || !bytes.Contains(b, []byte("[")) || !json.Valid(b) {
 		return b
 	}
-	sorted, rest := sortContainer(b, false, false)
+	sorted, rest := sortContainer(b, 1, false, false)
 	return append(sorted, rest...)
 }
 
 // sortContainer does the work of SortFields for the valid array or object at the start of b, and returns what follows it.
-func sortContainer(b []byte, inArray, fields bool) (sorted, rest []byte) {
+func sortContainer(b []byte, depth int, inArray, fields bool) (sorted, rest []byte) {
 	const structSchema = `"type":"struct"`
+	if depth > 64 { // each level copies its content, so deeper ones stay as they are
+		var raw json.RawMessage
+		_ = json.NewDecoder(bytes.NewReader(b)).Decode(&raw) // it is valid
+		return raw, b[len(raw):]
+	}
 	open, items := b[0], [][]byte{nil}
 	for b = b[1:]; b[0] != ']' && b[0] != '}'; {
 		item, n := &items[len(items)-1], 1
@@ -38,7 +43,7 @@ func sortContainer(b []byte, inArray, fields bool) (sorted, rest []byte) {
 			items, b = append(items, nil), b[1:]
 			continue
 		case '[', '{':
-			sorted, b = sortContainer(b, inArray || open == '[', string(*item) == `"fields":` && string(items[0]) == structSchema)
+			sorted, b = sortContainer(b, depth+1, inArray || open == '[', string(*item) == `"fields":` && string(items[0]) == structSchema)
 			*item = append(*item, sorted...)
 			continue
 		case '"':

@@ -23,15 +23,21 @@ const HeaderRunID = contextHeader + "runId"
 const (
 	contextHeader = "__debezium.context."
 	payloadField  = "payload" // the first field of an envelope
-	maxLayouts    = 10_000    // how many are cached; Postgres describes a table again after each ANALYZE, and that makes a new Layout
+	maxTables     = 10_000    // how many are cached
 )
 
 var emptyArray = regexp.MustCompile(`^\[\s*\]`)
 
+// table holds the columns of the latest Layout of a table. Postgres describes a table again after each ALTER and ANALYZE.
+type table struct {
+	layout  *decode.Layout
+	columns []*column
+}
+
 type step struct {
 	*Options
 	catalog Catalog
-	layouts map[*decode.Layout][]*column
+	tables  map[[2]string]table // by schema and name
 	context []route.Header
 	w       writer
 
@@ -45,7 +51,7 @@ type step struct {
 // step, and maxRecord must be that of the router. It asks the catalog at most once for each Layout, and only if the records depend on it.
 func (o *Options) Step(columns *decode.Columns, catalog Catalog, maxRecord int) route.Step {
 	o.need(columns)
-	s := &step{Options: o, catalog: catalog, layouts: map[*decode.Layout][]*column{}, w: writer{[]byte{}, maxRecord}}
+	s := &step{Options: o, catalog: catalog, tables: map[[2]string]table{}, w: writer{[]byte{}, maxRecord}}
 	if o.contextHeaders {
 		w := writer{limit: 1 << 20}
 		for _, h := range [][2]string{{"connectorLogicalName", o.prefix}, {"taskId", "0"}, {"connectorName", "postgresql"}, {"runId", newRunID()}} {
@@ -87,8 +93,9 @@ func (s *step) apply(ctx context.Context, m *route.Message, ev *decode.Event) (e
 }
 
 func (s *step) describe(ctx context.Context, l *decode.Layout) (columns []*column, err error) {
-	if columns = s.layouts[l]; columns != nil {
-		return columns, nil
+	name := [2]string{l.Schema, l.Table}
+	if t := s.tables[name]; t.layout == l {
+		return t.columns, nil
 	}
 	described, known := Assume(l)
 	if !known || slices.Contains([]string{s.key, s.value, s.header}, JSONSchema) {
@@ -99,10 +106,10 @@ func (s *step) describe(ctx context.Context, l *decode.Layout) (columns []*colum
 	for _, c := range described {
 		columns = append(columns, s.column(c))
 	}
-	if len(s.layouts) >= maxLayouts {
-		clear(s.layouts)
+	if len(s.tables) >= maxTables {
+		clear(s.tables)
 	}
-	s.layouts[l] = columns
+	s.tables[name] = table{l, columns}
 	return columns, nil
 }
 

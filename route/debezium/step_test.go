@@ -159,18 +159,3 @@ func TestSortFieldsHidesOnlyTheOrderInsideArrays(t *testing.T) {
 		}
 	}
 }
-
-func BenchmarkStep(b *testing.B) {
-	const payload = `{"orderId": 17, "customer": "c-204", "total": 129.95, "lines": [{"qty": 2, "sku": "A-1"}, {"qty": 1, "sku": "B-7"}]}`
-	for _, name := range []string{String, JSON, JSONSchema, JSON + "+expand"} {
-		b.Run(name, func(b *testing.B) {
-			converter, expand := strings.CutSuffix(name, "+expand")
-			r := newRig(b, converter, expand, false)
-			for r.ev.Payload, r.ev.Type = []byte(payload), []byte("OrderPlaced"); b.Loop(); {
-				if err := r.router.Fill(b.Context(), &r.m, &r.ev); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}

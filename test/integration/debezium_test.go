@@ -136,3 +136,30 @@ func TestShadowFindsEachDifference(t *testing.T) {
 		t.Errorf("without events: %s", stderr)
 	}
 }
+
+// The header id is JSON with a schema here. Commands must recognise a row's record by it, and write the same bytes as the bridge.
+func TestDebeziumRecordsOfRetryAndRecover(t *testing.T) {
+	w := bareWorld(t, newest(t), "", nil)
+	const source = "outbox: [{table: outbox, on_poison: dead_letter, debezium: {runtime: server, topic.prefix: a, route.topic.replacement: '@.$1'}"
+	w.withSources(source+", allowed_topics: [none]}]", "")
+	w.setup()
+	w.insert("k", "{}")
+	w.drainAll()
+	path := w.withSources(source+"}]", "")
+	walferry(t, "dlq", "retry", "-c", path).exit(0)
+	w.insert("k", "{}")
+	w.drainAll()
+	w.dropSlot(w.prefix)
+	w.exec("UPDATE outbox SET type = type") // so that recover looks for the published rows too
+	w.insert("k", "{}")
+	walferry(t, "recover", "-c", path, "--report", filepath.Join(t.TempDir(), "report")).exit(0)
+	records := w.records()
+	for _, r := range records {
+		if !bytes.Equal(r.Key, records[1].Key) || !bytes.Equal(r.Value, records[1].Value) || !strings.HasPrefix(header(r, "id"), `{"schema"`) {
+			t.Errorf("record %s %s, id %s", r.Key, r.Value, header(r, "id"))
+		}
+	}
+	if len(records) != 3 {
+		t.Errorf("%d records, want 3", len(records))
+	}
+}

@@ -126,7 +126,7 @@ func (im *importer) database() (db section, err error) {
 	}
 	prefixes, err := im.patterns("message.prefix.include.list", cmp.Or(im.take("message.prefix.include.list"), ".*"))
 	db.set("messages", sources("prefix", prefixes))
-	im.notef("logical messages are published only if they are transactional")
+	im.notef("logical messages are published only if they are transactional, and if their prefix matches in upper and lower case too")
 	return db, err
 }
 
@@ -201,7 +201,8 @@ type advice struct {
 	text     string
 }
 
-func advices() []advice {
+// advices takes whether the connector may read several tables.
+func advices(several bool) []advice {
 	return []advice{
 		{"time.precision.mode", "adaptive", true, "walferry writes times as with adaptive; it matters if a key, header or envelope has one"},
 		{"interval.handling.mode", "numeric", true, "walferry writes intervals as with numeric"},
@@ -213,7 +214,9 @@ func advices() []advice {
 		{"producer.partitioner.* producer.interceptor.*", "", true, "walferry runs no Java classes, and hashes keys as kafka.partitioner says"},
 		{"slot.drop.on.stop", "false", true, "turn it off before you stop Debezium, or the slot and its events are lost"},
 		{"provide.transaction.metadata", "false", true, "walferry writes no topic of transactions"},
-		{"transforms.*.predicate", "", false, "walferry takes every listed table as an outbox: remove the others"},
+		{"%*.debezium.*", "", true, "profiles are not imported: if this one is active, write the setting without it"},
+		{"transforms.*.predicate", "", several, "walferry takes every listed table as an outbox, and publishes no changes of the others: remove them"},
+		{"*.delegate.converter.type", "", false, "walferry has no delegate: it sends a column that is no bytea as its text"},
 		{"*tracing.span.context.field", "", false, "to pass traces on, name the column in columns.tracecontext"},
 		{"errors.tolerance", "none", false, "walferry skips no event: it halts, or with on_poison: dead_letter moves the event to a topic"},
 		{"exactly.once.support", "", false, "set delivery: exactly_once"},
@@ -226,7 +229,7 @@ func advices() []advice {
 
 // rest reports the settings that were not translated.
 func (im *importer) rest() {
-	all := advices()
+	all := advices(strings.ContainsAny(im.settings["table.include.list"]+im.settings["table.whitelist"], ",|*+["))
 	for _, key := range slices.Sorted(maps.Keys(im.names)) {
 		i := slices.IndexFunc(all, func(a advice) bool {
 			return slices.ContainsFunc(strings.Fields(a.keys), func(pattern string) bool { return decode.Match(pattern, key) })

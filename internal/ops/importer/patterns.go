@@ -25,10 +25,15 @@ func (im *importer) tables() ([]string, error) {
 		default: // from public.*
 			tables[i] = strings.Replace(table, "*", ".*", 1)
 		}
+		if tables[i] != table {
+			im.differsf("%s does not show where the schema ends, and %s is assumed: check that it matches all your outbox tables", key, tables[i])
+		}
 		if schema, _, _ := strings.Cut(tables[i], "."); schemas != "" && strings.Contains(schema, "*") {
 			im.differsf("schema.include.list does not restrict the pattern %s: list the schemas' tables", tables[i])
 		}
-		if table != strings.ToLower(table) {
+		if table != strings.ToLower(table) && strings.Contains(table, "*") { // unlike a wrong name, a wrong pattern is no error at the start
+			im.differsf("%s: Debezium ignores case, but the pattern %s does not: spell it as the catalog does", key, table)
+		} else if table != strings.ToLower(table) {
 			im.notef("%s: Debezium ignores case, but walferry needs %s exactly as the catalog spells it", key, table)
 		}
 	}
@@ -47,10 +52,19 @@ func (im *importer) patterns(key, list string) (all []string, err error) {
 		if wider {
 			im.differsf("%s: %s may match more than its regular expression does", key, strings.Join(names, ", "))
 		}
+		if narrower(re, key != "table.include.list") {
+			im.differsf("%s: %s may match less than its regular expression does: case matters, and a dot is only a dot", key, strings.Join(names, ", "))
+		}
 		all = append(all, names...)
 	}
 	slices.Sort(all)
 	return slices.Compact(all), nil
+}
+
+// narrower reports whether re has a part that ignores case or, if dots is set, a single dot. A table's name with a dot too many is invalid anyway.
+func narrower(re *syntax.Regexp, dots bool) bool {
+	return re.Flags&syntax.FoldCase != 0 || dots && re.Op == syntax.OpAnyCharNotNL ||
+		re.Op != syntax.OpStar && slices.ContainsFunc(re.Sub, func(sub *syntax.Regexp) bool { return narrower(sub, dots) })
 }
 
 // maxSpellings limits the names that one regular expression becomes.

@@ -42,7 +42,11 @@ func (im *importer) block() (block section, messages bool, err error) {
 func (im *importer) option(prefix string, o debezium.Option) any {
 	key := prefix + o.Name
 	if im.settings[key] == "" && o.Former != "" && im.settings[prefix+o.Former] != "" {
-		im.notef("%s is taken as %s, its name in later versions of Debezium", o.Former, o.Name)
+		say := im.notef
+		if o.Name == "table.field.event.key" { // a wrong key changes partitions and order
+			say = im.differsf
+		}
+		say("%s is taken as %s, its later name: remove it if your version of Debezium ignores the former one", o.Former, o.Name)
 	}
 	value := im.expand(key, im.take(key, prefix+o.Former), cmp.Or(strings.Split(o.Values, "|")[0], "x"))
 	if o.Name == "table.op.invalid.behavior" && value != "" {
@@ -80,6 +84,8 @@ func (im *importer) connectConverter(part string) (class, schemas string) {
 	case im.settings[key] != "":
 		return im.take(key), im.take(option)
 	case im.worker[key] != "":
+		decimals := key + ".decimal.format"
+		im.settings[decimals], im.names[decimals] = im.worker[decimals], decimals
 		return strings.TrimSpace(im.worker[key]), strings.TrimSpace(im.worker[option])
 	case part == "header":
 		return "SimpleHeaderConverter", ""

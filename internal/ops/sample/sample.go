@@ -41,7 +41,7 @@ func Print(ctx context.Context, o wiring.Options, s Sample, w io.Writer) error {
 	} else if err := readRow(s.JSON, &saved); err != nil {
 		return err
 	}
-	ev, err := saved.Decode(o.DecodeConfig())
+	ev, err := decode.NewDecoder(o.DecodeConfig()).DecodeSaved(saved)
 	if err == nil {
 		lines := file.New(w, o.SinkConfig().Config)
 		defer lines.Close()

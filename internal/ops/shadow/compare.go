@@ -141,13 +141,13 @@ func (r *run) compare(ctx context.Context) error {
 		err = hint.Errorf("turn off compaction for the topics "+r.Prefix+"*, and raise their retention",
 			"only %d of %d published records are still there", len(c.pairs), r.published)
 	}
-	for end := time.Now().Add(r.Wait); err == nil; {
+	for end, pause := time.Now().Add(r.Wait), time.Second; err == nil; pause *= 2 { // each turn reads the topics again
 		last := !time.Now().Before(end)
 		if err = r.each(ctx, r.Prefix, c.match); last || !slices.ContainsFunc(c.pairs, func(p *pair) bool { return p.theirs == nil }) {
 			break
 		}
 		select {
-		case <-time.After(time.Second):
+		case <-time.After(min(pause, time.Until(end))):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -185,6 +185,7 @@ func (r *run) handle(ctx context.Context, data []byte) error {
 	case decode.Commit:
 		r.read.Store(max(r.read.Load(), uint64(c.EndLSN)))
 	case decode.NonTransactional:
+		r.report.Events++
 		r.report.add(unpublishable, "a logical message that is not transactional")
 	case decode.Row, decode.Message:
 		r.report.Events++
