@@ -173,7 +173,7 @@ func (s *session) publishEvent(ctx context.Context, ev *decode.Event, at time.Ti
 	n := s.poison.Note
 	switch noted := n != nil && n.at == ev.Position; {
 	case s.isParked(ev):
-		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: deadletter.KindParked, Reason: deadletter.ReasonParked}
+		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: deadletter.KindParked, Reason: "an earlier event with its key is a dead letter"}
 	case !noted && (s.suspects == nil || !s.suspects[ev.Position]):
 		return s.out.publish(ctx, s.sink, ev, at)
 	case noted && n.Refused:

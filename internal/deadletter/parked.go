@@ -11,11 +11,8 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// KindParked is the kind of a dead letter that has no fault of its own, and ReasonParked is its reason.
-const (
-	KindParked   route.Kind = "parked"
-	ReasonParked            = "an earlier event with its key is a dead letter"
-)
+// KindParked is the kind of a dead letter that has no fault of its own.
+const KindParked route.Kind = "parked"
 
 // Key identifies the events that must stay in order.
 type Key struct {

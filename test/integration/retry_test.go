@@ -83,7 +83,9 @@ func poisonUnderCrashes(t *testing.T, delivery string, park bool, events int) {
 			case times[n] > 1 && (delivery == exactlyOnce || retried):
 				t.Fatalf("event %d is in %s twice", n, r.Topic)
 			case times[n] > 1:
-			case r.Key != nil && n < last[key]:
+			case r.Key == nil:
+				distinct++
+			case n < last[key]:
 				t.Fatalf("event %d comes after %d in %s", n, last[key], r.Topic)
 			default:
 				last[key] = n

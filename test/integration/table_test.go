@@ -3,6 +3,7 @@ package integration
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -108,7 +109,7 @@ func TestRowsOfATableAreWhatTheWALCarries(t *testing.T) {
 				if e.Source != i || e.Position != (event.Position{}) || r.XID < 3 || r.CTID == "" || r.TableOID == 0 {
 					t.Errorf("%s: %+v", typ.name, r)
 				}
-				return route.New(route.Config{Sources: make([]route.Source, len(types)), MaxRecord: 1 << 20}).Fill(t.Context(), &route.Message{}, &e)
+				return route.New(route.Config{Sources: slices.Repeat([]route.Source{{Topic: route.MustTemplate("t")}}, len(types)), MaxRecord: 1 << 20}).Fill(t.Context(), &route.Message{}, &e)
 			}); err != nil {
 				t.Error(err)
 			}
