@@ -36,7 +36,8 @@ GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim)|/internal/servers$$')
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
-MODULES := bench consume inbox inbox/redisinbox outbox test/services
+# examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
+MODULES := bench consume examples/shop inbox inbox/redisinbox outbox test/services
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -53,6 +54,20 @@ build: ## Build the static binaries bin/walferry and bin/walferry-demo
 .PHONY: demo
 demo: build ## Run the demo: Postgres to Kafka on this machine (EVENTS=n sets how many events)
 	bin/walferry-demo $(if $(EVENTS),--events $(EVENTS))
+
+# Without STYLE, the Temporal style runs if its server is installed. Only a real Kafka can be killed, so FAULTS needs the servers.
+shop_temporal = $(if $(STYLE),$(filter temporal,$(STYLE)),$(shell command -v temporal))
+shop_faults = $(filter-out 0,$(FAULTS))
+
+.PHONY: shop
+shop: build $(if $(shop_faults),servers) ## Run the example shop (STYLE=choreography|orchestration|tcc|temporal; ORDERS=n; FAULTS=1; SHOP: more flags)
+	@$(if $(STYLE)$(shop_temporal),,echo 'shop: the style temporal is left out, because it needs the Temporal CLI: https://docs.temporal.io/cli')
+	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && CGO_ENABLED=0 $(GO) build -trimpath -o '$(CURDIR)/bin/shop' .
+	@bin/shop $(if $(STYLE),--style $(STYLE)) $(if $(ORDERS),--orders $(ORDERS)) $(if $(shop_faults),--faults --real-kafka) $(SHOP)
+
+.PHONY: temporal
+temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)
+	cd examples/shop/temporal && CGO_ENABLED=0 $(GO) test -trimpath -count=1 . && $(CURDIR)/$(GOLANGCI_LINT) run ./...
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test
@@ -78,7 +93,7 @@ fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 .PHONY: unit
 unit: ## Run the unit tests and every fuzz seed, under the race detector
 	$(unit_packages) && $(TEST) $$packages
-	for module in $(filter-out test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+	for module in $(filter-out examples/shop test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 .PHONY: page
 page: ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
@@ -173,6 +188,7 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 .PHONY: integration
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
 	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
+	$(in_memory); cd examples/shop && $(TEST) -count=1 ./...
 
 # Drivers for the programs in the docs.
 DRIVERS := $(CURDIR)/.cache/drivers

@@ -1,0 +1,75 @@
+// Package message defines the commands and events that the services exchange.
+package message
+
+// Type is the name of a command or an event.
+type Type string
+
+// Events of the order service.
+const (
+	UserRegistered  Type = "UserRegistered"
+	OrderPlaced     Type = "OrderPlaced"
+	CancelRequested Type = "CancelRequested" // by the customer
+	OrderTimedOut   Type = "OrderTimedOut"
+	OrderAborted    Type = "OrderAborted"   // the compensation begins
+	OrderCancelled  Type = "OrderCancelled" // the compensation is complete
+	OrderConfirmed  Type = "OrderConfirmed"
+	ReplyWasLate    Type = "ReplyWasLate" // a success was reported after the order was aborted
+)
+
+// Commands for the inventory service, and its events.
+const (
+	TakeStock     Type = "TakeStock"
+	HoldStock     Type = "HoldStock"
+	ConfirmStock  Type = "ConfirmStock"
+	ReleaseStock  Type = "ReleaseStock"
+	RepairStock   Type = "RepairStock"
+	BookCourier   Type = "BookCourier"
+	CancelCourier Type = "CancelCourier"
+
+	StockHeld     Type = "StockHeld"
+	StockTaken    Type = "StockTaken"
+	StockRejected Type = "StockRejected"
+	StockExpired  Type = "StockExpired"
+	StockReleased Type = "StockReleased"
+)
+
+// Commands for the payment service, and its events.
+const (
+	TakePayment    Type = "TakePayment"
+	HoldPayment    Type = "HoldPayment"
+	ConfirmPayment Type = "ConfirmPayment"
+	RefundPayment  Type = "RefundPayment"
+	RepairPayment  Type = "RepairPayment"
+
+	PaymentHeld     Type = "PaymentHeld"
+	PaymentTaken    Type = "PaymentTaken"
+	PaymentDeclined Type = "PaymentDeclined"
+	PaymentExpired  Type = "PaymentExpired"
+	PaymentRefunded Type = "PaymentRefunded"
+)
+
+// Message is the payload of a Kafka record. It is about one order or one user.
+type Message struct {
+	Type  Type  `json:"type"`
+	Order Order `json:"order,omitzero"`
+	User  User  `json:"user,omitzero"`
+	// Confirmed is for RepairStock and RepairPayment. It is false if the order is cancelled.
+	Confirmed bool `json:"confirmed,omitzero"`
+}
+
+// Order is what a customer buys. The client chooses the ID, so that it can repeat a request whose answer was lost.
+type Order struct {
+	ID       string `json:"id"`
+	User     string `json:"user"`
+	Item     string `json:"item"`
+	Quantity int    `json:"quantity"`
+	Cents    int    `json:"cents"`
+	Express  bool   `json:"express,omitzero"` // needs a courier of the carrier, which is another company
+}
+
+// User is a registration.
+type User struct {
+	ID          string `json:"id"`
+	Address     string `json:"address"`
+	CreditCents int    `json:"credit_cents"`
+}

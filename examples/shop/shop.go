@@ -1,0 +1,91 @@
+// Package shop assembles the services of a shop that stays consistent. README.md says where to start reading.
+package shop
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/walferry/walferry/examples/shop/carrier"
+	"github.com/walferry/walferry/examples/shop/choreography"
+	"github.com/walferry/walferry/examples/shop/inventory"
+	"github.com/walferry/walferry/examples/shop/orchestration"
+	"github.com/walferry/walferry/examples/shop/order"
+	"github.com/walferry/walferry/examples/shop/payment"
+	"github.com/walferry/walferry/examples/shop/reconcile"
+	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/examples/shop/tcc"
+	"github.com/walferry/walferry/inbox"
+)
+
+// Style is one way to coordinate a purchase. It has a part in each service.
+type Style struct {
+	Name                      string
+	Order, Payment, Inventory func(*service.Service)
+}
+
+// Styles returns the styles of this module. The module in the folder temporal adds the fourth.
+func Styles() []Style {
+	return []Style{
+		{"choreography", choreography.Order, choreography.Payment, choreography.Inventory},
+		{"orchestration", orchestration.Order, orchestration.Payment, orchestration.Inventory},
+		{"tcc", tcc.Order, tcc.Payment, tcc.Inventory},
+	}
+}
+
+// Names returns the names of all services.
+func Names() []string {
+	return []string{service.Order, service.Payment, service.Inventory, service.Carrier}
+}
+
+// New returns a service, and the SQL that creates its tables. It does not connect to anything.
+func New(name string, style Style, cfg service.Config, db inbox.Beginner) (s *service.Service, schema string, err error) {
+	if s, err = service.New(name, cfg, db); err != nil {
+		return nil, "", err
+	}
+	messaging := s.Outbox.Schema() + ";" + inbox.Inbox{}.Schema()
+	switch name {
+	case service.Order:
+		order.Setup(s)
+		reconcile.Setup(s)
+		style.Order(s)
+		return s, order.Schema + messaging, nil
+	case service.Payment:
+		payment.Setup(s)
+		style.Payment(s)
+		return s, payment.Schema + messaging, nil
+	case service.Inventory:
+		inventory.Setup(s)
+		style.Inventory(s)
+		return s, inventory.Schema + messaging, nil
+	case service.Carrier:
+		carrier.Setup(s)
+		return s, carrier.Schema, nil
+	}
+	return nil, "", fmt.Errorf("there is no service %q: choose one of %v", name, Names())
+}
+
+// Serve runs one service until ctx ends.
+func Serve(ctx context.Context, name string, style Style, cfg service.Config) error {
+	pool, err := pgxpool.New(ctx, cfg.DSNs[name])
+	if err != nil {
+		return fmt.Errorf("open the database of %s: %w", name, err)
+	}
+	defer pool.Close()
+	s, _, err := New(name, style, cfg, pool)
+	if err != nil {
+		return err
+	}
+	if name != service.Carrier {
+		if err := s.Outbox.Check(ctx, pool); err != nil {
+			return err
+		}
+		s.Jobs["inbox"] = service.Job{Interval: 24 * time.Hour, Run: func(ctx context.Context) error {
+			_, err := inbox.Inbox{}.Maintain(ctx, pool, 14*24*time.Hour) // twice the default retention of a topic
+			return err
+		}}
+	}
+	return s.Run(ctx)
+}

@@ -1,0 +1,299 @@
+package test
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/examples/shop/internal/shoptest"
+	"github.com/walferry/walferry/examples/shop/message"
+	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/outbox"
+)
+
+func TestS1CompensationBeforeItsAction(t *testing.T) {
+	s := newShop(t, "tcc")
+	for _, sequence := range []string{"ac", "ca", "acac", "caca"} {
+		s.Place(express(sequence))
+		actions := s.Sent(message.HoldStock, message.HoldPayment)
+		s.TimeOut()
+		s.Advance(message.OrderTimedOut)
+		records := map[rune][]*kgo.Record{'a': actions, 'c': s.Sent(message.ReleaseStock, message.RefundPayment)}
+		for _, next := range sequence {
+			s.Deliver(withNewIDs(records[next])...)
+		}
+		s.WantEnd(0)
+	}
+}
+
+// withNewIDs returns copies that the inbox cannot recognize, like commands that were sent again.
+func withNewIDs(records []*kgo.Record) (copies []*kgo.Record) {
+	for _, r := range records {
+		c := *r
+		c.Headers = []kgo.RecordHeader{{Key: "id", Value: []byte(outbox.NewID().String())}, r.Headers[1]}
+		copies = append(copies, &c)
+	}
+	return copies
+}
+
+func TestS2BarrierKeyComesFromTheMessage(t *testing.T) {
+	s := newShop(t, "orchestration")
+	s.Place(shoptest.Order("o"))
+	s.Advance(message.TakeStock, message.StockTaken)
+	command := s.Sent(message.TakePayment)
+	s.Deliver(command...)
+	s.Restart(service.Payment)
+	s.Deliver(withNewIDs(command)...)
+	s.Want(service.Payment, `SELECT count(*) FROM outbox WHERE type = 'PaymentTaken'`, 2)
+	s.Want(service.Payment, `SELECT balance FROM accounts`, shoptest.Credit-100)
+	s.WantEnd(1)
+}
+
+func TestS3TwoRepliesAtOnce(t *testing.T) {
+	s := newShop(t, "tcc")
+	s.Place(shoptest.Order("first"))
+	s.Advance(message.HoldStock, message.HoldPayment)
+	replies := s.Sent(message.StockHeld, message.PaymentHeld)
+	copyOrder(s, 1000)
+	for n := range 1000 {
+		pair := withNewIDs(replies)
+		for _, r := range pair {
+			r.Value = bytes.ReplaceAll(r.Value, []byte("first"), fmt.Append(nil, n))
+		}
+		s.Race(pair...)
+	}
+	s.Want(service.Order, `SELECT count(*) FROM orders WHERE state = 'confirming'`, 1000)
+	s.Want(service.Order, `SELECT count(*) FROM outbox WHERE type = 'ConfirmPayment'`, 1000)
+}
+
+// copyOrder adds n copies of the only order, with IDs from 0.
+func copyOrder(s *shoptest.Shop, n int) {
+	s.Exec(service.Order, `INSERT INTO orders (id, customer, request, state, awaits, due_at, traceparent)
+		SELECT i, customer, request || jsonb_build_object('id', i::text), state, awaits, due_at, '' FROM orders, generate_series(0, $1 - 1) i`, n)
+}
+
+func TestS4IntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
+	s := newShop(t, "tcc")
+	rollBack := func(r *kgo.Record) {
+		s.Hook(service.Inventory, shoptest.Hooks{Commit: failCommit})
+		if s.Services[service.Inventory].Handle(t.Context(), r) == nil {
+			t.Fatal("got no error, want a failed COMMIT")
+		}
+		s.Restart(service.Inventory)
+	}
+	const booked = `SELECT count(*) FROM couriers WHERE booked`
+	s.Place(express("o"))
+	try := s.Sent(message.HoldStock)[0]
+	rollBack(try)
+	s.Want(service.Carrier, booked, 0)
+	s.Deliver(try)
+	book := s.Sent(message.BookCourier)[0]
+	rollBack(book) // the carrier has the booking, and the inventory service does not know it
+	s.Want(service.Carrier, booked, 1)
+	s.TimeOut()
+	s.Advance(message.OrderTimedOut)
+	s.WantEnd(0)
+	s.Deliver(book)
+	s.Want(service.Carrier, booked, 0)
+}
+
+func TestS5EmptyCancelSucceeds(t *testing.T) {
+	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
+		s.Place(shoptest.Order("o"))
+		s.Sent() // never delivered
+		s.TimeOut()
+		s.WantEnd(0)
+	})
+}
+
+func TestS6ParallelCancels(t *testing.T) {
+	s := newShop(t, "tcc")
+	for n := range 10 {
+		s.Place(shoptest.Order(fmt.Sprint(n)))
+		tries := s.Sent(message.HoldStock)
+		if n%2 == 0 {
+			s.Deliver(tries...)
+		}
+		s.TimeOut()
+		s.Advance(message.OrderTimedOut)
+		s.Race(withNewIDs(slices.Concat(tries, slices.Repeat(s.Sent(message.ReleaseStock), 6)))...)
+		s.Settle()
+	}
+	s.WantEnd(0)
+	if log := postgres.Log(); strings.Contains(log, "deadlock detected") { // the inbox would hide it by a retry
+		t.Errorf("got a deadlock, want none:\n%s", log)
+	}
+}
+
+// startOrderService starts the order service after the records have reached a broker.
+func startOrderService(t *testing.T, s *shoptest.Shop, records []*kgo.Record) {
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, service.Topics()...))
+	s.Must(err)
+	t.Cleanup(cluster.Close)
+	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
+	s.Must(err)
+	defer client.Close()
+	s.Must(client.ProduceSync(t.Context(), records...).FirstErr())
+	s.Config.Brokers, s.Config.Addrs[service.Order] = cluster.ListenAddrs(), "127.0.0.1:0"
+	s.Restart(service.Order)
+	s.Background(s.Services[service.Order].Run)
+}
+
+func TestS7ReplyBeforeTheSagaExists(t *testing.T) {
+	s := newShop(t, "orchestration")
+	s.Place(shoptest.Order("unknown"), shoptest.Order("known"))
+	s.Want(service.Order, `SELECT count(*) FROM orders JOIN outbox ON orders.xmin = outbox.xmin`, 2) // written by the same transaction
+	s.Advance(message.TakeStock)
+	s.Exec(service.Order, `UPDATE orders SET id = 'hidden' WHERE id = 'unknown'`)
+	replies := s.Sent(message.StockTaken)
+	if s.Services[service.Order].Handle(t.Context(), replies[0]) == nil {
+		t.Fatal("got no error for an unknown saga, want a retry")
+	}
+	startOrderService(t, s, replies)
+	s.Await(service.Order, `SELECT state FROM orders WHERE id = 'known'`, "reserved")
+	s.Exec(service.Order, `UPDATE orders SET id = 'unknown' WHERE id = 'hidden'`)
+	s.Await(service.Order, `SELECT state FROM orders WHERE id = 'unknown'`, "reserved")
+	s.WantEnd(2)
+}
+
+// The deadline acts only through its event. So before, at and after the deadline mean before, with and after that event.
+func TestS8SuccessAroundTheTimeout(t *testing.T) {
+	for style, steps := range map[string][]message.Type{
+		"choreography":  {message.OrderPlaced, message.StockTaken},
+		"orchestration": {message.TakeStock, message.StockTaken, message.TakePayment},
+		"tcc":           {message.HoldStock, message.StockHeld, message.HoldPayment},
+	} {
+		t.Run(style, func(t *testing.T) {
+			s := newShop(t, style)
+			prepare := func(id string) (success, timeout *kgo.Record) {
+				s.Place(shoptest.Order(id))
+				s.Advance(steps...)
+				s.TimeOut()
+				return s.Sent(message.PaymentTaken, message.PaymentHeld)[0], s.Sent(message.OrderTimedOut)[0]
+			}
+			success, timeout := prepare("after")
+			s.Deliver(timeout, success)
+			s.Sent(message.ReplyWasLate)
+			s.WantEnd(0)
+			s.Deliver(prepare("before"))
+			s.WantEnd(1)
+			for n := range 5 {
+				s.Race(prepare(fmt.Sprint(n)))
+				s.Settle()
+			}
+			s.WantProblems("")
+		})
+	}
+}
+
+func TestS9FailingSagasDoNotStarveTimers(t *testing.T) {
+	s := newShop(t, "orchestration")
+	s.Place(shoptest.Order("last"))
+	copyOrder(s, 100) // a full batch, whose timeouts nobody handles
+	s.Exec(service.Order, `UPDATE orders SET due_at = CASE id WHEN 'last' THEN now() ELSE now() - interval '1 year' END`)
+	for want := range 2 {
+		s.Job(service.Order, "timeouts")
+		s.Want(service.Order, `SELECT count(*) FROM outbox WHERE type = 'OrderTimedOut' AND aggregateid = 'last'`, want)
+	}
+}
+
+func TestS10RepliesAreReadAfterARestart(t *testing.T) {
+	s := newShop(t, "orchestration")
+	s.Place(shoptest.Order("o"))
+	s.Advance(message.TakeStock, message.StockTaken, message.TakePayment)
+	startOrderService(t, s, s.Sent(message.PaymentTaken))
+	s.Await(service.Order, `SELECT state FROM orders`, "confirmed")
+}
+
+func TestS12CompensationNeverGivesUp(t *testing.T) {
+	inEachStyle(t, func(t *testing.T, s *shoptest.Shop) {
+		s.Place(shoptest.Order("o"))
+		s.Deliver(s.Sent()...)
+		for range 12 {
+			s.TimeOut()
+			s.Advance(message.OrderTimedOut)
+			s.Sent() // never delivered
+		}
+		s.WantProblems("o is still stuck")
+		s.Job(service.Order, "stuck")
+		wantHTTP(t, s, "/metrics", 200, "shop_orders_stuck 1")
+		s.TimeOut()
+		s.WantEnd(0)
+	})
+}
+
+func TestS13LateEventsStartNoNewSaga(t *testing.T) {
+	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
+		s.Place(shoptest.Order("o"))
+		var all []*kgo.Record
+		for records := s.Sent(); len(records) > 0; records = s.Sent() {
+			s.Deliver(records...)
+			all = append(all, records...)
+		}
+		s.Place(shoptest.Order("o"))
+		s.Deliver(withNewIDs(all)...)
+		s.Want(service.Order, `SELECT count(*) FROM outbox`, 0)
+		s.WantEnd(1)
+	})
+}
+
+func TestS15LastItem(t *testing.T) {
+	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
+		s.Exec(service.Inventory, `UPDATE items SET supplied = 1, on_hand = 1`)
+		for n := range 8 {
+			s.Place(shoptest.Order(fmt.Sprint(n)))
+		}
+		s.Race(s.Sent()...)
+		s.WantEnd(1)
+	})
+}
+
+func TestS15ConfirmAndExpiry(t *testing.T) {
+	s := newShop(t, "tcc")
+	for _, c := range []struct {
+		steps     string
+		confirmed int
+	}{{"expire job confirm", 0}, {"expire confirm job", 0}, {"job confirm expire job", 1}} {
+		s.Place(shoptest.Order(c.steps))
+		s.Advance(message.HoldStock, message.HoldPayment, message.StockHeld, message.PaymentHeld, message.ConfirmPayment)
+		for step := range strings.FieldsSeq(c.steps) {
+			switch step {
+			case "expire":
+				s.Exec(service.Inventory, `UPDATE barriers SET expires_at = now()`)
+			case "job":
+				s.Job(service.Inventory, "expiry")
+			case "confirm":
+				s.Advance(message.ConfirmStock)
+			}
+		}
+		s.WantEnd(c.confirmed)
+	}
+}
+
+func TestS16ReconciliationRepairsOnlyOldData(t *testing.T) {
+	inEachStyle(t, func(t *testing.T, s *shoptest.Shop) {
+		s.Place(express("unpaid"), express("cancelled"))
+		s.WantEnd(2)
+		s.Exec(service.Payment, `DELETE FROM barriers WHERE order_id = 'unpaid'; UPDATE accounts SET balance = balance + 100`)
+		s.Exec(service.Order, `UPDATE orders SET state = 'cancelled' WHERE id = 'cancelled'`)
+		s.Place(shoptest.Order("in flight"))
+		s.Deliver(s.Sent()...)
+		s.Job(service.Order, "reconcile")
+		s.Want(service.Order, `SELECT count(*) FROM outbox`, 0)
+		wantHTTP(t, s, "/consistency", 200, `"problems":[]`)
+
+		s.Exec(service.Order, `UPDATE orders SET finished_at = finished_at - $1::interval`, s.Config.LongestSaga())
+		wantHTTP(t, s, "/consistency", 409, `{"id":"unpaid","what":"is confirmed, but has no payment","repair":"RepairPayment"}`)
+		for range 2 {
+			s.Job(service.Order, "reconcile")
+			s.Want(service.Order, `SELECT count(*) FROM outbox`, 4)
+		}
+		wantHTTP(t, s, "/metrics", 200, "shop_inconsistencies 4")
+		s.WantEnd(2)
+	})
+}
