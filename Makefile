@@ -55,15 +55,15 @@ build: ## Build the static binaries bin/walferry and bin/walferry-demo
 demo: build ## Run the demo: Postgres to Kafka on this machine (EVENTS=n sets how many events)
 	bin/walferry-demo $(if $(EVENTS),--events $(EVENTS))
 
-# Without STYLE, the Temporal style runs if its server is installed. Only a real Kafka can be killed, so FAULTS needs the servers.
+# Without STYLE, the Temporal style runs if its server is installed.
 shop_temporal = $(if $(STYLE),$(filter temporal,$(STYLE)),$(shell command -v temporal))
-shop_faults = $(filter-out 0,$(FAULTS))
+shop_flags = $(STYLE:%=--style %) $(ORDERS:%=--orders %) $(if $(filter-out 0,$(FAULTS)),--faults) $(if $(REAL_KAFKA),--real-kafka) $(SHOP)
 
 .PHONY: shop
-shop: build $(if $(shop_faults),servers) ## Run the example shop (STYLE=choreography|orchestration|tcc|temporal; ORDERS=n; FAULTS=1; SHOP: more flags)
+shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (STYLE=choreography|orchestration|tcc|temporal; ORDERS=n; FAULTS=1; REAL_KAFKA=1; SHOP: more flags)
 	@$(if $(STYLE)$(shop_temporal),,echo 'shop: the style temporal is left out, because it needs the Temporal CLI: https://docs.temporal.io/cli')
 	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && CGO_ENABLED=0 $(GO) build -trimpath -o '$(CURDIR)/bin/shop' .
-	@bin/shop $(if $(STYLE),--style $(STYLE)) $(if $(ORDERS),--orders $(ORDERS)) $(if $(shop_faults),--faults --real-kafka) $(SHOP)
+	@bin/shop $(shop_flags)
 
 .PHONY: temporal
 temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)

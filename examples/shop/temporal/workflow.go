@@ -57,7 +57,7 @@ func finish(ctx workflow.Context, o message.Order, outcome message.Type) error {
 // regular activity, and retries it for the duration of limit. 0 means no limit.
 func execute(ctx workflow.Context, limit time.Duration, result any, activity string, args ...any) error {
 	local := workflow.WithLocalActivityOptions(ctx, workflow.LocalActivityOptions{
-		StartToCloseTimeout: 2 * time.Second, RetryPolicy: &temporal.RetryPolicy{MaximumAttempts: 1},
+		StartToCloseTimeout: 7 * time.Second, RetryPolicy: &temporal.RetryPolicy{MaximumAttempts: 1},
 	})
 	if err := workflow.ExecuteLocalActivity(local, activity, args...).Get(ctx, result); err == nil || ctx.Err() != nil {
 		return err

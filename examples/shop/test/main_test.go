@@ -68,7 +68,7 @@ func wantHTTP(t *testing.T, s *shoptest.Shop, path string, status int, text stri
 	}
 }
 
-// TestEndToEnd kills each service, walferry and Postgres once. The harness fails if a message leaves the trace of its purchase.
+// TestEndToEnd kills each service, walferry, the broker and Postgres once. The harness fails if a message leaves the trace of its purchase.
 func TestEndToEnd(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "--walferry=../../../bin/walferry",
 		"--style=tcc", "--orders=200", "--faults", "--kills=1", "--deadline=4s", "--seed=1")
@@ -76,7 +76,7 @@ func TestEndToEnd(t *testing.T) {
 	got, err := cmd.CombinedOutput()
 	for _, want := range []string{
 		`shop: 200 orders, [1-9]\d* confirmed, [1-9]\d* cancelled, 0 inconsistent\n$`,
-		`SIGKILL postgres`, `SIGKILL walferry`, `[1-9]\d* duplicated`, `ms  order `, `ms  payment `, `ms  inventory `,
+		`SIGKILL postgres`, `SIGKILL walferry`, `SIGKILL broker`, `[1-9]\d* duplicated`, `ms  order `, `ms  payment `, `ms  inventory `,
 	} {
 		if err != nil || !regexp.MustCompile(want).Match(got) {
 			t.Fatalf("got error %v and this output, want %q:\n%s", err, want, got)

@@ -34,7 +34,7 @@ func (r *run) kill(ctx context.Context) error {
 		share := float64(r.orders) / float64(len(names))
 		r.nextKill.Store(int64(share * float64(i+1)))
 		for at := int64(share * (float64(i) + random.Float64())); r.placed.Load() < at; {
-			if service.Sleep(ctx, 10*time.Millisecond); ctx.Err() != nil {
+			if service.Sleep(ctx, 50*time.Millisecond); ctx.Err() != nil {
 				return ctx.Err()
 			}
 		}
@@ -72,7 +72,7 @@ func (r *run) relay(ctx context.Context, client *kgo.Client) {
 			}
 			r.forward(ctx, client, record, delay)
 		})
-		service.Sleep(ctx, 100*time.Millisecond) // fewer and larger fetches cost the broker less
+		service.Sleep(ctx, r.deadline/100) // fewer and larger fetches cost the broker less
 	}
 }
 

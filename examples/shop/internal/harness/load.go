@@ -52,7 +52,7 @@ func (r *run) customer(ctx context.Context, client *http.Client, first int) erro
 	}
 	for n := first; n < min(first+ordersPerUser, r.orders); n++ {
 		for turn := r.started.Add(1); turn > min(r.window.Load(), r.nextKill.Load()) && ctx.Err() == nil; {
-			service.Sleep(ctx, 100*time.Millisecond)
+			service.Sleep(ctx, 200*time.Millisecond)
 		}
 		quantity := 1 + random.IntN(3)
 		o := message.Order{

@@ -52,7 +52,7 @@ func Main(styles []Style) int {
 	flags.IntVar(&o.orders, "orders", 1000, "orders for each style")
 	flags.BoolVar(&o.faults, "faults", false, "kill processes; duplicate and delay messages")
 	flags.IntVar(&o.kills, "kills", 2, "with --faults: how often each process is killed")
-	flags.BoolVar(&o.realKafka, "real-kafka", false, "use Apache Kafka from 'make servers'; the embedded broker is never killed")
+	flags.BoolVar(&o.realKafka, "real-kafka", false, "use Apache Kafka from 'make servers' instead of the embedded broker")
 	flags.BoolVar(&o.keep, "keep", false, "keep logs and traces after a successful run too")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e6), "chooses the orders and the kills")
 	flags.DurationVar(&o.deadline, "deadline", 10*time.Second, "an order that takes longer times out")
@@ -70,6 +70,8 @@ func Main(styles []Style) int {
 		err = fmt.Errorf("this program has no style %q: run `make shop` with STYLE=choreography, orchestration, tcc or temporal", o.style)
 	case o.orders <= 0 || o.deadline <= 0 || o.kills < 0:
 		err = errors.New("--orders and --deadline must be positive, and --kills must not be negative")
+	case *name == "broker":
+		err = serveBroker(ctx, flags.Arg(0), flags.Arg(1))
 	case *name != "":
 		err = serve(ctx, *name, styles[0].Style)
 	default:

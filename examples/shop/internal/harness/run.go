@@ -63,7 +63,8 @@ func runStyle(ctx context.Context, o options, style Style) (report reconcile.Rep
 		}
 	}()
 	r.say("starting, with seed %d", r.seed)
-	for _, start := range []func(context.Context) error{r.startStyleServer, r.startPostgres, r.startKafka, r.startBridge, r.startServices} {
+	starts := []func(context.Context) error{r.startStyleServer, r.startPostgres, r.startBroker, r.createTopics, r.startBridge, r.startServices}
+	for _, start := range starts {
 		if err := start(ctx); err != nil {
 			return report, err
 		}
@@ -95,17 +96,18 @@ func (r *run) drive(ctx context.Context) error {
 // watch shows the progress, and limits the open orders to what this machine can finish soon.
 // Without a limit, most orders would time out in a queue.
 func (r *run) watch(ctx context.Context) error {
-	var recent []int64 // the values of finished in the last two seconds
+	const tick = 200 * time.Millisecond
+	var recent []int64 // the values of finished in the last quarter of a deadline
 	var finished int64
 	progressed, shown := time.Now(), time.Now()
-	for ; finished < int64(r.orders) && ctx.Err() == nil; service.Sleep(ctx, 100*time.Millisecond) {
+	for ; finished < int64(r.orders) && ctx.Err() == nil; service.Sleep(ctx, tick) {
 		placed, open := r.placed.Load(), int64(0)
 		err := r.pools[service.Order].QueryRow(ctx, `SELECT count(*) FROM orders WHERE due_at IS NOT NULL`).Scan(&open)
 		if err == nil && placed-open > finished {
 			finished, progressed = placed-open, time.Now()
 		}
-		recent = append(recent[max(0, len(recent)-20):], finished)
-		r.window.Store(finished + min(100+finished-recent[0], 400))
+		recent = append(recent[max(0, len(recent)-int(r.deadline/4/tick)):], finished)
+		r.window.Store(finished + min(100+finished-recent[0], 1000))
 		if time.Since(progressed) > patience {
 			return errors.Join(fmt.Errorf("no order has finished for %v, and %d are open: see the logs", patience, placed-finished), err)
 		}
@@ -125,6 +127,6 @@ func Retry(ctx context.Context, fn func() error) error {
 		if err == nil || ctx.Err() != nil || time.Since(start) > patience {
 			return err
 		}
-		service.Sleep(ctx, min(50*time.Millisecond+time.Since(start)/2, 500*time.Millisecond))
+		service.Sleep(ctx, min(100*time.Millisecond+2*time.Since(start), time.Second))
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/examples/shop"
@@ -81,21 +80,7 @@ func (r *run) createDatabase(ctx context.Context, admin *pgxpool.Pool, name stri
 	return err
 }
 
-func (r *run) startKafka(ctx context.Context) error {
-	if r.realKafka {
-		broker, err := servers.Kafka(ctx, servers.KafkaOptions{})
-		if err != nil {
-			return err
-		}
-		r.add("kafka", broker, broker.Close)
-		r.cfg.Brokers = []string{broker.Addr()}
-	} else {
-		cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
-		if err != nil {
-			return fmt.Errorf("start the embedded broker: %w", err)
-		}
-		r.cfg.Brokers, r.closers = cluster.ListenAddrs(), append(r.closers, cluster.Close)
-	}
+func (r *run) createTopics(ctx context.Context) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(r.cfg.Brokers...), kgo.WithContext(ctx),
 		kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(100*time.Millisecond), kgo.MetadataMinAge(time.Second))
 	if err != nil {
