@@ -58,7 +58,8 @@ func server(addr, dir string) (*harness.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &harness.Process{Name: "temporal", Addr: addr, Args: []string{
+	// The server listens before its start is complete. On a busy machine, that start can exceed its own time limit.
+	return &harness.Process{Name: "temporal", Addr: addr, Banner: "Metrics:", Retries: 3, Args: []string{
 		path, "server", "start-dev", "--headless", "--ip", host, "--port", port, "--db-filename", filepath.Join(dir, "temporal.db"),
 		"--sqlite-pragma", "journal_mode=WAL", "--sqlite-pragma", "synchronous=OFF", "--sqlite-pragma", "cache_size=-200000",
 		// These four save CPU: internal queues are read less often, and the search index, which the shop does not use, lags.

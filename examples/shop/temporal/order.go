@@ -20,6 +20,7 @@ func Order(s *service.Service, c client.Client, queue string) {
 		// The workflow has the ID of the order, so a redelivered event starts no second one. The SDK reports that as a success.
 		_, err := c.ExecuteWorkflow(ctx, client.StartWorkflowOptions{
 			ID: o.ID, WorkflowIDReusePolicy: enums.WORKFLOW_ID_REUSE_POLICY_REJECT_DUPLICATE, TaskQueue: queue, EnableEagerStart: true,
+			WorkflowTaskTimeout: max(s.Deadline/2, 10*time.Second), // one task runs all local activities
 		}, Purchase, o, s.Deadline)
 		return err
 	}

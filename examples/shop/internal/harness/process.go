@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -17,6 +18,8 @@ type Process struct {
 	Name      string
 	Args, Env []string
 	Addr      string      // the process is ready when it listens here
+	Banner    string      // if set, it must also have printed this
+	Retries   int         // of a start that fails
 	Dir       string      // standard output goes to NAME.out in it, standard error to NAME.log
 	OnExit    func(error) // is called if the process ends without Kill
 
@@ -25,6 +28,15 @@ type Process struct {
 
 // Start returns when the process is ready.
 func (p *Process) Start(ctx context.Context) error {
+	for retries := p.Retries; ; retries-- {
+		if err := p.start(ctx); err == nil || retries == 0 || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+func (p *Process) start(ctx context.Context) error {
+	banners := p.banners()
 	alive, kill := context.WithCancel(context.WithoutCancel(ctx))
 	p.kill = kill
 	cmd := exec.CommandContext(alive, p.Args[0], p.Args[1:]...)
@@ -45,19 +57,38 @@ func (p *Process) Start(ctx context.Context) error {
 	}
 	ended := make(chan struct{})
 	p.kill = func() { kill(); <-ended }
+	starting, exited := context.WithCancel(ctx)
 	go func() {
-		defer close(ended)
-		if _ = cmd.Wait(); alive.Err() == nil {
+		_ = cmd.Wait() // ProcessState has the result
+		exited()
+		close(ended)
+	}()
+	if err := Retry(starting, func() error { return p.ready(banners) }); err != nil {
+		p.kill()
+		return fmt.Errorf("start %s: %w: see %s.log", p.Name, err, base)
+	}
+	go func() {
+		if <-ended; alive.Err() == nil {
 			p.OnExit(fmt.Errorf("%s has ended by itself (%v): see %s.log", p.Name, cmd.ProcessState, base))
 		}
 	}()
-	return Retry(ctx, func() error {
-		conn, err := net.Dial("tcp", p.Addr)
-		if err != nil {
-			return fmt.Errorf("wait for %s: %w: see %s.log", p.Name, err, base)
-		}
-		return conn.Close()
-	})
+	return nil
+}
+
+func (p *Process) ready(earlierBanners int) error {
+	if p.Banner != "" && p.banners() == earlierBanners {
+		return fmt.Errorf("it has not printed %q", p.Banner)
+	}
+	conn, err := net.Dial("tcp", p.Addr)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+func (p *Process) banners() int {
+	output, _ := os.ReadFile(filepath.Join(p.Dir, p.Name+".out")) // missing before the first start
+	return bytes.Count(output, []byte(p.Banner))
 }
 
 // Kill sends SIGKILL, and returns when the process is gone. Start must have been called.

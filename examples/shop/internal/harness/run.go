@@ -107,7 +107,7 @@ func (r *run) watch(ctx context.Context) error {
 			finished, progressed = placed-open, time.Now()
 		}
 		recent = append(recent[max(0, len(recent)-int(r.deadline/4/tick)):], finished)
-		r.window.Store(finished + min(100+finished-recent[0], 1000))
+		r.window.Store(finished + min(40+finished-recent[0], 1000))
 		if time.Since(progressed) > patience {
 			return errors.Join(fmt.Errorf("no order has finished for %v, and %d are open: see the logs", patience, placed-finished), err)
 		}
