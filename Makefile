@@ -65,9 +65,10 @@ shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (STYLE=choreogra
 	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && CGO_ENABLED=0 $(GO) build -trimpath -o '$(CURDIR)/bin/shop' .
 	@bin/shop $(shop_flags)
 
+# With the flags of `make shop`, the SDK is compiled only once.
 .PHONY: temporal
 temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)
-	cd examples/shop/temporal && CGO_ENABLED=0 $(GO) test -trimpath -count=1 . && $(CURDIR)/$(GOLANGCI_LINT) run ./...
+	cd examples/shop/temporal && export CGO_ENABLED=0 GOFLAGS="$$GOFLAGS -trimpath" && $(GO) test -count=1 . && $(CURDIR)/$(GOLANGCI_LINT) run ./...
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test

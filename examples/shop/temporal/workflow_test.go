@@ -136,9 +136,12 @@ func TestS12CompensationNeverGivesUp(t *testing.T) {
 	s.Exec(service.Inventory, `ALTER TABLE barriers ADD CONSTRAINT broken CHECK (state <> 'cancelled')`)
 	purchase(s, o)
 	s.Must(harness.Retry(t.Context(), func() error {
-		got, err := engine.DescribeWorkflowExecution(t.Context(), o.ID, "")
-		if pending := got.GetPendingActivities(); len(pending) != 1 || pending[0].GetAttempt() < 12 {
-			return errors.Join(fmt.Errorf("got activities %v, want one at attempt 12", pending), err)
+		got, err := engine.DescribeWorkflow(t.Context(), o.ID, "")
+		if err != nil {
+			return err
+		}
+		if pending := got.RawResponse.GetPendingActivities(); len(pending) != 1 || pending[0].GetAttempt() < 12 {
+			return fmt.Errorf("got activities %v, want one at attempt 12", pending)
 		}
 		return nil
 	}))
