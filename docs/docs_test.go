@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -17,7 +18,7 @@ import (
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	found := make(map[string]string)
-	for _, pattern := range []string{"../*.md", "*.md", "adr/*.md", "../findings/*.md"} {
+	for _, pattern := range []string{"../*.md", "*.md", "adr/*.md", "../findings/*.md", "../examples/*/*.md"} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -56,7 +57,7 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: %s does not exist", path, target)
 				continue
 			}
-			if section == "" {
+			if section == "" || strings.HasSuffix(to, ".go") { // see TestLinksToCode
 				continue
 			}
 			page, err := os.ReadFile(to)
@@ -71,6 +72,35 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: %s has no section %q", path, to, section)
 			}
 		}
+	}
+}
+
+// TestLinksToCode checks that a link to a line of Go points at the function that the link's text names.
+func TestLinksToCode(t *testing.T) {
+	link := regexp.MustCompile(`\[([^]]*)\]\(([^):]*\.go)#([^)]*)\)`)
+	links := 0
+	for path, text := range pages(t) {
+		for _, match := range link.FindAllStringSubmatch(text, -1) {
+			links++
+			name := strings.Trim(match[1][strings.LastIndex(match[1], ".")+1:], "`")
+			files := token.NewFileSet()
+			file, err := parser.ParseFile(files, filepath.Join(filepath.Dir(path), match[2]), nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := "the name of a function in that file"
+			for _, declaration := range file.Decls {
+				if function, ok := declaration.(*ast.FuncDecl); ok && function.Name.Name == name {
+					want = "L" + strconv.Itoa(files.Position(function.Pos()).Line)
+				}
+			}
+			if match[3] != want {
+				t.Errorf("%s: got %s, want %s", path, match[0], want)
+			}
+		}
+	}
+	if links == 0 {
+		t.Error("found no links to code: does the test still look in the right places?")
 	}
 }
 
@@ -100,7 +130,7 @@ func TestPlainEnglish(t *testing.T) {
 		}
 	}
 	inCode := 0
-	for _, dir := range []string{"bridge", "checkpoint", "cmd", "consume", "decode", "event", "inbox", "internal", "outbox", "replication", "route", "sink"} {
+	for _, dir := range []string{"bridge", "checkpoint", "cmd", "consume", "decode", "event", "examples", "inbox", "internal", "outbox", "replication", "route", "sink"} {
 		inCode += plainStrings(t, filepath.Join("..", dir))
 	}
 	if inCode < 1000 {
