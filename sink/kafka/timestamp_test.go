@@ -56,7 +56,7 @@ func TestTimeOfARecord(t *testing.T) {
 func TestRetentionBecomesShorter(t *testing.T) {
 	c := cluster(t)
 	setRetention(t, c, "-1")
-	k, now := open(t, testConfig(c)), time.Now()
+	k, now := open(t, testConfig(c)), time.Now().Truncate(time.Millisecond)
 	r := &record{Record: kgo.Record{Topic: "outbox.event.order"}, topic: &topic{}}
 	age := func(after time.Duration) time.Duration {
 		at := now.Add(after)

@@ -136,16 +136,17 @@ const (
 // timestamp returns the Kafka timestamp for an event: its own time or that of its commit, clamped at both ends. It is never after at, the current time, because brokers
 // reject future timestamps. It is never older than half the topic's retention, because Kafka deletes records by timestamp.
 func (k *Sink) timestamp(ctx context.Context, r *record, committed, at time.Time) time.Time {
-	age := at.Sub(committed)
+	now := at.UnixMilli() // Kafka has milliseconds, and Time.Sub is several times as slow
+	age := now - committed.UnixMilli()
 	switch {
 	case committed.IsZero() || age < 0:
 		return at
-	case age <= youngest:
+	case age <= youngest.Milliseconds():
 		return committed
 	case !at.Before(r.topic.maxAgeUntil):
 		r.topic.maxAge, r.topic.maxAgeUntil = k.maxAge(ctx, r.Topic), at.Add(maxAgeKnownFor)
 	}
-	return at.Add(-min(age, r.topic.maxAge, at.Sub(time.Unix(0, 0)))) // Kafka has no time before 1970
+	return time.UnixMilli(now - min(age, r.topic.maxAge.Milliseconds(), now)) // Kafka has no time before 1970
 }
 
 // maxAge returns how old a record's timestamp may be: half of the topic's shortest retention or timestamp limit. If the lookup fails, for example
