@@ -39,7 +39,7 @@ func (p *postgres) checkPayloads(ctx context.Context) error {
 			return fmt.Errorf("read the type of the payload of %s: %w", c.table, err)
 		}
 		p.add(Note, "payload type", fmt.Sprintf("column %s of %s.%s holds jsonb", c.name, t.Schema, t.Name),
-			"json would save about half of the walsender's CPU for each event. New payloads are then published as they were written: "+
+			"json would save a tenth to a quarter of the walsender's CPU for each event. New payloads are then published as they were written: "+
 				"Postgres no longer normalizes spaces, key order and duplicate keys", c.stepsToJSON()...)
 	}
 	return nil
