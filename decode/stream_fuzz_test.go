@@ -283,11 +283,11 @@ func outboxOf(rel *pglogrepl.RelationMessage) int {
 	return slices.IndexFunc(walTables, func(t decode.Table) bool { return t.Schema == namespace && t.Name == rel.RelationName })
 }
 
-// lacks reports whether one of the mapped columns is missing.
+// lacks reports whether one of the mapped columns is missing. The event type is optional.
 func lacks(rel *pglogrepl.RelationMessage, names [5]string) bool {
-	for _, name := range names {
+	for role, name := range names {
 		has := slices.ContainsFunc(rel.Columns, func(c *pglogrepl.RelationMessageColumn) bool { return c.Name == name })
-		if name != "" && !has {
+		if role != decode.RoleType && !has {
 			return true
 		}
 	}
