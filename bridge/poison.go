@@ -174,7 +174,7 @@ func (s *session) publishEvent(ctx context.Context, ev *decode.Event, at time.Ti
 	switch noted := n != nil && n.at == ev.Position; {
 	case s.isParked(ev):
 		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: deadletter.KindParked, Reason: "an earlier event with its key is a dead letter"}
-	case !noted && (s.suspects == nil || !s.suspects[ev.Position]):
+	case !noted && !s.suspects[ev.Position]:
 		return s.out.publish(ctx, s.sink, ev, at)
 	case noted && n.Refused:
 		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: route.Refused, Reason: n.Reason}

@@ -86,6 +86,7 @@ func (s *session) checkSources(value []byte) error {
 			s.log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
 				"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 		}
+		s.decode.Messages[0].Prefix = config.FormerPrefix
 		s.decoder.SetPrefix(config.FormerPrefix)
 	}
 	if s.decode.Messages[0].Prefix == "" && len(s.decode.Tables) == 0 {

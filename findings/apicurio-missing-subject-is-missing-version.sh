@@ -9,7 +9,7 @@
 download copy -DoutputDirectory="$dir" -Dartifact=io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all
 cd "$dir"
 tar xzf apicurio-*.tar.gz
-python3 - apicurio-*-runner.jar <<'PYTHON'
+python3 - apicurio-*-runner.jar <<'PYTHON' || exit 1
 import atexit, json, socket, subprocess, sys, time, urllib.request
 
 with socket.create_server(("127.0.0.1", 0)) as free:

@@ -75,4 +75,4 @@ go mod init finding
 go get github.com/twmb/franz-go/pkg/kgo@v1.22.2
 seen=$(go run . "127.0.0.1:$port")
 echo "$seen"
-[ "$seen" = "valid: <nil>; expired: unexpected data in oauth response; is SaslAuthenticationFailed: false" ]
+[ "$seen" = "valid: <nil>; expired: unexpected data in oauth response; is SaslAuthenticationFailed: false" ] || exit 1

@@ -111,7 +111,7 @@ func checkAttributes(m *route.Message, ev *decode.Event) error {
 	return nil
 }
 
-// addAttributes adds the headers of binary mode, but for the content type.
+// addAttributes adds the headers of binary mode, except the content type.
 func (c *cloudEvents) addAttributes(m *route.Message, ev *decode.Event) (err error) {
 	if c.time, err = appendTime(c.time[:0], m.Time); err != nil {
 		return err
