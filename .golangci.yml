@@ -274,11 +274,9 @@ linters:
             - ${base-path}/route/**
             - ${base-path}/sink/**
             - ${base-path}/checkpoint/**
-            - ${base-path}/internal/admin/**
-            - ${base-path}/internal/config/**
-            - ${base-path}/internal/ops/**
-            - ${base-path}/internal/table/**
-            - ${base-path}/internal/wiring/**
+            - ${base-path}/internal/**
+            - "!${base-path}/internal/demo/**"
+            - "!${base-path}/internal/testkit/**"
             - ${base-path}/cmd/walferry/**
             - "!$test"
           deny:
@@ -286,16 +284,10 @@ linters:
               desc: downloads a server for the demo only
             - pkg: github.com/twmb/franz-go/pkg/kfake
               desc: a fake broker is for tests and the demo only
-            - pkg: github.com/walferry/walferry/internal/servers
-              desc: starts servers for tests and the demo only
-            - pkg: github.com/walferry/walferry/internal/kafkatest
-              desc: a destination with faults is for tests only
-            - pkg: github.com/walferry/walferry/internal/refusal
-              desc: a broker's answers are for tests only
+            - pkg: github.com/walferry/walferry/internal/testkit
+              desc: it is for tests and the demo only
             - pkg: github.com/walferry/walferry/sink/sinktest
               desc: the conformance suite is for tests only
-            - pkg: github.com/walferry/walferry/internal/walsender
-              desc: a scripted walsender is for tests only
 
     errcheck:
       exclude-functions:

@@ -33,7 +33,7 @@ GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 
 # A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
 # package that does not load stops it.
-unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim)|/internal/servers$$')
+unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim)|/internal/testkit/servers$$')
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
@@ -121,10 +121,10 @@ nightly: ## Simulate 50000 runs with seeds from the clock
 mutants: ## Plant known bugs one at a time; the tests must turn red for each
 	$(GO) run ./test/mutants
 
-# The whole matrix begins with the tests of internal/servers, which starts and breaks the servers.
+# The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
 .PHONY: faults
 faults: servers build ## Break real servers by the fault matrix (ROW=1,20: only these rows; DELIVERY=exactly_once: only with it)
-	$(if $(ROW),,$(GO) test -count=1 ./internal/servers)
+	$(if $(ROW),,$(GO) test -count=1 ./internal/testkit/servers)
 	$(GO) test -c -tags faults -o bin/faults.test ./test/integration
 	cd test/integration && ROW='$(ROW)' DELIVERY='$(DELIVERY)' ../../bin/faults.test -test.run '^TestFaults$$' -test.timeout 180m
 

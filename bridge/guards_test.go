@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 // The slot moves between our first look at it and the moment it becomes ours: whoever held

@@ -17,8 +17,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/pgoutput"
-	"github.com/walferry/walferry/internal/refusal"
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/refusal"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 	"github.com/walferry/walferry/replication"
 )
 

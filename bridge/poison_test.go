@@ -20,8 +20,8 @@ import (
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/pgoutput"
-	"github.com/walferry/walferry/internal/refusal"
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/refusal"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 const deadLetterTopic = "walferry.dead-letters"

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 // newExactlyOnceRig is a rig whose slot is adopted.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 // I10: a table that is taken out of the publication would be lost in silence.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/refusal"
+	"github.com/walferry/walferry/internal/testkit/refusal"
 )
 
 // Notes fence nobody, and later Opens and Reads find them.

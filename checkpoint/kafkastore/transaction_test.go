@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/refusal"
+	"github.com/walferry/walferry/internal/testkit/refusal"
 )
 
 // If the brokers reject an event, nothing of its transaction is committed: neither other events nor the checkpoint.

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/walferry/walferry/internal/servers"
-	"github.com/walferry/walferry/internal/servers/download"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/servers/download"
 )
 
 // startPostgres starts a server of the demo's own. It ends with this process, however that ends, and its data with it,

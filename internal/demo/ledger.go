@@ -3,7 +3,7 @@ package demo
 import (
 	"sync"
 
-	"github.com/walferry/walferry/internal/ledger"
+	"github.com/walferry/walferry/internal/testkit/ledger"
 )
 
 // Place implements ledger.Event.

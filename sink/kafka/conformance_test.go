@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"github.com/walferry/walferry/internal/kafkatest"
+	"github.com/walferry/walferry/internal/testkit/kafkatest"
 	"github.com/walferry/walferry/sink/sinktest"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // binary is the path of walferry's binary as users get it: static, without the race

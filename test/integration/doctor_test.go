@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/doctor"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // A healthy pair gets no warning: after init, while a bridge runs, and for a role that has only what it needs. Before init, the

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // mustExit runs the binary to its end, checks its exit code and last words, and returns them.

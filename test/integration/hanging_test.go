@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // hangingRig is a broker that lets records into a transaction which its coordinator knows nothing of: so they look as if the

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/ledger"
+	"github.com/walferry/walferry/internal/testkit/ledger"
 )
 
 // ref names an event of a ledger: the seq-th of its key. Everything else about the event

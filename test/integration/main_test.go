@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // shared are the servers that tests use side by side. A test that breaks a server

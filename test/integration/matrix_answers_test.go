@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/refusal"
+	"github.com/walferry/walferry/internal/testkit/refusal"
 )
 
 func readFull(conn net.Conn, b []byte) (int, error) { return io.ReadFull(conn, b) }

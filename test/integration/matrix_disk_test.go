@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // loseDisk takes the disk away from a broker of a cluster with Kafka's defaults. Topics that walferry creates survive that. Of one with a

@@ -18,7 +18,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // The fault matrix: what may break, each with what must come of it. Checkers:

@@ -5,7 +5,7 @@ package integration
 import (
 	"testing"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // hugeValues has values of half a gigabyte that are no events, and events that are as large.

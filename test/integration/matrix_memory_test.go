@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // fleetRSS is what a process of 20 databases may take while all of them drain a backlog.

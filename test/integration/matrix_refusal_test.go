@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // refusingKafka is a single broker with Kafka's defaults, which are for three, and with a policy for topics.

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // changePassword changes the password of a bridge that runs and cuts its connections. The file follows late: until then the brokers

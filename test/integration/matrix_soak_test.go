@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // soak is a world under load whose parts break in turn.

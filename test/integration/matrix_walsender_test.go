@@ -12,7 +12,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // skipTimeout is a wal_sender_timeout. Postgres 14 and 15 need longer than that, and than the 5 s between two looks at the slot, to skip

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // tokenHeader begins every token. It says that there is no signature, which Kafka's built-in validator accepts.

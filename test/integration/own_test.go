@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // ownPostgres starts a server for one test, which may set it up as it likes.

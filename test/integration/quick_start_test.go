@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // The quick start of the README leads from a Postgres and a Kafka to the first record, with at most six commands. Only the addresses in its

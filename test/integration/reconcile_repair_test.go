@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/ops/reconcile"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // refusesToRepair fails unless a repair says all the parts and publishes nothing.

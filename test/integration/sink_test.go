@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/kafkatest"
+	"github.com/walferry/walferry/internal/testkit/kafkatest"
 	"github.com/walferry/walferry/sink/sinktest"
 )
 

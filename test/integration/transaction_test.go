@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 func TestOnlyWhatIsCommittedArrives(t *testing.T) {

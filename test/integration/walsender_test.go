@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/servers"
-	"github.com/walferry/walferry/internal/walsender/contract"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/walsender/contract"
 )
 
 // The scripted walsender of unit tests and simulations passes the same cases.

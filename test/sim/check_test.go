@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 type lsn = event.LSN

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 // settleWithin is the promise of liveness: when the last fault is over, everything is

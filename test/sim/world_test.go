@@ -17,7 +17,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 	"github.com/walferry/walferry/internal/wiring"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/walferry/walferry/examples/shop/internal/shoptest"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/outbox"
 )
 

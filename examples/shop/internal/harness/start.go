@@ -21,8 +21,8 @@ import (
 
 	"github.com/walferry/walferry/examples/shop"
 	"github.com/walferry/walferry/examples/shop/service"
-	"github.com/walferry/walferry/internal/servers"
-	"github.com/walferry/walferry/internal/servers/download"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/servers/download"
 )
 
 func senders() []string { return []string{service.Order, service.Payment, service.Inventory} }

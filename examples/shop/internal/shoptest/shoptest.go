@@ -21,7 +21,7 @@ import (
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/reconcile"
 	"github.com/walferry/walferry/examples/shop/service"
-	"github.com/walferry/walferry/internal/servers"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // Each shop starts with Stock books, and with one user who has Credit cents.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/pgoutput"
-	"github.com/walferry/walferry/internal/walsender"
-	"github.com/walferry/walferry/internal/walsender/contract"
+	"github.com/walferry/walferry/internal/testkit/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender/contract"
 )
 
 // Real servers pass the same cases in test/integration.

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/walferry/walferry/internal/walsender"
+	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
 func TestConnect(t *testing.T) {
