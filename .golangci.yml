@@ -259,11 +259,12 @@ linters:
             - "!$test"
             - "!${base-path}/bridge/**"
             - "!${base-path}/internal/admin/**"
+            - "!${base-path}/internal/daemon/**"
             - "!${base-path}/internal/ops/**"
             - "!${base-path}/cmd/**"
           deny:
             - pkg: github.com/walferry/walferry/bridge
-              desc: only cmd, internal/ops and internal/admin may import bridge
+              desc: only cmd, internal/daemon, internal/ops and internal/admin may import bridge
         # What tests need must not end up in the binary.
         no-test-tools-in-the-binary:
           list-mode: lax

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/ops/status"
 )
 
 func dropCommand() *cobra.Command {
@@ -74,7 +75,7 @@ func dropCommand() *cobra.Command {
 // notRunning returns an error if the admin server reports that `walferry run` is serving db. An inactive slot proves nothing, because the process may
 // be between two replication connections.
 func notRunning(cfg *config.Config, db config.Database) error {
-	running, _ := runningBridges(cfg.Admin.Listen) // an error is taken to mean that no walferry runs at that address
+	running, _ := status.Running(cfg.Admin.Listen) // an error is taken to mean that no walferry runs at that address
 	if slices.ContainsFunc(running, func(s bridge.Status) bool { return s.Database == db.Name && s.Slot == db.Slot }) {
 		return fmt.Errorf("database %s: `walferry run` is running, and answers at %s: stop it first", db.Name, cfg.Admin.Listen)
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"runtime/debug"
 	"strings"
@@ -144,29 +143,6 @@ func printJSON(w io.Writer, v any) error {
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(v)
-}
-
-// configFlag adds the --config flag to cmd.
-func configFlag(cmd *cobra.Command) *string {
-	path := cmd.Flags().StringP("config", "c", "walferry.yaml", "configuration `file`")
-	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // enables shell completion; fails only for an unknown flag
-	return path
-}
-
-// configError reports a configuration that cannot be used.
-type configError struct{ error }
-
-func (e *configError) Unwrap() error { return e.error }
-
-func loadConfig(path string) (*config.Config, error) {
-	cfg, err := config.Load(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w (hint: `walferry config new` writes one, --config names another)", err)
-	}
-	if err != nil {
-		return nil, &configError{err}
-	}
-	return cfg, nil
 }
 
 func versionCommand() *cobra.Command {

@@ -23,6 +23,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -366,7 +367,7 @@ func TestWithoutPostgres(t *testing.T) {
 	s.says("shop\n", "connection refused", "admin.listen is empty")
 
 	s = walferry(t, "status", "--json", "--config", path).exits(1, "1 of 1 databases")
-	var reports []report
+	var reports []status.Report
 	if err := json.Unmarshal([]byte(s.stdout), &reports); err != nil {
 		t.Fatalf("status --json prints %q: %v", s.stdout, err)
 	}
@@ -392,7 +393,7 @@ func TestReconcileMetrics(t *testing.T) {
 		t.Errorf("where nothing could be compared: %q", got)
 	}
 	repaired := &reconcile.Result{Database: "a", Total: reconcile.Counts{Missing: 5, Repaired: 3}}
-	if err := writeReconcileMetrics(path, []*reconcile.Result{repaired}, map[string]float64{"a": 1, "b": 0}); err != nil {
+	if err := reconcile.WriteMetrics(path, []*reconcile.Result{repaired}, map[string]float64{"a": 1, "b": 0}); err != nil {
 		t.Fatal(err)
 	}
 	got := series()
@@ -495,26 +496,6 @@ func TestHealthcheck(t *testing.T) {
 	walferry(t, "healthcheck", "--config", configFile(t, "", "shop@"+servers.FreeAddr(t))).exits(1, "admin.listen is empty")
 }
 
-func TestAdminURL(t *testing.T) {
-	for listen, want := range map[string]string{
-		"127.0.0.1:9400":     "http://127.0.0.1:9400/status",
-		":9400":              "http://127.0.0.1:9400/status",
-		"0.0.0.0:9400":       "http://127.0.0.1:9400/status",
-		"[::]:9400":          "http://127.0.0.1:9400/status",
-		"[::1]:9400":         "http://[::1]:9400/status",
-		"admin.example:9400": "http://admin.example:9400/status",
-	} {
-		if got, err := adminURL(listen, "/status"); got != want || err != nil {
-			t.Errorf("%q: %q, %v, want %q", listen, got, err, want)
-		}
-	}
-	for _, listen := range []string{"", "9400", "::1:9400"} {
-		if got, err := adminURL(listen, "/status"); err == nil {
-			t.Errorf("%q: %q, want an error", listen, got)
-		}
-	}
-}
-
 func TestExitCode(t *testing.T) {
 	stopped := func(c bridge.Class) error { return &bridge.Error{Database: "shop", Class: c, Err: errors.New("why")} }
 	for _, test := range []struct {
@@ -542,10 +523,10 @@ func TestExitCode(t *testing.T) {
 
 func TestReportsForPeople(t *testing.T) {
 	var b strings.Builder
-	err := printReports(&b, []report{
+	err := printReports(&b, []status.Report{
 		{
 			Database: "shop",
-			Slot: &slotReport{
+			Slot: &status.Slot{
 				Name: "walferry", Active: true, WALStatus: "reserved", RestartLSN: "0/1500000", ConfirmedFlushLSN: "0/1500100",
 				RestartLagBytes: 3 << 20, ConfirmedLagBytes: 2048, SafeWALSizeBytes: -1,
 			},

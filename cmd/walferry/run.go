@@ -2,28 +2,18 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"os"
 	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/mattn/go-isatty"
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/daemon"
 )
 
 func runCommand() *cobra.Command {
@@ -79,17 +69,7 @@ func collectEarly() {
 	}
 }
 
-// newLogger returns a logger that writes to out, which must be standard error or a wrapper around it.
-func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
-	level, _ := zerolog.ParseLevel(cfg.Level) // the level was validated when the configuration was loaded
-	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
-		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly}
-	}
-	return zerolog.New(out).Level(level).With().Timestamp().Logger()
-}
-
-// run runs a bridge for each database, and returns when all have ended. If one bridge fails, the others continue, and the admin server still shows
-// the state of the failed one.
+// run runs the bridges until all have ended, and shows their progress.
 func run(ctx context.Context, cfg *config.Config, o bridge.Options, recovers bool) error {
 	line := newLiveLine()
 	terminal := line.terminal != nil
@@ -101,56 +81,26 @@ func run(ctx context.Context, cfg *config.Config, o bridge.Options, recovers boo
 	for _, w := range cfg.Warnings() {
 		log.Warn().Msg(w)
 	}
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	o.Metrics = bridge.NewMetrics(registry, version, commit)
-	var bridges []*bridge.Bridge
-	for _, db := range cfg.Databases {
-		parts := wiring.New(cfg, db, log)
-		parts.AcceptGap, parts.Databases = o.AcceptGap, len(cfg.Databases)
-		o.Options = parts
-		bridges = append(bridges, bridge.New(o))
-	}
-	statuses := func() (all []bridge.Status) {
-		for _, b := range bridges {
-			all = append(all, b.Status())
-		}
-		return all
-	}
-	closeAdmin, err := serveAdmin(cfg.Admin.Listen, statuses, registry, log)
+	d, err := daemon.Open(ctx, cfg, daemon.Options{Bridge: o, Recover: recovers, Version: version, Commit: commit})
 	if err != nil {
 		return err
 	}
-	defer closeAdmin()
-	log.Info().Str("version", version).Int("databases", len(bridges)).Str("delivery", cfg.Delivery).Str("admin", cfg.Admin.Listen).Msg("walferry starts")
+	defer d.Close()
+	log.Info().Str("version", version).Int("databases", len(cfg.Databases)).Str("delivery", cfg.Delivery).Str("admin", cfg.Admin.Listen).Msg("walferry starts")
 
 	following, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
-	var follower, wg sync.WaitGroup
-	follower.Go(func() { follow(following, ctx, line, statuses, destination(cfg), longestDrain(cfg), log) })
-	errs := make([]error, len(bridges))
-	for i, b := range bridges {
-		wg.Go(func() {
-			if !recovers {
-				errs[i] = b.Run(ctx)
-				return
-			}
-			db := cfg.Databases[i]
-			o := recovery.Options{Options: wiring.New(cfg, db, log.With().Str("database", db.Name).Logger())}
-			o.Say = func(line string) { o.Log.Info().Msg(line) }
-			errs[i] = recovery.RunBridge(ctx, b, o)
-		})
-	}
-	wg.Wait()
+	var follower sync.WaitGroup
+	follower.Go(func() { follow(following, ctx, line, d.Statuses, destination(cfg), longestDrain(cfg), log) })
+	err = d.Run(ctx)
 	end()
 	follower.Wait()
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		if terminal && !recovers {
 			return &loggedError{err}
 		}
 		return err
 	}
-	log.Info().Int64("events", sum(statuses()).events).Msg("walferry stopped")
+	log.Info().Int64("events", sum(d.Statuses()).events).Msg("walferry stopped")
 	return nil
 }
 
@@ -175,25 +125,3 @@ type loggedError struct{ err error }
 
 func (e *loggedError) Error() string { return e.err.Error() }
 func (e *loggedError) Unwrap() error { return e.err }
-
-// serveAdmin starts the admin server, if it is configured. The returned function stops it.
-func serveAdmin(addr string, statuses func() []bridge.Status, metrics prometheus.Gatherer, log zerolog.Logger) (func(), error) {
-	if addr == "" {
-		return func() {}, nil
-	}
-	listener, err := net.Listen("tcp", addr)
-	if err != nil {
-		return nil, fmt.Errorf("admin.listen: %w (is another walferry running? choose another address, or \"\" for none)", err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	server := &http.Server{Handler: admin.Handler(ctx, statuses, metrics, version), ReadHeaderTimeout: 5 * time.Second}
-	go func() {
-		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			log.Error().Err(err).Msg("the admin server ended")
-		}
-	}()
-	return func() {
-		cancel()
-		_ = server.Close() // no graceful shutdown is needed, because admin requests are read-only
-	}, nil
-}

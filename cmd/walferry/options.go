@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/mattn/go-isatty"
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// configFlag adds the --config flag to cmd.
+func configFlag(cmd *cobra.Command) *string {
+	path := cmd.Flags().StringP("config", "c", "walferry.yaml", "configuration `file`")
+	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // enables shell completion; fails only for an unknown flag
+	return path
+}
+
+// configError reports a configuration that cannot be used.
+type configError struct{ error }
+
+func (e *configError) Unwrap() error { return e.error }
+
+func loadConfig(path string) (*config.Config, error) {
+	cfg, err := config.Load(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w (hint: `walferry config new` writes one, --config names another)", err)
+	}
+	if err != nil {
+		return nil, &configError{err}
+	}
+	return cfg, nil
+}
+
+// databaseFlag adds the --database flag to cmd, with shell completion.
+func databaseFlag(cmd *cobra.Command) *string {
+	name := cmd.Flags().String("database", "", "only the database with this `name`")
+	_ = cmd.RegisterFlagCompletionFunc("database", databaseNames) // it fails only for an unknown flag
+	return name
+}
+
+// errNeedsKafka is returned by commands that use Kafka topics if the configuration sends events to a file instead.
+var errNeedsKafka = &configError{errors.New("this needs Kafka, but the configuration has sink.file: there are no topics and no checkpoints")}
+
+// chosen loads the configuration and returns the database with the given name, or all databases if name is "". If needsKafka is true and events are
+// configured to go to a file, it fails.
+func chosen(path, name string, needsKafka bool) (cfg *config.Config, databases []config.Database, err error) {
+	if cfg, err = loadConfig(path); err != nil {
+		return nil, nil, err
+	}
+	if needsKafka && cfg.Sink.File != "" {
+		return nil, nil, errNeedsKafka
+	}
+	for _, db := range cfg.Databases {
+		if name == "" || name == db.Name {
+			databases = append(databases, db)
+		}
+	}
+	if len(databases) == 0 {
+		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %q", name)}
+	}
+	return cfg, databases, nil
+}
+
+// eachDatabase calls do for the configured database with the given name, or for all databases if name is "". The calls share a one-minute timeout.
+func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context, wiring.Options, io.Writer) error) error {
+	cfg, databases, err := chosen(path, name, true)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), time.Minute)
+	defer cancel()
+	for _, db := range databases {
+		if err := do(ctx, options(cfg, db), cmd.OutOrStdout()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// chosenOne loads the configuration and returns the database with the given name. If only one database is configured, name may be "".
+func chosenOne(path, name string, needsKafka bool) (cfg *config.Config, db config.Database, err error) {
+	cfg, databases, err := chosen(path, name, needsKafka)
+	if err == nil && len(databases) != 1 {
+		err = &usageError{fmt.Errorf("the configuration has %d databases: choose one with --database", len(databases))}
+	}
+	if err != nil {
+		return nil, db, err
+	}
+	return cfg, databases[0], nil
+}
+
+// options returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to standard error.
+func options(cfg *config.Config, db config.Database) wiring.Options {
+	return optionsLogging(os.Stderr, cfg, db)
+}
+
+// optionsLogging returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to w.
+func optionsLogging(w io.Writer, cfg *config.Config, db config.Database) wiring.Options {
+	return wiring.New(cfg, db, warnings(cfg, w))
+}
+
+// warnings returns a logger that writes only warnings and errors to w.
+func warnings(cfg *config.Config, w io.Writer) zerolog.Logger {
+	log := cfg.Log
+	log.Level = "warn"
+	return newLogger(log, w)
+}
+
+// newLogger returns a logger that writes to out, which must be standard error or a wrapper around it.
+func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
+	level, _ := zerolog.ParseLevel(cfg.Level) // the level was validated when the configuration was loaded
+	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
+		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly}
+	}
+	return zerolog.New(out).Level(level).With().Timestamp().Logger()
+}

@@ -1,0 +1,116 @@
+// Package status collects what `walferry status` shows: the slots, and the bridges of a running walferry.
+package status
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/admin"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+)
+
+// Report is what `walferry status` prints for a database.
+type Report struct {
+	Database string         `json:"database"`
+	Slot     *Slot          `json:"slot,omitempty"`
+	Bridge   *bridge.Status `json:"bridge,omitempty"` // as reported by the admin server of a running walferry
+	Errors   []string       `json:"errors,omitempty"`
+}
+
+// Slot is the state of the slot in Postgres.
+type Slot struct {
+	Name               string `json:"name"`
+	Active             bool   `json:"active"`
+	Holder             string `json:"holder,omitempty"` // the client that is streaming from the slot
+	WALStatus          string `json:"wal_status"`
+	InvalidationReason string `json:"invalidation_reason,omitempty"`
+	RestartLSN         string `json:"restart_lsn"`
+	ConfirmedFlushLSN  string `json:"confirmed_flush_lsn"`
+	RestartLagBytes    int64  `json:"restart_lag_bytes"`
+	ConfirmedLagBytes  int64  `json:"confirmed_lag_bytes"`
+	SafeWALSizeBytes   int64  `json:"safe_wal_size_bytes"` // -1: no limit
+}
+
+// Collect returns a report for each database. bad counts those that have halted, or whose slot is lost or cannot be read.
+func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (reports []Report, bad int) {
+	running, runningErr := Running(cfg.Admin.Listen)
+	for _, db := range cfg.Databases {
+		o := wiring.New(cfg, db, log)
+		slot, err := readSlot(ctx, o)
+		r := Report{Database: db.Name, Slot: slot}
+		if err != nil {
+			r.Errors = append(r.Errors, err.Error())
+		}
+		if runningErr != nil {
+			r.Errors = append(r.Errors, "no running walferry answers: "+runningErr.Error())
+		}
+		for i := range running {
+			if running[i].Database == db.Name {
+				r.Bridge = &running[i]
+			}
+		}
+		halted := r.Bridge != nil && r.Bridge.State.Halted()
+		if err == nil && r.Bridge == nil && !slot.Active {
+			if problem := haltedBefore(ctx, o); problem != "" {
+				halted = true
+				r.Errors = append(r.Errors, problem)
+			}
+		}
+		if err != nil || halted || slot.WALStatus == "lost" || slot.InvalidationReason != "" {
+			bad++
+		}
+		reports = append(reports, r)
+	}
+	return reports, bad
+}
+
+// haltedBefore returns a message naming the unpublishable event that halted an earlier `walferry run`, as recorded in Kafka. If there is no such
+// event, or Kafka is unreachable, it returns "".
+func haltedBefore(ctx context.Context, o wiring.Options) string {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if p, err := bridge.ReadPoison(ctx, o); err == nil && p.Note != nil {
+		return fmt.Sprintf("halted before event %s: `walferry dlq show`", p.Note.Position)
+	}
+	return ""
+}
+
+// Running asks the walferry that answers at listen for the status of its bridges.
+func Running(listen string) (statuses []bridge.Status, err error) {
+	url, err := admin.URL(listen, "/status")
+	if err != nil {
+		return nil, err
+	}
+	body, err := admin.Get(url)
+	if err == nil {
+		err = json.Unmarshal(body, &statuses)
+	}
+	return statuses, err
+}
+
+func readSlot(ctx context.Context, o wiring.Options) (report *Slot, err error) {
+	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		s, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+		if err != nil {
+			return err
+		}
+		report = &Slot{
+			Name: s.Name, Active: s.Active, WALStatus: s.WALStatus, InvalidationReason: s.InvalidationReason,
+			RestartLSN: s.RestartLSN.String(), ConfirmedFlushLSN: s.ConfirmedFlush.String(),
+			RestartLagBytes: s.RestartLag(), ConfirmedLagBytes: s.ConfirmedLag(), SafeWALSizeBytes: s.SafeWALSize,
+		}
+		if s.Active {
+			report.Holder = s.Holder
+		}
+		return nil
+	})
+	return report, err
+}
