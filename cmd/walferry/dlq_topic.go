@@ -57,7 +57,8 @@ func dlqReplayCommand() *cobra.Command {
 		Use:   "replay TOPIC",
 		Short: "Send the dead letters of a consumer group back to that group",
 		Long: "Send the dead letters that a group has written to TOPIC, with the Go package consume, to the topic GROUP.replay.\n" +
-			"Only that group reads it. Dead letters with the same key are sent in their original order. They are sorted in memory.\n\n" +
+			"Only that group reads it. Dead letters with the same key are sent in their original order. Many dead letters\n" +
+			"are sorted in temporary files, in TMPDIR.\n\n" +
 			"The next replay sends only new dead letters, for as long as Kafka keeps the offsets of the group GROUP.replay.\n" +
 			"If the command fails, run it again. That may send duplicates, with the same id. It needs only Kafka.\n\n" +
 			"For the dead letters of the bridge, use `walferry dlq retry`.",
@@ -75,16 +76,21 @@ func dlqReplayCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		r, err := dlq.Replay(ctx, options(cfg, databases[0]), args[0], *group)
+		r, err := dlq.Replay(ctx, options(cfg, databases[0]), args[0], *group, func(origin string) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "not sent: the dead letter from %s\n", origin)
+		})
 		if err == nil || r.Sent > 0 {
 			fmt.Fprintf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to topic %s, %d replayed earlier\n", *group, r.Sent, r.Topic, r.Earlier)
+		}
+		if err != nil && ctx.Err() != nil {
+			return errors.New("interrupted: run the command again, which also repeats the dead letters that were sent now")
 		}
 		if e, ok := errors.AsType[*hint.Error](err); ok {
 			return fmt.Errorf("%w (hint: %s)", err, e.Hint)
 		}
-		if err == nil && len(r.Expired) > 0 {
-			err = fmt.Errorf("not sent, because the dead letter has no value and Kafka has deleted the original record: %s "+
-				"(hint: `walferry dlq list %s` shows their ids; write these events again)", strings.Join(r.Expired, ", "), args[0])
+		if err == nil && r.Expired > 0 {
+			err = fmt.Errorf("%d not sent, because the dead letter has no value and Kafka has deleted the original record "+
+				"(hint: `walferry dlq list %s` shows their ids; write these events again)", r.Expired, args[0])
 		}
 		return err
 	}

@@ -1,27 +1,18 @@
 // Package dlq lists the dead letters of bridges and of consumers, and replays those of consumers.
-//
-// Consumers write their dead letters with the package consume, which defines the headers consume-*. The main module must not import it, so
-// test/services checks that both sides agree.
 package dlq
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker/kafka/consumers"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/wiring"
 )
-
-// timeout limits each wait for the brokers.
-const timeout = time.Minute
 
 // Letter describes a dead letter, without its key and payload.
 type Letter struct {
@@ -36,8 +27,8 @@ type Letter struct {
 // the bridge creates that for its first dead letter. Of that topic, List leaves out what `walferry dlq retry` has closed.
 func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter) error) error {
 	each := func(r *kgo.Record) error {
-		if group := header(r, "consume-group"); group != "" {
-			return visit(Letter{r.Timestamp.UTC(), group, originOf(r).String(), header(r, event.HeaderID), header(r, "consume-error")})
+		if l, ok := consumers.Describe(r); ok {
+			return visit(Letter(l))
 		}
 		part := header(r, "walferry-part") // a bridge splits a large dead letter into several records
 		if header(r, "walferry-reason") == "" || part != "" && !strings.HasPrefix(part, "1/") {
@@ -49,49 +40,14 @@ func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter
 	if topic == o.Kafka.DeadLetterTopic {
 		return deadletter.Scan(ctx, &o, func(*kgo.Record) bool { return true }, each)
 	}
-	return read(ctx, o, topic, each)
-}
-
-// read visits the committed records of a topic, up to its current end.
-func read(ctx context.Context, o wiring.Options, topic string, visit func(*kgo.Record) error) error {
-	opts, err := o.KafkaClient()
+	c, err := cluster(o)
 	if err != nil {
 		return err
 	}
-	reader, err := kafka.NewReader(ctx, opts, kafka.ReaderOptions{Timeout: timeout})
-	if err != nil {
-		return err
-	}
-	defer reader.Close()
-	switch partitions, err := reader.Partitions(ctx, topic); {
-	case err != nil, partitions == 0 && topic == o.Kafka.DeadLetterTopic:
-		return err
-	case partitions == 0:
-		return fmt.Errorf("topic %q does not exist: name the topic that the consumer has in Config.DeadLetters", topic)
-	}
-	return reader.Read(ctx, []string{topic}, time.Time{}, visit, func(int64, int64) {})
+	return c.List(ctx, topic, func(l consumers.Letter) error { return visit(Letter(l)) }, each)
 }
 
 func header(r *kgo.Record, key string) string {
 	value, _ := kafka.Header(r, key)
 	return string(value)
-}
-
-// origin is where a consumer first read the record that became a dead letter.
-type origin struct {
-	topic     string
-	partition int32
-	offset    int64
-}
-
-func originOf(r *kgo.Record) origin {
-	partition, _ := strconv.ParseInt(header(r, "consume-partition"), 10, 32)
-	offset, _ := strconv.ParseInt(header(r, "consume-offset"), 10, 64)
-	return origin{header(r, "consume-topic"), int32(partition), offset}
-}
-
-func (o origin) String() string { return fmt.Sprintf("%s/%d@%d", o.topic, o.partition, o.offset) }
-
-func (o origin) compare(other origin) int {
-	return cmp.Or(cmp.Compare(o.topic, other.topic), cmp.Compare(o.partition, other.partition), cmp.Compare(o.offset, other.offset))
 }

@@ -1,0 +1,93 @@
+// Package consumers lists and replays the dead letters of Kafka consumers.
+//
+// Consumers write them with the package consume, which defines the headers consume-*. The main module must not import it, so test/services checks
+// that both sides agree.
+package consumers
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/kafka"
+)
+
+// timeout limits each wait for the brokers.
+const timeout = time.Minute
+
+// Cluster says how to reach the brokers, and how to create a replay topic.
+type Cluster struct {
+	Client []kgo.Opt
+	Create kafka.Creation
+}
+
+// Letter describes a consumer's dead letter, without its key and payload.
+type Letter struct {
+	Time   time.Time // when it became a dead letter
+	By     string    // the consumer group
+	Origin string    // topic/partition@offset
+	ID     string    // the event's ID, empty if it has none
+	Reason string
+}
+
+// Describe returns the dead letter that r is. If no consumer has written r, ok is false.
+func Describe(r *kgo.Record) (l Letter, ok bool) {
+	group := header(r, "consume-group")
+	if group == "" {
+		return l, false
+	}
+	return Letter{r.Timestamp.UTC(), group, originOf(r).String(), header(r, event.HeaderID), header(r, "consume-error")}, true
+}
+
+// List visits the consumers' dead letters in a topic, in the order of each partition. If other is not nil, it gets the remaining records.
+func (c Cluster) List(ctx context.Context, topic string, visit func(Letter) error, other func(*kgo.Record) error) error {
+	return c.read(ctx, topic, func(r *kgo.Record) error {
+		switch l, ok := Describe(r); {
+		case ok:
+			return visit(l)
+		case other != nil:
+			return other(r)
+		}
+		return nil
+	})
+}
+
+// read visits the committed records of a topic, up to its current end.
+func (c Cluster) read(ctx context.Context, topic string, visit func(*kgo.Record) error) error {
+	reader, err := kafka.NewReader(ctx, c.Client, kafka.ReaderOptions{Timeout: timeout})
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	switch partitions, err := reader.Partitions(ctx, topic); {
+	case err != nil:
+		return err
+	case partitions == 0:
+		return fmt.Errorf("topic %q does not exist: name the topic that the consumer has in Config.DeadLetters", topic)
+	}
+	return reader.Read(ctx, []string{topic}, time.Time{}, visit, func(int64, int64) {})
+}
+
+func header(r *kgo.Record, key string) string {
+	value, _ := kafka.Header(r, key)
+	return string(value)
+}
+
+// origin is where a consumer first read the record that became a dead letter.
+type origin struct {
+	topic     string
+	partition int32
+	offset    int64
+}
+
+func originOf(r *kgo.Record) origin {
+	partition, _ := strconv.ParseInt(header(r, "consume-partition"), 10, 32)
+	offset, _ := strconv.ParseInt(header(r, "consume-offset"), 10, 64)
+	return origin{header(r, "consume-topic"), int32(partition), offset}
+}
+
+func (o origin) String() string { return fmt.Sprintf("%s/%d@%d", o.topic, o.partition, o.offset) }

@@ -1,0 +1,23 @@
+package dlq
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/broker/kafka/consumers"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// Replay sends a consumer group's dead letters from topic back to that group. See consumers.Cluster.Replay.
+func Replay(ctx context.Context, o wiring.Options, topic, group string, expired func(origin string)) (consumers.Replayed, error) {
+	c, err := cluster(o)
+	if err != nil {
+		return consumers.Replayed{}, err
+	}
+	return c.Replay(ctx, topic, group, expired)
+}
+
+// cluster returns the Kafka cluster that has the dead letters of consumers.
+func cluster(o wiring.Options) (consumers.Cluster, error) {
+	opts, err := o.KafkaClient()
+	return consumers.Cluster{Client: opts, Create: o.SinkConfig().Create}, err
+}

@@ -1,0 +1,99 @@
+package integration
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/kafka"
+)
+
+// writeConsumerLetters writes n dead letters of 1 KB for the consumer group w.prefix, in the reverse of their original order, and returns their
+// topic. Their IDs are their original offsets. The letter with ID 0 is a tombstone.
+func (w *world) writeConsumerLetters(n, keys int) (topic string) {
+	w.t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.cfg.Kafka.Brokers...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer client.Close()
+	topic = w.prefix + "-letters"
+	if _, err := kafka.EnsureTopic(w.t.Context(), client, kafka.NewTopic{Name: topic, Partitions: 3}, kafka.Creation{Allowed: true}); err != nil {
+		w.t.Fatal(err)
+	}
+	written, value := kgo.AbortingFirstErrPromise(client), bytes.Repeat([]byte("x"), 1000)
+	for i := n - 1; i >= 0; i-- {
+		if i == 0 {
+			value = nil
+		}
+		client.Produce(w.t.Context(), &kgo.Record{Topic: topic, Key: fmt.Append(nil, i%keys), Value: value, Headers: []kgo.RecordHeader{
+			{Key: "id", Value: fmt.Append(nil, i)},
+			{Key: "consume-group", Value: []byte(w.prefix)},
+			{Key: "consume-topic", Value: []byte("orders")},
+			{Key: "consume-partition", Value: []byte("0")},
+			{Key: "consume-offset", Value: fmt.Append(nil, i)},
+		}}, written.Promise())
+	}
+	if err := written.Err(); err != nil {
+		w.t.Fatal(err)
+	}
+	return topic
+}
+
+// The letters do not fit in memory, and the replay topic takes only small batches.
+func TestConsumerLettersAreReplayedInTheOrderOfTheirKeys(t *testing.T) {
+	const letters, keys = 3000, 100
+	w := bareWorld(t, newest(t), "", nil)
+	w.newTopic("replay", 2, "max.message.bytes=2000")
+	walferry(t, "dlq", "replay", w.writeConsumerLetters(letters, keys), "--group", w.prefix, "-c", w.configFile("")).exit(0)
+	records, seen := w.records(), map[int]int{}
+	for _, r := range records {
+		key, _ := strconv.Atoi(string(r.Key))
+		want := key + keys*seen[key]
+		if header(r, "id") != strconv.Itoa(want) || (r.Value == nil) != (want == 0) {
+			t.Fatalf("key %d: got letter %s with %d bytes, want letter %d", key, header(r, "id"), len(r.Value), want)
+		}
+		seen[key]++
+	}
+	if len(records) != letters {
+		t.Errorf("got %d records, want %d", len(records), letters)
+	}
+}
+
+func TestSIGTERMEndsTheReplayOfConsumerLetters(t *testing.T) {
+	w := bareWorld(t, newest(t), "", nil)
+	w.newTopic("replay", 1)
+	topic := w.writeConsumerLetters(20_000, 1)
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.cfg.Kafka.Brokers...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	sent := func() int64 {
+		ends, _ := kadm.NewClient(client).ListEndOffsets(t.Context(), w.prefix+".replay") // await asks again
+		return ends[w.prefix+".replay"][0].Offset
+	}
+	for range 5 { // the signal meets the client in different states
+		before := sent()
+		c := walferry(t, "dlq", "replay", topic, "--group", w.prefix, "-c", w.configFile(""))
+		await(t, "the first letters", func() error {
+			if sent() < before+10 {
+				return errors.New("not yet")
+			}
+			return nil
+		})
+		if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		if _, stderr := c.exit(1); !strings.Contains(stderr, "interrupted: run the command again") {
+			t.Errorf("got %q, want to be told how to continue", stderr)
+		}
+	}
+}
