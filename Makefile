@@ -37,7 +37,7 @@ unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE 
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
-MODULES := bench consume examples/shop inbox inbox/redisinbox outbox test/services
+MODULES := bench consume examples/shop inbox inbox/redisinbox outbox test/compat test/services
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -94,7 +94,7 @@ fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 .PHONY: unit
 unit: ## Run the unit tests and every fuzz seed, under the race detector
 	$(unit_packages) && $(TEST) $$packages
-	for module in $(filter-out examples/shop test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+	for module in $(filter-out examples/shop test/compat test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 .PHONY: page
 page: ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
@@ -190,6 +190,10 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
 	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
 	$(in_memory); cd examples/shop && $(TEST) -count=1 ./...
+
+.PHONY: compat
+compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
+	$(in_memory); cd test/compat && CGO_ENABLED=0 $(GO) test -trimpath -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
 
 # Drivers for the programs in the docs.
 DRIVERS := $(CURDIR)/.cache/drivers

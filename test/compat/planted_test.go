@@ -1,0 +1,98 @@
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// planted is the latest release with a break of each kind. Each comparison must find those of its kind, which shows that it can fail.
+var planted = newVersion("planted", func() (string, error) {
+	dir, err := checkOut(latest.name)
+	if err != nil {
+		return "", err
+	}
+	for _, edit := range []struct{ files, from, to string }{
+		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
+		{"internal/wiring/*.go", "DialPostgres", "dialPostgres"},
+		{"inbox/inbox.go", "Beginner", "beginner"},
+		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
+		{"cmd/walferry/run.go", `"accept-gap"`, `"allow-gap"`},
+		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},
+		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},
+		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
+		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
+		{"bridge/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
+		{"cmd/walferry/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
+		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
+	} {
+		if err := replaceIn(filepath.Join(dir, edit.files), edit.from, edit.to); err != nil {
+			return "", err
+		}
+	}
+	return dir, nil
+})
+
+func replaceIn(pattern, from, to string) error {
+	paths, _ := filepath.Glob(pattern) // without a match, the break is not found, and a test says so
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		if err == nil {
+			err = os.WriteFile(path, []byte(strings.ReplaceAll(string(text), from, to)), 0o600)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// facts are statements about a version that its users may rely on, such as "run --recover".
+type facts map[string]bool
+
+func (f facts) add(format string, args ...any) { f[fmt.Sprintf(format, args...)] = true }
+
+func (f facts) missingIn(other facts) (missing []string) {
+	for fact := range f {
+		if !other[fact] {
+			missing = append(missing, fact)
+		}
+	}
+	slices.Sort(missing)
+	return missing
+}
+
+// keepsFacts requires that all that is observed of the latest release is also observed today.
+func keepsFacts(t *testing.T, observe func(*testing.T, *version) facts, plantedBreaks ...string) {
+	released := observe(t, latest)
+	t.Logf("%d facts of %s", len(released), latest.name)
+	unbroken(t, func(t *testing.T, v *version) []string { return released.missingIn(observe(t, v)) }, plantedBreaks...)
+}
+
+// unbroken requires that breaks finds nothing today, and finds the planted breaks.
+func unbroken(t *testing.T, breaks func(*testing.T, *version) []string, plantedBreaks ...string) {
+	t.Run("today", func(t *testing.T) {
+		t.Parallel()
+		for _, b := range breaks(t, today) {
+			t.Errorf("broken since %s: %s", latest.name, b)
+		}
+	})
+	t.Run("planted", func(t *testing.T) {
+		t.Parallel()
+		found := strings.Join(breaks(t, planted), "\n")
+		t.Log(found)
+		contains(t, found, plantedBreaks...)
+	})
+}
+
+func contains(t *testing.T, got string, wants ...string) {
+	t.Helper()
+	for _, want := range wants {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+}

@@ -1,0 +1,178 @@
+package compat
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// stateKey begins the keys of a world in its checkpoint topic.
+const stateKey = "shop/walferry"
+
+// world is a Postgres server, topics with a prefix of their own, and the settings for the commands that start next.
+type world struct {
+	*testing.T
+	dir, dsn, prefix string
+	sql              *pgx.Conn
+	kafka            *kgo.Client
+
+	outbox, database, top string // more YAML for the outbox table, the database and the top level
+	maxRecord             string // 1KiB if empty
+	admin                 string
+	file                  string // sink.file
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	versions := servers.PostgresVersions()
+	pg := must(servers.Postgres(t.Context(), versions[len(versions)-1], servers.PostgresOptions{}))(t)
+	t.Cleanup(func() { pg.Close() })
+	w := &world{T: t, dir: t.TempDir(), dsn: pg.DSN("postgres"), prefix: strings.ToLower(rand.Text()[:8]) + "."}
+	w.sql = must(pgx.Connect(t.Context(), w.dsn))(t)
+	t.Cleanup(func() { w.sql.Close(context.Background()) })
+	w.kafka = must(kgo.NewClient(kgo.SeedBrokers(must(kafkaAddr())(t)), kgo.RecordPartitioner(kgo.ManualPartitioner())))(t)
+	t.Cleanup(w.kafka.Close)
+	w.exec(`create table outbox (id text primary key, aggregatetype text not null, aggregateid text not null, type text not null, payload jsonb,
+		n bigserial)`)
+	return w
+}
+
+// start runs a command of v with the current settings.
+func (w *world) start(v *version, args ...string) *process {
+	w.Helper()
+	sink := fmt.Sprintf(`kafka: {brokers: [%q], max_record: %s, dead_letter_topic: %sdead, topics: {partitions: 1}}
+checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), cmp.Or(w.maxRecord, "1KiB"), w.prefix)
+	if w.file != "" {
+		sink = fmt.Sprintf("sink: {file: %s}", w.file)
+	}
+	config := w.write(rand.Text()+".yaml", fmt.Sprintf(`databases:
+  - name: shop
+    dsn: %q
+    slot: walferry
+    publication: walferry
+    outbox: [{table: outbox, topic: %sevents, order_column: "n", %s}]
+    %s
+admin: {listen: %q}
+%s
+%s
+`, w.dsn, w.prefix, w.outbox, w.database, w.admin, sink, w.top))
+	return v.start(w.T, w.dir, append(args, "-c", config)...)
+}
+
+// ok runs a command that must succeed, and returns its standard output.
+func (w *world) ok(v *version, args ...string) string {
+	w.Helper()
+	return w.start(v, args...).exits(0).stdout()
+}
+
+// catchUp starts a bridge that ends when it has published what is committed by now.
+func (w *world) catchUp(v *version, flags ...string) *process {
+	w.Helper()
+	return w.start(v, append([]string{"run", "--until-lsn", w.text("select pg_current_wal_flush_lsn()::text")}, flags...)...)
+}
+
+// run starts a bridge with a new admin address, and waits until it is in a state.
+func (w *world) run(v *version, state string, flags ...string) *process {
+	w.Helper()
+	w.admin = servers.FreeAddr(w.T)
+	p := w.start(v, append([]string{"run"}, flags...)...)
+	w.awaitState(p, state)
+	return p
+}
+
+// awaitState waits for a state of p, which must be the bridge that run has started last.
+func (w *world) awaitState(p *process, state string) {
+	w.Helper()
+	pattern := regexp.MustCompile(`"state": ?"` + state + `"`)
+	p.await("the state "+state, func() bool { _, body := w.get("/status"); return pattern.MatchString(body) })
+}
+
+// awaitConfirmed waits until p has confirmed what is committed by now.
+func (w *world) awaitConfirmed(p *process) {
+	w.Helper()
+	lsn := w.text("select pg_current_wal_flush_lsn()::text")
+	p.await("the confirmation of "+lsn, func() bool {
+		return w.text("select (confirmed_flush_lsn >= $1::text::pg_lsn)::text from pg_replication_slots where slot_name = 'walferry'", lsn) == "true"
+	})
+}
+
+// get asks the admin server. head is the status code and the media type, or empty if nobody answers.
+func (w *world) get(path string) (head, body string) {
+	response, err := http.Get("http://" + w.admin + path)
+	if err != nil {
+		return "", ""
+	}
+	defer response.Body.Close()
+	media, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
+	return fmt.Sprint(response.StatusCode, " ", media), string(must(io.ReadAll(response.Body))(w.T))
+}
+
+var position = regexp.MustCompile(`\d{10,}/\d+/[0-9A-F]+/[0-9A-F]+/\d+`)
+
+// halt runs v until it halts before an event, and returns the position of that.
+func (w *world) halt(v *version) string {
+	w.Helper()
+	all := position.FindAllString(w.catchUp(v).exits(65).output(), -1)
+	if len(all) == 0 {
+		w.Fatal("the log has no position")
+	}
+	return all[len(all)-1]
+}
+
+func (w *world) exec(sql string, args ...any) {
+	w.Helper()
+	must(w.sql.Exec(w.Context(), sql, args...))(w.T)
+}
+
+func (w *world) text(sql string, args ...any) (text string) {
+	w.Helper()
+	check(w.T, w.sql.QueryRow(w.Context(), sql, args...).Scan(&text))
+	return text
+}
+
+// insert commits a row for each id. The first letter of an id is the key.
+func (w *world) insert(ids ...string) {
+	w.Helper()
+	for _, id := range ids {
+		w.exec("insert into outbox values ($1, 'order', $2, 'Placed', $3)", id, id[:1], payload(id))
+	}
+}
+
+// payload returns that of an event. If the id ends with "!", it is too large for a record of 1 KiB.
+func payload(id string) string {
+	if strings.HasSuffix(id, "!") {
+		return fmt.Sprintf(`{"id": %q, "pad": %q}`, id[:2], strings.Repeat("x", 1100))
+	}
+	return fmt.Sprintf(`{"id": %q}`, id)
+}
+
+// dropSlot drops the slot of a bridge that has ended, whose walsender may still be there.
+func (w *world) dropSlot() {
+	w.Helper()
+	w.exec("select pg_terminate_backend(active_pid, 60000) from pg_replication_slots where active")
+	w.exec("select pg_drop_replication_slot('walferry')")
+}
+
+func (w *world) write(name, text string) string {
+	w.Helper()
+	check(w.T, os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o600))
+	return name
+}
+
+func (w *world) read(name string) string {
+	w.Helper()
+	return string(must(os.ReadFile(filepath.Join(w.dir, name)))(w.T))
+}
