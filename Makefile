@@ -33,7 +33,7 @@ GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 
 # A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
 # package that does not load stops it.
-unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim)|/internal/testkit/servers$$')
+unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim|sequences$$)|/internal/testkit/servers$$')
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
@@ -194,6 +194,12 @@ integration: servers build ## Run the tests against real Postgres and Kafka serv
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
 	$(in_memory); cd test/compat && CGO_ENABLED=0 $(GO) test -trimpath -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
+
+# The default of SEEDS is that of sim, and would take hours here.
+.PHONY: sequences
+sequences: servers build ## Judge SEEDS (30) random sequences of commands and options on real servers (SEQUENCES: more flags)
+	$(GO) test -c -o bin/sequences.test ./test/sequences
+	$(in_memory); cd test/sequences && ../../bin/sequences.test -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
 
 # Drivers for the programs in the docs.
 DRIVERS := $(CURDIR)/.cache/drivers

@@ -84,3 +84,14 @@ func FreeAddr(t testing.TB) string {
 	}
 	return listener.Addr().String()
 }
+
+// HeldAddr is like [FreeAddr], but holds the port until the test ends: for a process that listens there again and again.
+func HeldAddr(t testing.TB) string {
+	t.Helper()
+	held, err := holdPort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = held.release() })
+	return held.addr()
+}

@@ -1,0 +1,84 @@
+package sequences
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/walferry/walferry/test/sequences/model"
+)
+
+// A broker is where the events of one world go.
+type broker interface {
+	supports(option) bool
+	// readable reports whether walferry can read its records back.
+	readable() bool
+	// configure adds its keys to the configuration.
+	configure(config object)
+	// read returns what a consumer gets since the last call.
+	read() []message
+}
+
+// A compactor is a broker that supports the option compacted. It removes no record until compact is called.
+type compactor interface{ compact() }
+
+type message struct {
+	Topic, Key string
+	Headers    map[string]string
+	Value      *string
+}
+
+func (m message) record() model.Record {
+	r := model.Record{Key: m.Key, ID: m.Headers["id"], Value: m.Value, Reference: m.Headers["walferry-claim-check"] != "", Path: model.Stream}
+	r.N, _ = strconv.Atoi(m.Headers["n"]) // the model rejects 0
+	_, r.Topic, _ = strings.Cut(m.Topic, ".events.")
+	switch replay := m.Headers["walferry-replay-id"]; {
+	case replay == "dlq-retry":
+		r.Path = model.Retry
+	case replay != "":
+		r.Path = model.Replay
+	case m.Headers["walferry-source"] == "table":
+		r.Path = model.Table
+	}
+	return r
+}
+
+// file is the file sink, with its state in Postgres.
+type file struct {
+	w      *world
+	path   string
+	offset int
+}
+
+func newFile(w *world) broker { return &file{w: w, path: filepath.Join(w.dir, "events.ndjson")} }
+
+func (*file) readable() bool { return false }
+
+func (*file) supports(o option) bool {
+	return o != exactlyOnce && o != compacted && o != twoPartitions && o != noPositions
+}
+
+func (f *file) configure(config object) {
+	config["sink"], config["state"] = object{"file": f.path}, object{"store": "postgres"}
+}
+
+func (f *file) read() (messages []message) {
+	text, err := os.ReadFile(f.path)
+	if !os.IsNotExist(err) {
+		f.w.check(err)
+	}
+	end := bytes.LastIndexByte(text, '\n') + 1 // a kill may leave half a line
+	if end < f.offset {
+		f.w.abort(model.Lost, "the file has shrunk from %d to %d bytes", f.offset, end)
+	}
+	for line := range bytes.Lines(text[f.offset:end]) {
+		var m message
+		f.w.check(json.Unmarshal(line, &m))
+		messages = append(messages, m)
+	}
+	f.offset = end
+	return messages
+}

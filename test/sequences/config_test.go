@@ -1,0 +1,55 @@
+package sequences
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/goccy/go-yaml"
+)
+
+type object = map[string]any
+
+func either[T any](condition bool, yes, no T) T {
+	if condition {
+		return yes
+	}
+	return no
+}
+
+func (w *world) configPath() string { return filepath.Join(w.dir, "walferry.yaml") }
+
+func (w *world) writeConfig() {
+	var outbox []object
+	for _, t := range either(w.options[pattern], []*table{{name: "*.outbox"}}, w.tables) {
+		outbox = append(outbox, w.outboxConfig(t.name))
+	}
+	database := object{"name": w.name, "dsn": w.dsn, "outbox": outbox}
+	w.source.configure(database)
+	config := object{
+		"databases":  []object{database},
+		"kafka":      object{"max_record": either(w.options[largeRecords], "64KiB", "1KiB")},
+		"checkpoint": object{"interval": "100ms"},
+		"admin":      object{"listen": w.admin},
+	}
+	w.broker.configure(config)
+	text, err := yaml.Marshal(config)
+	w.check(err)
+	w.check(os.WriteFile(w.configPath(), text, 0o600))
+}
+
+func (w *world) outboxConfig(table string) object {
+	o := w.options
+	return object{
+		"table":          table,
+		"topic":          w.name + ".events.{aggregatetype}",
+		"time_column":    "at",
+		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
+		"columns":        object{"timestamp": either(o[oldTimestamps], "at", "")},
+		"allowed_topics": either(o[onlyTopicA], []string{w.name + ".events.a"}, []string{}),
+		"tombstones":     either(o[noTombstones], "never", "on_null"),
+		"order_column":   either(o[orderColumn], "n", ""),
+		"on_poison":      either(o[deadLetter], "dead_letter", "halt"),
+		"on_poison_kind": either(o[claimCheck], object{"too_large": "claim_check"}, object{}),
+		"park_keys":      o[parkKeys],
+	}
+}

@@ -1,0 +1,157 @@
+package sequences
+
+import (
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// Kafka compacts only full segments. The events of a sequence never fill one, but two records with the key filler do.
+const (
+	segmentBytes = 1 << 20
+	filler       = "filler"
+)
+
+type kafka struct {
+	w          *world
+	server     *servers.Broker
+	client     *kgo.Client
+	partitions []partition
+}
+
+type partition struct {
+	topic  kadm.CreateTopicResponse
+	number int32
+	next   int64
+}
+
+// kafkaBrokers returns what gives a world its topics on one server, which starts when it is first needed.
+func kafkaBrokers(t *testing.T) func(*world) broker {
+	start := sync.OnceValues(func() (*servers.Broker, error) {
+		server, err := servers.Kafka(t.Context(), servers.KafkaOptions{Properties: map[string]string{
+			"log.cleaner.backoff.ms": "200", "log.cleaner.dedupe.buffer.size": "2000000", "log.index.size.max.bytes": "65536",
+			"log.segment.delete.delay.ms": "1000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
+		}})
+		if err == nil {
+			t.Cleanup(func() { _ = server.Close() })
+		}
+		return server, err
+	})
+	return func(w *world) broker {
+		server, err := start()
+		w.check(err)
+		client, err := kgo.NewClient(kgo.SeedBrokers(server.Addr()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(patience), kgo.MetadataMinAge(100*time.Millisecond))
+		w.check(err)
+		w.cleanups = append(w.cleanups, client.Close)
+		k := &kafka{w: w, server: server, client: client}
+		k.createTopics()
+		return k
+	}
+}
+
+func (k *kafka) createTopics() {
+	w, admin := k.w, kadm.NewClient(k.client)
+	topics, partitions := []string{w.name + ".events.a", w.name + ".events.b"}, either[int32](w.options[twoPartitions], 2, 1)
+	created, err := admin.CreateTopics(w.ctx, partitions, 1, map[string]*string{
+		"cleanup.policy": new(either(w.options[compacted], "compact", "delete")), "segment.bytes": new(strconv.Itoa(segmentBytes)),
+		"min.cleanable.dirty.ratio": new("0"), "delete.retention.ms": new("0"),
+	}, topics...)
+	w.check(err)
+	w.cleanups = append(w.cleanups, func() {
+		_, err := admin.DeleteTopics(w.ctx, append(topics, w.name+".checkpoints", w.name+".dead-letters")...)
+		w.check(err)
+	})
+	for _, topic := range created.Sorted() {
+		w.check(topic.Err)
+		for number := range partitions {
+			k.partitions = append(k.partitions, partition{topic: topic, number: number})
+		}
+	}
+	k.read() // waits for the leaders
+}
+
+func (*kafka) supports(option) bool { return true }
+func (*kafka) readable() bool       { return true }
+
+func (k *kafka) configure(config object) {
+	section := config["kafka"].(object)
+	section["brokers"], section["dead_letter_topic"] = []string{k.server.Addr()}, k.w.name+".dead-letters"
+	section["position_header"] = either(k.w.options[noPositions], "", "walferry-position")
+	config["checkpoint"].(object)["topic"] = k.w.name + ".checkpoints"
+	config["delivery"] = either(k.w.options[exactlyOnce], "exactly_once", "at_least_once")
+}
+
+func (k *kafka) read() (messages []message) {
+	for i := range k.partitions {
+		messages = append(messages, k.readToEnd(&k.partitions[i])...)
+	}
+	return messages
+}
+
+// readToEnd returns the committed records from p.next on. It waits for open transactions.
+func (k *kafka) readToEnd(p *partition) (messages []message) {
+	k.w.await("topic "+p.topic.Topic+" is read to its end", func() bool {
+		fetched := k.fetch(p)
+		if kerr.IsRetriable(fetched.Err) {
+			return false
+		}
+		k.w.check(fetched.Err)
+		for _, r := range fetched.Records {
+			if string(r.Key) == filler {
+				continue
+			}
+			m := message{Topic: p.topic.Topic, Key: string(r.Key), Headers: map[string]string{}, Value: either(r.Value == nil, nil, new(string(r.Value)))}
+			for _, h := range r.Headers {
+				m.Headers[h.Key] = string(h.Value)
+			}
+			messages = append(messages, m)
+		}
+		return p.next >= fetched.HighWatermark
+	})
+	return messages
+}
+
+// fetch makes one request. Unlike a consumer, that tells at once if there is nothing to read.
+func (k *kafka) fetch(p *partition) (fetched kgo.FetchPartition) {
+	from := kmsg.NewFetchRequestTopicPartition()
+	from.Partition, from.FetchOffset, from.PartitionMaxBytes = p.number, p.next, segmentBytes
+	request := kmsg.NewPtrFetchRequest()
+	request.IsolationLevel = 1
+	request.Topics = []kmsg.FetchRequestTopic{{Topic: p.topic.Topic, TopicID: p.topic.ID, Partitions: []kmsg.FetchRequestTopicPartition{from}}}
+	answer, err := request.RequestWith(k.w.ctx, k.client.SeedBrokers()[0])
+	k.w.check(err)
+	k.w.check(kerr.ErrorForCode(answer.ErrorCode))
+	opts := kgo.ProcessFetchPartitionOpts{Offset: p.next, IsolationLevel: kgo.ReadCommitted(), Topic: p.topic.Topic, Partition: p.number}
+	fetched, p.next = kgo.ProcessFetchPartition(opts, &answer.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+	return fetched
+}
+
+// compact returns when each key has at most one record. Tombstones go when a partition is compacted for the second time.
+func (k *kafka) compact() {
+	for _, p := range k.partitions {
+		if p.next == 0 {
+			continue
+		}
+		for range 2 {
+			r := &kgo.Record{Topic: p.topic.Topic, Partition: p.number, Key: []byte(filler), Value: make([]byte, segmentBytes/2)}
+			k.w.check(k.client.ProduceSync(k.w.ctx, r).FirstErr())
+		}
+		k.w.await("topic "+p.topic.Topic+" is compacted", func() bool {
+			p.next = 0
+			messages, keys := k.readToEnd(&p), map[string]bool{}
+			for _, m := range messages {
+				keys[m.Key] = true
+			}
+			return len(keys) == len(messages)
+		})
+	}
+}

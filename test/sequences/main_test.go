@@ -1,0 +1,118 @@
+// Package sequences does what people do with walferry, in random order and with random options, on real servers. It knows walferry only
+// as a binary. The package model judges the outcome.
+package sequences
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+var (
+	binary      = flag.String("binary", "../../bin/walferry", "the walferry to test")
+	firstSeed   = flag.Uint64("first", 1, "the first seed")
+	seeds       = flag.Uint64("seeds", 4, "how many seeds")
+	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
+	brokerNames = flag.String("brokers", "kafka", "the brokers that a seed chooses from")
+	sourceNames = flag.String("sources", "wal", "the sources that a seed chooses from")
+	onlySteps   = flag.String("steps", "", "run only the steps with these numbers, such as 0,3,4")
+	shortenFor  = flag.Duration("shorten", 2*time.Minute, "how long the first sequence that breaks a rule is shortened")
+	verbose     = flag.Bool("output", false, "print each sequence with the output of its commands")
+
+	summary string // the last that is printed
+)
+
+func TestMain(m *testing.M) {
+	code := m.Run()
+	fmt.Print(summary)
+	os.Exit(code)
+}
+
+// results is what the workers have found.
+type results struct {
+	sync.Mutex
+	seeds, violations int
+	tally             map[string]int
+	shortened         sync.Map // by rule
+}
+
+func TestSequences(t *testing.T) {
+	if _, err := os.Stat(*binary); err != nil {
+		t.Fatalf("%v (hint: make build)", err)
+	}
+	plans := make(chan plan, *seeds)
+	for i := range *seeds {
+		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","))
+		if *onlySteps != "" {
+			p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return !slices.Contains(strings.Split(*onlySteps, ","), strconv.Itoa(s.index)) })
+		}
+		plans <- p
+	}
+	close(plans)
+	brokers := map[string]func(*world) broker{"kafka": kafkaBrokers(t), "file": newFile}
+	sources := map[string]func(*world) source{"wal": newWAL}
+	all := &results{tally: map[string]int{}}
+	var group sync.WaitGroup
+	for range min(*workers, *seeds) {
+		s := &site{t: t, brokers: brokers, sources: sources, admin: servers.HeldAddr(t)}
+		group.Go(func() {
+			for p := range plans {
+				all.add(s, p, s.play(p, ""))
+			}
+		})
+	}
+	group.Wait()
+	var counts []string
+	for _, name := range slices.Sorted(maps.Keys(all.tally)) {
+		counts = append(counts, fmt.Sprintf("%s: %d", name, all.tally[name]))
+	}
+	summary = fmt.Sprintf("%s\nsequences: %d seeds, %d violations\n", strings.Join(counts, ", "), all.seeds, all.violations)
+}
+
+func (r *results) add(s *site, p plan, o *outcome) {
+	r.Lock()
+	r.seeds++
+	r.violations += len(o.failures)
+	for name, n := range o.tally {
+		r.tally[name] += n
+	}
+	r.Unlock()
+	if *verbose {
+		fmt.Printf("seed %d:\n%s\n", p.seed, strings.Join(o.story, "\n"))
+	}
+	for _, f := range o.failures {
+		s.t.Fail()
+		if _, done := r.shortened.LoadOrStore(f.Rule, true); !done {
+			f = s.shorten(p, f)
+		}
+		var numbers []string
+		for _, step := range f.steps {
+			numbers = append(numbers, strconv.Itoa(step.index))
+		}
+		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -steps %s -shorten 0 -output'\n\n",
+			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, strings.Join(numbers, ","))
+	}
+}
+
+// shorten leaves out ever smaller runs of steps, as long as the same rule is broken without them.
+func (s *site) shorten(p plan, f failure) failure {
+	deadline := time.Now().Add(*shortenFor)
+	for size := max(1, len(f.steps)/3); size > 0; size /= 2 {
+		for end := len(f.steps) - 1; end > 0 && time.Now().Before(deadline); end = min(end-size, len(f.steps)-1) {
+			p.steps = slices.Delete(slices.Clone(f.steps), max(0, end-size), end)
+			if shorter := s.play(p, f.Rule).broke(f.Rule); shorter != nil {
+				f = *shorter
+			}
+		}
+	}
+	return f
+}

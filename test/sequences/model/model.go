@@ -1,0 +1,159 @@
+// Package model judges what walferry has done by what a user can see: the rows that were committed, the records that consumers got, the
+// list of dead letters, and what commands printed. It imports nothing of walferry, and does not predict what walferry does.
+package model
+
+import (
+	"fmt"
+	"slices"
+)
+
+// An Event is one committed write of a row.
+type Event struct {
+	N          int // its place in commit order, from 1. Its records have it in a header
+	Table, ID  string
+	Topic      string // "" if the row makes no legal name
+	Key        string
+	Value      *string // of its record; nil for a tombstone
+	Flawed     bool    // some configuration cannot publish it
+	Unroutable bool    // some configuration gives it no valid topic
+	// Hidden says that the source never had the row, and that no bridge can know that yet. It need not arrive before [Model.Reveal].
+	Hidden bool
+
+	delivered, streamed, original bool // it has any record; one from the source; one that is not from a replay
+	open, discarded               bool
+	gone                          bool // its row is deleted
+}
+
+func (e *Event) String() string {
+	return fmt.Sprintf("event %d (%s id %s, key %s/%s)", e.N, e.Table, e.ID, e.Topic, e.Key)
+}
+
+// A Path is the way that a record says it has come.
+type Path string
+
+// The paths of a record.
+const (
+	Stream Path = "stream"
+	Table  Path = "table" // recover or repair
+	Retry  Path = "retry"
+	Replay Path = "replay"
+)
+
+// A Record is what a consumer has got.
+type Record struct {
+	N              int
+	Topic, Key, ID string
+	Value          *string
+	Reference      bool // a claim check
+	Path           Path
+}
+
+// A Verdict is what reconcile has said.
+type Verdict struct {
+	Agree bool
+	Word  string // "" if it has none
+	Exit  int
+}
+
+// An Observation is what can be seen after a step, while nothing is in flight.
+type Observation struct {
+	Records  []Record // those since the last observation, in the order of each key
+	Letters  []int    // the events that are open dead letters
+	Rows     []int    // the events whose rows exist
+	Discard  int      // the event that the user has given up in this step, or 0
+	Output   string   // of the step's command
+	Parking  bool     // park_keys is on
+	CaughtUp bool     // the bridge runs, and has confirmed all writes
+	Replayed bool     // a replay of all rows has succeeded
+	Verdict  *Verdict
+}
+
+// A Violation is a broken rule.
+type Violation struct{ Rule, Text string }
+
+// A Model has the history of one database.
+type Model struct {
+	Compacted    bool // the last record of a key replaces the others
+	ExactlyOnce  bool
+	Readable     bool // walferry can read the broker's records
+	Reconfigured bool // rows may now make other records than they did
+
+	events     []*Event
+	last       map[key]int // the event of a key's last record
+	fresh      map[key]int // the newest event of a key that first arrived in this observation
+	irregular  bool        // an event came late, twice, or first by a replay
+	violations []Violation
+}
+
+type key struct{ topic, key string }
+
+func (e *Event) key() key { return key{e.Topic, e.Key} }
+
+// Next returns the number that the next event must have.
+func (m *Model) Next() int { return len(m.events) + 1 }
+
+// Commit notes an event.
+func (m *Model) Commit(e Event) { m.events = append(m.events, &e) }
+
+// Event returns event n.
+func (m *Model) Event(n int) Event { return *m.events[n-1] }
+
+// Delete notes that the user has deleted the row of event n.
+func (m *Model) Delete(n int) { m.events[n-1].gone = true }
+
+// Hide notes that the user has accepted a gap. It returns the events that may be in it.
+func (m *Model) Hide() (events []int) {
+	for _, e := range m.events {
+		if !m.settled(e) && !e.open {
+			e.Hidden, events = true, append(events, e.N)
+		}
+	}
+	return events
+}
+
+// Reveal notes that walferry can now know of these hidden events.
+func (m *Model) Reveal(events []int) {
+	for _, n := range events {
+		m.events[n-1].Hidden = false
+	}
+}
+
+// Newest returns the last event with this table and id, or 0.
+func (m *Model) Newest(table, id string) int {
+	for _, e := range slices.Backward(m.events) {
+		if e.Table == table && e.ID == id {
+			return e.N
+		}
+	}
+	return 0
+}
+
+// HasFlawed reports whether any event could be a reason to halt.
+func (m *Model) HasFlawed() bool {
+	return slices.ContainsFunc(m.events, func(e *Event) bool { return e.Flawed })
+}
+
+// newestDelivered returns the newest event of a key that has arrived, or 0.
+func (m *Model) newestDelivered(k key) int {
+	for _, e := range slices.Backward(m.events) {
+		if e.delivered && e.key() == k {
+			return e.N
+		}
+	}
+	return 0
+}
+
+// settled reports whether nobody waits for e: it is delivered, discarded or superseded.
+func (m *Model) settled(e *Event) bool {
+	return e.delivered || e.discarded || m.Compacted && m.newestDelivered(e.key()) > e.N
+}
+
+// before returns the first earlier event that could park e and is as wanted, or nil. One without a valid topic parks its key in all topics.
+func (m *Model) before(e *Event, wanted func(*Event) bool) *Event {
+	for _, other := range m.events[:e.N-1] {
+		if other.Key == e.Key && (other.Topic == e.Topic || other.Unroutable) && wanted(other) {
+			return other
+		}
+	}
+	return nil
+}

@@ -1,0 +1,170 @@
+package model
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The rules, each by the name of its violation.
+const (
+	Lost       = "lost"        // an event is not delivered, superseded, discarded or an open dead letter
+	Invented   = "invented"    // a record is of no committed event, or differs from it
+	Order      = "order"       // an event first arrived after a later one of its key, and the command did not say so
+	Stale      = "stale"       // the last record of a key in a compacted topic is not the newest that was delivered
+	Parked     = "parked"      // an event overtook an open dead letter of its key, in spite of park_keys
+	Withheld   = "withheld"    // an event was published that is discarded, or stays a dead letter
+	Needless   = "needless"    // a good event became a dead letter, and nothing parks it
+	Repeated   = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record
+	Dangling   = "dangling"    // an event first arrived as a reference to a row that is gone
+	Pruned     = "pruned"      // walferry deleted a row that somebody still waits for
+	Incomplete = "incomplete"  // a replay of all rows left out a good one
+	FalseAgree = "false-agree" // reconcile agreed although somebody waits for a row, or contradicted itself
+	FalseAlarm = "false-alarm" // reconcile did not agree with a flawless history
+)
+
+// lateNotice is what a command prints if it breaks the order of a key.
+const lateNotice = "after later events"
+
+// Observe adds o to the history, and returns the rules that it breaks.
+func (m *Model) Observe(o Observation) []Violation {
+	m.violations, m.fresh = nil, map[key]int{}
+	if m.last == nil {
+		m.last = map[key]int{}
+	}
+	if o.Discard != 0 && !slices.Contains(o.Letters, o.Discard) {
+		m.events[o.Discard-1].discarded = true
+	}
+	for _, r := range o.Records {
+		m.judgeRecord(r, o)
+	}
+	for _, e := range m.events {
+		m.judgeState(e, o)
+		m.judgeLast(e, o)
+		if o.Replayed {
+			m.judgeReplay(e, o)
+		}
+	}
+	if o.Verdict != nil {
+		m.judgeVerdict(*o.Verdict)
+	}
+	return m.violations
+}
+
+func (m *Model) violate(rule, format string, args ...any) {
+	m.violations = append(m.violations, Violation{rule, fmt.Sprintf(format, args...)})
+}
+
+func (m *Model) judgeRecord(r Record, o Observation) {
+	if r.N < 1 || r.N > len(m.events) {
+		m.violate(Invented, "the record with id %s in topic %s is of no committed event", r.ID, r.Topic)
+		return
+	}
+	e := m.events[r.N-1]
+	if !matches(r, e) {
+		m.violate(Invented, "a record (%s) differs from %s", r.Path, e)
+	}
+	switch {
+	case e.discarded:
+		m.violate(Withheld, "%s was published (%s), but is discarded", e, r.Path)
+	case e.open && slices.Contains(o.Letters, e.N):
+		m.violate(Withheld, "%s was published (%s), but stays a dead letter", e, r.Path)
+	}
+	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && e.original && m.Readable && !m.Compacted {
+		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
+	}
+	if !e.delivered {
+		m.judgeFirst(e, r, o)
+	}
+	m.irregular = m.irregular || e.delivered != (r.Path == Replay)
+	e.delivered, e.streamed, e.original = true, e.streamed || r.Path == Stream, e.original || r.Path != Replay
+	m.last[e.key()] = e.N
+}
+
+func matches(r Record, e *Event) bool {
+	switch {
+	case r.Topic != e.Topic || r.Key != e.Key || r.ID != e.ID:
+		return false
+	case r.Reference:
+		return e.Flawed
+	case r.Value == nil || e.Value == nil:
+		return r.Value == e.Value
+	}
+	return *r.Value == *e.Value
+}
+
+func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
+	if later := m.newestDelivered(e.key()); later > e.N {
+		m.irregular = true
+		if own := m.fresh[e.key()]; own > e.N { // no notice excuses that
+			m.violate(Order, "%s first arrived (%s) after event %d, in the same step", e, r.Path, own)
+		} else if !strings.Contains(o.Output, lateNotice) {
+			m.violate(Order, "%s first arrived (%s) after event %d, and nothing said %q", e, r.Path, later, lateNotice)
+		}
+	}
+	m.fresh[e.key()] = max(m.fresh[e.key()], e.N)
+	waits := func(other *Event) bool {
+		return slices.Contains(o.Letters, other.N) && !other.delivered && (other.Topic == e.Topic || other.Topic == "")
+	}
+	if culprit := m.before(e, waits); culprit != nil && o.Parking {
+		m.violate(Parked, "%s was published (%s) while event %d is a dead letter", e, r.Path, culprit.N)
+	}
+	if r.Reference && e.gone {
+		m.violate(Dangling, "%s was published (%s) as a reference to a row that is gone", e, r.Path)
+	}
+}
+
+// judgeState must see the events in their order.
+func (m *Model) judgeState(e *Event, o Observation) {
+	wasOpen := e.open
+	e.open = slices.Contains(o.Letters, e.N)
+	parked := o.Parking && m.before(e, func(other *Event) bool { return other.open }) != nil
+	if e.open && !wasOpen && !e.Flawed && !parked {
+		m.violate(Needless, "%s became a dead letter", e)
+	}
+	if owed := wasOpen || o.CaughtUp && !e.Hidden; owed && !e.open && !m.settled(e) {
+		m.violate(Lost, "%s is neither delivered nor a dead letter", e)
+	}
+	if !e.gone && !slices.Contains(o.Rows, e.N) {
+		if e.gone = true; !m.settled(e) {
+			m.violate(Pruned, "the row of %s was deleted, but never delivered (dead letter: %t)", e, e.open)
+		}
+	}
+}
+
+// judgeLast lets a bridge that repeats events after a crash catch up. A command has no such time.
+func (m *Model) judgeLast(e *Event, o Observation) {
+	if !m.Compacted || m.last[e.key()] != e.N {
+		return
+	}
+	byCommand := slices.ContainsFunc(o.Records, func(r Record) bool { return r.N == e.N && r.Path != Stream })
+	if newest := m.newestDelivered(e.key()); newest > e.N && (o.CaughtUp || byCommand) {
+		m.violate(Stale, "%s is the last record of its key, but event %d is newer", e, newest)
+	}
+}
+
+func (m *Model) judgeReplay(e *Event, o Observation) {
+	switch {
+	case !e.delivered || e.gone || e.Flawed || e.open || e.discarded:
+	case m.Compacted: // a replay may leave out whatever could replace a newer value
+	case o.Parking && m.before(e, func(other *Event) bool { return other.open || other.Flawed }) != nil:
+	case !slices.ContainsFunc(o.Records, func(r Record) bool { return r.N == e.N }):
+		m.violate(Incomplete, "the replay left out %s", e)
+	}
+}
+
+func (m *Model) judgeVerdict(v Verdict) {
+	if v.Agree != (v.Exit == 0) || v.Word != "" && v.Agree != (v.Word == "agree") {
+		m.violate(FalseAgree, "reconcile has agree %t, verdict %q and exit code %d", v.Agree, v.Word, v.Exit)
+	}
+	flawless := !m.irregular && !m.Compacted && !m.Reconfigured
+	for _, e := range m.events {
+		if v.Agree && !e.gone && !m.settled(e) {
+			m.violate(FalseAgree, "reconcile agrees, but %s is not delivered (dead letter: %t)", e, e.open)
+		}
+		flawless = flawless && m.settled(e) && !e.open
+	}
+	if flawless && !v.Agree {
+		m.violate(FalseAlarm, "reconcile has the verdict %q, but each event is discarded, or arrived once and in order", v.Word)
+	}
+}

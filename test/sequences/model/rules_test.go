@@ -1,0 +1,110 @@
+package model
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+)
+
+func records(path Path, events ...int) (all []Record) {
+	for _, n := range events {
+		all = append(all, Record{N: n, Topic: "a", Key: "k", ID: strconv.Itoa(n), Value: new("v"), Path: path})
+	}
+	return all
+}
+
+func changed(n int, change func(*Record)) []Record {
+	all := records(Stream, n)
+	change(&all[0])
+	return all
+}
+
+// Each history has two events of one key, of which the first is flawed. Beside each that breaks a rule is a neighbor that does not.
+func TestRules(t *testing.T) {
+	type seen = []Observation
+	var (
+		plain, compacted = Model{}, Model{Compacted: true}
+		first, second    = []int{1}, []int{2}
+		both             = Observation{Records: records(Stream, 1, 2)}
+		onlySecond       = Observation{Records: records(Stream, 2)}
+		letter           = Observation{Records: records(Stream, 2), Letters: first, CaughtUp: true}
+		agree, differ    = &Verdict{true, "agree", 0}, &Verdict{false, "differ", 68}
+		reference        = func(r *Record) { r.Reference = true }
+	)
+	for _, c := range []struct {
+		name  string
+		model Model
+		seen  seen
+		want  []string
+	}{
+		{"all delivered", plain, seen{both, {CaughtUp: true, Verdict: agree}}, nil},
+		{"missing", plain, seen{onlySecond, {CaughtUp: true}}, []string{Lost}},
+		{"superseded", compacted, seen{onlySecond, {CaughtUp: true, Rows: second, Verdict: agree}}, nil},
+		{"newest missing", compacted, seen{{Records: records(Stream, 1), CaughtUp: true}}, []string{Lost}},
+		{"letter vanishes", plain, seen{letter, {}}, []string{Lost}},
+		{"letter discarded", plain, seen{letter, {Discard: 1, CaughtUp: true, Verdict: agree}, {Rows: second}}, nil},
+		{"rolled back", plain, seen{{Records: records(Stream, 0)}}, []string{Invented}},
+		{"other value", plain, seen{{Records: changed(1, func(r *Record) { r.Value = new("w") })}}, []string{Invented}},
+		{"no value", plain, seen{{Records: changed(1, func(r *Record) { r.Value = nil })}}, []string{Invented}},
+		{"other key", plain, seen{{Records: changed(1, func(r *Record) { r.Key = "l" })}}, []string{Invented}},
+		{"reference to a small row", plain, seen{{Records: changed(2, reference)}}, []string{Invented}},
+		{"late", plain, seen{letter, {Records: records(Retry, 1)}}, []string{Order}},
+		{"late and said", plain, seen{letter, {Records: records(Retry, 1), Output: "1 came after later events"}, {Verdict: differ}}, nil},
+		{"swapped by one command", plain, seen{{Records: records(Table, 2, 1), Output: lateNotice}}, []string{Order}},
+		{"said by another command", plain, seen{onlySecond, {Output: lateNotice}, {Records: records(Table, 1)}}, []string{Order}},
+		{"old value by a command", compacted, seen{both, {Records: records(Table, 1), Output: lateNotice}}, []string{Stale}},
+		{"old value stays", compacted, seen{both, {Records: records(Stream, 1), CaughtUp: true}}, []string{Stale}},
+		{"old value on the way", compacted, seen{both, {Records: records(Stream, 1)}, onlySecond, {CaughtUp: true}}, nil},
+		{"overtakes", plain, seen{{Records: records(Table, 2), Letters: first, Parking: true}}, []string{Parked}},
+		{"parked and retried", plain, seen{{Letters: []int{1, 2}, Parking: true}, {Records: records(Retry, 1, 2), Parking: true}}, nil},
+		{"letter replayed", plain, seen{{Letters: first}, {Letters: first, Records: records(Replay, 1)}}, []string{Withheld}},
+		{"discarded and published", plain, seen{{Letters: first}, {Discard: 1, Records: records(Retry, 1)}}, []string{Withheld}},
+		{"parked without park_keys", plain, seen{{Letters: []int{1, 2}}}, []string{Needless}},
+		{"parked behind nothing", plain, seen{{Letters: second, Parking: true}}, []string{Needless}},
+		{"at least once", plain, seen{both, both, {Records: records(Table, 1)}}, nil},
+		{"exactly once", Model{ExactlyOnce: true}, seen{both, onlySecond}, []string{Repeated}},
+		{"recovered twice", Model{Readable: true}, seen{both, {Records: records(Table, 1)}}, []string{Repeated}},
+		{"reference", plain, seen{{Records: changed(1, reference)}}, nil},
+		{"reference to no row", plain, seen{{Rows: second}, {Records: changed(1, reference)}}, []string{Pruned, Dangling}},
+		{"letter pruned", plain, seen{letter, {Letters: first, Rows: []int{}}}, []string{Pruned}},
+		{"replay", plain, seen{both, {Records: records(Replay, 2), Replayed: true}}, nil},
+		{"empty replay", plain, seen{both, {Replayed: true}}, []string{Incomplete}},
+		{"agrees with a letter", plain, seen{letter, {Letters: first, Verdict: agree}}, []string{FalseAgree}},
+		{"differs with a letter", plain, seen{letter, {Letters: first, Verdict: differ}}, nil},
+		{"differs with exit code 0", plain, seen{{Verdict: &Verdict{false, "differ", 0}}}, []string{FalseAgree}},
+		{"agrees and does not know", plain, seen{both, {Verdict: &Verdict{true, "unknown", 0}}}, []string{FalseAgree}},
+		{"differs for no reason", plain, seen{both, {Verdict: differ}}, []string{FalseAlarm}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			for n := 1; n <= 2; n++ {
+				c.model.Commit(Event{N: n, ID: strconv.Itoa(n), Topic: "a", Key: "k", Value: new("v"), Flawed: n == 1})
+			}
+			var got []string
+			for _, o := range c.seen {
+				if o.Rows == nil {
+					o.Rows = []int{1, 2}
+				}
+				for _, v := range c.model.Observe(o) {
+					got = append(got, v.Rule)
+				}
+			}
+			if !slices.Equal(got, c.want) {
+				t.Errorf("got %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
+func TestHiddenEventIsOwedOnceRevealed(t *testing.T) {
+	var m Model
+	m.Commit(Event{N: 1})
+	hidden := m.Hide()
+	o := Observation{Rows: []int{1}, CaughtUp: true}
+	if got := m.Observe(o); got != nil {
+		t.Errorf("hidden: got %v, want no violation", got)
+	}
+	m.Reveal(hidden)
+	if got := m.Observe(o); len(got) != 1 || got[0].Rule != Lost {
+		t.Errorf("revealed: got %v, want %s", got, Lost)
+	}
+}

@@ -1,0 +1,148 @@
+package sequences
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// An option is a choice of the configuration, the tables or the servers.
+type option string
+
+const (
+	exactlyOnce   option = "exactly_once"
+	deadLetter    option = "dead_letter" // else on_poison is halt
+	parkKeys      option = "park_keys"
+	claimCheck    option = "claim_check"
+	largeRecords  option = "large_records" // else max_record makes poison of big rows
+	onlyTopicA    option = "allowed_topics"
+	tenantHeader  option = "tenant_header" // from a column that is added for it
+	pattern       option = "pattern"
+	twoTenants    option = "two_tenants"
+	idsPerTenant  option = "ids_per_tenant"
+	orderColumn   option = "order_column"
+	oldTimestamps option = "timestamp_column"
+	commitTimes   option = "track_commit_timestamp"
+	compacted     option = "compacted"
+	twoPartitions option = "two_partitions"
+	retain        option = "retain"
+	noTombstones  option = "tombstones_never"
+	noPositions   option = "no_position_header"
+)
+
+type options map[option]bool
+
+func (o options) String() string {
+	return fmt.Sprint(slices.DeleteFunc(slices.Sorted(maps.Keys(o)), func(name option) bool { return !o[name] }))
+}
+
+// A row is what a service writes. Its kind is "", "null", "big", "no-key" or "illegal-topic".
+type row struct{ topic, key, kind string }
+
+func (r row) String() string { return strings.TrimSuffix(r.topic+"/"+r.key+":"+r.kind, ":") }
+
+// A step is one thing that a person does. It makes sense after any other steps, or is skipped, so that a sequence can be shortened.
+type step struct {
+	index  int // in the whole sequence of the seed
+	verb   string
+	rows   []row
+	option option // what configure turns on or off
+	pick   int    // chooses among the tables or dead letters that exist by then
+}
+
+// A plan is all that a seed decides.
+type plan struct {
+	seed           uint64
+	broker, source string
+	options        options
+	steps          []step
+}
+
+type dice struct{ *rand.Rand }
+
+func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
+
+func oneOf[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }
+
+func newPlan(seed uint64, brokers, sources []string) plan {
+	d := dice{rand.New(rand.NewPCG(seed, 0))}
+	p := plan{seed: seed, broker: brokers[d.Int()%len(brokers)], source: sources[d.Int()%len(sources)], options: options{}}
+	percent := map[option]int{
+		exactlyOnce: 35, deadLetter: 80, parkKeys: 50, claimCheck: 15, onlyTopicA: 25, pattern: 65, twoTenants: 50, idsPerTenant: 35,
+		orderColumn: 50, oldTimestamps: 30, commitTimes: 30, compacted: 35, twoPartitions: 20, retain: 50, noTombstones: 15, noPositions: 15,
+	}
+	for _, name := range slices.Sorted(maps.Keys(percent)) {
+		p.options[name] = d.chance(percent[name])
+	}
+	add := func(verbs ...string) {
+		for _, verb := range verbs {
+			p.steps = append(p.steps, d.step(len(p.steps), verb))
+		}
+	}
+	add("write", "run")
+	verbs, gap := d.verbs(p.options), false
+	for range 10 + d.IntN(10) {
+		verb := oneOf(d, verbs...)
+		for !p.prepares(verb) {
+			verb = oneOf(d, verbs...)
+		}
+		if gap && d.chance(70) { // little else works until it is recovered
+			verb = oneOf(d, "write", "write", "write", "bad-row", either(p.prepares("rewrite"), "rewrite", "bad-row"),
+				"recover", "recover", "recover", "recover", "run-recover", "accept-gap")
+		}
+		gap = verb == "lose-slot" || verb == "unpublish" || gap && !strings.HasSuffix(verb, "recover") && verb != "accept-gap"
+		add(verb)
+	}
+	add("recover", "reconcile", "clean-up")
+	return p
+}
+
+// prepares reports whether the steps so far may give verb something to work on.
+func (p plan) prepares(verb string) bool {
+	need := map[string]string{"retry": "bad-row", "discard": "bad-row", "dlq-add": "bad-row", "rewrite": "discard"}[verb]
+	return need == "" || slices.ContainsFunc(p.steps, func(s step) bool { return s.verb == need })
+}
+
+// verbs returns the verbs of one seed, each as often as its weight. A seed lacks some, so that the others meet more often.
+func (d dice) verbs(o options) []string {
+	weights := map[string]int{
+		"bad-row": 5, "roll-back": 1, "run": 2, "stop": 1, "kill": 2, "lose-slot": 3, "unpublish": 2, "configure": 4, "add-tenant": 2,
+		"replay-table": 2, "retry": 3, "discard": 4, "rewrite": 8, "reconcile": 1, "repair": 2, "prune": 2,
+	}
+	for verb, possible := range map[string]bool{"compact": o[compacted], "replay": o[retain], "dlq-add": !o[deadLetter]} {
+		if possible {
+			weights[verb] = 4
+		}
+	}
+	verbs := slices.Repeat([]string{"write"}, 6)
+	for _, verb := range slices.Sorted(maps.Keys(weights)) {
+		if d.chance(80) {
+			verbs = append(verbs, slices.Repeat([]string{verb}, weights[verb])...)
+		}
+	}
+	return verbs
+}
+
+func (d dice) step(index int, verb string) step {
+	s := step{index: index, verb: verb, pick: d.IntN(60)}
+	add := func(n int, kinds ...string) {
+		for range n {
+			s.rows = append(s.rows, row{oneOf(d, "a", "a", "a", "a", "a", "b"), oneOf(d, "k", "k", "k", "l"), oneOf(d, kinds...)})
+		}
+	}
+	switch verb {
+	case "write", "roll-back", "kill":
+		add(1+d.IntN(3), "", "", "", "", "null")
+	case "bad-row":
+		add(1, "big", "big", "big", "big", "no-key", "illegal-topic")
+		add(d.IntN(2), "")
+	case "unpublish", "add-tenant":
+		add(d.IntN(3), "", "", "", "", "null", "big")
+	case "configure":
+		s.option = oneOf(d, largeRecords, largeRecords, largeRecords, claimCheck, claimCheck, tenantHeader, tenantHeader,
+			onlyTopicA, deadLetter, parkKeys, exactlyOnce, orderColumn)
+	}
+	return s
+}
