@@ -64,6 +64,9 @@ databases:
         # them; NULL sends no header.
         headers: {}
 
+        # Deprecated: type_header: NAME means headers: {NAME: type}.
+        type_header: ""
+
         # true publishes rows whose aggregateid is NULL, as records without a key. Kafka spreads these over all partitions, so they
         # have no order. false: such a row can never be published.
         allow_null_key: false

@@ -24,7 +24,7 @@ func runCommand() *cobra.Command {
 			"The first SIGTERM or SIGINT stops in order: walferry reads an open transaction to its COMMIT, waits for Kafka\n" +
 			"up to drain_timeout, and confirms the LSN to Postgres. A signal more than a second later kills it. Neither loses an event.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
-			"`walferry dlq`. With --until-lsn, walferry exits with 65 instead.\n\n" +
+			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
 			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
 			"Rows that were deleted meanwhile and logical messages are lost, and the log says so.",
 		Example: "  walferry run --config walferry.yaml\n" +
@@ -39,6 +39,7 @@ func runCommand() *cobra.Command {
 	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
 	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "begin where the slot stands if it has no checkpoint; what it skipped before is not known")
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
+	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, _, err := chosen(*path, "", *recovers)
 		if err != nil {
@@ -55,7 +56,7 @@ func runCommand() *cobra.Command {
 		collectEarly()
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o.AwaitDecisions = *until == ""
+		o.AwaitDecisions = *until == "" && !*exits
 		return run(ctx, cfg, o, *recovers)
 	}
 	return cmd

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -27,6 +28,7 @@ func statusCommand() *cobra.Command {
 	}
 	path := configFlag(cmd)
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	ignoreHalt := cmd.Flags().Bool("ignore-halt", false, "show a halted bridge, but fail only if a slot is lost or cannot be read")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := loadConfig(*path)
 		if err != nil {
@@ -40,7 +42,7 @@ func statusCommand() *cobra.Command {
 		} else {
 			err = printReports(cmd.OutOrStdout(), reports)
 		}
-		if err == nil && bad > 0 {
+		if err == nil && bad > 0 && (!*ignoreHalt || slices.ContainsFunc(reports, status.Report.SlotUnusable)) {
 			err = fmt.Errorf("%d of %d databases have halted, or their slots are lost or cannot be read", bad, len(reports))
 		}
 		return err

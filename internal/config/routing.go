@@ -21,6 +21,8 @@ type Routing struct {
 	AllowedTopics []string `yaml:"allowed_topics"`
 	// Headers maps Kafka header names to the columns that supply their values. Values are sent in Postgres' text format, and NULL omits the header.
 	Headers map[string]string `yaml:"headers"`
+	// TypeHeader is the former spelling of headers: {NAME: type}. Parsing adds it to Headers, and warns.
+	TypeHeader string `yaml:"type_header"`
 	// AllowNullKey publishes events whose aggregate ID is NULL, as records without a key. Kafka spreads them over all partitions, so they have no
 	// order. Default false: such an event can never be published.
 	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
@@ -153,6 +155,7 @@ func (d *document) routing(path string, c *Config, r *Routing, table bool) {
 		d.header(at, name)
 		d.must(isIdentifier(r.Headers[name]), at, columnName)
 	}
+	d.typeHeader(path+".type_header", c, r)
 	d.topic(path, c, r, table)
 	d.format(path, r, table)
 	d.schema(path, c, r)

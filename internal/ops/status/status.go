@@ -39,6 +39,11 @@ type Slot struct {
 	SafeWALSizeBytes   int64  `json:"safe_wal_size_bytes"` // -1: no limit
 }
 
+// SlotUnusable reports whether the slot is lost or cannot be read.
+func (r Report) SlotUnusable() bool {
+	return r.Slot == nil || r.Slot.WALStatus == "lost" || r.Slot.InvalidationReason != ""
+}
+
 // Collect returns a report for each database. bad counts those that have halted, or whose slot is lost or cannot be read.
 func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (reports []Report, bad int) {
 	running, runningErr := Running(cfg.Admin.Listen)
@@ -64,7 +69,7 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 				r.Errors = append(r.Errors, problem)
 			}
 		}
-		if err != nil || halted || slot.WALStatus == "lost" || slot.InvalidationReason != "" {
+		if halted || r.SlotUnusable() {
 			bad++
 		}
 		reports = append(reports, r)
