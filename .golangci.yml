@@ -148,6 +148,7 @@ linters:
             - github.com/twmb/franz-go
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
+            - github.com/walferry/walferry/internal/broker$
             - github.com/walferry/walferry/internal/kafka
             - github.com/walferry/walferry/route
             - github.com/walferry/walferry/sink$

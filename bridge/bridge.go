@@ -18,7 +18,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -44,6 +46,8 @@ type Bridge struct {
 	options Options
 	db      config.Database
 	log     zerolog.Logger
+	state   state.Store // nil without checkpoints
+	letters state.Letters
 	decode  decode.Config      // each session fills in the server's system identifier, table OIDs and timelines
 	reached context.CancelFunc // ends Run; called once the LSN in Options.Until is confirmed
 
@@ -113,12 +117,13 @@ func New(o Options) *Bridge {
 	}
 	db := o.Database
 	o.Log = o.Log.With().Str("database", db.Name).Str("slot", db.Slot).Logger()
-	o.Options = o.Shared()
+	topics := kafkasink.NewTopics()
+	o.Options = wiring.Audited(o.Shared(), topics)
 	o.RetainEvery = cmp.Or(o.RetainEvery, RetainEvery)
 	b := &Bridge{
-		options: o, db: db, log: o.Log, decode: o.DecodeConfig(), topics: kafkasink.NewTopics(), judged: map[string]bool{},
-		acceptsGap: o.AcceptGap,
-		status:     Status{Database: db.Name, Slot: db.Slot, State: Starting, Since: time.Now()},
+		options: o, db: db, log: o.Log, decode: o.DecodeConfig(), topics: topics, judged: map[string]bool{},
+		state: wiring.State(o.Options), letters: wiring.Letters(o.Options), acceptsGap: o.AcceptGap,
+		status: Status{Database: db.Name, Slot: db.Slot, State: Starting, Since: time.Now()},
 	}
 	b.sources, b.router = db.Sources(), route.New(o.RouteConfig())
 	b.letterLog = o.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute})
@@ -295,9 +300,9 @@ func (s *session) open(ctx context.Context) error {
 	return nil
 }
 
-// sinkConfig returns the Kafka sink's configuration, including the callback that updates metrics for each acknowledged event.
-func (b *Bridge) sinkConfig() kafkasink.Config {
-	cfg := b.options.SinkConfig()
-	cfg.Topics, cfg.Observe = b.topics, b.observer()
+// sinkConfig returns the sink's configuration, including the callback that updates metrics for each acknowledged event.
+func (b *Bridge) sinkConfig() broker.Config {
+	cfg := wiring.Publishing(b.options.Options)
+	cfg.Observe = b.observer()
 	return cfg
 }

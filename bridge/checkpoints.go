@@ -6,14 +6,13 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/replication"
 )
 
 // confirmable returns the highest LSN that may be confirmed to Postgres. If checkpoints are enabled, it never exceeds the last one written.
 func (s *session) confirmable() event.LSN {
-	if s.options.Checkpoint.Topic == "" {
+	if s.state == nil {
 		return s.inflight.Flushed()
 	}
 	if k := s.keeper.Load(); k != nil {
@@ -51,15 +50,11 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 // reopenStore reopens the checkpoint store, retrying until Kafka answers or ctx ends. Ending the session instead would cause duplicates after every
 // Kafka outage.
 func (s *session) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
-	cfg, err := s.options.Checkpoints(s.stream.Server.SystemID)
-	if err != nil {
-		return err
-	}
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {
 		err := s.holdsSlot(ctx) // if another instance now holds the slot, opening the checkpoint store would fence it
 		if err == nil {
-			var store *kafkastore.Store
-			if store, err = kafkastore.Open(ctx, cfg); err == nil {
+			var store checkpoint.Store
+			if store, err = s.state.Acquire(ctx, s.stream.Server.SystemID); err == nil {
 				s.store.Close()
 				s.store = store // no lock needed: only this goroutine uses s.store until the session has ended
 				return k.Reopen(store)

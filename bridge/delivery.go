@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
@@ -35,7 +36,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if s.txn() != nil {
 		return nil
 	}
-	opened, err := s.options.OpenSink(ctx, s.sinkConfig())
+	opened, err := wiring.Broker(s.options.Options).Open(ctx, s.sinkConfig())
 	if err != nil {
 		return err
 	}

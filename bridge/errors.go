@@ -14,13 +14,12 @@ import (
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/schema"
 	"github.com/walferry/walferry/internal/table"
@@ -76,7 +75,12 @@ func classify(err error) classification {
 		return classification{Retry, fmt.Sprintf(electLeader, e.Topic, e.Partition)}
 	}
 	for _, r := range rules {
-		if r.matches(err) {
+		switch {
+		case !r.matches(err):
+		case r.class == "":
+			class, hint, _ := wiring.ClassifyClient(err)
+			return classification{Class(class), hint}
+		default:
 			return classification{r.class, r.hint}
 		}
 	}
@@ -86,7 +90,7 @@ func classify(err error) classification {
 // rules maps errors to classes and hints. Errors wrap each other, so several rules may match: put a specific rule before a general one.
 var rules = []struct {
 	matches matcher
-	class   Class
+	class   Class // empty: the broker says it
 	hint    string
 }{
 	// Events that cannot be published.
@@ -130,7 +134,7 @@ var rules = []struct {
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry reconcile` says whether older rows are missing"},
 	{is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
 	{is(checkpoint.ErrUnanswered), Retry, ""},
-	{of[*wiring.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},
+	{of[*config.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},
 
 	// Postgres errors. An ambiguous SQLSTATE is resolved by the server's function or source file, never by the message, which may be translated.
 	{is(errStaleWalsender, replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
@@ -153,26 +157,19 @@ var rules = []struct {
 	{sqlState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	{of[*pgconn.PgError], Fatal, "unexpected SQLSTATE: see the server's log"},
 
-	// Kafka errors.
-	{is(kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed), Fatal, "grant the client WRITE, DESCRIBE and, for kafka.topics.create, CREATE on the topic; " +
-		"READ and DESCRIBE_CONFIGS as well on checkpoint.topic; and IDEMPOTENT_WRITE on clusters before 2.8; " +
-		"`walferry reconcile` needs READ and DESCRIBE_CONFIGS on all topics of events, READ and DESCRIBE on kafka.dead_letter_topic"},
-	{is(kerr.TransactionalIDAuthorizationFailed), Fatal, "grant the client WRITE on transactional IDs that begin with walferry/"},
-	{is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState), Fatal, "check kafka.sasl and the listener's mechanisms"},
-	{is(kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidTxnState, kerr.OperationNotAttempted,
-		kerr.ConcurrentTransactions, kerr.UnknownServerError), Retry, ""}, // the next session starts with a new producer
-	{is(kerr.InvalidTimestamp), Fatal, "compare this host's clock with the brokers'"},
+	// What any client of a broker may get.
+	{matches: brokerKnows},
 
 	// Network and TLS errors.
 	{badCertificate, Fatal, "check the CA, the host name and the validity of the certificate"},
 	{tlsAlert, Fatal, "the server rejected the TLS handshake: it may require a client certificate, or one from another CA"},
 	{of[tls.RecordHeaderError], Fatal, "the other side does not speak TLS on this port"},
 	{when(func(e net.Error) bool { return e.Timeout() }), Retry, ""},
-	{is(schema.ErrUnavailable, wiring.ErrNoToken), Retry, ""},
+	{is(schema.ErrUnavailable), Retry, ""},
 	{of[*net.OpError], Retry, ""},
 	{of[*net.DNSError], Retry, ""},
-	{kerr.IsRetriable, Retry, ""},
-	{is(io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, kgo.ErrClientClosed, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE), Retry, ""},
+	{wiring.IsTransient, Retry, ""},
+	{is(io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE), Retry, ""},
 	// pgconn's own errors, about TLS, authentication methods and versions, have no type. Only the ConnectError around them has one.
 	{of[*pgconn.ConnectError], Fatal, "the server does not offer what the DSN asks for: " +
 		"compare sslmode with the server's ssl, channel_binding and require_auth with pg_hba.conf"},
@@ -206,8 +203,8 @@ func badCertificate(err error) bool {
 
 // badSecret matches a password or certificate that was rejected, or cannot be read.
 func badSecret(err error) bool {
-	return of[*wiring.SecretsError](err) || sqlState("28")(err) || tlsAlert(err) || badCertificate(err) ||
-		errors.Is(err, kerr.SaslAuthenticationFailed)
+	return of[*config.SecretsError](err) || sqlState("28")(err) || tlsAlert(err) || badCertificate(err) ||
+		wiring.IsBadLogin(err)
 }
 
 // wayOutOf returns advice for the operator about an event that a sink can never publish. An event without a WAL position was read directly from its
@@ -217,6 +214,11 @@ func wayOutOf(err error) string {
 		return "or correct the row or delete it"
 	}
 	return wayOut
+}
+
+func brokerKnows(err error) bool {
+	_, _, ok := wiring.ClassifyClient(err)
+	return ok
 }
 
 type matcher func(error) bool

@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -25,7 +24,7 @@ const (
 // rejection is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.
 func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	n := b.poisonOf(err)
-	if n == nil || !b.options.AwaitDecisions || b.options.Checkpoint.Topic == "" {
+	if n == nil || !b.options.AwaitDecisions || b.state == nil {
 		return false
 	}
 	waiting, cancel, next := ctx, context.CancelFunc(func() {}), "after a decision with `walferry dlq`"
@@ -49,10 +48,7 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 // awaitNotes follows the slot's values in the checkpoint topic until done is true for them. It returns false if ctx ends first.
 func (b *Bridge) awaitNotes(ctx context.Context, done func(values map[string][]byte) bool) bool {
 	for ; ctx.Err() == nil; pause(ctx, notesRetry) {
-		cfg, err := b.options.Checkpoints("")
-		if err == nil {
-			err = kafkastore.Await(ctx, cfg, done)
-		}
+		err := b.state.Await(ctx, done)
 		if err == nil {
 			return true
 		}

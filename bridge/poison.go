@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -66,7 +66,7 @@ var errNeedsCheckpoints = &hint.Error{
 
 // ReadPoison reads a slot's notes about unpublishable events from the checkpoint topic. It does not connect to Postgres.
 func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
-	if o.Checkpoint.Topic == "" {
+	if wiring.State(o) == nil {
 		return nil, errNeedsCheckpoints
 	}
 	c, values, err := o.ReadCheckpoints(ctx)
@@ -262,14 +262,8 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 	return err
 }
 
-// writeNote writes n to the checkpoint topic. The record key is the checkpoint's key followed by key.
+// writeNote stores n beside the checkpoint. Its key is the checkpoint's key followed by key.
 func writeNote(ctx context.Context, o wiring.Options, key string, n any) error {
-	cfg, err := o.Checkpoints("")
-	if err != nil {
-		return err
-	}
 	value, _ := json.Marshal(n) // marshaling strings and a time cannot fail
-	notes := &kafkastore.Notes{Config: cfg}
-	defer notes.Close()
-	return notes.Put(ctx, cfg.Key+key, value)
+	return state.Put(ctx, wiring.State(o), o.CheckpointKey()+key, value)
 }

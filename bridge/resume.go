@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
@@ -19,38 +18,31 @@ import (
 
 // resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
 func (s *session) resume(ctx context.Context) error {
-	if s.options.Checkpoint.Topic == "" {
+	if s.state == nil {
 		return s.checkSources(nil)
 	}
 	found := checkpoint.ServerState{
 		Slot: s.db.Slot, SystemID: s.stream.Server.SystemID, Timelines: s.stream.Timelines,
 		Start: s.stream.Start, WALEnd: s.stream.WALEnd, Membership: s.stream.Publication.Membership,
 	}
-	cfg, err := s.options.Checkpoints(found.SystemID)
-	if err != nil {
-		return err
-	}
-	if s.options.ExactlyOnce {
-		txn := s.newExactlyOnce(ctx, &cfg)
-		s.sink, s.out = txn.kafka, txn
-	}
-	if s.store, err = kafkastore.Open(ctx, cfg); err != nil {
+	key := s.options.CheckpointKey()
+	if err := s.acquire(ctx); err != nil {
 		return err
 	}
 	s.restoreEnds(s.store.Values())
 	k := &checkpoint.Keeper{
-		Ends: s.topics.Ends, Store: s.store, Key: cfg.Key, Interval: s.options.Checkpoint.Interval,
+		Ends: s.topics.Ends, Store: s.store, Key: key, Interval: s.options.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.options.IndexKept(), Hurry: s.hurries,
 		ConfiguredMessages: s.db.PrefixGiven, Membership: func() replication.Membership { return s.publication.Load().Membership },
 	}
 	if s.txn() != nil {
-		s.txn().attach(s.store, k, s.log)
+		s.txn().attach(k)
 	}
-	r, rewrite, err := s.resumePoint(ctx, s.store.Values()[cfg.Key], found)
+	r, rewrite, err := s.resumePoint(ctx, s.store.Values()[key], found)
 	if err != nil {
 		return err
 	}
-	if err := s.checkSources(s.store.Values()[cfg.Key]); err != nil {
+	if err := s.checkSources(s.store.Values()[key]); err != nil {
 		return err
 	}
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
@@ -63,11 +55,20 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	if s.db.RetentionSlot() != "" {
 		elsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
-		s.index = slices.DeleteFunc(checkpoint.Index(s.store.Values(), cfg.Key), elsewhere)
+		s.index = slices.DeleteFunc(checkpoint.Index(s.store.Values(), key), elsewhere)
 	}
 	s.resumed = r.From
 	s.keeper.Store(k)
 	return nil
+}
+
+// acquire opens the checkpoint store. With exactly-once, that opens the sink too.
+func (s *session) acquire(ctx context.Context) (err error) {
+	if s.options.ExactlyOnce {
+		return s.openExactlyOnce(ctx)
+	}
+	s.store, err = s.state.Acquire(ctx, s.stream.Server.SystemID)
+	return err
 }
 
 // errUnknownMessages is returned when a slot without a checkpoint is adopted and messages.prefix is not configured.
@@ -181,7 +182,7 @@ func (s *session) holdsSlot(ctx context.Context) error {
 
 // missingSlot returns a *GapError if there is a checkpoint for a slot that does not exist: then the slot was dropped.
 func (b *Bridge) missingSlot(ctx context.Context) error {
-	if b.options.Checkpoint.Topic == "" {
+	if b.state == nil {
 		return nil
 	}
 	c, err := b.options.ReadCheckpoint(ctx)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
@@ -31,22 +30,18 @@ type retryNote struct {
 
 // RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, it asks the running bridge, and waits for its answer.
 func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (result deadletter.Result, err error) {
-	if o.Checkpoint.Topic == "" {
+	if wiring.State(o) == nil {
 		return result, errNeedsCheckpoints
 	}
 	if !o.Database.ParksKeys() {
 		return deadletter.Retry(ctx, o, discard)
 	}
-	cfg, err := o.Checkpoints("")
-	if err != nil {
-		return result, err
-	}
 	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
 	if err := writeNote(ctx, o, requestKey, request); err != nil {
 		return result, err
 	}
-	err = kafkastore.Await(ctx, cfg, func(values map[string][]byte) bool {
-		answer = readRetryNote(values[cfg.Key+answerKey])
+	err = wiring.State(o).Await(ctx, func(values map[string][]byte) bool {
+		answer = readRetryNote(values[o.CheckpointKey()+answerKey])
 		return answer.Requested.Equal(request.Requested)
 	})
 	switch {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/deadletter"
@@ -28,7 +27,7 @@ type session struct {
 	inflight *replication.Inflight
 	feedback *replication.Feedback
 	watch    *replication.Watch
-	store    *kafkastore.Store // nil if checkpoints are disabled, as is keeper
+	store    checkpoint.Store // nil if checkpoints are disabled, as is keeper
 	keeper   atomic.Pointer[checkpoint.Keeper]
 
 	doubt   checkpoint.Resume       // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server

@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -35,15 +35,33 @@ const (
 	transactionLinger = 20 * time.Millisecond
 )
 
-// newExactlyOnce configures the checkpoint store's Kafka client to publish events too. Call attach once the store is open.
-func (s *session) newExactlyOnce(ctx context.Context, store *kafkastore.Config) *exactlyOnce {
-	kafka, client := kafkasink.NewTransactional(ctx, s.sinkConfig())
-	store.Producer, store.Settle = client, kafka.Settle
-	return &exactlyOnce{
+// transactor is a state.Store that can commit events together with a checkpoint.
+type transactor interface {
+	Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error)
+}
+
+// openExactlyOnce opens the checkpoint store, and a sink that shares its transactions. Call attach next.
+func (s *session) openExactlyOnce(ctx context.Context) error {
+	t, ok := s.state.(transactor)
+	if !ok {
+		return hint.Errorf("set delivery to at_least_once", "events cannot be committed together with checkpoints in %s", s.state.Place())
+	}
+	store, kafka, err := t.Transact(ctx, s.stream.Server.SystemID, s.sinkConfig())
+	if err != nil {
+		return err
+	}
+	if hung := store.Hung; hung != "" {
+		s.log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
+	}
+	if v := store.TransactionVersion; v < kafkastore.SafeTransactionVersion {
+		s.log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
+	}
+	s.store, s.sink, s.out = store, kafka, &exactlyOnce{
 		atLeastOnce: atLeastOnce{stream: s.stream, inflight: s.inflight, sink: kafka, linger: max(s.options.Kafka.Linger, transactionLinger)},
 		kafka:       kafka, maxEvents: s.options.Limits().Batch,
 		lock: make(chan struct{}, 1), due: make(chan struct{}, 1), committed: make(chan struct{}, 1),
 	}
+	return nil
 }
 
 // txn returns the session's exactly-once delivery, or nil with at-least-once.
@@ -55,15 +73,8 @@ func (s *session) txn() *exactlyOnce {
 // txnFailed reports whether an event in the open Kafka transaction has failed, so that the transaction cannot be committed.
 func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Failed() != nil }
 
-// attach makes the sink publish through the checkpoint store's Kafka client, and makes k commit the events together with its checkpoints.
-func (d *exactlyOnce) attach(store *kafkastore.Store, k *checkpoint.Keeper, log zerolog.Logger) {
-	if hung := store.Hung; hung != "" {
-		log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
-	}
-	if v := store.TransactionVersion; v < kafkastore.SafeTransactionVersion {
-		log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
-	}
-	d.kafka.Use(store.Client)
+// attach makes k commit the events together with its checkpoints.
+func (d *exactlyOnce) attach(k *checkpoint.Keeper) {
 	k.Transaction, k.Due, k.Interval = d, d.due, min(k.Interval, maxTransactionTime)
 }
 

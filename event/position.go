@@ -52,3 +52,7 @@ func ParsePosition(text string) (Position, error) {
 	}
 	return Position{}, fmt.Errorf("%q is not a position such as 7312345678901234567/1/0/15A1DB3/0", text)
 }
+
+// InWAL reports whether p is a place in the WAL. A row that was read from its table has no position. If it becomes a dead letter, it gets one
+// with the commit LSN 0/0, which only names that dead letter.
+func (p Position) InWAL() bool { return p.CommitLSN != 0 }

@@ -54,3 +54,10 @@ func readSecret(key, path string) (string, error) {
 	}
 	return text, nil
 }
+
+// SecretsError reports a password or a certificate that cannot be read.
+type SecretsError struct{ Err error }
+
+func (e *SecretsError) Error() string { return e.Err.Error() }
+
+func (e *SecretsError) Unwrap() error { return e.Err }

@@ -86,6 +86,7 @@ type Reader struct {
 	admin   *kadm.Client
 	waited  map[Partition]bool           // partitions whose open transaction was already reported to the Waits callback
 	configs map[string]map[string]string // cached settings of each topic; an entry is nil if the client is not authorized to read them
+	thinned map[string]time.Time         // by topic: the latest time of a record that follows a missing offset
 }
 
 // NewReader returns a Reader that reaches the brokers with opts. Its client is closed by Close, or when ctx ends.
@@ -99,7 +100,7 @@ func NewReader(ctx context.Context, opts []kgo.Opt, o ReaderOptions) (*Reader, e
 	if err != nil {
 		return nil, err
 	}
-	return &Reader{o, client, kadm.NewClient(client), map[Partition]bool{}, map[string]map[string]string{}}, nil
+	return &Reader{o, client, kadm.NewClient(client), map[Partition]bool{}, map[string]map[string]string{}, map[string]time.Time{}}, nil
 }
 
 // Close closes the connections to the brokers.
@@ -116,21 +117,77 @@ func (r *Reader) Partitions(ctx context.Context, topic string) (int, error) {
 
 // Compacted reports whether a topic's cleanup.policy includes compact. If access to that setting is denied, compacted is true and known is false.
 func (r *Reader) Compacted(ctx context.Context, topic string) (compacted, known bool, err error) {
+	policy, known, err := r.CleanupPolicy(ctx, topic)
+	return err == nil && !known || strings.Contains(policy, "compact"), known, err
+}
+
+// CleanupPolicy returns a topic's cleanup.policy. known is false if access to that setting is denied.
+func (r *Reader) CleanupPolicy(ctx context.Context, topic string) (policy string, known bool, err error) {
 	configs, ok := r.configs[topic]
 	if !ok {
 		configs, err = TopicConfigs(ctx, r.client, topic)
 		if err != nil && !errors.Is(err, kerr.TopicAuthorizationFailed) {
-			return false, false, fmt.Errorf("look up cleanup.policy of topic %q: %w", topic, err)
+			return "", false, fmt.Errorf("look up cleanup.policy of topic %q: %w", topic, err)
 		}
 		r.configs[topic] = configs
 	}
-	policy, known := configs["cleanup.policy"]
-	return !known || strings.Contains(policy, "compact"), known, nil
+	policy, known = configs["cleanup.policy"]
+	return policy, known, nil
 }
 
 // Starts returns the log start offset of each partition of topics.
 func (r *Reader) Starts(ctx context.Context, topics []string) (kadm.ListedOffsets, error) {
 	return offsets(ctx, topics, r.admin.ListStartOffsets)
+}
+
+// Ranges returns the offsets that each partition of a topic has.
+func (r *Reader) Ranges(ctx context.Context, topic string) (map[Partition]Range, error) {
+	return Ranges(ctx, []string{topic}, r.admin.ListStartOffsets, r.admin.ListEndOffsets)
+}
+
+// Ends returns the end offset of each partition of the wanted topics, among those that the client may describe.
+func (r *Reader) Ends(ctx context.Context, wanted func(topic string) bool) (ends kadm.ListedOffsets, err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	err = Retry(ctx, func() error { // a topic may be new, and have no leader yet
+		all, err := r.admin.ListTopics(ctx)
+		if err != nil {
+			return fmt.Errorf("list topics: %w", err)
+		}
+		ends, err = offsets(ctx, slices.DeleteFunc(all.Names(), func(name string) bool { return !wanted(name) }), r.admin.ListEndOffsets)
+		return err
+	})
+	return ends, err
+}
+
+// Thinned reports whether Read has missed offsets of a topic, and the time of the record after the last of them. Their records were deleted,
+// compacted or aborted.
+func (r *Reader) Thinned(topic string) (until time.Time, yes bool) {
+	until, yes = r.thinned[topic]
+	return until, yes
+}
+
+func (r *Reader) thin(topic string, until time.Time) {
+	if !until.Before(r.thinned[topic]) {
+		r.thinned[topic] = until
+	}
+}
+
+// Append produces a record with the Reader's client, and waits for its acknowledgement.
+func (r *Reader) Append(ctx context.Context, k *kgo.Record) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	done := make(chan error, 1)
+	r.client.Produce(ctx, k, func(_ *kgo.Record, err error) { done <- err })
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("append a record to topic %q: %w", k.Topic, err)
+	}
+	return nil
 }
 
 // reading is the state of one call to Reader.Read.
@@ -152,7 +209,14 @@ type unread struct {
 // Read calls visit for each committed record of topics, which must exist. It skips control records. It starts at the first record not older than
 // from, or at the beginning if from is zero. It ends at the current high watermark, not the last stable offset, because committed records may follow
 // another producer's open transaction. progress receives the number of offsets read and the total.
-func (r *Reader) Read(ctx context.Context, topics []string, from time.Time, visit func(*kgo.Record) error, progress func(done, total int64)) (err error) {
+func (r *Reader) Read(ctx context.Context, topics []string, from time.Time, visit func(*kgo.Record) error, progress func(done, total int64)) error {
+	return r.ReadFrom(ctx, topics, from, func(Partition) int64 { return 0 }, visit, progress)
+}
+
+// ReadFrom is Read, but starts no earlier than at the offset that least returns for a partition.
+func (r *Reader) ReadFrom(ctx context.Context, topics []string, from time.Time, least func(Partition) int64,
+	visit func(*kgo.Record) error, progress func(done, total int64),
+) (err error) {
 	defer func() {
 		if err != nil {
 			err = cmp.Or(context.Cause(ctx), err) // prefer the reason for the cancellation: the Kafka client reports only that it is closed
@@ -171,7 +235,10 @@ func (r *Reader) Read(ctx context.Context, topics []string, from time.Time, visi
 	w := &reading{Reader: r, left: map[Partition]*unread{}, heard: time.Now()}
 	at := kadm.Offsets{}
 	for p, all := range ranges {
-		if all.From < all.To {
+		if from.IsZero() && all.From > least(p) {
+			r.thin(p.Topic, time.Time{})
+		}
+		if all.From = max(all.From, least(p)); all.From < all.To {
 			w.left[p] = &unread{Range: all}
 			w.total += all.To - all.From
 			at.AddOffset(p.Topic, p.Number, all.From, -1)
@@ -221,10 +288,13 @@ func (w *reading) record(k *kgo.Record, visit func(*kgo.Record) error) (err erro
 	if left == nil {
 		return nil
 	}
-	w.heard = time.Now()
+	if k.Offset > left.From {
+		w.thin(k.Topic, k.Timestamp)
+	}
 	if k.Offset < left.To && !k.Attrs.IsControl() {
 		err = visit(k)
 	}
+	w.heard = time.Now() // a slow visit is no silence of the brokers
 	next := min(k.Offset+1, left.To)
 	w.done += next - left.From
 	left.From = next
@@ -259,6 +329,7 @@ func (w *reading) silent(ctx context.Context, silence time.Duration) error {
 		switch {
 		case now.From >= left.To, !open && compacted && time.Since(left.closed) > w.maxSilence():
 			w.done += left.To - left.From
+			w.thin(p.Topic, time.Now())
 			delete(w.left, p)
 		case open && w.Waits != nil:
 			w.heard = time.Now() // waiting for an open transaction does not count towards the broker timeout

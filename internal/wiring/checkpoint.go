@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
-	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // NoCheckpointError reports that the checkpoint topic has no checkpoint for a replication slot.
@@ -26,39 +24,13 @@ func (o Options) NoCheckpoint() error {
 // CheckpointKey returns the Kafka record key of the database's checkpoint.
 func (o Options) CheckpointKey() string { return o.Database.Name + "/" + o.Database.Slot }
 
-// Checkpoints returns the configuration of the database's checkpoint store. systemID, the Postgres system identifier, may be empty unless a Store is
-// opened. It is part of the transactional ID, so that the bridges of two Postgres clusters never fence each other.
-func (o Options) Checkpoints(systemID string) (kafkastore.Config, error) {
-	key := o.CheckpointKey()
-	client, err := o.KafkaClient()
-	cfg := kafkastore.Config{
-		Client: client, Topic: o.Checkpoint.Topic, Key: key,
-		TransactionalID: "walferry/" + systemID + "/" + key, Create: o.creation(),
-	}
-	if o.ExactlyOnce {
-		patterns := []string{o.Kafka.DeadLetterTopic}
-		for _, source := range o.RouteConfig().Sources {
-			patterns = append(patterns, source.Patterns()...)
-		}
-		cfg.IsEvents = func(topic string) bool { return route.Allows(patterns, topic) }
-	}
-	return cfg, err
-}
-
 // PrepareCheckpoints makes sure that checkpoints can be written; call it before creating the slot. If it creates the checkpoint topic, it reports
 // that through the did callback.
 func (o Options) PrepareCheckpoints(ctx context.Context, systemID string, did func(string)) error {
-	if o.Checkpoint.Topic == "" {
-		return nil
+	if store := State(o); store != nil {
+		return store.Prepare(ctx, systemID, did)
 	}
-	o, ctx, cancel := o.failFast(ctx)
-	defer cancel()
-	cfg, err := o.Checkpoints(systemID)
-	if err != nil {
-		return err
-	}
-	cfg.Create.Created = func(t kafka.NewTopic) { did("created topic " + t.String()) }
-	return unreachable(ctx, kafkastore.Prepare(ctx, cfg))
+	return nil
 }
 
 // ReadCheckpoint returns the checkpoint of the database, nil if there is none. It does not fence the writer of the checkpoint.
@@ -69,19 +41,13 @@ func (o Options) ReadCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, er
 
 // ReadCheckpoints returns the database's checkpoint, or nil if there is none, and all of the slot's values in the checkpoint topic, by key.
 func (o Options) ReadCheckpoints(ctx context.Context) (c *checkpoint.Checkpoint, values map[string][]byte, err error) {
-	if o.clients == nil { // called from a CLI command: fail fast, because a user is waiting
-		var cancel context.CancelFunc
-		o, ctx, cancel = o.failFast(ctx)
-		defer cancel()
+	store := State(o)
+	if store == nil {
+		return nil, nil, state.ErrNone
 	}
-	cfg, err := o.Checkpoints("")
-	if err != nil {
-		return nil, nil, err
-	}
-	values, err = kafkastore.Read(ctx, cfg)
-	err = unreachable(ctx, err)
-	if err == nil && values[cfg.Key] != nil {
-		c, err = checkpoint.Parse(values[cfg.Key])
+	values, err = store.Read(ctx)
+	if value := values[o.CheckpointKey()]; err == nil && value != nil {
+		c, err = checkpoint.Parse(value)
 	}
 	return c, values, err
 }

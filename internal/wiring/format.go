@@ -47,7 +47,7 @@ func (o Options) registry() (*sr.Client, error) {
 	r := &o.Kafka.SchemaRegistry
 	client, secret, err := r.Load()
 	if err != nil {
-		return nil, &SecretsError{err}
+		return nil, &config.SecretsError{Err: err}
 	}
 	auth := sr.BearerToken(secret) // an empty token is not sent
 	if r.Username != "" {

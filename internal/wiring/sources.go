@@ -9,10 +9,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
 )
 
 // source returns the columns to read for a valid routing, and what the router does with them. It connects to nothing.
@@ -94,6 +97,29 @@ func (o Options) RouteConfig() route.Config {
 		_, source := o.source(r)
 		cfg.Sources = append(cfg.Sources, source)
 	}
+	return cfg
+}
+
+// TopicPatterns returns patterns for decode.Match. The topic of every event matches one of them.
+func TopicPatterns(o Options) (patterns []string) {
+	for _, source := range o.RouteConfig().Sources {
+		patterns = append(patterns, source.Patterns()...)
+	}
+	return slices.Compact(patterns)
+}
+
+// Publishing returns the configuration of a sink for events from the WAL.
+func Publishing(o Options) broker.Config {
+	return broker.Config{
+		Config: sink.Config{Route: o.RouteConfig(), MaxBuffered: o.Limits().Buffered},
+		Screen: slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
+	}
+}
+
+// PublishingRows is Publishing for rows that are read from the outbox tables. Their records say so, and have no position.
+func PublishingRows(o Options) broker.Config {
+	cfg := Publishing(o)
+	cfg.Route.PositionHeader, cfg.Route.Headers = "", []route.Header{{Key: event.HeaderSource, Value: []byte(event.SourceTable)}}
 	return cfg
 }
 

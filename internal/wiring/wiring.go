@@ -10,8 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
 
+	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/replication"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
 // Options hold the connection settings for one database and its sink, and determine its memory limits.
@@ -35,7 +37,8 @@ type Options struct {
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
-	clients *clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
+	topics  *kafkasink.Topics    // set by Audited
+	clients *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 }
 
 // New returns the options for one of the configuration's databases.
@@ -47,7 +50,7 @@ func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
 func (o Options) ConnConfig() (*pgx.ConnConfig, error) {
 	cfg, err := o.Database.ConnConfig()
 	if err != nil {
-		return nil, &SecretsError{err}
+		return nil, &config.SecretsError{Err: err}
 	}
 	if o.DialPostgres != nil {
 		cfg.DialFunc = o.DialPostgres
@@ -73,10 +76,3 @@ func (o Options) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
 	defer func() { _ = conn.Close(ctx) }() // statements are autocommitted, so a failed Close loses nothing
 	return do(conn)
 }
-
-// SecretsError reports a password or a certificate that cannot be read.
-type SecretsError struct{ Err error }
-
-func (e *SecretsError) Error() string { return e.Err.Error() }
-
-func (e *SecretsError) Unwrap() error { return e.Err }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/route"
 )
@@ -29,7 +30,7 @@ const limitsKnownFor = time.Second
 
 // ErrTopicChanged reports that a topic now accepts a record that the Kafka client of this sink would not send. Nothing has failed: flush the
 // sink, and open a new one.
-var ErrTopicChanged = errors.New("its partitions or its configuration have changed")
+var ErrTopicChanged = broker.ErrReopen
 
 // readLimits returns the limits of a topic. Without Config.Screen, or without the right to read its configuration, only partitions is set.
 func (k *Sink) readLimits(ctx context.Context, name string, partitions int) (l limits, err error) {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -35,9 +35,9 @@ func ReadPositions(ctx context.Context, o wiring.Options) (result *Positions, er
 	if err != nil {
 		return nil, err
 	}
-	result = &Positions{Database: o.Database.Name, Current: p.current, Index: checkpoint.Index(p.values, p.cfg.Key)}
-	for _, name := range checkpoint.SavedNames(p.values, p.cfg.Key) {
-		saved, err := ops.SavedCheckpoint(p.values, p.cfg.Key, name)
+	result = &Positions{Database: o.Database.Name, Current: p.current, Index: checkpoint.Index(p.values, p.key)}
+	for _, name := range checkpoint.SavedNames(p.values, p.key) {
+		saved, err := ops.SavedCheckpoint(p.values, p.key, name)
 		if err != nil {
 			return nil, fmt.Errorf("checkpoint %q: %w", name, err)
 		}
@@ -53,7 +53,7 @@ func Save(ctx context.Context, o wiring.Options, name string, replace bool) (_ *
 	if err != nil {
 		return nil, err
 	}
-	if p.values[checkpoint.SavedKey(p.cfg.Key, name)] != nil && !replace {
+	if p.values[checkpoint.SavedKey(p.key, name)] != nil && !replace {
 		return nil, hint.Errorf("choose another name, or replace that checkpoint with --replace", "checkpoint %q exists already", name)
 	}
 	value, err := json.Marshal(p.current)
@@ -67,7 +67,7 @@ func Save(ctx context.Context, o wiring.Options, name string, replace bool) (_ *
 func Forget(ctx context.Context, o wiring.Options, name string) error {
 	p, err := read(ctx, o)
 	if err == nil {
-		_, err = ops.SavedCheckpoint(p.values, p.cfg.Key, name)
+		_, err = ops.SavedCheckpoint(p.values, p.key, name)
 	}
 	if err == nil {
 		err = p.put(ctx, name, nil)
@@ -77,7 +77,5 @@ func Forget(ctx context.Context, o wiring.Options, name string) error {
 
 // put writes a named checkpoint to the checkpoint topic. A nil value deletes that checkpoint.
 func (p *positions) put(ctx context.Context, name string, value []byte) error {
-	notes := &kafkastore.Notes{Config: p.cfg}
-	defer notes.Close()
-	return notes.Put(ctx, checkpoint.SavedKey(p.cfg.Key, name), value)
+	return state.Put(ctx, p.store, checkpoint.SavedKey(p.key, name), value)
 }

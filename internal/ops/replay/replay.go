@@ -15,11 +15,11 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -54,7 +54,7 @@ type run struct {
 	Options
 	started   time.Time
 	positions *positions
-	notes     *kafkastore.Notes // writes the replay's progress to the checkpoint topic
+	notes     state.Notes // stores the replay's progress
 	span      Range
 	resumed   *State               // the saved state of the replay being resumed; nil for a new replay
 	from      replication.Progress // how far a resumed replay got before it was interrupted
@@ -105,7 +105,9 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	if r.positions, err = read(ctx, r.Options.Options); err != nil {
 		return err
 	}
-	r.notes = &kafkastore.Notes{Config: r.positions.cfg}
+	if r.notes, err = r.positions.store.Notes(); err != nil {
+		return err
+	}
 	defer r.notes.Close()
 	if err := r.prepare(); err != nil {
 		return err

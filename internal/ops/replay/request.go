@@ -46,7 +46,7 @@ func (q *Request) resolve(w *Window, p *positions, found checkpoint.ServerState)
 	what := ""
 	switch {
 	case q.FromName != "":
-		saved, err := ops.SavedCheckpoint(p.values, p.cfg.Key, q.FromName)
+		saved, err := ops.SavedCheckpoint(p.values, p.key, q.FromName)
 		if err != nil {
 			return r, err
 		}

@@ -39,7 +39,7 @@ const saveInterval = time.Second
 
 // state returns the state of an interrupted replay.
 func (p *positions) state(id string) (*State, error) {
-	value := p.values[p.cfg.Key+replayKey+id]
+	value := p.values[p.key+replayKey+id]
 	if value == nil {
 		return nil, hint.Errorf("`walferry replay window` lists the replays that can be resumed", "there is no interrupted replay %q: it is complete, or never started", id)
 	}
@@ -65,7 +65,7 @@ func (s *State) checkResumable(w *Window, found checkpoint.ServerState) error {
 // states returns all interrupted replays, the oldest first.
 func (p *positions) states() (states []*State) {
 	for _, key := range slices.Sorted(maps.Keys(p.values)) {
-		if id, ok := strings.CutPrefix(key, p.cfg.Key+replayKey); ok {
+		if id, ok := strings.CutPrefix(key, p.key+replayKey); ok {
 			if s, err := p.state(id); err == nil {
 				states = append(states, s)
 			}
@@ -99,7 +99,7 @@ func (r *run) saveState(ctx context.Context) (err error) {
 			return fmt.Errorf("encode the state of the replay: %w", err)
 		}
 	}
-	return r.notes.Put(ctx, r.positions.cfg.Key+replayKey+id, value)
+	return r.notes.Put(ctx, r.positions.key+replayKey+id, value)
 }
 
 // saveRegularly saves the replay's progress every saveInterval until ctx is done.

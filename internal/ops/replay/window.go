@@ -11,9 +11,9 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -83,18 +83,15 @@ func withConnection(ctx context.Context, o wiring.Options, do func(*pgx.Conn) er
 
 // positions holds a database's data from the checkpoint topic: its checkpoints and the states of interrupted replays.
 type positions struct {
-	cfg     kafkastore.Config
+	store   state.Store
+	key     string
 	values  map[string][]byte
 	current *checkpoint.Checkpoint
 }
 
 // read loads the database's checkpoints and replay states from the checkpoint topic. It fails if there is no current checkpoint.
-func read(ctx context.Context, o wiring.Options) (*positions, error) {
-	cfg, err := o.Checkpoints("")
-	if err != nil {
-		return nil, err
-	}
-	p := &positions{cfg: cfg}
+func read(ctx context.Context, o wiring.Options) (p *positions, err error) {
+	p = &positions{store: wiring.State(o), key: o.CheckpointKey()}
 	if p.current, p.values, err = o.ReadCheckpoints(ctx); err == nil && p.current == nil {
 		err = o.NoCheckpoint()
 	}
@@ -114,7 +111,7 @@ func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Windo
 			w.Interrupted = append(w.Interrupted, s)
 		}
 	}
-	for _, e := range checkpoint.Index(p.values, p.cfg.Key) {
+	for _, e := range checkpoint.Index(p.values, p.key) {
 		if e.On(found.SystemID, found.Timelines) && e.Pos >= from && e.Pos <= w.To {
 			w.entries = append(w.entries, e)
 		}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/replication"
 )
@@ -22,7 +21,7 @@ func TestWindow(t *testing.T) {
 	window := func(last time.Time) *Window {
 		t.Helper()
 		p := &positions{
-			cfg: kafkastore.Config{Key: "k"}, values: map[string][]byte{},
+			key: "k", values: map[string][]byte{},
 			current: &checkpoint.Checkpoint{SystemID: "7", Timeline: 1, Pos: 900, Time: last},
 		}
 		put := func(key string, v any) {

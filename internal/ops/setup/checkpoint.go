@@ -8,7 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -42,24 +42,21 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := s.Checkpoints(s.server.SystemID)
-	if err != nil {
-		return err
-	}
-	store, err := kafkastore.Open(ctx, cfg)
+	place, key := wiring.State(s.Options), s.CheckpointKey()
+	store, err := place.Acquire(ctx, s.server.SystemID)
 	if err != nil {
 		return err
 	}
 	defer store.Close()
 	kept := ""
-	if store.Values()[cfg.Key] != nil {
-		if kept, err = checkpoint.SaveGap(ctx, store, cfg.Key); err != nil {
+	if store.Values()[key] != nil {
+		if kept, err = checkpoint.SaveGap(ctx, store, key); err != nil {
 			return err
 		}
 	}
 	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty
 	start := slot.ConfirmedFlush
-	k := &checkpoint.Keeper{Store: store, Key: cfg.Key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven}
+	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven}
 	if err := k.Begin(ctx, checkpoint.ServerState{
 		Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, Start: start, Membership: s.publication.Membership,
 	}, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {
@@ -68,6 +65,6 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if kept != "" {
 		s.did(fmt.Sprintf("kept the checkpoint before the gap as %s: `walferry recover --from %[1]s` publishes what the outbox tables still hold of the gap", kept))
 	}
-	s.did(fmt.Sprintf("wrote the first checkpoint, at %s, to topic %s", start, cfg.Topic))
+	s.did(fmt.Sprintf("wrote the first checkpoint, at %s, to %s", start, place.Place()))
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/wiring"
@@ -117,10 +116,11 @@ func (d *dropping) findSlots(ctx context.Context) error {
 // findCheckpoints schedules all of the slot's data in the checkpoint topic for removal, including named checkpoints. If the checkpoints
 // belong to another Postgres cluster, they are kept, because another bridge may use them.
 func (d *dropping) findCheckpoints(ctx context.Context) error {
-	if d.Checkpoint.Topic == "" {
+	store := wiring.State(d.Options)
+	if store == nil {
 		return nil
 	}
-	what := "checkpoints " + d.CheckpointKey() + " in topic " + d.Checkpoint.Topic
+	what := "checkpoints " + d.CheckpointKey() + " in " + store.Place()
 	c, values, err := d.ReadCheckpoints(ctx)
 	switch {
 	case err != nil: // Kafka may already be gone; the Postgres objects can still be dropped
@@ -137,11 +137,7 @@ func (d *dropping) findCheckpoints(ctx context.Context) error {
 }
 
 func (d *dropping) dropCheckpoints(ctx context.Context) error {
-	cfg, err := d.Checkpoints(d.server.SystemID)
-	if err != nil {
-		return err
-	}
-	store, err := kafkastore.Open(ctx, cfg)
+	store, err := wiring.State(d.Options).Acquire(ctx, d.server.SystemID)
 	if err != nil {
 		return err
 	}

@@ -79,7 +79,7 @@ func (s *setup) look(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if s.Checkpoint.Topic == "" {
+	if wiring.State(s.Options) == nil {
 		return nil
 	}
 	c, err := s.ReadCheckpoint(ctx)

@@ -1,4 +1,4 @@
-package wiring
+package kafka
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/walferry/walferry/internal/config"
 )
 
 // AdvertisedError reports a failure to connect to an advertised broker address that is not a seed and has never been reached.
@@ -53,7 +55,7 @@ func (d *brokerDialer) dialer(load func() (*tls.Config, error)) func(ctx context
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := load()
 		if err != nil {
-			return nil, &SecretsError{err}
+			return nil, &config.SecretsError{Err: err}
 		}
 		conn, err := d.dial(ctx, network, addr)
 		if err = d.note(ctx, addr, err); err != nil || c == nil {
@@ -94,17 +96,16 @@ func (d *brokerDialer) note(ctx context.Context, addr string, err error) error {
 	return err
 }
 
-// failFast returns options and a context for CLI commands. If the brokers advertise an unreachable address, the context is canceled with an
-// *AdvertisedError as its cause. Without this, the Kafka client would retry for half a minute.
-func (o Options) failFast(ctx context.Context) (Options, context.Context, context.CancelFunc) {
+// FailFast calls do for a command that a person waits for. If the brokers advertise an unreachable address, it fails with an *AdvertisedError.
+// Without this, the Kafka client would retry for half a minute. A Broker with Clients belongs to a bridge, which does retry.
+func (b Broker) FailFast(ctx context.Context, do func(context.Context, Broker) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
-	o = o.Shared()
-	o.clients.dialer.unreachable = cancel
-	return o, ctx, func() { cancel(nil) }
-}
-
-// unreachable replaces a non-nil err with the *AdvertisedError that canceled ctx, if there is one. See failFast.
-func unreachable(ctx context.Context, err error) error {
+	defer cancel(nil)
+	if b.Clients == nil {
+		b.Clients = NewClients(b.Options)
+		b.Clients.dialer.unreachable = cancel
+	}
+	err := do(ctx, b)
 	if e, ok := errors.AsType[*AdvertisedError](context.Cause(ctx)); ok && err != nil {
 		return e
 	}

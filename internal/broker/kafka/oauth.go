@@ -1,4 +1,4 @@
-package wiring
+package kafka
 
 import (
 	"context"
@@ -57,7 +57,7 @@ func (b *bearer) token(ctx context.Context) (string, error) {
 	if b.TokenFile != "" {
 		token, err := b.ReadToken()
 		if err != nil {
-			return "", &SecretsError{err}
+			return "", &config.SecretsError{Err: err}
 		}
 		return token, nil
 	}
@@ -80,7 +80,7 @@ func (b *bearer) token(ctx context.Context) (string, error) {
 func (b *bearer) request(ctx context.Context) (*oauth2.Token, error) {
 	client, secret, err := b.Load()
 	if err != nil {
-		return nil, &SecretsError{err}
+		return nil, &config.SecretsError{Err: err}
 	}
 	flow := clientcredentials.Config{TokenURL: b.TokenURL, ClientID: b.ClientID, ClientSecret: secret, EndpointParams: url.Values{}}
 	for name, value := range b.Parameters {

@@ -1,0 +1,54 @@
+// Package broker says what walferry needs of a destination of events. Each subpackage is one destination, and wiring.Broker chooses among them.
+//
+// Every broker can publish. What only some can do is an interface of its own, which the caller asks for with a type assertion.
+package broker
+
+import (
+	"context"
+	"errors"
+
+	"github.com/walferry/walferry/sink"
+)
+
+// Broker is where the events of one database go.
+type Broker interface {
+	// Open returns a sink, with freshly read secrets.
+	Open(ctx context.Context, cfg Config) (sink.Sink, error)
+	// Classify returns the class of an error of the broker's sinks, and a hint for the operator. ok is false for other errors.
+	Classify(err error) (class sink.Class, hint string, ok bool)
+	Traits() Traits
+}
+
+// Traits are the differences between brokers that callers must know.
+type Traits struct {
+	Name string // for people, with the address
+	// OneWriter is true if only one process can publish at a time. While a bridge runs, Open fails with ErrBusy in other processes.
+	OneWriter bool
+}
+
+// ErrBusy reports that another process publishes to a broker with Traits.OneWriter.
+var ErrBusy = errors.New("another process publishes there")
+
+// ErrReopen reports that a topic now accepts an event that the sink would not send. Nothing has failed: flush the sink, and open a new one.
+var ErrReopen = errors.New("its partitions or its configuration have changed")
+
+// Config says how a sink publishes. Its functions may be nil.
+type Config struct {
+	sink.Config
+	// Screen checks each event against the limits of its topic, so that it is rejected alone, and before it is sent.
+	Screen bool
+	// Like returns the topic whose number of partitions a new topic gets, if that topic exists.
+	Like func(topic string) string
+	// Created is called with a description of each topic that the sink creates. By default that is logged.
+	Created func(topic string)
+	// Acked is called serially for each acknowledged event. It must be quick.
+	Acked func(Receipt)
+}
+
+// Receipt says where a broker has stored an event. Partition and Offset are -1 if the broker has no such thing.
+type Receipt struct {
+	ID        string `json:"id"` // the event's id
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+}

@@ -1,0 +1,89 @@
+package state
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// Letter is an event that could not be published, as Postgres has sent it. What an earlier version has not stored is empty.
+type Letter struct {
+	Position  event.Position
+	XID       uint32 // the transaction that wrote the event
+	Committed time.Time
+	Where     string // schema.table, or "logical message PREFIX"
+	ID        string // any bytes; empty if it cannot be read
+	IDHash    string // if a store has shortened ID: Hash of the complete one
+	KeyHash   string // if the letter has parked its key: Hash of the aggregate ID
+	Kind      route.Kind
+	Reason    string
+	Columns   []string      // of a row, in the order of its values
+	Types     []decode.Type // of Columns
+	WAL       []byte        // the pgoutput message
+
+	// Letters.Scan sets the following.
+	Database string
+	Time     time.Time // when it became a dead letter
+	Outcome  Outcome
+}
+
+// KindParked is the kind of a dead letter that has no fault of its own.
+const KindParked route.Kind = "parked"
+
+// Outcome says how a dead letter was closed.
+type Outcome string
+
+// The outcomes, as they are stored.
+const (
+	Open       Outcome = ""
+	Published  Outcome = "published"
+	Discarded  Outcome = "discarded"
+	Superseded Outcome = "superseded" // a compacted topic has a newer value of its key
+)
+
+// Hash returns the SHA-256 of b in hex.
+func Hash(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:])
+}
+
+// Letters keeps the dead letters of a database. It holds no connection itself.
+type Letters interface {
+	// Place says where the letters are, such as "topic walferry.dead-letters".
+	Place() string
+	// Writer returns a writer of new letters.
+	Writer() LetterWriter
+	// Scan visits each letter once, open or closed, in the order in which they were first added. Its memory does not grow with their number.
+	// visit may take long, and may use a Retry. If nothing was ever stored, there are no letters.
+	Scan(ctx context.Context, visit func(*Letter) error) error
+	// Version returns a text that changes when a letter is added or closed. It costs much less than Scan.
+	Version(ctx context.Context) (string, error)
+	// Retry opens a sink with cfg, for the events of open letters. It fences or excludes any other Retry of the database.
+	Retry(ctx context.Context, systemID string, cfg broker.Config) (Retry, error)
+}
+
+// LetterWriter adds dead letters. It is not safe for concurrent use.
+type LetterWriter interface {
+	// Add stores l, and copies what it needs. done and the result are those of sink.Sink.Publish. beside is the sink of the other events:
+	// when its Flush returns nil, l is stored. After a crash a letter may be added again, with the same position, source and id. It counts once.
+	Add(ctx context.Context, beside sink.Sink, l *Letter, at time.Time, done func(error)) error
+	Close()
+}
+
+// Retry publishes the events of dead letters, and closes the letters. No letter is closed before its events are acknowledged.
+type Retry interface {
+	Sink() sink.Sink
+	// Resolve makes the next Commit close l.
+	Resolve(ctx context.Context, l *Letter, how Outcome) error
+	// Commit waits for the events that were given to Sink, and closes the resolved letters.
+	Commit(ctx context.Context) error
+	// Close abandons what is not committed, and closes the sink.
+	Close(ctx context.Context)
+}

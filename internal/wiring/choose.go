@@ -1,0 +1,70 @@
+package wiring
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/broker"
+	filebroker "github.com/walferry/walferry/internal/broker/file"
+	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
+	"github.com/walferry/walferry/internal/state"
+	kafkastate "github.com/walferry/walferry/internal/state/kafka"
+	"github.com/walferry/walferry/sink"
+)
+
+// This file is the only place that chooses a broker, a store and a source by the configuration. These are functions, because a method of
+// Options would be public through bridge.Options.
+
+// Broker returns where events go.
+func Broker(o Options) broker.Broker {
+	if o.Sink.File != "" {
+		return filebroker.Broker{Path: o.Sink.File}
+	}
+	return o.kafka()
+}
+
+// State returns where checkpoints are kept, or nil if there are none.
+func State(o Options) state.Store {
+	if o.Checkpoint.Topic == "" {
+		return nil
+	}
+	return o.kafkaState()
+}
+
+// Letters returns where dead letters are kept, or nil if there is no such place. Kafka keeps them when checkpoints are turned off.
+func Letters(o Options) state.Letters {
+	if o.Sink.File != "" {
+		return nil
+	}
+	return kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.Slot}
+}
+
+// NewReader returns a reader of the broker's topics, or nil if the broker cannot be read back.
+func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader, error) {
+	if b, ok := Broker(o).(broker.Readable); ok {
+		return b.NewReader(ctx, p)
+	}
+	return nil, nil
+}
+
+// The following functions ask all brokers about an error. Each knows only its own errors.
+
+// ClassifySink returns the class of an error of a sink, and a hint for the operator. ok is false for other errors.
+func ClassifySink(err error) (class sink.Class, hint string, ok bool) {
+	for _, b := range []broker.Broker{filebroker.Broker{}, kafkabroker.Broker{}} {
+		if class, hint, ok = b.Classify(err); ok {
+			break
+		}
+	}
+	return class, hint, ok
+}
+
+// ClassifyClient is ClassifySink for an answer that any client of a broker may get.
+func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
+	return kafkabroker.ClassifyClient(err)
+}
+
+// IsTransient reports whether a broker's client takes err for temporary.
+func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
+
+// IsBadLogin reports whether a broker has rejected a password or a token.
+func IsBadLogin(err error) bool { return kafkabroker.IsBadLogin(err) }
