@@ -152,3 +152,18 @@ func TestCheckFindsEviction(t *testing.T) {
 		}
 	}
 }
+
+// Key and value are as every release has written them. If they changed, an upgrade would handle events again.
+func TestKeysOfReleasesAreRead(t *testing.T) {
+	for id, stored := range map[string]struct {
+		value string
+		want  error
+	}{"1": {"done", redisinbox.ErrDuplicate}, "2": {"the token of a claim", redisinbox.ErrClaimed}} {
+		if err := client.Set(t.Context(), "inbox:released:"+id, stored.value, time.Hour).Err(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := (redisinbox.Inbox{Client: client}).Claim(t.Context(), "released", id); !errors.Is(err, stored.want) {
+			t.Errorf("%s: got %v, want %v", stored.value, err, stored.want)
+		}
+	}
+}

@@ -29,7 +29,7 @@ var (
 
 // kafkaAddr starts the broker when the first test needs it.
 var kafkaAddr = sync.OnceValues(func() (_ string, err error) {
-	if broker, err = servers.Kafka(context.Background(), servers.KafkaOptions{}); err != nil {
+	if broker, err = servers.Kafka(context.Background(), servers.KafkaOptions{Properties: map[string]string{"num.partitions": "1"}}); err != nil {
 		return "", err
 	}
 	return broker.Addr(), nil

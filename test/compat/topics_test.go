@@ -3,6 +3,9 @@ package compat
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -33,5 +36,80 @@ func (w *world) records(topic string) (all []*kgo.Record) {
 			}
 		}
 	}
+	return all
+}
+
+func header(r *kgo.Record, name string) string {
+	for _, h := range r.Headers {
+		if h.Key == name {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
+// state returns the values of the checkpoint topic, by what follows stateKey in their keys.
+func (w *world) state() map[string]string {
+	w.Helper()
+	values := map[string]string{}
+	for _, r := range w.records("state") {
+		key := strings.TrimPrefix(string(r.Key), stateKey)
+		if values[key] = string(r.Value); r.Value == nil {
+			delete(values, key)
+		}
+	}
+	return values
+}
+
+// store writes a value to the checkpoint topic.
+func (w *world) store(key, value string) {
+	w.Helper()
+	w.produce("state", &kgo.Record{Key: []byte(stateKey + key), Value: []byte(value)})
+}
+
+func (w *world) produce(topic string, r *kgo.Record) {
+	w.Helper()
+	r.Topic = w.prefix + topic
+	check(w.T, w.kafka.ProduceSync(w.Context(), r).FirstErr())
+}
+
+func (w *world) createTopic(topic, cleanup string) {
+	w.Helper()
+	must(kadm.NewClient(w.kafka).CreateTopic(w.Context(), 1, 1, map[string]*string{"cleanup.policy": &cleanup, "retention.ms": new("-1")}, w.prefix+topic))(w.T)
+}
+
+// delivered requires that the topic of the events has these, each once and with its payload, and those of a key in this order.
+func (w *world) delivered(ids ...string) {
+	w.Helper()
+	got, want := map[string]string{}, map[string]string{}
+	for _, r := range w.records("events") {
+		id := header(r, "id")
+		if got[string(r.Key)] += " " + id; string(r.Value) != payload(id) {
+			w.Errorf("event %.20s: got the payload %s, want %s", id, r.Value, payload(id))
+		}
+	}
+	for _, id := range ids {
+		want[id[:1]] += " " + id
+	}
+	if !maps.Equal(got, want) {
+		w.Fatalf("got the events %v, want %v", got, want)
+	}
+}
+
+// deadLetters requires that v lists the dead letters with these ids.
+func (w *world) deadLetters(v *version, want ...string) {
+	w.Helper()
+	if got := texts(w.ok(v, "dlq", "list", "--json"), ".id"); !slices.Equal(got, want) {
+		w.Fatalf("%s lists the dead letters %q, want %q", v.name, got, want)
+	}
+}
+
+// texts returns the strings at a path of JSON values.
+func texts(json, path string) (all []string) {
+	eachLeaf(json, func(at string, value any) {
+		if at == path {
+			all = append(all, value.(string))
+		}
+	})
 	return all
 }

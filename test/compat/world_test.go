@@ -46,14 +46,14 @@ func newWorld(t *testing.T) *world {
 	w.kafka = must(kgo.NewClient(kgo.SeedBrokers(must(kafkaAddr())(t)), kgo.RecordPartitioner(kgo.ManualPartitioner())))(t)
 	t.Cleanup(w.kafka.Close)
 	w.exec(`create table outbox (id text primary key, aggregatetype text not null, aggregateid text not null, type text not null, payload jsonb,
-		n bigserial)`)
+		n bigserial, written timestamptz not null default now() - interval '30 days')`)
 	return w
 }
 
 // start runs a command of v with the current settings.
 func (w *world) start(v *version, args ...string) *process {
 	w.Helper()
-	sink := fmt.Sprintf(`kafka: {brokers: [%q], max_record: %s, dead_letter_topic: %sdead, topics: {partitions: 1}}
+	sink := fmt.Sprintf(`kafka: {brokers: [%q], max_record: %s, dead_letter_topic: %sdead}
 checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), cmp.Or(w.maxRecord, "1KiB"), w.prefix)
 	if w.file != "" {
 		sink = fmt.Sprintf("sink: {file: %s}", w.file)
@@ -159,10 +159,15 @@ func payload(id string) string {
 	return fmt.Sprintf(`{"id": %q}`, id)
 }
 
-// dropSlot drops the slot of a bridge that has ended, whose walsender may still be there.
-func (w *world) dropSlot() {
+// freeSlot ends the walsender of a bridge that has ended, if it is still there.
+func (w *world) freeSlot() {
 	w.Helper()
 	w.exec("select pg_terminate_backend(active_pid, 60000) from pg_replication_slots where active")
+}
+
+func (w *world) dropSlot() {
+	w.Helper()
+	w.freeSlot()
 	w.exec("select pg_drop_replication_slot('walferry')")
 }
 
@@ -175,4 +180,28 @@ func (w *world) write(name, text string) string {
 func (w *world) read(name string) string {
 	w.Helper()
 	return string(must(os.ReadFile(filepath.Join(w.dir, name)))(w.T))
+}
+
+// decide runs v until it halts, and decides that the event becomes a dead letter. It returns the event's position.
+func (w *world) decide(v *version, flags ...string) string {
+	w.Helper()
+	at, command := w.halt(v), []string{"dlq", "add"}
+	if v == first {
+		w.freeSlot()
+		command = []string{"poison", "dead-letter"}
+	}
+	w.ok(v, append(append(command, at), flags...)...)
+	return at
+}
+
+// emit commits an event as a logical message with the prefix "outbox". members is more JSON, with a comma at its end.
+func (w *world) emit(id, members string) {
+	w.Helper()
+	w.exec("select pg_logical_emit_message(true, 'outbox', $1::text)",
+		fmt.Sprintf(`{"id": %q, "aggregatetype": "order", "aggregateid": %q, %s "payload": %s}`, id, id[:1], members, payload(id)))
+}
+
+// publishMessages sends the logical messages to the topic of the rows. options is more YAML.
+func (w *world) publishMessages(options string) {
+	w.database = fmt.Sprintf("messages: {prefix: outbox, topic: %sevents, %s}", w.prefix, options)
 }

@@ -1,0 +1,92 @@
+package compat
+
+import (
+	"regexp"
+	"syscall"
+	"testing"
+)
+
+// releasedKeys matches the keys of the checkpoint topic that the latest release knows.
+var releasedKeys = regexp.MustCompile(`^(|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*)$`)
+
+func eachDelivery(t *testing.T, test func(*world)) {
+	t.Parallel()
+	for _, delivery := range []string{"at_least_once", "exactly_once"} {
+		t.Run(delivery, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.top = "delivery: " + delivery
+			test(w)
+		})
+	}
+}
+
+func TestRollBackAndForward(t *testing.T) {
+	eachDelivery(t, func(w *world) {
+		w.outbox = "park_keys: true"
+		w.ok(today, "init")
+		w.insert("a1!", "a2")
+		w.decide(today)
+		w.insert("z1")
+		w.catchUp(today).exits(0)
+		w.insert("b1!", "b2", "c1!")
+		w.decide(today, "--same-reason") // left for the release to carry out
+		w.store("/of-a-later-version", "kept")
+		before := w.state()
+
+		w.insert("a3", "z2")
+		w.catchUp(latest).exits(0)
+		w.delivered("z1", "z2")
+		w.deadLetters(latest, "a1!", "a2", "b1!", "b2", "c1!", "a3")
+		w.insert("d1!", "e1!")
+		discard := w.decide(latest, "--same-reason") // left for today to carry out
+		after := w.state()
+		for key, value := range before {
+			if !releasedKeys.MatchString(key) && after[key] != value {
+				w.Errorf("%s after the rollback: got %q, want %q", key, after[key], value)
+			}
+		}
+
+		w.insert("b3", "d2", "z3")
+		w.catchUp(today).exits(0)
+		w.delivered("z1", "z2", "z3")
+		w.maxRecord = "8KiB"
+		bridge := w.run(today, "streaming")
+		w.ok(latest, "dlq", "retry", "--discard", discard)
+		w.deadLetters(today)
+		bridge.stop().exits(0)
+
+		w.insert("a4", "d3") // the release must see that their keys are free
+		w.catchUp(latest).exits(0)
+		w.deadLetters(latest)
+		w.delivered("a1!", "a2", "a3", "a4", "b1!", "b2", "b3", "c1!", "d2", "d3", "e1!", "z1", "z2", "z3")
+	})
+}
+
+func TestOldStandby(t *testing.T) {
+	eachDelivery(t, func(w *world) {
+		w.outbox = "park_keys: true, on_poison: dead_letter"
+		w.ok(latest, "init")
+		leader := w.run(today, "streaming")
+		handOver := func(to *version, signal syscall.Signal, ids ...string) {
+			standby := w.run(to, "standby")
+			w.insert(ids...)
+			w.awaitConfirmed(leader)
+			leader.signal(signal).wait()
+			leader = standby
+			w.awaitState(leader, "streaming")
+		}
+		handOver(latest, syscall.SIGKILL, "a1!", "a2", "z1")
+		handOver(today, syscall.SIGKILL, "a3", "b1!", "z2")
+		w.maxRecord = "8KiB"
+		handOver(latest, syscall.SIGTERM, "a4", "b2", "z3")
+		w.delivered("z1", "z2", "z3")
+		w.ok(today, "dlq", "retry") // the release does the work
+		handOver(today, syscall.SIGTERM, "a5")
+		w.insert("a6", "b3")
+		w.awaitConfirmed(leader)
+		w.deadLetters(today)
+		w.delivered("a1!", "a2", "a3", "a4", "a5", "a6", "b1!", "b2", "b3", "z1", "z2", "z3")
+		w.ok(today, "reconcile")
+	})
+}
