@@ -138,7 +138,7 @@ databases:
 
     # How far back `walferry replay` can go. A second slot, <slot>_retain, keeps the WAL, and walferry moves it on; the
     # first bound that is reached counts, and with neither there is no such slot. It costs the disk that the WAL takes.
-    # `walferry init` creates the slot.
+    # `walferry init` creates the slot. The defaults are 0B and 0s; `walferry config new` writes 1GiB and 24h.
     retain:
       # WAL that is kept, such as 10GiB; 0B: no bound.
       max_bytes: 0B

@@ -60,8 +60,13 @@ func (s *SlotCreator) Create(ctx context.Context) error {
 // Persist copies the temporary slot to a permanent slot with the given name, which must be unused. On Postgres 17 and later it then enables failover,
 // which a temporary slot cannot have and its copy therefore lacks.
 func (s *SlotCreator) Persist(ctx context.Context, slot string) error {
-	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(s.name), QuoteLiteral(slot), false)).ReadAll(); err != nil {
-		return fmt.Errorf("create slot %q at %s: %w", slot, s.Start, err)
+	return s.Copy(ctx, s.name, slot)
+}
+
+// Copy creates a permanent slot at the position of the slot from, with failover on Postgres 17 and later. It does not wait for open transactions.
+func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
+	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(from), QuoteLiteral(slot), false)).ReadAll(); err != nil {
+		return fmt.Errorf("create slot %q as a copy of %q: %w", slot, from, err)
 	}
 	if s.Server.Version < 170000 {
 		return nil

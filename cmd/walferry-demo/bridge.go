@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +19,7 @@ databases:
     dsn: ${DSN}
     slot: ${SLOT}
     publication: ${PUBLICATION}
+    retain: {max_age: 24h, max_bytes: "${RETAIN}"}
     outbox:
       - table: ${SCHEMA}.outbox
         topic: ${TOPICS}.{aggregatetype}
@@ -36,6 +38,7 @@ func (p *place) config() (*config.Config, error) {
 	values := map[string]string{
 		"DSN": p.dsn, "SLOT": p.slot, "PUBLICATION": p.publication, "SCHEMA": p.schema,
 		"TOPICS": p.topics, "PREFIX": p.prefix, "BROKERS": strings.Join(p.brokers, ","),
+		"RETAIN": fmt.Sprint(1+p.events/250_000, "GiB"), // the replay needs the WAL of the whole run
 	}
 	return config.Parse("the demo's configuration", []byte(bridgeConfig), func(name string) (string, bool) {
 		value, ok := values[name]

@@ -45,7 +45,7 @@ func (r *run) report(p demo.Proof) {
 
 // sayKept says where to find what --keep has kept.
 func (p *place) sayKept(say func(string, ...any)) {
-	say("kept      tables %s.orders and %[1]s.outbox, publication %s, slot %s", p.schema, p.publication, p.slot)
+	say("kept      tables %s.orders and %[1]s.outbox, publication %s, slots %s and %[3]s_retain", p.schema, p.publication, p.slot)
 	if p.server != nil {
 		say("          in the server that this starts again: %s", p.restart)
 		say("          its connection string is in %s", p.dsnFile)

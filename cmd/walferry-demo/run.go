@@ -110,6 +110,9 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if err := setup.Run(ctx, bridgeOptions(cfg, r.screen).Options, did); err != nil {
 		return demo.Proof{}, err
 	}
+	if err := r.savePosition(ctx, bridgeOptions(cfg, r.screen).Options); err != nil {
+		return demo.Proof{}, err
+	}
 	r.bridge = bridge.New(bridgeOptions(cfg, r.screen))
 	consumer, err := demo.NewConsumer(r.brokers, r.topic())
 	if err != nil {
@@ -121,9 +124,9 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 		return demo.Proof{}, err
 	}
 	// The bridge has stopped: what is not in the topic now will never be.
-	ctx, cancel := context.WithTimeout(ctx, stallLimit)
+	reading, cancel := context.WithTimeout(ctx, stallLimit)
 	defer cancel()
-	if err := consumer.ReadToEnd(ctx, r.arrived); err != nil {
+	if err := consumer.ReadToEnd(reading, r.arrived); err != nil {
 		return demo.Proof{}, err
 	}
 	proof := r.ledger.Proof()
@@ -133,7 +136,10 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 			r.lags[n/2].Round(100*time.Microsecond), r.lags[n*99/100].Round(100*time.Microsecond))
 	}
 	r.report(proof)
-	return proof, nil
+	if !proof.Holds() {
+		return proof, nil
+	}
+	return proof, r.replay(ctx, bridgeOptions(cfg, r.screen).Options)
 }
 
 // carry runs order service, bridge and consumer until every event is committed, and the

@@ -84,7 +84,7 @@ func (p *place) furnish(ctx context.Context, shop demo.Shop, say func(string, ..
 	if p.server == nil {
 		say("postgres  the one given; slot, publication and schema %s", p.slot)
 		if p.keep {
-			say("          they are kept: the slot holds WAL back until you drop it")
+			say("          they are kept: two slots hold WAL back until you drop them")
 		} else {
 			p.later(p.clearPostgres)
 		}
@@ -121,7 +121,7 @@ func (p *place) deleteTopics(ctx context.Context) error {
 		return err
 	}
 	defer client.Close()
-	for _, topic := range []string{p.topic(), p.topics + "-checkpoints"} {
+	for _, topic := range []string{p.topic(), replayPrefix + p.topic(), p.topics + "-checkpoints"} {
 		_, err = kadm.NewClient(client).DeleteTopic(ctx, topic)
 		if err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
 			return fmt.Errorf("delete topic %s, which is left behind: %w", topic, err)
@@ -138,7 +138,7 @@ func (p *place) clearPostgres(ctx context.Context) error {
 		err = p.dropSlot(ctx, conn)
 	}
 	if err != nil {
-		return fmt.Errorf("slot %s, publication %s and schema %s are left behind, drop them: %w", p.slot, p.publication, p.schema, err)
+		return fmt.Errorf("slots %s and %[1]s_retain, publication %s and schema %s are left behind, drop them: %w", p.slot, p.publication, p.schema, err)
 	}
 	_, err = conn.Exec(ctx, `DROP PUBLICATION IF EXISTS `+pgx.Identifier{p.publication}.Sanitize())
 	if err == nil {
@@ -155,7 +155,7 @@ func (p *place) dropSlot(ctx context.Context, conn *pgx.Conn) error {
 	retry := time.NewTicker(100 * time.Millisecond)
 	defer retry.Stop()
 	for {
-		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1`, p.slot)
+		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name::text IN ($1, $1 || '_retain')`, p.slot)
 		inUse := false
 		if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 			inUse = e.Code == "55006"

@@ -88,7 +88,7 @@ func checkpointSaveCommand() *cobra.Command {
 		Use:   "save NAME",
 		Short: "Save the current checkpoint under a name, for `walferry replay --from NAME`",
 		Long: "Save the current checkpoint of each database under a name, for example before a deployment. `walferry run` can\n" +
-			"be running. A replay also needs the WAL, which Postgres keeps only if retain is configured.\n\n" +
+			"be running. A replay needs the WAL, which Postgres keeps only if retain is configured, or else --from-table.\n\n" +
 			"NAME is 1 to 63 of a-z, 0-9, _, . and -. If it exists, the command fails, unless --replace is given. It needs\n" +
 			"only Kafka.",
 		Example: "  walferry checkpoint save before-deploy\n  walferry checkpoint save before-deploy --replace",
@@ -102,8 +102,9 @@ func checkpointSaveCommand() *cobra.Command {
 		}
 		fmt.Fprintf(w, "%s: saved %s as %s\n", o.Database.Name, c.Pos, name)
 		if o.Database.RetentionSlot() == "" {
-			fmt.Fprintf(w, "%s: warning: events after it cannot be replayed, because Postgres does not keep their WAL. Set retain.max_bytes, run `walferry init`, "+
-				"restart `walferry run`, and then save the checkpoint again with --replace\n", o.Database.Name)
+			fmt.Fprintf(w, "%s: warning: Postgres does not keep the WAL after it, so only rows can be replayed: `walferry replay --from-table --from %s`. "+
+				"Set retain.max_bytes, run `walferry init`, restart `walferry run`, and then save the checkpoint again with --replace to replay all events\n",
+				o.Database.Name, name)
 		}
 		return nil
 	})

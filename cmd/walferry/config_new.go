@@ -23,6 +23,7 @@ func configNewCommand() *cobra.Command {
 		Use:   "new",
 		Short: "Write a configuration file that has every key, with its default and what it does",
 		Long: "Write a configuration file that has every key, with its default and what it does. An existing file is not replaced.\n" +
+			"Only retain differs from its default: Postgres keeps 24 hours of WAL for `walferry replay`, and at most 1 GiB.\n" +
 			"With --table, look at an outbox table that exists, and choose its columns by their names. This needs no right on the\n" +
 			"table. If walferry's role does not exist yet, add --admin-dsn.",
 		Example: "  walferry config new --dsn postgres://walferry:secret@127.0.0.1/shop --brokers 127.0.0.1:9092\n" +
@@ -37,7 +38,7 @@ func configNewCommand() *cobra.Command {
 		"kafka.brokers":                cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		values := map[string]string{}
+		values := map[string]string{"databases[0].retain.max_bytes": "1GiB", "databases[0].retain.max_age": "24h"}
 		for key, value := range flags {
 			if *value != "" {
 				values[key] = *value

@@ -75,6 +75,9 @@ func initCommand() *cobra.Command {
 			if err := initDatabase(cmd, cfg, o, older, *report, *timeout); err != nil {
 				return err
 			}
+			if db.RetentionSlot() == "" {
+				fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
+			}
 		}
 		fmt.Fprintf(cmd.OutOrStdout(), "\nFrom now on Postgres keeps its WAL until walferry has published it. `walferry drop%[1]s` ends that. Next:\n\n  walferry run%[1]s\n\n"+
 			"If walferry is running already, restart it. A service with a role of its own needs GRANT INSERT on the outbox table.\n",
@@ -83,6 +86,8 @@ func initCommand() *cobra.Command {
 	}
 	return cmd
 }
+
+const noRetention = "no WAL is kept for replays, because retain is not set: `walferry replay --from-table` replays the rows that the tables still hold"
 
 // sameConfig returns " --config FILE" for use in a suggested command line, or "" if cmd was run without --config.
 func sameConfig(cmd *cobra.Command) string {

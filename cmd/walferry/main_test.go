@@ -330,8 +330,9 @@ func TestConfigNew(t *testing.T) {
 		t.Errorf("the database is called %q, want order-db", got)
 	}
 	walferry(t, "config", "new", "--config", path).exits(exitUsage, path+" exists already")
-	if s := walferry(t, "config", "new", "--config", "-").exits(0); s.stdout != example.ExampleConfig {
-		t.Errorf("without flags it is not the example:\n%s", s.stdout)
+	want := strings.NewReplacer("max_bytes: 0B", "max_bytes: 1GiB", "max_age: 0s", "max_age: 24h").Replace(example.ExampleConfig)
+	if s := walferry(t, "config", "new", "--config", "-").exits(0); s.stdout != want {
+		t.Errorf("without flags it is not the example with a small retain:\n%s", s.stdout)
 	}
 }
 

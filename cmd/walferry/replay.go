@@ -41,11 +41,12 @@ func replayCommand() *cobra.Command {
 			"Records go to topics with a prefix, unless --in-place is given. They have the headers walferry-replay-id and\n" +
 			"walferry-position. --resume continues an interrupted replay, and repeats its last second.\n\n" +
 			"--from-table replays the rows that are still in the outbox tables. It needs no retention slot. Deleted rows,\n" +
-			"logical messages, positions and a certain order are missing.",
+			"logical messages, positions and a certain order are missing. With --from, --from-lsn or --from-time it replays\n" +
+			"every row since then, and perhaps some earlier ones: it says how exact the start is.",
 		Example: "  walferry replay --from-time 45m --dry-run\n" +
 			"  walferry replay --from before-deploy --in-place\n" +
 			"  walferry replay --from-lsn 16/B374D848 --to-lsn 16/B3800000 --to stdout > events.ndjson\n" +
-			"  walferry replay --from-table --topic-prefix again.",
+			"  walferry replay --from-table --from before-deploy --topic-prefix again.",
 		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
@@ -68,7 +69,7 @@ func replayCommand() *cobra.Command {
 		if err := f.check(cmd); err != nil {
 			return &usageError{err}
 		}
-		cfg, db, err := chosenOne(*path, *name, !f.table || f.to != "stdout")
+		cfg, db, err := chosenOne(*path, *name, !f.table || f.to != "stdout" || f.Request.FromName != "" || f.Request.FromLSN != 0)
 		if err != nil {
 			return err
 		}
@@ -101,7 +102,10 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 			f.Resume != "" && given("from-lsn", "from-time", "from", "to-lsn", "to-time", "to", "topic-prefix", "in-place", "dry-run", "from-table") > 0,
 			"--resume uses the flags of the interrupted replay: only --rate can be given with it",
 		},
-		{f.table && given("from-lsn", "from", "to-lsn") > 0, "--from-table has no LSNs: use --from-time and --to-time, which need track_commit_timestamp"},
+		{f.table && given("to-lsn") > 0, "--from-table has no LSNs to end at: use --to-time, which needs track_commit_timestamp"},
+		{f.table && froms > 1, "give at most one of --from-lsn, --from-time and --from"},
+		{given("from") > 0 && request.FromName == "", "--from needs the name of a saved checkpoint"},
+		{given("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
 		{f.Resume == "" && !f.table && froms != 1, "give one of --from-lsn, --from-time, --from, --from-table and --resume"},
 		{given("to-lsn", "to-time") > 1, "give one of --to-lsn and --to-time"},
 		{f.to != "kafka" && f.to != "stdout", "--to must be kafka or stdout"},
@@ -180,14 +184,13 @@ func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progr
 	}
 	report, err := replayed(ctx, f.Options)
 	progress.end()
-	f.summarize(messages, report)
+	if err == nil || report.Events > 0 {
+		f.summarize(messages, report)
+	}
 	return err
 }
 
 func (f *replayFlags) summarize(w io.Writer, r *replay.Report) {
-	if r.Range.To == 0 && !f.table {
-		return // the replay did not start
-	}
 	verb := "replayed"
 	if f.DryRun {
 		verb = "would replay"

@@ -40,6 +40,9 @@ func (l *Ledger) Counts() (committed, delivered int) {
 	return l.committed.Len(), len(l.arrived)
 }
 
+// Check compares other deliveries, such as those of a replay, with what was committed.
+func (l *Ledger) Check(delivered []Event) Proof { return l.committed.Check(delivered) }
+
 // Proof compares what was delivered with what was committed.
 func (l *Ledger) Proof() Proof {
 	l.mu.Lock()

@@ -16,8 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// The quick start of the README leads from a Postgres and a Kafka to the first record, with at most six commands. Only the addresses in its
-// first line are changed, and that of the status page, which may be in use.
+// The quick start of the README leads from a Postgres and a Kafka to the first record, with at most six commands, and with two more
+// to its replay. Only the addresses in its first line are changed, and that of the status page, which may be in use.
 func TestQuickStartOfTheREADME(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", "README.md"))
 	if err != nil {
@@ -26,8 +26,8 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 	_, section, _ := strings.Cut(string(text), "\n## Quick start\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	commands := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)
-	if len(commands) < 5 || len(commands) > 6 || !strings.HasPrefix(commands[0][1], "export DSN=") {
-		t.Fatalf("the quick start has %d commands, want at most 6, of which the first sets the addresses", len(commands))
+	if len(commands) < 7 || len(commands) > 8 || !strings.HasPrefix(commands[0][1], "export DSN=") {
+		t.Fatalf("the quick start has %d commands, want at most 8, of which the first sets the addresses", len(commands))
 	}
 	pg, err := servers.Postgres(t.Context(), "18", servers.PostgresOptions{})
 	if err != nil {
@@ -49,7 +49,13 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 		cmd.Dir, cmd.Env, cmd.WaitDelay = dir, []string{"PATH=" + path, "HOME=" + dir}, time.Second // bash's child may outlive it
 		return cmd
 	}
-	var output []byte
+	conn, err := pgx.Connect(ctx, pg.DSN("postgres"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(ctx)
+	w := &world{t: t, conn: conn}
+	var previous, output []byte
 	for _, command := range commands[1:] {
 		if command[1] == "walferry run\n" { // in a second terminal
 			run := start(t, filepath.Join(filepath.SplitList(path)[0], "walferry"), "run", "--config", filepath.Join(dir, "walferry.yaml"))
@@ -58,15 +64,17 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 		}
 		// psql is not among the servers' binaries. On a machine without it, the same SQL goes through the driver.
 		if _, err := exec.LookPath("psql"); err != nil && strings.HasPrefix(command[1], "psql ") {
-			conn, err := pgx.Connect(ctx, pg.DSN("postgres"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close(ctx)
 			_, sql, _ := strings.Cut(strings.TrimSuffix(command[1], "END\n"), "\n")
-			(&world{t: t, conn: conn}).exec(sql)
+			w.exec(sql)
 			continue
 		}
+		if strings.HasPrefix(command[1], "walferry replay") { // a reader is slower than checkpoint.interval
+			end := w.walEnd()
+			await(t, "the next checkpoint", func() error {
+				return conn.QueryRow(ctx, "SELECT FROM pg_replication_slots WHERE active AND confirmed_flush_lsn >= $1::text::pg_lsn", end).Scan()
+			})
+		}
+		previous = output
 		if output, err = bash(command[1]).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", command[1], err, output)
 		}
@@ -75,8 +83,10 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 			replaceInFile(t, filepath.Join(dir, "walferry.yaml"), "127.0.0.1:9400", servers.FreeAddr(t))
 		}
 	}
-	if want := `{"total": 99.5}`; !strings.Contains(string(output), want) || !strings.Contains(section, want+"`") {
-		t.Errorf("the last command printed %s, want %s, as the README says", output, want)
+	for want, got := range map[string][]byte{`{"total": 99.5}`: previous, "1 to replay.outbox.event.order": output} {
+		if !strings.Contains(string(got), want) || !strings.Contains(section, want+"`") {
+			t.Errorf("a command printed %s, want %s, as the README says", got, want)
+		}
 	}
 }
 

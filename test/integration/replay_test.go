@@ -508,7 +508,7 @@ func TestReplayFromTable(t *testing.T) {
 			t.Errorf("a record has headers %v", r.Headers)
 		}
 	}
-	o.Request.FromTime = time.Now()
+	o.Request.ToTime = time.Now()
 	if _, err := replay.FromTable(t.Context(), o); err == nil || !strings.Contains(err.Error(), "track_commit_timestamp") {
 		t.Errorf("with a time: %v, want track_commit_timestamp to be named", err)
 	}

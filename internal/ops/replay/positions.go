@@ -56,6 +56,7 @@ func Save(ctx context.Context, o wiring.Options, name string, replace bool) (_ *
 	if p.values[checkpoint.SavedKey(p.key, name)] != nil && !replace {
 		return nil, hint.Errorf("choose another name, or replace that checkpoint with --replace", "checkpoint %q exists already", name)
 	}
+	sharpen(ctx, o, p.current)
 	value, err := json.Marshal(p.current)
 	if err != nil {
 		return nil, fmt.Errorf("encode the checkpoint: %w", err)

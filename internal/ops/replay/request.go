@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 )
 
-// Request says which events to replay. Exactly one of FromLSN, FromTime and FromName is set, and at most one of ToLSN and ToTime. If
+// Request says which events to replay. One of FromLSN, FromTime and FromName is set (FromTable needs none), and at most one of ToLSN and ToTime. If
 // neither ToLSN nor ToTime is set, the replay ends at the bridge's current checkpoint.
 type Request struct {
 	FromLSN  event.LSN

@@ -7,13 +7,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/table"
 )
 
 // FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The
-// Kafka records have no position header, and the row order is reported through o.Say. It needs SELECT on the tables, but no slot. The
-// only fields of o.Request that apply are FromTime and ToTime, which need track_commit_timestamp. Its errors are *bridge.Error.
+// Kafka records have no position header, and the row order is reported through o.Say. It needs SELECT on the tables, but no slot.
+// chooseRows says how o.Request applies. Its errors are *bridge.Error.
 func FromTable(ctx context.Context, o Options) (*Report, error) {
 	return start(ctx, o, func(ctx context.Context, r *run) error { return r.fromTable(ctx) })
 }
@@ -34,21 +33,20 @@ func (r *run) fromTable(ctx context.Context) error {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	if !snapshot.CommitTimes && !(r.Request.FromTime.IsZero() && r.Request.ToTime.IsZero()) {
-		return hint.Errorf("leave out --from-time and --to-time to replay all rows. To have commit times of later rows: ALTER SYSTEM SET track_commit_timestamp = on, and restart Postgres",
-			"the commit times of rows are unknown, because track_commit_timestamp is off")
+	rows, err := r.chooseRows(ctx, snapshot)
+	if err != nil {
+		return err
 	}
 	if r.out, err = r.output(ctx); err != nil {
 		return err
 	}
 	defer r.out.Close()
-	r.span.Since, r.span.Until = r.Request.FromTime, r.Request.ToTime
 	tables, published := r.Tables()
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
 	for i, t := range tables {
-		if err := r.readTable(ctx, snapshot, table.Query{Table: t, Source: i, OrderColumn: r.Database.Outbox[i].OrderColumn}); err != nil {
+		if err := r.readTable(ctx, snapshot, rows, table.Query{Since: rows.since, Table: t, Source: i, OrderColumn: r.Database.Outbox[i].OrderColumn}); err != nil {
 			return err
 		}
 	}
@@ -57,7 +55,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	return err
 }
 
-func (r *run) readTable(ctx context.Context, snapshot *table.Snapshot, q table.Query) error {
+func (r *run) readTable(ctx context.Context, snapshot *table.Snapshot, rows rowRange, q table.Query) error {
 	total, err := snapshot.Count(ctx, q)
 	if err != nil {
 		return err
@@ -73,7 +71,7 @@ func (r *run) readTable(ctx context.Context, snapshot *table.Snapshot, q table.Q
 		if r.Progress != nil {
 			r.Progress(r.report.Events, float64(read)/float64(total))
 		}
-		if !r.span.contains(row.Event.Committed) {
+		if !rows.has(row) {
 			return nil
 		}
 		return r.publish(ctx, &row.Event, time.Now(), row.Done(q.Table, r.fail))

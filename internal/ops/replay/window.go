@@ -75,7 +75,8 @@ func ReadWindow(ctx context.Context, o wiring.Options) (w *Window, err error) {
 // withConnection calls do with a connection to the database. It fails if no WAL is retained for replays.
 func withConnection(ctx context.Context, o wiring.Options, do func(*pgx.Conn) error) error {
 	if o.Database.RetentionSlot() == "" {
-		return hint.Errorf("set retain.max_bytes, run `walferry init` and restart `walferry run`: later events can be replayed. For earlier ones, "+fromTable,
+		return hint.Errorf(fromTable+", and takes the same --from, --from-lsn or --from-time. "+
+			"To keep the WAL of later events, set retain.max_bytes, run `walferry init` and restart `walferry run`",
 			"no WAL is kept for replays of database %q", o.Database.Name)
 	}
 	return o.WithSQL(ctx, do)

@@ -78,31 +78,3 @@ func (s *setup) checkUnread(ctx context.Context) error {
 	}
 	return err
 }
-
-// ensureRetention creates the slot that retains WAL for replays, if one is configured. If Postgres has invalidated that slot, it is recreated.
-func (s *setup) ensureRetention(ctx context.Context) error {
-	name := s.Database.RetentionSlot()
-	if name == "" {
-		return nil
-	}
-	slot, err := replication.ReadSlot(ctx, s.conn, name)
-	if err == nil {
-		err = slot.Check(s.server.Database)
-	}
-	if _, lost := errors.AsType[*replication.SlotLostError](err); lost {
-		if err := s.dropSlot(ctx, name); err != nil {
-			return fmt.Errorf("drop slot %q, which is lost: %w", name, err)
-		}
-		s.did("dropped slot " + name + ", which was lost")
-	} else if err != nil && !errors.Is(err, replication.ErrNoSlot) {
-		return err
-	}
-	missing := err != nil
-	if err := s.ensureSlot(ctx, name); err != nil {
-		return err
-	}
-	if missing && s.slot != nil && s.slot.Active {
-		s.did("restart `walferry run`: it does not advance slot " + name + " yet")
-	}
-	return nil
-}
