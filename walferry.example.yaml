@@ -251,11 +251,21 @@ kafka:
     key_file: ""
 
 # Where events go instead of Kafka: leave kafka.brokers out then. For trying walferry, or for a program that reads lines. There are
-# no checkpoints and no transactions, so delivery and checkpoint.topic must be left out too.
+# no topics and no transactions, so delivery and checkpoint.topic must be left out too. Checkpoints need state.store.
 sink:
   # A file that events are appended to, a JSON object on each line; "-" is standard output; "" is Kafka. A file takes the events of
   # one database.
   file: ""
+
+# Where a sink.file that is a path keeps checkpoints and dead letters; see docs/state.md. With Kafka they are in Kafka.
+state:
+  # postgres: in tables of the schema walferry_state. "": a file has none.
+  store: ""
+
+  # The database of those tables, as in databases. "" is the database of the events.
+  dsn: ""
+  dsn_file: ""
+  password_file: ""
 
 # at_least_once, or exactly_once: events and the checkpoint that covers them are committed in one Kafka transaction, so
 # that a consumer with isolation.level=read_committed gets each event once, a tenth of a second later. It needs

@@ -89,7 +89,7 @@ func TestErrorsOfTheRooms(t *testing.T) {
 		{"a connection that broke in an answer", fmt.Errorf("read slot: %w", pgconn.ErrConnClosed), Retry, ""},
 		{"a gap on another server", &replication.GapError{Slot: "s", OtherServer: true}, Gap, "shut this server down or take it out of the DSN"},
 		{"a gap", &replication.GapError{Slot: "s", From: 1, To: 2}, Gap, "--accept-gap"},
-		{"no checkpoint", &wiring.NoCheckpointError{Topic: "t", Key: "k"}, Fatal, "--adopt-slot"},
+		{"no checkpoint", &wiring.NoCheckpointError{Place: "t", Key: "k"}, Fatal, "--adopt-slot"},
 		{"a topic that keeps no checkpoints", hint.Errorf("alter it", "its cleanup.policy is delete"), Fatal, "alter it"},
 		{"a checkpoint that nobody can read", &checkpoint.CorruptError{Reason: "x"}, Fatal, "who wrote it"},
 		{"fenced", fmt.Errorf("write: %w: %w", checkpoint.ErrFenced, kerr.ProducerFenced), Retry, ""},

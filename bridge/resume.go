@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -115,7 +116,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	if s.txn() == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
 		found.Sent = s.sent.CommitLSN
 	}
-	r, err = c.Resume(found)
+	r, err = state.Resume(s.state, c, found)
 	if err == nil && s.trustsSlot {
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
 	}

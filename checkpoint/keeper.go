@@ -66,6 +66,7 @@ type Keeper struct {
 	next  Checkpoint           // template for the next checkpoint; its Time is that of the last one written
 	last  replication.Progress // the progress in the last checkpoint written
 	tried []byte               // the checkpoint last passed to Store.Write, even if the write failed; see Reopen
+	asked time.Time            // when postpones last asked the Store
 }
 
 // Transaction is an open Kafka transaction with events. The checkpoint that is committed in it covers exactly these events.
@@ -143,7 +144,7 @@ func (k *Keeper) Run(ctx, writing context.Context) error {
 		select {
 		case <-ctx.Done():
 		case now := <-ticker.C:
-			due = k.Hurry() || now.Sub(k.next.Time) >= k.Interval
+			due = k.Hurry() || now.Sub(k.next.Time) >= k.Interval && !k.postpones(writing, now)
 		case <-k.Due:
 		}
 		if ctx.Err() != nil { // select may pick another case although ctx is done; Keeper.Last writes the final checkpoint

@@ -183,7 +183,7 @@ func atPosition(cmd *cobra.Command, do func(ctx context.Context, cfg *config.Con
 		if err != nil {
 			return &usageError{err}
 		}
-		cfg, db, err := chosenOne(*path, *name, true)
+		cfg, db, err := chosenOne(*path, *name, needsState)
 		if err != nil {
 			return err
 		}

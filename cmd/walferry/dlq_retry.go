@@ -34,7 +34,7 @@ func dlqRetryCommand() *cobra.Command {
 				return &usageError{fmt.Errorf("--discard: %w", err)}
 			}
 		}
-		cfg, db, err := chosenOne(*path, *name, true)
+		cfg, db, err := chosenOne(*path, *name, needsState)
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ func dlqListCommand() *cobra.Command {
 	}
 	path, asJSON := configFlag(cmd), cmd.Flags().Bool("json", false, "print a line of JSON for each dead letter")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		cfg, databases, err := chosen(*path, "", true)
+		cfg, databases, err := chosen(*path, "", needsTopics)
 		if err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func dlqReplayCommand() *cobra.Command {
 		if *group == "" {
 			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", args[0])}
 		}
-		cfg, databases, err := chosen(*path, "", true)
+		cfg, databases, err := chosen(*path, "", needsTopics)
 		if err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ func doctorCommand() *cobra.Command {
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, false)
+		cfg, databases, err := chosen(*path, *name, needsNothing)
 		if err != nil {
 			return err
 		}

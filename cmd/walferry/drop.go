@@ -29,10 +29,10 @@ func dropCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
-	tables := cmd.Flags().Bool("tables", false, "drop also the outbox tables, with their rows")
+	tables := cmd.Flags().Bool("tables", false, "drop also the outbox tables, with their rows, and dead letters that are kept in Postgres")
 	yes := cmd.Flags().Bool("yes", false, "do not ask")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, false)
+		cfg, databases, err := chosen(*path, *name, needsNothing)
 		if err != nil {
 			return err
 		}

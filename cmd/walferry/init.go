@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ func initCommand() *cobra.Command {
 		Use:   "init",
 		Short: "Create outbox tables, publication, slot and first checkpoint where they are missing",
 		Long: "Create what is missing, in this order: outbox tables, publication, slot, and the slot's first checkpoint in\n" +
-			"Kafka. Check what exists. `walferry drop` undoes it.\n\n" +
+			"Kafka or in state.store. Check what exists. `walferry drop` undoes it.\n\n" +
 			"Who may do this:\n" +
 			"  - An administrator, with --admin-dsn. It creates walferry's role, the tables and the publication. The role of the\n" +
 			"    configuration creates the rest, and needs no right on any table.\n" +
@@ -48,16 +49,17 @@ func initCommand() *cobra.Command {
 		if *backfill && *noBackfill {
 			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
 		}
-		cfg, databases, err := chosen(*path, *name, *backfill)
+		cfg, databases, err := chosen(*path, *name, needsStateIf(*backfill))
 		if err != nil {
 			return err
 		}
 		if *onlyPrint {
 			sql, err := setup.SQL(databases)
-			if err != nil {
+			tables, stateErr := setup.StateSQL(options(cfg, databases[0])) // with such tables there is one database
+			if err := cmp.Or(err, stateErr); err != nil {
 				return &configError{err}
 			}
-			fmt.Fprint(cmd.OutOrStdout(), sql)
+			fmt.Fprint(cmd.OutOrStdout(), sql+tables)
 			return nil
 		}
 		for _, db := range databases {
@@ -67,7 +69,7 @@ func initCommand() *cobra.Command {
 				return err
 			}
 			older := *backfill
-			if !*backfill && !*noBackfill && !*acceptGap && cfg.Sink.File == "" {
+			if !*backfill && !*noBackfill && !*acceptGap && needsState(o) == nil {
 				if older, err = askForBackfill(cmd, o, *timeout); err != nil {
 					return err
 				}

@@ -47,17 +47,14 @@ func databaseFlag(cmd *cobra.Command) *string {
 	return name
 }
 
-// errNeedsKafka is returned by commands that use Kafka topics if the configuration sends events to a file instead.
-var errNeedsKafka = &configError{errors.New("this needs Kafka, but the configuration has sink.file: there are no topics and no checkpoints")}
-
-// chosen loads the configuration and returns the database with the given name, or all databases if name is "". If needsKafka is true and events are
-// configured to go to a file, it fails.
-func chosen(path, name string, needsKafka bool) (cfg *config.Config, databases []config.Database, err error) {
+// chosen loads the configuration and returns the database with the given name, or all databases if name is "". It fails if the configuration
+// lacks what the command needs.
+func chosen(path, name string, needs need) (cfg *config.Config, databases []config.Database, err error) {
 	if cfg, err = loadConfig(path); err != nil {
 		return nil, nil, err
 	}
-	if needsKafka && cfg.Sink.File != "" {
-		return nil, nil, errNeedsKafka
+	if err := needs(options(cfg, cfg.Databases[0])); err != nil {
+		return nil, nil, &configError{err}
 	}
 	for _, db := range cfg.Databases {
 		if name == "" || name == db.Name {
@@ -72,7 +69,7 @@ func chosen(path, name string, needsKafka bool) (cfg *config.Config, databases [
 
 // eachDatabase calls do for the configured database with the given name, or for all databases if name is "". The calls share a one-minute timeout.
 func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context, wiring.Options, io.Writer) error) error {
-	cfg, databases, err := chosen(path, name, true)
+	cfg, databases, err := chosen(path, name, needsState)
 	if err != nil {
 		return err
 	}
@@ -87,8 +84,8 @@ func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context
 }
 
 // chosenOne loads the configuration and returns the database with the given name. If only one database is configured, name may be "".
-func chosenOne(path, name string, needsKafka bool) (cfg *config.Config, db config.Database, err error) {
-	cfg, databases, err := chosen(path, name, needsKafka)
+func chosenOne(path, name string, needs need) (cfg *config.Config, db config.Database, err error) {
+	cfg, databases, err := chosen(path, name, needs)
 	if err == nil && len(databases) != 1 {
 		err = &usageError{fmt.Errorf("the configuration has %d databases: choose one with --database", len(databases))}
 	}

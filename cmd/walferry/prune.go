@@ -35,7 +35,7 @@ func pruneCommand() *cobra.Command {
 		if o.Keep, err = parseDays(*keep); err != nil || o.Keep <= 0 {
 			return &usageError{fmt.Errorf("--keep must be a positive duration such as 7d or 12h, not %q", *keep)}
 		}
-		cfg, databases, err := chosen(*path, *name, true)
+		cfg, databases, err := chosen(*path, *name, needsState)
 		if err != nil {
 			return err
 		}

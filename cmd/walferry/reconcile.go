@@ -99,7 +99,7 @@ const (
 
 // run compares the outbox tables with the Kafka topics, one database at a time.
 func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name string) (err error) {
-	cfg, databases, err := chosen(path, name, true)
+	cfg, databases, err := chosen(path, name, needsTopics)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func recoverCommand() *cobra.Command {
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", 0, "fail after this `duration`; 0: no limit")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, db, err := chosenOne(*path, *name, true)
+		cfg, db, err := chosenOne(*path, *name, needsState)
 		if err != nil {
 			return err
 		}

@@ -69,7 +69,7 @@ func replayCommand() *cobra.Command {
 		if err := f.check(cmd); err != nil {
 			return &usageError{err}
 		}
-		cfg, db, err := chosenOne(*path, *name, !f.table || f.to != "stdout" || f.Request.FromName != "" || f.Request.FromLSN != 0)
+		cfg, db, err := chosenOne(*path, *name, needsStateIf(!f.table || f.to != "stdout" || f.Request.FromName != "" || f.Request.FromLSN != 0))
 		if err != nil {
 			return err
 		}

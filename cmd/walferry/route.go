@@ -30,7 +30,7 @@ func routeCommand() *cobra.Command {
 	cmd.Flags().StringVar(&s.Table, "table", "", "the row's `schema.table`; default: the only outbox table")
 	cmd.Flags().StringVar(&s.Prefix, "prefix", "", "the sample is a logical message with this `prefix`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, db, err := chosenOne(*path, *name, false)
+		cfg, db, err := chosenOne(*path, *name, needsNothing)
 		switch {
 		case err != nil:
 			return err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/daemon"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 func runCommand() *cobra.Command {
@@ -41,7 +41,7 @@ func runCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, _, err := chosen(*path, "", *recovers)
+		cfg, _, err := chosen(*path, "", needsStateIf(*recovers))
 		if err != nil {
 			return err
 		}
@@ -107,10 +107,7 @@ func run(ctx context.Context, cfg *config.Config, o bridge.Options, recovers boo
 
 // destination names where events are published.
 func destination(cfg *config.Config) string {
-	if cfg.Sink.File != "" {
-		return "sink.file"
-	}
-	return "Kafka (" + strings.Join(cfg.Kafka.Brokers, ", ") + ")"
+	return wiring.Broker(options(cfg, cfg.Databases[0])).Traits().Name
 }
 
 // longestDrain returns the largest drain_timeout of all databases: how long a shutdown may wait for events in flight to be acknowledged.

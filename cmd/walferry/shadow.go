@@ -41,7 +41,7 @@ func shadowCommand() *cobra.Command {
 		if o.Duration <= 0 || o.Events <= 0 {
 			return &usageError{errors.New("--duration and --events must be positive")}
 		}
-		cfg, db, err := chosenOne(*path, *name, true)
+		cfg, db, err := chosenOne(*path, *name, needsTopics)
 		if err != nil {
 			return err
 		}

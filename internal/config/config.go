@@ -16,6 +16,7 @@ type Config struct {
 	Databases []Database `yaml:"databases,required"` // at least one; one bridge runs for each
 	Kafka     Kafka      `yaml:"kafka"`
 	Sink      Sink       `yaml:"sink"`
+	State     State      `yaml:"state"`
 	// Delivery is at_least_once (the default) or exactly_once. With exactly_once, events and the checkpoint of their WAL position are committed in
 	// one Kafka transaction. A read_committed consumer then gets each event once. exactly_once requires checkpoint.topic.
 	Delivery string `yaml:"delivery" default:"at_least_once" enum:"at_least_once|exactly_once"`
@@ -152,7 +153,7 @@ type Kafka struct {
 	SchemaRegistry SchemaRegistry `yaml:"schema_registry"`
 }
 
-// Sink sends events to a file instead of Kafka, without checkpoints or transactions. Per-event options of [Kafka], such as MaxRecord, still apply.
+// Sink sends events to a file instead of Kafka, without transactions. Checkpoints need [State]. Per-event options of [Kafka], such as MaxRecord, still apply.
 type Sink struct {
 	// File is a file that events are appended to, a JSON object on each line; - is standard output. Default "": events go to Kafka.
 	File string `yaml:"file"`

@@ -45,7 +45,7 @@ func TestShapeErrors(t *testing.T) {
 		}, "\n")},
 		{"misspelt", database("    slott: x\n"), `w.yaml:7:5: unknown key "slott" in databases[0]: did you mean "slot"? ` +
 			"valid keys: name, dsn, dsn_file, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain"},
-		{"misspelt at the top", database("adnim: {}\n"), `w.yaml:7:1: unknown key "adnim" in the file: did you mean "admin"? valid keys: databases, kafka, sink, delivery, checkpoint, admin, log`},
+		{"misspelt at the top", database("adnim: {}\n"), `w.yaml:7:1: unknown key "adnim" in the file: did you mean "admin"? valid keys: databases, kafka, sink, state, delivery, checkpoint, admin, log`},
 		{"other case", database("log: {Level: info}\n"), `w.yaml:7:7: unknown key "Level" in log: did you mean "level"? valid keys: level, format`},
 		{"duplicate", database("    slot: x\n"), `w.yaml:7:5: duplicate key "slot" in databases[0]: it is set already on line 5`},
 		{"no value", database("    drain_timeout: # 10s\n"), "w.yaml:7:5: databases[0].drain_timeout has no value: give it one, or remove the key"},
@@ -190,7 +190,7 @@ func TestValueErrors(t *testing.T) {
 		{"file and brokers", other("kafka: {brokers: ['h:1']}\nsink: {file: f}\n"), "w.yaml:9:14: sink.file must not be set together with kafka.brokers"},
 		{"file with what only Kafka has", other("sink: {file: f}\ndelivery: exactly_once\ncheckpoint: {topic: t}\n"), strings.Join([]string{
 			"w.yaml:9:11: delivery must be left out with sink.file: only Kafka has transactions",
-			"w.yaml:10:21: checkpoint.topic must be left out with sink.file: only Kafka has checkpoints",
+			"w.yaml:10:21: checkpoint.topic must be left out with sink.file: only Kafka has topics; state.store gives a file checkpoints",
 		}, "\n")},
 		{
 			"a file for two databases", strings.Replace(other("sink: {file: f}\n"), "databases:\n", "databases:\n  - {name: b, dsn: host=h, slot: s, publication: p}\n", 1),

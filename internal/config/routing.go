@@ -100,6 +100,7 @@ func (d *document) outboxes(path string, c *Config, db *Database) {
 	for i, outbox := range all {
 		path := fmt.Sprintf("%s[%d]", path, i)
 		d.table(path+".table", &outbox)
+		d.notState(path+".table", c, outbox.Table)
 		d.unique(tables, path+".table", outbox.Table, "its database")
 		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
 		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)
@@ -184,20 +185,20 @@ func (d *document) topic(path string, c *Config, r *Routing, table bool) {
 func isTopicPattern(pattern string) bool { return isTopic(strings.ReplaceAll(pattern, "*", "x")) }
 
 func (d *document) policies(path string, c *Config, r *Routing, table bool) {
-	checkpoints := c.Checkpoint.Topic != ""
-	if r.OnPoison == DeadLetter && !checkpoints {
-		d.errorf(path+".on_poison", "must be halt without checkpoint.topic")
+	lacks := c.lacksState()
+	if r.OnPoison == DeadLetter && lacks != "" {
+		d.errorf(path+".on_poison", "must be halt without %s", lacks)
 	}
-	if r.ParkKeys && !checkpoints {
-		d.errorf(path+".park_keys", "must be false without checkpoint.topic")
+	if r.ParkKeys && lacks != "" {
+		d.errorf(path+".park_keys", "must be false without %s", lacks)
 	}
 	for kind, policy := range r.OnPoisonKind {
 		at := path + ".on_poison_kind." + kind
 		switch {
 		case !slices.Contains(route.Kinds, route.Kind(kind)):
 			d.errorf(at, "is no kind of poison: there are %s", route.Kinds)
-		case policy == DeadLetter && !checkpoints:
-			d.errorf(at, "must not be dead_letter without checkpoint.topic")
+		case policy == DeadLetter && lacks != "":
+			d.errorf(at, "must not be dead_letter without %s", lacks)
 		case policy == ClaimCheck && table && route.Kind(kind) == route.TooLarge:
 		default:
 			d.must(policy == Halt || policy == DeadLetter, at, "be halt or dead_letter, or claim_check for rows that are too_large")

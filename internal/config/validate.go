@@ -37,6 +37,7 @@ const (
 // validate checks the configuration rules that field types cannot express. It also adds the schema public to unqualified table names.
 func (d *document) validate(c *Config) {
 	d.sink(c)
+	d.state(c)
 	names, slots := make(map[string]string), make(map[string]string)
 	for i := range c.Databases {
 		path, db := fmt.Sprintf("databases[%d]", i), &c.Databases[i]
@@ -141,7 +142,7 @@ func (d *document) kafka(k *Kafka) {
 	}
 }
 
-// sink checks that exactly one of kafka.brokers and sink.file is set. If sink.file is set, it turns checkpoints off.
+// sink checks that exactly one of kafka.brokers and sink.file is set. If sink.file is set, there is no checkpoint topic.
 func (d *document) sink(c *Config) {
 	const needsKafka = "must be left out with sink.file: only Kafka has "
 	switch {
@@ -159,13 +160,14 @@ func (d *document) sink(c *Config) {
 		d.errorf("delivery", needsKafka+"transactions")
 	}
 	if _, given := d.nodes["checkpoint.topic"]; given && c.Checkpoint.Topic != "" {
-		d.errorf("checkpoint.topic", needsKafka+"checkpoints")
+		d.errorf("checkpoint.topic", needsKafka+"topics; state.store gives a file checkpoints")
 	}
 	c.Checkpoint.Topic = ""
 }
 
 func (d *document) checkpoint(c *Config) {
 	switch {
+	case c.State.Store != "":
 	case c.Sink.File != "":
 		d.warnf("sink.file", "has no checkpoints: walferry does not notice if events are skipped because the slot was recreated or moved; "+
 			"a crash of Postgres repeats more events")
@@ -182,8 +184,9 @@ func (d *document) checkpoint(c *Config) {
 			}
 		}
 		return
+	default:
+		d.must(isTopic(c.Checkpoint.Topic), "checkpoint.topic", "be "+topicName)
 	}
-	d.must(isTopic(c.Checkpoint.Topic), "checkpoint.topic", "be "+topicName)
 	interval := c.Checkpoint.Interval
 	d.must(minInterval <= interval && interval <= maxInterval, "checkpoint.interval", "be from %v to %v", minInterval, maxInterval)
 }
@@ -194,8 +197,8 @@ func (d *document) retain(path string, c *Config, db *Database) {
 	case db.RetentionSlot() == "":
 	case len(db.RetentionSlot()) > maxIdentifier:
 		d.errorf(path, "needs a second slot, named like the first one plus %s: that is longer than 63 characters, so shorten slot", retentionSuffix)
-	case c.Checkpoint.Topic == "":
-		d.errorf(path, "needs checkpoint.topic: `walferry replay` finds positions in it")
+	case c.lacksState() != "":
+		d.errorf(path, "needs %s: `walferry replay` finds positions in it", c.lacksState())
 	case db.Retain.MaxBytes == 0:
 		d.warnf(path+".max_bytes", "is 0: only max_age limits the WAL that is kept, and many writes may fill the disk; set a size")
 	}

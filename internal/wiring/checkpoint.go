@@ -9,16 +9,20 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// NoCheckpointError reports that the checkpoint topic has no checkpoint for a replication slot.
-type NoCheckpointError struct{ Topic, Key string }
+// NoCheckpointError reports that the store has no checkpoint for a replication slot.
+type NoCheckpointError struct{ Place, Key string }
 
 func (e *NoCheckpointError) Error() string {
-	return fmt.Sprintf("topic %q has no checkpoint %s: it is not known what was published from this slot", e.Topic, e.Key)
+	return fmt.Sprintf("%s has no checkpoint %s: it is not known what was published from this slot", e.Place, e.Key)
 }
 
 // NoCheckpoint returns a *NoCheckpointError for the slot of o.Database.
 func (o Options) NoCheckpoint() error {
-	return &NoCheckpointError{o.Checkpoint.Topic, o.CheckpointKey()}
+	store := State(o)
+	if store == nil {
+		return state.ErrNone
+	}
+	return &NoCheckpointError{store.Place(), o.CheckpointKey()}
 }
 
 // CheckpointKey returns the Kafka record key of the database's checkpoint.

@@ -6,8 +6,10 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/state"
 	kafkastate "github.com/walferry/walferry/internal/state/kafka"
+	pgstate "github.com/walferry/walferry/internal/state/postgres"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -24,6 +26,9 @@ func Broker(o Options) broker.Broker {
 
 // State returns where checkpoints are kept, or nil if there are none.
 func State(o Options) state.Store {
+	if o.State.Store == config.StorePostgres {
+		return o.postgresState()
+	}
 	if o.Checkpoint.Topic == "" {
 		return nil
 	}
@@ -32,6 +37,9 @@ func State(o Options) state.Store {
 
 // Letters returns where dead letters are kept, or nil if there is no such place. Kafka keeps them when checkpoints are turned off.
 func Letters(o Options) state.Letters {
+	if o.State.Store == config.StorePostgres {
+		return pgstate.Letters{Store: o.postgresState(), Broker: Broker(o), Database: o.Database.Name}
+	}
 	if o.Sink.File != "" {
 		return nil
 	}
@@ -48,14 +56,14 @@ func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader
 
 // The following functions ask all brokers about an error. Each knows only its own errors.
 
-// ClassifySink returns the class of an error of a sink, and a hint for the operator. ok is false for other errors.
+// ClassifySink returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
 func ClassifySink(err error) (class sink.Class, hint string, ok bool) {
 	for _, b := range []broker.Broker{filebroker.Broker{}, kafkabroker.Broker{}} {
 		if class, hint, ok = b.Classify(err); ok {
-			break
+			return class, hint, true
 		}
 	}
-	return class, hint, ok
+	return pgstate.Classify(err)
 }
 
 // ClassifyClient is ClassifySink for an answer that any client of a broker may get.

@@ -21,6 +21,7 @@ type Options struct {
 	Database   config.Database
 	Kafka      config.Kafka
 	Sink       config.Sink
+	State      config.State
 	Checkpoint config.Checkpoint
 	Log        zerolog.Logger
 	// Databases is the number of databases in the process, which share its memory equally; 0 means 1.
@@ -43,7 +44,7 @@ type Options struct {
 
 // New returns the options for one of the configuration's databases.
 func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
-	return Options{Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log}
+	return Options{Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, State: cfg.State, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log}
 }
 
 // ConnConfig returns the settings for connecting to the database.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -88,7 +89,7 @@ func prepare(f *os.File) error {
 	return repair(f)
 }
 
-// repair removes the file's last line if it is incomplete. That line's event was never confirmed, so Postgres redelivers it.
+// repair removes the file's last line if it is incomplete. That line's event was never acknowledged, so it is sent again.
 func repair(f *os.File) error {
 	size := regularSize(f)
 	start, buffer := size, make([]byte, 64<<10) // start is where the last line begins
@@ -100,11 +101,12 @@ func repair(f *os.File) error {
 		newline := bytes.LastIndexByte(b, '\n') // -1 if b contains no newline
 		start, found = start-int64(len(b)-newline-1), newline >= 0
 	}
-	begin := make([]byte, min(size-start, int64(len(lineStart))))
+	begin := buffer[:min(size-start, int64(len(buffer)))]
 	if _, err := f.ReadAt(begin, start); err != nil {
 		return err
 	}
-	if !strings.HasPrefix(lineStart, string(begin)) {
+	ours := func(s string) bool { return strings.HasPrefix(s, string(begin[:min(len(begin), len(s))])) }
+	if !slices.ContainsFunc(lineStarts, ours) {
 		return hint.Errorf("is it the right file? Then end its last line with a newline", "the last line of %s does not end, and walferry has not written it", f.Name())
 	}
 	return f.Truncate(start)
@@ -122,7 +124,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	}
 	switch {
 	case errors.Is(err, syscall.EWOULDBLOCK):
-		return sink.Retry, "another process writes to the file: give each walferry a sink.file of its own", true
+		return sink.Retry, "another process writes to the file: stop `walferry run` while a command publishes, and give each walferry a sink.file of its own", true
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return sink.Retry, "free some space on the disk of sink.file", true
 	case errors.Is(err, syscall.EIO), errors.Is(err, errClosed):

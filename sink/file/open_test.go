@@ -25,6 +25,9 @@ func TestOpenRemovesAnIncompleteLine(t *testing.T) {
 		{"first byte", whole + "{", whole},
 		{"only an incomplete line", whole[:20], ""},
 		{"longer than what is read together", whole + whole[:20] + strings.Repeat("x", 200<<10), whole},
+		{"a row from its table", whole + `{"topic":"orders","ke`, whole},
+		{"a row with its commit time", whole + `{"commi`, whole},
+		{"after a row from its table", `{"topic":"orders"}` + "\n{", `{"topic":"orders"}` + "\n"},
 		{"not ours", "dsn: secret\nslot: walferry", "refused"},
 		{"not ours, nor a line", "{}", "refused"},
 	} {

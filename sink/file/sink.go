@@ -21,7 +21,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -235,13 +234,13 @@ type line struct {
 	ValueBase64 []byte  `json:"value_base64,omitempty"`
 }
 
-// lineStart is the prefix of the JSON line of every event that has a position.
-const lineStart = `{"position":"`
+// lineStarts are the ways in which a line begins. A row that was read from its table has no position, and may have no commit time.
+var lineStarts = []string{`{"position":"`, `{"committed":"`, `{"topic":"`}
 
 // encode replaces the content of buffer with the event, encoded as one line of JSON.
 func encode(buffer *bytes.Buffer, m *route.Message, ev *decode.Event) error {
 	out := line{Committed: ev.Committed.UTC(), Topic: m.Topic, Headers: make(map[string]string, len(m.Headers))}
-	if ev.Position != (event.Position{}) {
+	if ev.Position.InWAL() {
 		out.Position = ev.Position.String()
 	}
 	if m.Partition != route.AnyPartition {

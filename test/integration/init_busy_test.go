@@ -215,7 +215,7 @@ func TestInitWaitsForKafkaOnceThereIsASlot(t *testing.T) {
 		away.Store(true)
 		w.on(open, "COMMIT")
 	})
-	if len(did) != 5 || did[4] != firstCheckpoint || !strings.HasPrefix(did[3], "waits for Kafka: ") {
+	if len(did) != 5 || did[4] != firstCheckpoint || !strings.HasPrefix(did[3], "waits for topic "+w.cfg.Checkpoint.Topic+": ") {
 		t.Errorf("init did %q, want it to wait for Kafka and then to write the first checkpoint", did)
 	}
 }

@@ -97,7 +97,7 @@ func (r *run) timedSince(ctx context.Context, since time.Time) bool {
 
 // startOfRows returns the checkpoint that is closest before the request's start, or nil if there is none.
 func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot) (*checkpoint.Checkpoint, error) {
-	if r.Checkpoint.Topic == "" {
+	if wiring.State(r.Options.Options) == nil {
 		return nil, r.NoCheckpoint()
 	}
 	p, err := read(ctx, r.Options.Options)

@@ -25,7 +25,7 @@ func (s *setup) firstCheckpoint(ctx context.Context) error {
 			return err
 		}
 		if !waits {
-			s.did("waits for Kafka: " + err.Error())
+			s.did("waits for " + wiring.State(s.Options).Place() + ": " + err.Error())
 		}
 		select {
 		case <-ctx.Done():

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -27,6 +28,7 @@ type removal struct {
 type dropping struct {
 	setup
 	removals []removal
+	foreign  bool // the stored state may be that of another cluster
 }
 
 // Drop removes the slots, the publication and the checkpoints that Run created. If tables is true, it also drops the outbox tables. It
@@ -37,7 +39,7 @@ func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]strin
 	defer d.close(ctx)
 	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findCheckpoints}
 	if tables {
-		steps = append(steps, d.findTables)
+		steps = append(steps, d.findTables, d.findStateTables)
 	}
 	if err := ops.Steps(ctx, steps...); err != nil {
 		return bridge.Explain(o.Database.Name, err)
@@ -122,13 +124,14 @@ func (d *dropping) findCheckpoints(ctx context.Context) error {
 	}
 	what := "checkpoints " + d.CheckpointKey() + " in " + store.Place()
 	c, values, err := d.ReadCheckpoints(ctx)
+	d.foreign = err != nil || c != nil && c.SystemID != d.server.SystemID
 	switch {
-	case err != nil: // Kafka may already be gone; the Postgres objects can still be dropped
-		d.removals = append(d.removals, removal{what, "Kafka does not answer, so they will stay", func(context.Context) error { return err }, false})
+	case err != nil: // the store may already be gone; the Postgres objects can still be dropped
+		d.removals = append(d.removals, removal{what, "they cannot be read, so they will stay", func(context.Context) error { return err }, false})
 		return nil
 	case len(values) == 0:
 		return nil
-	case c != nil && c.SystemID != d.server.SystemID:
+	case d.foreign:
 		d.did(what + " stay: they are of the cluster with system identifier " + c.SystemID)
 		return nil
 	}
@@ -189,6 +192,21 @@ func (d *dropping) findTables(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// findStateTables schedules the dead letters for removal if they are rows of a table.
+func (d *dropping) findStateTables(ctx context.Context) error {
+	store := wiring.State(d.Options)
+	tables, ok := store.(state.Tables)
+	if !ok || d.foreign {
+		return nil
+	}
+	exist, err := tables.Exist(ctx)
+	if exist {
+		what := "dead letters " + d.CheckpointKey() + ", and " + store.Place() + " unless another walferry uses it"
+		d.removals = append(d.removals, removal{what, "the events of open dead letters", tables.Drop, false})
+	}
+	return err
 }
 
 // add schedules a DROP statement on the administrator's connection. what is the object's type and quoted name, such as `table "outbox"`.

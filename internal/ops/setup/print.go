@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -91,4 +92,18 @@ func SQL(databases []config.Database) (string, error) {
 		}
 	}
 	return b.String(), nil
+}
+
+// StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".
+func StateSQL(o wiring.Options) (string, error) {
+	tables, ok := wiring.State(o).(state.Tables)
+	if !ok {
+		return "", nil
+	}
+	sql, elsewhere, err := tables.SQL()
+	if elsewhere {
+		return "-- If the role of state.dsn may not create a schema, run this in the database of state.dsn:\n-- " +
+			strings.NewReplacer("\n", "\n-- ", "\r", "\r-- ").Replace(strings.TrimSpace(sql)) + "\n", err
+	}
+	return "-- Checkpoints and dead letters.\n" + sql, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -35,7 +36,7 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	found, err := s.withRows(ctx, tables)
 	for _, rows := range found {
 		note := "note: " + rows + ". Rows from before the table was published, or from before the slot existed, are never sent"
-		if s.Sink.File == "" {
+		if _, ok := wiring.Broker(s.Options).(broker.Readable); ok {
 			note += ": `walferry reconcile --repair` publishes those that no topic has"
 		}
 		s.did(note)

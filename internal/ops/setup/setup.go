@@ -53,8 +53,8 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 
 func (s *setup) run(ctx context.Context) error {
 	defer s.close(ctx)
-	// Prepare Kafka before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	if err := ops.Steps(ctx, s.connect, s.look, s.prepareTopic, s.ensureRole, s.ensureTables); err != nil {
+	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
+	if err := ops.Steps(ctx, s.connect, s.look, s.ensureRole, s.prepareState, s.ensureTables); err != nil {
 		return err
 	}
 	if s.backfill != nil {
@@ -63,7 +63,7 @@ func (s *setup) run(ctx context.Context) error {
 	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.ensureRetention, s.noteSuperuser)
 }
 
-func (s *setup) prepareTopic(ctx context.Context) error {
+func (s *setup) prepareState(ctx context.Context) error {
 	return s.PrepareCheckpoints(ctx, s.server.SystemID, s.did)
 }
 

@@ -1,0 +1,37 @@
+package main
+
+import (
+	"errors"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// need says why a command cannot work with a configuration, or returns nil.
+type need func(wiring.Options) error
+
+func needsNothing(wiring.Options) error { return nil }
+
+// needsState asks for a place that can keep checkpoints and dead letters.
+func needsState(o wiring.Options) error {
+	if wiring.Letters(o) == nil {
+		return errors.New("this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters")
+	}
+	return nil
+}
+
+func needsStateIf(needed bool) need {
+	if needed {
+		return needsState
+	}
+	return needsNothing
+}
+
+// needsTopics asks for a broker that can be read back.
+func needsTopics(o wiring.Options) error {
+	b := wiring.Broker(o)
+	if _, ok := b.(broker.Readable); !ok {
+		return errors.New("this needs Kafka, but the configuration has " + b.Traits().Name + ": there are no topics to read")
+	}
+	return nil
+}

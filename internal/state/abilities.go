@@ -1,0 +1,67 @@
+package state
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/replication"
+)
+
+// Tables is a Store that consists of SQL tables.
+type Tables interface {
+	// SQL returns a script that does what Prepare does. elsewhere is true if it is not for the database of the events.
+	SQL() (sql string, elsewhere bool, err error)
+	// Exist reports whether the tables were created.
+	Exist(ctx context.Context) (bool, error)
+	// Drop deletes the database's dead letters. If the tables then hold nothing, it drops them.
+	Drop(ctx context.Context) error
+}
+
+// Hurried is a Store to which a bridge rarely writes progress without events, unless it is asked to.
+type Hurried interface {
+	Hurry(ctx context.Context) (end func())
+}
+
+// Hurry makes a running bridge write and confirm all progress at its usual interval, until end is called. Call it before waiting for the
+// checkpoint or the slot to reach an LSN. s may be nil.
+func Hurry(ctx context.Context, s Store) (end func()) {
+	if h, ok := s.(Hurried); ok {
+		return h.Hurry(ctx)
+	}
+	return func() {}
+}
+
+// Copied is a Store that a restore of the database may take back too. It keeps a copy of the checkpoint elsewhere.
+type Copied interface {
+	// Copy returns the last checkpoint that was written from here, or nil, and where that copy is.
+	Copy() (c *checkpoint.Checkpoint, place string, err error)
+}
+
+// Resume is c.Resume for the checkpoint of s, which nobody may write meanwhile. It also fails with *replication.GapError if the store was
+// restored. Even then a session resumes from c, and not from its copy: dead letters after c were lost with it.
+func Resume(s Store, c *checkpoint.Checkpoint, server checkpoint.ServerState) (checkpoint.Resume, error) {
+	r, err := c.Resume(server)
+	copied, ok := s.(Copied)
+	if err != nil || !ok {
+		return r, err
+	}
+	last, place, err := copied.Copy()
+	switch {
+	case err != nil || last == nil:
+		return r, err
+	case last.SystemID != server.SystemID || last.Timeline != server.Timelines.Current():
+		end, err := last.CommonHistory(server)
+		if err == nil && last.Timeline == c.Timeline && last.Pos > end { // a promotion, which needs no operator
+			r.LostWAL = checkpoint.Range{From: end, To: max(last.Pos, r.LostWAL.To)}
+		}
+		return r, err
+	case last.Pos > c.Pos || last.Pos == c.Pos && last.OpenIndex > c.OpenIndex:
+		return r, &replication.GapError{
+			Slot: server.Slot, From: c.Pos, SlotIntact: true,
+			Reason: fmt.Sprintf("the checkpoint in %s is older than its copy in %s, which is at %s: the server was restored, or is a clone. "+
+				"Events were published that it may not have", s.Place(), place, last.Pos),
+		}
+	}
+	return r, nil
+}

@@ -1,0 +1,85 @@
+package postgres
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/sink"
+)
+
+// SQLSTATEs.
+const (
+	readOnly              = "25006"
+	insufficientPrivilege = "42501"
+	undefinedTable        = "42P01"
+	diskFull              = "53100"
+)
+
+var (
+	errNoTables = errors.New("its tables do not exist")
+	errVersion  = errors.New("its tables have another version")
+	errRights   = errors.New("walferry's role may not write to its tables")
+	errNotOwner = errors.New("its tables are empty now, but belong to another role")
+	errSilent   = fmt.Errorf("no answer within %s", timeout)
+)
+
+// storeError is any error of a statement of the store.
+type storeError struct {
+	store Store
+	role  string
+	err   error
+}
+
+func (e *storeError) Error() string { return e.store.Place() + ": " + e.err.Error() }
+func (e *storeError) Unwrap() error { return e.err }
+
+func (l *link) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &storeError{l.store, l.role, err}
+}
+
+// Classify returns the class of an error of the store, and a hint for the operator. ok is false for other errors, and for those that any
+// connection to Postgres may have.
+func Classify(err error) (class sink.Class, hint string, ok bool) {
+	e, ok := errors.AsType[*storeError](err)
+	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !ok || connecting {
+		return "", "", false
+	}
+	switch code := sqlState(err); {
+	case errors.Is(err, errNoTables) && e.store.Elsewhere:
+		return sink.Fatal, "give the role of state.dsn CREATE on its database, or let an administrator run there what `walferry init --print` prints for it", true
+	case errors.Is(err, errNoTables), code == undefinedTable:
+		return sink.Fatal, "let an administrator create them: `walferry init --admin-dsn postgres://ADMIN@HOST/`, or the SQL of `walferry init --print`", true
+	case errors.Is(err, errVersion):
+		return sink.Fatal, "use the walferry that wrote them, or a later one", true
+	case errors.Is(err, errNotOwner):
+		return sink.Fatal, "as their owner: DROP SCHEMA walferry_state CASCADE", true
+	case errors.Is(err, errRights), code == insufficientPrivilege:
+		return sink.Fatal, grantSQL(e.role), true
+	case errors.Is(err, errSilent):
+		return sink.Retry, "nothing is confirmed until the state can be written: is a synchronous standby down, or are the tables locked?", true
+	case code == diskFull, code == readOnly:
+		return sink.Retry, "nothing is confirmed until the state can be written: free some space, or let the database accept writes. " +
+			"If the slot's WAL has filled the disk, docs/state.md has the way out", true
+	}
+	return "", "", false
+}
+
+func sqlState(err error) string {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return e.Code
+	}
+	return ""
+}
+
+// unlessMissing returns nil if err only says that the store was never prepared.
+func unlessMissing(err error) error {
+	if errors.Is(err, errNoTables) {
+		return nil
+	}
+	return err
+}

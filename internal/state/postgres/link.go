@@ -1,0 +1,139 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/replication"
+)
+
+// durably is an SQL expression that makes its transaction wait for the disk. Every setting but off does that already. It is part of each
+// statement that writes, because a reload or a pooler may change what a session has.
+const durably = `set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)`
+
+// timeout limits one statement, with the time to connect. Without its synchronous standby, a commit would wait for ever.
+const timeout = 20 * time.Second
+
+// link is a connection that is opened when it is needed, and again after it broke. Only Close may be called concurrently.
+type link struct {
+	store Store
+	role  string // walferry's own role; known after the first statement
+
+	closed    chan struct{}
+	closeOnce sync.Once
+
+	mu      sync.Mutex // held during a statement; guards the following
+	conn    *pgx.Conn
+	checked bool // the tables exist, and have our version
+}
+
+func (s Store) link() *link { return &link{store: s, closed: make(chan struct{})} }
+
+// query runs one statement on the tables, as a transaction of its own: a process that freezes thus holds no lock. It scans each row into
+// the targets, and then calls each, which may be nil. Arguments travel apart from the statement, so that no payload gets into the server's log.
+func (l *link) query(ctx context.Context, sql string, args, targets []any, each func()) error {
+	return l.use(ctx, func(ctx context.Context) error {
+		if err := l.checkVersion(ctx); err != nil {
+			return err
+		}
+		rows, _ := l.conn.Query(ctx, sql, append([]any{pgx.QueryExecModeCacheDescribe}, args...)...) // ForEachRow returns the error
+		_, err := pgx.ForEachRow(rows, targets, func() error {
+			if each != nil {
+				each()
+			}
+			return nil
+		})
+		return err
+	})
+}
+
+// script runs statements, each of which ends with a semicolon, in one transaction.
+func (l *link) script(ctx context.Context, sql string) error {
+	return l.use(ctx, func(ctx context.Context) error { return l.conn.PgConn().Exec(ctx, sql+"select "+durably).Close() })
+}
+
+// use calls do while l.conn is open.
+func (l *link) use(ctx context.Context, do func(context.Context) error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	select {
+	case <-l.closed:
+		return l.explain(pgconn.ErrConnClosed)
+	default:
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errSilent)
+	defer cancel()
+	go func() {
+		select {
+		case <-l.closed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	err := l.connect(ctx)
+	if err == nil {
+		err = do(ctx)
+	}
+	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
+		err = errSilent
+	}
+	return l.explain(err)
+}
+
+func (l *link) connect(ctx context.Context) error {
+	if l.conn != nil && !l.conn.IsClosed() {
+		return nil
+	}
+	cfg, err := l.store.Config()
+	if err != nil {
+		return err
+	}
+	l.role, l.checked = cfg.User, false
+	if admin := l.store.Admin; admin != nil {
+		admin = admin.Copy()
+		admin.Database, cfg = cfg.Database, admin
+	}
+	if l.conn, err = replication.ConnectSQL(ctx, cfg); err != nil {
+		return err
+	}
+	if l.conn.PgConn().ParameterStatus("in_hot_standby") == "on" { // what it has may be out of date
+		_ = l.conn.Close(ctx)
+		return replication.ErrInRecovery
+	}
+	_, err = l.conn.Exec(ctx, "set default_transaction_isolation = 'read committed'")
+	return err
+}
+
+func (l *link) checkVersion(ctx context.Context) error {
+	if l.checked {
+		return nil
+	}
+	var found int
+	err := l.conn.QueryRow(ctx, "select coalesce(max(version), 0) from walferry_state.version").Scan(&found)
+	switch {
+	case sqlState(err) == undefinedTable:
+		return errNoTables
+	case err == nil && found != version:
+		return fmt.Errorf("%w: %d, and this walferry knows %d", errVersion, found, version)
+	}
+	l.checked = err == nil
+	return err
+}
+
+// Close interrupts a statement in progress, and closes the connection for good.
+func (l *link) Close() {
+	l.closeOnce.Do(func() { close(l.closed) })
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conn != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second) //nolint:forbidigo // the interfaces give Close no context
+		defer cancel()
+		_ = l.conn.Close(ctx) // every write was committed, or has failed
+	}
+}

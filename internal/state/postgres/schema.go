@@ -1,0 +1,124 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/walferry/walferry/replication"
+)
+
+// version is that of the tables. A later version must be able to open them, and this one refuses any other.
+const version = 1
+
+// tablesSQL creates what is missing. It needs CREATE on the database only if the schema is missing. In each table, owner is the key of a database's
+// checkpoint. Each has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates. What comes from an event is bytea,
+// because it need not be valid in the database's encoding.
+const tablesSQL = `DO $walferry$ BEGIN
+  PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_state', 0));
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_state') THEN
+    CREATE SCHEMA walferry_state;
+  END IF;
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_state' AND tablename = 'version') THEN
+    CREATE TABLE walferry_state.version (version integer PRIMARY KEY);
+    INSERT INTO walferry_state.version VALUES (1);
+    CREATE TABLE walferry_state.writers (owner text, job text, epoch bigint NOT NULL, PRIMARY KEY (owner, job));
+    CREATE TABLE walferry_state.checkpoints (owner text, key text, value bytea NOT NULL, PRIMARY KEY (owner, key));
+    CREATE TABLE walferry_state.dead_letters (
+      owner text, number bigint GENERATED ALWAYS AS IDENTITY, name bytea NOT NULL,
+      added timestamptz NOT NULL DEFAULT now(), outcome text NOT NULL DEFAULT '', position text NOT NULL, kind text NOT NULL,
+      source bytea NOT NULL, id bytea NOT NULL, reason bytea NOT NULL, details bytea NOT NULL, wal bytea,
+      PRIMARY KEY (owner, number), UNIQUE (name)
+    );
+  END IF;
+END $walferry$;
+`
+
+func grantSQL(role string) string {
+	return fmt.Sprintf("GRANT USAGE ON SCHEMA walferry_state TO %s; "+
+		"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA walferry_state TO %[1]s;", replication.QuoteIdentifier(role))
+}
+
+// SQL implements state.Tables.
+func (s Store) SQL() (sql string, elsewhere bool, err error) {
+	cfg, err := s.Config()
+	if err != nil {
+		return "", false, err
+	}
+	return tablesSQL + grantSQL(cfg.User) + "\n", s.Elsewhere, nil
+}
+
+// Prepare implements state.Store.
+func (s Store) Prepare(ctx context.Context, _ string, did func(string)) error {
+	l := s.link()
+	defer l.Close()
+	if err := l.create(ctx, did); err != nil {
+		return err
+	}
+	err := l.checkRights(ctx)
+	if !errors.Is(err, errRights) || s.Admin == nil {
+		return err
+	}
+	if err := l.script(ctx, grantSQL(l.role)); err != nil {
+		return err
+	}
+	did("let role " + replication.QuoteIdentifier(l.role) + " use " + s.Place())
+	return l.checkRights(ctx) // without the right to grant, GRANT only warns
+}
+
+// create creates the tables if they are missing.
+func (l *link) create(ctx context.Context, did func(string)) error {
+	if err := l.query(ctx, "select", nil, nil, nil); !errors.Is(err, errNoTables) {
+		return err
+	}
+	err := l.script(ctx, tablesSQL)
+	if sqlState(err) == insufficientPrivilege {
+		return l.explain(fmt.Errorf("%w, and cannot be created: %w", errNoTables, errors.Unwrap(err)))
+	}
+	if err == nil {
+		did("created the tables of " + l.store.Place())
+	}
+	return err
+}
+
+// checkRights fails unless walferry's own role may write to the tables.
+func (l *link) checkRights(ctx context.Context) error {
+	var may bool
+	err := l.query(ctx, `select has_schema_privilege($1::name, 'walferry_state', 'USAGE')
+			and has_table_privilege($1::name, 'walferry_state.version', 'SELECT') and bool_and(has_table_privilege($1::name, 'walferry_state.' || t, p))
+		from unnest('{writers,checkpoints,dead_letters}'::text[]) t, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p`, []any{l.role}, []any{&may}, nil)
+	if err == nil && !may {
+		return l.explain(errRights)
+	}
+	return err
+}
+
+// Exist implements state.Tables.
+func (s Store) Exist(ctx context.Context) (bool, error) {
+	l := s.link()
+	defer l.Close()
+	err := l.query(ctx, "select", nil, nil, nil)
+	return err == nil, unlessMissing(err)
+}
+
+// Drop implements state.Tables.
+func (s Store) Drop(ctx context.Context) error {
+	l := s.link()
+	defer l.Close()
+	err := l.query(ctx, `with letters as (delete from walferry_state.dead_letters where owner = $1),
+		writers as (delete from walferry_state.writers where owner = $1) select `+durably, []any{s.Key}, []any{nil}, nil)
+	if err != nil {
+		return unlessMissing(err)
+	}
+	err = l.script(ctx, `DO $$ BEGIN
+		LOCK walferry_state.writers, walferry_state.checkpoints, walferry_state.dead_letters;
+		IF NOT EXISTS (SELECT FROM walferry_state.checkpoints) AND NOT EXISTS (SELECT FROM walferry_state.dead_letters) THEN
+			DROP TABLE walferry_state.version, walferry_state.writers, walferry_state.checkpoints, walferry_state.dead_letters;
+			DROP SCHEMA walferry_state;
+		END IF;
+	END $$;`)
+	if sqlState(err) == insufficientPrivilege {
+		return l.explain(errNotOwner)
+	}
+	return err
+}

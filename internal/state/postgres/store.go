@@ -1,0 +1,108 @@
+// Package postgres keeps the state of a database in tables of the schema walferry_state: in that database, or on another server.
+//
+// Tables beside the outbox have four traps:
+//   - They are restored with the data, and then agree with the restored slot. So a file has a copy of the checkpoint: see state.Resume.
+//   - Each write makes WAL, which is progress to write again. So progress without events is written rarely: see writer.Awaited.
+//   - They cannot be written while the server shuts down, and a fast shutdown waits for the stream. So no error is checkpoint.ErrUnanswered,
+//     after which a bridge would keep its stream open.
+//   - A publication FOR ALL TABLES has them. So each has a primary key, and the configuration refuses a pattern that matches one.
+package postgres
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Store implements state.Store, state.Tables, state.Copied and state.Hurried.
+type Store struct {
+	Config    func() (*pgx.ConnConfig, error) // returns the settings of walferry's own role, with freshly read secrets
+	Admin     *pgx.ConnConfig                 // if not nil, the store logs in with it instead, to the same database
+	Elsewhere bool                            // the store has a DSN of its own
+	Key       string                          // of the database's checkpoint
+	CopyPath  string                          // the file that gets a copy of each checkpoint
+	Log       zerolog.Logger
+}
+
+// Place implements state.Store.
+func (s Store) Place() string { return s.name("schema walferry_state") }
+
+func (s Store) name(object string) string {
+	if s.Elsewhere {
+		return object + " of state.dsn"
+	}
+	return object
+}
+
+// Read implements state.Store.
+func (s Store) Read(ctx context.Context) (state.Values, error) {
+	l := s.link()
+	defer l.Close()
+	return l.read(ctx)
+}
+
+func (l *link) read(ctx context.Context) (state.Values, error) {
+	var key string
+	var value []byte
+	values := state.Values{}
+	err := l.query(ctx, "select key, value from walferry_state.checkpoints where owner = $1", []any{l.store.Key}, []any{&key, &value},
+		func() { values[key] = value })
+	return values, unlessMissing(err)
+}
+
+// awaitEvery is how often Await looks for changes.
+const awaitEvery = 500 * time.Millisecond
+
+// Await implements state.Store. It fetches the values only if the transactions that wrote them have changed.
+func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
+	l := s.link()
+	defer l.Close()
+	for values, known := (state.Values{}), ""; ; {
+		var now string
+		err := l.query(ctx, "select concat(count(*), ' ', sum(hashtextextended(xmin::text, 0))) from walferry_state.checkpoints where owner = $1",
+			[]any{s.Key}, []any{&now}, nil)
+		if err == nil && now != known {
+			known = now
+			values, err = l.read(ctx)
+		}
+		if err = unlessMissing(err); err != nil || done(values) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(awaitEvery):
+		}
+	}
+}
+
+// Notes implements state.Store.
+func (s Store) Notes() (state.Notes, error) { return notes{s.link()}, nil }
+
+type notes struct{ *link }
+
+func (n notes) Put(ctx context.Context, key string, value []byte) error {
+	return n.query(ctx, "with held as (select), "+putSQL+" select "+durably, []any{n.store.Key, []string{key}, [][]byte{value}}, []any{nil}, nil)
+}
+
+// putSQL gives the keys $2 of owner $1 the values $3, if the query held has a row. NULL removes a key.
+const putSQL = `given as (select key, value from held, unnest($2::text[], $3::bytea[]) as t(key, value)),
+	removed as (delete from walferry_state.checkpoints where owner = $1 and key in (select key from given where value is null)),
+	written as (insert into walferry_state.checkpoints select $1, key, value from given where value is not null
+		on conflict (owner, key) do update set value = excluded.value)`
+
+// hurryLock is the advisory lock that commands share while they wait for a checkpoint of owner $1. It makes no WAL, and ends with the command.
+const hurryLock = "hashtextextended('walferry hurry ' || $1::text, 0)"
+
+// Hurry implements state.Hurried.
+func (s Store) Hurry(ctx context.Context) (end func()) {
+	l := s.link()
+	if err := l.query(ctx, "select from pg_advisory_lock_shared("+hurryLock+")", []any{s.Key}, nil, nil); unlessMissing(err) != nil {
+		s.Log.Warn().Err(err).Msg("the bridge cannot be asked for a checkpoint, so this may take longer")
+	}
+	return l.Close
+}
