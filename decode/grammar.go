@@ -4,6 +4,8 @@ import (
 	"strconv"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/walferry/walferry/internal/jsondepth"
 )
 
 // grammar validates JSON that arrives in parts. It accepts exactly what json.Valid accepts.
@@ -11,6 +13,7 @@ type grammar struct {
 	state state
 	open  []byte // '{' or '[' for each enclosing object or array
 	word  string // the letters still expected of the literal true, false or null
+	deep  bool   // the error is that the JSON is nested too deep
 
 	// The following fields describe the current or most recent JSON string.
 	after state  // the state after the string ends: inColon for a member name, otherwise inComma
@@ -210,11 +213,14 @@ func (g *grammar) value(c byte) state {
 	switch {
 	case c == '"':
 		return g.text(inComma)
-	case (c == '{' || c == '[') && len(g.open) < 10_000: // the same nesting limit as encoding/json
+	case (c == '{' || c == '[') && len(g.open) < jsondepth.Max:
 		if g.open = append(g.open, c); c == '{' {
 			return inMember
 		}
 		return inElement
+	case c == '{' || c == '[':
+		g.deep = true
+		return inError
 	case c == '-':
 		return inMinus
 	case c == '0':

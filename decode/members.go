@@ -1,6 +1,10 @@
 package decode
 
-import "math"
+import (
+	"math"
+
+	"github.com/walferry/walferry/internal/jsondepth"
+)
 
 // members parses the JSON object of a logical message, which may arrive in parts. If a name occurs twice, the last value wins, as in jsonb,
 // but both values must be valid.
@@ -151,6 +155,8 @@ func (m *members) finish() (member, reason string) {
 	switch {
 	case m.encoding.invalid, len(m.encoding.begun) > 0:
 		return "", "the content is not valid UTF-8"
+	case m.grammar.deep:
+		return "", "the content " + jsondepth.TooDeep
 	case m.grammar.state != inComma, len(m.grammar.open) > 0:
 		return "", "the content is not valid JSON"
 	case !m.object:

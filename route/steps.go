@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/jsondepth"
 )
 
 // RoleSteps returns the steps that apply the columns with a role other than the standard ones. A NULL changes nothing. No column can add a
@@ -81,7 +82,7 @@ const maxMembers, maxNames = 64, 2048
 func addMembers(m *Message, object []byte, wanted func(name string) bool) string {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(object, &members) != nil {
-		return "is not a JSON object"
+		return jsondepth.Reason(object, "is not a JSON object")
 	}
 	names := 0
 	for name := range members {

@@ -127,6 +127,9 @@ func (d *document) list(n ast.Node, path string, v reflect.Value) {
 	case *ast.NullNode:
 	case *ast.SequenceNode:
 		for i, item := range n.Values {
+			if len(d.errs) == maxErrors {
+				return
+			}
 			at := fmt.Sprintf("%s[%d]", path, i)
 			d.nodes[at] = position(item)
 			element := reflect.New(v.Type().Elem()).Elem()

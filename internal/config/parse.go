@@ -18,7 +18,7 @@ import (
 
 // Load reads the file at path and parses it with the environment of the process. See [Parse].
 func Load(path string) (*Config, error) {
-	data, err := os.ReadFile(path)
+	data, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
@@ -26,7 +26,7 @@ func Load(path string) (*Config, error) {
 }
 
 // Parse validates the YAML in data and returns the configuration with its defaults filled in. name is the file name for errors and warnings; env
-// looks up environment variables. Files that the configuration refers to are opened to check them. The error is an [Errors] with every problem found.
+// looks up environment variables. Files that the configuration refers to are opened to check them. The error is an [Errors] with the first 100 problems.
 func Parse(name string, data []byte, env func(string) (string, bool)) (*Config, error) {
 	d := &document{file: name, env: env, nodes: map[string]node{"": {line: 1, column: 1}}, failed: make(map[string]bool)}
 	config := new(Config)
@@ -63,6 +63,10 @@ type node struct {
 
 // parse returns the root of the only YAML document in data, or nil after an error.
 func (d *document) parse(data []byte) ast.Node {
+	if err := CheckSize(data); err != nil {
+		d.errorAt(node{line: 1, column: 1}, "%v", err)
+		return nil
+	}
 	isInvalid := func(line []byte) bool { return !utf8.Valid(line) }
 	if i := slices.IndexFunc(bytes.Split(data, []byte("\n")), isInvalid); i >= 0 {
 		d.errorAt(node{line: i + 1, column: 1}, "not UTF-8: save the file as UTF-8")
@@ -70,7 +74,11 @@ func (d *document) parse(data []byte) ast.Node {
 	}
 	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")) // the YAML scanner miscounts lines that end in CRLF
-	file, err := parser.ParseBytes(data, 0, parser.AllowDuplicateMapKey())
+	tokens, ok := d.tokens(data)
+	if !ok {
+		return nil
+	}
+	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		d.syntaxError(err)
 		return nil
@@ -115,6 +123,9 @@ func (d *document) errorf(path, format string, args ...any) {
 }
 
 func (d *document) errorAt(at node, format string, args ...any) {
+	if len(d.errs) == maxErrors {
+		return
+	}
 	d.errs = append(d.errs, &Error{File: d.file, Line: at.line, Column: at.column, Message: fmt.Sprintf(format, args...)})
 }
 

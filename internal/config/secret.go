@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"strings"
 )
 
@@ -41,7 +40,7 @@ func (e *keyError) Unwrap() error { return e.err }
 // readSecret returns the content of the file at path, without its trailing newline. Its errors are of type *keyError and name the configuration key.
 // They omit the path, because users sometimes put the secret itself there by mistake.
 func readSecret(key, path string) (string, error) {
-	data, err := os.ReadFile(path)
+	data, err := ReadFile(path)
 	if pathError, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathError.Err
 	}

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/jsondepth"
 	"github.com/walferry/walferry/route"
 )
 
@@ -116,7 +117,7 @@ func (c content) append(b, payload []byte) ([]byte, error) {
 	case c.encoding == binary:
 		return append(base64.StdEncoding.AppendEncode(append(b, '"'), payload), '"'), nil
 	case c.encoding == declaredJSON && !json.Valid(payload):
-		return b, route.Reject(route.Format, "the payload is not valid JSON, although content_type says so")
+		return b, route.Reject(route.Format, "the payload "+jsondepth.Reason(payload, "is not valid JSON, although content_type says so"))
 	}
 	return append(b, payload...), nil
 }

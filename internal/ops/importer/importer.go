@@ -69,7 +69,7 @@ func Import(in Input) (*Result, error) {
 		example, ok := im.examples[name]
 		return example, ok
 	}); err != nil {
-		return nil, fmt.Errorf("the settings do not give a valid configuration:\n%w", err)
+		return nil, errors.Join(errors.New("the settings do not give a valid configuration:"), err)
 	}
 	if len(im.examples) > 0 {
 		im.notef("set these environment variables for walferry: %s", strings.Join(slices.Sorted(maps.Keys(im.examples)), ", "))

@@ -42,6 +42,10 @@ func (im *importer) tables() ([]string, error) {
 
 // patterns converts a list of regular expressions to names and patterns for decode.Match. A single dot stands for itself.
 func (im *importer) patterns(key, list string) (all []string, err error) {
+	spelled, tooLarge := 0, fmt.Errorf("%s is too large: the limit is %d KiB, also for the names that it stands for", key, maxList>>10)
+	if len(list) > maxList {
+		return nil, tooLarge
+	}
 	for entry := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
 		re, err := syntax.Parse(strings.TrimSpace(entry), syntax.Perl)
 		if err != nil || strings.Contains(entry, "${") {
@@ -55,6 +59,12 @@ func (im *importer) patterns(key, list string) (all []string, err error) {
 		if narrower(re, key != "table.include.list") {
 			im.differsf("%s: %s may match less than its regular expression does: case matters, and a dot is only a dot", key, strings.Join(names, ", "))
 		}
+		for _, name := range names {
+			spelled += len(name) + len(",")
+		}
+		if spelled > maxList {
+			return nil, tooLarge
+		}
 		all = append(all, names...)
 	}
 	slices.Sort(all)
@@ -66,6 +76,9 @@ func narrower(re *syntax.Regexp, dots bool) bool {
 	return re.Flags&syntax.FoldCase != 0 || dots && re.Op == syntax.OpAnyCharNotNL ||
 		re.Op != syntax.OpStar && slices.ContainsFunc(re.Sub, func(sub *syntax.Regexp) bool { return narrower(sub, dots) })
 }
+
+// maxList limits the bytes of a list of regular expressions, and of the names that it becomes.
+const maxList = 64 << 10
 
 // maxSpellings limits the names that one regular expression becomes.
 const maxSpellings = 100

@@ -11,6 +11,8 @@ import (
 
 	"github.com/magiconair/properties"
 
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/jsondepth"
 	"github.com/walferry/walferry/route/debezium"
 )
 
@@ -40,6 +42,9 @@ func read(in Input) (*importer, error) {
 
 // parse reads JSON or properties. It drops the errors of the parsers, because they quote the file.
 func parse(data []byte) (map[string]string, error) {
+	if err := config.CheckSize(data); err != nil {
+		return nil, err
+	}
 	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	if !bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
 		p, err := (&properties.Loader{Encoding: properties.UTF8, DisableExpansion: true}).LoadBytes(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")))
@@ -47,6 +52,9 @@ func parse(data []byte) (map[string]string, error) {
 			return nil, errors.New("the file is neither JSON nor Java properties")
 		}
 		return p.Map(), nil
+	}
+	if jsondepth.Of(data) > config.MaxDepth {
+		return nil, fmt.Errorf("too deep: the limit is %d levels", config.MaxDepth)
 	}
 	var members map[string]json.RawMessage
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(data, &members)); ok {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/jsondepth"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
@@ -65,7 +66,7 @@ func Print(ctx context.Context, o wiring.Options, s Sample, w io.Writer) error {
 func readRow(object []byte, saved *decode.Saved) error {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(bytes.TrimPrefix(object, []byte("\ufeff")), &members); err != nil {
-		return errors.New("the sample is not a JSON object (hint: SELECT row_to_json(o) FROM outbox o LIMIT 1 prints one)")
+		return errors.New("the sample " + jsondepth.Reason(object, "is not a JSON object (hint: SELECT row_to_json(o) FROM outbox o LIMIT 1 prints one)"))
 	}
 	var row []pgoutput.Value
 	for member, raw := range members {
