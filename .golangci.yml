@@ -74,6 +74,7 @@ linters:
             - "!$test"
           allow:
             - $gostd
+            - github.com/walferry/walferry/internal/jsondepth
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
         # Knows LSNs; knows nothing of outbox rows, events and Kafka.
@@ -98,6 +99,7 @@ linters:
             - "!$test"
           allow:
             - $gostd
+            - github.com/walferry/walferry/internal/jsondepth
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/route$
@@ -110,6 +112,7 @@ linters:
             - "!$test"
           allow:
             - $gostd
+            - github.com/walferry/walferry/internal/jsondepth
             - github.com/emicklei/proto
             - github.com/twmb/franz-go/pkg/sr$
             - github.com/walferry/walferry/decode
@@ -225,6 +228,7 @@ linters:
           allow:
             - $gostd
             - github.com/twmb/franz-go
+            - github.com/walferry/walferry/internal/quote
             - github.com/walferry/walferry/internal/hint # the error that says what to do
         # Knows the options and their limits; opens nothing.
         config:
@@ -308,6 +312,8 @@ linters:
           msg: wait for a state, a timer or the context
         - pattern: ^fmt\.Print(f|ln)?$
           msg: log, or write to an io.Writer that the caller gave
+        - pattern: ^fmt\.Fprint(f|ln)?$
+          msg: printf escapes the control characters of names
         - pattern: ^context\.(Background|TODO)$
           msg: take the caller's context
 
@@ -373,6 +379,13 @@ linters:
       - path: _test\.go$
         linters: [errcheck]
         text: \b(Close|Setenv|Unsetenv)\b
+      # Only the commands of walferry write users' names to a terminal.
+      - path-except: ^cmd/walferry/
+        linters: [forbidigo]
+        text: fmt\.Fprint
+      - path: _test\.go$
+        linters: [forbidigo]
+        text: fmt\.Fprint
       # A command owns standard output and the first context.
       - path: ^cmd/
         linters: [forbidigo]

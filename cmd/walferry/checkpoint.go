@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -42,7 +41,7 @@ func checkpointListCommand() *cobra.Command {
 			return err
 		}
 		if *asJSON {
-			return json.NewEncoder(w).Encode(p)
+			return jsonEncoder(w).Encode(p)
 		}
 		return printPositions(w, p)
 	})
@@ -51,12 +50,12 @@ func checkpointListCommand() *cobra.Command {
 
 func printPositions(out io.Writer, p *replay.Positions) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
-	fmt.Fprintf(w, "%s\n", p.Database)
+	printf(w, "%s\n", p.Database)
 	for _, e := range p.Index {
-		fmt.Fprintf(w, "  %s\t%s\t\n", e.Time.UTC().Format(time.RFC3339), e.Pos)
+		printf(w, "  %s\t%s\t\n", e.Time.UTC().Format(time.RFC3339), e.Pos)
 	}
 	for _, s := range p.Saved {
-		fmt.Fprintf(w, "  %s\t%s\t%s\n", s.Checkpoint.Time.UTC().Format(time.RFC3339), s.Checkpoint.Pos, s.Name)
+		printf(w, "  %s\t%s\t%s\n", s.Checkpoint.Time.UTC().Format(time.RFC3339), s.Checkpoint.Pos, s.Name)
 	}
 	return w.Flush()
 }
@@ -100,9 +99,9 @@ func checkpointSaveCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "%s: saved %s as %s\n", o.Database.Name, c.Pos, name)
+		printf(w, "%s: saved %s as %s\n", o.Database.Name, c.Pos, name)
 		if o.Database.RetentionSlot() == "" {
-			fmt.Fprintf(w, "%s: warning: Postgres does not keep the WAL after it, so only rows can be replayed: `walferry replay --from-table --from %s`. "+
+			printf(w, "%s: warning: Postgres does not keep the WAL after it, so only rows can be replayed: `walferry replay --from-table --from %s`. "+
 				"Set retain.max_bytes, run `walferry init`, restart `walferry run`, and then save the checkpoint again with --replace to replay all events\n",
 				o.Database.Name, name)
 		}
@@ -121,7 +120,7 @@ func checkpointForgetCommand() *cobra.Command {
 	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, name string) error {
 		err := replay.Forget(ctx, o, name)
 		if err == nil {
-			fmt.Fprintf(w, "%s: deleted checkpoint %s\n", o.Database.Name, name)
+			printf(w, "%s: deleted checkpoint %s\n", o.Database.Name, name)
 		}
 		return err
 	})

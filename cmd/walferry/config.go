@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 )
 
@@ -24,9 +22,9 @@ func configCommand() *cobra.Command {
 			return err
 		}
 		for _, w := range cfg.Warnings() {
-			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
+			printf(cmd.ErrOrStderr(), "warning: %s\n", w)
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "%s is valid: %d database(s)\n", *path, len(cfg.Databases))
+		printf(cmd.OutOrStdout(), "%s is valid: %d database(s)\n", *path, len(cfg.Databases))
 		return nil
 	}
 	cmd.AddCommand(configNewCommand(), fromDebeziumCommand(), validate)

@@ -3,11 +3,11 @@ package main
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/importer"
 )
 
@@ -28,8 +28,8 @@ func fromDebeziumCommand() *cobra.Command {
 	worker := cmd.Flags().String("worker", "", "properties `file` of the Kafka Connect worker, for its brokers and converters")
 	cmd.Flags().StringVar(&in.Brokers, "brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if in.Connector, err = os.ReadFile(args[0]); err == nil && *worker != "" {
-			in.Worker, err = os.ReadFile(*worker)
+		if in.Connector, err = config.ReadFile(args[0]); err == nil && *worker != "" {
+			in.Worker, err = config.ReadFile(*worker)
 		}
 		if err != nil {
 			return &configError{err}
@@ -42,13 +42,17 @@ func fromDebeziumCommand() *cobra.Command {
 			return err
 		}
 		if len(result.Unused) > 0 {
-			fmt.Fprintln(cmd.ErrOrStderr(), "not used:", strings.Join(result.Unused, ", "))
+			printf(cmd.ErrOrStderr(), "not used: %s\n", strings.Join(result.Unused, ", "))
 		}
 		for _, note := range result.Notes {
-			fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
+			printf(cmd.ErrOrStderr(), "note: %s\n", note)
 		}
 		if len(result.Differences) > 0 {
-			return &configError{errors.New("check these before you switch:\n  " + strings.Join(result.Differences, "\n  "))}
+			lines := []error{errors.New("check these before you switch:")}
+			for _, difference := range result.Differences {
+				lines = append(lines, errors.New("  "+difference))
+			}
+			return &configError{errors.Join(lines...)}
 		}
 		return nil
 	}

@@ -106,10 +106,10 @@ func lookAtTable(cmd *cobra.Command, o wiring.Options) (map[string]string, error
 		if column == "" {
 			column = "none"
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "%-14s %s\n", role.Name, column)
+		printf(cmd.ErrOrStderr(), "%-14s %s\n", role.Name, column)
 	}
 	if len(unused) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%-14s %s\n", "not published", strings.Join(unused, ", "))
+		printf(cmd.ErrOrStderr(), "%-14s %s\n", "not published", strings.Join(unused, ", "))
 	}
 	return values, nil
 }
@@ -117,7 +117,7 @@ func lookAtTable(cmd *cobra.Command, o wiring.Options) (map[string]string, error
 // writeNew writes text to a new file, or to standard output if path is "-". Only the owner can read the file, because it may hold a password.
 func writeNew(cmd *cobra.Command, path, text string) error {
 	if path == "-" {
-		fmt.Fprint(cmd.OutOrStdout(), text)
+		printRaw(cmd.OutOrStdout(), text)
 		return nil
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
@@ -131,6 +131,6 @@ func writeNew(cmd *cobra.Command, path, text string) error {
 	if err != nil {
 		return fmt.Errorf("write the configuration: %w", err)
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "wrote %s\n", path)
+	printf(cmd.ErrOrStderr(), "wrote %s\n", path)
 	return nil
 }

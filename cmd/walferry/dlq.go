@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -57,34 +58,34 @@ func dlqShowCommand() *cobra.Command {
 func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 	n := p.Note
 	for at, d := range p.Decided {
-		fmt.Fprintf(w, "%s: event %s becomes a dead letter when walferry comes to it%s\n", database, at, andOthers(d))
+		printf(w, "%s: event %s becomes a dead letter when walferry comes to it%s\n", database, at, andOthers(d))
 		if n != nil && n.Position == d.Position {
 			n = nil
 		}
 	}
 	switch {
 	case n == nil && len(p.Decided) == 0:
-		fmt.Fprintf(w, "%s: no event is known that cannot be published\n", database)
+		printf(w, "%s: no event is known that cannot be published\n", database)
 		return
 	case n == nil:
 		return
 	}
-	fmt.Fprintf(w, "%s: halted before event %s at %s\n  from    %s\n", database, n.Position, n.Time.Format(time.RFC3339), n.Where)
+	printf(w, "%s: halted before event %s at %s\n  from    %s\n", database, n.Position, n.Time.Format(time.RFC3339), n.Where)
 	if n.ID != "" {
-		fmt.Fprintf(w, "  id      %q\n", n.ID)
+		printf(w, "  id      %q\n", n.ID)
 	}
-	fmt.Fprintf(w, "  reason  %s\n", n.Reason)
+	printf(w, "  reason  %s\n", n.Reason)
 	command := func(name string) string {
-		return fmt.Sprintf("          walferry dlq %s --config %s --database %s %s\n", name, path, database, n.Position)
+		return quote.Command("walferry dlq %s --config %s --database %s %s", name, path, database, n.Position)
 	}
 	if n.XID != 0 {
-		fmt.Fprint(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in\n"+
-			"          that transaction is lost:\n", command("skip"))
+		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in\n"+
+			"          that transaction is lost:\n          %s\n", command("skip"))
 		return
 	}
-	fmt.Fprint(w, "  next    if the configuration or a topic is wrong, correct it and restart walferry. Otherwise move the event to the\n"+
-		"          dead-letter topic, and then INSERT a correct row. An UPDATE of the old one does not help:\n", command("add"),
-		"          For more events at once, add --same-reason or --until-lsn LSN\n")
+	printf(w, "  next    if the configuration or a topic is wrong, correct it and restart walferry. Otherwise move the event to the\n"+
+		"          dead-letter topic, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
+		"          For more events at once, add --same-reason or --until-lsn LSN\n", command("add"))
 }
 
 // andOthers returns a clause that describes the additional events covered by the operator's dead-letter decision d, or "" if there are none.
@@ -132,10 +133,10 @@ func dlqAddCommand() *cobra.Command {
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "%s: event %s of %s (%s) becomes a dead letter in topic %s%s\n%[1]s: %[7]s\n",
+		printf(cmd.OutOrStdout(), "%s: event %s of %s (%s) becomes a dead letter in topic %s%s\n%[1]s: %[7]s\n",
 			db.Name, at, n.Where, n.Reason, cfg.Kafka.DeadLetterTopic, andOthers(n), continues)
 		if n.ID != "" {
-			fmt.Fprintf(cmd.OutOrStdout(), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
+			printf(cmd.OutOrStdout(), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}
 		return nil
 	})
@@ -166,7 +167,7 @@ func dlqSkipCommand() *cobra.Command {
 			return recovery.Skip(ctx, o, at)
 		})
 		if err == nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", db.Name, continues)
+			printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, continues)
 		}
 		return err
 	})

@@ -41,15 +41,15 @@ func dlqRetryCommand() *cobra.Command {
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		if db.ParksKeys() {
-			fmt.Fprintf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
+			printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
 		}
 		r, err := bridge.RetryDeadLetters(ctx, options(cfg, db), *discard)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "%s: dead letters: %d published, %d discarded, %d left\n", db.Name, r.Published, r.Discarded, r.Open)
+		printf(cmd.OutOrStdout(), "%s: dead letters: %d published, %d discarded, %d left\n", db.Name, r.Published, r.Discarded, r.Open)
 		for _, reason := range r.Reasons {
-			fmt.Fprintln(cmd.OutOrStdout(), " ", reason)
+			printf(cmd.OutOrStdout(), "  %s\n", reason)
 		}
 		if r.Open > 0 {
 			return fmt.Errorf("%d dead letters still cannot be published, and %d are parked behind them "+

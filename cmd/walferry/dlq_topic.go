@@ -2,9 +2,9 @@ package main
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/quote"
 )
 
 func dlqListCommand() *cobra.Command {
@@ -39,13 +40,13 @@ func dlqListCommand() *cobra.Command {
 		topic, n := cmp.Or(strings.Join(args, ""), cfg.Kafka.DeadLetterTopic), 0
 		err = dlq.List(ctx, options(cfg, databases[0]), topic, func(l dlq.Letter) error {
 			if n++; *asJSON {
-				return json.NewEncoder(cmd.OutOrStdout()).Encode(l)
+				return jsonEncoder(cmd.OutOrStdout()).Encode(l)
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason)
+			_, err := io.WriteString(cmd.OutOrStdout(), quote.Sprintf("%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason))
 			return err
 		})
 		if err == nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "dead letters in topic %s: %d\n", topic, n)
+			printf(cmd.ErrOrStderr(), "dead letters in topic %s: %d\n", topic, n)
 		}
 		return err
 	}
@@ -68,7 +69,7 @@ func dlqReplayCommand() *cobra.Command {
 	path, group := configFlag(cmd), cmd.Flags().String("group", "", "`name` of the consumer group; required")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *group == "" {
-			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", args[0])}
+			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", quote.Word(args[0]))}
 		}
 		cfg, databases, err := chosen(*path, "", needsTopics)
 		if err != nil {
@@ -77,10 +78,10 @@ func dlqReplayCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		r, err := dlq.Replay(ctx, options(cfg, databases[0]), args[0], *group, func(origin string) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "not sent: the dead letter from %s\n", origin)
+			printf(cmd.ErrOrStderr(), "not sent: the dead letter from %s\n", origin)
 		})
 		if err == nil || r.Sent > 0 {
-			fmt.Fprintf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to topic %s, %d replayed earlier\n", *group, r.Sent, r.Topic, r.Earlier)
+			printf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to topic %s, %d replayed earlier\n", *group, r.Sent, r.Topic, r.Earlier)
 		}
 		if err != nil && ctx.Err() != nil {
 			return errors.New("interrupted: run the command again, which also repeats the dead letters that were sent now")
@@ -90,7 +91,7 @@ func dlqReplayCommand() *cobra.Command {
 		}
 		if err == nil && r.Expired > 0 {
 			err = fmt.Errorf("%d not sent, because the dead letter has no value and Kafka has deleted the original record "+
-				"(hint: `walferry dlq list %s` shows their ids; write these events again)", r.Expired, args[0])
+				"(hint: `walferry dlq list %s` shows their ids; write these events again)", r.Expired, quote.Word(args[0]))
 		}
 		return err
 	}

@@ -64,14 +64,14 @@ func printChecks(out io.Writer, checks []doctor.Check) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	for i, c := range checks {
 		if i == 0 || c.On != checks[i-1].On {
-			fmt.Fprintln(w, c.On)
+			printf(w, "%s\n", c.On)
 		}
-		fmt.Fprintf(w, "  %s\t%s\t%s\n", c.Status, c.Name, c.Found)
+		printf(w, "  %s\t%s\t%s\n", c.Status, c.Name, c.Found)
 		if c.Why != "" && c.Status != doctor.OK {
-			fmt.Fprintf(w, "\t  why\t%s\n", c.Why)
+			printf(w, "\t  why\t%s\n", c.Why)
 		}
 		for _, step := range c.Cure {
-			fmt.Fprintf(w, "\t  %s\t%s\n", step.In, step.Text)
+			printf(w, "\t  %s\t%s\n", step.In, step.Text)
 		}
 	}
 	return w.Flush()

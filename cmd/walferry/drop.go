@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mattn/go-isatty"
@@ -52,12 +51,15 @@ func dropCommand() *cobra.Command {
 			}
 			o := options(cfg, db)
 			o.Admin = administrator
-			say := func(line string) { fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
+			say := func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
 			agree := func(lines []string) (bool, error) {
 				if *yes {
 					return true, nil
 				}
-				say("this will be dropped, with what is lost:\n  " + strings.Join(lines, "\n  "))
+				say("this will be dropped, with what is lost:")
+				for _, line := range lines {
+					printf(cmd.OutOrStdout(), "  %s\n", line)
+				}
 				if !isatty.IsTerminal(os.Stdin.Fd()) {
 					return false, &usageError{errors.New("nothing was dropped: add --yes to drop it")}
 				}

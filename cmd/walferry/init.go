@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -59,7 +60,7 @@ func initCommand() *cobra.Command {
 			if err := cmp.Or(err, stateErr); err != nil {
 				return &configError{err}
 			}
-			fmt.Fprint(cmd.OutOrStdout(), sql+tables)
+			printRaw(cmd.OutOrStdout(), sql+tables)
 			return nil
 		}
 		for _, db := range databases {
@@ -78,10 +79,10 @@ func initCommand() *cobra.Command {
 				return err
 			}
 			if db.RetentionSlot() == "" {
-				fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
+				printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
 			}
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "\nFrom now on Postgres keeps its WAL until walferry has published it. `walferry drop%[1]s` ends that. Next:\n\n  walferry run%[1]s\n\n"+
+		printf(cmd.OutOrStdout(), "\nFrom now on Postgres keeps its WAL until walferry has published it. `walferry drop%[1]s` ends that. Next:\n\n  walferry run%[1]s\n\n"+
 			"If walferry is running already, restart it. A service with a role of its own needs GRANT INSERT on the outbox table.\n",
 			sameConfig(cmd))
 		return nil
@@ -94,7 +95,7 @@ const noRetention = "no WAL is kept for replays, because retain is not set: `wal
 // sameConfig returns " --config FILE" for use in a suggested command line, or "" if cmd was run without --config.
 func sameConfig(cmd *cobra.Command) string {
 	if flag := cmd.Flags().Lookup("config"); flag.Changed {
-		return " --config " + flag.Value.String()
+		return quote.Command(" --config %s", flag.Value)
 	}
 	return ""
 }
@@ -106,7 +107,7 @@ func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, back
 	ctx, stop := within(cmd, timeout)
 	defer stop()
 	if !backfill {
-		return setup.Run(ctx, o, func(what string) { fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
+		return setup.Run(ctx, o, func(what string) { printf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
 	}
 	return recovering(cfg, o.Database, report, cmd.OutOrStdout(), func(r recovery.Options) (*recovery.Report, error) {
 		r.AcceptGap, r.Admin = o.AcceptGap, o.Admin
@@ -126,13 +127,14 @@ func askForBackfill(cmd *cobra.Command, o wiring.Options, timeout time.Duration)
 	if !isatty.IsTerminal(os.Stdin.Fd()) {
 		return false, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill")}
 	}
-	return confirm(cmd.Context(), cmd, what+".\nPublish the older rows first?")
+	printf(cmd.OutOrStdout(), "%s.\n", what)
+	return confirm(cmd.Context(), cmd, "Publish the older rows first?")
 }
 
 // confirm asks a question in the terminal until the answer is yes or no, or ctx ends.
 func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, error) {
 	for answers := bufio.NewReader(cmd.InOrStdin()); ; {
-		fmt.Fprint(cmd.OutOrStdout(), question+" [y/n] ")
+		printf(cmd.OutOrStdout(), "%s [y/n] ", question)
 		var answer string
 		var err error
 		answered := make(chan struct{})

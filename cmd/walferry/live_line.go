@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"io"
 	"os"
 	"sync"
@@ -40,14 +39,14 @@ const eraseLine = "\r\x1b[K"
 
 func (l *liveLine) clear() {
 	if l.text != "" && l.terminal != nil {
-		fmt.Fprint(l.terminal, eraseLine)
+		printf(l.terminal, eraseLine)
 	}
 }
 
 // draw prints the status line with line wrapping turned off, because the clear method erases only one row of the terminal.
 func (l *liveLine) draw() {
 	if l.text != "" && l.terminal != nil {
-		fmt.Fprint(l.terminal, "\x1b[?7l", l.text, "\x1b[?7h")
+		printf(l.terminal, "\x1b[?7l%s\x1b[?7h", l.text)
 	}
 }
 

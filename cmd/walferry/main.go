@@ -2,10 +2,8 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"runtime/debug"
 	"strings"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/quote"
 )
 
 // version and commit are set by the linker. Otherwise main takes them from Go's build information.
@@ -72,9 +71,9 @@ func execute(args []string) int {
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if e, ok := errors.AsType[*usageError](err); ok {
-		fmt.Fprintf(os.Stderr, "walferry: %v (see %s --help)\n", e, cmd.CommandPath())
+		printf(os.Stderr, "walferry: %v (see %s --help)\n", e, cmd.CommandPath())
 	} else if _, logged := errors.AsType[*loggedError](err); err != nil && !logged {
-		fmt.Fprintln(os.Stderr, "walferry:", err)
+		printRaw(os.Stderr, "walferry: "+quote.Error(err)+"\n")
 	}
 	return exitCode(err)
 }
@@ -115,7 +114,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	if !cmd.HasSubCommands() {
 		text := fmt.Sprintf("`%s` takes no argument, but got %q", cmd.CommandPath(), args[0])
 		if _, err := os.Stat(args[0]); err == nil && cmd.Flag("config") != nil {
-			text += "; did you mean --config " + args[0] + "?"
+			text += "; did you mean --config " + quote.Word(args[0]) + "?"
 		}
 		return &usageError{errors.New(text)}
 	}
@@ -139,18 +138,11 @@ func oneArg(cmd *cobra.Command, args []string) error {
 // help prints the help of cmd. It is the RunE function of commands that only group subcommands.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
-// printJSON prints v with indentation.
-func printJSON(w io.Writer, v any) error {
-	encoder := json.NewEncoder(w)
-	encoder.SetIndent("", "  ")
-	return encoder.Encode(v)
-}
-
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Example: "  walferry version", Args: noArgs,
 		Run: func(cmd *cobra.Command, _ []string) {
-			fmt.Fprint(cmd.OutOrStdout(), versionText())
+			printRaw(cmd.OutOrStdout(), versionText())
 		},
 	}
 }

@@ -115,8 +115,9 @@ func warnings(cfg *config.Config, w io.Writer) zerolog.Logger {
 // newLogger returns a logger that writes to out, which must be standard error or a wrapper around it.
 func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
 	level, _ := zerolog.ParseLevel(cfg.Level) // the level was validated when the configuration was loaded
+	out = jsonWriter{out}
 	if cfg.Format == "pretty" || cfg.Format == "auto" && isatty.IsTerminal(os.Stderr.Fd()) {
-		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly}
+		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: quoteMessage}
 	}
 	return zerolog.New(out).Level(level).With().Timestamp().Logger()
 }

@@ -40,7 +40,7 @@ func startProgress(database string, line *liveLine, out io.Writer) *progress {
 	p := &progress{line: line, database: database}
 	show, every := line.set, showInTerminal
 	if line.terminal == nil {
-		show, every = func(text string) { fmt.Fprintln(out, text) }, showElsewhere
+		show, every = func(text string) { printf(out, "%s\n", text) }, showElsewhere
 	}
 	tick, ended := time.NewTicker(every), make(chan struct{})
 	var wg sync.WaitGroup
@@ -73,7 +73,7 @@ func (p *progress) options(cfg *config.Config, db config.Database) wiring.Option
 // say returns a function that prints a message for the user to w, prefixed with the database name.
 func (p *progress) say(w io.Writer) func(string) {
 	w = p.line.above(w)
-	return func(text string) { fmt.Fprintf(w, "%s: %s\n", p.database, text) }
+	return func(text string) { printf(w, "%s: %s\n", p.database, text) }
 }
 
 // show records that done of total items are complete. stage labels the count, such as "rows read". A total of 0 means unknown.

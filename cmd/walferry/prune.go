@@ -48,7 +48,7 @@ func pruneCommand() *cobra.Command {
 		for _, db := range databases { // if one fails, the others must not fill their disks
 			o.Options = options(cfg, db)
 			o.Admin = administrator
-			o.Say = func(line string) { fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
+			o.Say = func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
 			err = errors.Join(err, prune.Run(ctx, o))
 		}
 		return err

@@ -173,14 +173,14 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 	if !r.Agree {
 		verdict = "TABLES AND TOPICS DO NOT AGREE"
 	}
-	fmt.Fprintf(out, "%s: %s, up to %s at %s, delivery %s, in %.1f s\n", r.Database, verdict, r.LSN, r.Time.Format(time.RFC3339), r.Delivery, r.Seconds)
+	printf(out, "%s: %s, up to %s at %s, delivery %s, in %.1f s\n", r.Database, verdict, r.LSN, r.Time.Format(time.RFC3339), r.Delivery, r.Seconds)
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\tpruned\t  topic")
+	printf(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\tpruned\t  topic\n")
 	line := func(c *reconcile.Counts, topic string) {
 		for _, n := range []int64{c.Rows, c.Records, c.Missing, c.Repaired, c.Duplicated, c.Different, c.OutOfOrder, c.Unknown, c.Pruned} {
-			fmt.Fprintf(w, "%d\t", n)
+			printf(w, "%d\t", n)
 		}
-		fmt.Fprintf(w, "  %s\n", topic)
+		printf(w, "  %s\n", topic)
 	}
 	for i := range r.Topics {
 		t := &r.Topics[i]
@@ -198,15 +198,15 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 		return err
 	}
 	if n := r.Total.Unpublishable; n > 0 {
-		fmt.Fprintf(out, "  %d rows cannot be published, or are dead letters\n", n)
+		printf(out, "  %d rows cannot be published, or are dead letters\n", n)
 	}
 	for _, t := range r.Tables {
 		if r.Total.Repaired > 0 {
-			fmt.Fprintf(out, "  rows of %s were published %s\n", t.Table, t.Order)
+			printf(out, "  rows of %s were published %s\n", t.Table, t.Order)
 		}
 	}
 	for _, hint := range r.Hints {
-		fmt.Fprintf(out, "  %s\n", hint)
+		printf(out, "  %s\n", hint)
 	}
 	return nil
 }

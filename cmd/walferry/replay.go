@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -199,16 +199,16 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report) {
 	if !f.table {
 		what = english.Plural(int(r.Events), "event", "") + " of " + english.Plural(int(r.Transactions), "transaction", "")
 	}
-	fmt.Fprintf(w, "%s: %s %s\n", f.Database.Name, verb, what)
+	printf(w, "%s: %s %s\n", f.Database.Name, verb, what)
 	for _, topic := range slices.Sorted(maps.Keys(r.Topics)) {
-		fmt.Fprintf(w, "  %d to %s\n", r.Topics[topic], topic)
+		printf(w, "  %d to %s\n", r.Topics[topic], topic)
 	}
 	if r.Events > 0 && !f.table {
-		fmt.Fprintf(w, "  first %s, committed %s\n  last  %s, committed %s\n", r.First.Position, r.First.Committed.UTC().Format(time.RFC3339Nano),
+		printf(w, "  first %s, committed %s\n  last  %s, committed %s\n", r.First.Position, r.First.Committed.UTC().Format(time.RFC3339Nano),
 			r.Last.Position, r.Last.Committed.UTC().Format(time.RFC3339Nano))
 	}
 	if r.Unpublished > 0 {
-		fmt.Fprintf(w, "  skipped %d events that cannot be published: dead letters, or larger than the current kafka.max_record\n", r.Unpublished)
+		printf(w, "  skipped %d events that cannot be published: dead letters, or larger than the current kafka.max_record\n", r.Unpublished)
 	}
 }
 
@@ -228,15 +228,15 @@ func windowCommand() *cobra.Command {
 			return err
 		}
 		if *asJSON {
-			return json.NewEncoder(out).Encode(struct {
+			return jsonEncoder(out).Encode(struct {
 				Database string `json:"database"`
 				*replay.Window
 			}{o.Database.Name, w})
 		}
-		fmt.Fprintf(out, "%s: %s (slot %s)\n", o.Database.Name, w, w.Slot)
+		printf(out, "%s: %s (slot %s)\n", o.Database.Name, w, w.Slot)
 		for _, s := range w.Interrupted {
-			fmt.Fprintf(out, "  replay %s, from %s to %s, was interrupted at %s, %s. To continue it: `walferry replay --resume %[1]s`\n",
-				s.ID, s.Range.From, s.Range.To, s.Reached, s.Time.Format(time.RFC3339))
+			printf(out, "  replay %s, from %s to %s, was interrupted at %s, %s. To continue it: `walferry replay --resume %s`\n",
+				s.ID, s.Range.From, s.Range.To, s.Reached, s.Time.Format(time.RFC3339), quote.Word(s.ID))
 		}
 		return nil
 	})

@@ -2,11 +2,9 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -31,7 +29,7 @@ func shadowCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	path, name, flags := configFlag(cmd), databaseFlag(cmd), cmd.Flags()
-	o := shadow.Options{Say: func(line string) { fmt.Fprintln(cmd.ErrOrStderr(), line) }}
+	o := shadow.Options{Say: func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }}
 	flags.StringVar(&o.Prefix, "topic-prefix", "shadow.", "put this `text` before the names of walferry's topics")
 	flags.DurationVar(&o.Duration, "duration", time.Minute, "publish for this `duration`")
 	flags.IntVar(&o.Events, "events", 100_000, "stop publishing earlier, after this `number` of events")
@@ -66,12 +64,14 @@ func shadowCommand() *cobra.Command {
 }
 
 func printShadow(w io.Writer, r *shadow.Report) {
-	fmt.Fprintf(w, "%7d events\n%7d equal\n", r.Events, r.Equal)
+	printf(w, "%7d events\n%7d equal\n", r.Events, r.Equal)
 	if r.Reordered > 0 {
-		fmt.Fprintf(w, "%7d equal except for the order of fields inside arrays, which Debezium changes at each start\n", r.Reordered)
+		printf(w, "%7d equal except for the order of fields inside arrays, which Debezium changes at each start\n", r.Reordered)
 	}
-	const indent = "\n          "
 	for _, what := range slices.Sorted(maps.Keys(r.Differences)) {
-		fmt.Fprintf(w, "%7d %s%s\n", r.Differences[what].Count, what, indent+strings.Join(r.Differences[what].Examples, indent))
+		printf(w, "%7d %s\n", r.Differences[what].Count, what)
+		for _, example := range r.Differences[what].Examples {
+			printf(w, "          %s\n", example)
+		}
 	}
 }

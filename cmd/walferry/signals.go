@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"os/signal"
 	"sync"
@@ -29,9 +28,9 @@ func untilSignalled(parent context.Context) (context.Context, context.CancelFunc
 				cancel()
 			} else if time.Since(first) > sameRequest {
 				if isatty.IsTerminal(os.Stderr.Fd()) {
-					fmt.Fprint(os.Stderr, eraseLine)
+					printf(os.Stderr, eraseLine)
 				}
-				fmt.Fprintln(os.Stderr, "walferry: killed by a second signal; the next start publishes again what was not confirmed")
+				printf(os.Stderr, "walferry: killed by a second signal; the next start publishes again what was not confirmed\n")
 				signal.Reset(s)
 				_ = syscall.Kill(os.Getpid(), s.(syscall.Signal)) // signalling our own process cannot fail
 			}

@@ -53,42 +53,42 @@ func statusCommand() *cobra.Command {
 func printReports(out io.Writer, reports []status.Report) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	for _, r := range reports {
-		fmt.Fprintf(w, "%s\n", r.Database)
+		printf(w, "%s\n", r.Database)
 		if s := r.Slot; s != nil {
-			fmt.Fprintf(w, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
+			printf(w, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
 			if s.Holder != "" {
-				fmt.Fprintf(w, "  held by\t%s\n", s.Holder)
+				printf(w, "  held by\t%s\n", s.Holder)
 			}
-			fmt.Fprintf(w, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
-			fmt.Fprintf(w, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
+			printf(w, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
+			printf(w, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
 		}
 		if b := r.Bridge; b != nil {
-			fmt.Fprintf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
+			printf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
 			if b.Reason != "" {
-				fmt.Fprintf(w, "  reason\t%s\n", b.Reason)
+				printf(w, "  reason\t%s\n", b.Reason)
 			}
 			if b.Hint != "" {
-				fmt.Fprintf(w, "  next\t%s\n", b.Hint)
+				printf(w, "  next\t%s\n", b.Hint)
 			}
 			behind := "unknown how far behind"
 			if b.Role == "leader" {
 				behind = fmt.Sprintf("%.1f seconds behind", b.Behind)
 			}
-			fmt.Fprintf(w, "  published\t%s events\t%s\n", humanize.Comma(b.Events), behind)
-			fmt.Fprintf(w, "  in flight\t%d events\t%d session(s) so far\n", b.Inflight, b.Sessions)
-			fmt.Fprintf(w, "  last event\t%s\n", ago(b.LastEvent))
+			printf(w, "  published\t%s events\t%s\n", humanize.Comma(b.Events), behind)
+			printf(w, "  in flight\t%d events\t%d session(s) so far\n", b.Inflight, b.Sessions)
+			printf(w, "  last event\t%s\n", ago(b.LastEvent))
 			if b.Synchronous {
-				fmt.Fprintf(w, "  problem\t%s\n", bridge.SynchronousStandby)
+				printf(w, "  problem\t%s\n", bridge.SynchronousStandby)
 			}
 			if k := b.Retention; k != nil {
-				fmt.Fprintf(w, "  replay from\t%s\t%s of WAL kept by slot %s\n", k.From, humanize.IBytes(uint64(k.WAL)), k.Slot)
+				printf(w, "  replay from\t%s\t%s of WAL kept by slot %s\n", k.From, humanize.IBytes(uint64(k.WAL)), k.Slot)
 				if k.Problem != "" {
-					fmt.Fprintf(w, "  problem\t%s\n", k.Problem)
+					printf(w, "  problem\t%s\n", k.Problem)
 				}
 			}
 		}
 		for _, e := range r.Errors {
-			fmt.Fprintf(w, "  problem\t%s\n", e)
+			printf(w, "  problem\t%s\n", e)
 		}
 	}
 	return w.Flush()

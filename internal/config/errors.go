@@ -28,3 +28,11 @@ func (e Errors) Error() string {
 	}
 	return strings.Join(lines, "\n")
 }
+
+// Unwrap returns the problems, as the result of errors.Join does.
+func (e Errors) Unwrap() (all []error) {
+	for _, problem := range e {
+		all = append(all, problem)
+	}
+	return all
+}

@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/walferry/walferry/internal/quote"
 )
 
 // NewClient returns a Kafka client that aborts all its work when ctx ends. A request's own context is not enough: it does not interrupt a handshake.
@@ -159,7 +161,7 @@ func (t *NewTopic) Command() string {
 	if t.Partitions != 0 {
 		partitions = fmt.Sprint(t.Partitions)
 	}
-	command := fmt.Sprintf("kafka-topics.sh --bootstrap-server <broker> --create --topic %s --partitions %s", t.Name, partitions)
+	command := fmt.Sprintf("kafka-topics.sh --bootstrap-server <broker> --create --topic %s --partitions %s", quote.Word(t.Name), partitions)
 	if t.Replicas > 0 {
 		command += fmt.Sprintf(" --replication-factor %d", t.Replicas)
 	}

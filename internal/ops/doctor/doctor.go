@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -99,22 +100,12 @@ func (o *Options) complete(command string, db config.Database) string {
 		return command
 	}
 	if o.File != "" {
-		command += " --config " + quote(o.File)
+		command += " --config " + quote.Word(o.File)
 	}
 	if len(o.Config.Databases) > 1 && strings.HasPrefix(command, "walferry recover") {
-		command += " --database " + quote(db.Name)
+		command += " --database " + quote.Word(db.Name)
 	}
 	return command
-}
-
-var plain = regexp.MustCompile(`^[\w.,:/=@%+-]+$`)
-
-// quote quotes a string, if necessary, so that a shell reads it as one word.
-func quote(text string) string {
-	if plain.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 // report collects the check results for the configuration, for Kafka, or for one database.
@@ -149,7 +140,7 @@ func (r *report) fail(name, why string, err error, cure ...string) {
 func (r *report) recure(lines ...string) { r.checks[len(r.checks)-1].Cure = steps(lines) }
 
 var (
-	statement = regexp.MustCompile(`^[A-Z]+;? .*;( -- .*)?$`)
+	statement = regexp.MustCompile(`(?s)^[A-Z]+;? .*;( -- .*)?$`)
 	program   = regexp.MustCompile(`^(walferry|kafka-[a-z-]+\.sh) `)
 )
 
@@ -159,7 +150,7 @@ func steps(lines []string) (s []Step) {
 		place := Nowhere
 		switch {
 		case statement.MatchString(line):
-			place = Psql
+			place, line = Psql, quote.SQL(line)
 		case program.MatchString(line):
 			place = Shell
 		}

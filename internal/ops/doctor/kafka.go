@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -161,7 +162,7 @@ func (b *brokers) checkQuotas(ctx context.Context) error {
 
 // tool returns the command line that runs a Kafka script, such as kafka-configs.sh, against this cluster.
 func (b *brokers) tool(script, format string, args ...any) string {
-	return script + " " + b.bootstrap() + " " + fmt.Sprintf(format, args...)
+	return script + " " + b.bootstrap() + " " + quote.Command(format, args...)
 }
 
 // complete fills in the <broker> placeholder of a suggested Kafka command, and removes its "--partitions <n>" placeholder.
@@ -174,7 +175,7 @@ func (b *brokers) complete(command string) string {
 
 // bootstrap returns the flags that Kafka's command-line tools need to connect to this cluster.
 func (b *brokers) bootstrap() string {
-	options := "--bootstrap-server " + b.kafka.Brokers[0]
+	options := "--bootstrap-server " + quote.Word(b.kafka.Brokers[0])
 	if b.kafka.TLS.Enabled || b.kafka.SASL.Mechanism != "" {
 		options += " --command-config client.properties"
 	}

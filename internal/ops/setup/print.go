@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -79,6 +80,9 @@ func SQL(databases []config.Database) (string, error) {
 		}
 		if conn.User == "" || conn.Database == "" {
 			return "", errors.New("database " + db.Name + ": the DSN names no user or no database")
+		}
+		if names := conn.User + conn.Database + conn.Host; quote.Text(names) != names { // a line break would end a comment of the script
+			return "", errors.New("database " + db.Name + ": the DSN has a control character in its user, database or host")
 		}
 		tables, published := wiring.Options{Database: db}.Tables()
 		if err := script.Execute(&b, struct {

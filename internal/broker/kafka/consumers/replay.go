@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/quote"
 )
 
 // Replayed is the result of a replay.
@@ -66,7 +67,7 @@ func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(o
 		return nil
 	})
 	if err == nil && len(progress)+result.Earlier == 0 {
-		err = hint.Errorf("`walferry dlq list "+topic+"` shows whose they are. Those of the bridge cannot be replayed: INSERT a correct row instead",
+		err = hint.Errorf("`walferry dlq list "+quote.Word(topic)+"` shows whose they are. Those of the bridge cannot be replayed: INSERT a correct row instead",
 			"topic %q has no dead letter of consumer group %q", topic, group)
 	}
 	if err != nil || len(progress) == 0 {
