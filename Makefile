@@ -79,7 +79,7 @@ test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds
 .PHONY: vet
 vet: ## Run go vet
 	$(GO) vet ./...
-	$(GO) vet -tags faults,capture,snippets,interop ./test/integration
+	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration
 	for module in $(MODULES); do (cd $$module && $(GO) vet -tags redis,speed ./...) || exit 1; done
 
 .PHONY: lint
@@ -136,6 +136,10 @@ soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats t
 .PHONY: poison
 poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
 	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration
+
+.PHONY: memory
+memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
+	cd test/integration && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)
 
 .PHONY: bench
 bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=1: Debezium as well; BASE=commit: its build as well; BENCH: more flags)

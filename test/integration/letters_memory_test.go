@@ -1,0 +1,100 @@
+//go:build memory
+
+package integration
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var (
+	fewLetters   = flag.Int("letters", 20_000, "the smaller number of dead letters; the larger is ten times that")
+	memoryRounds = flag.Int("rounds", 1, "how often both sizes are measured, in turn")
+)
+
+// peaks has the peak resident memory of each command, in MB, for each round.
+type peaks map[string][]float64
+
+// summary returns the median of a command, and a text that also has the range.
+func (p peaks) summary(name string) (median float64, text string) {
+	all := slices.Sorted(slices.Values(p[name]))
+	median = all[len(all)/2]
+	return median, fmt.Sprintf("%.0f (%.0f-%.0f)", median, all[0], all[len(all)-1])
+}
+
+// TestMemoryWithDeadLetters is the benchmark of `make memory`.
+func TestMemoryWithDeadLetters(t *testing.T) {
+	const target = 1.5
+	sizes, measured := []int{*fewLetters, 10 * *fewLetters}, []peaks{{}, {}}
+	for range *memoryRounds {
+		for i, n := range sizes {
+			if !t.Run(fmt.Sprint(n), func(t *testing.T) { measured[i].measure(t, n) }) {
+				return
+			}
+		}
+	}
+	fmt.Printf("%-34s %16d %16d  ratio\n", "peak MB, median (range); letters:", sizes[0], sizes[1])
+	highest := 0.0
+	for _, name := range slices.Sorted(maps.Keys(measured[0])) {
+		few, fewText := measured[0].summary(name)
+		many, manyText := measured[1].summary(name)
+		highest = max(highest, many/few)
+		fmt.Printf("%-34s %16s %16s  %5.2f\n", name, fewText, manyText, many/few)
+	}
+	fmt.Printf("memory: highest ratio %.2f, target at most %.1f\n", highest, target)
+	if highest > target {
+		t.Fail()
+	}
+}
+
+// measure runs each command with n open dead letters of n keys, and again after all are closed.
+func (p peaks) measure(t *testing.T, n int) {
+	w := bareWorld(t, newest(t), "", nil)
+	configure := func(options string) string {
+		return w.withSources("outbox: [{table: outbox, topic: '@.{aggregatetype}', on_poison: dead_letter, "+options+"}]", "")
+	}
+	corrected := configure("park_keys: false") // so that the command retries, and not a bridge
+	parking := map[string]string{"open": configure("park_keys: true, allowed_topics: ['@.order']"), "closed": configure("park_keys: true")}
+	w.setup()
+	for from := 0; from < n; from += 1000 {
+		w.exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+			SELECT 'forbidden', i, 'T', to_json((SELECT string_agg(md5((i * 31 + j)::text), '') FROM generate_series(1, 31) j))
+			FROM generate_series($1::int + 1, $2::int) i`, from, min(n, from+1000))
+	}
+	walferry(t, "run", "--until-lsn", w.walEnd(), "-c", parking["open"]).exit(0)
+	ofConsumers := w.writeConsumerLetters(n, n/10)
+
+	open := n
+	for _, state := range []string{"open", "closed"} {
+		path := parking[state]
+		// prints proves that the command has done its work.
+		peak := func(name, prints string, args ...string) *command {
+			c := walferry(t, append(strings.Fields(name), args...)...)
+			p[name+", "+state] = append(p[name+", "+state], float64(c.peakRSS())/1e6)
+			if !strings.Contains(c.stdout.String()+c.stderr.String(), prints) {
+				t.Fatalf("%s with %s letters does not print %q", name, state, prints)
+			}
+			c.stdout.b.Truncate(min(c.stdout.b.Len(), 4096)) // a failure logs it
+			return c
+		}
+		peak("dlq list", fmt.Sprintf(": %d\n", open), "-c", path).exit(0)
+		w.insert("healthy", "1")
+		peak("run", `"events":1,`, "--until-lsn", w.walEnd(), "-c", path).exit(0)
+
+		run := walferry(t, "run", "-c", path)
+		run.awaitStreaming()
+		peak("reconcile --memory 1MiB", `"rows": `+w.query("SELECT count(*)::text FROM outbox")+",", "--json", "-c", path) // with any verdict
+		run.terminate()
+
+		w.dropSlot(w.prefix)
+		w.insert("healthy", "1")
+		peak("recover", "", "-c", path).exit(0)
+		peak("dlq replay", fmt.Sprintf(": %d sent", open), ofConsumers, "--group", w.prefix, "-c", path).exit(0)
+		peak("dlq retry", fmt.Sprintf(": %d published", open), "-c", corrected).exit(0)
+		open = 0
+	}
+}
