@@ -24,6 +24,7 @@ func TestConfigurationsAboveTheLimits(t *testing.T) {
 		{strings.Repeat("- ", 33) + "a", "too deep"},
 		{indented, ":33:34: too deep"},
 		{strings.Repeat("a: 1\n", 1001), "1000 keys"},
+		{strings.Repeat("? a\n", 1001), "1000 keys"},
 		{strings.Repeat("a", 513) + ": 1", "too long"},
 		{"databases:\n" + aliases, "not a YAML alias"},
 	} {

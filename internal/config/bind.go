@@ -202,8 +202,8 @@ func setScalar(v reflect.Value, text string) (want string, ok bool) {
 		*p = Secret(text)
 		return "a text", true
 	case *bool:
-		*p = text == "true"
-		return "true or false", *p || text == "false"
+		*p = slices.Contains([]string{"true", "True", "TRUE"}, text) // the spellings of YAML 1.2
+		return "true or false", *p || slices.Contains([]string{"false", "False", "FALSE"}, text)
 	case *int:
 		n, err := strconv.ParseUint(text, 10, 15)
 		*p = int(n)

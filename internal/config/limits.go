@@ -98,7 +98,10 @@ func (n *nesting) step(t *token.Token) *level {
 	case token.SequenceEndType, token.MappingEndType:
 		n.leave(0)
 		*n = (*n)[:max(1, len(*n)-1)]
-	case token.SequenceEntryType, token.MappingKeyType:
+	case token.MappingKeyType:
+		n.enter(t.Position.Column)
+		n.top().keys++
+	case token.SequenceEntryType:
 		n.enter(t.Position.Column + 1) // a list may be in the column of its key
 	case token.MappingValueType:
 		key := cmp.Or(t.Prev, t)

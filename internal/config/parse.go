@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -61,6 +62,9 @@ type node struct {
 	text         string
 }
 
+// noBreakSpace matches that character where YAML needs a space. It comes with text that is copied from a web page.
+var noBreakSpace = regexp.MustCompile(`(?m)^[ -]*(\w+:)?\x{a0}`)
+
 // parse returns the root of the only YAML document in data, or nil after an error.
 func (d *document) parse(data []byte) ast.Node {
 	if err := CheckSize(data); err != nil {
@@ -81,6 +85,9 @@ func (d *document) parse(data []byte) ast.Node {
 	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		d.syntaxError(err)
+		if i := noBreakSpace.FindIndex(data); i != nil {
+			d.errorAt(node{line: 1 + bytes.Count(data[:i[0]], []byte("\n")), column: 1}, "this line has a no-break space (U+00A0): YAML needs ordinary spaces")
+		}
 		return nil
 	}
 	var root ast.Node = &ast.NullNode{}
