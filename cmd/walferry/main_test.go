@@ -297,7 +297,11 @@ func TestCommandsThatNeedKafka(t *testing.T) {
 		{"dlq", "skip", "7000/1/0/1/0"},
 	} {
 		s := walferry(t, append(command, "--config", path)...).exits(exitConfig)
-		if want := "walferry: " + errNeedsKafka.Error() + "\n"; s.stdout != "" || s.stderr != want {
+		want := "walferry: this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters\n"
+		if command[0] == "reconcile" {
+			want = "walferry: this needs Kafka, but the configuration has sink.file: there are no topics to read\n"
+		}
+		if s.stdout != "" || s.stderr != want {
 			t.Errorf("%q says %q and %q, want %q", command, s.stdout, s.stderr, want)
 		}
 	}

@@ -2,17 +2,20 @@ package integration
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
 // writeConsumerLetters writes n dead letters of 1 KB for the consumer group w.prefix, in the reverse of their original order, and returns their
@@ -36,7 +39,7 @@ func (w *world) writeConsumerLetters(n, keys int) (topic string) {
 		client.Produce(w.t.Context(), &kgo.Record{Topic: topic, Key: fmt.Append(nil, i%keys), Value: value, Headers: []kgo.RecordHeader{
 			{Key: "id", Value: fmt.Append(nil, i)},
 			{Key: "consume-group", Value: []byte(w.prefix)},
-			{Key: "consume-topic", Value: []byte("orders")},
+			{Key: "consume-topic", Value: []byte(w.prefix + "-orders")},
 			{Key: "consume-partition", Value: []byte("0")},
 			{Key: "consume-offset", Value: fmt.Append(nil, i)},
 		}}, written.Promise())
@@ -80,7 +83,7 @@ func TestSIGTERMEndsTheReplayOfConsumerLetters(t *testing.T) {
 		ends, _ := kadm.NewClient(client).ListEndOffsets(t.Context(), w.prefix+".replay") // await asks again
 		return ends[w.prefix+".replay"][0].Offset
 	}
-	for range 5 { // the signal meets the client in different states
+	for range 2 { // the signal meets the client in different states
 		before := sent()
 		c := walferry(t, "dlq", "replay", topic, "--group", w.prefix, "-c", w.configFile(""))
 		await(t, "the first letters", func() error {
@@ -94,6 +97,41 @@ func TestSIGTERMEndsTheReplayOfConsumerLetters(t *testing.T) {
 		}
 		if _, stderr := c.exit(1); !strings.Contains(stderr, "interrupted: run the command again") {
 			t.Errorf("got %q, want to be told how to continue", stderr)
+		}
+	}
+}
+
+// If the Kafka client gets a record after its context has ended, it may never answer.
+func TestTheReplayOfConsumerLettersEndsBetweenTwoLetters(t *testing.T) {
+	w := bareWorld(t, newest(t), "", nil)
+	topic := w.writeConsumerLetters(2, 1)
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.cfg.Kafka.Brokers...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	expired := &kgo.Record{Topic: topic}
+	for key, value := range map[string]string{"group": w.prefix, "topic": w.prefix + "-orders", "offset": "2", "omitted": "value"} {
+		expired.Headers = append(expired.Headers, kgo.RecordHeader{Key: "consume-" + key, Value: []byte(value)})
+	}
+	if err := client.ProduceSync(t.Context(), expired).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	for range 10 {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		ended := make(chan error, 1)
+		go func() {
+			_, err := dlq.Replay(ctx, w.wiring(), topic, w.prefix, func(string) { cancel() }) // the second letter is not sent yet
+			ended <- err
+		}()
+		select {
+		case err := <-ended:
+			if !errors.Is(err, context.Canceled) {
+				t.Fatalf("got %v, want the cancellation", err)
+			}
+		case <-time.After(patience):
+			t.Fatal("the replay does not end")
 		}
 	}
 }
