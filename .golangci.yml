@@ -210,6 +210,7 @@ linters:
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/internal/hint # the error that says what to do
             - github.com/walferry/walferry/replication
+            - github.com/walferry/walferry/route$ # the kinds of poison
             - github.com/walferry/walferry/internal/table
         # Knows bytes and files.
         spill:
@@ -270,6 +271,26 @@ linters:
           deny:
             - pkg: github.com/walferry/walferry/bridge
               desc: only cmd, internal/daemon, internal/ops and internal/admin may import bridge
+        # Only Kafka's own packages know its client. The schema registry is no part of it, and the demo is a consumer.
+        kafka-client:
+          list-mode: lax
+          files:
+            - ${base-path}/bridge/**
+            - ${base-path}/cmd/walferry/**
+            - ${base-path}/internal/**
+            - "!$test"
+            - "!${base-path}/internal/broker/kafka/**"
+            - "!${base-path}/internal/state/kafka/**"
+            - "!${base-path}/internal/kafka/**"
+            - "!${base-path}/internal/demo/**"
+            - "!${base-path}/internal/testkit/**"
+          allow:
+            - github.com/twmb/franz-go/pkg/sr
+          deny:
+            - pkg: github.com/twmb/franz-go
+              desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
+            - pkg: github.com/walferry/walferry/internal/kafka
+              desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
         # What tests need must not end up in the binary.
         no-test-tools-in-the-binary:
           list-mode: lax

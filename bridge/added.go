@@ -21,7 +21,7 @@ func (s *session) matched(ctx context.Context, before, now *replication.Publicat
 	}
 	s.publication.Store(now)
 	s.log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
-	return nil
+	return s.followTables(ctx, false)
 }
 
 // warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres

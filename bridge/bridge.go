@@ -20,10 +20,10 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -35,6 +35,8 @@ type Options struct {
 	AdoptSlot bool
 	// AwaitDecisions makes Run wait for the operator's decision about an unpublishable event, instead of returning an error.
 	AwaitDecisions bool
+	// CountDeadLetters makes Run read the dead letters now and then, so that Status and the metrics say how many are open.
+	CountDeadLetters bool
 	// Until, if not 0, ends Run when everything up to this LSN is confirmed.
 	Until event.LSN
 	// RetainEvery is how often the slot that retains WAL for replays is advanced; 0 means once a minute. Only tests set it.
@@ -52,7 +54,6 @@ type Bridge struct {
 	reached context.CancelFunc // ends Run; called once the LSN in Options.Until is confirmed
 
 	sources   []*config.Routing // indexed by decode.Event.Source
-	router    *route.Router     // tells the topics of parked keys; the sink has its own
 	letterLog zerolog.Logger    // logs dead letters, rate-limited to letterLines a minute
 
 	metrics                   *Metrics
@@ -67,6 +68,7 @@ type Bridge struct {
 	acceptsGap bool                           // starts as Options.AcceptGap; cleared once a session has accepted a gap or found none
 	decisions  map[event.Position]*PoisonNote // the operator's dead-letter decisions, as loaded by the last session
 	requested  time.Time                      // the last request to retry dead letters that a session has seen
+	lettered   string                         // the last value of publish.LettersKey that a session has seen
 	trustsSlot bool                           // the next session ignores the checkpoint, because it belongs to another copy of the server
 	walsender  string                         // PID of the last session's walsender, which may briefly still hold the slot
 	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid
@@ -74,6 +76,7 @@ type Bridge struct {
 	ignores    bool                           // the warning about non-transactional logical messages has been logged
 
 	acknowledged atomic.Uint64 // number of events that the sink has acknowledged since the process started
+	letterParts  atomic.Uint64 // number of records of dead letters that it has acknowledged
 	confirmed    atomic.Uint64 // the last LSN that we have confirmed to Postgres
 	lastCommit   atomic.Int64  // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 
@@ -121,11 +124,11 @@ func New(o Options) *Bridge {
 	o.Options = wiring.Audited(o.Shared(), topics)
 	o.RetainEvery = cmp.Or(o.RetainEvery, RetainEvery)
 	b := &Bridge{
-		options: o, db: db, log: o.Log, decode: o.DecodeConfig(), topics: topics, judged: map[string]bool{},
+		options: o, db: db, log: o.Log, decode: wiring.Decoding(o.Options, true), topics: topics, judged: map[string]bool{},
 		state: wiring.State(o.Options), letters: wiring.Letters(o.Options), acceptsGap: o.AcceptGap,
 		status: Status{Database: db.Name, Slot: db.Slot, State: Starting, Since: time.Now()},
 	}
-	b.sources, b.router = db.Sources(), route.New(o.RouteConfig())
+	b.sources = db.Sources()
 	b.letterLog = o.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute})
 	o.Metrics.add(b)
 	return b
@@ -145,6 +148,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.reached = reached
+	defer wal.Background(stop, func(error) {}, b.countLetters)()
 	for wait := backoffFirst; ; wait = min(2*wait, backoffLast) {
 		began := time.Now()
 		confirmed, err := b.session(stop)
@@ -287,9 +291,7 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.walsender = s.stream.PID()
 	s.publication.Store(s.stream.Publication)
-	s.decode.SystemID, s.decode.OIDs, s.decode.Timeline = s.stream.Server.SystemID, s.stream.Publication.OIDs, s.stream.Timelines.Of
-	s.decoder = decode.NewDecoder(s.decode)
-	s.stream.OnLargeMessage(s.decoder.Abridge)
+	s.decoder = wal.NewDecoder(s.stream, s.decode)
 	s.inflight = replication.NewInflight(s.stream.Start, s.options.Limits().Chunks, replication.Hooks{Failed: s.fail, Finished: s.finished})
 	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick}
 	s.lastCheck = time.Now()

@@ -2,18 +2,16 @@ package bridge
 
 import (
 	"context"
+	"strings"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/sink"
 )
 
 // DecideDeadLetter stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
@@ -30,55 +28,45 @@ func DecideDeadLetter(ctx context.Context, o wiring.Options, at event.Position, 
 	return n, writeNote(ctx, o, deadKey+n.Position, n)
 }
 
-// divert handles err, a failure to decode or publish the event in m. If the configuration or the operator allows it, divert publishes a dead letter
-// instead, which is confirmed like any event. It returns nil if the event is dealt with, and otherwise the error that ends the session.
-func (s *session) divert(ctx context.Context, m *replication.Message, err error) error {
-	n, wal := s.poisonOf(err), m.Data
-	t, _ := s.decoder.Transaction()
-	switch single := s.decoder.Single(wal); {
-	case n == nil:
-		return err
-	case s.skipPublished(&n.at):
-		return nil
-	case !s.becomesDeadLetter(n, t.Committed) || s.sink.Failed() != nil:
-		return err
+// save implements publish.Rules.Save.
+func (s *session) save(l *state.Letter) bool {
+	l.Where, l.WAL = s.decoder.Where(), s.message.Data
+	switch single := s.decoder.Single(l.WAL); {
 	case single != nil:
-		wal = single
-	case s.large.at == n.at:
-		if wal = s.large.wal; wal == nil { // the bytes were not kept: an event this large needs its own dead-letter decision
-			return err
-		}
-		s.large.wal = nil
+		l.WAL = single
+	case s.large.at == l.Position:
+		l.WAL, s.large.wal = s.large.wal, nil // nil if the bytes were not kept: an event this large needs its own dead-letter decision
 	}
-	l := &deadletter.Letter{Position: n.at, Committed: t.Committed, Where: s.decoder.Where(), ID: n.ID, Kind: n.kind, Reason: n.Reason, WAL: wal}
-	l.Columns, l.Types = s.decoder.Attributes(wal)
-	if err := s.park(ctx, s.decoder.Event()); err != nil {
-		return err
-	}
-	if n.kind == route.Refused {
+	l.Columns, l.Types = s.decoder.Attributes(l.WAL)
+	return l.WAL != nil
+}
+
+// SendLetter implements publish.Output. A dead letter is confirmed like any event.
+func (s *session) SendLetter(ctx context.Context, l *state.Letter, at time.Time) error {
+	if l.Kind == route.Refused {
 		s.suspects = nil // the culprit is found
 	}
-	letter := deadLetter{s.sink.(*kafkasink.Sink), l.Record(&s.options.Options)} // dead letters require the Kafka sink
-	if err := s.out.publish(ctx, letter, &decode.Event{Position: n.at}, m.At); err != nil {
+	if err := s.out.publish(ctx, deadLetter{s.sink, s.writer, l}, &decode.Event{Position: l.Position}, at); err != nil {
 		return err
 	}
 	s.deadLetters.Inc()
-	s.letterLog.Warn().Stringer("position", n.at).Str("from", l.Where).Str("kind", string(n.kind)).Str("reason", n.Reason).Str("topic", s.options.Kafka.DeadLetterTopic).
-		Msg("an event that cannot be published is a dead letter")
-	if noted := s.poison.Note; noted != nil && noted.Refused && noted.at == n.at {
+	s.letterLog.Warn().Stringer("position", l.Position).Str("from", l.Where).Str("kind", string(l.Kind)).Str("reason", l.Reason).
+		Str("topic", strings.TrimPrefix(s.letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
+	if noted := s.poison.Note; noted != nil && noted.Refused && noted.at == l.Position {
 		return s.out.settle(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
 	return nil
 }
 
-// deadLetter is a sink that publishes a prepared dead-letter record in place of the event that it is given.
+// deadLetter is a sink that stores a dead letter in place of the event that it is given.
 type deadLetter struct {
-	*kafkasink.Sink
-	record *kgo.Record
+	sink.Sink
+	writer state.LetterWriter
+	letter *state.Letter
 }
 
-func (l deadLetter) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
-	return l.PublishDeadLetter(ctx, l.record, ev, at, done)
+func (l deadLetter) Publish(ctx context.Context, _ *decode.Event, at time.Time, done func(error)) error {
+	return l.writer.Add(ctx, l.Sink, l.letter, at, done)
 }
 
 // largeEvent is the most recent event that was so large that it had to be read from Postgres in parts.

@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// delivery moves events from Postgres to the sink. Its implementations atLeastOnce and exactlyOnce match the values of the option `delivery`. Only
+// mode moves events from Postgres to the sink. Its implementations atLeastOnce and exactlyOnce match the values of the option `delivery`. Only
 // the session's goroutine calls it.
-type delivery interface {
+type mode interface {
 	// receive returns the next message from Postgres. Before it blocks, it flushes events that are lingering in an incomplete batch.
 	receive(ctx context.Context) (*replication.Message, error)
 	// publish registers an event as in flight and hands it to the given sink. at is when the event was received.

@@ -80,6 +80,9 @@ func (s *session) reportLoss(ctx context.Context, topics auditor, l *kafkasink.L
 	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	after := topics.EventBefore(reading, l.Topic, l.Partition, l.From)
+	if err := s.doubtSince(ctx, after.CommitLSN); err != nil {
+		s.log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
+	}
 	hint := "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
 	if after != (event.Position{}) && s.db.RetentionSlot() != "" {
 		hint += fmt.Sprintf("; `walferry replay --in-place --from-lsn %s --to-time %s` publishes all events since then once more, also those without a row",

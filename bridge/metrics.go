@@ -75,6 +75,10 @@ func (b *Bridge) observer() func(topic string, bytes int, latency time.Duration)
 	topics := map[string]counters{}
 	latencies := b.metrics.publishLatency.WithLabelValues(b.db.Name)
 	return func(topic string, bytes int, latency time.Duration) {
+		if topic == b.options.Kafka.DeadLetterTopic { // a dead letter is progress, but no published event
+			b.letterParts.Add(1)
+			return
+		}
 		c, ok := topics[topic]
 		if !ok {
 			c = counters{b.metrics.published.WithLabelValues(b.db.Name, topic), b.metrics.bytes.WithLabelValues(b.db.Name, topic)}
@@ -107,6 +111,8 @@ var (
 	walStatusGauge     = gauge("slot_wal_status", "1 for the slot's present wal_status.", "status")
 	standbyGauge       = gauge("waits_for_standby", "1 while Postgres sends nothing until a standby has the WAL (synchronized_standby_slots).")
 	synchronousGauge   = gauge("synchronous_standby", "1 while synchronous_standby_names takes walferry for a standby, and a COMMIT may wait for Kafka.")
+	openLettersGauge   = gauge("dead_letters_open", "Dead letters that are neither published nor given up, parked events too.")
+	parkedKeysGauge    = gauge("parked_keys", "Keys whose events wait for a dead letter.")
 	checkpointGauge    = gauge("checkpoint_timestamp_seconds", "When the last checkpoint was written, Unix time.")
 	retentionGauge     = gauge("retention_slot_up", "1 if the retention slot is healthy, 0 if it needs attention.")
 	retentionWALGauge  = gauge("retention_slot_wal_bytes", "WAL that Postgres keeps for replays: disk.")
@@ -146,6 +152,10 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 			for _, status := range []string{"reserved", "extended", "unreserved", "lost"} {
 				set(walStatusGauge, oneIf(s.WALStatus == status), status)
 			}
+		}
+		if u := s.Undelivered; u != nil {
+			set(openLettersGauge, float64(u.DeadLetters))
+			set(parkedKeysGauge, float64(u.ParkedKeys))
 		}
 		if !s.checkpointed.IsZero() {
 			set(checkpointGauge, float64(s.checkpointed.Unix()))

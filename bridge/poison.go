@@ -14,8 +14,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -48,8 +49,11 @@ type PoisonNote struct {
 type Poisoned struct {
 	Note    *PoisonNote                    // the event at which the bridge halted, or nil if no halt is recorded
 	Decided map[event.Position]*PoisonNote // events that the operator has decided to dead-letter
+	// Unreadable has the keys of all values beside the checkpoint that cannot be read. They have no effect, and are never deleted.
+	Unreadable []string
 
-	checkpoint *checkpoint.Checkpoint // the slot's current checkpoint, or nil if there is none
+	moved      map[event.Position]bool // those of Decided whose dead letter is stored already
+	checkpoint *checkpoint.Checkpoint  // the slot's current checkpoint, or nil if there is none
 }
 
 const (
@@ -97,19 +101,20 @@ func readHalt(ctx context.Context, o wiring.Options, at event.Position) (*Poison
 	return p.Note, nil
 }
 
-// poisoned parses the poison notes in values, the contents of the checkpoint topic. In passed it returns tombstones for notes that are obsolete,
-// unreadable or from another cluster. Deleting a note is safe: at worst, the bridge halts at its event again.
+// poisoned parses the poison notes in values, the contents of the checkpoint topic. In passed it returns tombstones for notes that are obsolete
+// or from another cluster. Deleting a note is safe: at worst, the bridge halts at its event again.
 func poisoned(values map[string][]byte, key, systemID string, progress replication.Progress) (p Poisoned, passed map[string][]byte) {
 	p.Decided, passed = map[event.Position]*PoisonNote{}, map[string][]byte{}
+	p.Unreadable = state.Unreadable(values, key)
 	for k, value := range values {
 		decision := strings.HasPrefix(k, key+deadKey)
 		if k != key+noteKey && !decision {
 			continue
 		}
-		n := &PoisonNote{}
-		err := json.Unmarshal(value, n)
-		if err == nil {
-			n.at, err = event.ParsePosition(n.Position)
+		n, moved := readNote(value, strings.TrimPrefix(k, key+deadKey))
+		if n == nil {
+			p.Unreadable = append(p.Unreadable, k)
+			continue
 		}
 		over := progress.Covers(n.at.CommitLSN, n.at.Index)
 		switch {
@@ -120,15 +125,45 @@ func poisoned(values map[string][]byte, key, systemID string, progress replicati
 			over = progress.Last.Time > n.Time.UnixMicro()
 		}
 		switch {
-		case err != nil, n.at.SystemID != systemID, over:
+		case n.at.SystemID != systemID, over:
 			passed[k] = nil
 		case decision:
-			p.Decided[n.at] = n
+			if p.Decided[n.at] = n; moved {
+				p.markMoved(n.at)
+			}
 		default:
 			p.Note = n
 		}
 	}
+	slices.Sort(p.Unreadable)
 	return p, passed
+}
+
+func (p *Poisoned) markMoved(at event.Position) {
+	if p.moved == nil {
+		p.moved = map[event.Position]bool{}
+	}
+	p.moved[at] = true
+}
+
+// readNote parses a note, and returns nil if it cannot be read. The first form of a decision has its position only in the name of its key. It
+// was stored after the dead letter, and names its topic: moved says so.
+func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
+	var stored struct {
+		PoisonNote
+		Topic string `json:"topic"`
+	}
+	err := json.Unmarshal(value, &stored)
+	if n, moved = &stored.PoisonNote, stored.Position == "" && stored.Topic != ""; moved {
+		n.Position = name
+	}
+	if err == nil {
+		n.at, err = event.ParsePosition(n.Position)
+	}
+	if err != nil {
+		return nil, false
+	}
+	return n, moved
 }
 
 // loadPoison reads the notes about unpublishable events from the checkpoint store and deletes obsolete ones. It also loads the parked keys.
@@ -141,14 +176,20 @@ func (s *session) loadPoison(ctx context.Context) (err error) {
 		return err
 	}
 	if s.db.ParksKeys() {
-		if s.parked, err = deadletter.LoadParked(ctx, &s.options.Options, s.decode, s.stream.Server.SystemID, s.resumed); err != nil {
+		passed := func(l *state.Letter) bool { return delivery.Passed(l, s.stream.Server.SystemID, s.resumed) }
+		census, err := delivery.Count(ctx, s.options.Options, passed)
+		if err != nil {
 			return err
 		}
+		s.parked = census.Keys
 	}
 	s.suspects = s.topics.TakeSuspects()
 	var passed map[string][]byte
 	s.poison, passed = poisoned(s.store.Values(), s.options.CheckpointKey(), s.stream.Server.SystemID, s.resumed)
 	s.decisions = s.poison.Decided
+	if len(s.poison.Unreadable) > 0 {
+		s.log.Warn().Strs("keys", s.poison.Unreadable).Msg("these values in " + s.state.Place() + " cannot be read: they stay there, and have no effect")
+	}
 	if len(s.poison.Decided) > 0 || slices.ContainsFunc(s.sources, (*config.Routing).MakesDeadLetters) {
 		s.stream.OnLargeMessage(s.keepLarge)
 	}
@@ -156,37 +197,6 @@ func (s *session) loadPoison(ctx context.Context) (err error) {
 		return nil
 	}
 	return s.store.Write(ctx, passed)
-}
-
-// skipPublished reports whether an earlier session has already published the event at p. If so, it counts the event as skipped.
-func (s *session) skipPublished(p *event.Position) bool {
-	if !s.resumed.Covers(p.CommitLSN, p.Index) {
-		return false
-	}
-	s.skipped.Inc()
-	return true
-}
-
-// publishEvent publishes ev. If an earlier session failed at ev or with its batch, it is sent in a batch of its own. Brokers reject whole
-// batches, so only this retry proves that ev is at fault.
-func (s *session) publishEvent(ctx context.Context, ev *decode.Event, at time.Time) error {
-	n := s.poison.Note
-	switch noted := n != nil && n.at == ev.Position; {
-	case s.isParked(ev):
-		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: deadletter.KindParked, Reason: "an earlier event with its key is a dead letter"}
-	case !noted && !s.suspects[ev.Position]:
-		return s.out.publish(ctx, s.sink, ev, at)
-	case noted && n.Refused:
-		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: route.Refused, Reason: n.Reason}
-	}
-	s.alone = ev.Position
-	if err := s.out.settle(ctx); err != nil {
-		return err
-	}
-	if err := s.out.publish(ctx, s.sink, ev, at); err != nil {
-		return err
-	}
-	return s.out.settle(ctx)
 }
 
 // stuck reports whether err is about a single event and retrying cannot help. Either the event itself is unpublishable, or its topic is missing or
@@ -215,25 +225,8 @@ func (b *Bridge) poisonOf(err error) *PoisonNote {
 		ev := e.Event()
 		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, cmp.Or(ev.Table, b.decode.Where(ev.Source)), ev.ID, e.Why(), ev.Source
 	}
-	n.Position, n.kind = n.at.String(), poisonKind(err)
+	n.Position, n.kind = n.at.String(), publish.KindOf(err)
 	return n
-}
-
-// poisonKind returns what is wrong with the event that err is about, or "" if the event itself is not at fault.
-func poisonKind(err error) route.Kind {
-	contract, broken := errors.AsType[*decode.ContractError](err)
-	poison, rejected := errors.AsType[*route.PoisonError](err)
-	switch {
-	case broken && contract.TooLarge:
-		return route.TooLarge
-	case broken && !contract.AllRows:
-		return route.Invalid
-	case rejected:
-		return poison.Kind
-	case of[*sink.PublishError](err) && classify(err).class == Poison:
-		return route.Refused
-	}
-	return ""
 }
 
 // errDecided ends a session when the brokers reject an event that is to be dead-lettered. A sink publishes nothing after a failure, so a later
@@ -251,7 +244,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 	if ok && e.Event().Topic == s.options.Kafka.DeadLetterTopic && !of[*route.PoisonError](err) {
 		return err // the dead letter failed; keep the existing note, which says why the original event is unpublishable
 	}
-	if of[*sink.PublishError](err) && s.becomesDeadLetter(n, time.Time{}) {
+	if of[*sink.PublishError](err) && (publish.Diverts(s.sources[n.source], n.kind) || s.covered(n, time.Time{})) {
 		n.Refused = s.alone == n.at
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}

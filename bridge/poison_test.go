@@ -15,9 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
@@ -493,27 +491,4 @@ func TestALargeDeadLetterComesInParts(t *testing.T) {
 			t.Errorf("parts %v, want %v", parts, want)
 		}
 	})
-}
-
-// Any producer with the right to write may have put something else into the dead-letter topic.
-func TestDeadLettersOfOthers(t *testing.T) {
-	outbox, dead := decode.Table{Schema: "public", Name: "outbox"}, deadletter.Set{}
-	add := func(headers ...string) {
-		r := &kgo.Record{}
-		for i := 0; i < len(headers); i += 2 {
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: headers[i], Value: []byte(headers[i+1])})
-		}
-		dead.Add(r)
-	}
-	add()
-	add("walferry-where", "public.outbox")
-	add("walferry-where", "public.outbox", "walferry-id-sha256", strings.Repeat("ab", 100))
-	add("walferry-where", "public.outbox", "walferry-id-sha256", "no hex")
-	if len(dead) != 0 {
-		t.Errorf("took %v", dead)
-	}
-	add("walferry-where", "public.outbox", "walferry-id", "a")
-	if !dead.Has(outbox, []byte("a")) || dead.Has(outbox, []byte("b")) {
-		t.Errorf("took %v, want the event a", dead)
-	}
 }

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/deadletter"
 )
 
 // Scope extends the operator's decision to dead-letter one event to other unpublishable events. The zero Scope covers only that one event.
@@ -18,12 +16,15 @@ type Scope struct {
 	Until event.LSN `json:"until_lsn,omitzero"`
 }
 
-// becomesDeadLetter reports whether the unpublishable event n is dead-lettered instead of halting the bridge. That takes either the on_poison setting
-// or an operator's decision. committed is the commit time of the event's transaction.
-func (s *session) becomesDeadLetter(n *PoisonNote, committed time.Time) bool {
-	if n.kind == deadletter.KindParked || n.kind != "" && s.sources[n.source].Policy(n.kind) == config.DeadLetter {
-		return true
-	}
+// isDecided implements publish.Rules.Decided.
+func (s *session) isDecided(cause error) bool {
+	n := s.poisonOf(cause)
+	t, _ := s.decoder.Transaction()
+	return n != nil && s.covered(n, t.Committed)
+}
+
+// covered reports whether an operator has decided to dead-letter the unpublishable event n. committed is the commit time of its transaction.
+func (s *session) covered(n *PoisonNote, committed time.Time) bool {
 	for _, d := range s.poison.Decided {
 		if d.covers(n, committed) {
 			return true

@@ -11,8 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -46,6 +44,11 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.checkSources(s.store.Values()[key]); err != nil {
 		return err
 	}
+	streak, err := s.resumeStreak(ctx, found)
+	if err != nil {
+		return err
+	}
+	k.Beside, rewrite = streak.Beside, rewrite || streak.Changed()
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
 	if err := k.Begin(ctx, found, r, rewrite); err != nil {
 		return err
@@ -72,39 +75,11 @@ func (s *session) acquire(ctx context.Context) (err error) {
 	return err
 }
 
-// errUnknownMessages is returned when a slot without a checkpoint is adopted and messages.prefix is not configured.
-var errUnknownMessages = &hint.Error{
-	Reason: "without a checkpoint it is not known whether logical messages of this slot are events: earlier versions published those with the prefix " + config.FormerPrefix,
-	Hint: "add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration if services write events with pg_logical_emit_message, " +
-		"else `messages: {prefix: \"\"}`",
-}
-
-// checkSources fails if there is neither an outbox table nor a message prefix to publish. If an older walferry wrote the checkpoint in value, its
-// default message prefix stays in effect, so that an upgrade loses no events.
-func (s *session) checkSources(value []byte) error {
-	c, err := checkpoint.Parse(value)
-	if err == nil && s.options.FormerMessages(c) {
-		if s.decode.Messages[0].Prefix == "" { // warn only in the first session of the process
-			s.log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
-				"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
-		}
-		s.decode.Messages[0].Prefix = config.FormerPrefix
-		s.decoder.SetPrefix(config.FormerPrefix)
-	}
-	if s.decode.Messages[0].Prefix == "" && len(s.decode.Tables) == 0 {
-		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.db.Name)
-	}
-	return nil
-}
-
 // resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
 func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoint.ServerState) (r checkpoint.Resume, rewrite bool, err error) {
 	if value == nil {
 		if !s.options.AdoptSlot {
 			return r, false, s.options.NoCheckpoint()
-		}
-		if !s.db.PrefixGiven {
-			return r, false, errUnknownMessages
 		}
 		s.log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil

@@ -408,7 +408,7 @@ func TestLostWALIsReportedAsFarAsItWasSent(t *testing.T) {
 		value, _ := json.Marshal(&checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 0x14fff00})
 		for name, test := range map[string]struct {
 			timeline uint32
-			out      delivery
+			out      mode
 			want     checkpoint.Range
 		}{
 			"at least once":        {1, nil, checkpoint.Range{From: 0x1500000, To: 0x1500100}},

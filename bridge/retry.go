@@ -3,11 +3,14 @@ package bridge
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"time"
 
-	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -28,13 +31,19 @@ type retryNote struct {
 	Error     string            `json:"error,omitempty"`
 }
 
-// RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, it asks the running bridge, and waits for its answer.
+// RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, or only the running bridge can publish, it asks that
+// bridge, and waits for its answer.
 func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (result deadletter.Result, err error) {
 	if wiring.State(o) == nil {
 		return result, errNeedsCheckpoints
 	}
+	if err := deadletter.CheckDiscard(ctx, o, discard); err != nil {
+		return result, err
+	}
 	if !o.Database.ParksKeys() {
-		return deadletter.Retry(ctx, o, discard)
+		if result, err = deadletter.Retry(ctx, o, discard); !errors.Is(err, broker.ErrBusy) {
+			return result, err
+		}
 	}
 	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
 	if err := writeNote(ctx, o, requestKey, request); err != nil {
@@ -67,6 +76,7 @@ func (b *Bridge) retryRequested(values map[string][]byte) bool {
 // answerRetry retries the dead letters if a person has asked for it. If that fails, the person gets the error, and the session goes on.
 func (s *session) answerRetry(ctx context.Context) (err error) {
 	key, values := s.options.CheckpointKey(), s.store.Values()
+	s.lettered = string(values[key+publish.LettersKey])
 	n := readRetryNote(values[key+requestKey])
 	if s.requested = n.Requested; n.Requested.IsZero() || n.Requested.Equal(readRetryNote(values[key+answerKey]).Requested) {
 		return nil
@@ -80,35 +90,13 @@ func (s *session) answerRetry(ctx context.Context) (err error) {
 	return s.store.Write(ctx, map[string][]byte{key + answerKey: answer})
 }
 
-// awaitRetry drains the session when a person asks for a retry. It runs until ctx ends.
+// awaitRetry drains the session when a person asks for a retry, or a command has parked keys. It runs until ctx ends.
 func (s *session) awaitRetry(ctx context.Context) error {
-	if s.db.ParksKeys() && s.awaitNotes(ctx, s.retryRequested) {
+	asked := func(values state.Values) bool {
+		return s.retryRequested(values) || string(values[s.options.CheckpointKey()+publish.LettersKey]) != s.lettered
+	}
+	if s.state != nil && (s.db.ParksKeys() || wiring.Broker(s.options.Options).Traits().OneWriter) && s.awaitNotes(ctx, asked) {
 		s.renew()
 	}
 	return nil
-}
-
-// park makes later events with the key of ev follow it into the dead-letter topic, if its source has park_keys.
-func (s *session) park(ctx context.Context, ev *decode.Event) error {
-	if !s.sources[ev.Source].ParkKeys {
-		return nil
-	}
-	key := deadletter.KeyOf(s.router, ev)
-	switch {
-	case s.parked.Has(key, ev.Position):
-	case len(s.parked) >= deadletter.MaxParked:
-		return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
-			"event %s would park more than %d keys", ev.Position, deadletter.MaxParked)
-	case s.txn() == nil: // if the brokers reject an earlier event of the key, that one must be the first dead letter
-		if err := s.out.settle(ctx); err != nil {
-			return err
-		}
-	}
-	s.parked.Add(key, ev.Position)
-	return nil
-}
-
-// isParked reports whether ev has to follow an earlier event with its key into the dead-letter topic.
-func (s *session) isParked(ev *decode.Event) bool {
-	return len(s.parked) > 0 && s.sources[ev.Source].ParkKeys && s.parked.Has(deadletter.KeyOf(s.router, ev), ev.Position)
 }

@@ -3,15 +3,16 @@ package bridge
 import (
 	"cmp"
 	"context"
-	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
@@ -20,26 +21,31 @@ import (
 // discarded, and the next session resumes from the slot and its checkpoint.
 type session struct {
 	*Bridge
-	stream   *replication.Stream
-	decoder  *decode.Decoder
-	out      delivery
-	sink     sink.Sink
-	inflight *replication.Inflight
-	feedback *replication.Feedback
-	watch    *replication.Watch
-	store    checkpoint.Store // nil if checkpoints are disabled, as is keeper
-	keeper   atomic.Pointer[checkpoint.Keeper]
+	stream    *replication.Stream
+	decoder   *decode.Decoder
+	message   *replication.Message // has the event that is being published
+	publisher *publish.Publisher
+	out       mode
+	writer    state.LetterWriter // nil without a place for dead letters
+	sink      sink.Sink
+	inflight  *replication.Inflight
+	feedback  *replication.Feedback
+	watch     *replication.Watch
+	store     checkpoint.Store // nil if checkpoints are disabled, as is keeper
+	keeper    atomic.Pointer[checkpoint.Keeper]
+	streak    atomic.Pointer[delivery.Streak]
 
 	doubt   checkpoint.Resume       // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server
 	resumed replication.Progress    // what earlier sessions have published: if Postgres sends it again, it is skipped
 	fail    context.CancelCauseFunc // ends the session immediately
 	renew   context.CancelFunc      // drains the session, so that the next one starts
 
-	poison   Poisoned                // stored notes about unpublishable events, and the operator's decisions about them
-	large    largeEvent              // the latest oversized event, saved for a possible dead letter
-	parked   deadletter.Parked       // nil without park_keys
-	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
-	alone    event.Position          // the last event that was sent in a batch of its own
+	asksPrefix bool                    // it is not known whether messages with the former prefix are events
+	poison     Poisoned                // stored notes about unpublishable events, and the operator's decisions about them
+	large      largeEvent              // the latest oversized event, saved for a possible dead letter
+	parked     delivery.ParkedKeys     // nil without park_keys
+	suspects   map[event.Position]bool // events of the batch that the brokers rejected in the last session
+	alone      event.Position          // the last event that was sent in a batch of its own
 
 	publication atomic.Pointer[replication.Publication] // with the tables that match patterns now
 	staleUntil  atomic.Uint64                           // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
@@ -57,60 +63,37 @@ type session struct {
 // Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
 	defer s.out.end()
-	for s.inflight.InTransaction() || stop.Err() == nil {
-		m, err := s.out.receive(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case errors.Is(err, replication.ErrInterrupted): // a stop was requested: keep reading until the open transaction's COMMIT
-			if s.stream.Resume(); ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			continue
-		case err != nil:
-			return s.unsendable(err)
-		case m.Keepalive():
-			s.prove(replication.Transaction{Commit: m.WALEnd})
-			s.inflight.Keepalive(m.WALEnd)
-			continue
-		}
-		for more := true; more; more = s.decoder.More() {
-			if err := s.handle(ctx, m); err != nil {
-				return err
-			}
-		}
-	}
+	s.publisher = publish.New(s.options.Options, s, publish.Rules{Parked: s.parked, Save: s.save, Decided: s.isDecided})
+	return s.unsendable(wal.Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.out.receive}.Run(ctx, stop, s))
+}
+
+// Reached implements wal.Handler.
+func (s *session) Reached(next replication.Transaction) error {
+	s.prove(next)
 	return nil
 }
 
-// handle decodes the next change in m, and publishes it if it is an event.
-func (s *session) handle(ctx context.Context, m *replication.Message) error {
-	c, err := s.decoder.Decode(m.Data)
-	if err != nil {
-		return s.divert(ctx, m, err)
+// Event implements wal.Handler.
+func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.Event, broken error) error {
+	switch {
+	case s.skipPublished(&ev.Position):
+		return nil
+	case s.asksPrefix && ev.Layout.Table == "":
+		return unknownMessage(ev.Position)
 	}
-	switch c.Kind {
-	case decode.Begin:
-		s.prove(replication.Transaction{Commit: c.CommitLSN, Time: c.CommitTime.UnixMicro()})
-		s.stream.SetCommitTime(c.CommitTime)
-		s.inflight.Begin(c.CommitLSN, c.CommitTime)
-	case decode.Row, decode.Message:
-		if s.skipPublished(&c.Event.Position) {
-			return nil
-		}
-		if err := s.publishEvent(ctx, &c.Event, m.At); err != nil {
-			return s.divert(ctx, m, err)
-		}
-	case decode.Commit:
-		return s.inflight.Commit(c.EndLSN)
-	case decode.NonTransactional:
-		s.ignoreMessage()
-	}
-	return nil
+	s.message = m
+	_, err := s.publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
+	return err
 }
 
-// ignoreMessage counts a logical message that is not transactional, and logs the first one.
-func (s *session) ignoreMessage() {
+// Committed implements wal.Handler.
+func (*session) Committed(event.LSN) error { return nil }
+
+// Ignored implements wal.Handler. It counts a logical message that is not transactional, and logs the first one.
+func (s *session) Ignored() {
+	if s.asksPrefix {
+		return
+	}
 	s.nonTransactional.Inc()
 	if !s.ignores {
 		s.ignores = true
@@ -137,21 +120,9 @@ func (s *session) startBackground(ctx context.Context) (end func()) {
 	return s.background(ctx, s.feedback.Run, s.watch.Run)
 }
 
-// background runs each function in a goroutine until end is called. end waits until all have returned. Any error ends the session.
+// background runs each function in a goroutine until end is called. Any error ends the session.
 func (s *session) background(ctx context.Context, run ...func(context.Context) error) (end func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	for _, f := range run {
-		wg.Go(func() {
-			if err := f(ctx); err != nil {
-				s.fail(err)
-			}
-		})
-	}
-	return func() {
-		cancel()
-		wg.Wait()
-	}
+	return wal.Background(ctx, s.fail, run...)
 }
 
 // publish opens the sink and runs the main loop, pump. After a stop request, or an error that the next session may hit again, it waits for
@@ -164,6 +135,10 @@ func (s *session) publish(ctx, stop context.Context) error {
 		return cmp.Or(context.Cause(ctx), stop.Err(), err)
 	}
 	defer s.sink.Close()
+	if s.letters != nil {
+		s.writer = s.letters.Writer()
+		defer s.writer.Close()
+	}
 	s.streamed = true
 	defer s.keepCheckpoints(ctx)()
 	defer s.background(ctx, s.retain, s.watchTopics, s.awaitRetry)()

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -41,10 +42,9 @@ func after(at *event.Position) event.LSN { return at.CommitLSN + 1 }
 // unsendable converts err if it means that Postgres cannot send a change of the open transaction. The result is a *passedError if the operator has
 // already skipped the transaction, and otherwise a *TransactionError. Other errors are returned unchanged.
 func (s *session) unsendable(err error) error {
-	t, open := s.decoder.Transaction()
-	_, refused := errors.AsType[*replication.ServerError](err)
+	t, refused := wal.Unsendable(s.decoder, err)
 	switch {
-	case !refused || !open || !replication.CannotSend(err):
+	case !refused:
 		return err
 	case s.resumed.Covers(t.Next.CommitLSN, t.Next.Index):
 		return &passedError{t.Next}
@@ -105,6 +105,10 @@ func (b *Bridge) skip(ctx context.Context, at event.Position, rescue func(contex
 	if err := rescue(ctx, e.Transaction); err != nil {
 		return err
 	}
+	s.streak.Load().Skipped(e.XID) // rescue may not have found every row
+	if err := s.followTables(ctx, false); err != nil {
+		return err
+	}
 	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
 	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
 		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.db.Slot)
@@ -112,7 +116,7 @@ func (b *Bridge) skip(ctx context.Context, at event.Position, rescue func(contex
 	return err
 }
 
-// lookout is a delivery that publishes nothing. SkipTransaction uses it to verify that Postgres still fails to send the change at the position.
+// lookout is a mode that publishes nothing. SkipTransaction uses it to verify that Postgres still fails to send the change at the position.
 type lookout struct {
 	atLeastOnce
 	at event.Position

@@ -63,6 +63,8 @@ type Status struct {
 	WALStatus      string    `json:"wal_status,omitempty"`
 	RestartLag     int64     `json:"restart_lag_bytes"`
 	ConfirmedLag   int64     `json:"confirmed_lag_bytes"`
+	// Undelivered is nil while the dead letters are not counted, or cannot be read.
+	Undelivered *Undelivered `json:"undelivered,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
 	Synchronous bool `json:"synchronous_standby,omitempty"`
 	// Unanswered is the reason why Kafka is not acknowledging events, if known.
@@ -157,7 +159,7 @@ func (b *Bridge) enterLocked(state State) {
 func (s *session) tick(confirmed event.LSN) {
 	inflight := s.inflight.Pending()
 	s.confirmed.Store(uint64(confirmed))
-	acknowledged, now := s.acknowledged.Load(), time.Now()
+	acknowledged, now := s.acknowledged.Load()+s.letterParts.Load(), time.Now()
 	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
 	oldest := cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))
 	s.mu.Lock()
@@ -210,9 +212,6 @@ func (s *session) finished(commit time.Time) {
 
 // updateSlot adds the slot's state to status and metrics. Watch calls it.
 func (s *session) updateSlot(slot *replication.Slot) {
-	if k := s.keeper.Load(); k != nil {
-		k.Observe(slot)
-	}
 	// The walsender briefly waits even for a healthy standby. Assume an outage only if two checks in a row see it waiting, with no progress.
 	standbyIsDown := s.slot.WaitsForStandby && slot.WaitsForStandby && s.slot.ConfirmedFlush == slot.ConfirmedFlush
 	s.slot = *slot
@@ -246,6 +245,10 @@ const checksOverdue = time.Minute
 func (s *session) updateChecks(err error) {
 	if err == nil {
 		s.lastCheck = time.Now()
+		// The publication was intact after this snapshot, so the slot sends every row that the snapshot sees.
+		if k := s.keeper.Load(); k != nil {
+			k.Observe(new(s.slot))
+		}
 	}
 	overdue := time.Since(s.lastCheck) > checksOverdue
 	s.mu.Lock()

@@ -36,6 +36,9 @@ type Checkpoint struct {
 	ConfiguredMessages bool `json:"configured_messages,omitempty"`
 	// Snapshot is a result of pg_current_snapshot(). Every transaction visible in it committed before the LSN in Pos.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Streak names the stretch of unbroken streaming that the checkpoint belongs to. A version of walferry that keeps no record of what
+	// was delivered leaves it out, and so ends the stretch.
+	Streak string `json:"streak,omitempty"`
 }
 
 // Commit is the JSON form of a replication.Transaction.

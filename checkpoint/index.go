@@ -71,8 +71,11 @@ func (k *Keeper) index(values map[string][]byte, c *Checkpoint) {
 		at, err := time.Parse(indexFormat, text)
 		age, coarse := c.Time.Sub(at), at.Truncate(indexCoarse)
 		switch {
-		case err != nil, age > max(IndexKept, k.Kept), age > indexFine && coarse.Equal(last):
-			values[key] = nil
+		case err != nil: // what cannot be read is never deleted
+		case age > max(IndexKept, k.Kept), age > indexFine && coarse.Equal(last):
+			if len(Index(map[string][]byte{key: stored[key]}, k.Key)) > 0 {
+				values[key] = nil
+			}
 		case age > indexFine:
 			last = coarse
 		}
@@ -98,6 +101,9 @@ func SavedNames(values map[string][]byte, key string) (names []string) {
 // GapPrefix begins the names of the checkpoints that SaveGap saves.
 const GapPrefix = "gap-"
 
+// GapName returns the name under which SaveGap saves c.
+func (c *Checkpoint) GapName() string { return GapPrefix + c.Time.UTC().Format("20060102-150405") }
+
 // SaveGap saves a copy of the current checkpoint, named after its timestamp, when the operator accepts that events may be missing. The next
 // checkpoint overwrites the original, and `walferry recover --from` needs it to find the events that were never published.
 func SaveGap(ctx context.Context, store Store, key string) (name string, err error) {
@@ -106,7 +112,7 @@ func SaveGap(ctx context.Context, store Store, key string) (name string, err err
 	if err != nil {
 		return "", err
 	}
-	name = GapPrefix + c.Time.UTC().Format("20060102-150405")
+	name = c.GapName()
 	saved := SavedKey(key, name)
 	if store.Values()[saved] != nil {
 		return name, nil // this checkpoint is already saved, or an older one from the same second, which serves recovery as well

@@ -55,6 +55,9 @@ type Keeper struct {
 	// Membership, if not nil, returns the current state of the publication. Tables that match a pattern come and go during a session.
 	Membership func() replication.Membership
 
+	// Beside, if not nil, is called before checkpoint c is written. It may set c.Streak, and returns values to write with c. Those that the
+	// Store has already are left out.
+	Beside func(c *Checkpoint) map[string][]byte
 	// ConfiguredMessages, if true, sets Checkpoint.ConfiguredMessages. If false, the stored value is kept; a slot's first checkpoint gets true.
 	ConfiguredMessages bool
 
@@ -211,12 +214,20 @@ func (k *Keeper) write(ctx context.Context, p replication.Progress) error {
 	}
 	c.setProgress(p)
 	c.Time = time.Now().UTC()
+	values := map[string][]byte{}
+	if k.Beside != nil {
+		for key, value := range k.Beside(&c) {
+			if !bytes.Equal(value, k.Store.Values()[key]) {
+				values[key] = value
+			}
+		}
+	}
 	value, err := json.Marshal(&c)
 	if err != nil {
 		return fmt.Errorf("encode the checkpoint: %w", err)
 	}
 	k.tried = value
-	values := map[string][]byte{k.Key: value}
+	values[k.Key] = value
 	if minute(c.Time) != minute(k.next.Time) {
 		k.index(values, &c)
 	}

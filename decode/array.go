@@ -74,6 +74,9 @@ func (a array) complete() bool {
 func (d *Decoder) beginArray(of *prefixed, a array) error {
 	var reason string
 	limit := a.limit(d.cfg.MaxRecord)
+	if d.saved { // it is in memory already
+		limit = a.size
+	}
 	switch {
 	case of == nil:
 		d.txn.Next.Index += uint64(a.rows) // positions must not depend on which prefixes are configured

@@ -40,6 +40,7 @@ type Change struct {
 // Event is an outbox row or a logical message. Its byte slices are valid only as long as the Change that contains it.
 type Event struct {
 	Position  event.Position
+	XID       uint32    // the transaction that wrote it; of a row that was read from its table, its xmin; 0 if unknown
 	Committed time.Time // commit time by Postgres' clock; zero if unknown
 	Source    int       // index in Config.Tables; for logical messages, len(Config.Tables) plus the index in Config.Messages
 	Layout    *Layout   // names and types of the columns; Value returns their values
@@ -97,6 +98,7 @@ type Decoder struct {
 	cfg       Config
 	relations map[uint32]*relation
 	domains   map[uint32]uint32 // the base types of domains over bytea, json and jsonb
+	saved     bool              // the messages come from EachSaved
 	open      bool              // between BEGIN and COMMIT
 	txn       Transaction       // the open transaction, or else the most recent one
 	change    Change
@@ -209,6 +211,9 @@ func (d *Decoder) insert(r *reader) error {
 	}
 	d.startEvent(rel.source, rel.layout)
 	if rel.missing != "" {
+		if d.saved {
+			_ = rel.read(r) // the caller needs the key, if it can be read
+		}
 		err := d.contract(rel.missing, "is not among the columns that Postgres sends")
 		err.AllRows = true
 		return err
@@ -221,7 +226,7 @@ func (d *Decoder) insert(r *reader) error {
 
 // startEvent resets d.change.Event for a new event. The caller then stores the column values through the layout.
 func (d *Decoder) startEvent(source int, layout *Layout) {
-	d.change.Event = Event{Position: d.txn.Next, Committed: d.txn.Committed, Source: source, Layout: layout, Headers: d.change.Event.Headers[:0]}
+	d.change.Event = Event{Position: d.txn.Next, XID: d.txn.XID, Committed: d.txn.Committed, Source: source, Layout: layout, Headers: d.change.Event.Headers[:0]}
 }
 
 // finishEvent completes the current event once its column values are stored, and fails if a required value is NULL. omitted holds the number of bytes

@@ -64,7 +64,8 @@ func (d *Decoder) describe(oid uint32, schema, name string, names []string, type
 		rel.columns, rel.values = append(rel.columns, i), append(rel.values, value)
 	}
 	for i, c := range table.Columns {
-		if table.Columns.Needed(i) && !slices.Contains(rel.names, c.Name) {
+		essential := !d.saved || i < StandardRoles && i != RoleType
+		if essential && table.Columns.Needed(i) && !slices.Contains(rel.names, c.Name) {
 			rel.missing = c.Name
 		}
 	}

@@ -13,6 +13,8 @@ const (
 	HeaderReplay = "walferry-replay-id"
 	// HeaderClaimCheck names the header that marks a record whose value is a ClaimCheck as JSON, instead of the payload.
 	HeaderClaimCheck = "walferry-claim-check"
+	// HeaderDatabase names the header of a claim check that says which database has the row, by its name in walferry's configuration.
+	HeaderDatabase = "walferry-database"
 )
 
 // ClaimCheck refers to the outbox row of an event whose payload is too large for a Kafka record. The consumer reads the payload from that row.

@@ -21,6 +21,9 @@ type Config struct {
 	Headers        []Header // appended to each message's own headers
 	MaxRecord      int      // maximum total size of a message's key, value and header values, in bytes
 	Reserved       []string // topics that no event may go to
+	Database       string   // if not empty, claim checks have it in event.HeaderDatabase
+	// Gone, if not nil, reports whether the row of an event was deleted. Such an event cannot be a claim check.
+	Gone func(context.Context, *decode.Event) (bool, error)
 }
 
 // Source says how the events of one outbox table, or of one message prefix, are routed.
@@ -152,6 +155,9 @@ func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, refer
 	if reference != nil {
 		m.Value = reference
 		m.Add(event.HeaderClaimCheck, []byte("true"))
+		if rt.cfg.Database != "" {
+			m.Add(event.HeaderDatabase, []byte(rt.cfg.Database))
+		}
 	}
 	if source.Format != nil {
 		err = source.Format(ctx, m, ev)
@@ -180,7 +186,9 @@ func (rt *Router) pack(m *Message, ev *decode.Event, size int) {
 	for i := range m.Headers {
 		b = move(b, &m.Headers[i].Value)
 	}
-	if rt.cfg.PositionHeader != "" {
+	if !ev.Position.InWAL() && ev.Position.SystemID != "" { // the dead letter of a row that was read from its table
+		m.Add(event.HeaderSource, []byte(event.SourceTable))
+	} else if rt.cfg.PositionHeader != "" {
 		start := len(b)
 		b = ev.Position.AppendText(b)
 		m.Add(rt.cfg.PositionHeader, b[start:len(b):len(b)])

@@ -56,6 +56,9 @@ func dlqShowCommand() *cobra.Command {
 // printPoison prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events. The event ID is quoted
 // because it may contain any bytes.
 func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
+	for _, key := range p.Unreadable {
+		printf(w, "%s: the stored value %s cannot be read: it stays, and has no effect\n", database, key)
+	}
 	n := p.Note
 	for at, d := range p.Decided {
 		printf(w, "%s: event %s becomes a dead letter when walferry comes to it%s\n", database, at, andOthers(d))

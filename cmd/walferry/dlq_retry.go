@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/publish"
 )
 
 func dlqRetryCommand() *cobra.Command {
@@ -20,7 +21,8 @@ func dlqRetryCommand() *cobra.Command {
 			"interrupted, run it again: consumers that read only committed records get no event twice.\n\n" +
 			"With park_keys, the running bridge does the work, with the configuration that it was started with. New events wait\n" +
 			"meanwhile. Without park_keys, no bridge is needed, and none is disturbed.\n\n" +
-			"--discard gives up a dead letter that can never be published. That frees the events that are parked behind it.\n\n" +
+			"--discard gives up a dead letter that can never be published. That frees the events that are parked behind it.\n" +
+			"If a position is not that of a dead letter, nothing is retried.\n\n" +
 			"Exits with 0 if no dead letter is left, and otherwise with 1.",
 		Example: "  walferry dlq retry\n  walferry dlq retry --database shop --discard 7312345678901234567/1/0/15A1DB3/0",
 		Args:    noArgs,
@@ -48,6 +50,12 @@ func dlqRetryCommand() *cobra.Command {
 			return bridge.Explain(db.Name, err)
 		}
 		printf(cmd.OutOrStdout(), "%s: dead letters: %d published, %d discarded, %d left\n", db.Name, r.Published, r.Discarded, r.Open)
+		if r.Late > 0 {
+			printf(cmd.OutOrStdout(), "%s: %d of them had not parked their keys in the stream: %s\n", db.Name, r.Late, publish.Late)
+		}
+		if r.Superseded > 0 {
+			printf(cmd.OutOrStdout(), "%s: %d more are closed as superseded: their topic is compacted, and a later event of their key was delivered\n", db.Name, r.Superseded)
+		}
 		for _, reason := range r.Reasons {
 			printf(cmd.OutOrStdout(), "  %s\n", reason)
 		}

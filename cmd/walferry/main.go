@@ -66,7 +66,7 @@ func execute(args []string) int {
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
-		pruneCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
+		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
 	root.AddCommand(poisonCommand())
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()

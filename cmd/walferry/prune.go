@@ -15,13 +15,12 @@ import (
 func pruneCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "prune",
-		Short: "Delete old outbox rows that the bridge has confirmed",
+		Short: "Delete old outbox rows that are known to be delivered",
 		Long: "Delete outbox rows that are older than --keep, in small transactions. Drop partitions that can only hold such rows.\n" +
 			"The age of a row is the time in its id, a UUIDv7, or in the column that outbox.time_column names.\n\n" +
-			"The command first waits until the bridge has confirmed all rows, so `walferry run` must be running. After a gap it\n" +
-			"deletes nothing. But it does delete rows that the slot never sent: those from before `walferry init` added their\n" +
-			"table, and those after a `walferry dlq skip`. To publish them, run `walferry reconcile --repair` first. Rows of\n" +
-			"dead letters are deleted too.\n\n" +
+			"The command first waits until the bridge has passed all rows, so `walferry run` must be running. After a gap it\n" +
+			"deletes nothing. It keeps rows of open dead letters, and rows that are not known to be delivered, such as those\n" +
+			"from before their table was published. It counts them, and names the command that settles them.\n\n" +
 			"Needs SELECT and DELETE on the tables, and must own partitioned ones. Use --admin-dsn if walferry's role may not.",
 		Example: "  walferry prune --keep 7d --dry-run\n  walferry prune --keep 7d",
 		Args:    noArgs,

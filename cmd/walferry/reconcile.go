@@ -34,8 +34,9 @@ func reconcileCommand() *cobra.Command {
 		Short: "Compare outbox tables with topics, and publish what is missing",
 		Long: "Compare a snapshot of the outbox tables with the topics that their rows go to. Report rows without a record\n" +
 			"(missing), further records of a row (duplicated), records that differ from their row (different), and events of\n" +
-			"one key in the wrong order. If the record of a row may have expired or been compacted, the row is unknown, not\n" +
-			"missing. Records without a row are ignored: the row was deleted, or is newer than the snapshot.\n\n" +
+			"one key in the wrong order. If the record of a row may have expired or been compacted, the row is unknown,\n" +
+			"unless its delivery is recorded. Open dead letters and unknown rows are no agreement.\n" +
+			"Records without a row are ignored: the row was deleted, or is newer than the snapshot.\n\n" +
 			"`walferry run` must be running, because only confirmed events are compared. The role needs SELECT on the tables.\n" +
 			"The Kafka client needs READ, DESCRIBE and DESCRIBE_CONFIGS on the topics, and WRITE for --repair. While the tables\n" +
 			"are read, VACUUM cannot remove rows that were deleted since.\n\n" +
@@ -139,7 +140,7 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 			results = append(results, r)
 		}
 		if r != nil && !r.Agree {
-			bad.databases = append(bad.databases, db.Name)
+			bad.databases = append(bad.databases, fmt.Sprintf("%s (%s)", db.Name, r.Verdict))
 		}
 	}
 	if f.metrics != "" {
@@ -169,10 +170,10 @@ func (f *reconcileFlags) print(out io.Writer, results []*reconcile.Result) error
 }
 
 func printResult(out io.Writer, r *reconcile.Result) error {
-	verdict := "tables and topics agree"
-	if !r.Agree {
-		verdict = "TABLES AND TOPICS DO NOT AGREE"
-	}
+	verdict := map[reconcile.Verdict]string{
+		reconcile.Agree: "tables and topics agree", reconcile.Differ: "TABLES AND TOPICS DO NOT AGREE",
+		reconcile.Undelivered: "SOME ROWS ARE NOT DELIVERED", reconcile.Unknown: "IT IS UNKNOWN WHETHER ALL ROWS WERE DELIVERED",
+	}[r.Verdict]
 	printf(out, "%s: %s, up to %s at %s, delivery %s, in %.1f s\n", r.Database, verdict, r.LSN, r.Time.Format(time.RFC3339), r.Delivery, r.Seconds)
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', tabwriter.AlignRight)
 	printf(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\tpruned\t  topic\n")
@@ -196,9 +197,6 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 	line(&r.Total, "in all")
 	if err := w.Flush(); err != nil {
 		return err
-	}
-	if n := r.Total.Unpublishable; n > 0 {
-		printf(out, "  %d rows cannot be published, or are dead letters\n", n)
 	}
 	for _, t := range r.Tables {
 		if r.Total.Repaired > 0 {

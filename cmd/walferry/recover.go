@@ -94,5 +94,8 @@ func recovering(cfg *config.Config, db config.Database, file string, w io.Writer
 }
 
 func place(s recovery.Sent) string {
+	if s.Offset < 0 {
+		return fmt.Sprintf("%q of topic %s", s.ID, s.Topic)
+	}
 	return fmt.Sprintf("%q at offset %d of partition %d of topic %s", s.ID, s.Offset, s.Partition, s.Topic)
 }

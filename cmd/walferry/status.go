@@ -87,6 +87,11 @@ func printReports(out io.Writer, reports []status.Report) error {
 				}
 			}
 		}
+		if u := r.Undelivered; u == nil {
+			printf(w, "  dead letters\tunknown\n")
+		} else {
+			printf(w, "  dead letters\t%s open\t%d parked keys\n", humanize.Comma(u.DeadLetters), u.ParkedKeys)
+		}
 		for _, e := range r.Errors {
 			printf(w, "  problem\t%s\n", e)
 		}

@@ -137,14 +137,14 @@ groups:
             Delete no rows of the outbox tables before that: they are the record of what is missing.
 
       - alert: WalferryDeadLetters
-        expr: increase(walferry_dead_letters_total[10m]) > 0
+        expr: walferry_dead_letters_open > 0 or increase(walferry_dead_letters_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.database }}: events became dead letters"
-          description: Consumers did not get these events. Later events of the same keys were published.
+          description: Consumers did not get these events. With park_keys, later events of the same keys wait for them.
           runbook: >-
-            kafka.dead_letter_topic has them, with the reason and the table in their headers.
-            Correct what writes such events, and have the service write them again.
+            `walferry dlq list` shows them, with the reason and the table.
+            Correct the cause, and run `walferry dlq retry`. The alert ends when each is published or discarded.
 
       - alert: WalferryChecksOverdue
         expr: walferry_checks_overdue == 1

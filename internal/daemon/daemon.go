@@ -45,6 +45,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	d = &Daemon{cfg: cfg, o: o}
 	for _, db := range cfg.Databases {
 		b := o.Bridge
+		b.CountDeadLetters = b.Until == 0
 		b.Options = wiring.New(cfg, db, o.Bridge.Log)
 		b.AcceptGap, b.Databases = o.Bridge.AcceptGap, len(cfg.Databases)
 		d.bridges = append(d.bridges, bridge.New(b))

@@ -1,3 +1,4 @@
+// Package deadletter publishes dead letters after their cause is corrected: `walferry dlq retry`.
 package deadletter
 
 import (
@@ -6,35 +7,37 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
 // Result says what a retry has done.
 type Result struct {
-	Published int `json:"published"`
-	Discarded int `json:"discarded"`
-	Open      int `json:"open"`   // dead letters that remain
-	Parked    int `json:"parked"` // how many of these only wait for an earlier one
+	Published  int `json:"published"`
+	Late       int `json:"late,omitempty"` // how many of these have not held back the later events of their key
+	Discarded  int `json:"discarded"`
+	Superseded int `json:"superseded,omitempty"` // closed, because a compacted topic has a newer value of their key
+	Open       int `json:"open"`                 // dead letters that remain
+	Parked     int `json:"parked"`               // how many of these only wait for an earlier one
 	// Reasons has the position and the reason of the first of the others.
 	Reasons []string `json:"reasons,omitempty"`
 }
 
 const (
 	maxReasons = 20
-	// A Kafka transaction of a retry ends after this many dead letters, or after this time.
+	// A retry commits after this many dead letters, or after this time.
 	batchLetters, batchTime = 5000, time.Second
 	// ReplayID is the value of event.HeaderReplay in the records that a retry publishes.
 	ReplayID = "dlq-retry"
@@ -42,26 +45,27 @@ const (
 
 // retry is one call of Retry.
 type retry struct {
-	o       *wiring.Options
+	o       wiring.Options
 	from    *checkpoint.Checkpoint
-	decoder *decode.Decoder
+	opener  *delivery.Opener
+	guard   *delivery.Guard
+	types   catalog
 	discard []string
-	refused map[event.Position]string // dead letters that the brokers have rejected, with the reason
-	batch   int                       // maximum number of dead letters in a Kafka transaction
+	refused map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
+	batch   int                       // maximum number of dead letters in a commit
+	sent    event.Position            // the last dead letter that was published
 	result  Result
 
 	// The following fields belong to one attempt.
-	sink    *kafkasink.Sink
-	store   *kafkastore.Store
-	router  *route.Router
-	parked  Parked
-	closing map[string]int // how many dead letters the open transaction closes, by the way in which it does
-	due     time.Time      // when the open transaction must end
+	letters state.Retry
+	out     *publish.Command
+	closing Result    // what the next commit closes
+	due     time.Time // when that must be; zero if it closes nothing
+	reason  string    // why the last event was left out
 }
 
 // Retry publishes the database's open dead letters that the configuration and the topics now allow, in their order. It closes those whose
-// position is in discard without publishing them. An event and its tombstone are in one Kafka transaction, so Retry can be interrupted at
-// any time. It fences any other Retry of the database.
+// position is in discard without publishing them. It can be interrupted at any time, and fences any other Retry of the database.
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
 func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, error) {
@@ -69,142 +73,199 @@ func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, err
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
-	o.ExactlyOnce = true // whatever the bridge's delivery is, these events are in transactions
-	r := &retry{o: &o, from: c, decoder: decode.NewDecoder(o.DecodeConfig()), discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
-	if o.FormerMessages(c) {
-		r.decoder.SetPrefix(config.FormerPrefix)
-	}
+	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
+	r.guard = &delivery.Guard{Options: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
 	for {
 		err := r.attempt(ctx)
 		refusal, ok := errors.AsType[*sink.PublishError](err)
 		switch {
-		case errors.Is(err, kafkasink.ErrTopicChanged):
+		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart):
 		case !ok || refusal.Topic == o.Kafka.DeadLetterTopic || !permanent(err):
 			return r.result, err
-		case r.batch > 1: // the brokers reject a whole batch, so only a record that is alone can be blamed
+		case r.batch > 1: // the brokers reject a whole batch, so only a letter that is alone can be blamed
 			r.batch = 1
 		default:
-			r.refused[refusal.Position], r.batch = refusal.Why(), batchLetters
+			r.refused[r.sent], r.batch = refusal.Why(), batchLetters
 		}
 	}
+}
+
+// CheckDiscard fails unless each position is that of a dead letter which can be discarded, or was. After a typing error, a retry would
+// publish the letter that was to be given up.
+func CheckDiscard(ctx context.Context, o wiring.Options, positions []string) error {
+	if len(positions) == 0 {
+		return nil
+	}
+	unknown := slices.Clone(positions)
+	err := wiring.Letters(o).Scan(ctx, func(l *state.Letter) error {
+		if at := l.Position.String(); l.Outcome != state.Published {
+			unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
+		}
+		return nil
+	})
+	if err == nil && len(unknown) > 0 {
+		err = hint.Errorf("`walferry dlq list` shows the positions", "nothing was retried or discarded: no open dead letter has the position %s", strings.Join(unknown, ", "))
+	}
+	return err
 }
 
 // permanent reports whether another attempt to publish an event would fail with err too.
 func permanent(err error) bool {
 	_, poison := errors.AsType[*route.PoisonError](err)
-	class, _, known := kafkasink.Classify(err)
-	return poison || known && class != sink.Retry || errors.Is(err, kerr.TopicAuthorizationFailed)
+	_, ofEvent := errors.AsType[sink.EventError](err)
+	class, _, known := wiring.ClassifySink(err)
+	return poison || ofEvent && known && class != sink.Retry
 }
 
-// attempt goes through the open dead letters with one Kafka client, until a record fails.
-func (r *retry) attempt(ctx context.Context) error {
-	store, err := r.o.Checkpoints(r.from.SystemID)
-	if err != nil {
-		return err
-	}
-	store.Key, store.TransactionalID = store.Key+"/dlq", store.TransactionalID+"/dlq" // the bridge's own ID would fence it
-	cfg := r.o.SinkConfig()
+// attempt goes through the open dead letters with one sink, until an event fails.
+func (r *retry) attempt(ctx context.Context) (err error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	defer r.guard.Close()
+	cfg, queue := wiring.Publishing(r.o), wiring.Letters(r.o)
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
-	r.sink, store.Producer = kafkasink.NewTransactional(ctx, cfg)
-	store.Settle = r.sink.Settle
-	if r.store, err = kafkastore.Open(ctx, store); err != nil {
+	if r.letters, err = queue.Retry(ctx, r.from.SystemID, cfg); err != nil {
 		return err
 	}
-	defer r.abort(ctx)
-	r.sink.Use(r.store.Client)
-	r.router, r.parked, r.closing = route.New(cfg.Route), Parked{}, map[string]int{}
-	r.result = Result{Published: r.result.Published, Discarded: r.result.Discarded}
-	err = eachOpen(ctx, r.o, func(l *Letter) error {
-		if err := r.letter(ctx, l); err != nil || r.closing[published] < r.batch && time.Now().Before(r.due) {
-			return err
-		}
-		return r.commit(ctx)
+	defer r.letters.Close(ctx)
+	r.out, r.closing, r.due = nil, Result{}, time.Time{}
+	r.result.Open, r.result.Parked, r.result.Reasons = 0, 0, nil
+	r.out, err = publish.Start(ctx, publish.Options{
+		Options: r.o, Rules: publish.Rules{Guard: r.guard, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
+		Fail: func(err error) {
+			if _, ofEvent := errors.AsType[sink.EventError](err); !ofEvent { // the next commit reports an event, and its client can then still abort
+				fail(err)
+			}
+		},
 	})
 	if err != nil {
 		return err
 	}
-	return r.commit(ctx)
+	defer r.out.Close()
+	err = queue.Scan(ctx, func(l *state.Letter) error {
+		if err := r.letter(ctx, l); err != nil || r.closing.Published < r.batch && time.Now().Before(r.due) {
+			return err
+		}
+		return r.commit(ctx)
+	})
+	if err == nil {
+		err = r.finish(ctx)
+	}
+	return cmp.Or(context.Cause(ctx), r.letters.Sink().Failed(), err)
+}
+
+// sink returns the sink of the attempt. Another sink needs another attempt.
+func (r *retry) sink(context.Context) (sink.Sink, error) {
+	if r.out != nil {
+		return nil, broker.ErrReopen
+	}
+	return r.letters.Sink(), nil
+}
+
+func (r *retry) leftOut(_ context.Context, _ *decode.Event, cause error) error {
+	if r.reason = publish.Why(cause); permanent(cause) {
+		return nil
+	}
+	return cause
 }
 
 // letter publishes or discards l, or notes why it stays open.
-func (r *retry) letter(ctx context.Context, l *Letter) error {
-	ev, reason := l.event(r.decoder)
-	var key Key
-	if ev != nil && r.o.Database.Sources()[ev.Source].ParkKeys {
-		key = KeyOf(r.router, ev)
+func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
+	s := delivery.NeverSent
+	switch r.reason = r.refused[l.Position]; {
+	case l.Outcome != state.Open:
+		return nil
+	case !delivery.Passed(l, r.from.SystemID, r.from.Progress()):
+		r.reason = "it is newer than the checkpoint: let the bridge run, and retry again"
+	case slices.Contains(r.discard, l.Position.String()):
+		return r.close(ctx, l, state.Discarded, &r.closing.Discarded)
+	case r.reason == "":
+		s, err = r.publish(ctx, l)
 	}
 	switch {
-	case !l.passed(r.from.SystemID, r.from.Progress()):
-		reason = "it is newer than the checkpoint: let the bridge run, and retry again"
-	case slices.Contains(r.discard, l.Position.String()):
-		return r.close(ctx, l, discarded)
-	case reason != "":
-	case r.parked.Has(key, l.Position):
+	case err != nil:
+		return err
+	case s == delivery.Delivered:
+		if l.KeyHash == "" || !l.Position.InWAL() || !r.o.Database.ParksKeys() {
+			r.closing.Late++
+		}
+		return r.close(ctx, l, state.Published, &r.closing.Published)
+	case s == delivery.Superseded:
+		return r.close(ctx, l, state.Superseded, &r.closing.Superseded)
+	case s == delivery.Parked:
 		r.result.Parked++
-	case r.refused[l.Position] != "":
-		reason = r.refused[l.Position]
-	default:
-		err := r.sink.Publish(ctx, ev, time.Now(), func(error) {}) // commit learns of a failure
-		if err == nil {
-			return r.close(ctx, l, published)
-		}
-		e, ok := errors.AsType[sink.EventError](err)
-		if !ok || !permanent(err) || r.sink.Failed() != nil {
-			return cmp.Or(r.sink.Failed(), err)
-		}
-		reason = e.Why()
+	case len(r.result.Reasons) < maxReasons:
+		r.result.Reasons = append(r.result.Reasons, fmt.Sprintf("%s of %s: %s", l.Position, l.Where, r.reason))
 	}
-	r.parked.Add(key, event.Position{})
-	if r.result.Open++; reason != "" && len(r.result.Reasons) < maxReasons {
-		r.result.Reasons = append(r.result.Reasons, fmt.Sprintf("%s of %s: %s", l.Position, l.Where, reason))
+	r.result.Open++
+	for key := range r.opener.Keys(l) {
+		r.out.Parked.Add(key, delivery.Since{})
 	}
 	return nil
 }
 
-func (r *retry) close(ctx context.Context, l *Letter, how string) error {
-	if len(r.closing) == 0 {
+// errInPart ends an attempt, so that it commits none of the events of a dead letter that stays open.
+var errInPart = errors.New("only some events of a dead letter can be published")
+
+// publish publishes the events of l, and returns its state. If that is not a settled one, r.reason says why.
+func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.State, err error) {
+	if r.reason, err = r.types.complete(ctx, r.o, l); err != nil || r.reason != "" {
+		return delivery.NeverSent, err
+	}
+	// The guard must see what was sent, if l may be older than that. And a letter with many events has a commit of its own.
+	if !publish.SameRun(r.sent, l.Position) || len(l.WAL) > decode.MaxBatch {
+		if err := r.finish(ctx); err != nil {
+			return all, err
+		}
+	}
+	r.sent = l.Position
+	for ev, broken := range r.opener.Events(l) {
+		s := delivery.NeverSent
+		if broken != nil {
+			r.reason = publish.Why(broken)
+		} else if s, err = r.out.Publish(ctx, &publish.Item{Event: ev, At: time.Now(), Known: delivery.DeadLetter}); err != nil {
+			return s, err
+		}
+		switch {
+		case !s.Settled() && all == delivery.Delivered:
+			r.refused[l.Position] = "one of its events: " + r.reason
+			return s, errInPart
+		case !s.Settled():
+			return s, nil
+		case all != delivery.Delivered:
+			all = s
+		}
+	}
+	return all, nil
+}
+
+func (r *retry) close(ctx context.Context, l *state.Letter, how state.Outcome, count *int) error {
+	if *count++; r.due.IsZero() {
 		r.due = time.Now().Add(batchTime)
 	}
-	r.closing[how]++
-	return r.sink.PublishDeadLetter(ctx, l.tombstone(r.o, how), &decode.Event{Position: l.Position}, time.Now(), func(error) {})
+	return r.letters.Resolve(ctx, l, how)
 }
 
 func (r *retry) commit(ctx context.Context) error {
-	if len(r.closing) == 0 {
+	if r.due.IsZero() {
 		return nil
 	}
-	r.sink.Cut()
-	if err := r.store.Write(ctx, nil); err != nil {
+	if err := r.letters.Commit(ctx); err != nil {
 		return err
 	}
-	r.sink.Committed()
-	r.result.Published += r.closing[published]
-	r.result.Discarded += r.closing[discarded]
-	clear(r.closing)
+	r.result.Published += r.closing.Published
+	r.result.Late += r.closing.Late
+	r.result.Discarded += r.closing.Discarded
+	r.result.Superseded += r.closing.Superseded
+	r.closing, r.due = Result{}, time.Time{}
 	return nil
 }
 
-// abort ends an open Kafka transaction, which would make consumers wait, and closes the client. If that fails, the transaction times out.
-func (r *retry) abort(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-	defer cancel()
-	if r.store.Client.AbortBufferedRecords(ctx) == nil {
-		_ = r.store.Client.EndTransaction(ctx, kgo.TryAbort)
+// finish commits, and makes the guard forget what it has read.
+func (r *retry) finish(ctx context.Context) error {
+	defer r.guard.Close()
+	if err := r.commit(ctx); err != nil {
+		return err
 	}
-	r.store.Close()
-}
-
-// event decodes l by today's configuration. If there is a reason why it cannot be published, ev is incomplete or nil.
-func (l *Letter) event(d *decode.Decoder) (ev *decode.Event, reason string) {
-	if len(l.Types) != len(l.Columns) {
-		return nil, "an earlier version of walferry has written it, without the types of its columns"
-	}
-	ev, err := d.DecodeSaved(decode.Saved{Position: l.Position, Committed: l.Committed, Table: l.Where, Columns: l.Columns, Types: l.Types, WAL: l.WAL})
-	if e, ok := errors.AsType[*decode.ContractError](err); ok {
-		return ev, e.Why()
-	}
-	if err != nil {
-		return nil, err.Error()
-	}
-	return ev, ""
+	return r.out.Finish(ctx)
 }

@@ -7,11 +7,14 @@ import "fmt"
 type Error struct {
 	Reason string // what is wrong, and where
 	Hint   string // what to do next
+	Err    error  // for errors.Is; may be nil
 }
 
 func (e *Error) Error() string { return e.Reason }
 
+func (e *Error) Unwrap() error { return e.Err }
+
 // Errorf returns an *Error with the given hint, and a Reason formatted as by fmt.Sprintf.
 func Errorf(hint, format string, args ...any) error {
-	return &Error{fmt.Sprintf(format, args...), hint}
+	return &Error{Reason: fmt.Sprintf(format, args...), Hint: hint}
 }

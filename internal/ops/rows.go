@@ -8,18 +8,25 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// ReadMessages calls visit with each outbox row that q selects and the outgoing message built from it. Rows that can never be published
-// are passed to q.Broken, which must be set. The row and the message are valid only until visit returns.
-func ReadMessages(ctx context.Context, s *table.Snapshot, router *route.Router, q table.Query, visit func(*table.Row, *route.Message) error) error {
+// ReadMessages calls visit with each outbox row that the queries select, and the outgoing message built from it. If the row can never be
+// published, there is no message, but the reason. The row and the message are valid only until visit returns.
+func ReadMessages(ctx context.Context, s *table.Snapshot, router *route.Router, queries []table.Query,
+	visit func(*table.Row, *route.Message, *table.RowError) error,
+) error {
 	m := &route.Message{}
-	return s.Read(ctx, q, func(row *table.Row) error {
+	return s.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+		if broken != nil {
+			return visit(row, nil, broken)
+		}
 		err := router.Fill(ctx, m, &row.Event)
 		if e, ok := errors.AsType[*route.PoisonError](err); ok {
-			return q.Broken(row.Refuse(q.Table, "", e.Why()))
+			broken = row.Refuse("", e.Why())
+			broken.Kind = e.Kind
+			return visit(row, nil, broken)
 		}
 		if err != nil {
 			return err
 		}
-		return visit(row, m)
+		return visit(row, m, nil)
 	})
 }

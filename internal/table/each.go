@@ -1,15 +1,118 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/replication"
 )
+
+// reading is one call of ReadAll.
+type reading struct {
+	*Snapshot
+	queries []Query
+	visit   func(*Row, *RowError) error
+	last    *Query // of the latest row
+	stopped error  // the error of visit
+}
+
+// ReadAll is Read for several tables, whose rows it sorts into one order: see mergeSQL. Query.Broken is not used. If a row cannot become an
+// event, visit gets the reason with it.
+func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row *Row, broken *RowError) error) error {
+	if len(queries) == 0 {
+		return nil
+	}
+	r := &reading{Snapshot: s, queries: slices.Clone(queries), visit: visit}
+	for i := range r.queries {
+		r.last = &r.queries[i]
+		if err := s.prepare(ctx, r.last, i); err != nil {
+			return s.failed(ctx, *r.last, err)
+		}
+	}
+	_, err := s.conn.Exec(ctx, "savepoint walferry; declare walferry no scroll cursor for "+s.mergeSQL(r.queries, true))
+	done := 0
+	for n := fetched; err == nil && n == fetched; done += n {
+		n, err = r.run(ctx, fmt.Sprintf("fetch %d from walferry", fetched))
+	}
+	if r.stopped == nil && replication.CannotSend(err) {
+		err = r.readEach(ctx, done)
+	}
+	if r.stopped == nil && err != nil {
+		err = s.failed(ctx, *r.last, err)
+	}
+	if !s.conn.IsClosed() {
+		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
+	}
+	return err
+}
+
+// prepare looks up the columns of q's table. So a missing column or privilege is reported for the right table.
+func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error) {
+	q.row, q.number = &Row{}, number
+	q.layout = decode.NewLayout(q.Table, &q.row.Event)
+	if q.only, err = s.only(ctx, *q); err != nil {
+		return err
+	}
+	// The values of two sequences say nothing about each other.
+	err = s.conn.QueryRow(ctx, `/* walferry:columns */ select array_agg(attname::text), coalesce(min(concat_ws(' ',
+			case when typcategory = 'N' then 0 else atttypid end, attcollation, case when attidentity <> '' then attrelid end,
+			substring(pg_get_expr(adbin, adrelid), 'nextval.*'))) filter (where attname = $2), '')
+		from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid left join pg_catalog.pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+		where attrelid = to_regclass($1) and attnum > 0 and has_column_privilege(attrelid, attnum, 'select')`,
+		tableName(q.Table), q.OrderColumn).Scan(&q.columns, &q.sorts)
+	if err != nil {
+		return err
+	}
+	results := s.conn.PgConn().Exec(ctx, s.selectSQL(*q, true)+" limit 0")
+	for results.NextResult() {
+		for i, f := range results.ResultReader().FieldDescriptions() {
+			if i >= firstColumn && q.selects(i-firstColumn) {
+				q.layout.Types[i-firstColumn] = decode.Type{OID: f.DataTypeOID, Modifier: f.TypeModifier}
+			}
+		}
+		_, _ = results.ResultReader().Close() // results.Close returns the error
+	}
+	return results.Close()
+}
+
+// run runs sql, visits each resulting row, and returns the number of rows.
+func (r *reading) run(ctx context.Context, sql string) (n int, err error) {
+	results := r.conn.PgConn().Exec(ctx, sql)
+	for results.NextResult() {
+		for rows := results.ResultReader(); rows.NextRow(); {
+			if n++; err != nil {
+				continue // after an error, discard the remaining rows, which the server has already sent
+			}
+			var broken *RowError
+			if broken, err = r.load(rows.Values()); err == nil {
+				err = r.show(broken)
+			}
+		}
+	}
+	return n, cmp.Or(err, results.Close())
+}
+
+// load makes a result row the latest row.
+func (r *reading) load(values [][]byte) (*RowError, error) {
+	i, err := strconv.Atoi(string(values[number]))
+	if err != nil {
+		return nil, fmt.Errorf("a row without the number of its table: %w", err)
+	}
+	r.last = &r.queries[i]
+	return r.last.read(values)
+}
+
+func (r *reading) show(broken *RowError) error {
+	r.stopped = r.visit(r.last.row, broken)
+	return r.stopped
+}
 
 // place is the physical location of a row: its tableoid and ctid.
 type place struct {
@@ -17,42 +120,40 @@ type place struct {
 	ctid     string
 }
 
-// readEach resumes q with one SELECT per row; after is the number of rows already read. This way, a row that Postgres cannot send (an encoding error,
+// readEach resumes with one SELECT per row; after is the number of rows already read. This way, a row that Postgres cannot send (an encoding error,
 // for example) does not hide the remaining rows.
-func (s *Snapshot) readEach(ctx context.Context, q Query, only bool, after int, visit func(*Row) error) error {
-	_, err := s.conn.Exec(ctx, fmt.Sprintf(
-		"rollback to savepoint walferry; declare walferry no scroll cursor for %s offset %d; savepoint walferry_row", s.placesSQL(q, only), after))
+func (r *reading) readEach(ctx context.Context, after int) error {
+	_, err := r.conn.Exec(ctx, fmt.Sprintf(
+		"rollback to savepoint walferry; declare walferry no scroll cursor for %s offset %d; savepoint walferry_row", r.mergeSQL(r.queries, false), after))
 	for err == nil {
-		var places []place
-		if places, err = s.places(ctx); len(places) == 0 {
+		var results []*pgconn.Result
+		results, err = r.conn.PgConn().Exec(ctx, fmt.Sprintf("fetch %d from walferry", fetched)).ReadAll()
+		if err != nil || len(results[0].Rows) == 0 {
 			break
 		}
-		for i := 0; err == nil && i < len(places); i++ {
-			q.at = &places[i]
-			_, err = s.visit(ctx, q, s.selectSQL(q, only), visit)
-			if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && replication.CannotSend(err) {
-				if _, err = s.conn.Exec(ctx, "rollback to savepoint walferry_row"); err == nil {
-					err = q.broken(q.at.refuse(q, pgErr))
-				}
+		for _, values := range results[0].Rows {
+			if err := r.readOne(ctx, values); err != nil {
+				return err
 			}
 		}
 	}
 	return err
 }
 
-// places fetches the tableoid and ctid of the next batch of rows from the open cursor.
-func (s *Snapshot) places(ctx context.Context) ([]place, error) {
-	rows, err := s.conn.Query(ctx, fmt.Sprintf("fetch %d from walferry", fetched), pgx.QueryExecModeSimpleProtocol)
-	if err != nil {
-		return nil, err
+// readOne reads the row that values give the place of.
+func (r *reading) readOne(ctx context.Context, values [][]byte) error {
+	if _, err := r.load(values); err != nil {
+		return err
 	}
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (p place, err error) {
-		return p, row.Scan(&p.tableOID, &p.ctid)
-	})
-}
-
-// refuse returns a RowError which says that Postgres failed with err when sending the row at p.
-func (p *place) refuse(q Query, err *pgconn.PgError) *RowError {
-	row := Row{TableOID: p.tableOID, CTID: p.ctid}
-	return row.Refuse(q.Table, "", "Postgres cannot send it: "+replication.Redact(err).Error())
+	q := *r.last
+	q.at = &place{q.row.TableOID, q.row.CTID}
+	_, err := r.run(ctx, r.selectSQL(q, true))
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || r.stopped != nil || !replication.CannotSend(err) {
+		return err
+	}
+	if _, err := r.conn.Exec(ctx, "rollback to savepoint walferry_row"); err != nil {
+		return err
+	}
+	return r.show(q.row.Refuse("", "Postgres cannot send it: "+replication.Redact(refused).Error()))
 }

@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
 )
 
 // Query selects the rows to read from an outbox table.
@@ -29,6 +32,9 @@ type Query struct {
 	row     *Row           // is reused for all rows
 	layout  *decode.Layout // stores values in row.Event
 	columns []string       // the columns that the table has
+	only    bool           // see Snapshot.only
+	sorts   string         // the same for tables whose order columns can be compared
+	number  int            // index among the queries of a read
 }
 
 // Transaction identifies a transaction that has written rows.
@@ -45,6 +51,8 @@ type Row struct {
 	XID      uint64       // the row's xmin, extended to 64 bits with its epoch
 	TableOID uint32       // OID of the table or partition that stores the row
 	CTID     string       // the row's physical location in its table or partition
+	Tuple    uint64       // CTID as one number
+	Unsent   bool         // Postgres cannot send the row, so Event has no values
 }
 
 // RowError reports an outbox row that cannot become an event. Its message contains names and the row's location, never column values.
@@ -54,7 +62,8 @@ type RowError struct {
 	CTID     string // the row's physical location in its table or partition
 	Column   string // the column that caused the error; may be empty
 	Reason   string
-	ID       string // the event ID, or empty if it cannot be read
+	ID       string     // the event ID, or empty if it cannot be read
+	Kind     route.Kind // empty if Postgres cannot send the row, so that no dead letter can be made of it
 }
 
 func (e *RowError) Error() string {
@@ -65,18 +74,38 @@ func (e *RowError) Error() string {
 	return fmt.Sprintf("the row of %s with tableoid %d and ctid '%s' breaks the outbox contract: %s: %s", e.Table, e.TableOID, e.CTID, where, e.Reason)
 }
 
+// Why returns column and reason, without the row's place.
+func (e *RowError) Why() string { return strings.TrimSpace(e.Column + " " + e.Reason) }
+
+// Table returns schema.table.
+func (r *Row) Table() string { return r.Event.Layout.Schema + "." + r.Event.Layout.Table }
+
+// HasUUID reports whether the row's id has the type uuid. Other ids may be counted, so that another table has them too.
+func (r *Row) HasUUID() bool { return r.Event.Layout.Types[decode.RoleID].OID == pgtype.UUIDOID }
+
+// parseCTID parses a ctid of the form "(block,index)" and packs it into one number.
+func parseCTID(text string) (uint64, error) {
+	block, n, _ := strings.Cut(strings.Trim(text, "()"), ",")
+	b, err := strconv.ParseUint(block, 10, 32)
+	i, err2 := strconv.ParseUint(n, 10, 16)
+	if err = errors.Join(err, err2); err != nil {
+		return 0, fmt.Errorf("a row's ctid: %w", err)
+	}
+	return b<<16 | i, nil
+}
+
 // Refuse returns a RowError which says why r cannot become an event.
-func (r *Row) Refuse(t decode.Table, column, reason string) *RowError {
-	return &RowError{Table: t.Schema + "." + t.Name, TableOID: r.TableOID, CTID: r.CTID, Column: column, Reason: reason, ID: string(r.Event.ID)}
+func (r *Row) Refuse(column, reason string) *RowError {
+	return &RowError{Table: r.Table(), TableOID: r.TableOID, CTID: r.CTID, Column: column, Reason: reason, ID: string(r.Event.ID)}
 }
 
 // Done returns the completion callback for publishing r. If publishing fails, the callback adds the row's table and ctid to the error and calls fail.
 // The callback remains valid after r is reused.
-func (r *Row) Done(t decode.Table, fail func(error)) func(error) {
-	oid, ctid := r.TableOID, r.CTID
+func (r *Row) Done(fail func(error)) func(error) {
+	t, oid, ctid := r.Event.Layout, r.TableOID, r.CTID
 	return func(err error) {
 		if err != nil {
-			fail(fmt.Errorf("the row of %s.%s with tableoid %d and ctid '%s', or one that shares its batch: %w", t.Schema, t.Name, oid, ctid, err))
+			fail(fmt.Errorf("the row of %s.%s with tableoid %d and ctid '%s', or one that shares its batch: %w", t.Schema, t.Table, oid, ctid, err))
 		}
 	}
 }
@@ -88,99 +117,57 @@ const fetched = 500
 // valid event, or that Postgres cannot send, causes a *RowError; see Query.Broken. A missing privilege causes a *hint.Error. After any other server
 // error, the Snapshot is unusable. As in a publication, the rows of partitions are included, but those of inheritance children are not.
 func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) error {
-	q.row = &Row{}
-	q.layout = decode.NewLayout(q.Table, &q.row.Event)
-	only, err := s.only(ctx, q)
-	if err == nil {
-		err = s.conn.QueryRow(ctx, `/* walferry:columns */ select array_agg(attname::text) from pg_catalog.pg_attribute
-			where attrelid = to_regclass($1) and attnum > 0 and has_column_privilege(attrelid, attnum, 'select')`, tableName(q.Table)).Scan(&q.columns)
-	}
-	if err == nil {
-		_, err = s.conn.Exec(ctx, "savepoint walferry; declare walferry no scroll cursor for "+s.selectSQL(q, only))
-	}
-	done := 0
-	for n := fetched; err == nil && n == fetched; done += n {
-		n, err = s.visit(ctx, q, fmt.Sprintf("fetch %d from walferry", fetched), visit)
-	}
-	if replication.CannotSend(err) {
-		err = s.readEach(ctx, q, only, done, visit)
-	}
-	if err != nil {
-		err = s.failed(ctx, q, err)
-	}
-	if !s.conn.IsClosed() {
-		_, _ = s.conn.Exec(ctx, "close walferry") // fails harmlessly if the transaction is aborted or the cursor was never declared
-	}
-	return err
-}
-
-// visit runs sql, passes each resulting row to the callback, and returns the number of rows.
-func (s *Snapshot) visit(ctx context.Context, q Query, sql string, visit func(*Row) error) (n int, err error) {
-	results := s.conn.PgConn().Exec(ctx, sql)
-	row, layout := q.row, q.layout
-	for results.NextResult() {
-		r := results.ResultReader()
-		for i, f := range r.FieldDescriptions() {
-			if i >= firstColumn && q.selects(i-firstColumn) {
-				layout.Types[i-firstColumn] = decode.Type{OID: f.DataTypeOID, Modifier: f.TypeModifier}
-			}
+	return s.ReadAll(ctx, []Query{q}, func(row *Row, broken *RowError) error {
+		switch {
+		case broken == nil:
+			return visit(row)
+		case q.Broken == nil:
+			return broken
 		}
-		for r.NextRow() {
-			if n++; err != nil {
-				continue // after an error, discard the remaining rows, which the server has already sent
-			}
-			if err = row.read(q, r.Values()); err == nil {
-				err = visit(row)
-			} else {
-				err = q.broken(err)
-			}
-		}
-	}
-	if closed := results.Close(); err == nil {
-		err = closed
-	}
-	return n, err
-}
-
-// broken lets the q.Broken callback, if set, handle a *RowError, and returns the callback's result. Otherwise it returns err unchanged.
-func (q *Query) broken(err error) error {
-	if e, ok := errors.AsType[*RowError](err); ok && q.Broken != nil {
-		return q.Broken(e)
-	}
-	return err
+		return q.Broken(broken)
+	})
 }
 
 // Indexes of the result columns of the query that selectSQL builds.
 const (
-	xid = iota
+	number = iota
+	xid
 	committed
 	tableOID
 	ctid
 	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
 )
 
-// read fills r from the column values of one result row, without copying their bytes.
-func (r *Row) read(q Query, values [][]byte) error {
+// read fills q.row from the column values of one result row, without copying their bytes. values may end before the table's own columns.
+func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 	x, xidErr := strconv.ParseUint(string(values[xid]), 10, 64)
 	oid, oidErr := strconv.ParseUint(string(values[tableOID]), 10, 32)
-	if err := errors.Join(xidErr, oidErr); err != nil {
-		return fmt.Errorf("a row without xmin or tableoid: %w", err)
+	place := string(values[ctid])
+	tuple, ctidErr := parseCTID(place)
+	if err := errors.Join(xidErr, oidErr, ctidErr); err != nil {
+		return nil, fmt.Errorf("a row without xmin, tableoid or ctid: %w", err)
 	}
-	*r = Row{XID: x, TableOID: uint32(oid), CTID: string(values[ctid]), Event: decode.Event{Source: q.Source, Headers: r.Event.Headers[:0]}}
-	for i, value := range values[firstColumn:] {
-		q.layout.Set(i, value)
+	r := q.row
+	*r = Row{XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn,
+		Event: decode.Event{XID: uint32(x), Source: q.Source, Layout: q.layout, Headers: r.Event.Headers[:0]}}
+	if r.Unsent {
+		return nil, nil
+	}
+	for i := range q.Table.Columns {
+		q.layout.Set(i, values[firstColumn+i])
 	}
 	if values[committed] != nil {
 		micros, err := strconv.ParseInt(string(values[committed]), 10, 64)
 		if err != nil {
-			return fmt.Errorf("a row's commit time: %w", err)
+			return nil, fmt.Errorf("a row's commit time: %w", err)
 		}
 		r.Event.Committed = time.UnixMicro(micros)
 	}
 	if null := q.layout.Finish(); null >= 0 {
-		return r.Refuse(q.Table, q.Table.Columns[null].Name, "is NULL")
+		broken = r.Refuse(q.Table.Columns[null].Name, "is NULL")
+		broken.Kind = route.Invalid
 	}
-	return nil
+	return broken, nil
 }
 
 // Count returns how many rows Read would visit.
@@ -234,6 +221,9 @@ func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
 	return only, err
 }
 
+// ErrForbidden is the cause of an error if the role may not read all rows of a table.
+var ErrForbidden = errors.New("the role may not read the table")
+
 // failed turns an error from reading q's table into one for the user, with a hint on how to fix it if the cause is known.
 func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	name := tableName(q.Table)
@@ -241,11 +231,13 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	switch {
 	case ok && pgErr.Code == "42501" && pgErr.Routine == "check_enable_rls":
 		return &hint.Error{
+			Err:    ErrForbidden,
 			Reason: "row-level security would hide rows of table " + name + " from walferry's role",
 			Hint:   fmt.Sprintf("ALTER ROLE %s BYPASSRLS, or use a DSN whose role may see every row", replication.QuoteIdentifier(s.role())),
 		}
 	case ok && pgErr.Code == "42501":
 		return &hint.Error{
+			Err:    ErrForbidden,
 			Reason: "walferry's role may not read table " + name,
 			Hint: fmt.Sprintf("GRANT SELECT ON %s TO %s, and USAGE on its schema: only what reads the table itself needs it",
 				name, replication.QuoteIdentifier(s.role())),
@@ -260,9 +252,6 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 		}
 	case ok:
 		return fmt.Errorf("read table %s: %w", name, replication.Redact(pgErr))
-	}
-	if _, ok := errors.AsType[*RowError](err); ok {
-		return err
 	}
 	return fmt.Errorf("read table %s: %w", name, err)
 }

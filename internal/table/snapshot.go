@@ -26,6 +26,7 @@ type Snapshot struct {
 // settings are the Postgres session settings for reading outbox tables. replication.ConnectToRead adds those that pin the text format of values.
 var settings = map[string]string{
 	"row_security":          "off", // make a query fail if a row-level security policy would hide rows; see Snapshot.failed
+	"jit":                   "off", // compiling a statement for thousands of tables would take minutes
 	"cursor_tuple_fraction": "1",   // plan for reading all rows, not for the first ones
 }
 
@@ -101,9 +102,18 @@ func (s *Snapshot) CheckStorage(ctx context.Context, tables []replication.Table)
 	return replication.CheckStorage(ctx, s.conn, tables)
 }
 
+// With calls do with the connection of the snapshot, for queries of the catalog.
+func (s *Snapshot) With(do func(*pgx.Conn) error) error { return do(s.conn) }
+
 // Close ends the transaction and its connection.
 func (s *Snapshot) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = s.conn.Close(ctx) // the transaction was read-only, so a close error loses nothing
+}
+
+// SnapshotLimits parses xmin and xmax from a pg_snapshot string. Transactions below xmin had ended; those at or above xmax had not.
+func SnapshotLimits(text string) (xmin, xmax uint64, ok bool) {
+	_, err := fmt.Sscanf(text, "%d:%d:", &xmin, &xmax)
+	return xmin, xmax, err == nil && 0 < xmin && xmin <= xmax
 }

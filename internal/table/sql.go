@@ -65,8 +65,13 @@ func (s *Snapshot) Order(q Query) Order {
 }
 
 // selectSQL returns the SELECT statement for q. It does not cast the outbox columns, so their values have the same text format as in pgoutput.
-func (s *Snapshot) selectSQL(q Query, only bool) string {
-	columns := []string{fullXID("t.xmin"), "null::bigint", "t.tableoid", "t.ctid"}
+func (s *Snapshot) selectSQL(q Query, values bool) string {
+	return "select " + strings.Join(s.selected(q, values), ", ") + s.from(q, q.only) + s.orderBy(q)
+}
+
+// selected returns the result columns for q. The table's own columns are among them only if values is true.
+func (s *Snapshot) selected(q Query, values bool) []string {
+	columns := []string{strconv.Itoa(q.number), fullXID("t.xmin"), "null::bigint", "t.tableoid", "t.ctid"}
 	if s.CommitTimes {
 		columns[committed] = commitMicros
 	}
@@ -74,19 +79,16 @@ func (s *Snapshot) selectSQL(q Query, only bool) string {
 		if !q.selects(i) {
 			c.Name = ""
 		}
-		columns = append(columns, column(c.Name))
+		if values {
+			columns = append(columns, column(c.Name))
+		}
 	}
-	return "select " + strings.Join(columns, ", ") + s.from(q, only) + s.orderBy(q)
+	return columns
 }
 
 // selects reports whether to read the column with index i in q.Table.Columns. An optional column is read if the table has it.
 func (q *Query) selects(i int) bool {
 	return q.Table.Columns.Needed(i) || slices.Contains(q.columns, q.Table.Columns[i].Name)
-}
-
-// placesSQL returns a SELECT statement for the tableoid and ctid of q's rows, in the same order as selectSQL.
-func (s *Snapshot) placesSQL(q Query, only bool) string {
-	return "select t.tableoid, t.ctid::text" + s.from(q, only) + s.orderBy(q)
 }
 
 const (

@@ -7,6 +7,7 @@ import (
 	filebroker "github.com/walferry/walferry/internal/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 	pgstate "github.com/walferry/walferry/internal/state/postgres"
@@ -45,6 +46,9 @@ func Letters(o Options) state.Letters {
 	}
 	return kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.Slot}
 }
+
+// Source returns where the bridge gets its events.
+func Source(o Options) source.Source { return o.slot() }
 
 // NewReader returns a reader of the broker's topics, or nil if the broker cannot be read back.
 func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader, error) {

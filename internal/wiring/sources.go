@@ -1,6 +1,7 @@
 package wiring
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -90,7 +92,7 @@ func (o Options) DecodeConfig() decode.Config {
 // RouteConfig returns the settings that make messages of events.
 func (o Options) RouteConfig() route.Config {
 	cfg := route.Config{
-		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord),
+		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord), Database: o.Database.Name,
 		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic},
 	}
 	for _, r := range o.Database.Sources() {
@@ -98,6 +100,52 @@ func (o Options) RouteConfig() route.Config {
 		cfg.Sources = append(cfg.Sources, source)
 	}
 	return cfg
+}
+
+// Decoding is Options.DecodeConfig. If former is true and no message prefix is configured, it decodes those with config.FormerPrefix.
+func Decoding(o Options, former bool) decode.Config {
+	cfg := o.DecodeConfig()
+	if former && !o.Database.PrefixGiven && len(cfg.Messages) > 0 {
+		cfg.Messages[0].Prefix = cmp.Or(cfg.Messages[0].Prefix, config.FormerPrefix)
+	}
+	return cfg
+}
+
+// Queries returns a query for all rows of each outbox table. Call Options.Resolve first.
+func Queries(o Options) (queries []table.Query) {
+	for i, t := range o.Database.Outbox {
+		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: t.OrderColumn})
+	}
+	return queries
+}
+
+// OpenTables takes a snapshot of the database, and then resolves the patterns of o, so that it has every table that the snapshot sees.
+func OpenTables(ctx context.Context, o *Options) (*table.Snapshot, error) {
+	cfg, err := o.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	snapshot, err := table.Open(ctx, cfg, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := snapshot.With(func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
+		snapshot.Close(ctx)
+		return nil, err
+	}
+	return snapshot, nil
+}
+
+// SharesIDs reports whether several tables may publish to one topic, so that two events there may have the same id.
+func SharesIDs(o Options) bool {
+	return o.others || len(o.Database.Outbox) > 1 || len(o.Database.Patterns) > 0
+}
+
+// OwnTimes reports whether a record's time may come from a column. Otherwise it is the time of its commit, or later.
+func OwnTimes(o Options) bool {
+	return slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool {
+		return r.Columns[decode.Role("timestamp")] != "" || r.DebeziumOptions != nil
+	})
 }
 
 // TopicPatterns returns patterns for decode.Match. The topic of every event matches one of them.
@@ -110,8 +158,12 @@ func TopicPatterns(o Options) (patterns []string) {
 
 // Publishing returns the configuration of a sink for events from the WAL.
 func Publishing(o Options) broker.Config {
+	routes := o.RouteConfig()
+	if !o.Offline {
+		routes.Gone = (&claims{o: o, lock: make(chan struct{}, 1)}).gone
+	}
 	return broker.Config{
-		Config: sink.Config{Route: o.RouteConfig(), MaxBuffered: o.Limits().Buffered},
+		Config: sink.Config{Route: routes, MaxBuffered: o.Limits().Buffered},
 		Screen: slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
 	}
 }
@@ -119,6 +171,7 @@ func Publishing(o Options) broker.Config {
 // PublishingRows is Publishing for rows that are read from the outbox tables. Their records say so, and have no position.
 func PublishingRows(o Options) broker.Config {
 	cfg := Publishing(o)
+	cfg.Route.Gone = nil
 	cfg.Route.PositionHeader, cfg.Route.Headers = "", []route.Header{{Key: event.HeaderSource, Value: []byte(event.SourceTable)}}
 	return cfg
 }

@@ -38,13 +38,17 @@ type Options struct {
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
+	others  bool                 // the configuration has more databases
 	topics  *kafkasink.Topics    // set by Audited
 	clients *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 }
 
 // New returns the options for one of the configuration's databases.
 func New(cfg *config.Config, db config.Database, log zerolog.Logger) Options {
-	return Options{Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, State: cfg.State, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log}
+	return Options{
+		Database: db, Kafka: cfg.Kafka, Sink: cfg.Sink, State: cfg.State, Checkpoint: cfg.Checkpoint, ExactlyOnce: cfg.ExactlyOnce(), Log: log,
+		others: len(cfg.Databases) > 1,
+	}
 }
 
 // ConnConfig returns the settings for connecting to the database.

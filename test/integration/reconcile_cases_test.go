@@ -167,7 +167,7 @@ func TestReconcileOfACompactedTopic(t *testing.T) {
 	for _, policy := range []string{"compact", "compact,delete"} {
 		w, _ := published(t, map[string]*string{"cleanup.policy": &policy})
 		r, report := w.reconcile(true)
-		if !r.Agree || len(report) != 0 || r.Total.Unknown != 3 || r.Total.Repaired != 0 || !r.Topics[0].Compacted {
+		if !r.Agree || len(report) != 0 || r.Total.Superseded != 3 || r.Total.Unknown != 0 || r.Total.Repaired != 0 || !r.Topics[0].Compacted {
 			t.Errorf("%+v", r)
 		}
 	}
@@ -438,14 +438,14 @@ func testReconcileWithACLs(t *testing.T, broker *servers.Broker) {
 			t.Errorf("%v, want one of topic %s", err, topic)
 		}
 	}
+	refused(w.cfg.Checkpoint.Topic)
+	grantLimited(t, admin, kadm.NewACLs().Topics(w.cfg.Checkpoint.Topic).Operations(kadm.OpRead))
 	refused(w.cfg.Kafka.DeadLetterTopic)
 	grantLimited(t, admin, kadm.NewACLs().Topics(w.cfg.Kafka.DeadLetterTopic).Operations(kadm.OpRead))
 	refused(topic)
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpDescribe))
 	refused(topic)
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpRead))
-	refused(w.cfg.Checkpoint.Topic)
-	grantLimited(t, admin, kadm.NewACLs().Topics(w.cfg.Checkpoint.Topic).Operations(kadm.OpRead))
 	if r := w.reconciled(); r.Total.Unknown != 2 || !strings.Contains(strings.Join(r.Hints, " "), "grant the client DESCRIBE_CONFIGS") {
 		t.Errorf("without DESCRIBE_CONFIGS: %+v", r)
 	}

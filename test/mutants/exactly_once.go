@@ -37,11 +37,11 @@ var ofTransactions = []mutant{
 	{
 		name:    "fenced-by-its-own-name",
 		repeats: "the transactional ID has what tells one instance from another, a host's name for one, so that nobody fences who was frozen",
-		edits: []edit{{
-			"internal/wiring/checkpoint.go",
-			"\"walferry/\" + systemID + \"/\" + key,",
-			"\"walferry/\" + systemID + \"/\" + key + \"/\" + string(o.Database.DSN),",
-		}},
+		edits: []edit{
+			{"internal/state/kafka/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
+			{"internal/state/kafka/store.go", "Topic, Key ", "Instance, Topic, Key "},
+			{"internal/wiring/kafka.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
+		},
 		checker: checker{"./test/sim", "TestZombies"},
 		says:    "duplicates:",
 	},

@@ -30,8 +30,8 @@ var mutants = []mutant{
 			},
 			{
 				"bridge/session.go",
-				"if err := s.publishEvent(ctx, &c.Event, m.At); err != nil {",
-				"replication.Change = m.WALEnd\n\t\t\tif err := s.publishEvent(ctx, &c.Event, m.At); err != nil {",
+				"s.message = m\n",
+				"s.message, replication.Change = m, m.WALEnd\n",
 			},
 			{
 				"bridge/delivery.go",
@@ -91,9 +91,9 @@ var mutants = []mutant{
 		name:    "parse-error-skipped",
 		repeats: "what cannot be read is logged and skipped: apache/iggy#3640, drasi-project/drasi-core#178",
 		edits: []edit{{
-			"bridge/session.go",
-			"return s.divert(ctx, m, err)\n\t}\n\tswitch",
-			"return nil\n\t}\n\tswitch",
+			"internal/source/wal/loop.go",
+			"return err // nothing after it",
+			"return nil // nothing after it",
 		}},
 		checker: checker{"./bridge", "TestWhatIsNotUnderstoodStopsTheBridge"},
 		red:     hung, // the bridge never stops
@@ -148,11 +148,11 @@ var mutants = []mutant{
 		repeats: "what comes after a restart inside of a transaction is counted anew: debezium/debezium#7531, redpanda-data/connect#4677",
 		edits: []edit{{
 			"bridge/session.go",
-			"if err := s.publishEvent(",
-			`if p := &c.Event.Position; p.CommitLSN == s.resumed.Commit {
+			"s.message = m",
+			`if p := &ev.Position; p.CommitLSN == s.resumed.Commit {
 				p.Index -= s.resumed.Index
 			}
-			if err := s.publishEvent(`,
+			s.message = m`,
 		}},
 		checker: checker{"./bridge", "TestPositionsAreTheSameAfterARestartInATransaction"},
 		says:    "has position",
@@ -205,7 +205,7 @@ var mutants = []mutant{
 		name:    "batch-judged-by-its-first",
 		repeats: "the brokers refuse a batch, and its first event is taken for the bad one: ours",
 		edits: []edit{{
-			"bridge/poison.go",
+			"bridge/output.go",
 			"	case noted && n.Refused:\n",
 			"	case noted && s.poison.Decided[n.at] != nil:\n",
 		}},
@@ -216,8 +216,8 @@ var mutants = []mutant{
 		name:    "keepalive-never-confirmed",
 		repeats: "on an idle outbox nothing is confirmed, WAL fills the disk and a shutdown hangs: readysettech/readyset#471, rocicorp/mono#3463",
 		edits: []edit{{
-			"bridge/session.go",
-			"s.inflight.Keepalive(m.WALEnd)\n",
+			"internal/source/wal/loop.go",
+			"l.Inflight.Keepalive(m.WALEnd)\n",
 			"\n",
 		}},
 		checker: checker{"./bridge", "TestIdleSlotFollowsForeignWAL"},

@@ -5,7 +5,7 @@ var ofRecovery = []mutant{
 	{
 		name:    "open-when-lost",
 		repeats: "what a snapshot does not see is taken for all that a lost slot had not sent, but for transactions that were open: ours",
-		edits:   []edit{{"internal/ops/recovery/bound.go", "xmin, _, ok := ops.SnapshotLimits(snapshot)", "_, xmin, ok := ops.SnapshotLimits(snapshot)"}},
+		edits:   []edit{{"internal/ops/recovery/bound.go", "xmin, _, ok := table.SnapshotLimits(snapshot)", "_, xmin, ok := ops.SnapshotLimits(snapshot)"}},
 		checker: checker{"./internal/ops/recovery", "TestBound"},
 		says:    "want 495",
 	},
@@ -19,8 +19,8 @@ var ofRecovery = []mutant{
 	{
 		name:    "id-of-another-topic",
 		repeats: "an id that another topic has is taken for published: ours",
-		edits:   []edit{{"internal/ops/recovery/find.go", "[]byte(topic), key, id}", "[]byte(topic)[:0], key, id}"}},
-		checker: checker{"./internal/ops/recovery", "TestIdentitiesDiffer"},
+		edits:   []edit{{"internal/delivery/identity.go", "[]byte(m.Topic), m.Key", "nil, m.Key"}},
+		checker: checker{"./internal/delivery", "TestIdentitiesDiffer"},
 		says:    "is somebody else's",
 	},
 }

@@ -3,14 +3,12 @@ package dlq
 
 import (
 	"context"
-	"strings"
+	"errors"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/walferry/walferry/internal/broker/kafka/consumers"
-	"github.com/walferry/walferry/internal/deadletter"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/state"
+	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -23,31 +21,25 @@ type Letter struct {
 	Reason string    `json:"reason"`
 }
 
-// List visits the dead letters of a topic, in the order of each partition. A missing topic is an error, except for kafka.dead_letter_topic:
-// the bridge creates that for its first dead letter. Of that topic, List leaves out what `walferry dlq retry` has closed.
+// List visits the open dead letters of the bridge, and those of consumers, in a topic. A missing topic is an error, except for
+// kafka.dead_letter_topic: the bridge creates that for its first dead letter. If the bridge keeps its dead letters elsewhere, List visits only those.
 func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter) error) error {
-	each := func(r *kgo.Record) error {
-		if l, ok := consumers.Describe(r); ok {
-			return visit(Letter(l))
+	letters := wiring.Letters(o)
+	if shared, ok := letters.(kafkastate.Letters); ok {
+		c, err := cluster(o)
+		if err == nil {
+			err = c.List(ctx, topic, func(l consumers.Letter) error { return visit(Letter(l)) })
 		}
-		part := header(r, "walferry-part") // a bridge splits a large dead letter into several records
-		if header(r, "walferry-reason") == "" || part != "" && !strings.HasPrefix(part, "1/") {
+		if err != nil && (topic != shared.Topic || !errors.Is(err, consumers.ErrNoTopic)) {
+			return err
+		}
+		shared.Topic, shared.Database = topic, ""
+		letters = shared
+	}
+	return letters.Scan(ctx, func(l *state.Letter) error {
+		if l.Outcome != state.Open || l.Reason == "" {
 			return nil
 		}
-		from := header(r, "walferry-where") + " " + header(r, "walferry-position")
-		return visit(Letter{r.Timestamp.UTC(), header(r, "walferry-database"), from, header(r, "walferry-id"), header(r, "walferry-reason")})
-	}
-	if topic == o.Kafka.DeadLetterTopic {
-		return deadletter.Scan(ctx, &o, func(*kgo.Record) bool { return true }, each)
-	}
-	c, err := cluster(o)
-	if err != nil {
-		return err
-	}
-	return c.List(ctx, topic, func(l consumers.Letter) error { return visit(Letter(l)) }, each)
-}
-
-func header(r *kgo.Record, key string) string {
-	value, _ := kafka.Header(r, key)
-	return string(value)
+		return visit(Letter{l.Time, l.Database, l.Where + " " + l.Position.String(), l.ID, l.Reason})
+	})
 }

@@ -200,15 +200,7 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 		return nil
 	}
 	p.ok(name, "agrees with the slot")
-	if slot.Active { // a bridge that halts releases its slot
-		return nil
-	}
-	poison, err := bridge.ReadPoison(ctx, p.wiring)
-	if err == nil && poison.Note != nil {
-		p.add(Failure, "bridge", "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
-			"no later event is published, and Postgres keeps their WAL", "walferry dlq show")
-	}
-	return err
+	return p.checkDelivery(ctx, slot)
 }
 
 // checkRetention checks the slot that keeps WAL for replays.

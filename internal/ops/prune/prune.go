@@ -1,7 +1,7 @@
-// Package prune removes old rows from outbox tables, but only rows that the bridge has confirmed.
+// Package prune removes old rows from outbox tables, but only rows that are known to be settled: see package delivery.
 //
 // It takes a transaction snapshot, and waits until the slot has confirmed all WAL before it. Transactions below the snapshot's xmin had
-// ended by then, so their rows are published. A row's age proves nothing: a row with an old ID may have been committed a moment ago.
+// ended by then, so the bridge has passed them. A row's age proves nothing: a row with an old ID may have been committed a moment ago.
 package prune
 
 import (
@@ -15,8 +15,11 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -41,89 +44,86 @@ func Run(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		if err := o.Resolve(ctx, conn); err != nil {
-			return err
-		}
-		horizon, err := o.awaitHorizon(ctx, conn, server)
+		snapshot, streak, err := o.awaitBridge(ctx, conn, "prune")
 		if err != nil {
 			return err
 		}
-		return o.pruneTables(ctx, conn.Config(), server, horizon)
+		book, err := delivery.Open(ctx, o.Options, streak)
+		if err != nil {
+			return err
+		}
+		defer book.Close()
+		horizon, _, _ := table.SnapshotLimits(snapshot)
+		return o.pruneTables(ctx, conn.Config(), server, horizon, &judge{Book: book})
 	}))
 }
 
-// awaitHorizon returns a transaction ID, with its epoch. The bridge has confirmed all transactions with a lower one.
-func (o Options) awaitHorizon(ctx context.Context, conn *pgx.Conn, server replication.Server) (uint64, error) {
-	slot, err := o.checkSlot(ctx, conn, server)
-	if err != nil {
-		return 0, err
-	}
-	horizon, _, ok := ops.SnapshotLimits(slot.Snapshot)
-	if !ok {
-		return 0, hint.Errorf("connect to the primary", "the server returned no transaction snapshot")
-	}
-	wait := ops.Wait{Command: "prune", Slot: slot.Name, Database: server.Database, Timeout: o.Timeout, Say: o.Say}
-	if err := wait.Confirmed(ctx, conn, slot.SnapshotLSN); err != nil {
-		return 0, err
-	}
-	_, err = o.checkSlot(ctx, conn, server) // somebody other than the bridge may have advanced the slot
-	return horizon, err
+// AssumeDelivered records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.
+func AssumeDelivered(ctx context.Context, o Options) error {
+	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		snapshot, streak, err := o.awaitBridge(ctx, conn, "settle")
+		if err != nil {
+			return err
+		}
+		s := delivery.NewSettlement(o.Options, snapshot)
+		if err := s.Save(ctx, o.Options, streak); err != nil {
+			return err
+		}
+		o.Say(fmt.Sprintf("the rows of %d tables count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))
+		return nil
+	}))
 }
 
-// checkSlot returns the slot. It fails if the slot may have passed rows that were not published, because `walferry recover` needs those.
-func (o Options) checkSlot(ctx context.Context, conn *pgx.Conn, server replication.Server) (*replication.Slot, error) {
-	_, tables := o.Tables()
-	publication, err := replication.CheckPublication(ctx, conn, o.Database.Publication, tables)
+// awaitBridge resolves the patterns of o, takes a snapshot, and waits until the bridge has passed all that it sees.
+func (o *Options) awaitBridge(ctx context.Context, conn *pgx.Conn, command string) (snapshot string, _ *delivery.Streak, _ error) {
+	if err := o.Resolve(ctx, conn); err != nil {
+		return "", nil, err
+	}
+	now, _, err := o.verify(ctx, conn)
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+	if now.Snapshot == "" {
+		return "", nil, hint.Errorf("connect to the primary", "the server returned no transaction snapshot")
+	}
+	if err := wiring.Source(o.Options).Await(ctx, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}); err != nil {
+		return "", nil, err
+	}
+	_, values, err := o.verify(ctx, conn) // somebody other than the bridge may have advanced the slot
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	if err := slot.Check(server.Database); err != nil {
-		return nil, err
+	streak := delivery.Load(o.Options, values)
+	streak.Reach(now.Snapshot)
+	return now.Snapshot, streak, nil
+}
+
+// verify is source.Source.Verify. It also fails while an accepted gap is not recovered, or the bridge has another configuration.
+func (o *Options) verify(ctx context.Context, conn *pgx.Conn) (source.Moment, state.Values, error) {
+	now, values, err := wiring.Source(o.Options).Verify(ctx, conn)
+	if errors.Is(err, state.ErrNone) {
+		err = hint.Errorf("set checkpoint.topic, or delete old rows yourself", "without checkpoints it is not known whether the slot has skipped rows")
 	}
-	if o.Checkpoint.Topic == "" {
-		return nil, hint.Errorf("set checkpoint.topic, or delete old rows yourself", "without checkpoints it is not known whether the slot has skipped rows")
-	}
-	// The bridge moves on meanwhile. If they are read in this order, slot <= checkpoint <= end of WAL still holds.
-	c, values, err := o.ReadCheckpoints(ctx)
 	if err != nil {
-		return nil, err
-	}
-	if c == nil {
-		return nil, o.NoCheckpoint()
-	}
-	now, err := replication.ReadSlot(ctx, conn, slot.Name)
-	if err != nil {
-		return nil, err
+		return now, nil, err
 	}
 	for _, name := range checkpoint.SavedNames(values, o.CheckpointKey()) {
 		if strings.HasPrefix(name, checkpoint.GapPrefix) {
-			return nil, hint.Errorf(fmt.Sprintf("publish them with `walferry recover --from %s`, then run `walferry checkpoint forget %[1]s`", name),
+			return now, nil, hint.Errorf(fmt.Sprintf("publish them with `walferry recover --from %s`, then run `walferry checkpoint forget %[1]s`", name),
 				"a gap was accepted, so the tables may hold rows that were never published")
 		}
 	}
+	c, err := checkpoint.Parse(values[o.CheckpointKey()])
 	for _, t := range o.Database.Outbox {
-		if c.Membership[t.Table] == "" {
-			return nil, hint.Errorf("restart `walferry run` with this configuration, then run `walferry reconcile --repair`",
-				"the bridge does not publish table %s yet", t.Table)
+		if err == nil && c.Membership[t.Table] == "" {
+			err = hint.Errorf("restart `walferry run` with this configuration, then run `walferry reconcile --repair`", "the bridge does not publish table %s yet", t.Table)
 		}
 	}
-	timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
-	if err != nil {
-		return nil, err
-	}
-	_, err = c.Resume(checkpoint.ServerState{
-		Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines,
-		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,
-	})
-	return slot, err
+	return now, values, err
 }
 
 // pruneTables removes old rows of transactions below the horizon. If one table fails, it continues with the others.
-func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server replication.Server, horizon uint64) error {
+func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server replication.Server, horizon uint64, j *judge) error {
 	if o.Admin != nil {
 		cfg = o.Admin.Copy()
 		cfg.Database = server.Database
@@ -145,11 +145,18 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 	if err := conn.QueryRow(ctx, `/* walferry:now */ select now(), set_config('lock_timeout', '10s', false)`).Scan(&now, nil); err != nil {
 		return fmt.Errorf("read the server's clock: %w", err)
 	}
+	var tables []*pruned
 	for _, outbox := range o.Database.Outbox {
-		t := newTable(conn, outbox, now.Add(-o.Keep), horizon, o.DryRun)
+		tables = append(tables, newTable(conn, j, outbox, now.Add(-o.Keep), horizon, o.DryRun))
+	}
+	defer j.close()
+	if err := j.holdKeys(ctx, o.Options, tables); err != nil {
+		return err
+	}
+	for _, t := range tables {
 		failed := t.prune(ctx)
 		if failed == nil || t.deleted > 0 || t.dropped > 0 {
-			o.Say(t.summary())
+			o.Say(t.summary() + t.kept.summary(o.Options))
 		}
 		err = errors.Join(err, t.explain(failed))
 		if conn.IsClosed() || ctx.Err() != nil {

@@ -20,13 +20,17 @@ import (
 const (
 	// stepPages is how many pages one DELETE visits: 2 MiB of the table. Going by physical position needs no index.
 	stepPages = 256
+	// next is the first transaction ID that the statement does not see.
+	next = `(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint)`
 	// shortWait limits the wait for a table lock. New writers queue up while we wait.
 	shortWait = `set local lock_timeout = '100ms'; `
 )
 
-// table prunes one outbox table, with all of its partitions.
-type table struct {
+// pruned prunes one outbox table, with all of its partitions.
+type pruned struct {
 	conn   *pgx.Conn
+	judge  *judge
+	outbox config.Outbox
 	dryRun bool
 	name   string // quoted
 	column string // the column that tells a row's age, not quoted
@@ -38,10 +42,11 @@ type table struct {
 
 	deleted, undated, unconfirmed int64 // rows
 	dropped, busy                 int   // partitions
+	kept                          kept
 }
 
-func newTable(conn *pgx.Conn, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *table {
-	t := &table{conn: conn, dryRun: dryRun, name: pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize()}
+func newTable(conn *pgx.Conn, j *judge, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *pruned {
+	t := &pruned{conn: conn, judge: j, outbox: outbox, dryRun: dryRun, name: pgx.Identifier(strings.SplitN(outbox.Table, ".", 2)).Sanitize()}
 	t.column = cmp.Or(outbox.TimeColumn, outbox.Columns[decode.RoleID])
 	column := replication.QuoteIdentifier(t.column)
 	if outbox.TimeColumn != "" {
@@ -56,7 +61,6 @@ func newTable(conn *pgx.Conn, outbox config.Outbox, cutoff time.Time, horizon ui
 		t.expired = `bound like '________-%' and lower(bound)` + before
 	}
 	// xmin has no epoch, so its distance from the next ID is known only modulo 2^32. A row may look younger than it is, but never older.
-	const next = `(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint)`
 	t.confirmed = fmt.Sprintf(`((%s - xmin::text::bigint) & 4294967295) > %[1]s - %d`, next, horizon)
 	return t
 }
@@ -68,7 +72,7 @@ type leaf struct {
 	Expired      bool // its range can only hold old rows
 }
 
-func (t *table) prune(ctx context.Context) error {
+func (t *pruned) prune(ctx context.Context) error {
 	rows, _ := t.conn.Query(ctx, `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
 			pg_relation_size(c.oid) / current_setting('block_size')::int,
 			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (`+t.expired+`) is true else false end
@@ -95,7 +99,7 @@ func (t *table) prune(ctx context.Context) error {
 //
 // DROP TABLE blocks all writers of the parent, so no rows are read under its lock. The partition is first checked and truncated, which
 // locks only the partition itself. If TRUNCATE waited for its stronger lock, it could deadlock with an application.
-func (t *table) pruneLeaf(ctx context.Context, l leaf) error {
+func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 	if !l.Expired {
 		return t.deleteRows(ctx, l)
 	}
@@ -115,18 +119,28 @@ func (t *table) pruneLeaf(ctx context.Context, l leaf) error {
 	return t.deleteRows(ctx, l)
 }
 
-// ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and confirmed. A dry run only checks the rows.
-func (t *table) ifRemovable(ctx context.Context, l leaf, lock, command string) (removable bool, err error) {
-	check := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.confirmed)
+// ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and settled. A dry run only checks the rows.
+func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) (removable bool, err error) {
+	check := func() error {
+		sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.confirmed)
+		if err := t.conn.QueryRow(ctx, sql).Scan(&removable); err != nil || !removable {
+			return err
+		}
+		return t.eachRow(ctx, "from only "+l.Name, func(r *row) error {
+			keep, err := t.judge.keeps(r, &kept{})
+			removable = removable && !keep
+			return err
+		})
+	}
 	if t.dryRun {
-		err = t.conn.QueryRow(ctx, check).Scan(&removable)
-		return removable, err
+		err = check()
+		return removable && err == nil, err
 	}
 	err = pgx.BeginFunc(ctx, t.conn, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, shortWait+"lock table "+lock); err != nil {
 			return err
 		}
-		if err := tx.QueryRow(ctx, check).Scan(&removable); err != nil || !removable {
+		if err := check(); err != nil || !removable {
 			return err
 		}
 		_, err := tx.Exec(ctx, command+l.Name)
@@ -135,29 +149,50 @@ func (t *table) ifRemovable(ctx context.Context, l leaf, lock, command string) (
 	return removable && err == nil, err
 }
 
-// deleteRows deletes the rows that are old and confirmed, in one transaction per step.
-func (t *table) deleteRows(ctx context.Context, l leaf) error {
-	step := "from only " + l.Name + " where ctid >= $1::tid and ctid < $2::tid"
-	removable := step + " and " + t.old + " and " + t.confirmed
-	remove := "delete " + removable + " returning 1"
-	if t.dryRun {
-		remove = "select " + removable
-	}
-	sql := fmt.Sprintf(`/* walferry:prune */ with gone as (%s) select (select count(*) from gone),
-		count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`, remove, t.dated, t.old, t.confirmed, step)
+// deleteRows deletes the rows that are old and settled, in one transaction per step. Its lock keeps the rows in their places.
+func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 	for page := int64(0); page < l.Pages; page += stepPages {
-		var deleted, undated, unconfirmed int64
-		err := t.conn.QueryRow(ctx, sql, fmt.Sprintf("(%d,0)", page), fmt.Sprintf("(%d,0)", page+stepPages)).Scan(&deleted, &undated, &unconfirmed)
+		var deleted int64
+		err := pgx.BeginFunc(ctx, t.conn, func(pgx.Tx) (err error) {
+			deleted, err = t.step(ctx, l, page)
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		t.deleted, t.undated, t.unconfirmed = t.deleted+deleted, t.undated+undated, t.unconfirmed+unconfirmed
+		t.deleted += deleted
 	}
 	return nil
 }
 
+func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted int64, err error) {
+	pages := fmt.Sprintf("from only %s where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
+	passed := " and " + t.old + " and " + t.confirmed
+	var undated, unconfirmed int64
+	err = t.conn.QueryRow(ctx, fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`,
+		t.dated, t.old, t.confirmed, pages)).Scan(&undated, &unconfirmed)
+	if err != nil {
+		return 0, err
+	}
+	t.undated, t.unconfirmed = t.undated+undated, t.unconfirmed+unconfirmed
+	var places []string
+	err = t.eachRow(ctx, pages+passed, func(r *row) error {
+		keep, err := t.judge.keeps(r, &t.kept)
+		if !keep {
+			places = append(places, r.ctid)
+		}
+		return err
+	})
+	if err != nil || t.dryRun || len(places) == 0 {
+		return int64(len(places)), err
+	}
+	// A hidden array makes the planner choose a scan by place. A row that has taken the place of another is not confirmed.
+	done, err := t.conn.Exec(ctx, `/* walferry:prune */ delete from only `+l.Name+` where ctid = any((select $1::tid[])::tid[])`+passed, places)
+	return done.RowsAffected(), err
+}
+
 // summary says what was removed, and what was left for the next run.
-func (t *table) summary() string {
+func (t *pruned) summary() string {
 	text := fmt.Sprintf("table %s: deleted %d rows, dropped %d partitions", t.name, t.deleted, t.dropped)
 	if t.dryRun {
 		text = fmt.Sprintf("table %s: would delete %d rows and drop %d partitions", t.name, t.deleted, t.dropped)
@@ -172,7 +207,7 @@ func (t *table) summary() string {
 }
 
 // explain adds to an error of Postgres what the user can do about it.
-func (t *table) explain(err error) error {
+func (t *pruned) explain(err error) error {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err

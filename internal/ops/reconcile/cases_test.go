@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
 )
 
 // judged is what a comparison of a few rows and records finds: defects by kind, tuple and offset, and what is counted beside them.
@@ -20,7 +21,7 @@ func judged(t *testing.T, topics []*topic, history []snapshot, slack uint64, row
 	t.Helper()
 	c := newComparison(t.TempDir(), 0)
 	defer c.Close()
-	c.topics, c.sources = topics, []source{{slack: slack}, {slack: slack}, {slack: slack, undated: true}}
+	c.topics, c.sources = topics, []ordering{{slack: slack}, {slack: slack}, {slack: slack, undated: true}}
 	for i := range rows {
 		if err := c.row(&rows[i]); err != nil {
 			t.Fatal(err)
@@ -101,7 +102,7 @@ func TestComparison(t *testing.T) {
 		},
 		{
 			name: "a dead letter", topics: one(nil),
-			rows: []row{{tuple: 1, dead: true}, {id: ids(1), tuple: 2, dead: true}}, records: []record{{id: ids(1), offset: 5}},
+			rows: []row{{tuple: 1, state: delivery.DeadLetter}, {id: ids(1), tuple: 2, state: delivery.DeadLetter}}, records: []record{{id: ids(1), offset: 5}},
 			counts: "unpublishable 1 order_unknown 1",
 		},
 		{
@@ -272,8 +273,13 @@ func TestWrapped(t *testing.T) {
 	}
 }
 
+// byRemainder partitions by the first byte of a key.
+type byRemainder struct{ broker.Reader }
+
+func (byRemainder) Partition(key []byte, n int) int32 { return int32(int(key[0]) % n) }
+
 func TestFullCount(t *testing.T) {
-	w := &run{partition: func(k *kgo.Record, n int) int { return int(k.Key[0]) % n }}
+	w := &run{reader: byRemainder{}}
 	for _, c := range []struct {
 		key       byte
 		partition int32
@@ -293,7 +299,7 @@ func TestFullCount(t *testing.T) {
 		{8, 2, 6, false}, // as with 3
 		{10, 4, 6, true},
 	} {
-		if got := w.fullCount(&kgo.Record{Key: []byte{c.key}, Partition: c.partition}, c.n); got != c.want {
+		if got := w.fullCount(&broker.Stored{Message: route.Message{Key: []byte{c.key}, Partition: c.partition}}, c.n); got != c.want {
 			t.Errorf("key %d in %d of %d: %t", c.key, c.partition, c.n, got)
 		}
 	}
@@ -364,7 +370,7 @@ func TestEntriesAreReadAsTheyAreWritten(t *testing.T) {
 			t.Errorf("%+v in %d bytes, want %+v in %d", got, len(b), want, width)
 		}
 	}
-	r := row{id: ids(7), topic: 1 << 31, partition: 9, relation: 1 << 31, tuple: 1 << 47, content: 3, key: 4, xid: 5, rank: 6, source: 7, dead: true}
+	r := row{id: ids(7), topic: 1 << 31, partition: 9, relation: 1 << 31, tuple: 1 << 47, content: 3, key: 4, xid: 5, rank: 6, source: 7, state: delivery.DeadLetter}
 	var r2 row
 	check(entryWidth, r.fields(), r2.fields(), &r2, &r)
 	k := record{id: ids(7), topic: 2, partition: 9, offset: 1 << 40, content: 3, key: 4, at: position{1, 2, 3, 4}, positioned: true, replayed: true, repaired: true, fullCount: true}
@@ -430,19 +436,6 @@ func TestDefectsFindTheirRowsAgain(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-func TestParseCTID(t *testing.T) {
-	for text, want := range map[string]uint64{"(0,1)": 1, "(1,0)": 1 << 16, "(4294967295,65535)": 1<<48 - 1} {
-		if got, err := parseCTID(text); got != want || err != nil {
-			t.Errorf("%s is %d, %v, want %d", text, got, err, want)
-		}
-	}
-	for _, text := range []string{"", "()", "(1)", "(,1)", "(1,)", "(4294967296,1)", "(1,65536)"} {
-		if got, err := parseCTID(text); err == nil {
-			t.Errorf("%q is %d", text, got)
-		}
 	}
 }
 

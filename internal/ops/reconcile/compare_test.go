@@ -244,7 +244,7 @@ func (p *past) compare(t *testing.T, memory int) (found map[string]bool, counts 
 	}
 	c := newComparison(t.TempDir(), memory)
 	defer c.Close()
-	c.topics, c.sources = []*topic{tp}, make([]source, 1)
+	c.topics, c.sources = []*topic{tp}, make([]ordering, 1)
 	var add []func() error
 	for n, e := range p.events {
 		if p.rows[e.id] {

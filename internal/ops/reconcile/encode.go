@@ -3,6 +3,8 @@ package reconcile
 import (
 	"encoding/binary"
 	"hash/maphash"
+
+	"github.com/walferry/walferry/internal/delivery"
 )
 
 // identity is a hash of an event's topic and id. Two events have the same one with a probability of 2^-128.
@@ -11,16 +13,17 @@ type identity [16]byte
 // row is the fixed-size summary of an outbox row that is compared with Kafka records.
 type row struct {
 	id        identity
-	topic     uint32 // index of the row's topic in comparison.topics
-	partition int32  // the Kafka partition that the row's key currently maps to; anyPartition if the row has no key
-	relation  uint32 // OID of the table or table partition that holds the row
-	tuple     uint64 // the row's ctid, packed into one number
-	content   uint64 // hash of the key, value and column headers that the row's Kafka record should have
-	key       uint64 // hash of the row's Kafka key
-	xid       uint64 // ID (with epoch) of the transaction that wrote the row
-	rank      uint64 // the row's expected order: its ordinal by the order column, or its commit time; 0 if unknown
-	source    uint16 // index of the row's outbox table in comparison.sources
-	dead      bool   // the row's event is in the dead-letter topic
+	topic     uint32         // index of the row's topic in comparison.topics
+	partition int32          // the Kafka partition that the row's key currently maps to; anyPartition if the row has no key
+	relation  uint32         // OID of the table or table partition that holds the row
+	tuple     uint64         // the row's ctid, packed into one number
+	content   uint64         // hash of the key, value and column headers that the row's Kafka record should have
+	key       uint64         // hash of the row's Kafka key
+	xid       uint64         // ID (with epoch) of the transaction that wrote the row
+	rank      uint64         // the row's expected order: its ordinal by the order column, or its commit time; 0 if unknown
+	source    uint16         // index of the row's outbox table in comparison.sources
+	state     delivery.State // what has become of its event, if no record is found
+	counted   bool           // another table may have its id
 }
 
 // record is the fixed-size summary of a Kafka record that is compared with outbox rows.
@@ -35,6 +38,7 @@ type record struct {
 	positioned bool // the Kafka record has a header with its WAL position, stored in the field at
 	replayed   bool // published by `walferry replay`
 	repaired   bool // published from a table instead of the WAL, so it is not in commit order and has no WAL position
+	retried    bool // published by `walferry dlq retry`, which counts as a replay too
 	fullCount  bool // published with the topic's current partition count: with fewer partitions, its key would map to another one
 }
 
@@ -48,11 +52,13 @@ type position struct {
 
 // suspect is an event that needs a second check: an outbox row without a Kafka record, or an event's first record, which may be out of order.
 type suspect struct {
-	row        row
-	missing    bool
-	offset     int64 // the offset of the event's first Kafka record
-	at         position
-	positioned bool // the field at holds the event's WAL position
+	row              row
+	missing          bool
+	offset           int64 // the offset of the event's first Kafka record
+	at               position
+	positioned       bool // the field at holds the event's WAL position
+	command, retried bool // a command has sent the record; it was `walferry dlq retry`
+	repeat           bool // a command has sent the event before the bridge did
 }
 
 // defect is a mismatch between Kafka and one outbox row. relation and tuple are the row's tableoid and ctid.
@@ -70,8 +76,8 @@ type defect struct {
 
 // The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
-	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 4
-	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 1
+	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 5
+	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5
 	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8
 
 	locationWidth = 4 + 8 // the size of a row's tableoid and ctid
@@ -87,20 +93,20 @@ const (
 // Each fields method lists a struct's fields in the order in which they are encoded, and therefore sorted.
 
 func (r *row) fields() []any {
-	return []any{r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, &r.dead}
+	return []any{r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.counted}
 }
 
 func (r *record) fields() []any {
 	return []any{
 		r.id[:], recordSide, &r.partition, &r.offset, &r.topic, &r.content, &r.key, &r.at.system, &r.at.timeline, &r.at.commit, &r.at.index,
-		&r.positioned, &r.replayed, &r.repaired, &r.fullCount,
+		&r.positioned, &r.replayed, &r.repaired, &r.fullCount, &r.retried,
 	}
 }
 
 func (s *suspect) fields() []any {
 	return []any{
 		&s.row.topic, &s.row.partition, &s.row.key, &s.missing, &s.offset, &s.row.relation, &s.row.tuple, &s.row.xid, &s.row.rank, &s.row.source,
-		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned,
+		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned, (*uint8)(&s.row.state), &s.command, &s.retried, &s.repeat,
 	}
 }
 

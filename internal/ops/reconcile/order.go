@@ -12,6 +12,7 @@ type keyOrder struct {
 	topic     uint32
 	partition int32
 	key       uint64
+	byCommand bool // a command has sent one of its records
 
 	positioned bool // the field at holds the highest WAL position seen so far for this Kafka key
 	at         position
@@ -47,4 +48,25 @@ func (l *keyOrder) check(s *suspect, slack uint64) (before int64, known bool) {
 
 func (p *position) compare(q *position) int {
 	return cmp.Or(cmp.Compare(p.timeline, q.timeline), cmp.Compare(p.commit, q.commit), cmp.Compare(p.index, q.index))
+}
+
+// orders checks the order of what the bridge has sent, and apart from that the order of all first records, whoever has sent them.
+type orders struct{ streamed, all keyOrder }
+
+// check is keyOrder.check. late is true if s follows a later event, and one of them is from a command. That is a defect only if park_keys was to prevent it.
+func (o *orders) check(s *suspect, of ordering) (before int64, late, known bool) {
+	overtaken := int64(-1)
+	if first := *s; !s.repeat {
+		first.row.source = uint16(min(of.slack, 1)) // commands sort all tables into one order, so ranks of one kind can be compared
+		overtaken, _ = o.all.check(&first, of.slack)
+	}
+	switch {
+	case !s.command:
+		before, known = o.streamed.check(s, of.slack)
+		return before, overtaken >= 0 && (s.positioned || o.all.byCommand), known
+	case s.retried && s.positioned && of.parks:
+		return overtaken, false, true
+	}
+	o.all.byCommand = true
+	return -1, overtaken >= 0, true
 }

@@ -2,78 +2,47 @@ package reconcile
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
-	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
-
-// readDeadLetters loads the events of this database and slot from the dead-letter topic, so that their rows are not reported as missing.
-func (w *run) readDeadLetters(ctx context.Context) error {
-	name := w.o.Kafka.DeadLetterTopic
-	n, err := w.reader.Partitions(ctx, name)
-	if err != nil || n == 0 {
-		return err
-	}
-	return w.reader.Read(ctx, []string{name}, time.Time{}, func(k *kgo.Record) error {
-		database, _ := kafka.Header(k, "walferry-database")
-		slot, _ := kafka.Header(k, "walferry-slot")
-		if string(database) == w.o.Database.Name && string(slot) == w.o.Database.Slot {
-			w.dead.Add(k)
-		}
-		return nil
-	}, func(int64, int64) {})
-}
 
 // readTables reads the outbox tables and adds their rows to the comparison with Kafka. Rows that can never be published are only counted.
 func (w *run) readTables(ctx context.Context) error {
 	total, done := int64(0), int64(0)
-	for i := range w.tables {
-		n, err := w.snapshot.Count(ctx, w.query(i))
+	for _, q := range w.queries {
+		n, err := w.snapshot.Count(ctx, q)
 		if err != nil {
 			return err
 		}
 		total += n
+		w.rows = append(w.rows, TableResult{Table: q.Table.Schema + "." + q.Table.Name, Order: w.snapshot.Order(q).String(), Rows: n})
 	}
-	report, oldest, k := w.progress(StageTables), slices.Repeat([]uint64{never}, len(w.tables)), &kgo.Record{}
-	for i := range w.tables {
-		q, before := w.query(i), done
-		q.Broken = func(*table.RowError) error {
-			done++
-			w.outside.Rows++
-			w.outside.Unpublishable++
-			return nil
+	report, oldest := w.progress(StageTables), slices.Repeat([]uint64{never}, len(w.queries))
+	err := ops.ReadMessages(ctx, w.snapshot, w.router, w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
+		done++
+		if report(done, total); broken != nil {
+			return w.poison(t, broken)
 		}
-		if err := ops.ReadMessages(ctx, w.snapshot, w.router, q, func(t *table.Row, m *route.Message) error {
-			done++
-			report(done, total)
-			oldest[i] = min(oldest[i], t.XID)
-			kafkasink.SetRecord(k, m, k.Headers)
-			r, err := w.row(ctx, uint64(done), t, k)
-			if err != nil {
-				return err
-			}
-			return w.comparison.row(r)
-		}); err != nil {
+		oldest[t.Event.Source] = min(oldest[t.Event.Source], t.XID)
+		r, err := w.row(ctx, uint64(done), t, m)
+		if err != nil {
 			return err
 		}
-		w.rows = append(w.rows, TableResult{Table: where(w.tables[i]), Order: w.snapshot.Order(q).String(), Rows: done - before})
+		return w.comparison.row(r)
+	})
+	if err != nil {
+		return err
 	}
 	report(total, total)
-	for i := range w.tables {
+	for i := range w.queries {
 		if err := w.checkXIDs(ctx, i, oldest[i]); err != nil {
 			return err
 		}
@@ -86,12 +55,12 @@ func (w *run) readTables(ctx context.Context) error {
 
 // checkXIDs marks an outbox table as undated if updates or wraparound make xmin useless for telling a row's age. oldest is the table's lowest xmin.
 func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
-	updates, reset, err := w.snapshot.Updates(ctx, w.query(source)) // read after the table scan, because Postgres statistics may lag by seconds
+	updates, reset, err := w.snapshot.Updates(ctx, w.queries[source]) // read after the table scan, because Postgres statistics may lag by seconds
 	if err != nil {
 		return err
 	}
-	s, name := &w.comparison.sources[source], where(w.tables[source])
-	_, next, _ := ops.SnapshotLimits(w.snapshot.XIDs)
+	s, name := &w.comparison.sources[source], w.rows[source].Table
+	_, next, _ := table.SnapshotLimits(w.snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
 	switch {
 	case updates > 0:
@@ -105,47 +74,27 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	return nil
 }
 
-func (w *run) query(source int) table.Query {
-	return table.Query{Table: w.tables[source], Source: source, OrderColumn: w.o.Database.Outbox[source].OrderColumn}
-}
-
-func where(t decode.Table) string { return t.Schema + "." + t.Name }
-
-// parseCTID parses a ctid of the form "(block,index)" and packs it into one number.
-func parseCTID(text string) (uint64, error) {
-	block, n, _ := strings.Cut(strings.Trim(text, "()"), ",")
-	b, err := strconv.ParseUint(block, 10, 32)
-	i, err2 := strconv.ParseUint(n, 10, 16)
-	if err = errors.Join(err, err2); err != nil {
-		return 0, fmt.Errorf("a row's ctid: %w", err)
-	}
-	return b<<16 | i, nil
-}
-
 // row summarizes outbox row t, whose expected Kafka record is k, for the comparison. ordinal must increase with each row read from the table.
-func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *kgo.Record) (*row, error) {
+func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Message) (*row, error) {
 	number, err := w.topicNumber(ctx, k.Topic)
-	if err != nil {
-		return nil, err
-	}
-	tuple, err := parseCTID(t.CTID)
 	if err != nil {
 		return nil, err
 	}
 	for _, h := range k.Headers {
 		w.compareHeader(h.Key)
 	}
-	id, _ := kafka.Header(k, event.HeaderID)
 	r := &row{
-		id: w.hash.identity(number, id), topic: number, relation: t.TableOID, tuple: tuple,
-		content: w.content(number, k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source),
+		id: w.hash.identity(number, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
+		content: w.content(k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source),
 	}
 	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
 		r.partition = anyPartition
+	} else if k.Partition >= 0 {
+		r.partition = k.Partition
 	} else if n > 0 {
-		r.partition = int32(w.partition(k, n))
+		r.partition = w.reader.Partition(k.Key, n)
 	}
-	switch w.snapshot.Order(w.query(t.Event.Source)) {
+	switch w.snapshot.Order(w.queries[t.Event.Source]) {
 	case table.ByColumn:
 		r.rank = ordinal
 	case table.ByCommit:
@@ -153,8 +102,10 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *kgo.Reco
 			r.rank = uint64(t.Event.Committed.UnixMicro())
 		}
 	}
-	r.dead = w.dead.Has(w.tables[t.Event.Source], t.Event.ID)
-	return r, nil
+	if r.state, err = w.state(t); err == nil && r.state.Owed() && w.comparison.topics[number].compacted {
+		r.state, err = w.compacted(ctx, t, k, r.state)
+	}
+	return r, err
 }
 
 // commitSlack is the difference, in microseconds, that two commit times must exceed to prove the commit order. Closer times may be out of
@@ -166,23 +117,16 @@ func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
 	if n, ok := w.topicNumbers[name]; ok {
 		return n, nil
 	}
-	partitions, err := w.reader.Partitions(ctx, name)
+	found, err := w.reader.Describe(ctx, name)
 	if err != nil {
 		return 0, err
 	}
-	t := &topic{name: name, partitions: make([]partition, partitions)}
-	if partitions > 0 {
-		var known bool
-		if t.compacted, known, err = w.reader.Compacted(ctx, name); err != nil {
-			return 0, err
-		}
-		if !known {
-			w.hints = append(w.hints, fmt.Sprintf("cleanup.policy of topic %s cannot be read, so no row is called missing there: grant the client DESCRIBE_CONFIGS on it", name))
-		}
+	t := &topic{name: name, partitions: make([]partition, found.Partitions), compacted: found.Compacted}
+	if found.Assumed {
+		w.hints = append(w.hints, fmt.Sprintf("cleanup.policy of topic %s cannot be read, so no row is called missing there: grant the client DESCRIBE_CONFIGS on it", name))
 	}
 	n := uint32(len(w.comparison.topics))
 	w.comparison.topics, w.topicNumbers[name] = append(w.comparison.topics, t), n
-	w.ignored = append(w.ignored, w.ignoredIn(name))
 	return n, nil
 }
 
@@ -194,21 +138,19 @@ func (w *run) readTopics(ctx context.Context) error {
 			names = append(names, t.name)
 		}
 	}
-	if err := w.reader.Read(ctx, names, time.Time{}, w.record, w.progress(StageTopics)); err != nil {
+	if err := w.reader.Read(ctx, broker.Range{Topics: names, Progress: w.progress(StageTopics)}, w.record); err != nil {
 		return err
 	}
 	start, err := w.reader.Starts(ctx, names) // fetch log start offsets last, because Kafka may have deleted records before they were read
 	if err != nil {
 		return err
 	}
-	for name, starts := range start {
-		t := w.comparison.topics[w.topicNumbers[name]]
-		if len(starts) != len(t.partitions) {
-			return morePartitions(name)
+	for p, offset := range start {
+		t := w.comparison.topics[w.topicNumbers[p.Topic]]
+		if int(p.Number) >= len(t.partitions) {
+			return morePartitions(p.Topic)
 		}
-		for p, at := range starts {
-			t.partitions[p].start = at.Offset
-		}
+		t.partitions[p.Number].start = offset
 	}
 	return w.checkAbsent(ctx)
 }
@@ -219,11 +161,11 @@ func (w *run) checkAbsent(ctx context.Context) error {
 		if len(t.partitions) > 0 {
 			continue
 		}
-		n, err := w.reader.Partitions(ctx, t.name)
+		found, err := w.reader.Describe(ctx, t.name)
 		if err != nil {
 			return err
 		}
-		if n > 0 {
+		if found.Partitions > 0 {
 			return hint.Errorf("run it again", "topic %q exists, and did not when the tables were read", t.name)
 		}
 	}
@@ -231,25 +173,24 @@ func (w *run) checkAbsent(ctx context.Context) error {
 }
 
 // record adds a Kafka record to the comparison with the outbox rows. A record without an event id header is only counted, as foreign.
-func (w *run) record(k *kgo.Record) error {
+func (w *run) record(k *broker.Stored) error {
 	number := w.topicNumbers[k.Topic]
 	t := w.comparison.topics[number]
 	if int(k.Partition) >= len(t.partitions) {
 		return morePartitions(k.Topic)
 	}
-	id, ours := kafka.Header(k, event.HeaderID)
-	if !ours {
+	if !w.namer.Ours(&k.Message) {
 		t.counts.Foreign++
 		return nil
 	}
 	r := record{
-		id: w.hash.identity(number, id), topic: number, partition: k.Partition, offset: k.Offset,
-		content: w.content(number, k), key: w.hash.bytes(k.Key), fullCount: w.fullCount(k, len(t.partitions)),
+		id: w.hash.identity(number, k.ID()), topic: number, partition: k.Partition, offset: k.Offset,
+		content: w.content(&k.Message), key: w.hash.bytes(k.Key), fullCount: w.fullCount(k, len(t.partitions)),
 	}
 	for _, h := range k.Headers {
 		switch h.Key {
 		case event.HeaderReplay:
-			r.replayed = true
+			r.replayed, r.retried = true, string(h.Value) == deadletter.ReplayID
 		case event.HeaderSource:
 			r.repaired = string(h.Value) == event.SourceTable
 		case w.o.Kafka.PositionHeader:
@@ -263,15 +204,14 @@ func (w *run) record(k *kgo.Record) error {
 
 // fullCount reports whether k must have been published while its topic had all n partitions. That is so if k's key maps to k's partition
 // with n partitions, but not with any smaller number.
-func (w *run) fullCount(k *kgo.Record, n int) bool {
+func (w *run) fullCount(k *broker.Stored, n int) bool {
 	if k.Key == nil {
 		return false
 	}
-	byKey := &kgo.Record{Key: k.Key, Partition: route.AnyPartition}
 	for fewer := int(k.Partition) + 1; fewer < n; fewer++ {
-		if w.partition(byKey, fewer) == int(k.Partition) {
+		if w.reader.Partition(k.Key, fewer) == k.Partition {
 			return false
 		}
 	}
-	return w.partition(byKey, n) == int(k.Partition)
+	return w.reader.Partition(k.Key, n) == k.Partition
 }

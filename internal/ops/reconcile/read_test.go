@@ -8,11 +8,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // A broker that has not heard of a topic yet says that there is none: all of its rows would be missing.
@@ -22,7 +23,7 @@ func TestATopicThatOneBrokerDoesNotKnow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
-	reader, err := kafka.NewReader(t.Context(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)}, kafka.ReaderOptions{Timeout: 10 * time.Second})
+	reader, err := wiring.NewReader(t.Context(), wiring.Options{Kafka: config.Kafka{Brokers: cluster.ListenAddrs()}}, broker.Patience{Timeout: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,7 @@
 //
 // It takes a snapshot of the tables and waits until the slot has confirmed everything that the snapshot sees. Then it reads the rows and
 // their topics, and compares them. expiry.go decides which rows must have a record, order.go whether records are in order. The bridge can
-// run meanwhile. Only a repair writes anything.
+// run meanwhile. Only a repair publishes anything.
 package reconcile
 
 import (
@@ -12,14 +12,13 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
@@ -58,26 +57,26 @@ const (
 
 // run holds the state of one `walferry reconcile` for one database.
 type run struct {
-	o      Options
-	began  time.Time
-	tables []decode.Table
-	rows   []TableResult // the row count and ordering of each outbox table
-	conn   *pgx.Conn     // during a repair, holds the advisory lock that excludes other repairs and recoveries
-	server replication.Server
+	account
+	o       Options
+	began   time.Time
+	queries []table.Query
+	rows    []TableResult // the row count and ordering of each outbox table
+	conn    *pgx.Conn     // during a repair, holds the advisory lock that excludes other repairs and recoveries
+	server  replication.Server
 
 	snapshot     *table.Snapshot
 	lsn          event.LSN // the WAL position at which the table snapshot was taken
 	taken        time.Time
-	reader       *kafka.Reader
+	reader       broker.Reader
 	router       *route.Router
-	partition    func(k *kgo.Record, n int) int // returns the partition of a record in a topic with n partitions
-	routes       []route.Source
+	namer        *delivery.Namer
+	sharesIDs    bool            // see wiring.SharesIDs
 	headers      map[uint64]bool // hashes of the names of the headers that are compared
-	ignored      []ignored       // by index in comparison.topics
 	comparison   *comparison
 	hash         *hasher
 	topicNumbers map[string]uint32 // indexes of topics in comparison.topics
-	dead         deadletter.Set
+	refused      error             // why there is no repair
 	history      []snapshot
 	outside      Counts // counts the rows that can never be published, and so belong to no topic
 	hints        []string
@@ -86,12 +85,12 @@ type run struct {
 // Run compares one database's outbox tables with Kafka. Mismatches are reported in the result, not as an error. If too many rows are
 // missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	w := &run{o: o, began: time.Now(), hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}, dead: deadletter.Set{}}
+	w := &run{o: o, began: time.Now(), hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}}
 	err := w.run(ctx)
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}
-	return w.result(), bridge.Explain(o.Database.Name, w.checkMaxRepair())
+	return w.result(), bridge.Explain(o.Database.Name, w.refused)
 }
 
 func (w *run) run(ctx context.Context) (err error) {
@@ -100,26 +99,25 @@ func (w *run) run(ctx context.Context) (err error) {
 	if err := w.o.WithSQL(ctx, func(conn *pgx.Conn) error { return w.o.Resolve(ctx, conn) }); err != nil {
 		return err
 	}
-	if w.tables, _ = w.o.Tables(); len(w.tables) == 0 {
+	if w.queries = wiring.Queries(w.o.Options); len(w.queries) == 0 {
 		return hint.Errorf("see databases.outbox", "no outbox table is configured, and logical messages have no rows to compare with topics")
 	}
 	var columns decode.Columns
 	for _, m := range w.o.DecodeConfig().Messages {
 		columns = append(columns, m.Members...)
 	}
-	for _, t := range w.tables {
-		columns = append(columns, t.Columns...)
+	for _, q := range w.queries {
+		columns = append(columns, q.Table.Columns...)
 	}
 	for _, c := range columns {
 		w.compareHeader(c.Header) // even if it is NULL in every row
 	}
 	cfg := w.o.RouteConfig()
 	cfg.PositionHeader = ""
-	w.router, w.routes = route.New(cfg), cfg.Sources
-	w.partition = kafka.Partitioner(w.o.Kafka.Partitioner).ForTopic("").Partition // called only for records with keys, for which the partitioner is stateless
+	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.Options), wiring.SharesIDs(w.o.Options)
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
-	return ops.Steps(ctx, w.open, w.waitForSlot, w.readDeadLetters, w.readTables, w.readTopics, w.compare, w.reportDefects)
+	return ops.Steps(ctx, w.open, w.waitForSlot, w.openBook, w.readTables, w.readTopics, w.compare, w.reportDefects, w.settle)
 }
 
 // open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.
@@ -137,10 +135,6 @@ func (w *run) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	opts, err := w.o.KafkaClient()
-	if err != nil {
-		return err
-	}
 	if w.snapshot, err = table.Open(ctx, cfg, ""); err != nil {
 		return err
 	}
@@ -154,20 +148,26 @@ func (w *run) open(ctx context.Context) (err error) {
 			of.SystemID, of.Timeline, w.server.SystemID, w.server.Timeline)
 	}
 	w.lsn, w.taken = w.snapshot.LSN, time.Now()
-	for i := range w.tables {
-		s := source{}
-		if w.snapshot.Order(w.query(i)) == table.ByCommit {
+	for i, q := range w.queries {
+		s := ordering{parks: w.o.Database.Outbox[i].ParkKeys}
+		if w.snapshot.Order(q) == table.ByCommit {
 			s.slack = commitSlack
 		}
 		w.comparison.sources = append(w.comparison.sources, s)
 	}
-	w.reader, err = kafka.NewReader(ctx, opts, kafka.ReaderOptions{Timeout: w.o.Timeout})
+	if w.reader, err = wiring.NewReader(ctx, w.o.Options, broker.Patience{Timeout: w.o.Timeout}); err == nil && w.reader == nil {
+		err = hint.Errorf("`walferry doctor` says what is recorded about the rows", "%s cannot be read back", wiring.Broker(w.o.Options).Traits().Name)
+	}
 	return err
 }
 
 // close closes the table snapshot and the Kafka and Postgres connections, and removes the temporary files.
 func (w *run) close(ctx context.Context) error {
 	w.closeSnapshot(ctx)
+	if w.book != nil {
+		w.guard.Close()
+		w.book.Close()
+	}
 	if w.reader != nil {
 		w.reader.Close()
 	}
@@ -199,9 +199,6 @@ func (w *run) progress(stage string) func(done, total int64) {
 
 // compare finds the missing, duplicated, different and out-of-order events among the outbox rows and Kafka records that were read.
 func (w *run) compare(ctx context.Context) error {
-	if err := w.readHistory(ctx); err != nil {
-		return err
-	}
 	total := int64(0)
 	for _, t := range w.comparison.topics {
 		total += 2*t.counts.Rows + t.counts.Records // a row may be visited twice: to match it, then to check expiry or order

@@ -8,8 +8,11 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/route"
 )
 
 // line is one JSON line of the --report output, describing a mismatch. It omits the event's payload and key.
@@ -32,15 +35,15 @@ func (w *run) reportDefects(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	found := w.comparison.total()
-	if !w.readsAgain() || found.defects(true) == 0 {
+	if w.refused = w.checkMaxRepair(); !w.readsAgain() || found.defects(true)+w.divertible == 0 {
 		return nil
 	}
-	var to *repair
-	if w.o.Repair && found.Missing > 0 && w.checkMaxRepair() == nil {
+	var to *publish.Command
+	if w.repairs() && found.Missing+w.divertible > 0 {
 		if to, err = w.newRepair(ctx, fail); err != nil {
 			return err
 		}
-		defer to.close()
+		defer to.Close()
 	}
 	defects, err := w.comparison.defectIndex()
 	if err != nil {
@@ -48,45 +51,35 @@ func (w *run) reportDefects(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, defects.Close()) }()
 	if err = w.readDefective(ctx, defects, to); err == nil && to != nil {
-		err = to.Flush(ctx)
+		err = to.Finish(ctx)
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }
 
 // readDefective scans the outbox tables again, in the same snapshot, and reports each row's mismatches with Kafka. It looks them up by
 // tableoid and ctid, because a concurrent DELETE may change the order of the rows but not their ctid.
-func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *repair) error {
+func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publish.Command) error {
 	report, done, total := w.progress(StageReport), int64(0), int64(0)
 	for _, t := range w.rows {
 		total += t.Rows
 	}
-	for i := range w.tables {
-		q := w.query(i)
-		q.Broken = func(*table.RowError) error { return nil } // an invalid row was never compared, so there is nothing to report
-		if err := w.snapshot.Read(ctx, q, func(t *table.Row) error {
-			done++
-			report(done, total)
-			tuple, err := parseCTID(t.CTID)
+	return ops.ReadMessages(ctx, w.snapshot, w.router, w.queries, func(t *table.Row, _ *route.Message, broken *table.RowError) error {
+		done++
+		if report(done, total); broken != nil {
+			return w.divert(ctx, to, t, broken)
+		}
+		for b, err := range defects.Find(location(t.TableOID, t.Tuple)) {
 			if err != nil {
 				return err
 			}
-			for b, err := range defects.Find(location(t.TableOID, tuple)) {
-				if err != nil {
-					return err
-				}
-				var f defect
-				unpack(b, f.fields())
-				if err := w.reportDefect(ctx, to, t, &f); err != nil {
-					return err
-				}
+			var f defect
+			unpack(b, f.fields())
+			if err := w.reportDefect(ctx, to, t, &f); err != nil {
+				return err
 			}
-			return nil
-		}); err != nil {
-			return err
 		}
-	}
-	report(total, total)
-	return nil
+		return nil
+	})
 }
 
 // checkMaxRepair fails if a repair would publish more rows than --max-repair allows.
@@ -102,10 +95,10 @@ func (w *run) checkMaxRepair() error {
 
 // reportDefect writes one mismatch of row t to the JSON report. If the row is missing from Kafka and a repair is running (to != nil), it
 // also publishes the row.
-func (w *run) reportDefect(ctx context.Context, to *repair, t *table.Row, f *defect) error {
+func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Row, f *defect) (err error) {
 	counts := &w.comparison.topics[f.topic].counts
 	l := line{
-		Database: w.o.Database.Name, Kind: f.kind.String(), ID: string(t.Event.ID), Table: where(w.tables[t.Event.Source]),
+		Database: w.o.Database.Name, Kind: f.kind.String(), ID: string(t.Event.ID), Table: t.Table(),
 		Topic: w.comparison.topics[f.topic].name, Partition: f.partition,
 	}
 	if f.offset >= 0 {
@@ -115,11 +108,9 @@ func (w *run) reportDefect(ctx context.Context, to *repair, t *table.Row, f *def
 		l.OtherPartition, l.OtherOffset = &f.otherPartition, &f.otherOffset
 	}
 	if f.kind == Missing && to != nil {
-		if err := to.publish(ctx, w.tables[t.Event.Source], t); err != nil {
+		if l.Repaired, err = repair(ctx, to, t, counts); err != nil {
 			return err
 		}
-		l.Repaired = true
-		counts.Repaired++ // not acknowledged yet; if the final Flush fails, the whole result is discarded
 	}
 	if w.o.Report == nil {
 		return nil

@@ -6,6 +6,9 @@ import (
 	"reflect"
 	"slices"
 	"time"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/publish"
 )
 
 // Result is the outcome of comparing one database's outbox tables with Kafka.
@@ -14,7 +17,8 @@ type Result struct {
 	Delivery string    `json:"delivery"`
 	Time     time.Time `json:"time"` // when the table snapshot was taken, by this host's clock
 	LSN      string    `json:"lsn"`  // the LSN of the table snapshot; transactions that committed before it are compared
-	// Agree is true if no unrepaired mismatch remains between the outbox tables and Kafka. With at-least-once delivery, duplicates do not count.
+	Verdict  Verdict   `json:"verdict"`
+	// Agree is true if Verdict is Agree.
 	Agree   bool          `json:"agree"`
 	Seconds float64       `json:"seconds"` // how long the reconciliation took
 	Total   Counts        `json:"total"`
@@ -22,6 +26,17 @@ type Result struct {
 	Tables  []TableResult `json:"tables"`
 	Hints   []string      `json:"hints,omitempty"` // advice for the user: what the mismatches mean, and what to do
 }
+
+// Verdict sums up a Result.
+type Verdict string
+
+// The verdicts. The first that applies is given.
+const (
+	Differ      Verdict = "differ"      // a mismatch remains; with at-least-once delivery, duplicates do not count
+	Undelivered Verdict = "undelivered" // rows are open dead letters, or cannot be published
+	Unknown     Verdict = "unknown"     // nothing proves that some rows were delivered
+	Agree       Verdict = "agree"       // every row is delivered, superseded or discarded
+)
 
 // TopicResult is the reconciliation result for one Kafka topic that outbox rows are routed to.
 type TopicResult struct {
@@ -48,12 +63,20 @@ type Counts struct {
 	Different  int64 `json:"different"`  // Kafka records whose content differs from their outbox row
 	OutOfOrder int64 `json:"out_of_order"`
 
-	// Unknown counts outbox rows whose Kafka record was not found, but may have expired or been compacted. OrderUnknown counts events
+	// Unknown counts outbox rows whose Kafka record was not found, and that are not recorded as delivered. OrderUnknown counts events
 	// that are in Kafka, but whose order cannot be checked.
 	Unknown      int64 `json:"unknown"`
 	OrderUnknown int64 `json:"order_unknown"`
-	// Unpublishable counts outbox rows that are not valid events, or that were dead-lettered.
+	Late         int64 `json:"late"`       // first delivered after a later event of their key, because a command has sent one of the two
+	Recorded     int64 `json:"recorded"`   // not compared, for example because their record has expired, but recorded as delivered
+	Superseded   int64 `json:"superseded"` // a compacted topic has, or had, a later event of their key
+
+	// Unpublishable is the sum of the next four.
 	Unpublishable int64 `json:"unpublishable"`
+	DeadLetters   int64 `json:"dead_letters"` // open, with a fault of their own
+	Parked        int64 `json:"parked"`
+	Discarded     int64 `json:"discarded"`
+	Blocked       int64 `json:"blocked"` // not valid events, and neither delivered nor dead letters
 
 	Pruned   int64 `json:"pruned"`   // Kafka records whose row was deleted, is newer than the table snapshot, or is not from the compared tables
 	Replayed int64 `json:"replayed"` // Kafka records written by `walferry replay`
@@ -64,6 +87,30 @@ type Counts struct {
 // of returns a pointer to the counter for the given kind of mismatch.
 func (c *Counts) of(kind Kind) *int64 {
 	return [...]*int64{Missing: &c.Missing, Duplicated: &c.Duplicated, Different: &c.Different, OutOfOrder: &c.OutOfOrder}[kind]
+}
+
+// without counts a row that has no record, and is not missing.
+func (c *Counts) without(s delivery.State) {
+	*[...]*int64{
+		delivery.Unknown: &c.Unknown, delivery.Waiting: &c.Unknown, delivery.Delivered: &c.Recorded, delivery.Superseded: &c.Superseded,
+		delivery.DeadLetter: &c.DeadLetters, delivery.Parked: &c.Parked, delivery.Discarded: &c.Discarded, delivery.NeverSent: &c.Blocked,
+	}[s]++
+	c.Unpublishable = c.Undelivered() + c.Discarded
+}
+
+// Undelivered returns the number of rows that wait for a person.
+func (c *Counts) Undelivered() int64 { return c.DeadLetters + c.Parked + c.Blocked }
+
+func (c *Counts) verdict(exactlyOnce bool) Verdict {
+	switch {
+	case c.defects(exactlyOnce) > 0:
+		return Differ
+	case c.Undelivered() > 0:
+		return Undelivered
+	case c.Unknown > 0:
+		return Unknown
+	}
+	return Agree
 }
 
 // add adds other to c.
@@ -96,7 +143,8 @@ func (w *run) result() *Result {
 	}
 	r.Total.add(&w.outside)
 	slices.SortFunc(r.Topics, func(a, b TopicResult) int { return cmp.Compare(a.Topic, b.Topic) })
-	r.Agree = r.Total.defects(w.o.ExactlyOnce) == 0
+	r.Verdict = r.Total.verdict(w.o.ExactlyOnce)
+	r.Agree = r.Verdict == Agree
 	r.Hints = append(r.Hints, w.advice(&r.Total)...)
 	r.Seconds = time.Since(w.began).Seconds()
 	return r
@@ -118,7 +166,18 @@ func (w *run) advice(c *Counts) (hints []string) {
 	if !w.o.ExactlyOnce {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")
 	}
-	say(c.Unknown, "%d rows have no record, but it may have expired: they do not count as missing, and --repair does not publish them", c.Unknown)
+	say(c.Unknown, "%d rows have no record, but it may have expired: they do not count as missing, and --repair does not publish them. "+
+		"If consumers have them: `walferry settle --assume-delivered`. If not: `walferry replay --from-table --in-place`", c.Unknown)
+	say(c.Repaired, "%d rows are published now: %s", c.Repaired, publish.Late)
+	say(c.Late, "%d events first arrived after a later one of their key, through a repair, recovery, retry or replay", c.Late)
+	say(c.DeadLetters+c.Parked, "%d rows are open dead letters, and %d more are parked behind them: `walferry dlq list`, then `walferry dlq retry`", c.DeadLetters, c.Parked)
+	if others := w.book.Open - c.DeadLetters - c.Parked; others > 0 {
+		say(1, "%d open dead letters have no row that waits for them: `walferry dlq list`", others)
+	}
+	say(c.Blocked, "%d rows cannot be published, and are no dead letters: correct the configuration, or delete them. With on_poison: dead_letter, --repair moves them", c.Blocked)
+	say(c.Discarded, "%d rows were discarded as dead letters", c.Discarded)
+	say(c.Superseded, "%d rows are superseded: their topic is compacted, and a later event of their key was delivered", c.Superseded)
+	say(c.Recorded, "%d rows have no record to compare, but walferry has recorded their delivery", c.Recorded)
 	say(c.OrderUnknown, "the order of %d records cannot be checked: they have no position, or earlier copies may have expired", c.OrderUnknown)
 	return hints
 }

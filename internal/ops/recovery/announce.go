@@ -1,6 +1,11 @@
 package recovery
 
-import "context"
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/wiring"
+)
 
 // announce tells the user what will be published, and what cannot be recovered.
 func (r *recovery) announce(context.Context) error {
@@ -15,7 +20,11 @@ func (r *recovery) announce(context.Context) error {
 	if r.DryRun {
 		will = "would publish "
 	}
-	r.Say(will + which + ", except those that a topic already has")
+	if _, readable := wiring.Broker(r.Options.Options).(broker.Readable); readable {
+		r.Say(will + which + ", except those that a topic already has")
+	} else {
+		r.Say(will + which + ". What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again")
+	}
 	messages := ""
 	if r.Database.Messages[0].Prefix != "" || !r.Database.PrefixGiven {
 		messages = " and logical messages"
@@ -25,6 +34,6 @@ func (r *recovery) announce(context.Context) error {
 		r.Say("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ": rows after that are duplicated, because the slot sends them too")
 	}
 	r.Say(r.bound.String())
-	r.Say("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic or were compacted")
+	r.Say("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // bound limits the search for unpublished outbox rows. It selects the candidates (rows that may not have been published) and the Kafka
@@ -50,7 +50,7 @@ func newBound(c *checkpoint.Checkpoint, shared event.LSN, f checkpoint.ServerSta
 			}
 		}
 	}
-	xmin, _, ok := ops.SnapshotLimits(snapshot)
+	xmin, _, ok := table.SnapshotLimits(snapshot)
 	if !ok {
 		return bound{why: fmt.Sprintf("every row is a candidate, because it is not known which transactions had ended before %s", min(c.Pos, shared))}
 	}
@@ -72,7 +72,7 @@ func earliestRecord(xid uint64, entries []checkpoint.Entry) time.Time {
 	seen, different := "", 0
 	for i := len(entries) - 1; i >= 0; i-- {
 		e := entries[i]
-		if _, xmax, ok := ops.SnapshotLimits(e.Snapshot); !ok || xmax > xid || e.Snapshot == seen {
+		if _, xmax, ok := table.SnapshotLimits(e.Snapshot); !ok || xmax > xid || e.Snapshot == seen {
 			continue
 		}
 		if seen, different = e.Snapshot, different+1; different == 3 {

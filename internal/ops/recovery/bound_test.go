@@ -1,8 +1,6 @@
 package recovery
 
 import (
-	"bytes"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -10,7 +8,6 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -72,70 +69,5 @@ func TestBound(t *testing.T) {
 				t.Errorf("got %d, %s, %q, want %d, %s, %q", b.since, b.from, b.why, test.since, test.from, test.why)
 			}
 		})
-	}
-}
-
-// Of any number of candidates those are missing whose identity was not published, however often it was, and whatever spills.
-func TestJoin(t *testing.T) {
-	for _, memory := range []int{1 << 20, 1} {
-		candidates, published := spill.New(t.TempDir(), identityBytes, memory), spill.New(t.TempDir(), identityBytes, memory)
-		const n = 5000
-		for i := range n {
-			id := identity("t", []byte("k"), fmt.Append(nil, i))
-			if i != 77 { // a dead letter is a candidate without an identity
-				if err := candidates.Add(id); err != nil {
-					t.Fatal(err)
-				}
-			}
-			for range i % 3 {
-				if err := published.Add(id); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if err := published.Add(identity("other", []byte("k"), fmt.Append(nil, i))); err != nil {
-				t.Fatal(err)
-			}
-		}
-		missing, err := spill.NewIndex(t.TempDir(), identityBytes, identityBytes)
-		if err != nil {
-			t.Fatal(err)
-		}
-		total, err := join(candidates, published, missing)
-		if err != nil {
-			t.Fatal(err)
-		}
-		found := int64(0)
-		for i := range int64(n) {
-			want := i%3 == 0 && i != 77
-			if is, err := missing.Has(identity("t", []byte("k"), fmt.Append(nil, i))); is != want || err != nil {
-				t.Fatalf("candidate %d is missing: %t, %v, want %t", i, is, err, want)
-			}
-			if want {
-				found++
-			}
-		}
-		if total != found {
-			t.Errorf("%d are missing, want %d", total, found)
-		}
-		if err := missing.Close(); err != nil {
-			t.Error(err)
-		}
-		if err := candidates.Close(); err != nil {
-			t.Error(err)
-		}
-		if err := published.Close(); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
-func TestIdentitiesDiffer(t *testing.T) {
-	seen := [][]byte{}
-	for _, parts := range [][3]string{{"t", "k", "i"}, {"tk", "", "i"}, {"t", "ki", ""}, {"", "tk", "i"}, {"t", "k", "j"}, {"u", "k", "i"}, {"t", "l", "i"}} {
-		id := identity(parts[0], []byte(parts[1]), []byte(parts[2]))
-		if len(id) != identityBytes || slices.ContainsFunc(seen, func(other []byte) bool { return bytes.Equal(id, other) }) {
-			t.Errorf("%q: %x is somebody else's", parts, id)
-		}
-		seen = append(seen, id)
 	}
 }

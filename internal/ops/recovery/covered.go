@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
@@ -19,7 +16,8 @@ import (
 type coveredRow struct {
 	xid              uint64 // the ID of the transaction that wrote the row; 0 if no row was found
 	table, id, topic string
-	identity         []byte
+	recorded         bool   // it is recorded as delivered
+	key, header      []byte // as its record has key and id
 }
 
 // errFound is returned by a callback to stop reading a topic or table at the first match.
@@ -28,16 +26,20 @@ var errFound = errors.New("found")
 // checkCovered warns if the newest row that the checkpoint claims is published is missing from its topic. The checkpoint may then come
 // from a clone of this server, or predate a restore from backup. In both cases this server has reused transaction IDs, so recovery skips
 // rows that were never published. Without a slot, nothing else reveals this.
-func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead deadletter.Set) error {
-	if r.bound.since == 0 || r.Database.SkipReplicated { // with skip_replicated, rows that have a replication origin are never published
+func (s *search) checkCovered(ctx context.Context) error {
+	if s.bound.since == 0 || s.reader == nil || s.Database.SkipReplicated { // with skip_replicated, rows that have a replication origin are never published
 		return nil
 	}
-	w, err := r.newestCovered(ctx, dead)
+	w, err := s.newestCovered(ctx)
 	if err != nil || w.xid == 0 {
 		return err
 	}
-	err = r.read(ctx, reader, []string{w.topic}, earliestRecord(w.xid, r.entries), func(rec *kgo.Record) error {
-		if id, ok := kafka.Header(rec, event.HeaderID); ok && bytes.Equal(identity(rec.Topic, rec.Key, id), w.identity) {
+	t, err := s.topic(ctx, w.topic)
+	if err != nil {
+		return err
+	}
+	err = s.readTopics(ctx, []string{w.topic}, s.byCommit(earliestRecord(w.xid, s.entries)), func(_ delivery.Digest, k *broker.Stored) error {
+		if bytes.Equal(k.Key, w.key) && bytes.Equal(k.ID(), w.header) { // its value may be that of an earlier configuration
 			return errFound
 		}
 		return nil
@@ -46,7 +48,8 @@ func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead 
 		return nil
 	}
 	if err == nil {
-		r.tell("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
+		s.doubted = w.recorded && (!t.Compacted || t.Assumed)
+		s.tell("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
 			"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry reconcile --repair` publishes such rows",
 			w.id, w.table, w.topic)
 	}
@@ -54,27 +57,26 @@ func (r *recovery) checkCovered(ctx context.Context, reader *kafka.Reader, dead 
 }
 
 // newestCovered finds the newest outbox row that the checkpoint claims is published. It ignores dead-lettered rows.
-func (r *recovery) newestCovered(ctx context.Context, dead deadletter.Set) (w coveredRow, err error) {
-	newest, of := uint64(0), 0
-	for i := range r.tables {
-		xid, err := r.snapshot.Newest(ctx, r.query(i))
+func (s *search) newestCovered(ctx context.Context) (w coveredRow, err error) {
+	newest, of := uint64(0), table.Query{}
+	for _, q := range s.queries() {
+		xid, err := s.snapshot.Newest(ctx, q)
 		if err != nil {
 			return w, err
 		}
 		if xid > newest {
-			newest, of = xid, i
+			newest, of = xid, table.Query{Table: q.Table, Source: q.Source, Of: &table.Transaction{XID: uint32(xid)}}
 		}
 	}
 	if newest == 0 {
 		return w, nil
 	}
-	t := r.tables[of]
-	q := table.Query{Table: t, Source: of, Of: &table.Transaction{XID: uint32(newest)}, Broken: func(*table.RowError) error { return nil }}
-	err = ops.ReadMessages(ctx, r.snapshot, route.New(r.RouteConfig()), q, func(row *table.Row, m *route.Message) error {
-		if dead.Has(t, row.Event.ID) {
-			return nil // the row was dead-lettered, so it is not in its event topic
+	err = ops.ReadMessages(ctx, s.snapshot, s.router, []table.Query{of}, func(row *table.Row, m *route.Message, _ *table.RowError) error {
+		known, err := s.book.Row(row)
+		if err != nil || m == nil || known.Withheld() {
+			return err
 		}
-		w = coveredRow{newest, t.Schema + "." + t.Name, string(row.Event.ID), m.Topic, identity(m.Topic, m.Key, m.ID())}
+		w = coveredRow{newest, row.Table(), string(row.Event.ID), m.Topic, known == delivery.Delivered, m.Key, m.ID()}
 		return errFound
 	})
 	if errors.Is(err, errFound) {

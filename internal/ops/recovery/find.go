@@ -1,186 +1,183 @@
 package recovery
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
-
-const (
-	// identityBytes is the size of the hash that identifies an event. The probability of a collision among 10^9 events is 10^-21.
-	identityBytes = 16
-	// sorterMemory is the memory budget, in bytes, of each of the two external sorts: one for outbox rows, one for Kafka records.
-	sorterMemory = 8 << 20
-)
-
-// identity returns a hash of an event's topic, key and id. The key is part of it because two tables may use the same ids.
-func identity(topic string, key, id []byte) []byte {
-	h := sha256.New()
-	var length [8]byte
-	for _, part := range [][]byte{[]byte(topic), key, id} {
-		binary.BigEndian.PutUint64(length[:], uint64(len(part)))
-		h.Write(length[:])
-		h.Write(part)
-	}
-	return h.Sum(nil)[:identityBytes]
-}
-
-// find checks the possibly unpublished outbox rows against their topics, counts the missing ones, and returns their identity hashes. Row
-// numbers would not work, because the next read may use another order: rows are sorted by cmin, which a concurrent DELETE overwrites.
-func (r *recovery) find(ctx context.Context) (missing *spill.Index, err error) {
-	candidates, published := spill.New("", identityBytes, sorterMemory), spill.New("", identityBytes, sorterMemory)
-	defer func() { _, _ = candidates.Close(), published.Close() }() // the sorters hold only temporary data
-	reader, err := r.reader(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer reader.Close()
-	dead, err := r.deadLetters(ctx, reader)
-	if err != nil {
-		return nil, err
-	}
-	names, err := r.readCandidates(ctx, candidates, dead)
-	if err != nil {
-		return nil, err
-	}
-	err = r.read(ctx, reader, names, r.bound.from, func(rec *kgo.Record) error {
-		if id, ok := kafka.Header(rec, event.HeaderID); ok {
-			return published.Add(identity(rec.Topic, rec.Key, id))
-		}
-		return nil // a record without an id header was not written by walferry
-	})
-	if err == nil {
-		err = r.checkCovered(ctx, reader, dead)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if missing, err = spill.NewIndex("", identityBytes, identityBytes); err != nil {
-		return nil, err
-	}
-	if r.report.Missing, err = join(candidates, published, missing); err != nil {
-		_ = missing.Close() // the incomplete index is discarded anyway
-		return nil, err
-	}
-	r.tell("%d of them are in no topic", r.report.Missing)
-	return missing, nil
-}
 
 // readTimeout is how long a read may wait for data from the brokers while it has not reached the end of a partition.
 const readTimeout = time.Minute
 
-// reader returns a topic reader that waits for open Kafka transactions to end, and tells the user when it does.
-func (r *recovery) reader(ctx context.Context) (*kafka.Reader, error) {
-	opts, err := r.KafkaClient()
+// find checks the possibly unpublished outbox rows against their topics, counts the missing ones, and adds their places to missing.
+func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
+	o := r.Options.Options
+	if r.book, err = delivery.Open(ctx, o, r.streak); err != nil {
+		return err
+	}
+	r.book.Keys.Passed()
+	if r.reader, err = wiring.NewReader(ctx, o, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
+		return err
+	}
+	r.topics = map[string]*topic{}
+	s := &search{recovery: r, join: join{spill.New("", entryBytes, sorterMemory)}, namer: delivery.NewNamer(o), router: route.New(r.RouteConfig())}
+	defer func() { _ = s.join.Close() }() // it holds only temporary data
+	if err := ops.Steps(ctx, s.readCandidates, s.readTwins, s.readRecords, s.checkCovered); err != nil {
+		return err
+	}
+	compacted := false
+	err = s.unpaired(func(place []byte, needs byte) error {
+		r.report.Missing++
+		compacted = compacted || needs == sendingCompacted
+		return missing.Add(place)
+	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return kafka.NewReader(ctx, opts, kafka.ReaderOptions{Timeout: readTimeout, Waits: func(topic string, partition int32, offset int64) {
-		r.tell("waiting for an open transaction in partition %d of topic %s, from offset %d on. If it does not end: kafka-transactions.sh --bootstrap-server <broker> find-hanging --topic %[2]s", partition, topic, offset)
-	}})
+	r.tell("%d of them are in no topic", r.report.Missing)
+	if compacted && r.kept != nil && r.unpublished && !r.drained && !r.DryRun {
+		return errDrainFirst
+	}
+	return nil
 }
 
-// read calls visit for each Kafka record in the named topics, starting at time from (zero: the beginning). It skips topics that do not exist.
-func (r *recovery) read(ctx context.Context, reader *kafka.Reader, names []string, from time.Time, visit func(*kgo.Record) error) error {
-	var exist []string
-	for _, name := range names {
-		n, err := reader.Partitions(ctx, name)
-		if err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-		if n > 0 {
-			exist = append(exist, name)
-		}
-	}
-	return reader.Read(ctx, exist, from, visit, func(done, total int64) { r.progress(stageTopics, done, total) })
+// search is one call of find.
+type search struct {
+	*recovery
+	join
+	namer  *delivery.Namer
+	router *route.Router
+
+	read    int64 // rows
+	counted bool  // a candidate has an id that another table may have too
+	poison  error // the first row that can never be published
+	others  int   // the number of further ones
 }
 
-// readCandidates adds the identity hash of each possibly unpublished outbox row to the sorter, and returns the rows' topics. If a row can
-// never be published, it fails before anything is changed, as a bridge would halt there too. `dlq skip` instead reports the row as lost.
-func (r *recovery) readCandidates(ctx context.Context, to *spill.Sorter, dead deadletter.Set) (topics []string, err error) {
-	router := route.New(r.RouteConfig())
-	seen, broken, others, total := map[string]bool{}, error(nil), 0, int64(0)
-	for i, t := range r.tables {
-		q := r.query(i)
-		q.Broken = func(e *table.RowError) error {
-			switch {
-			case dead.Has(t, []byte(e.ID)):
-			case r.transaction != nil:
-				r.reportLost(e)
-			case broken == nil:
-				broken = e
-			default:
-				others++
-			}
-			total++
-			return nil
-		}
-		if err := ops.ReadMessages(ctx, r.snapshot, router, q, func(row *table.Row, m *route.Message) (err error) {
-			if !dead.Has(t, row.Event.ID) {
-				seen[m.Topic] = true
-				err = to.Add(identity(m.Topic, m.Key, m.ID()))
-			}
-			total++
-			r.progress(stageCandidates, total, r.report.Candidates)
+// topic is what is known of a topic that rows go to.
+type topic struct {
+	broker.Topic
+	complete bool // it has every record that it was given
+}
+
+func (r *recovery) topic(ctx context.Context, name string) (t *topic, err error) {
+	if t = r.topics[name]; t != nil {
+		return t, nil
+	}
+	t = &topic{}
+	if r.topics[name] = t; r.reader == nil {
+		return t, nil
+	}
+	var starts broker.Offsets
+	if t.Topic, err = r.reader.Describe(ctx, name); err == nil && t.Partitions > 0 {
+		starts, err = r.reader.Starts(ctx, []string{name})
+	}
+	t.complete = !t.Compacted
+	for _, start := range starts {
+		t.complete = t.complete && start == 0
+	}
+	return t, err
+}
+
+// readCandidates adds each possibly unpublished outbox row to the join. If a bridge would halt at a row, it fails before anything is changed.
+func (s *search) readCandidates(ctx context.Context) error {
+	sources := s.Database.Sources()
+	err := ops.ReadMessages(ctx, s.snapshot, s.router, s.queries(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
+		s.read++
+		s.progress(stageCandidates, s.read, s.report.Candidates)
+		switch known, err := s.book.Row(row); {
+		case err != nil, known.Withheld(), broken != nil && known.Settled():
 			return err
-		}); err != nil {
-			return nil, err
-		}
-	}
-	if others > 0 {
-		broken = fmt.Errorf("%w (and %d more)", broken, others)
-	}
-	return slices.Sorted(maps.Keys(seen)), broken
-}
-
-// deadLetters reads this database's events from the dead-letter topic. They are assumed to fit in memory, since operators usually approve each one.
-func (r *recovery) deadLetters(ctx context.Context, reader *kafka.Reader) (deadletter.Set, error) {
-	dead := deadletter.Set{}
-	return dead, r.read(ctx, reader, []string{r.Kafka.DeadLetterTopic}, time.Time{}, func(rec *kgo.Record) error {
-		if database, _ := kafka.Header(rec, "walferry-database"); string(database) == r.Database.Name {
-			dead.Add(rec)
+		case broken == nil:
+			return s.candidate(ctx, row, m, known)
+		case publish.Diverts(sources[row.Event.Source], broken.Kind):
+			return s.row(delivery.Digest{}, 0, placeOf(row), sending)
+		case s.transaction != nil:
+			s.reportLost(broken)
+		case s.poison == nil:
+			s.poison = broken
+		default:
+			s.others++
 		}
 		return nil
 	})
+	if s.others > 0 {
+		s.poison = fmt.Errorf("%w (and %d more)", s.poison, s.others)
+	}
+	return cmp.Or(err, s.poison)
 }
 
-// join adds each event hash that is in candidates but not in published to missing, and returns how many it added. Rows with the same hash
-// are either all missing or all present.
-func join(candidates, published *spill.Sorter, missing *spill.Index) (n int64, err error) {
-	next, stop := iter.Pull2(published.Sorted())
-	defer stop()
-	other, otherErr, more := next()
-	for candidate, err := range candidates.Sorted() {
-		for err == nil && otherErr == nil && more && bytes.Compare(other, candidate) < 0 {
-			other, otherErr, more = next()
-		}
-		if err = cmp.Or(err, otherErr); err != nil {
-			return 0, err
-		}
-		if more && bytes.Equal(other, candidate) {
-			continue
-		}
-		n++
-		if err := missing.Add(candidate); err != nil {
-			return 0, err
-		}
+func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message, known delivery.State) error {
+	t, err := s.topic(ctx, m.Topic)
+	if err != nil {
+		return err
 	}
-	return n, nil
+	needs := byte(sending)
+	switch {
+	case known.Given(t.complete).Settled():
+		needs = nothing
+	case t.Compacted && !t.Assumed:
+		needs = sendingCompacted
+	}
+	s.counted = s.counted || !row.HasUUID()
+	return s.row(s.namer.Identity(m), uint64(s.read), placeOf(row), needs)
+}
+
+// readTwins adds the rows that are no candidates, if one of them may have the id, key and value of a candidate in another table. Its record
+// must not pass for the candidate's.
+func (s *search) readTwins(ctx context.Context) error {
+	queries := wiring.Queries(s.Options.Options)
+	if !s.counted || len(queries) < 2 || s.bound.since == 0 || s.reader == nil {
+		return nil
+	}
+	return ops.ReadMessages(ctx, s.snapshot, s.router, queries, func(row *table.Row, m *route.Message, _ *table.RowError) error {
+		if m == nil || row.XID >= s.bound.since || s.topics[m.Topic] == nil {
+			return nil
+		}
+		if known, err := s.book.Row(row); err != nil || known.Withheld() {
+			return err
+		}
+		return s.row(s.namer.Identity(m), 0, placeOf(row), nothing)
+	})
+}
+
+// readRecords adds the records of the candidates' topics to the join.
+func (s *search) readRecords(ctx context.Context) error {
+	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), s.bound.from, func(id delivery.Digest, k *broker.Stored) error {
+		if at, ok := k.Header(s.Kafka.PositionHeader); ok {
+			return s.record(id, original, string(at))
+		}
+		if _, ok := k.Header(event.HeaderReplay); ok {
+			return s.record(id, replayed, "")
+		}
+		return s.record(id, original, fmt.Sprint(k.Partition, k.Offset))
+	})
+}
+
+// readTopics visits the events in those of the topics that exist, starting at time from (zero: the beginning).
+func (s *search) readTopics(ctx context.Context, names []string, from time.Time, visit func(delivery.Digest, *broker.Stored) error) error {
+	if s.reader == nil {
+		return nil
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return s.topics[name].Partitions == 0 })
+	what := broker.Range{Topics: names, Since: from, Progress: func(done, total int64) { s.progress(stageTopics, done, total) }}
+	return s.reader.Read(ctx, what, func(k *broker.Stored) error {
+		if !s.namer.Ours(&k.Message) {
+			return nil
+		}
+		return visit(s.namer.Identity(&k.Message), k)
+	})
 }

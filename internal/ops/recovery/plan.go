@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -22,13 +24,14 @@ func (r *recovery) plan(ctx context.Context) error {
 		return err
 	}
 	key := r.CheckpointKey()
-	r.value = values[key]
+	r.value, r.streak, r.gap = values[key], delivery.Resume(r.Options.Options, values, r.server), true
 	if r.backfill {
+		r.streak.Forget(0)
 		return r.planBackfill(current)
 	}
 	if current == nil {
 		return hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry reconcile --repair` for older rows. If not, `walferry init --backfill` publishes all rows",
-			"topic %q has no checkpoint %s: it is not known what was published", r.Checkpoint.Topic, key)
+			"%s has no checkpoint %s: it is not known what was published", wiring.State(r.Options.Options).Place(), key)
 	}
 	c := current // the checkpoint to recover from
 	if r.From != "" {
@@ -39,6 +42,8 @@ func (r *recovery) plan(ctx context.Context) error {
 	if r.bound, err = r.boundOf(c, checkpoint.Index(values, key)); err != nil {
 		return err
 	}
+	r.unpublished = c.Membership.Changed(r.server.Membership) != ""
+	r.bound.from = r.byCommit(r.bound.from)
 	switch {
 	case r.lost:
 	case r.slot == nil:
@@ -47,6 +52,14 @@ func (r *recovery) plan(ctx context.Context) error {
 		return r.planWithSlot(c, current)
 	}
 	return nil
+}
+
+// byCommit returns the time from which topics have the records of what was committed since. If a column gives records their time, that is any time.
+func (r *recovery) byCommit(since time.Time) time.Time {
+	if wiring.OwnTimes(r.Options.Options) {
+		return time.Time{}
+	}
+	return since
 }
 
 // planWithSlot plans a recovery that keeps the existing, intact slot. It fails if there is nothing to recover: the slot matches the
@@ -63,7 +76,7 @@ func (r *recovery) planWithSlot(c, current *checkpoint.Checkpoint) error {
 		return hint.Errorf("start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
 			"slot %q is intact and agrees with its checkpoint: there is nothing to recover", r.Database.Slot)
 	}
-	r.kept = &resume
+	r.kept, r.gap = &resume, ok
 	return nil
 }
 
@@ -118,14 +131,11 @@ func (r *recovery) fence(ctx context.Context) error {
 	if r.DryRun {
 		return nil
 	}
-	cfg, err := r.Checkpoints(r.server.SystemID)
-	if err != nil {
+	var err error
+	if r.store, err = wiring.State(r.Options.Options).Acquire(ctx, r.server.SystemID); err != nil {
 		return err
 	}
-	if r.store, err = kafkastore.Open(ctx, cfg); err != nil {
-		return err
-	}
-	if !bytes.Equal(r.store.Values()[cfg.Key], r.value) {
+	if !bytes.Equal(r.store.Values()[r.CheckpointKey()], r.value) {
 		return hint.Errorf("stop the other walferry and try again", "another walferry has written a checkpoint of slot %q meanwhile", r.Database.Slot)
 	}
 	return nil
@@ -149,9 +159,10 @@ func (r *recovery) openSnapshot(ctx context.Context) error {
 	if r.snapshot, err = table.Open(ctx, cfg, r.creator.Snapshot); err != nil {
 		return err
 	}
-	if _, next, ok := ops.SnapshotLimits(r.snapshot.XIDs); !ok || r.bound.since > next {
+	if _, next, ok := table.SnapshotLimits(r.snapshot.XIDs); !ok || r.bound.since > next {
 		r.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", r.bound.since)}
 		r.Say(r.bound.String())
+		r.streak.Forget(0)
 	}
 	return nil
 }
@@ -163,21 +174,24 @@ const (
 	stageSending    = "rows published"
 )
 
-// query returns the query for the rows of outbox table i that may not have been published.
-func (r *recovery) query(i int) table.Query {
-	return table.Query{Table: r.tables[i], Source: i, OrderColumn: r.Database.Outbox[i].OrderColumn, Since: r.bound.since, Of: r.transaction}
+// queries returns the queries for the rows that may not have been published.
+func (r *recovery) queries() []table.Query {
+	queries := wiring.Queries(r.Options.Options)
+	for i := range queries {
+		queries[i].Since, queries[i].Of = r.bound.since, r.transaction
+	}
+	return queries
 }
 
 // count counts the outbox rows that may not have been published, and tells the user in which order they would be sent.
 func (r *recovery) count(ctx context.Context) error {
-	for i, t := range r.tables {
-		q := r.query(i)
+	for _, q := range r.queries() {
 		n, err := r.snapshot.Count(ctx, q)
 		if err != nil {
 			return err
 		}
 		r.report.Candidates += n
-		r.tell("%d rows of %s.%s are candidates, ordered %s", n, t.Schema, t.Name, r.snapshot.Order(q))
+		r.tell("%d rows of %s.%s are candidates, ordered %s", n, q.Table.Schema, q.Table.Name, r.snapshot.Order(q))
 	}
 	return nil
 }

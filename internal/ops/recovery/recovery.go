@@ -14,11 +14,13 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -41,13 +43,8 @@ type Options struct {
 	Sent func(Sent) error
 }
 
-// Sent is the location in Kafka of an outbox row that the recovery has published.
-type Sent struct {
-	ID        string `json:"id"` // the event's id
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset"`
-}
+// Sent says where an outbox row is that the recovery has published.
+type Sent = broker.Receipt
 
 // Report summarizes what a recovery or backfill found and published.
 type Report struct {
@@ -63,7 +60,11 @@ type Report struct {
 
 // Run recovers the lost slot of o.Database. If it is killed, run it again. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	report, err := (&recovery{Options: o}).run(ctx)
+	r := &recovery{Options: o}
+	report, err := r.run(ctx)
+	if errors.Is(err, errDrainFirst) {
+		report, err = r.drainSlot(ctx)
+	}
 	return report, bridge.Explain(o.Database.Name, err)
 }
 
@@ -80,20 +81,28 @@ type recovery struct {
 	backfill bool
 
 	transaction *table.Transaction // if not nil, only the rows of this transaction are recovered
-	tables      []decode.Table
+	primary     replication.Server
 	conn        *pgx.Conn // holds the advisory lock that excludes other recoveries and repairs
 	creator     *replication.SlotCreator
 	slot        *replication.Slot // nil if the replication slot does not exist
 	lost        bool              // the slot exists, but the server has invalidated it
 	server      checkpoint.ServerState
 
-	value   []byte             // the current checkpoint as stored in Kafka; nil if there is none
-	kept    *checkpoint.Resume // where streaming resumes if the existing slot is kept; nil if a new slot is created
-	bound   bound
-	entries []checkpoint.Entry // the past checkpoints that belong to this server's timeline history
-	reason  string             // why recovery is needed, shown to the user
+	value       []byte             // the current checkpoint as stored in Kafka; nil if there is none
+	kept        *checkpoint.Resume // where streaming resumes if the existing slot is kept; nil if a new slot is created
+	gap         bool               // the slot does not continue the current checkpoint
+	unpublished bool               // the publication has left out rows, so the slot may still have events that are older than missing ones
+	doubted     bool               // see checkCovered
+	drained     bool               // see drainSlot
+	bound       bound
+	entries     []checkpoint.Entry // the past checkpoints that belong to this server's timeline history
+	reason      string             // why recovery is needed, shown to the user
 
-	store    *kafkastore.Store // nil for a dry run
+	store    checkpoint.Store // nil for a dry run
+	streak   *delivery.Streak // nil if a transaction is skipped
+	book     *delivery.Book
+	reader   broker.Reader // nil if the broker cannot be read back
+	topics   map[string]*topic
 	snapshot *table.Snapshot
 	report   Report
 }
@@ -126,17 +135,13 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 	if err := r.Resolve(ctx, r.conn); err != nil { // a table that was created just before the snapshot has rows that the new slot does not send
 		return err
 	}
-	r.tables, _ = r.Tables()
 	if err := r.count(ctx); err != nil {
 		return err
 	}
-	missing, err := r.find(ctx)
-	if err != nil {
+	missing := spill.NewTable(placeBytes, placeBytes)
+	defer missing.Close()
+	if err := r.find(ctx, missing); err != nil || r.DryRun {
 		return err
-	}
-	defer func() { _ = missing.Close() }() // the index holds only temporary data
-	if r.DryRun {
-		return nil
 	}
 	return r.publish(ctx, missing)
 }
@@ -152,6 +157,12 @@ func (r *recovery) progress(stage string, done, total int64) {
 func (r *recovery) close(ctx context.Context) {
 	if r.snapshot != nil {
 		r.snapshot.Close(ctx)
+	}
+	if r.book != nil {
+		r.book.Close()
+	}
+	if r.reader != nil {
+		r.reader.Close()
 	}
 	if r.creator != nil {
 		r.creator.Close(ctx)
@@ -172,23 +183,22 @@ func (r *recovery) connect(ctx context.Context) (cfg *pgx.ConnConfig, err error)
 	if r.conn, err = replication.ConnectSQL(ctx, cfg); err != nil {
 		return nil, err
 	}
+	if r.primary, err = replication.ReadServer(ctx, r.conn); err != nil {
+		return nil, err
+	}
 	return cfg, ops.Lock(ctx, r.conn, r.Database.Slot)
 }
 
 // inspect connects to Postgres, takes the recovery's advisory lock, and reads the state of the server, the publication and the slot.
 func (r *recovery) inspect(ctx context.Context) error {
-	if r.Checkpoint.Topic == "" {
-		return hint.Errorf("set checkpoint.topic: only a checkpoint tells which rows may not have been published",
-			"checkpoint.topic is empty, but a recovery needs checkpoints")
+	if wiring.State(r.Options.Options) == nil {
+		return state.ErrNone
 	}
 	cfg, err := r.connect(ctx)
 	if err != nil {
 		return err
 	}
-	server, err := replication.ReadServer(ctx, r.conn)
-	if err != nil {
-		return err
-	}
+	server := r.primary
 	if err := r.Resolve(ctx, r.conn); err != nil {
 		return err
 	}

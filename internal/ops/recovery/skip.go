@@ -29,7 +29,7 @@ func (r *recovery) publishTransaction(ctx context.Context, t decode.Transaction)
 	if r.snapshot, err = table.Open(ctx, cfg, ""); err != nil {
 		return err
 	}
-	r.transaction, r.bound.from = &table.Transaction{XID: t.XID, Committed: t.Committed}, t.Committed.Add(-clockSkew)
+	r.transaction, r.bound.from = &table.Transaction{XID: t.XID, Committed: t.Committed}, r.byCommit(t.Committed.Add(-clockSkew))
 	r.tell("transaction %d, committed %s, is skipped from event %s on", t.XID, t.Committed.UTC().Format(time.RFC3339), t.Next)
 	if err := r.publishMissing(ctx); err != nil {
 		return err

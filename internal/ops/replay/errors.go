@@ -5,10 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -41,8 +40,8 @@ func replayError(err error) error {
 	if poison, ok := errors.AsType[*route.PoisonError](err); ok {
 		return hint.Errorf("choose another --topic-prefix", "%v", poison)
 	}
-	if refused, ok := errors.AsType[*sink.PublishError](err); ok && (errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge)) {
-		return hint.Errorf("set max.message.bytes of this topic to the value of the original topic", "%v", refused)
+	if refused, ok := errors.AsType[*sink.PublishError](err); ok && publish.KindOf(err) == route.Refused {
+		return hint.Errorf("set max.message.bytes of this topic, and its other limits, to the values of the original topic", "%v", refused)
 	}
 	return err
 }

@@ -3,53 +3,163 @@ package replay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	filebroker "github.com/walferry/walferry/internal/broker/file"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
-	"github.com/walferry/walferry/sink/file"
+	"github.com/walferry/walferry/sink"
 )
 
-// output is the destination of replayed events: it publishes, prints or counts them. Its methods behave like those of sink.Sink.
-type output interface {
-	Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error
-	Flush(context.Context) error
-	Close()
+// openOutput opens the destination of the replayed events: a counter for a dry run, JSON lines if Options.Lines is set, or else the broker.
+func (r *run) openOutput(ctx context.Context) error {
+	cfg, err := r.sinkConfig()
+	if err != nil {
+		return err
+	}
+	r.router = route.New(cfg.Route)
+	o := publish.Options{Options: r.Options.Options, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail, Rate: r.Rate}
+	o.Open = publish.To(filebroker.Broker{Writer: r.Lines}, cfg)
+	if r.Lines == nil {
+		if err := r.protectConsumers(ctx, &o); err != nil {
+			return err
+		}
+		o.Open, o.Timeout = publish.To(wiring.Broker(o.Options), cfg), publish.Timeout
+	}
+	if r.DryRun {
+		o.Open = func(context.Context) (sink.Sink, error) { return &counter{router: r.router}, nil }
+	}
+	r.out, err = publish.Start(ctx, o)
+	if errors.Is(err, broker.ErrBusy) {
+		return hint.Errorf("stop `walferry run` for the replay, or use --to stdout", "%v", err)
+	}
+	return err
 }
 
-// output opens the destination of the replayed events: a counter for a dry run, JSON lines if Options.Lines is set, or else Kafka.
-func (r *run) output(ctx context.Context) (output, error) {
-	cfg := r.SinkConfig()
+func (r *run) sinkConfig() (broker.Config, error) {
+	cfg := wiring.Publishing(r.Options.Options)
 	cfg.Route.PositionHeader = cmp.Or(cfg.Route.PositionHeader, event.HeaderPosition)
 	if r.stream == nil {
-		cfg = r.TableSinkConfig()
+		cfg = wiring.PublishingRows(r.Options.Options)
 	}
 	if r.Lines == nil {
 		cfg.Route.Headers = append(cfg.Route.Headers, route.Header{Key: event.HeaderReplay, Value: []byte(r.report.ID)})
 	}
 	if !r.Target.InPlace {
 		if reason := route.IllegalTopic(r.Target.Prefix + "x"); reason != "" {
-			return nil, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
+			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
 		}
 		cfg.Route.TopicPrefix = r.Target.Prefix
-		cfg.PartitionsFrom = func(topic string) string { return strings.TrimPrefix(topic, r.Target.Prefix) }
+		cfg.Like = func(topic string) string { return strings.TrimPrefix(topic, r.Target.Prefix) }
 	}
-	r.router = route.New(cfg.Route)
-	switch {
-	case r.DryRun:
-		return &counter{router: r.router}, nil
-	case r.Lines != nil:
-		return file.New(r.Lines, cfg.Config), nil
-	}
-	cfg.Create.Created = func(t kafka.NewTopic) { r.Say("created topic " + t.String()) }
-	return r.OpenSink(ctx, cfg)
+	cfg.Created = func(topic string) { r.Say("created topic " + topic) }
+	return cfg, nil
 }
 
-// counter is the output of a dry run. It checks that each event could be published, but sends nothing.
+// protectConsumers makes the replay leave out dead letters and parked events, and in their own topics also values that are out of date.
+func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err error) {
+	if r.book, err = delivery.Open(ctx, o.Options, nil); err != nil {
+		if class, _, _ := wiring.ClassifySink(err); class != sink.Fatal || r.Target.InPlace {
+			return err
+		}
+		r.Say("warning: events that are dead letters are replayed too: " + err.Error())
+		return nil
+	}
+	o.Book, o.Parked = r.book, r.book.Keys
+	if r.Target.InPlace {
+		r.guard = &delivery.Guard{Options: o.Options, Book: r.book, Say: r.Say, Before: r.checkNoGap}
+		o.Guard, o.Partial = r.guard, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil
+	}
+	return nil
+}
+
+// checkNoGap fails if a replay of rows could send an event that the slot leaves out, before the older ones that the slot still has.
+func (r *run) checkNoGap(ctx context.Context) error {
+	if r.stream != nil {
+		return nil
+	}
+	return r.WithSQL(ctx, func(conn *pgx.Conn) error {
+		_, _, err := wiring.Source(r.Options.Options).Verify(ctx, conn)
+		if _, gap := errors.AsType[*replication.GapError](err); gap {
+			return hint.Errorf("run `walferry recover` first", "a compacted topic takes no replay while there is a gap: %v", err)
+		}
+		return nil // a replay of rows needs neither slot nor checkpoint
+	})
+}
+
+// leftOut implements publish.Rules.LeftOut. A poison event is skipped if the bridge could not publish it either.
+func (r *run) leftOut(ctx context.Context, ev *decode.Event, cause error) error {
+	_, poison := errors.AsType[*route.PoisonError](cause)
+	_, fromTable := errors.AsType[*table.RowError](cause)
+	switch kind := publish.KindOf(cause); {
+	case kind == "" && !fromTable:
+		return cause
+	case poison && kind != state.KindParked && kind != route.TooLarge && !r.Target.InPlace: // the prefix may be at fault
+		if _, poison = errors.AsType[*route.PoisonError](route.New(r.RouteConfig()).Fill(ctx, &route.Message{}, ev)); !poison {
+			return cause
+		}
+	}
+	return nil
+}
+
+// count adds an event to the report.
+func (r *run) count(ev *decode.Event, s delivery.State) {
+	if s == delivery.NeverSent || s.Open() {
+		r.report.Unpublished++
+	}
+	if s != delivery.Delivered {
+		return
+	}
+	topic, _ := r.router.Topic(ev) // it was sent, so it has one
+	place := Place{ev.Position, ev.Committed}
+	if r.report.Events == 0 {
+		r.report.First = place
+	}
+	r.report.Last = place
+	r.report.Events++
+	r.report.Topics[topic]++
+}
+
+// flush waits for the acknowledgements, and says what was left out.
+func (r *run) flush(ctx context.Context) error {
+	for _, line := range r.out.Counts.Lines() {
+		r.Say(line)
+	}
+	if r.DryRun {
+		return nil
+	}
+	if r.guard != nil && r.report.Events > 0 {
+		r.Say("consumers get these events now: " + publish.Late)
+	}
+	return r.out.Finish(ctx)
+}
+
+func (r *run) closeOutput() {
+	if r.out != nil {
+		r.out.Close()
+	}
+	if r.guard != nil {
+		r.guard.Close()
+	}
+	if r.book != nil {
+		r.book.Close()
+	}
+}
+
+// counter is the sink of a dry run. It checks that each event could be published, but sends nothing.
 type counter struct {
 	router  *route.Router
 	message route.Message // scratch space, reused for each event
@@ -64,4 +174,7 @@ func (c *counter) Publish(ctx context.Context, ev *decode.Event, _ time.Time, do
 }
 
 func (*counter) Flush(context.Context) error { return nil }
+func (*counter) FlushLinger()                {}
+func (*counter) Failed() error               { return nil }
+func (*counter) LastAck() time.Time          { return time.Now() }
 func (*counter) Close()                      {}

@@ -67,7 +67,7 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (rows ro
 		r.Say("the start is not exact: no checkpoint of this server says which rows are older. No row of the range is left out, " +
 			"but all earlier ones may be replayed too")
 	default:
-		rows.since, _, _ = ops.SnapshotLimits(start.Snapshot)
+		rows.since, _, _ = table.SnapshotLimits(start.Snapshot)
 		r.Say(fmt.Sprintf("the start is not exact: it is transaction %d, by the checkpoint of %s at %s. No row of the range is left out. Rows from before "+
 			"that checkpoint are replayed too if they were written just before it, or while an older transaction was open, or were updated since",
 			rows.since, start.Time.UTC().Format(time.RFC3339), start.Pos))
@@ -133,7 +133,7 @@ func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot) (*check
 			known = append(known, *saved)
 		}
 	}
-	_, next, _ := ops.SnapshotLimits(snapshot.XIDs)
+	_, next, _ := table.SnapshotLimits(snapshot.XIDs)
 	return closest(known, found, next, before), nil
 }
 
@@ -148,7 +148,7 @@ func closest(known []checkpoint.Checkpoint, found checkpoint.ServerState, next u
 			continue
 		}
 		end = c.Pos
-		if xmin, _, ok := ops.SnapshotLimits(c.Snapshot); ok && highest < xmin && xmin <= next && before(c) {
+		if xmin, _, ok := table.SnapshotLimits(c.Snapshot); ok && highest < xmin && xmin <= next && before(c) {
 			best, highest = c, xmin
 		}
 	}

@@ -3,11 +3,9 @@ package replay
 import (
 	"context"
 	"fmt"
-	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The
@@ -21,14 +19,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := r.prepare(); err != nil {
 		return err
 	}
-	if err := r.WithSQL(ctx, func(conn *pgx.Conn) error { return r.Resolve(ctx, conn) }); err != nil {
-		return err
-	}
-	cfg, err := r.ConnConfig()
-	if err != nil {
-		return err
-	}
-	snapshot, err := table.Open(ctx, cfg, "")
+	snapshot, err := wiring.OpenTables(ctx, &r.Options.Options)
 	if err != nil {
 		return err
 	}
@@ -37,43 +28,44 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.out, err = r.output(ctx); err != nil {
+	defer r.closeOutput()
+	if err := r.openOutput(ctx); err != nil {
 		return err
 	}
-	defer r.out.Close()
-	tables, published := r.Tables()
+	_, published := r.Tables()
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
-	for i, t := range tables {
-		if err := r.readTable(ctx, snapshot, rows, table.Query{Since: rows.since, Table: t, Source: i, OrderColumn: r.Database.Outbox[i].OrderColumn}); err != nil {
-			return err
-		}
+	if err = r.readTables(ctx, snapshot, rows); err == nil {
+		err = r.flush(ctx)
 	}
-	err = r.out.Flush(ctx)
 	r.report.Complete = err == nil
 	return err
 }
 
-func (r *run) readTable(ctx context.Context, snapshot *table.Snapshot, rows rowRange, q table.Query) error {
-	total, err := snapshot.Count(ctx, q)
-	if err != nil {
-		return err
+func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange) error {
+	queries, total, read := wiring.Queries(r.Options.Options), int64(0), int64(0)
+	for i := range queries {
+		q := &queries[i]
+		q.Since = rows.since
+		n, err := snapshot.Count(ctx, *q)
+		if err != nil {
+			return err
+		}
+		total += n
+		r.Say(fmt.Sprintf("replay %s: %d rows of %s.%s, %s. Deleted rows and logical messages are missing", r.report.ID, n, q.Table.Schema, q.Table.Name, snapshot.Order(*q)))
 	}
-	r.Say(fmt.Sprintf("replay %s: %d rows of %s.%s, %s. Deleted rows and logical messages are missing", r.report.ID, total, q.Table.Schema, q.Table.Name, snapshot.Order(q)))
-	q.Broken = func(*table.RowError) error { // skip an invalid row: the bridge has also skipped it, or halts at it
-		r.report.Unpublished++
-		return nil
-	}
-	read := int64(0)
-	return snapshot.Read(ctx, q, func(row *table.Row) error {
-		read++
-		if r.Progress != nil {
+	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+		if read++; r.Progress != nil {
 			r.Progress(r.report.Events, float64(read)/float64(total))
 		}
-		if !rows.has(row) {
+		if !rows.has(row) && !row.Unsent {
 			return nil
 		}
-		return r.publish(ctx, &row.Event, time.Now(), row.Done(q.Table, r.fail))
+		s, err := r.out.Row(ctx, row, broken)
+		if err == nil {
+			r.count(&row.Event, s)
+		}
+		return err
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -56,10 +57,16 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	}
 	timelines, _ := replication.ParseTimelines(s.server.Timeline, "") // cannot fail: the timeline history is empty
 	start := slot.ConfirmedFlush
-	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven}
-	if err := k.Begin(ctx, checkpoint.ServerState{
-		Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, Start: start, Membership: s.publication.Membership,
-	}, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {
+	server := checkpoint.ServerState{
+		Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, Start: start, WALEnd: slot.SnapshotLSN, Membership: s.publication.Membership,
+	}
+	streak := delivery.Resume(s.Options, store.Values(), server)
+	streak.Break()
+	if err := streak.Follow(ctx, s.Options, server.Membership); err != nil {
+		return err
+	}
+	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven, Beside: streak.Beside}
+	if err := k.Begin(ctx, server, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {
 		return err
 	}
 	if kept != "" {

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route/debezium"
 )
 
@@ -63,9 +63,9 @@ type summary struct {
 	place                              string
 }
 
-func placeOf(k *kgo.Record) string { return fmt.Sprintf("%s/%d@%d", k.Topic, k.Partition, k.Offset) }
+func placeOf(k *broker.Stored) string { return fmt.Sprintf("%s/%d@%d", k.Topic, k.Partition, k.Offset) }
 
-func summarize(k *kgo.Record) *summary {
+func summarize(k *broker.Stored) *summary {
 	var names, values []byte
 	for _, h := range k.Headers {
 		if h.Key == event.HeaderReplay {
@@ -95,21 +95,23 @@ func (s *summary) differences(other *summary) (all []string) {
 }
 
 // identity finds the records of an event. It does not depend on the converter, so a wrong converter shows as a difference.
-func identity(topic string, k *kgo.Record) (digest, bool) {
-	id, ok := kafka.Header(k, event.HeaderID)
+func identity(topic string, k *broker.Stored) (digest, bool) {
+	id, ok := k.Header(event.HeaderID)
 	return hash([]byte(topic + " " + debezium.PlainID(id))), ok
 }
 
 // pair holds walferry's record of an event, and the record of Debezium that is most like it.
 type pair struct{ ours, theirs *summary }
 
+type offsets struct{ From, To int64 }
+
 type comparison struct {
 	pairs []*pair
 	byID  map[digest][]*pair
-	spans map[kafka.Partition]kafka.Range // from the first to the last of Debezium's records that has a pair
+	spans map[broker.Partition]offsets // from the first to the last of Debezium's records that has a pair
 }
 
-func (c *comparison) match(k *kgo.Record) {
+func (c *comparison) match(k *broker.Stored) {
 	id, _ := identity(k.Topic, k)
 	if len(c.byID[id]) == 0 {
 		return
@@ -120,26 +122,26 @@ func (c *comparison) match(k *kgo.Record) {
 			p.theirs = theirs
 		}
 	}
-	at := kafka.Partition{Topic: k.Topic, Number: k.Partition}
+	at := k.Place()
 	span, begun := c.spans[at]
 	if !begun {
 		span.From = k.Offset
 	}
-	c.spans[at] = kafka.Range{From: span.From, To: k.Offset}
+	c.spans[at] = offsets{From: span.From, To: k.Offset}
 }
 
 func (r *run) compare(ctx context.Context) error {
-	c := &comparison{byID: map[digest][]*pair{}, spans: map[kafka.Partition]kafka.Range{}}
-	err := r.each(ctx, "", func(k *kgo.Record) {
-		if run, _ := kafka.Header(k, event.HeaderReplay); string(run) == r.id {
+	c := &comparison{byID: map[digest][]*pair{}, spans: map[broker.Partition]offsets{}}
+	err := r.each(ctx, "", func(k *broker.Stored) {
+		if run, _ := k.Header(event.HeaderReplay); string(run) == r.id {
 			id, _ := identity(strings.TrimPrefix(k.Topic, r.Prefix), k)
 			p := &pair{ours: summarize(k)}
 			c.pairs, c.byID[id] = append(c.pairs, p), append(c.byID[id], p)
 		}
 	})
-	if err == nil && len(c.pairs) < r.published {
+	if published := int(r.out.Counts[delivery.Delivered]); err == nil && len(c.pairs) < published {
 		err = hint.Errorf("turn off compaction for the topics "+r.Prefix+"*, and raise their retention",
-			"only %d of %d published records are still there", len(c.pairs), r.published)
+			"only %d of %d published records are still there", len(c.pairs), published)
 	}
 	for end, pause := time.Now().Add(r.Wait), time.Second; err == nil; pause *= 2 { // each turn reads the topics again
 		last := !time.Now().Before(end)
@@ -158,8 +160,8 @@ func (r *run) compare(ctx context.Context) error {
 	for _, p := range c.pairs {
 		r.report.count(p)
 	}
-	return r.each(ctx, r.Prefix, func(k *kgo.Record) {
-		if span := c.spans[kafka.Partition{Topic: k.Topic, Number: k.Partition}]; span.From < k.Offset && k.Offset < span.To {
+	return r.each(ctx, r.Prefix, func(k *broker.Stored) {
+		if span := c.spans[k.Place()]; span.From < k.Offset && k.Offset < span.To {
 			if id, ok := identity(k.Topic, k); ok && c.byID[id] == nil {
 				r.report.add("only Debezium's topic has the event", placeOf(k))
 			}
@@ -188,12 +190,8 @@ func (r *Report) count(p *pair) {
 const clockSkew = time.Minute
 
 // each visits the recent records of the topics that walferry has published to, with a prefix removed from their names.
-func (r *run) each(ctx context.Context, remove string, visit func(*kgo.Record)) error {
-	opts, err := r.KafkaClient()
-	if err != nil {
-		return err
-	}
-	reader, err := kafka.NewReader(ctx, opts, kafka.ReaderOptions{Timeout: kafkaTimeout})
+func (r *run) each(ctx context.Context, remove string, visit func(*broker.Stored)) error {
+	reader, err := wiring.NewReader(ctx, r.Options.Options, broker.Patience{Timeout: kafkaTimeout})
 	if err != nil {
 		return err
 	}
@@ -201,17 +199,17 @@ func (r *run) each(ctx context.Context, remove string, visit func(*kgo.Record)) 
 	var topics []string
 	for _, topic := range slices.Sorted(maps.Keys(r.topics)) {
 		topic = strings.TrimPrefix(topic, remove)
-		if n, err := reader.Partitions(ctx, topic); err != nil {
+		if t, err := reader.Describe(ctx, topic); err != nil {
 			return err
-		} else if n > 0 {
+		} else if t.Partitions > 0 {
 			topics = append(topics, topic)
 		}
 	}
 	if len(topics) == 0 {
 		return nil
 	}
-	return reader.Read(ctx, topics, time.UnixMilli(max(0, r.oldest.Add(-clockSkew).UnixMilli())), func(k *kgo.Record) error {
+	return reader.Read(ctx, broker.Range{Topics: topics, Since: time.UnixMilli(max(0, r.oldest.Add(-clockSkew).UnixMilli()))}, func(k *broker.Stored) error {
 		visit(k)
 		return nil
-	}, func(int64, int64) {})
+	})
 }

@@ -8,9 +8,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,11 +18,11 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
-	"github.com/walferry/walferry/sink"
 )
 
 // Options say how much to compare.
@@ -41,17 +40,12 @@ const kafkaTimeout = time.Minute
 
 type run struct {
 	Options
-	id        string // marks the records of this run
-	report    Report
-	published int
-	topics    map[string]bool // walferry's
-	oldest    time.Time       // the earliest time of a record
-	decoder   *decode.Decoder
-	router    *route.Router
-	message   route.Message
-	out       sink.Sink
-	fail      context.CancelCauseFunc
-	read      atomic.Uint64 // the LSN up to which WAL was read
+	id     string // marks the records of this run
+	report Report
+	topics map[string]bool // walferry's
+	oldest time.Time       // the earliest time of a record
+	out    *publish.Command
+	fail   context.CancelCauseFunc
 }
 
 // Run publishes and compares. Differences are no error, but it is one if there was nothing to compare.
@@ -70,7 +64,7 @@ func (r *run) run(ctx context.Context) (err error) {
 	if r.Prefix == "" || route.IllegalTopic(r.Prefix+"x") != "" {
 		return hint.Errorf("choose another --topic-prefix", "%q cannot be the prefix of topics", r.Prefix)
 	}
-	if err := r.publish(ctx); err != nil {
+	if err := r.WithSQL(ctx, func(conn *pgx.Conn) error { return r.publish(ctx, conn) }); err != nil {
 		return err
 	}
 	if r.report.Events == 0 {
@@ -81,140 +75,87 @@ func (r *run) run(ctx context.Context) (err error) {
 	return r.compare(ctx)
 }
 
-// open copies the slot, and sets up the decoder.
-func (r *run) open(ctx context.Context) (stream *replication.Stream, err error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+// publish copies the slot, and publishes its events until there are enough, or the time is over.
+func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
+	o := r.Options.Options
+	opening, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	db := r.Database
-	cfg := replication.Config{Slot: db.Slot, Copy: "walferry_" + r.id, Publication: db.Publication, LocalOnly: db.SkipReplicated}
-	_, cfg.Tables = r.Tables()
-	if cfg.Conn, err = r.ConnConfig(); err != nil {
-		return nil, err
-	}
-	err = r.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
-		stream, err = replication.Open(ctx, cfg, conn)
-		return err
-	})
+	slot, err := wiring.CopySlot(opening, o, conn, o.Database.Slot, "walferry_"+r.id, r.DecodeConfig())
 	if errors.Is(err, replication.ErrNoSlot) {
-		err = hint.Errorf("set slot to Debezium's slot.name", "there is no slot %q", db.Slot)
+		err = hint.Errorf("set slot to Debezium's slot.name", "there is no slot %q", o.Database.Slot)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	dec := r.DecodeConfig()
-	dec.OIDs, dec.SystemID, dec.Timeline = stream.Publication.OIDs, stream.Server.SystemID, stream.Timelines.Of
-	r.decoder = decode.NewDecoder(dec)
-	stream.OnLargeMessage(r.decoder.Abridge)
-	r.read.Store(uint64(stream.Start))
-	return stream, nil
-}
-
-func (r *run) publish(ctx context.Context) (err error) {
-	defer time.AfterFunc(r.Duration+2*kafkaTimeout, func() {
-		r.fail(hint.Errorf("run `walferry doctor`", "the brokers have not acknowledged the events in time"))
-	}).Stop()
-	cfg := r.SinkConfig()
+	defer slot.Stream.Close(ctx)
+	slot.Seek(slot.Stream.Start, r.fail)
+	cfg := wiring.Publishing(o)
 	cfg.Route.TopicPrefix, cfg.Route.Headers = r.Prefix, []route.Header{{Key: event.HeaderReplay, Value: []byte(r.id)}}
-	cfg.PartitionsFrom = func(topic string) string { return strings.TrimPrefix(topic, r.Prefix) }
-	cfg.Create.Created = func(t kafka.NewTopic) { r.Say("created topic " + t.String()) }
-	r.router = route.New(cfg.Route)
-	if r.out, err = r.OpenSink(ctx, cfg); err != nil {
+	cfg.Like = func(topic string) string { return strings.TrimPrefix(topic, r.Prefix) }
+	cfg.Created = func(topic string) { r.Say("created topic " + topic) }
+	for i := range cfg.Route.Sources {
+		cfg.Route.Sources[i].Steps = append(cfg.Route.Sources[i].Steps, r.note)
+	}
+	r.out, err = publish.Start(ctx, publish.Options{
+		Options: o, Rules: publish.Rules{LeftOut: r.leftOut}, Open: publish.To(wiring.Broker(o), cfg), Fail: r.fail, Timeout: kafkaTimeout,
+	})
+	if err != nil {
 		return err
 	}
 	defer r.out.Close()
-	stream, err := r.open(ctx)
+	end, err := slot.Start(ctx, r.fail)
 	if err != nil {
 		return err
 	}
-	err = r.pump(ctx, stream)
-	if stream.Close(ctx); err != nil {
-		return err
-	}
-	return r.out.Flush(ctx)
-}
-
-// pump publishes events until there are enough, or the time is over.
-func (r *run) pump(ctx context.Context, stream *replication.Stream) error {
-	if err := stream.StartAt(ctx, stream.Start); err != nil {
-		return err
-	}
+	defer end()
 	r.Say(fmt.Sprintf("publishing to %s* from a copy of slot %s, for %s or %d events", r.Prefix, r.Database.Slot, r.Duration, r.Events))
-	var wg sync.WaitGroup
-	defer wg.Wait()
 	reading, cancel := context.WithTimeout(ctx, r.Duration)
 	defer cancel()
-	defer context.AfterFunc(reading, stream.Interrupt)()
-	wg.Go(func() { // nobody continues from the copy, so all that was read can be confirmed
-		feedback := replication.Feedback{Stream: stream, Confirmable: func() event.LSN { return event.LSN(r.read.Load()) }, Tick: func(event.LSN) {}}
-		if err := feedback.Run(reading); err != nil && reading.Err() == nil {
-			r.fail(err)
-		}
-	})
-	for r.report.Events < r.Events {
-		m, err := stream.Receive()
-		switch {
-		case reading.Err() != nil:
-			return ctx.Err()
-		case err != nil:
-			return err
-		case m.Keepalive():
-			r.read.Store(max(r.read.Load(), uint64(m.WALEnd)))
-			continue
-		}
-		for more := true; more; more = r.decoder.More() {
-			if err := r.handle(ctx, m.Data); err != nil {
-				return err
-			}
-		}
+	defer context.AfterFunc(reading, slot.Stream.Interrupt)()
+	if err := slot.Run(ctx, reading, r); err != nil {
+		return err
 	}
+	return r.out.Finish(ctx)
+}
+
+// note is the last step of each message. It remembers where, and from when on, the comparison must read.
+func (r *run) note(_ context.Context, m *route.Message, ev *decode.Event) error {
+	r.topics[r.Prefix+m.Topic] = true
+	r.oldest = slices.MinFunc([]time.Time{r.oldest, ev.Committed, m.Time}, time.Time.Compare)
 	return nil
 }
 
-// handle publishes the next event of a pgoutput message, if it has one.
-func (r *run) handle(ctx context.Context, data []byte) error {
-	c, err := r.decoder.Decode(data)
-	if e, ok := errors.AsType[*decode.ContractError](err); ok {
-		r.report.Events++
-		r.report.add(unpublishable, e.Error())
-		return nil
+// leftOut implements publish.Rules.LeftOut.
+func (r *run) leftOut(_ context.Context, _ *decode.Event, cause error) error {
+	if _, broken := errors.AsType[*decode.ContractError](cause); !broken && publish.KindOf(cause) == "" {
+		return cause
 	}
-	if err != nil {
-		return err
-	}
-	switch c.Kind {
-	case decode.Commit:
-		r.read.Store(max(r.read.Load(), uint64(c.EndLSN)))
-	case decode.NonTransactional:
-		r.report.Events++
-		r.report.add(unpublishable, "a logical message that is not transactional")
-	case decode.Row, decode.Message:
-		r.report.Events++
-		err = r.send(ctx, &c.Event)
-	}
-	if e, ok := errors.AsType[*route.PoisonError](err); ok {
-		r.report.add(unpublishable, e.Error())
-		return nil
-	}
-	return err
+	r.report.add(unpublishable, cause.Error())
+	return nil
 }
 
-func (r *run) send(ctx context.Context, ev *decode.Event) error {
-	if err := r.router.Fill(ctx, &r.message, ev); err != nil {
-		return err
+// Reached implements wal.Handler.
+func (r *run) Reached(replication.Transaction) error { return r.enough() }
+
+// Event implements wal.Handler.
+func (r *run) Event(ctx context.Context, m *replication.Message, ev *decode.Event, broken error) error {
+	r.report.Events++
+	_, err := r.out.Event(ctx, ev, m.At, broken)
+	return cmp.Or(err, r.enough())
+}
+
+// Committed implements wal.Handler.
+func (*run) Committed(event.LSN) error { return nil }
+
+// Ignored implements wal.Handler.
+func (r *run) Ignored() {
+	r.report.Events++
+	r.report.add(unpublishable, "a logical message that is not transactional")
+}
+
+func (r *run) enough() error {
+	if r.report.Events >= r.Events {
+		return wal.ErrEnd
 	}
-	for _, t := range []time.Time{ev.Committed, r.message.Time} {
-		if t.Before(r.oldest) {
-			r.oldest = t
-		}
-	}
-	err := r.out.Publish(ctx, ev, time.Now(), func(err error) {
-		if err != nil {
-			r.fail(err)
-		}
-	})
-	if err == nil {
-		r.topics[r.message.Topic] = true
-		r.published++
-	}
-	return err
+	return nil
 }

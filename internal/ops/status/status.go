@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -22,7 +23,9 @@ type Report struct {
 	Database string         `json:"database"`
 	Slot     *Slot          `json:"slot,omitempty"`
 	Bridge   *bridge.Status `json:"bridge,omitempty"` // as reported by the admin server of a running walferry
-	Errors   []string       `json:"errors,omitempty"`
+	// Undelivered is nil if the dead letters cannot be counted.
+	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
+	Errors      []string            `json:"errors,omitempty"`
 }
 
 // Slot is the state of the slot in Postgres.
@@ -74,7 +77,22 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 		}
 		reports = append(reports, r)
 	}
+	countLetters(ctx, cfg, reports)
 	return reports, bad
+}
+
+// countLetters sets Undelivered in each report. If reading the dead letters takes too long, it takes the last count of the running bridge.
+func countLetters(ctx context.Context, cfg *config.Config, reports []Report) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for i, db := range cfg.Databases {
+		r := &reports[i]
+		if c, err := delivery.Count(ctx, wiring.New(cfg, db, zerolog.Nop()), nil); err == nil {
+			r.Undelivered = &bridge.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
+		} else if r.Bridge != nil {
+			r.Undelivered = r.Bridge.Undelivered
+		}
+	}
 }
 
 // haltedBefore returns a message naming the unpublishable event that halted an earlier `walferry run`, as recorded in Kafka. If there is no such

@@ -6,6 +6,7 @@ package consumers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -34,23 +35,14 @@ type Letter struct {
 	Reason string
 }
 
-// Describe returns the dead letter that r is. If no consumer has written r, ok is false.
-func Describe(r *kgo.Record) (l Letter, ok bool) {
-	group := header(r, "consume-group")
-	if group == "" {
-		return l, false
-	}
-	return Letter{r.Timestamp.UTC(), group, originOf(r).String(), header(r, event.HeaderID), header(r, "consume-error")}, true
-}
+// ErrNoTopic reports a topic of dead letters that does not exist.
+var ErrNoTopic = errors.New("name the topic that the consumer has in Config.DeadLetters")
 
-// List visits the consumers' dead letters in a topic, in the order of each partition. If other is not nil, it gets the remaining records.
-func (c Cluster) List(ctx context.Context, topic string, visit func(Letter) error, other func(*kgo.Record) error) error {
+// List visits the consumers' dead letters in a topic, in the order of each partition.
+func (c Cluster) List(ctx context.Context, topic string, visit func(Letter) error) error {
 	return c.read(ctx, topic, func(r *kgo.Record) error {
-		switch l, ok := Describe(r); {
-		case ok:
-			return visit(l)
-		case other != nil:
-			return other(r)
+		if group := header(r, "consume-group"); group != "" {
+			return visit(Letter{r.Timestamp.UTC(), group, originOf(r).String(), header(r, event.HeaderID), header(r, "consume-error")})
 		}
 		return nil
 	})
@@ -67,7 +59,7 @@ func (c Cluster) read(ctx context.Context, topic string, visit func(*kgo.Record)
 	case err != nil:
 		return err
 	case partitions == 0:
-		return fmt.Errorf("topic %q does not exist: name the topic that the consumer has in Config.DeadLetters", topic)
+		return fmt.Errorf("topic %q does not exist: %w", topic, ErrNoTopic)
 	}
 	return reader.Read(ctx, []string{topic}, time.Time{}, visit, func(int64, int64) {})
 }

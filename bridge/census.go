@@ -1,0 +1,57 @@
+package bridge
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/internal/delivery"
+)
+
+// Undelivered counts the events that the bridge has passed, and that consumers do not have.
+type Undelivered struct {
+	DeadLetters int64 `json:"open_dead_letters"` // the parked events too
+	ParkedKeys  int   `json:"parked_keys"`
+}
+
+const (
+	// While letters are open, or the bridge makes new ones, they are looked at every censusBusy. Otherwise only a command can add any.
+	censusBusy, censusIdle = 2 * time.Second, time.Minute
+	// censusRest is how many times as long as a count took the bridge waits before the next.
+	censusRest = 10
+)
+
+// countLetters keeps Status.Undelivered up to date until ctx ends, also while the bridge has halted.
+func (b *Bridge) countLetters(ctx context.Context) error {
+	if !b.options.CountDeadLetters || b.letters == nil {
+		return nil
+	}
+	var (
+		found   *Undelivered
+		version string
+		looked  time.Time
+		changed = time.Now() // a new letter may take a while to be stored
+	)
+	for made := int64(0); ctx.Err() == nil; pause(ctx, censusBusy) {
+		if n := count(b.deadLetters); n != made {
+			made, changed = n, time.Now()
+		}
+		if time.Since(changed) > 5*censusBusy && time.Since(looked) < censusIdle && (found == nil || found.DeadLetters == 0) {
+			continue
+		}
+		now, err := b.letters.Version(ctx)
+		if looked = time.Now(); err == nil && (found == nil || now != version) {
+			var census delivery.Census
+			census, err = delivery.Count(ctx, b.options.Options, nil)
+			found, version = &Undelivered{census.Open, len(census.Keys)}, now
+		}
+		if err != nil {
+			found = nil
+			b.log.Debug().Err(err).Msg("dead letters cannot be counted")
+		}
+		b.mu.Lock()
+		b.status.Undelivered = found
+		b.mu.Unlock()
+		pause(ctx, min(censusRest*time.Since(looked), 5*censusIdle))
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package bridge
+
+import (
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
+)
+
+// An earlier version published logical messages with config.FormerPrefix by default. If messages.prefix is not configured, the bridge decodes them
+// all the same, so that none is dropped in silence.
+
+// checkSources decides what becomes of such messages. If that version wrote the checkpoint in value, they are events. Otherwise the first one stops the
+// bridge. It fails if there is nothing to publish.
+func (s *session) checkSources(value []byte) error {
+	c, _ := checkpoint.Parse(value)
+	unset, former := s.db.Messages[0].Prefix == "", s.options.FormerMessages(c)
+	if unset && former && !s.streamed {
+		s.log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
+			"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
+	}
+	if s.asksPrefix = unset && !former; s.asksPrefix && len(s.decode.Tables) == 0 {
+		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.db.Name)
+	}
+	return nil
+}
+
+// unknownMessage returns the error that stops the bridge before such a message.
+func unknownMessage(at event.Position) error {
+	return hint.Errorf("add `messages: {prefix: "+config.FormerPrefix+"}` to the database in the configuration if services write events with pg_logical_emit_message, "+
+		"else `messages: {prefix: \"\"}`. Nothing is lost until then",
+		"messages.prefix is not set, so it is not known whether the logical message at %s is an event: earlier versions published those with its prefix, %s", at, config.FormerPrefix)
+}

@@ -1,0 +1,43 @@
+package bridge
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery"
+)
+
+// resumeStreak continues the record of what was streamed. If a gap was accepted, the record has one too.
+func (s *session) resumeStreak(ctx context.Context, found checkpoint.ServerState) (*delivery.Streak, error) {
+	values := s.store.Values()
+	streak := delivery.Resume(s.options.Options, values, found)
+	if c, err := checkpoint.Parse(values[s.options.CheckpointKey()]); err != nil || s.trustsSlot {
+		streak.Forget(0)
+	} else if _, gap := c.Resume(found); gap != nil {
+		streak.Break()
+	}
+	s.streak.Store(streak)
+	return streak, s.followTables(ctx, true)
+}
+
+// followTables makes the record follow the tables that are published now. fresh says that the session begins.
+func (s *session) followTables(ctx context.Context, fresh bool) error {
+	streak := s.streak.Load()
+	if streak == nil {
+		return nil
+	}
+	s.staleUntil.Store(streak.Distrust(s.staleUntil.Load(), fresh))
+	return streak.Follow(ctx, s.options.Options, s.publication.Load().Membership)
+}
+
+// doubtSince withdraws the proof of delivery for all that was committed from an LSN on, because the brokers have lost some of it.
+func (s *session) doubtSince(ctx context.Context, lsn event.LSN) error {
+	streak := s.streak.Load()
+	if streak == nil {
+		return nil
+	}
+	values, _ := s.state.Read(ctx) // without the index, all proof is withdrawn
+	streak.Forget(delivery.EndedBefore(checkpoint.Index(values, s.options.CheckpointKey()), lsn))
+	return s.followTables(ctx, false)
+}

@@ -1,0 +1,197 @@
+package delivery
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// Book tells the state of events by what walferry has recorded. It does not read the topics of events. It is not safe for concurrent use.
+type Book struct {
+	Census
+	streak *Streak
+	doubts map[string]*doubts // by schema.table; the streak proves nothing for other tables
+	// letters has the state and the transaction of each dead letter, under the digests by which it is looked up. An open letter sorts first.
+	letters *spill.Table
+	// shapes has, by schema.table, which of the configured columns its dead letters have: a byte for each, 1 or 0. A column may be newer than a letter.
+	shapes map[string][][]byte
+}
+
+// Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
+// nil, Open does that.
+func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err error) {
+	if streak == nil {
+		var values state.Values
+		if store := wiring.State(o); store != nil {
+			if values, err = store.Read(ctx); err != nil {
+				return nil, err
+			}
+		}
+		streak = Load(o, values)
+	}
+	b := &Book{streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
+	if b.Census, err = count(ctx, o, nil, b.add); err == nil && len(streak.Tables) > 0 {
+		err = o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+			b.doubts, err = streak.inspect(ctx, conn)
+			return err
+		})
+	}
+	if err != nil {
+		b.Close()
+		return nil, err
+	}
+	return b, nil
+}
+
+// Close removes the temporary files.
+func (b *Book) Close() { b.letters.Close() }
+
+func (b *Book) add(opener *Opener, l *state.Letter) error {
+	id := cmp.Or(l.IDHash, state.Hash([]byte(l.ID)))
+	names := []Digest{byPosition(l.Position)}
+	for ev := range opener.Events(l) {
+		var shape []byte
+		if ev != nil && l.Outcome == state.Open {
+			names = append(names, keyInAll(ev.AggregateID).aggregate)
+		}
+		if ev != nil && ev.Layout.Table == "" {
+			continue // a logical message has no row
+		}
+		if ev != nil {
+			id, shape = state.Hash(ev.ID), make([]byte, len(ev.Layout.Columns))
+			for i, c := range ev.Layout.Columns {
+				if slices.Contains(l.Columns, c.Name) {
+					shape[i] = 1
+				}
+			}
+		}
+		if !slices.ContainsFunc(b.shapes[l.Where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
+			b.shapes[l.Where] = append(b.shapes[l.Where], shape)
+		}
+		if names = append(names, byContent(l.Where, id, shape, ev)); l.Outcome == state.Open {
+			names = append(names, byID(l.Where, id))
+		}
+	}
+	value := binary.BigEndian.AppendUint32([]byte{byte(stateOf(l))}, l.XID)
+	for _, name := range names {
+		if err := b.letters.Add(name[:], value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func byPosition(at event.Position) Digest { return digest(at.AppendText(nil)) }
+
+func byID(table, id string) Digest { return digest([]byte(table), []byte(id)) }
+
+func byContent(table, id string, shape []byte, ev *decode.Event) Digest {
+	parts := [][]byte{[]byte(table), []byte(id), shape}
+	for i, has := range shape {
+		if has == 1 && i < len(ev.Layout.Columns) {
+			parts = append(parts, ev.Value(i))
+		}
+	}
+	return digest(parts...)
+}
+
+// Row returns the state of a row that was read from its table.
+func (b *Book) Row(row *table.Row) (State, error) {
+	name := row.Table()
+	streamed := b.streamed(name, row.TableOID, row.XID)
+	if row.Unsent {
+		return streamed, nil
+	}
+	return b.byLetters(name, &row.Event, streamed)
+}
+
+// Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.
+func (b *Book) Event(ev *decode.Event) (State, error) {
+	if b.letters.Empty() {
+		return Unknown, nil
+	}
+	if s, err := b.find(byPosition(ev.Position)); err != nil || s != Unknown {
+		return s, err
+	}
+	return b.byLetters(ev.Layout.Schema+"."+ev.Layout.Table, ev, Unknown)
+}
+
+// Glance returns the state of a row by its id and xmin, without its content. Any open dead letter with the id counts as the row's, and a closed one does
+// not count. So a row that Glance calls settled is settled.
+func (b *Book) Glance(table string, relation uint32, xid uint64, id []byte) (State, error) {
+	if b.shapes[table] != nil {
+		if s, err := b.find(byID(table, state.Hash(id))); err != nil || s != Unknown {
+			return s, err
+		}
+	}
+	return b.streamed(table, relation, xid), nil
+}
+
+// HasOpen reports whether an open dead letter has this aggregate ID.
+func (b *Book) HasOpen(aggregateID []byte) (bool, error) {
+	if b.Open == 0 || aggregateID == nil {
+		return false, nil
+	}
+	s, err := b.find(keyInAll(aggregateID).aggregate)
+	return s.Open(), err
+}
+
+// Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
+func (b *Book) Whole(table string) bool {
+	return b.doubts[table] != nil && b.streak.Tables[table].whole()
+}
+
+func (b *Book) find(name Digest) (State, error) {
+	value, err := b.letters.First(name[:])
+	if value == nil {
+		return Unknown, err
+	}
+	return State(value[0]), nil
+}
+
+// streamed returns the state that a row has unless it is a dead letter.
+func (b *Book) streamed(table string, relation uint32, xid uint64) State {
+	switch t, d := b.streak.Tables[table], b.doubts[table]; {
+	case d == nil, !t.XIDs.has(xid), d.hide(t, relation, xid):
+		return Unknown
+	case xid >= max(b.streak.Reached, t.Checked):
+		return Waiting
+	}
+	return Delivered
+}
+
+// byLetters returns the state of the dead letter of a row, or else streamed.
+//
+// A closed letter stands for one write, and a person may write the same row again. Another transaction ID does not prove that, because a savepoint
+// has its own. If the row was streamed, nothing is lost by taking it for the letter's. Otherwise it counts as a new write.
+func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State, error) {
+	found := streamed
+	for _, shape := range b.shapes[table] {
+		name := byContent(table, state.Hash(ev.ID), shape, ev)
+		for entry, err := range b.letters.Find(name[:]) {
+			if err != nil {
+				return Unknown, err
+			}
+			s, xid := State(entry[len(name)]), binary.BigEndian.Uint32(entry[len(name)+1:])
+			if s.Open() {
+				return s, nil
+			}
+			if xid == ev.XID || streamed == Delivered || xid == 0 && streamed != Waiting {
+				found = s
+				break
+			}
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,83 @@
+package delivery
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+func letter(id, payload string, xid uint32, how state.Outcome) *state.Letter {
+	values := []pgoutput.Value{pgoutput.Text(id), pgoutput.Text("a"), pgoutput.Text("k"), pgoutput.Text(payload)}
+	return &state.Letter{
+		Where: "public.outbox", ID: id, XID: xid, Outcome: how, KeyHash: state.Hash([]byte("k")),
+		Columns: []string{"id", "aggregatetype", "aggregateid", "payload"}, WAL: pgoutput.AppendInsert(nil, 1, values),
+	}
+}
+
+func rowOf(o wiring.Options, id, payload string, xid uint32) *table.Row {
+	row := &table.Row{XID: uint64(xid), TableOID: 1, Event: decode.Event{XID: xid}}
+	layout := decode.NewLayout(o.Table(o.Database.Outbox[0]), &row.Event)
+	for i, c := range layout.Columns {
+		layout.Set(i, []byte(map[string]string{"id": id, "aggregatetype": "a", "aggregateid": "k", "payload": payload, "tenant": "new"}[c.Name]))
+	}
+	layout.Finish()
+	return row
+}
+
+// The table has got a column since. Any producer with the right to write may have put something else into the dead-letter topic.
+func TestADeadLetterStandsForOneWrite(t *testing.T) {
+	o := options(t, "headers: {tenant: tenant}")
+	b, opener := bookOf(Load(o, stored()), doubts{}), NewOpener(o)
+	defer b.Close()
+	for _, l := range []*state.Letter{
+		letter("open", "big", 200, state.Open), letter("given up", "big", 200, state.Discarded),
+		letter("again", "big", 200, state.Discarded), letter("again", "big", 400, state.Open),
+		{}, {Where: "public.outbox"}, {Where: "public.outbox", IDHash: strings.Repeat("ab", 100)}, {Where: "public.outbox", IDHash: "no hex"},
+		{Where: "public.outbox", ID: "no bytes"},
+	} {
+		if err := b.add(opener, l); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		id, payload  string
+		xid          uint32
+		want, glance State
+	}{
+		{"open", "big", 200, DeadLetter, DeadLetter},
+		{"open", "corrected", 600, Waiting, DeadLetter},
+		{"given up", "big", 200, Discarded, Delivered},
+		{"given up", "big", 201, Discarded, Delivered}, // in a savepoint
+		{"given up", "big", 600, Waiting, Waiting},
+		{"given up", "corrected", 400, Delivered, Delivered},
+		{"again", "big", 400, DeadLetter, DeadLetter},
+		{"no bytes", "any", 200, DeadLetter, DeadLetter},
+		{"other", "big", 200, Delivered, Delivered},
+	} {
+		got, err := b.Row(rowOf(o, c.id, c.payload, c.xid))
+		glance, glanceErr := b.Glance("public.outbox", 1, uint64(c.xid), []byte(c.id))
+		if err = errors.Join(err, glanceErr); got != c.want || glance != c.glance || err != nil {
+			t.Errorf("%v: %s, at a glance %s, %v", c, got, glance, err)
+		}
+	}
+}
+
+func TestAKeyStaysParkedIfItsColumnIsRenamed(t *testing.T) {
+	o, parked := options(t, "park_keys: true, columns: {aggregateid: renamed}"), ParkedKeys{}
+	for key := range NewOpener(o).Keys(letter("1", "big", 200, state.Open)) {
+		parked.Add(key, Since{})
+	}
+	for key, want := range map[string]bool{"k": true, "l": false} {
+		ev := &decode.Event{AggregateType: []byte("a"), AggregateID: []byte(key)}
+		if got := parked.Has(KeyOf(route.New(o.RouteConfig()), ev), SinceEvent(ev)); got != want {
+			t.Errorf("key %s is parked: %t", key, got)
+		}
+	}
+}

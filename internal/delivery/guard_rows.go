@@ -1,0 +1,121 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// rowIndex has the rows that go to compacted topics. `walferry prune` keeps all rows of a key for as long as one of its events is not settled.
+type rowIndex struct {
+	*spill.Table
+	index    []checkpoint.Entry
+	byXID    bool // the order of some rows is only that of their transaction IDs
+	ownTimes bool // see wiring.OwnTimes
+}
+
+// ranked is a row with its place in the order of all rows.
+type ranked struct {
+	Sort      uint64 // decides which row of several a name stands for
+	Rank, XID uint64
+	Tombstone bool
+}
+
+// delivered returns the name of the newest delivered row of a key. The key itself names its newest row.
+func delivered(key Digest) Digest { return digest(key[:]) }
+
+// readRows fills g.rows. Without the right to read the tables, only the topics are evidence.
+func (g *Guard) readRows(ctx context.Context) (err error) {
+	o, book := g.Options, g.Book
+	if book == nil {
+		if book, err = Open(ctx, o, nil); err != nil {
+			return err
+		}
+		defer book.Close()
+	}
+	g.rows = &rowIndex{Table: newTable[ranked](), ownTimes: wiring.OwnTimes(o)}
+	g.rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
+		return e.SystemID != book.streak.SystemID || e.Timeline != book.streak.Timeline
+	})
+	snapshot, err := wiring.OpenTables(ctx, &o)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close(ctx)
+	queries, router, m, rank := wiring.Queries(o), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
+	g.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
+	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+		if rank++; broken != nil {
+			return nil
+		}
+		if guarded, err := g.message(ctx, router, m, &row.Event); !guarded {
+			return err
+		}
+		s, err := book.Row(row)
+		if err != nil {
+			return err
+		}
+		return g.rows.add(keyOf(m), g.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil})
+	})
+	if errors.Is(err, table.ErrForbidden) {
+		return nil
+	}
+	return err
+}
+
+// message fills m if ev goes to a compacted topic. A row that is poison today may have been delivered, so it gets its plain key and id.
+func (g *Guard) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (guarded bool, _ error) {
+	name, _ := router.Topic(ev)
+	if name == "" {
+		return false, nil
+	}
+	if t, err := g.topic(ctx, name); err != nil || !t.Compacted {
+		return false, err
+	}
+	err := router.Fill(ctx, m, ev)
+	if _, poison := errors.AsType[*route.PoisonError](err); poison {
+		*m, err = route.Message{Topic: name, Key: ev.AggregateID, Value: ev.Payload, Headers: []route.Header{{Key: event.HeaderID, Value: ev.ID}}}, nil
+	}
+	return err == nil, err
+}
+
+func (x *rowIndex) add(key Digest, n names, s State, newest ranked) error {
+	err := put(x.Table, n.Identity, &newest)
+	if s.Withheld() {
+		return err
+	}
+	oldest := newest
+	oldest.Sort = oldest.Rank
+	err = cmp.Or(err, put(x.Table, key, &newest))
+	if s != Waiting { // another tenant's pruned row may have had the id
+		err = cmp.Or(err, put(x.Table, n.ID, &oldest))
+	}
+	if s == Delivered {
+		err = cmp.Or(err, put(x.Table, delivered(key), &newest))
+	}
+	return err
+}
+
+// look adds to e what the rows say about a key.
+func (x *rowIndex) look(key Digest, e *evidence) (err error) {
+	find := func(names ...Digest) (row *ranked) {
+		for i := 0; i < len(names) && row == nil && err == nil; i++ {
+			row, err = first[ranked](x.Table, names[i])
+		}
+		return row
+	}
+	e.row, e.newest, e.delivered = find(e.own.Identity), find(key), find(delivered(key))
+	if e.last != nil {
+		e.lastRow = find(e.last.Names.Identity, e.last.Names.ID)
+	}
+	return err
+}

@@ -1,0 +1,104 @@
+package delivery
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"math"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/format"
+	"github.com/walferry/walferry/internal/schema"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// Digest is a hash. The probability of a collision among 10^9 of them is 10^-21.
+type Digest [16]byte
+
+// digest hashes parts with their lengths. A nil part differs from an empty one.
+func digest(parts ...[]byte) Digest {
+	h := sha256.New()
+	var buffer [sha256.Size]byte
+	for _, part := range parts {
+		length := uint64(len(part))
+		if part == nil {
+			length = math.MaxUint64
+		}
+		h.Write(binary.BigEndian.AppendUint64(buffer[:0], length))
+		h.Write(part)
+	}
+	return Digest(h.Sum(buffer[:0]))
+}
+
+// Namer tells which event a message or a record is. An event is one write, and an id alone does not name it: two tables may count
+// their ids alike, and a row may be deleted and written again. So the content is part of the identity. Book does the same for dead letters.
+type Namer struct {
+	database string
+	sources  []*config.Routing
+	routes   []route.Source
+	ignored  map[string]ignored // by topic
+}
+
+// NewNamer returns the Namer for the events of a database. It is not safe for concurrent use.
+func NewNamer(o wiring.Options) *Namer {
+	return &Namer{o.Database.Name, o.Database.Sources(), o.RouteConfig().Sources, map[string]ignored{}}
+}
+
+// Identity returns what a row's message and each of its records have in common.
+func (n *Namer) Identity(m *route.Message) Digest {
+	return digest([]byte(m.Topic), m.Key, m.ID(), n.Value(m))
+}
+
+// Ours reports whether a record can be an event of the database.
+func (n *Namer) Ours(m *route.Message) bool {
+	_, hasID := m.Header(event.HeaderID)
+	database, named := m.Header(event.HeaderDatabase)
+	return hasID && (!named || string(database) == n.database)
+}
+
+// Value returns the part of a message's value that its row determines.
+func (n *Namer) Value(m *route.Message) []byte {
+	parts, ok := n.ignored[m.Topic]
+	if !ok {
+		parts = n.ignoredIn(m.Topic)
+		n.ignored[m.Topic] = parts
+	}
+	return parts.strip(m.Value)
+}
+
+// ignored says which parts of a topic's values are not compared, because a row does not determine them. A row may have no commit time, and
+// its schema may have had another ID when it was published.
+type ignored struct {
+	envelopeTime, cloudEventTime, frame bool
+	protobuf                            bool // the frame has message indexes
+}
+
+// ignoredIn returns what any source that may publish to the topic needs ignored. A record does not say which source it is from.
+func (n *Namer) ignoredIn(topic string) (parts ignored) {
+	for i, r := range n.sources {
+		if !route.Allows(n.routes[i].Patterns(), topic) {
+			continue
+		}
+		parts.envelopeTime = parts.envelopeTime || r.Format == config.Envelope
+		parts.cloudEventTime = parts.cloudEventTime || r.Format == config.CloudEventsStructured
+		if r.Schema.Type != "" && !r.Schema.Framed {
+			parts.frame, parts.protobuf = true, parts.protobuf || r.Schema.IsProtobuf()
+		}
+	}
+	return parts
+}
+
+// strip returns value without the ignored parts.
+func (i ignored) strip(value []byte) []byte {
+	if i.envelopeTime {
+		value = format.WithoutTime(value, format.EnvelopeTime)
+	}
+	if i.cloudEventTime {
+		value = format.WithoutTime(value, format.CloudEventTime)
+	}
+	if i.frame {
+		value = value[max(schema.FrameLength(value, false), schema.FrameLength(value, i.protobuf)):]
+	}
+	return value
+}

@@ -1,0 +1,41 @@
+package delivery
+
+import (
+	"os"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+func options(t testing.TB, outbox string) wiring.Options {
+	t.Helper()
+	cfg, err := config.Parse("test.yaml", []byte(`{kafka: {brokers: ["127.0.0.1:9092"]},
+  databases: [{name: shop, dsn: "host=127.0.0.1", slot: s, publication: p, outbox: [{table: outbox, `+outbox+`}]}]}`), os.LookupEnv)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
+}
+
+func TestIdentitiesDiffer(t *testing.T) {
+	namer, seen := NewNamer(options(t, "topic: t")), map[Digest]bool{}
+	for _, parts := range [][4]string{
+		{"t", "k", "i"}, {"tk", "", "i"}, {"t", "ki", ""}, {"", "tk", "i"}, {"t", "k", "j"}, {"u", "k", "i"}, {"t", "l", "i"},
+		{"t", "k", "i", "value"}, {"t", "k", "i", "NULL"},
+	} {
+		m := &route.Message{Topic: parts[0], Key: []byte(parts[1]), Value: []byte(parts[3])}
+		if m.Add(event.HeaderID, []byte(parts[2])); parts[3] == "NULL" {
+			m.Value = nil
+		}
+		id := namer.Identity(m)
+		if seen[id] {
+			t.Errorf("%q: %x is somebody else's", parts, id)
+		}
+		seen[id] = true
+	}
+}

@@ -1,0 +1,114 @@
+package delivery
+
+import (
+	"context"
+	"encoding/hex"
+	"iter"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// Opener reads dead letters by today's configuration, which may give an event another topic or key than it had. It is not safe for concurrent use.
+type Opener struct {
+	decoder *decode.Decoder
+	router  *route.Router
+	sources []*config.Routing
+	parks   bool
+}
+
+// NewOpener returns the Opener for the dead letters of a database.
+func NewOpener(o wiring.Options) *Opener {
+	// A message with the former prefix was an event when it became a dead letter.
+	return &Opener{decode.NewDecoder(wiring.Decoding(o, true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys()}
+}
+
+// Events yields the events of l, as decode.Decoder.EachSaved does. There is more than one only if a message was too large as a whole.
+func (o *Opener) Events(l *state.Letter) iter.Seq2[*decode.Event, error] {
+	types := l.Types
+	if len(types) != len(l.Columns) { // the first form of a dead letter has none; the values can be read without them
+		types = make([]decode.Type, len(l.Columns))
+	}
+	return o.decoder.EachSaved(decode.Saved{Position: l.Position, XID: l.XID, Committed: l.Committed, Table: l.Where, Columns: l.Columns, Types: types, WAL: l.WAL})
+}
+
+// Keys yields the keys that l parks while it is open. If its key cannot be read any more, that is the one which it had.
+func (o *Opener) Keys(l *state.Letter) iter.Seq[Key] {
+	return func(yield func(Key) bool) {
+		if !o.parks {
+			return
+		}
+		for ev := range o.Events(l) {
+			var key Key
+			if ev != nil {
+				if !o.sources[ev.Source].ParkKeys {
+					return
+				}
+				key = KeyOf(o.router, ev)
+			}
+			if sum, err := hex.DecodeString(l.KeyHash); key == (Key{}) && err == nil {
+				copy(key.aggregate[:], sum)
+			}
+			if key != (Key{}) && !yield(key) {
+				return
+			}
+		}
+	}
+}
+
+// Passed reports whether the bridge has moved past l for good. If not, Postgres sends the event again, and maybe earlier ones of its key.
+func Passed(l *state.Letter, systemID string, progress replication.Progress) bool {
+	at := l.Position
+	return at.SystemID != systemID || at.CommitLSN < progress.Flushed || progress.Covers(at.CommitLSN, at.Index)
+}
+
+// Census is what the open dead letters of a database amount to.
+type Census struct {
+	Open int64 // dead letters, the parked ones too
+	Keys ParkedKeys
+}
+
+// Count reads the dead letters of a database. A letter parks the later events of its key. If passed is true for it, it parks all: after a crash,
+// earlier events may be redelivered, and must not be queued after later ones. passed may be nil.
+func Count(ctx context.Context, o wiring.Options, passed func(*state.Letter) bool) (Census, error) {
+	return count(ctx, o, passed, func(*Opener, *state.Letter) error { return nil })
+}
+
+// count is Count, and calls each for every letter, open or closed.
+func count(ctx context.Context, o wiring.Options, passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error) (Census, error) {
+	c, opener, letters := Census{Keys: ParkedKeys{}}, NewOpener(o), wiring.Letters(o)
+	if letters == nil {
+		return c, nil
+	}
+	err := letters.Scan(ctx, func(l *state.Letter) error {
+		if l.Outcome == state.Open {
+			from := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID})
+			if c.Open++; passed != nil && passed(l) {
+				from = Since{}
+			}
+			for key := range opener.Keys(l) {
+				c.Keys.Add(key, from)
+			}
+		}
+		return each(opener, l)
+	})
+	return c, err
+}
+
+func stateOf(l *state.Letter) State {
+	switch {
+	case l.Outcome == state.Published:
+		return Delivered
+	case l.Outcome == state.Discarded:
+		return Discarded
+	case l.Outcome == state.Superseded:
+		return Superseded
+	case l.Kind == state.KindParked:
+		return Parked
+	}
+	return DeadLetter
+}

@@ -1,0 +1,91 @@
+package delivery
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/route"
+)
+
+// Key identifies the events that must stay in order. The zero Key is that of events without an order.
+type Key struct {
+	aggregate Digest // the beginning of the SHA-256 of the aggregate ID
+	topic     uint64 // a hash; 0 if the event has no valid topic, and the Key then stands for its aggregate ID in all topics
+}
+
+// KeyOf returns the Key of an event.
+func KeyOf(router *route.Router, ev *decode.Event) Key {
+	key := keyInAll(ev.AggregateID)
+	if key == (Key{}) {
+		return key
+	}
+	if topic, err := router.Topic(ev); err == nil {
+		sum := sha256.Sum256([]byte(topic))
+		key.topic = binary.BigEndian.Uint64(sum[:])
+	}
+	return key
+}
+
+func keyInAll(aggregateID []byte) Key {
+	if aggregateID == nil {
+		return Key{}
+	}
+	sum := sha256.Sum256(aggregateID)
+	return Key{aggregate: Digest(sum[:])}
+}
+
+// ParkedKeys holds the keys that have an open dead letter, each with the event from which on it is parked.
+type ParkedKeys map[Key]Since
+
+// MaxParked is the maximum number of parked keys of a database.
+const MaxParked = 100_000
+
+// Since is the place of an event among those of its key. The zero Since is before all events.
+type Since struct {
+	timeline, xid uint32
+	commit        event.LSN
+	index         uint64
+}
+
+// SinceEvent returns the place of ev.
+func SinceEvent(ev *decode.Event) Since {
+	return Since{ev.Position.Timeline, ev.XID, ev.Position.CommitLSN, ev.Position.Index}
+}
+
+// before reports whether s is known to be before other: by the WAL or, if one of them was read from its table, by transaction ID.
+func (s Since) before(other Since) bool {
+	switch {
+	case s == Since{}:
+		return other != s
+	case s.commit != 0 && other.commit != 0:
+		return cmp.Or(cmp.Compare(s.timeline, other.timeline), cmp.Compare(s.commit, other.commit), cmp.Compare(s.index, other.index)) < 0
+	}
+	return s.xid != 0 && other.xid != 0 && int32(s.xid-other.xid) < 0
+}
+
+// Add parks the events of a key, from one on.
+func (p ParkedKeys) Add(key Key, from Since) {
+	if key != (Key{}) && !p.has(key, from) {
+		p[key] = from
+	}
+}
+
+// Has reports whether an event of that key has to wait for a dead letter.
+func (p ParkedKeys) Has(key Key, at Since) bool {
+	return p.has(key, at) || p.has(Key{aggregate: key.aggregate}, at)
+}
+
+func (p ParkedKeys) has(key Key, at Since) bool {
+	from, ok := p[key]
+	return ok && !at.before(from)
+}
+
+// Passed parks each key for all events, because the caller publishes only events that follow the dead letters.
+func (p ParkedKeys) Passed() {
+	for key := range p {
+		p[key] = Since{}
+	}
+}

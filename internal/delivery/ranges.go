@@ -1,0 +1,59 @@
+package delivery
+
+import (
+	"math"
+	"slices"
+	"sort"
+)
+
+// ranges is a set of transaction IDs with their epoch. It lists in ascending order where each range begins, and the ID after its end. If the
+// length is odd, the last range has no end.
+type ranges []uint64
+
+// forever is the end of a range that has none.
+const forever = math.MaxUint64
+
+func (r ranges) has(xid uint64) bool { return r.upTo(xid)%2 == 1 }
+
+func (r ranges) open() bool { return len(r)%2 == 1 }
+
+// upTo returns how many bounds are at most xid.
+func (r ranges) upTo(xid uint64) int {
+	return sort.Search(len(r), func(i int) bool { return r[i] > xid })
+}
+
+// set puts from <= xid < to into the set, or takes them out.
+func (r *ranges) set(from, to uint64, in bool) {
+	if from >= to {
+		return
+	}
+	low, _ := slices.BinarySearch(*r, from)
+	high, bounds := r.upTo(to), make([]uint64, 0, 2)
+	if low%2 == 1 != in {
+		bounds = append(bounds, from)
+	}
+	if high%2 == 1 != in && to != forever {
+		bounds = append(bounds, to)
+	}
+	*r = slices.Replace(*r, low, high, bounds...)
+}
+
+// setAll calls set for each range of other, which must not be open.
+func (r *ranges) setAll(other ranges, in bool) {
+	for i := 0; i+1 < len(other); i += 2 {
+		r.set(other[i], other[i+1], in)
+	}
+}
+
+// coarsen joins the ranges that are closest to each other, until there are at most n. So the set only grows.
+func (r *ranges) coarsen(n int) {
+	for b := *r; len(b) > 2*n; b = *r {
+		closest := 1
+		for i := 3; i+1 < len(b); i += 2 {
+			if b[i+1]-b[i] < b[closest+1]-b[closest] {
+				closest = i
+			}
+		}
+		*r = slices.Delete(b, closest, closest+2)
+	}
+}

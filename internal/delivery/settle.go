@@ -1,0 +1,80 @@
+package delivery
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// Settlement is the finding of a command that has looked at every row of some tables: all are accounted for, except those that it lists.
+type Settlement struct {
+	Version int    `json:"version"`
+	Streak  string `json:"streak"`  // it counts only with this one
+	Checked uint64 `json:"checked"` // the xmin of the command's snapshot
+	// Owed has, by schema.table, the transactions with rows that are not accounted for.
+	Owed map[string]ranges `json:"owed"`
+}
+
+// maxRanges is about how many ranges a Settlement has at most, so that it fits into one record.
+const maxRanges = 4096
+
+// NewSettlement returns the Settlement for the rows that a snapshot sees of o's tables.
+func NewSettlement(o wiring.Options, snapshot string) *Settlement {
+	s := &Settlement{Version: version, Checked: oldest(snapshot), Owed: map[string]ranges{}}
+	for _, t := range o.Database.Outbox {
+		s.Owed[t.Table] = nil
+	}
+	return s
+}
+
+// Owe notes that a row of a transaction is not accounted for.
+func (s *Settlement) Owe(table string, xid uint64) {
+	if r := s.Owed[table]; !r.has(xid) {
+		r.set(xid, xid+1, true)
+		r.coarsen(min(256, maxRanges/len(s.Owed)+1))
+		s.Owed[table] = r
+	}
+}
+
+// Save stores the Settlement. streak is the one that the command has judged by.
+func (s *Settlement) Save(ctx context.Context, o wiring.Options, streak *Streak) error {
+	store := wiring.State(o)
+	if store == nil {
+		return state.ErrNone
+	}
+	if streak.Changed() {
+		return hint.Errorf("start `walferry run` of this version, with this configuration, and run the command again",
+			"the bridge keeps no record of what it has delivered")
+	}
+	s.Streak = streak.ID
+	value, _ := json.Marshal(s) // marshaling strings and numbers cannot fail
+	return state.Put(ctx, store, o.CheckpointKey()+settledKey, value)
+}
+
+// apply adds a stored Settlement to the record.
+func (r *record) apply(value []byte) {
+	var s Settlement
+	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
+		return
+	}
+	for name, owed := range s.Owed {
+		if t := r.Tables[name]; t != nil {
+			t.XIDs.set(0, s.Checked, true)
+			t.XIDs.setAll(owed, false)
+			t.Checked = s.Checked
+		}
+	}
+}
+
+// HowToSettle says what a person can do about rows whose state is Unknown.
+func HowToSettle(o wiring.Options) string {
+	const assume = "`walferry settle --assume-delivered`"
+	if _, ok := wiring.Broker(o).(broker.Readable); !ok {
+		return "`walferry replay --from-table --in-place` publishes all rows again; after that, or if their readers have them, " + assume + " settles them"
+	}
+	return "`walferry reconcile --repair` settles them: it finds their records, or publishes them. If their records have expired, " + assume + " does"
+}

@@ -1,0 +1,46 @@
+// Package delivery says which event is which, and what has become of it. prune, recover, reconcile, replay, status and doctor all ask it.
+//
+// Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed without a break, and the dead
+// letters are the exceptions. A Book puts the two together. Where the topics were read, State.Given adds that evidence. A Guard knows
+// whether a compacted topic has a newer value. See docs/adr/0013.
+package delivery
+
+// State is what has become of an event.
+type State uint8
+
+// The states of an event.
+const (
+	Unknown    State = iota // nothing proves that it was delivered, or that it was not
+	DeadLetter              // an open dead letter
+	Parked                  // an open dead letter that only waits for an earlier one of its key
+	Delivered               // a broker has acknowledged it
+	Superseded              // a compacted topic has, or had, a newer value of its key
+	Discarded               // a person has given it up
+	Waiting                 // the bridge gets it, but no checkpoint says yet that it has
+	NeverSent               // the bridge does not get it, and its topic does not have it
+)
+
+func (s State) String() string {
+	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent"}[s]
+}
+
+// Settled reports whether nothing is left to do for the event, so that its row may be deleted.
+func (s State) Settled() bool { return s == Delivered || s == Superseded || s == Discarded }
+
+// Open reports whether the event is an open dead letter.
+func (s State) Open() bool { return s == DeadLetter || s == Parked }
+
+// Withheld reports whether no command but `walferry dlq retry` may publish the event.
+func (s State) Withheld() bool { return s.Open() || s == Discarded || s == Superseded }
+
+// Owed reports whether the event is neither settled, nor kept as a dead letter.
+func (s State) Owed() bool { return !s.Settled() && !s.Open() }
+
+// Given returns the state of an event whose record was not found. certain is true if its topic would still have the record. That outweighs
+// what was recorded: the topic may have been deleted, or the brokers may have lost records.
+func (s State) Given(certain bool) State {
+	if certain && !s.Withheld() {
+		return NeverSent
+	}
+	return s
+}

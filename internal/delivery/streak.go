@@ -1,0 +1,206 @@
+package delivery
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// The keys end with the version of their format, so that a later format leaves these values to the versions that can read them.
+const (
+	streakKey  = "/streak/1"  // written with checkpoints
+	settledKey = "/settled/1" // written by commands beside the running bridge
+	version    = 1
+)
+
+// record is the stored form of a Streak.
+type record struct {
+	Version int `json:"version"`
+	// ID is checkpoint.Checkpoint.Streak of the checkpoints that continue the open ranges.
+	ID       string `json:"id"`
+	SystemID string `json:"system_id"`
+	Timeline uint32 `json:"timeline"`
+	Letters  string `json:"letters"` // where the exceptions are
+	// Reached is a transaction ID below which the bridge has passed all transactions. Later checkpoints of the streak raise it.
+	Reached uint64 `json:"reached"`
+	// Stale, while it is above Reached, says that the walsender may ignore an added table. See replication.Server.SkipsAddedTables.
+	Stale  uint64               `json:"stale,omitempty"`
+	Tables map[string]*streamed `json:"tables"` // by schema.table
+}
+
+// streamed says which rows of a table are accounted for.
+type streamed struct {
+	OID uint32 `json:"oid"`
+	// XIDs are the transactions whose rows are settled or dead letters, as soon as the bridge has passed them.
+	XIDs ranges `json:"xids"`
+	// Checked is a transaction ID below which a command has looked at each row.
+	Checked uint64 `json:"checked,omitempty"`
+}
+
+// Streak records, for each outbox table, the ranges of transactions that were streamed without a break, or that a command has made up for. The writer
+// of the checkpoint keeps it. Its exported methods are safe for concurrent use.
+type Streak struct {
+	key   string
+	index []checkpoint.Entry
+
+	mu sync.Mutex
+	record
+	unreadable []byte       // what was stored in its place
+	encoded    state.Values // nil after a change
+	encodedAt  time.Time
+	changed    bool // it differs from what was stored in more than its progress
+}
+
+// Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
+func Load(o wiring.Options, values state.Values) *Streak {
+	s := &Streak{key: o.CheckpointKey()}
+	s.index = checkpoint.Index(values, s.key)
+	if stored := values[s.key+streakKey]; json.Unmarshal(stored, &s.record) != nil || !s.valid() {
+		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
+	}
+	s.apply(values[s.key+settledKey])
+	place := ""
+	if letters := wiring.Letters(o); letters != nil {
+		place = letters.Place()
+	}
+	switch c, err := checkpoint.Parse(values[s.key]); {
+	case err != nil, c.SystemID != s.SystemID, c.Timeline != s.Timeline, place != s.Letters:
+		s.Forget(0)
+	case c.Streak != s.ID:
+		s.Break()
+	default:
+		s.Reach(c.Snapshot)
+	}
+	s.Letters = place
+	return s
+}
+
+func (r *record) valid() bool {
+	for _, t := range r.Tables {
+		if t == nil || !slices.IsSorted(t.XIDs) {
+			return false
+		}
+	}
+	return r.Version == version && r.ID != "" && r.Tables != nil
+}
+
+// Resume is Load for the next writer of the checkpoint. It keeps only what holds on this server: after a promotion or a restore, transaction IDs
+// are used again.
+func Resume(o wiring.Options, values state.Values, server checkpoint.ServerState) *Streak {
+	s := Load(o, values)
+	s.SystemID, s.Timeline = server.SystemID, server.Timelines.Current()
+	c, err := checkpoint.Parse(values[s.key])
+	if err != nil {
+		return s
+	}
+	s.index = slices.DeleteFunc(append(s.index, *c), func(e checkpoint.Entry) bool { return !e.On(server.SystemID, server.Timelines) })
+	switch shared, err := c.CommonHistory(server); {
+	case err != nil:
+		s.Forget(0)
+	case c.Timeline != s.Timeline:
+		s.Reached = min(s.Reached, EndedBefore(s.index, shared))
+		s.edit(func(t *streamed) { t.Checked = min(t.Checked, s.Reached) })
+	}
+	return s
+}
+
+// EndedBefore returns a transaction ID below which all transactions had ended before an LSN, or 0 if no entry tells.
+func EndedBefore(entries []checkpoint.Entry, lsn event.LSN) uint64 {
+	for _, e := range slices.Backward(entries) {
+		if e.Pos <= lsn && e.Snapshot != "" {
+			return oldest(e.Snapshot)
+		}
+	}
+	return 0
+}
+
+// oldest returns the xmin of a snapshot, or 0.
+func oldest(snapshot string) uint64 {
+	if xmin, _, ok := table.SnapshotLimits(snapshot); ok {
+		return xmin
+	}
+	return 0
+}
+
+// edit changes each table. The streak gets a new ID, so that nothing counts that was settled with the old one.
+func (s *Streak) edit(change func(*streamed)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.Tables {
+		change(t)
+	}
+	s.ID, s.encoded, s.changed = rand.Text()[:13], nil, true
+}
+
+// Reach notes that the bridge has passed all that a snapshot sees.
+func (s *Streak) Reach(snapshot string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Reached = max(s.Reached, oldest(snapshot))
+}
+
+// Break ends the open ranges where the bridge stands, because it may not get what follows.
+func (s *Streak) Break() {
+	s.edit(func(t *streamed) { t.XIDs.set(max(s.Reached, t.Checked), forever, false) })
+}
+
+// Forget withdraws the proof for all transactions from one on.
+func (s *Streak) Forget(from uint64) {
+	s.edit(func(t *streamed) {
+		t.XIDs.set(from, forever, false)
+		t.Checked = min(t.Checked, from)
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Reached = min(s.Reached, from)
+}
+
+// Skipped withdraws the proof for a transaction that the bridge has not passed, and for all later ones: its savepoints may have any later ID.
+func (s *Streak) Skipped(xid uint32) {
+	s.edit(func(t *streamed) { t.XIDs.set(s.Reached+uint64(max(0, int32(xid-uint32(s.Reached)))), forever, false) })
+}
+
+// Recovered notes that all rows from transaction since on that a snapshot sees are accounted for. If seamless is true, the slot sends all others.
+func (s *Streak) Recovered(since uint64, snapshot string, seamless bool) {
+	to := oldest(snapshot)
+	if seamless {
+		to = forever
+	}
+	s.edit(func(t *streamed) {
+		if t.XIDs.set(since, to, true); since == 0 {
+			t.Checked = oldest(snapshot)
+		}
+	})
+	s.Reach(snapshot)
+}
+
+// Changed reports whether the streak must be written even if the bridge makes no progress.
+func (s *Streak) Changed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.changed
+}
+
+// Beside implements checkpoint.Keeper.Beside. The stored value changes at most once a minute while all is well.
+func (s *Streak) Beside(c *checkpoint.Checkpoint) state.Values {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.Streak, s.changed = s.ID, false
+	if s.encoded == nil || c.Time.Sub(s.encodedAt) >= time.Minute {
+		s.Reached = max(s.Reached, oldest(c.Snapshot))
+		value, _ := json.Marshal(&s.record) // marshaling strings and numbers cannot fail
+		s.encoded, s.encodedAt = state.Values{s.key + streakKey: value}, c.Time
+		if s.unreadable != nil {
+			s.encoded[s.key+state.AsideKey+state.Hash(s.unreadable)[:16]] = s.unreadable
+		}
+	}
+	return s.encoded
+}

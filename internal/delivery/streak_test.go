@@ -1,0 +1,122 @@
+package delivery
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"testing"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// storedStreak is version 1 of the format. The table is streamed from transaction 100 on, and its checkpoint has passed 500.
+const storedStreak = `{"version":1,"id":"A","system_id":"7","timeline":1,"letters":"topic walferry.dead-letters","reached":300,
+	"tables":{"public.outbox":{"oid":1,"xids":[100]}}}`
+
+const storedSettlement = `{"version":1,"streak":"A","checked":450,"owed":{"public.outbox":[200,201]}}`
+
+func stored() state.Values {
+	return state.Values{
+		"shop/s":                     []byte(`{"version":1,"system_id":"7","timeline":1,"pos":"0/5000","snapshot":"500:500:","streak":"A"}`),
+		"shop/s/t/2026-01-01T00:00Z": []byte(`{"system_id":"7","timeline":1,"pos":"0/2000","snapshot":"250:250:"}`),
+		"shop/s/streak/1":            []byte(storedStreak),
+	}
+}
+
+func bookOf(s *Streak, d doubts) *Book {
+	b := &Book{streak: s, letters: spill.NewTable(len(Digest{})+5, len(Digest{})), shapes: map[string][][]byte{}, doubts: map[string]*doubts{}}
+	if d.attached == nil {
+		d.attached = map[uint32]uint64{1: 0}
+	}
+	for name := range s.Tables {
+		b.doubts[name] = &d
+	}
+	return b
+}
+
+// states returns the first letters of the states of the transactions 50, 200, 400 and 600.
+func states(b *Book) (letters string) {
+	for _, xid := range []uint64{50, 200, 400, 600} {
+		letters += b.streamed("public.outbox", 1, xid).String()[:1]
+	}
+	return letters
+}
+
+func TestWhatAStreakProves(t *testing.T) {
+	replace := func(key, from, to string) func(state.Values) {
+		return func(v state.Values) { v[key] = bytes.Replace(v[key], []byte(from), []byte(to), 1) }
+	}
+	settle := func(v state.Values) { v["shop/s/settled/1"] = []byte(storedSettlement) }
+	for name, c := range map[string]struct {
+		stored  func(state.Values)
+		history string // of timeline 2
+		end     event.LSN
+		then    func(*Streak)
+		doubts  doubts
+		want    string
+	}{
+		"unbroken":                        {want: "uddw"},
+		"an earlier version has gone on":  {stored: replace("shop/s", `,"streak":"A"`, ""), want: "uduu"},
+		"another dead-letter topic":       {stored: replace("shop/s/streak/1", "dead-letters", "old"), want: "uuuu"},
+		"unreadable":                      {stored: replace("shop/s/streak/1", "[100]", "[100,7]"), want: "uuuu"},
+		"a gap":                           {then: (*Streak).Break, want: "uddu"},
+		"a skipped transaction":           {then: func(s *Streak) { s.Skipped(550) }, want: "uddu"},
+		"a recovered gap":                 {then: func(s *Streak) { s.Break(); s.Recovered(500, "700:700:", true) }, want: "uddd"},
+		"brokers have lost records":       {then: func(s *Streak) { s.Forget(250) }, want: "uduu"},
+		"restored":                        {end: 0x3000, want: "uuuu"},
+		"a promotion that loses WAL":      {history: "1\t0/3000\tx", want: "udww"},
+		"and the slot":                    {history: "1\t0/3000\tx", then: (*Streak).Break, want: "uduu"},
+		"a promotion that loses nothing":  {history: "1\t0/6000\tx", want: "uddw"},
+		"settled":                         {stored: settle, want: "dudw"},
+		"settled before a break":          {stored: func(v state.Values) { settle(v); replace("shop/s/settled/1", `"A"`, `"B"`)(v) }, want: "uddw"},
+		"an unsent row may be updated":    {doubts: doubts{updated: true}, want: "uuuu"},
+		"updates where none was left out": {stored: replace("shop/s/streak/1", "[100]", "[0]"), doubts: doubts{updated: true}, want: "dddw"},
+		"a rewritten table":               {doubts: doubts{rewritten: []uint32{400}}, want: "uduw"},
+		"a partition attached with rows":  {doubts: doubts{attached: map[uint32]uint64{1: 300}}, want: "uudw"},
+	} {
+		values, server := stored(), checkpoint.ServerState{SystemID: "7", WALEnd: cmp.Or(c.end, 0x9000)}
+		if c.stored != nil {
+			c.stored(values)
+		}
+		var err error
+		if server.Timelines, err = replication.ParseTimelines(1+uint32(min(len(c.history), 1)), c.history); err != nil {
+			t.Fatal(err)
+		}
+		s := Resume(options(t, "topic: t"), values, server)
+		if c.then != nil {
+			c.then(s)
+		}
+		if got := states(bookOf(s, c.doubts)); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// What is written with a checkpoint proves the same when it is read, and what could not be read is kept.
+func FuzzStreak(f *testing.F) {
+	f.Add([]byte(storedStreak), []byte(storedSettlement))
+	f.Add([]byte(`{"version":1,"id":"A","tables":{"public.outbox":null}}`), []byte(`{`))
+	f.Add([]byte(storedStreak), []byte(`{"version":1,"streak":"A","checked":9,"owed":{"public.outbox":[7,3,5]}}`))
+	o := options(f, "topic: t")
+	f.Fuzz(func(t *testing.T, streak, settled []byte) {
+		values := stored()
+		values["shop/s/streak/1"], values["shop/s/settled/1"] = streak, settled
+		s := Load(o, values)
+		s.SystemID, s.Timeline = "7", 1
+		want := states(bookOf(s, doubts{}))
+		c, _ := checkpoint.Parse(values["shop/s"])
+		maps.Copy(values, s.Beside(c))
+		values["shop/s"], _ = json.Marshal(c)
+		if got := states(bookOf(Load(o, values), doubts{})); got != want {
+			t.Errorf("%s, and %s after it was written", want, got)
+		}
+		if len(streak) > 0 && !json.Valid(streak) && !bytes.Equal(values["shop/s"+state.AsideKey+state.Hash(streak)[:16]], streak) {
+			t.Error("the unreadable value is gone")
+		}
+	})
+}

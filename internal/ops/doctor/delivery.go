@@ -1,0 +1,108 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// checkDelivery reports events that the bridge has not delivered, or cannot vouch for. The checkpoint agrees with the slot.
+func (p *postgres) checkDelivery(ctx context.Context, slot *replication.Slot) error {
+	poison, err := bridge.ReadPoison(ctx, p.wiring)
+	if err != nil {
+		return err
+	}
+	if poison.Note != nil && !slot.Active { // a bridge that halts releases its slot
+		p.add(Failure, "bridge", "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
+			"no later event is published, and Postgres keeps their WAL", "walferry dlq show")
+	}
+	if keys := poison.Unreadable; len(keys) > 0 {
+		p.add(Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
+			"find out who wrote them to "+wiring.State(p.wiring).Place()+"; walferry does not delete them")
+	}
+	p.checkBook(ctx)
+	return p.checkIDs(ctx)
+}
+
+func (p *postgres) checkBook(ctx context.Context) {
+	const name, why = "dead letters", "consumers do not have these events"
+	book, err := delivery.Open(ctx, p.wiring, nil)
+	if err != nil {
+		p.add(Note, name, "unknown: "+err.Error(), "there may be events that consumers do not have")
+		return
+	}
+	defer book.Close()
+	if book.Open == 0 {
+		p.ok(name, "none is open")
+	} else {
+		p.add(Warning, name, fmt.Sprintf("%d are open, and %d keys are parked", book.Open, len(book.Keys)), why,
+			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
+	}
+	var unproven []string
+	for _, t := range p.wiring.Database.Outbox {
+		if !book.Whole(t.Table) {
+			unproven = append(unproven, t.Table)
+		}
+	}
+	if len(unproven) > 0 {
+		p.add(Note, "delivery", "unknown for rows from before an upgrade, a gap or the publication of "+some(unproven),
+			"such rows may never have been sent, and `walferry prune` keeps them", delivery.HowToSettle(p.wiring))
+	}
+}
+
+// checkIDs reports ids that may repeat within a topic, and claim checks whose rows the bridge may not look up.
+func (p *postgres) checkIDs(ctx context.Context) error {
+	outbox := p.wiring.Database.Outbox
+	var tables, columns, counted, grants []string
+	for _, t := range outbox {
+		tables, columns = append(tables, t.Table), append(columns, t.Columns[decode.RoleID])
+	}
+	var (
+		i              int
+		uuid, readable bool
+	)
+	rows, _ := p.conn.Query(ctx, `select n::int - 1, atttypid = 'uuid'::regtype, has_column_privilege(c.oid, attnum, 'SELECT') and has_schema_privilege(s.oid, 'USAGE')
+		from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+		join unnest($1::text[], $2::name[]) with ordinality as w(name, id, n) on name = nspname || '.' || relname
+		join pg_catalog.pg_attribute on attrelid = c.oid and attname = id order by n`, tables, columns)
+	_, err := pgx.ForEachRow(rows, []any{&i, &uuid, &readable}, func() error {
+		if !uuid && !strings.Contains(outbox[i].Topic, "{table.") {
+			counted = append(counted, tables[i])
+		}
+		if !readable && outbox[i].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
+			name, role := pgx.Identifier(strings.SplitN(tables[i], ".", 2)), replication.QuoteIdentifier(p.settings.role)
+			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT (%s) ON %s TO %[2]s;",
+				name[:1].Sanitize(), role, replication.QuoteIdentifier(columns[i]), name.Sanitize()))
+		}
+		return nil
+	})
+	if len(counted) > 0 && wiring.SharesIDs(p.wiring) {
+		p.add(Note, "ids", "other tables may use the ids of "+some(counted),
+			"if they share a topic, a consumer that skips known ids drops events; walferry tells them apart by their content",
+			"use UUIDs, or give each table a topic of its own")
+	}
+	if len(grants) > 0 {
+		p.add(Warning, "claim checks", "role "+p.settings.role+" cannot look up their rows",
+			"if a large row is deleted before it is published, consumers get a reference to nothing", grants...)
+	}
+	return err
+}
+
+// some lists the first names.
+func some(names []string) string {
+	const listed = 5
+	if len(names) > listed {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:listed], ", "), len(names)-listed)
+	}
+	return strings.Join(names, ", ")
+}

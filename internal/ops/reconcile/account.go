@@ -1,0 +1,109 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// account is what walferry has recorded about the rows, and what the comparison adds to that.
+type account struct {
+	streak   *delivery.Streak
+	book     *delivery.Book
+	guard    *delivery.Guard
+	unbroken bool // the bridge itself has passed all rows of the snapshot
+
+	// found has the rows that are owed, and left those of them that a repair does not publish.
+	found, left  *delivery.Settlement
+	contradicted bool  // a row is missing that is recorded as delivered
+	divertible   int64 // rows that on_poison makes dead letters of
+}
+
+// openBook reads the dead letters, the record of what was streamed, and past snapshots. These help to tell missing records from expired ones.
+func (w *run) openBook(ctx context.Context) (err error) {
+	o := w.o.Options
+	_, values, doubt := wiring.Source(o).Verify(ctx, w.conn) // rows can be compared despite a gap, and without checkpoints
+	if store := wiring.State(o); doubt != nil && store != nil {
+		if values, err = store.Read(ctx); err != nil {
+			return err
+		}
+	}
+	w.history = snapshots(checkpoint.Index(values, o.CheckpointKey()), w.server)
+	if w.streak, w.unbroken = delivery.Load(o, values), doubt == nil; w.unbroken {
+		w.streak.Reach(w.snapshot.XIDs)
+	}
+	if w.book, err = delivery.Open(ctx, o, w.streak); err != nil {
+		return err
+	}
+	w.guard = &delivery.Guard{Options: o, Book: w.book}
+	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs), delivery.NewSettlement(o, w.snapshot.XIDs)
+	w.comparison.owed = func(r *row, missing bool) {
+		w.contradicted = w.contradicted || r.state == delivery.Delivered
+		w.owe(w.rows[r.source].Table, r.xid, missing)
+	}
+	return nil
+}
+
+func (a *account) owe(table string, xid uint64, repairable bool) {
+	if a.found.Owe(table, xid); !repairable {
+		a.left.Owe(table, xid)
+	}
+}
+
+// state returns what is recorded about a row.
+func (a *account) state(t *table.Row) (delivery.State, error) {
+	s, err := a.book.Row(t)
+	if s == delivery.Waiting && a.unbroken {
+		s = delivery.Delivered
+	}
+	return s, err
+}
+
+// compacted returns the state that a row has if its compacted topic has no record of it.
+func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message, known delivery.State) (delivery.State, error) {
+	if guards, err := a.guard.Guards(ctx, m.Topic); !guards {
+		return known, err
+	}
+	standing, err := a.guard.Judge(ctx, &t.Event, m, known)
+	return map[delivery.Standing]delivery.State{delivery.Newer: delivery.NeverSent, delivery.Last: delivery.Delivered, delivery.Older: delivery.Superseded}[standing], err
+}
+
+// poison counts a row that cannot be published with today's configuration.
+func (w *run) poison(t *table.Row, broken *table.RowError) error {
+	s, err := w.state(t)
+	if w.outside.Rows++; !s.Owed() {
+		w.outside.without(s)
+		return err
+	}
+	w.outside.without(delivery.NeverSent)
+	diverts := publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind)
+	if w.owe(t.Table(), t.XID, diverts); diverts {
+		w.divertible++
+	}
+	if w.outside.Blocked == 1 {
+		w.hints = append(w.hints, "the first row that cannot be published: "+broken.Error())
+	}
+	return err
+}
+
+// settle records the result, so that `walferry prune` can go by it. A mere comparison writes only if prune would delete a missing row.
+func (w *run) settle(ctx context.Context) error {
+	if !w.o.Repair && !w.contradicted || wiring.State(w.o.Options) == nil {
+		return nil
+	}
+	result := w.found
+	if w.repairs() {
+		result = w.left
+	}
+	if err := result.Save(ctx, w.o.Options, w.streak); err != nil {
+		w.hints = append(w.hints, fmt.Sprintf("`walferry prune` does not learn of this result: %v", bridge.Explain(w.o.Database.Name, err)))
+	}
+	return nil
+}

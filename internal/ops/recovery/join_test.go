@@ -1,0 +1,57 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/spill"
+)
+
+func TestJoin(t *testing.T) {
+	type record struct {
+		side  byte
+		write string
+	}
+	cases := []struct {
+		records []record
+		rows    []byte // what each needs
+		want    []int
+	}{
+		{nil, []byte{sending}, []int{0}},
+		{nil, []byte{nothing}, nil},
+		{[]record{{original, "a"}}, nil, nil},
+		{[]record{{original, "a"}}, []byte{sending}, nil},
+		{[]record{{replayed, ""}}, []byte{sending}, nil},
+		{[]record{{original, "a"}, {original, "b"}}, []byte{sending}, nil},
+		{[]record{{original, "a"}, {original, "b"}}, []byte{sending, sending}, nil},
+		{[]record{{original, "a"}, {original, "a"}, {replayed, ""}}, []byte{nothing, sending, sending}, []int{1, 2}},
+	}
+	for _, memory := range []int{1 << 20, 1} {
+		j := join{spill.New(t.TempDir(), entryBytes, memory)}
+		var got, want []string
+		var err error
+		for n := range 5000 {
+			c, id := cases[n%len(cases)], delivery.Digest{byte(n), byte(n >> 8)}
+			place := func(row int) []byte { return fmt.Appendf(nil, "%10d/%d", n, row) }
+			for i, needs := range c.rows {
+				err = errors.Join(err, j.row(id, uint64(i), place(i), needs))
+			}
+			for _, r := range c.records {
+				err = errors.Join(err, j.record(id, r.side, r.write))
+			}
+			for _, row := range c.want {
+				want = append(want, string(place(row)))
+			}
+		}
+		err = errors.Join(err, j.unpaired(func(place []byte, _ byte) error {
+			got = append(got, string(place))
+			return nil
+		}), j.Close())
+		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+			t.Errorf("with %d bytes: %d rows are missing, %v, want %d", memory, len(got), err, len(want))
+		}
+	}
+}

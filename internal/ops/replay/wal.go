@@ -1,0 +1,70 @@
+package replay
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/replication"
+)
+
+// pump reads the replication stream and publishes the events in the replay's LSN and time range. It returns nil at the end of that range.
+func (r *run) pump(ctx context.Context) error {
+	if r.span.From >= r.span.To || r.from.Flushed >= r.span.To {
+		return nil
+	}
+	err := r.copy.Run(ctx, context.WithoutCancel(ctx), &inRange{run: r})
+	if t, refused := wal.Unsendable(r.copy.Decoder, err); refused {
+		return hint.Errorf("everything before that event is replayed. To replay what follows the transaction: --from-lsn "+(t.Next.CommitLSN+1).String(),
+			"transaction %d cannot be replayed from event %s on: %v", t.XID, t.Next, err)
+	}
+	return err
+}
+
+// inRange is the wal.Handler of a replay.
+type inRange struct {
+	*run
+	events int64     // of the open transaction
+	ended  time.Time // when the last chunk was ended
+}
+
+func (h *inRange) Reached(next replication.Transaction) error {
+	if h.progress(); next.Commit >= h.span.To || next.Time != 0 && h.span.endedBefore(time.UnixMicro(next.Time)) {
+		return wal.ErrEnd
+	}
+	return nil
+}
+
+func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.Event, broken error) error {
+	if now := time.Now(); now.Sub(h.ended) >= saveInterval { // let the saved progress advance within a large, rate-limited transaction
+		h.ended = now
+		h.inflight.EndChunk()
+	}
+	if !h.span.contains(ev.Committed) || h.from.Covers(ev.Position.CommitLSN, ev.Position.Index) {
+		return nil
+	}
+	s, err := h.out.Event(ctx, ev, m.At, broken)
+	if err != nil {
+		return err
+	}
+	if broken == nil {
+		h.events++
+	}
+	h.count(ev, s)
+	h.progress()
+	return nil
+}
+
+func (h *inRange) Committed(end event.LSN) error {
+	h.report.Transactions += min(h.events, 1)
+	h.at, h.events = end, 0
+	if h.progress(); end >= h.span.To {
+		return wal.ErrEnd
+	}
+	return nil
+}
+
+func (*inRange) Ignored() {}

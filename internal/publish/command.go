@@ -1,0 +1,180 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// Options say how a command publishes.
+type Options struct {
+	wiring.Options
+	// Rules are those of the Publisher. Without LeftOut, the Command makes dead letters of rows, for which it needs Server.
+	Rules
+	Server replication.Server
+	// Open opens the sink. It is called again if a topic has changed.
+	Open func(context.Context) (sink.Sink, error)
+	Book *delivery.Book // if not nil, what it withholds is left out
+	// Inflight, if not nil, learns of each event that is sent.
+	Inflight *replication.Inflight
+	// Fail ends the command's context: when an event fails, or when none is acknowledged for Timeout.
+	Fail    func(error)
+	Timeout time.Duration // 0: no limit
+	Rate    float64       // maximum events per second; 0: no limit
+}
+
+// Timeout is Options.Timeout of the commands that have no flag for it.
+const Timeout = 5 * time.Minute
+
+// To returns an Options.Open for a broker.
+func To(b broker.Broker, cfg broker.Config) func(context.Context) (sink.Sink, error) {
+	return func(ctx context.Context) (sink.Sink, error) { return b.Open(ctx, cfg) }
+}
+
+// Command is a Publisher with a sink of its own. It is not safe for concurrent use.
+type Command struct {
+	*Publisher
+	// Unordered is true if a row was sent that is not known to be delivered, nor to be next in the stream.
+	Unordered bool
+
+	out  *direct
+	next event.Position // names the next dead letter
+}
+
+// Start opens the sink of a Command.
+func Start(ctx context.Context, o Options) (*Command, error) {
+	out := &direct{Options: o, watchdog: watchdog{timeout: o.Timeout, fail: o.Fail}}
+	var err error
+	if out.sink, err = o.Open(ctx); err != nil {
+		return nil, err
+	}
+	if o.Rate > 0 {
+		out.limit = rate.NewLimiter(rate.Limit(o.Rate), max(1, int(o.Rate/10)))
+	}
+	var run [4]byte
+	_, _ = rand.Read(run[:]) // crypto/rand.Read never fails
+	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>1) << 32}}
+	o.Save = c.save
+	c.Publisher = New(o.Options, out, o.Rules)
+	return c, nil
+}
+
+// SameRun reports whether two dead letters were made in the order of their events: both by the bridge, or both by one Command.
+func SameRun(a, b event.Position) bool {
+	return a.InWAL() == b.InWAL() && (a.InWAL() || a.Index>>32 == b.Index>>32)
+}
+
+// Event publishes an event from the WAL. See Publisher.Publish.
+func (c *Command) Event(ctx context.Context, ev *decode.Event, at time.Time, broken error) (_ delivery.State, err error) {
+	it := Item{Event: ev, At: at, Broken: broken}
+	if c.out.Book != nil {
+		if it.Known, err = c.out.Book.Event(ev); err != nil {
+			return it.Known, err
+		}
+	}
+	return c.unlessWithheld(ctx, &it)
+}
+
+// Row publishes a row that was read from its table. See Publisher.Publish.
+func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowError) (_ delivery.State, err error) {
+	it := Item{Event: &row.Event, At: time.Now()}
+	if c.out.row = row; broken != nil {
+		it.Broken = broken
+	}
+	if c.out.Book != nil {
+		if it.Known, err = c.out.Book.Row(row); err != nil {
+			return it.Known, err
+		}
+	}
+	s, err := c.unlessWithheld(ctx, &it)
+	c.Unordered = c.Unordered || s == delivery.Delivered && it.Known == delivery.Unknown
+	if e, ok := errors.AsType[*route.PoisonError](err); ok && c.LeftOut == nil {
+		err = row.Refuse("", e.Why()) // the row has no position to name it by
+	}
+	return s, err
+}
+
+func (c *Command) unlessWithheld(ctx context.Context, it *Item) (delivery.State, error) {
+	if it.Known.Withheld() {
+		c.Counts[it.Known]++
+		return it.Known, nil
+	}
+	return c.Publish(ctx, it)
+}
+
+// save gives the dead letter of a row the form that the bridge's have. It keeps only the configured columns: others may not be published.
+func (c *Command) save(l *state.Letter) bool {
+	row := c.out.row
+	layout := row.Event.Layout
+	var values []pgoutput.Value
+	for i, column := range layout.Columns {
+		if layout.Columns.Index(column.Name) != i || layout.Types[i].OID == 0 {
+			continue
+		}
+		value := pgoutput.Null()
+		if text := row.Event.Value(i); text != nil {
+			value = pgoutput.Text(text)
+		}
+		l.Columns, l.Types, values = append(l.Columns, column.Name), append(l.Types, layout.Types[i]), append(values, value)
+	}
+	l.Position, l.Where, l.WAL = c.next, row.Table(), pgoutput.AppendInsert(nil, row.TableOID, values)
+	c.next.Index++
+	return true
+}
+
+// LettersKey follows the checkpoint's key. Its value changes when a command has made dead letters, so that the bridge reads the parked keys again.
+const LettersKey = "/letters/1"
+
+// Finish waits until everything is acknowledged.
+func (c *Command) Finish(ctx context.Context) error {
+	o := c.out.Options.Options
+	err := c.out.Settle(ctx)
+	if err == nil && c.Guard != nil {
+		err = c.Guard.Restore(ctx)
+	}
+	if err == nil && c.out.letters != nil && o.Database.ParksKeys() {
+		err = state.Put(ctx, wiring.State(o), o.CheckpointKey()+LettersKey, fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// Close abandons what is not acknowledged.
+func (c *Command) Close() {
+	c.out.watchdog.stop()
+	if c.out.sink.Close(); c.out.letters != nil {
+		c.out.letters.Close()
+	}
+}
+
+// Lines tells a person what has become of the events that were not sent.
+func (c *Counts) Lines() (lines []string) {
+	say := func(n int64, text string) {
+		if n > 0 {
+			lines = append(lines, fmt.Sprintf("%d events %s", n, text))
+		}
+	}
+	say(c[delivery.DeadLetter], "are dead letters: `walferry dlq list` says why, and `walferry dlq retry` publishes them")
+	say(c[delivery.Parked], "wait for a dead letter with their key")
+	say(c[delivery.Discarded], "are left out, because their dead letters were discarded")
+	say(c[delivery.Superseded], "are left out as superseded: their topic is compacted, and a later event of their key was delivered")
+	say(c[delivery.Unknown], "are left out, because their topic is compacted, and may have had a later event of their key")
+	return lines
+}

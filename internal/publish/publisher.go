@@ -1,0 +1,194 @@
+// Package publish decides whether an event may be sent, and sends it. Every event passes a Publisher: those of the bridge, of both kinds of replay,
+// of recover, reconcile --repair, dlq retry and shadow. The bridge brings its own Output, and the others use a Command.
+package publish
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// Output sends what a Publisher has decided on.
+type Output interface {
+	// Send and SendLetter are sink.Sink.Publish, without the callback.
+	Send(ctx context.Context, ev *decode.Event, at time.Time) error
+	SendLetter(ctx context.Context, l *state.Letter, at time.Time) error
+	// Settle returns when no event that was sent can fail any more without the later ones.
+	Settle(ctx context.Context) error
+	// Failed is sink.Sink.Failed.
+	Failed() error
+}
+
+// Rules say what a Publisher does with an event that it must not send. Either Save or LeftOut is set.
+type Rules struct {
+	Parked delivery.ParkedKeys // may be nil; the Publisher adds to it
+	Guard  *delivery.Guard     // nil if each event is the newest of its key
+
+	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
+	Save func(l *state.Letter) bool
+	// Decided, if not nil, reports whether a person wants a dead letter of the current event, whatever on_poison says.
+	Decided func(cause error) bool
+
+	// LeftOut is for callers that make no dead letters. It gets each error of an event, and returns nil to continue without that event.
+	LeftOut func(ctx context.Context, ev *decode.Event, cause error) error
+	// Partial says that later events of a key may not follow. A key that has vanished from a compacted topic is then not brought back.
+	Partial bool
+}
+
+// Counts says how many events a Publisher has left in each state. Delivered counts those that it has sent.
+type Counts [delivery.NeverSent + 1]int64
+
+// Publisher applies on_poison, park_keys and the state of an event. It is not safe for concurrent use.
+type Publisher struct {
+	Rules
+	Counts Counts
+
+	out     Output
+	sources []*config.Routing
+	router  *route.Router // without a topic prefix; the sink has its own
+	opener  *delivery.Opener
+	message route.Message
+}
+
+// New returns a Publisher for the events of a database.
+func New(o wiring.Options, out Output, rules Rules) *Publisher {
+	if rules.Parked == nil {
+		rules.Parked = delivery.ParkedKeys{}
+	}
+	return &Publisher{Rules: rules, out: out, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o)}
+}
+
+// Item is an event on its way to a Publisher.
+type Item struct {
+	Event *decode.Event
+	At    time.Time      // when it was received
+	Known delivery.State // what has become of it so far
+	// Broken, if not nil, says why it cannot be published. Event then has the values that could be read.
+	Broken error
+}
+
+// Publish sends an event, makes a dead letter of it, or leaves it out. It returns the state that the event has once that is acknowledged. After an
+// error, nothing more may be published.
+func (p *Publisher) Publish(ctx context.Context, it *Item) (s delivery.State, err error) {
+	if s, err = p.send(ctx, it); err != nil {
+		if s, err = p.reject(ctx, it, err); err != nil {
+			return s, err
+		}
+	}
+	p.Counts[s]++
+	return s, nil
+}
+
+func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) {
+	if it.Broken != nil {
+		return delivery.NeverSent, it.Broken
+	}
+	if it.Known != delivery.Delivered && p.isParked(it.Event) {
+		return delivery.Parked, &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: "an earlier event with its key is a dead letter"}
+	}
+	if p.Guard != nil {
+		if older, err := p.superseded(ctx, it); older || err != nil {
+			return delivery.Superseded, err
+		}
+	}
+	return delivery.Delivered, p.out.Send(ctx, it.Event, it.At)
+}
+
+// isParked reports whether ev has to wait for the dead letter of an earlier event with its key.
+func (p *Publisher) isParked(ev *decode.Event) bool {
+	return len(p.Parked) > 0 && p.sources[ev.Source].ParkKeys && p.Parked.Has(delivery.KeyOf(p.router, ev), delivery.SinceEvent(ev))
+}
+
+// KindUndecided is the kind of the error for an event that may be older than the value of its key in a compacted topic.
+const KindUndecided route.Kind = "undecided"
+
+// superseded reports whether the event would replace a newer value in a compacted topic.
+func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
+	topic, err := p.router.Topic(it.Event)
+	if err != nil {
+		return false, err
+	}
+	if guards, err := p.Guard.Guards(ctx, topic); !guards {
+		return false, err
+	}
+	if err := p.router.Fill(ctx, &p.message, it.Event); err != nil {
+		return false, err
+	}
+	standing, err := p.Guard.Judge(ctx, it.Event, &p.message, it.Known)
+	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
+	if err == nil && (standing == delivery.Undecided && !held || standing == delivery.Vanished && p.Partial) {
+		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
+	}
+	return standing == delivery.Older, err
+}
+
+// reject handles an event that was not sent because of cause.
+func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery.State, error) {
+	ev, kind, s := it.Event, KindOf(cause), delivery.DeadLetter
+	if kind == state.KindParked {
+		s = delivery.Parked
+	}
+	switch {
+	case p.out.Failed() != nil:
+		return s, cause
+	case p.LeftOut != nil:
+		return p.leaveOut(ctx, it, cause)
+	case !Diverts(p.sources[ev.Source], kind) && (p.Decided == nil || !p.Decided(cause)):
+		return s, cause
+	}
+	l := &state.Letter{Position: ev.Position, XID: ev.XID, Committed: ev.Committed, ID: string(ev.ID), Kind: kind, Reason: Why(cause)}
+	if p.sources[ev.Source].ParkKeys && ev.AggregateID != nil {
+		l.KeyHash = state.Hash(ev.AggregateID)
+	}
+	if !p.Save(l) {
+		return s, cause
+	}
+	if err := p.park(ctx, l, ev); err != nil {
+		return s, err
+	}
+	return s, p.out.SendLetter(ctx, l, it.At)
+}
+
+func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delivery.State, error) {
+	err := p.LeftOut(ctx, it.Event, cause)
+	switch KindOf(cause) {
+	case state.KindParked:
+		return delivery.Parked, err
+	case KindUndecided:
+		return delivery.Unknown, err
+	}
+	if ev := it.Event; it.Known == delivery.Waiting && p.sources[ev.Source].ParkKeys { // the bridge will park its key
+		p.Parked.Add(delivery.KeyOf(p.router, ev), delivery.Since{})
+	}
+	return delivery.NeverSent, err
+}
+
+// park makes later events with the keys of l follow it, if its source has park_keys. ev is its first event.
+func (p *Publisher) park(ctx context.Context, l *state.Letter, ev *decode.Event) error {
+	from := delivery.SinceEvent(ev)
+	if !ev.Position.InWAL() { // the rows that follow are later, whatever their transaction IDs are
+		from = delivery.Since{}
+	}
+	for key := range p.opener.Keys(l) {
+		if p.Parked.Has(key, from) {
+			continue
+		}
+		if len(p.Parked) >= delivery.MaxParked {
+			return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
+				"event %s would park more than %d keys", l.Position, delivery.MaxParked)
+		}
+		// If the brokers reject an earlier event of the key, that one must be the first dead letter.
+		if err := p.out.Settle(ctx); err != nil {
+			return err
+		}
+		p.Parked.Add(key, from)
+	}
+	return nil
+}

@@ -1,0 +1,35 @@
+// Package source says what commands may ask of the place that a bridge gets its events from. wiring.Source chooses it.
+package source
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Source tells how far the bridge has come through the rows of a database.
+type Source interface {
+	// Await waits until each transaction that was visible at a moment is delivered, or has become dead letters. It fails after w.Timeout.
+	Await(ctx context.Context, conn *pgx.Conn, m Moment, w Wait) error
+	// Verify fails if the source may have passed events without the bridge. Otherwise it returns the present moment, and the stored values
+	// that it has compared the source with.
+	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
+}
+
+// Moment is a point in the life of a database.
+type Moment struct {
+	Snapshot string    // a result of pg_current_snapshot()
+	LSN      event.LSN // all transactions that it sees committed before this
+}
+
+// Wait says how a command waits for the running bridge.
+type Wait struct {
+	Command  string // the subcommand that waits, for messages
+	Timeout  time.Duration
+	Say      func(string)            // if not nil, it is told when no bridge runs
+	Progress func(done, total int64) // if not nil, it gets KiB of confirmed WAL
+}

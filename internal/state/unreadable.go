@@ -1,0 +1,48 @@
+package state
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+)
+
+// AsideKey is part of the key of a value that could not be read, and whose own key was needed: checkpoint key + AsideKey + hash.
+const AsideKey = "/unreadable/"
+
+// Unreadable returns the sorted keys of the values that are not what this version stores there. walferry ignores such values, and never
+// deletes them. key is that of the checkpoint. Kinds of keys that this version does not know belong to a later one.
+func Unreadable(values Values, key string) (keys []string) {
+	for _, k := range slices.Sorted(maps.Keys(values)) {
+		rest, _ := strings.CutPrefix(k, key+"/")
+		kind, name, _ := strings.Cut(rest, "/")
+		var fields struct {
+			ID        string
+			Next      []int64
+			Requested time.Time
+		}
+		ok := json.Unmarshal(values[k], &fields) == nil
+		switch "/" + kind + "/" {
+		case "/t/":
+			_, err := time.Parse("2006-01-02T15:04Z", name)
+			ok = err == nil && len(checkpoint.Index(Values{k: values[k]}, key)) > 0
+		case "/saved/":
+			_, err := checkpoint.Parse(values[k])
+			ok = err == nil
+		case "/replay/":
+			ok = ok && fields.ID == name
+		case checkpoint.EndKey, "/retry/", "/retried/", "/streak/", "/settled/":
+		case AsideKey:
+			ok = false
+		default:
+			ok = true
+		}
+		if !ok {
+			keys = append(keys, k)
+		}
+	}
+	return keys
+}

@@ -1,0 +1,62 @@
+package table
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// mergeSQL returns a SELECT statement for the rows of all queries, because events of one key may be in several tables. Each table keeps its
+// own order. If all have order columns that can be compared, these decide between tables too. Otherwise commit times or transaction IDs do.
+func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
+	if len(queries) == 1 {
+		return s.selectSQL(queries[0], values)
+	}
+	width, byColumn := 0, true
+	for _, q := range queries {
+		width, byColumn = max(width, len(s.selected(q, values))), byColumn && q.sorts != "" && q.sorts == queries[0].sorts
+	}
+	var names, branches []string
+	for i := range width {
+		names = append(names, "c"+strconv.Itoa(i))
+	}
+	for _, q := range queries {
+		columns := s.selected(q, values)
+		for i := firstColumn; i < width; i++ {
+			if i == len(columns) {
+				columns = append(columns, "null")
+			}
+			// The tables may differ in their types. Unlike a cast, format prints each type as pgoutput does.
+			columns[i] = fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end collate \"C\"", columns[i])
+		}
+		// OFFSET keeps the planner from flattening the branches, which takes quadratic time.
+		branches = append(branches, "(select "+strings.Join(columns, ", ")+", "+s.sortKeys(q, byColumn)+s.from(q, q.only)+" offset 0)")
+	}
+	return fmt.Sprintf("select %s from %s as u(%[1]s, k1, k2) order by k1, k2, c%[3]d, c%d, c%d",
+		strings.Join(names, ", "), union(branches), number, tableOID, ctid)
+}
+
+// sortKeys returns two expressions by which the rows of q are sorted among those of other tables.
+func (s *Snapshot) sortKeys(q Query, byColumn bool) string {
+	xid, command := fullXID("t.xmin"), "t.cmin::text::bigint"
+	written := fmt.Sprintf("array[%s, %s]", xid, command)
+	if s.CommitTimes { // as in orderBy
+		written = fmt.Sprintf("array[coalesce(%s, 0), case when %s is null then %s else 0 end, %s, %[3]s]", commitMicros, commitTime, xid, command)
+	}
+	switch {
+	case byColumn:
+		return column(q.OrderColumn) + ", " + written
+	case q.OrderColumn == "":
+		return written + ", 0::bigint"
+	}
+	return fmt.Sprintf("max(%s) over (%s), row_number() over (%[2]s)", written, s.orderBy(q)) // no row overtakes one before it in its table
+}
+
+// union returns the UNION ALL of statements as a balanced tree. A list of thousands would exceed Postgres' stack.
+func union(statements []string) string {
+	half := len(statements) / 2
+	if half == 0 {
+		return statements[0]
+	}
+	return "(" + union(statements[:half]) + " union all " + union(statements[half:]) + ")"
+}

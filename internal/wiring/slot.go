@@ -1,0 +1,36 @@
+package wiring
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+func (o Options) slot() wal.Slot {
+	_, tables := o.Tables()
+	db := o.Database
+	return wal.Slot{
+		Config:     replication.Config{Slot: db.Slot, Publication: db.Publication, Tables: tables, LocalOnly: db.SkipReplicated},
+		ConnConfig: o.ConnConfig, Store: State(o),
+		Checkpoint: func(ctx context.Context) (*checkpoint.Checkpoint, state.Values, error) {
+			c, values, err := o.ReadCheckpoints(ctx)
+			if err == nil && c == nil {
+				err = o.NoCheckpoint()
+			}
+			return c, values, err
+		},
+	}
+}
+
+// CopySlot makes a temporary copy of one of the database's slots, and returns a reader of it. See wal.Slot.Copy.
+func CopySlot(ctx context.Context, o Options, conn *pgx.Conn, slot, name string, cfg decode.Config) (*wal.Copy, error) {
+	s := o.slot()
+	s.Config.Slot = slot
+	return s.Copy(ctx, conn, name, cfg)
+}
