@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/hint"
 )
 
@@ -26,6 +27,8 @@ type Store interface {
 	Await(ctx context.Context, done func(Values) bool) error
 	// Notes returns a writer that does not fence.
 	Notes() (Notes, error)
+	// Check checks the store for `walferry doctor`, after the broker has checked itself. It changes nothing.
+	Check(ctx context.Context, systemID string, broker finding.Broker) finding.Store
 }
 
 // Notes writes values beside the checkpoint. It is not safe for concurrent use.

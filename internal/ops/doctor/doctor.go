@@ -1,4 +1,4 @@
-// Package doctor checks everything that walferry needs of Postgres and Kafka. It reports all problems at once, and changes nothing.
+// Package doctor checks everything that walferry needs of Postgres, its broker and its store. It reports all problems at once, and changes nothing.
 package doctor
 
 import (
@@ -12,20 +12,22 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Status is the severity of a check's result.
-type Status string
+type Status = finding.Status
 
 // The statuses that a check can report.
 const (
-	OK      Status = "ok"
-	Note    Status = "note"    // for information only; no action is needed
-	Warning Status = "warning" // walferry runs, but may stop or lose events later
-	Failure Status = "error"   // walferry does not start, or publishes nothing
+	OK      = finding.OK
+	Note    = finding.Note
+	Warning = finding.Warning
+	Failure = finding.Failure
 )
 
 // Check is the result of one check.
@@ -70,13 +72,12 @@ func Run(ctx context.Context, o Options) []Check {
 	for _, warning := range o.Config.Warnings() {
 		all.add(Note, "settings", warning, "")
 	}
-	k := &brokers{Options: o, kafka: o.Config.Kafka, report: report{on: "Kafka"}}
-	if o.Config.Sink.File == "" {
-		k.run(ctx)
-	}
-	checks := append(all.checks, k.checks...)
+	k := o.checkBroker(ctx)
+	all.on = k.Name
+	all.take(k.List)
+	checks := all.checks
 	for _, db := range o.Databases {
-		p := &postgres{Options: o, wiring: wiring.New(o.Config, db, zerolog.Nop()), brokers: k, report: report{on: "database " + db.Name}}
+		p := &postgres{Options: o, wiring: wiring.New(o.Config, db, zerolog.Nop()), broker: k, report: report{on: "database " + db.Name}}
 		p.run(ctx)
 		p.checkSchemas(ctx)
 		for _, c := range p.checks {
@@ -86,12 +87,28 @@ func Run(ctx context.Context, o Options) []Check {
 		}
 		checks = append(checks, p.checks...)
 	}
+	if k.Complete == nil {
+		return checks
+	}
 	for _, c := range checks {
 		for i := range c.Cure {
-			c.Cure[i].Text = k.complete(c.Cure[i].Text)
+			c.Cure[i].Text = k.Complete(c.Cure[i].Text)
 		}
 	}
 	return checks
+}
+
+// checkBroker lets the broker, which all databases share, check itself.
+func (o *Options) checkBroker(ctx context.Context) finding.Broker {
+	b, ok := wiring.Broker(wiring.New(o.Config, o.Databases[0], zerolog.Nop())).(broker.Checked)
+	if !ok {
+		return finding.Broker{}
+	}
+	var topics []string
+	for _, db := range o.Databases {
+		topics = append(topics, wiring.TopicPatterns(wiring.New(o.Config, db, zerolog.Nop()))...)
+	}
+	return b.Check(ctx, o.Config, topics)
 }
 
 // complete appends --config and --database to a suggested walferry command, where they are needed.
@@ -134,6 +151,18 @@ func (r *report) fail(name, why string, err error, cure ...string) {
 		}
 	}
 	r.add(Failure, name, found, why, cure...)
+}
+
+// take reports what a broker or a store has found.
+func (r *report) take(findings finding.List) {
+	for _, f := range findings {
+		if f.Err == nil {
+			r.add(f.Status, f.Name, f.Found, f.Why, f.Cure...)
+			continue
+		}
+		r.fail(f.Name, f.Why, f.Err, f.Cure...)
+		r.checks[len(r.checks)-1].Status = f.Status
+	}
 }
 
 // recure replaces the suggested fix of the most recently reported check.

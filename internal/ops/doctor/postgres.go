@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -21,8 +22,10 @@ import (
 type postgres struct {
 	Options
 	report
-	wiring  wiring.Options
-	brokers *brokers
+	wiring   wiring.Options
+	broker   finding.Broker
+	store    finding.Store
+	readable bool // there is a store, and it can be read
 
 	conn        *pgx.Conn
 	cfg         *pgx.ConnConfig
@@ -83,7 +86,7 @@ func (p *postgres) run(ctx context.Context) {
 	p.checkServer(len(problems) == 0)
 	for _, check := range []func(context.Context) error{
 		p.checkReplication, p.checkStandbys, p.checkPublication, p.checkTables, p.checkPayloads,
-		p.checkKafkaTransactions, p.checkSlot, p.checkRetention, p.checkTransactions,
+		p.checkStore, p.checkSlot, p.checkRetention, p.checkTransactions,
 	} {
 		if err := check(ctx); err != nil {
 			p.fail("catalog", "not everything could be checked", err)

@@ -9,7 +9,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -74,22 +75,17 @@ func (p *postgres) checkTables(ctx context.Context) error {
 	return nil
 }
 
-// checkKafkaTransactions checks that Kafka transactions work, because walferry writes its checkpoints in them.
-func (p *postgres) checkKafkaTransactions(ctx context.Context) error {
-	if !p.brokers.answered || p.wiring.Checkpoint.Topic == "" {
-		return nil
-	}
-	cfg, err := p.wiring.Checkpoints(p.server.SystemID)
-	if err == nil {
-		err = kafkastore.CheckTransactions(ctx, cfg)
-	}
-	if err != nil {
-		p.fail("Kafka transactions", "walferry writes its checkpoints in transactions", err, "change the brokers' settings, and restart them")
+// checkStore lets the store of the checkpoints check itself.
+func (p *postgres) checkStore(ctx context.Context) error {
+	if store := wiring.State(p.wiring); store != nil {
+		p.store = store.Check(ctx, p.server.SystemID, p.broker)
+		p.readable = p.store.Unreadable == ""
+		p.take(p.store.List)
 	}
 	return nil
 }
 
-// checkSlot checks the replication slot and its checkpoint in Kafka. A running bridge advances both, so the slot is read first: a slot is
+// checkSlot checks the replication slot and its checkpoint. A running bridge advances both, so the slot is read first: a slot is
 // never ahead of a checkpoint that is read later.
 func (p *postgres) checkSlot(ctx context.Context) error {
 	name := p.wiring.Database.Slot
@@ -104,8 +100,7 @@ func (p *postgres) checkSlot(ctx context.Context) error {
 		return nil
 	}
 	var c *checkpoint.Checkpoint
-	readable := p.brokers.answered && !p.brokers.sealed && p.wiring.Checkpoint.Topic != ""
-	if readable {
+	if p.readable {
 		if c, err = p.wiring.ReadCheckpoint(ctx); err != nil {
 			p.fail("checkpoint", "without it events may be skipped or repeated", err)
 			return nil
@@ -124,11 +119,11 @@ func (p *postgres) checkSlot(ctx context.Context) error {
 		return nil
 	}
 	p.judgeSlot(slot)
-	if readable {
+	if p.readable {
 		return p.checkCheckpoint(ctx, slot, c)
 	}
-	if p.wiring.Checkpoint.Topic != "" {
-		p.add(Note, "checkpoint", "not checked: it is in Kafka, which cannot be read", "a gap would not be noticed here")
+	if p.store.Unreadable != "" {
+		p.add(Note, "checkpoint", "not checked: it is in "+p.store.Unreadable+", which cannot be read", "a gap would not be noticed here")
 	}
 	return nil
 }
@@ -191,10 +186,13 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 	if err != nil {
 		return err
 	}
-	_, err = c.Resume(checkpoint.ServerState{
+	server := checkpoint.ServerState{
 		Slot: slot.Name, SystemID: p.server.SystemID, Timelines: p.timelines,
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: p.publication.Membership,
-	})
+	}
+	if _, err = c.Resume(server); err == nil && !slot.Active && !now.Active { // a running bridge has looked for a restore, and has moved past c
+		_, err = state.Resume(wiring.State(p.wiring), c, server)
+	}
 	if err != nil {
 		p.failToRecover(name, why, err)
 		return nil

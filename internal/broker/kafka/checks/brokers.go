@@ -1,4 +1,5 @@
-package doctor
+// Package checks checks that a Kafka cluster has what walferry needs. It changes nothing.
+package checks
 
 import (
 	"context"
@@ -8,23 +9,36 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
+
+// Options say what to check.
+type Options struct {
+	Config *config.Config
+	Topics []string // patterns for the topics of events
+	Client func() ([]kgo.Opt, error)
+	Create kafka.Creation
+}
+
+// Run runs all checks.
+func Run(ctx context.Context, o Options) finding.Broker {
+	b := &brokers{Options: o, kafka: o.Config.Kafka}
+	b.Name, b.Complete = "Kafka", b.complete
+	b.run(ctx)
+	return b.Broker
+}
 
 // brokers checks the Kafka cluster.
 type brokers struct {
 	Options
-	report
-	answered bool // at least one seed broker has answered
-	sealed   bool // the Kafka client lacks a required ACL on the checkpoint topic
+	finding.Broker
 
 	kafka   config.Kafka
 	client  *kgo.Client
@@ -41,22 +55,22 @@ const (
 func (b *brokers) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, kafkaTimeout)
 	defer cancel()
-	opts, err := wiring.New(b.Config, b.Databases[0], zerolog.Nop()).KafkaClient()
+	opts, err := b.Client()
 	if err == nil {
 		b.client, err = kafka.NewClient(ctx, opts...)
 	}
 	if err != nil {
-		b.fail("brokers", "walferry publishes events to them", err)
+		b.Fail("brokers", "walferry publishes events to them", err)
 		return
 	}
 	defer b.client.Close()
 	b.admin = kadm.NewClient(b.client)
-	if b.checkSeeds(ctx); !b.answered {
+	if b.checkSeeds(ctx); !b.Answered {
 		return
 	}
 	for _, check := range []func(context.Context) error{b.checkBrokers, b.checkFeatures, b.checkTopics, b.checkQuotas} {
 		if err := check(ctx); err != nil {
-			b.fail("brokers", "not everything could be checked", err)
+			b.Fail("brokers", "not everything could be checked", err)
 		}
 	}
 }
@@ -91,15 +105,15 @@ func (b *brokers) checkSeeds(ctx context.Context) {
 			failed = append(failed, err)
 		}
 	}
-	b.answered = len(failed) < len(errs)
+	b.Answered = len(failed) < len(errs)
 	for _, err := range failed {
-		b.fail("kafka.brokers", "walferry finds the cluster by these addresses", err, "start the broker, or correct kafka.brokers")
-		if b.answered { // only a warning, because one reachable seed broker is enough
-			b.checks[len(b.checks)-1].Status = Warning
+		b.Fail("kafka.brokers", "walferry finds the cluster by these addresses", err, "start the broker, or correct kafka.brokers")
+		if b.Answered { // only a warning, because one reachable seed broker is enough
+			b.Regrade(finding.Warning)
 		}
 	}
 	if len(failed) == 0 {
-		b.ok("kafka.brokers", "%s: reached, and logged in", strings.Join(b.kafka.Brokers, ", "))
+		b.OK("kafka.brokers", "%s: reached, and logged in", strings.Join(b.kafka.Brokers, ", "))
 	}
 }
 
@@ -121,12 +135,12 @@ func (b *brokers) checkBrokers(ctx context.Context) error {
 			continue
 		}
 		broker := found.Brokers[i]
-		b.add(Failure, "advertised.listeners", fmt.Sprintf("broker %d advertises %s:%d, which this host cannot reach: %v", broker.NodeID, broker.Host, broker.Port, err),
+		b.Add(finding.Failure, "advertised.listeners", fmt.Sprintf("broker %d advertises %s:%d, which this host cannot reach: %v", broker.NodeID, broker.Host, broker.Port, err),
 			"walferry sends the events of a partition to the address of its leader",
 			fmt.Sprintf("set advertised.listeners of broker %d to an address that this host can reach, and restart the broker", broker.NodeID))
 	}
 	if reached == len(brokers) {
-		b.ok("advertised.listeners", "%d of %d brokers can be reached", reached, reached)
+		b.OK("advertised.listeners", "%d of %d brokers can be reached", reached, reached)
 	}
 	return nil
 }
@@ -134,7 +148,7 @@ func (b *brokers) checkBrokers(ctx context.Context) error {
 // checkFeatures warns if exactly-once delivery is configured and the brokers' transaction.version is too low for it to be safe.
 func (b *brokers) checkFeatures(context.Context) error {
 	if b.Config.ExactlyOnce() && b.version < kafkastore.SafeTransactionVersion {
-		b.add(Warning, "transaction.version", fmt.Sprintf("is %d", b.version), kafkastore.UnsafeTransactions,
+		b.Add(finding.Warning, "transaction.version", fmt.Sprintf("is %d", b.version), kafkastore.UnsafeTransactions,
 			fmt.Sprintf("upgrade transaction.version to %d with kafka-features.sh", kafkastore.SafeTransactionVersion))
 	}
 	return nil
@@ -144,16 +158,16 @@ func (b *brokers) checkFeatures(context.Context) error {
 func (b *brokers) checkQuotas(ctx context.Context) error {
 	found, err := b.admin.DescribeClientQuotas(ctx, false, []kadm.DescribeClientQuotaComponent{{Type: "client-id", MatchName: &b.kafka.ClientID}})
 	if err != nil {
-		b.add(Note, "quota", fmt.Sprintf("not checked: %v", err), "the brokers may throttle walferry")
+		b.Add(finding.Note, "quota", fmt.Sprintf("not checked: %v", err), "the brokers may throttle walferry")
 		return nil
 	}
 	for _, quota := range found {
 		for _, value := range quota.Values {
-			status := Note
+			status := finding.Note
 			if value.Key == "producer_byte_rate" && value.Value < float64(b.kafka.MaxRecord) {
-				status = Warning // one record may be throttled for seconds
+				status = finding.Warning // one record may be throttled for seconds
 			}
-			b.add(status, "quota", fmt.Sprintf("%s is %v for client ID %s", value.Key, math.Round(value.Value), b.kafka.ClientID), "the brokers throttle walferry, and events are late",
+			b.Add(status, "quota", fmt.Sprintf("%s is %v for client ID %s", value.Key, math.Round(value.Value), b.kafka.ClientID), "the brokers throttle walferry, and events are late",
 				"raise or remove the quota with kafka-configs.sh")
 		}
 	}

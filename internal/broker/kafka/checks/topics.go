@@ -1,4 +1,4 @@
-package doctor
+package checks
 
 import (
 	"context"
@@ -11,14 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/internal/wiring"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -26,28 +25,28 @@ import (
 type use struct {
 	name    string // the name of the check in the report, such as "event topic"
 	why     string
-	missing Status         // the severity to report if the topic is missing and cannot be created, or if an ACL is missing
+	missing finding.Status // the severity to report if the topic is missing and cannot be created, or if an ACL is missing
 	topic   kafka.NewTopic // the name and settings that walferry would create the topic with
 	rights  []kmsg.ACLOperation
 }
 
 func checkpoints(name string) use {
 	return use{
-		"checkpoint topic", "without it walferry does not start", Failure, kafkastore.NewTopic(name),
+		"checkpoint topic", "without it walferry does not start", finding.Failure, kafkastore.NewTopic(name),
 		[]kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs},
 	}
 }
 
 func deadLetters(name string) use {
 	return use{
-		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way", Warning, kafkasink.DeadLetterTopic(name),
+		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way", finding.Warning, kafkasink.DeadLetterTopic(name),
 		[]kmsg.ACLOperation{kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
 	}
 }
 
 func (b *brokers) events(name string) use {
 	return use{
-		"event topic", "events go to it", Failure,
+		"event topic", "events go to it", finding.Failure,
 		kafka.NewTopic{Name: name, Partitions: int32(b.kafka.Topics.Partitions)},
 		[]kmsg.ACLOperation{kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
 	}
@@ -63,15 +62,9 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	patterns := map[string]bool{}
-	for _, db := range b.Databases {
-		for _, source := range wiring.New(b.Config, db, zerolog.Nop()).RouteConfig().Sources {
-			for _, pattern := range source.Patterns() {
-				if !patterns[pattern] {
-					b.addPattern(ctx, uses, pattern, all)
-				}
-				patterns[pattern] = true
-			}
+	for i, pattern := range b.Topics {
+		if slices.Index(b.Topics, pattern) == i {
+			b.addPattern(ctx, uses, pattern, all)
 		}
 	}
 	names := slices.Sorted(maps.Keys(uses))
@@ -82,7 +75,7 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 	configs, _ := b.admin.DescribeTopicConfigs(ctx, names...) // empty if the client lacks the DESCRIBE_CONFIGS ACL
 	exist, fine, closed := len(names), 0, ""
 	for _, name := range names {
-		problems := len(b.checks)
+		problems := len(b.List)
 		topic, u := found[name], uses[name]
 		switch err := kerr.ErrorForCode(topic.ErrorCode); {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
@@ -102,15 +95,15 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 		} else {
 			closed += " " + name
 		}
-		if len(b.checks) == problems {
+		if len(b.List) == problems {
 			fine++
 		}
 	}
 	if fine > 0 {
-		b.ok("topics", "%d of %d are as they must be", fine, exist)
+		b.OK("topics", "%d of %d are as they must be", fine, exist)
 	}
 	if closed != "" {
-		b.add(Note, "topics", "the configuration cannot be read of"+closed, "their retention and replication are not checked",
+		b.Add(finding.Note, "topics", "the configuration cannot be read of"+closed, "their retention and replication are not checked",
 			"grant the client DESCRIBE_CONFIGS on them")
 	}
 	return nil
@@ -143,18 +136,18 @@ func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool)
 	case err == nil:
 		return
 	case !isDenied(err):
-		b.fail(name, why, err)
+		b.Fail(name, why, err)
 	default:
-		b.add(Failure, name, "the client has no right to create "+pattern, why, "grant the client CREATE, WRITE and DESCRIBE on these topics")
+		b.Add(finding.Failure, name, "the client has no right to create "+pattern, why, "grant the client CREATE, WRITE and DESCRIBE on these topics")
 	}
 	if found { // other event topics exist, so an operator may be creating them all by hand
-		b.checks[len(b.checks)-1].Status = Note
+		b.Regrade(finding.Note)
 	}
 }
 
 // wouldCreate returns nil if a topic exists or would be created for us. It creates nothing.
 func (b *brokers) wouldCreate(ctx context.Context, topic kafka.NewTopic) error {
-	how := wiring.New(b.Config, b.Databases[0], zerolog.Nop()).SinkConfig().Create
+	how := b.Create
 	how.DryRun = true
 	_, err := kafka.EnsureTopic(ctx, b.client, topic, how)
 	return err
@@ -188,12 +181,12 @@ func (b *brokers) describe(ctx context.Context, names []string) (map[string]kmsg
 func (b *brokers) missing(ctx context.Context, u use) {
 	switch err := b.wouldCreate(ctx, u.topic); {
 	case err == nil:
-		b.ok(u.name, "%s does not exist yet; walferry creates it", u.topic.Name)
+		b.OK(u.name, "%s does not exist yet; walferry creates it", u.topic.Name)
 	case isDenied(err):
 		b.grant(u, []kmsg.ACLOperation{kmsg.ACLOperationCreate})
 	default:
-		b.fail(u.name, u.why, err)
-		b.checks[len(b.checks)-1].Status = u.missing
+		b.Fail(u.name, u.why, err)
+		b.Regrade(u.missing)
 	}
 }
 
@@ -210,13 +203,13 @@ func (b *brokers) checkRights(u use, allowed int32) {
 
 // grant reports that the Kafka client lacks ACLs on a topic, and suggests granting them.
 func (b *brokers) grant(u use, rights []kmsg.ACLOperation) {
-	b.sealed = b.sealed || u.topic.Name == b.Config.Checkpoint.Topic
+	b.Sealed = b.Sealed || u.topic.Name == b.Config.Checkpoint.Topic
 	var names []string
 	for _, op := range rights {
 		names = append(names, op.String())
 	}
 	missing := strings.Join(names, ", ")
-	b.add(u.missing, u.name, fmt.Sprintf("the client has no right to %s on %s", missing, u.topic.Name), u.why, "grant the client "+missing+" on "+u.topic.Name)
+	b.Add(u.missing, u.name, fmt.Sprintf("the client has no right to %s on %s", missing, u.topic.Name), u.why, "grant the client "+missing+" on "+u.topic.Name)
 }
 
 // checkReplicas reports partitions that currently reject writes, and topics that may lose events if one broker fails.
@@ -233,7 +226,7 @@ func (b *brokers) checkReplicas(u use, partitions []kmsg.MetadataResponseTopicPa
 		if down := slices.DeleteFunc(slices.Clone(p.Replicas), func(id int32) bool { return slices.Contains(b.live, id) }); len(down) > 0 {
 			step = "start the brokers " + fmt.Sprint(down)
 		}
-		b.add(Failure, u.name, fmt.Sprintf("partition %d of %s has %d replicas in sync, and needs %d with a leader", p.Partition, u.topic.Name, len(p.ISR), needed),
+		b.Add(finding.Failure, u.name, fmt.Sprintf("partition %d of %s has %d replicas in sync, and needs %d with a leader", p.Partition, u.topic.Name, len(p.ISR), needed),
 			"the brokers reject events until then, and walferry waits", step)
 	}
 	if len(b.live) < 3 {
@@ -242,10 +235,10 @@ func (b *brokers) checkReplicas(u use, partitions []kmsg.MetadataResponseTopicPa
 	for _, weakness := range kafka.Weaknesses(replicas, config) {
 		const why = "if one broker fails, events may be lost that were acknowledged"
 		if weakness.Key != "" {
-			b.setConfig(Warning, u, config, weakness.Key, weakness.Better, why)
+			b.setConfig(finding.Warning, u, config, weakness.Key, weakness.Better, why)
 			continue
 		}
-		b.add(Warning, u.name, u.topic.Name+" has one replica", why, "give it three replicas with kafka-reassign-partitions.sh")
+		b.Add(finding.Warning, u.name, u.topic.Name+" has one replica", why, "give it three replicas with kafka-reassign-partitions.sh")
 	}
 }
 
@@ -260,28 +253,28 @@ func (b *brokers) checkConfig(u use, config map[string]string) {
 	switch need := int(b.kafka.MaxRecord) + kafkasink.BatchOverhead; u.name {
 	case "checkpoint topic":
 		if policy != "compact" {
-			b.setConfig(Failure, u, config, "cleanup.policy", "compact", "Kafka would delete the checkpoint, and walferry does not start")
+			b.setConfig(finding.Failure, u, config, "cleanup.policy", "compact", "Kafka would delete the checkpoint, and walferry does not start")
 		}
 	case "dead-letter topic":
 		if retention != -1 && policy != "compact" {
-			b.setConfig(Warning, u, config, "retention.ms", "-1", "dead letters expire before somebody has decided about them")
+			b.setConfig(finding.Warning, u, config, "retention.ms", "-1", "dead letters expire before somebody has decided about them")
 		}
 	default:
 		if strings.Contains(policy, "compact") {
 			// Also suggest retention.ms=-1: otherwise switching to cleanup.policy=delete would delete the topic's old records.
-			b.setConfig(Note, u, config, "cleanup.policy", "delete,retention.ms=-1", "Kafka keeps only the last event of each key: a consumer that is late misses the others")
+			b.setConfig(finding.Note, u, config, "cleanup.policy", "delete,retention.ms=-1", "Kafka keeps only the last event of each key: a consumer that is late misses the others")
 		}
 		if retention >= 0 && retention < leastRetention.Milliseconds() && strings.Contains(policy, "delete") {
-			b.setConfig(Warning, u, config, "retention.ms", "604800000", "events expire before a consumer reads them that is down for longer")
+			b.setConfig(finding.Warning, u, config, "retention.ms", "604800000", "events expire before a consumer reads them that is down for longer")
 		}
 		if largest < need {
-			b.setConfig(Warning, u, config, "max.message.bytes", strconv.Itoa(need), "kafka.max_record allows larger events, and the brokers reject them: walferry would stop before one")
+			b.setConfig(finding.Warning, u, config, "max.message.bytes", strconv.Itoa(need), "kafka.max_record allows larger events, and the brokers reject them: walferry would stop before one")
 		}
 	}
 }
 
 // setConfig reports an unsuitable topic setting, with the kafka-configs.sh command that corrects it. It changes nothing itself.
-func (b *brokers) setConfig(status Status, u use, config map[string]string, key, want, why string) {
-	b.add(status, u.name, fmt.Sprintf("%s has %s=%s", u.topic.Name, key, config[key]), why,
+func (b *brokers) setConfig(status finding.Status, u use, config map[string]string, key, want, why string) {
+	b.Add(status, u.name, fmt.Sprintf("%s has %s=%s", u.topic.Name, key, config[key]), why,
 		b.tool("kafka-configs.sh", "--alter --entity-type topics --entity-name %s --add-config %s=%s", u.topic.Name, key, want))
 }

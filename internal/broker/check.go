@@ -1,0 +1,14 @@
+package broker
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/finding"
+)
+
+// Checked is a Broker that can check itself for `walferry doctor`.
+type Checked interface {
+	// Check changes nothing. topics are patterns for the topics of events, of all databases that are checked.
+	Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker
+}

@@ -1,0 +1,61 @@
+// Package finding is how brokers and stores tell `walferry doctor` what they have checked.
+package finding
+
+import "fmt"
+
+// Status is the severity of a finding.
+type Status string
+
+// The severities.
+const (
+	OK      Status = "ok"
+	Note    Status = "note"    // for information only; no action is needed
+	Warning Status = "warning" // walferry runs, but may stop or lose events later
+	Failure Status = "error"   // walferry does not start, or publishes nothing
+)
+
+// Finding is the result of one check.
+type Finding struct {
+	Status     Status
+	Name       string
+	Found, Why string   // what was found, and why it matters
+	Cure       []string // each line is SQL, a shell command or prose
+	Err        error    // if not nil, it is what was found, and its hint replaces Cure
+}
+
+// List collects findings.
+type List []Finding
+
+// Add adds a finding.
+func (l *List) Add(status Status, name, found, why string, cure ...string) {
+	*l = append(*l, Finding{Status: status, Name: name, Found: found, Why: why, Cure: cure})
+}
+
+// OK adds a check that has passed.
+func (l *List) OK(name, format string, args ...any) {
+	l.Add(OK, name, fmt.Sprintf(format, args...), "")
+}
+
+// Fail adds a check that has failed with err.
+func (l *List) Fail(name, why string, err error, cure ...string) {
+	*l = append(*l, Finding{Status: Failure, Name: name, Why: why, Cure: cure, Err: err})
+}
+
+// Regrade changes the status of the last finding.
+func (l *List) Regrade(status Status) { (*l)[len(*l)-1].Status = status }
+
+// Broker is what a broker has found out about itself.
+type Broker struct {
+	List
+	Name     string // such as "Kafka"
+	Answered bool
+	Sealed   bool // the client lacks a right on the state that the broker keeps
+	// Complete, if not nil, fills in the broker's placeholders in a line of any cure.
+	Complete func(string) string
+}
+
+// Store is what a store has found out about itself.
+type Store struct {
+	List
+	Unreadable string // if the checkpoint cannot be read: where it is
+}
