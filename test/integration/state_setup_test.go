@@ -28,6 +28,11 @@ func TestPostgresStateByAnAdministrator(t *testing.T) {
 	f.catchUp()
 	f.fileHas("1")
 
+	f.ends("doctor", 0, "may write to it", "agrees with the slot", "is restored too")
+	f.exec("REVOKE UPDATE ON walferry_state.checkpoints FROM " + f.prefix)
+	f.ends("doctor", 1, "may not write", "GRANT SELECT, INSERT, UPDATE, DELETE")
+	f.ends("init"+admin, 0, "use schema walferry_state")
+
 	f.ends("drop --yes", 0, "dropped checkpoints")
 	if _, err := os.Stat(f.cfg.Sink.File + ".checkpoint"); !os.IsNotExist(err) || !f.hasStateSchema() {
 		t.Errorf("the copy of the checkpoint must be gone (%v), and the schema must stay", err)
