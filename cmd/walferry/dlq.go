@@ -136,8 +136,8 @@ func dlqAddCommand() *cobra.Command {
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		printf(cmd.OutOrStdout(), "%s: event %s of %s (%s) becomes a dead letter in topic %s%s\n%[1]s: %[7]s\n",
-			db.Name, at, n.Where, n.Reason, cfg.Kafka.DeadLetterTopic, andOthers(n), continues)
+		printf(cmd.OutOrStdout(), "%s: event %s of %s (%s) becomes a dead letter in %s%s\n%[1]s: %[7]s\n",
+			db.Name, at, n.Where, n.Reason, wiring.Letters(options(cfg, db)).Place(), andOthers(n), continues)
 		if n.ID != "" {
 			printf(cmd.OutOrStdout(), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 func dlqListCommand() *cobra.Command {
@@ -20,7 +21,7 @@ func dlqListCommand() *cobra.Command {
 		Use:   "list [TOPIC]",
 		Short: "List the dead letters of the bridge or of consumers",
 		Long: "Print a line for each dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads\n" +
-			"are not shown. Without TOPIC, list the dead letters of the bridge, in kafka.dead_letter_topic. It needs only Kafka.",
+			"are not shown. Without TOPIC, list the dead letters of the bridge, in kafka.dead_letter_topic or state.store.",
 		Example: "  walferry dlq list\n  walferry dlq list billing.dead-letters --json",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -31,14 +32,22 @@ func dlqListCommand() *cobra.Command {
 	}
 	path, asJSON := configFlag(cmd), cmd.Flags().Bool("json", false, "print a line of JSON for each dead letter")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		cfg, databases, err := chosen(*path, "", needsTopics)
+		needs := needsState
+		if len(args) > 0 {
+			needs = needsTopics
+		}
+		cfg, databases, err := chosen(*path, "", needs)
 		if err != nil {
 			return err
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		topic, n := cmp.Or(strings.Join(args, ""), cfg.Kafka.DeadLetterTopic), 0
-		err = dlq.List(ctx, options(cfg, databases[0]), topic, func(l dlq.Letter) error {
+		o, place := options(cfg, databases[0]), "topic "+topic
+		if len(args) == 0 {
+			place = wiring.Letters(o).Place()
+		}
+		err = dlq.List(ctx, o, topic, func(l dlq.Letter) error {
 			if n++; *asJSON {
 				return jsonEncoder(cmd.OutOrStdout()).Encode(l)
 			}
@@ -46,7 +55,7 @@ func dlqListCommand() *cobra.Command {
 			return err
 		})
 		if err == nil {
-			printf(cmd.ErrOrStderr(), "dead letters in topic %s: %d\n", topic, n)
+			printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", place, n)
 		}
 		return err
 	}
