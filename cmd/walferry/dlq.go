@@ -87,7 +87,7 @@ func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 		return
 	}
 	printf(w, "  next    if the configuration or a topic is wrong, correct it and restart walferry. Otherwise move the event to the\n"+
-		"          dead-letter topic, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
+		"          dead letters, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
 		"          For more events at once, add --same-reason or --until-lsn LSN\n", command("add"))
 }
 
