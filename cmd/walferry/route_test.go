@@ -23,7 +23,7 @@ func TestTheExamplesOfEvents(t *testing.T) {
 	if want := strings.Count(string(page), "```yaml"); len(examples) != want {
 		t.Errorf("%d of %d configurations have a sample and its output", len(examples), want)
 	}
-	madeUp := strings.NewReplacer(`"position":"1/1/0/0/0","committed":"2000-01-01T00:00:00Z",`, "", `,"walferry-position":"1/1/0/0/0"`, "")
+	madeUp := strings.NewReplacer(`"position":"1/1/0/1/0","committed":"2000-01-01T00:00:00Z",`, "", `,"walferry-position":"1/1/0/1/0"`, "")
 	for _, parts := range examples {
 		flags, kafka, database, row, want := parts[1], parts[2], parts[3], parts[4], parts[5]
 		path := filepath.Join(t.TempDir(), "walferry.yaml")

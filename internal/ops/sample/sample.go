@@ -36,7 +36,7 @@ type Sample struct {
 // placeholder, and the commit time is 2000-01-01.
 func Print(ctx context.Context, o wiring.Options, s Sample, w io.Writer) error {
 	o.Offline = true
-	saved := decode.Saved{Position: event.Position{SystemID: "1", Timeline: 1}, Committed: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), Table: s.Table}
+	saved := decode.Saved{Position: event.Position{SystemID: "1", Timeline: 1, CommitLSN: 1}, Committed: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), Table: s.Table}
 	if s.Prefix != "" {
 		saved.WAL = pgoutput.AppendMessage(nil, true, 0, s.Prefix, s.JSON)
 	} else if err := readRow(s.JSON, &saved); err != nil {
