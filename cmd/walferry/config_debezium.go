@@ -48,7 +48,7 @@ func fromDebeziumCommand() *cobra.Command {
 			printf(cmd.ErrOrStderr(), "note: %s\n", note)
 		}
 		if len(result.Differences) > 0 {
-			lines := []error{errors.New("check these before you switch:")}
+			lines := []error{errors.New("check these before you switch:")} //nolint:revive,staticcheck // the heading of a list
 			for _, difference := range result.Differences {
 				lines = append(lines, errors.New("  "+difference))
 			}

@@ -117,7 +117,7 @@ func (c content) append(b, payload []byte) ([]byte, error) {
 	case c.encoding == binary:
 		return append(base64.StdEncoding.AppendEncode(append(b, '"'), payload), '"'), nil
 	case c.encoding == declaredJSON && !json.Valid(payload):
-		return b, route.Reject(route.Format, "the payload "+jsondepth.Reason(payload, "is not valid JSON, although content_type says so"))
+		return b, route.Reject(route.Format, "the payload %s", jsondepth.Reason(payload, "is not valid JSON, although content_type says so"))
 	}
 	return append(b, payload...), nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/broker/kafka/consumers"
 	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
 // writeConsumerLetters writes n dead letters of 1 KB for the consumer group w.prefix, in the reverse of their original order, and returns their
@@ -101,28 +101,27 @@ func TestSIGTERMEndsTheReplayOfConsumerLetters(t *testing.T) {
 	}
 }
 
-// If the Kafka client gets a record after its context has ended, it may never answer.
-func TestTheReplayOfConsumerLettersEndsBetweenTwoLetters(t *testing.T) {
+// whenBuffered is a hook of the Kafka client.
+type whenBuffered func(*kgo.Record)
+
+func (f whenBuffered) OnProduceRecordPartitioned(r *kgo.Record, _ int32) { f(r) }
+
+// If the Kafka client's context ends after it has buffered a record and before it sends it, it may never answer.
+func TestTheReplayOfConsumerLettersEndsWithABufferedLetter(t *testing.T) {
 	w := bareWorld(t, newest(t), "", nil)
-	topic := w.writeConsumerLetters(2, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.cfg.Kafka.Brokers...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	expired := &kgo.Record{Topic: topic}
-	for key, value := range map[string]string{"group": w.prefix, "topic": w.prefix + "-orders", "offset": "2", "omitted": "value"} {
-		expired.Headers = append(expired.Headers, kgo.RecordHeader{Key: "consume-" + key, Value: []byte(value)})
-	}
-	if err := client.ProduceSync(t.Context(), expired).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
+	w.newTopic("replay", 1)
+	topic := w.writeConsumerLetters(3, 1)
 	for range 10 {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+		cluster := consumers.Cluster{Client: []kgo.Opt{kgo.SeedBrokers(w.cfg.Kafka.Brokers...), kgo.WithHooks(whenBuffered(func(r *kgo.Record) {
+			if header(r, "id") == "1" {
+				cancel()
+			}
+		}))}}
 		ended := make(chan error, 1)
 		go func() {
-			_, err := dlq.Replay(ctx, w.wiring(), topic, w.prefix, func(string) { cancel() }) // the second letter is not sent yet
+			_, err := cluster.Replay(ctx, topic, w.prefix, func(string) {})
 			ended <- err
 		}()
 		select {

@@ -69,7 +69,7 @@ func Import(in Input) (*Result, error) {
 		example, ok := im.examples[name]
 		return example, ok
 	}); err != nil {
-		return nil, errors.Join(errors.New("the settings do not give a valid configuration:"), err)
+		return nil, errors.Join(errors.New("the settings do not give a valid configuration:"), err) //nolint:revive,staticcheck // the heading of a list
 	}
 	if len(im.examples) > 0 {
 		im.notef("set these environment variables for walferry: %s", strings.Join(slices.Sorted(maps.Keys(im.examples)), ", "))
