@@ -1,10 +1,12 @@
 package sequences
 
+import "cmp"
+
 // A source is the way in which walferry learns of rows.
 type source interface {
 	// configure adds its keys to an entry of databases.
 	configure(database object)
-	// confirmed reports whether the bridge is past the last commit.
+	// confirmed reports whether the bridge is past the last event.
 	confirmed() bool
 	// free reports whether no bridge holds the source.
 	free() bool
@@ -28,8 +30,8 @@ func (s *wal) configure(database object) {
 }
 
 func (s *wal) confirmed() bool {
-	return query[bool](s.w, "select exists (select from pg_replication_slots where slot_name = $1 and confirmed_flush_lsn >= all($2::text[]::pg_lsn[]))",
-		s.w.name, append([]string{"0/0"}, s.w.commits...))
+	return query[bool](s.w, "select exists (select from pg_replication_slots where slot_name = $1 and confirmed_flush_lsn >= $2::text::pg_lsn)",
+		s.w.name, cmp.Or(s.w.lastEvent, "0/0"))
 }
 
 func (s *wal) free() bool {

@@ -34,10 +34,14 @@ func (w *world) addTenantColumn(t *table) {
 
 // transaction commits what f does.
 func (w *world) transaction(f func()) {
+	first := w.model.Next()
 	w.exec("begin")
 	f()
 	w.exec("commit")
 	w.commits = append(w.commits, query[string](w, "select pg_current_wal_flush_lsn()::text"))
+	if first < w.model.Next() && !w.model.Event(first).Hidden {
+		w.lastEvent = w.commits[len(w.commits)-1]
+	}
 	w.observed = false
 }
 

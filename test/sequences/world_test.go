@@ -74,6 +74,7 @@ type world struct {
 
 	tables    []*table
 	commits   []string // the LSN after each
+	lastEvent string   // the LSN after the last commit that gave the source an event
 	bridge    *process // nil if none was started, or it has ended
 	crashed   bool     // the last bridge was killed
 	observed  bool     // the model has seen all that the bridge has done
