@@ -16,6 +16,8 @@ type broker interface {
 	supports(option) bool
 	// readable reports whether walferry can read its records back.
 	readable() bool
+	// shared reports whether a command can publish while the bridge runs.
+	shared() bool
 	// configure adds its keys to the configuration.
 	configure(config object)
 	// read returns what a consumer gets since the last call.
@@ -55,6 +57,7 @@ type file struct {
 
 func newFile(w *world) broker { return &file{w: w, path: filepath.Join(w.dir, "events.ndjson")} }
 
+func (*file) shared() bool   { return false }
 func (*file) readable() bool { return false }
 
 func (*file) supports(o option) bool {

@@ -72,9 +72,18 @@ func (w *world) acceptGap(recoverLater bool) {
 	w.expect(w.quietly("checkpoint forget", name), 0)
 }
 
+// makeRoom is rest for a command that publishes by itself.
+func (w *world) makeRoom() string {
+	state := w.rest()
+	if !w.broker.shared() {
+		w.stop()
+	}
+	return state
+}
+
 // replay publishes the kept WAL again: all of it, or only what is before one of the commits.
 func (w *world) replay(pick int) {
-	state := w.rest()
+	state := w.makeRoom()
 	r := w.expect(w.quietly("replay window --json"), w.exits(0, exitError)...)
 	from := regexp.MustCompile(`"from_lsn": ?"([^"]+)"`).FindStringSubmatch(r.stdout)
 	if from == nil {
@@ -91,7 +100,7 @@ func (w *world) replay(pick int) {
 }
 
 func (w *world) replayTable() {
-	state := w.rest()
+	state := w.makeRoom()
 	r := w.expect(w.command("replay --in-place --from-table"), w.exits(0, either(w.options[compacted], exitError, 0))...)
 	w.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp, Replayed: r.exit == 0})
 }
@@ -123,8 +132,9 @@ func (w *world) decide() {
 
 // retry retries the dead letters, and discards those of the event that choose returns. It returns the command's output.
 func (w *world) retry(choose func() int) string {
-	state := either(w.options[parkKeys], w.runChecked, w.rest)()
-	if len(w.letters) == 0 || w.options[parkKeys] && state != caughtUp {
+	byBridge := w.options[parkKeys] || !w.broker.shared()
+	state := either(byBridge, w.runChecked, w.rest)()
+	if len(w.letters) == 0 || byBridge && state != caughtUp {
 		return ""
 	}
 	var args []string

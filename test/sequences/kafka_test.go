@@ -80,6 +80,7 @@ func (k *kafka) createTopics() {
 }
 
 func (*kafka) supports(option) bool { return true }
+func (*kafka) shared() bool         { return true }
 func (*kafka) readable() bool       { return true }
 
 func (k *kafka) configure(config object) {

@@ -22,7 +22,7 @@ var (
 	firstSeed   = flag.Uint64("first", 1, "the first seed")
 	seeds       = flag.Uint64("seeds", 4, "how many seeds")
 	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
-	brokerNames = flag.String("brokers", "kafka", "the brokers that a seed chooses from")
+	brokerNames = flag.String("brokers", "kafka,kafka,file", "the brokers that a seed chooses from")
 	sourceNames = flag.String("sources", "wal", "the sources that a seed chooses from")
 	onlySteps   = flag.String("steps", "", "run only the steps with these numbers, such as 0,3,4")
 	shortenFor  = flag.Duration("shorten", 2*time.Minute, "how long the first sequence that breaks a rule is shortened")

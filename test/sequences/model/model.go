@@ -80,7 +80,7 @@ type Model struct {
 
 	events     []*Event
 	last       map[key]int // the event of a key's last record
-	fresh      map[key]int // the newest event of a key that first arrived in this observation
+	fresh      map[key]int // the newest event of a key that this step's command has delivered first
 	irregular  bool        // an event came late, twice, or first by a replay
 	violations []Violation
 }

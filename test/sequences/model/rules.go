@@ -98,11 +98,13 @@ func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
 		m.irregular = true
 		if own := m.fresh[e.key()]; own > e.N { // no notice excuses that
 			m.violate(Order, "%s first arrived (%s) after event %d, in the same step", e, r.Path, own)
-		} else if !strings.Contains(o.Output, lateNotice) {
-			m.violate(Order, "%s first arrived (%s) after event %d, and nothing said %q", e, r.Path, later, lateNotice)
+		} else if r.Path == Stream || !strings.Contains(o.Output, lateNotice) {
+			m.violate(Order, "%s first arrived (%s) after event %d, and no command said %q", e, r.Path, later, lateNotice)
 		}
 	}
-	m.fresh[e.key()] = max(m.fresh[e.key()], e.N)
+	if r.Path != Stream { // what a killed bridge has sent may be seen only after the next command
+		m.fresh[e.key()] = max(m.fresh[e.key()], e.N)
+	}
 	waits := func(other *Event) bool {
 		return slices.Contains(o.Letters, other.N) && !other.delivered && (other.Topic == e.Topic || other.Topic == "")
 	}

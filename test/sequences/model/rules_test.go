@@ -51,6 +51,8 @@ func TestRules(t *testing.T) {
 		{"late", plain, seen{letter, {Records: records(Retry, 1)}}, []string{Order}},
 		{"late and said", plain, seen{letter, {Records: records(Retry, 1), Output: "1 came after later events"}, {Verdict: differ}}, nil},
 		{"swapped by one command", plain, seen{{Records: records(Table, 2, 1), Output: lateNotice}}, []string{Order}},
+		{"swapped by the bridge", plain, seen{{Records: records(Stream, 2, 1), Output: lateNotice}}, []string{Order}},
+		{"late after a kill", plain, seen{{Records: append(records(Stream, 2), records(Table, 1)...), Output: lateNotice}}, nil},
 		{"said by another command", plain, seen{onlySecond, {Output: lateNotice}, {Records: records(Table, 1)}}, []string{Order}},
 		{"old value by a command", compacted, seen{both, {Records: records(Table, 1), Output: lateNotice}}, []string{Stale}},
 		{"old value stays", compacted, seen{both, {Records: records(Stream, 1), CaughtUp: true}}, []string{Stale}},
