@@ -251,6 +251,7 @@ linters:
           list-mode: lax
           files:
             - ${base-path}/bridge/**
+            - "!**/deprecated.go" # forwards former names to the commands
             - "!$test"
           deny:
             - pkg: github.com/walferry/walferry/internal/admin

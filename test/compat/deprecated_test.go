@@ -3,6 +3,7 @@ package compat
 import (
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -63,5 +64,43 @@ func TestFlagsForTheEarlierBehaviour(t *testing.T) {
 			w.dropSlot()
 			w.start(v, script.status...).exits(1)
 		})
+	}
+}
+
+// The two releases contradict each other in some names. The file lists them, and all others must stay as the first release has them.
+func TestGoAPIOfTheFirstRelease(t *testing.T) {
+	t.Parallel()
+	const path = "test/compat/testdata/changed-since-4f91ac5.txt"
+	listed, found := lines(today.read(t, path)), facts{}
+	for _, message := range apiBreaks(t, first, today, ".") {
+		name, how, _ := strings.Cut(message, ": ")
+		from, to, _ := strings.Cut(strings.ReplaceAll(how, "github.com/jackc/pglogrepl.LSN", "event.LSN"), " to ")
+		if from == "changed from "+to && name != "replication.LSN" {
+			continue // it follows from the change of that alias
+		}
+		if how != "removed" {
+			how = "changed"
+		}
+		if found.add("%s: %s", name, how); !listed[name+": "+how] {
+			t.Errorf("broken since %s: %s", first.name, message)
+		}
+	}
+	for _, line := range listed.missingIn(found) {
+		t.Errorf("%q is no longer true: delete it from %s", line, path)
+	}
+}
+
+func TestProgramWithTheDeprecatedPackages(t *testing.T) {
+	t.Parallel()
+	run := func(v *version) string {
+		w := newWorld(t)
+		w.database = "retain: {max_bytes: 1GiB}"
+		w.insert("a1")
+		out := must(v.runProgram(t, ".", "embedded", filepath.Join(w.dir, w.config())))(t)
+		w.delivered("a1", "a2", "a3", "a4")
+		return out
+	}
+	if got, want := run(today), run(first); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

@@ -50,15 +50,15 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// start runs a command of v with the current settings.
-func (w *world) start(v *version, args ...string) *process {
+// config writes the current settings to a new file, and returns its name.
+func (w *world) config() string {
 	w.Helper()
 	sink := fmt.Sprintf(`kafka: {brokers: [%q], max_record: %s, dead_letter_topic: %sdead}
 checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), cmp.Or(w.maxRecord, "1KiB"), w.prefix)
 	if w.file != "" {
 		sink = fmt.Sprintf("sink: {file: %s}", w.file)
 	}
-	config := w.write(rand.Text()+".yaml", fmt.Sprintf(`databases:
+	return w.write(rand.Text()+".yaml", fmt.Sprintf(`databases:
   - name: shop
     dsn: %q
     slot: walferry
@@ -69,7 +69,12 @@ admin: {listen: %q}
 %s
 %s
 `, w.dsn, w.prefix, w.outbox, w.database, w.admin, sink, w.top))
-	return v.start(w.T, w.dir, append(args, "-c", config)...)
+}
+
+// start runs a command of v with the current settings.
+func (w *world) start(v *version, args ...string) *process {
+	w.Helper()
+	return v.start(w.T, w.dir, append(args, "-c", w.config())...)
 }
 
 // ok runs a command that must succeed, and returns its standard output.
