@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-// These types are those of the implementation, which documents them.
+//nolint:revive // the targets of the aliases have the documentation
 type (
 	Order    = table.Order
 	Query    = table.Query

@@ -5,7 +5,7 @@ package config
 
 import "github.com/walferry/walferry/internal/config"
 
-// These types are those of the implementation, which documents them.
+//nolint:revive // the targets of the aliases have the documentation
 type (
 	Admin      = config.Admin
 	Checkpoint = config.Checkpoint

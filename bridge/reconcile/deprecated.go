@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 
-// These types are those of the implementation, which documents them.
+//nolint:revive // the targets of the aliases have the documentation
 type (
 	Counts      = reconcile.Counts
 	Kind        = reconcile.Kind

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/recovery"
 )
 
-// These types are those of the implementation, which documents them.
+//nolint:revive // the targets of the aliases have the documentation
 type (
 	Report = recovery.Report
 	Sent   = recovery.Sent

@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/replay"
 )
 
-// These types are those of the implementation, which documents them.
+//nolint:revive // the targets of the aliases have the documentation
 type (
 	Ask       = replay.Request
 	Place     = replay.Place

@@ -7,7 +7,7 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/bridge"
-	former "github.com/walferry/walferry/bridge/recovery"
+	former "github.com/walferry/walferry/bridge/recovery" //nolint:staticcheck // deprecated together with this package
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
