@@ -10,7 +10,10 @@ import (
 )
 
 // NoCheckpointError reports that the store has no checkpoint for a replication slot.
-type NoCheckpointError struct{ Place, Key string }
+type NoCheckpointError struct {
+	Place, Key string
+	Topic      string // checkpoint.topic; public as a field of bridge.NoCheckpointError
+}
 
 func (e *NoCheckpointError) Error() string {
 	return fmt.Sprintf("%s has no checkpoint %s: it is not known what was published from this slot", e.Place, e.Key)
@@ -22,7 +25,7 @@ func (o Options) NoCheckpoint() error {
 	if store == nil {
 		return state.ErrNone
 	}
-	return &NoCheckpointError{store.Place(), o.CheckpointKey()}
+	return &NoCheckpointError{store.Place(), o.CheckpointKey(), o.Checkpoint.Topic}
 }
 
 // CheckpointKey returns the Kafka record key of the database's checkpoint.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -38,7 +39,7 @@ func newRecorded(r *kgo.Record) recorded {
 }
 
 func (c recorded) record() *kgo.Record {
-	r := &kgo.Record{Key: []byte(c.Key), Value: c.Value}
+	r := &kgo.Record{Key: []byte(c.Key), Value: c.Value, Timestamp: time.Unix(1e9, 0)} // the time is not recorded
 	for _, h := range c.Headers {
 		name, value, _ := strings.Cut(h, "=")
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})

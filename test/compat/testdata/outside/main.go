@@ -39,7 +39,7 @@ func main() {
 	fmt.Println("Checkpoints", store.Topic, store.Key, err)
 	fmt.Println("CheckpointKey", o.CheckpointKey())
 	fmt.Println("Limits", o.Limits().Buffered)
-	fmt.Println("SinkConfig", o.SinkConfig().MaxBuffered, o.TableSinkConfig().Compression, o.RouteConfig().PositionHeader)
+	fmt.Println("SinkConfig", o.SinkConfig().MaxBuffered, o.TableSinkConfig().MaxBuffered, o.RouteConfig().PositionHeader)
 	fmt.Println("Table", o.Table(o.Database.Outbox[0]).Name)
 	status := bridge.New(o).Status()
 	fmt.Println("Status", status.Database, status.Slot, status.State)
