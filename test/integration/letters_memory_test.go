@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 var (
@@ -73,8 +74,10 @@ func (p peaks) measure(t *testing.T, n int) {
 		path := parking[state]
 		// prints proves that the command has done its work.
 		peak := func(name, prints string, args ...string) *command {
+			began := time.Now()
 			c := walferry(t, append(strings.Fields(name), args...)...)
 			p[name+", "+state] = append(p[name+", "+state], float64(c.peakRSS())/1e6)
+			fmt.Printf("%d %s letters: %s took %.1f s\n", n, state, name, time.Since(began).Seconds())
 			if !strings.Contains(c.stdout.String()+c.stderr.String(), prints) {
 				t.Fatalf("%s with %s letters does not print %q", name, state, prints)
 			}
