@@ -80,7 +80,7 @@ func run(m *testing.M) (code int, err error) {
 		}
 	}
 	if shared.kafka = servers.KafkaFromEnv(); len(shared.kafka) == 0 {
-		broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{})
+		broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{Properties: map[string]string{"log.cleaner.backoff.ms": "500"}})
 		if err != nil {
 			return 1, err
 		}
