@@ -63,6 +63,7 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	s.resumed = r.From
 	s.keeper.Store(k)
+	s.observe()
 	return nil
 }
 

@@ -33,6 +33,7 @@ type session struct {
 	watch     *replication.Watch
 	store     checkpoint.Store // nil if checkpoints are disabled, as is keeper
 	keeper    atomic.Pointer[checkpoint.Keeper]
+	checked   atomic.Pointer[replication.Slot] // the slot's state before the last successful check of the publication
 	streak    atomic.Pointer[delivery.Streak]
 
 	doubt   checkpoint.Resume       // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server

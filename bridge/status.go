@@ -245,10 +245,8 @@ const checksOverdue = time.Minute
 func (s *session) updateChecks(err error) {
 	if err == nil {
 		s.lastCheck = time.Now()
-		// The publication was intact after this snapshot, so the slot sends every row that the snapshot sees.
-		if k := s.keeper.Load(); k != nil {
-			k.Observe(new(s.slot))
-		}
+		s.checked.Store(new(s.slot))
+		s.observe()
 	}
 	overdue := time.Since(s.lastCheck) > checksOverdue
 	s.mu.Lock()

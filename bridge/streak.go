@@ -41,3 +41,10 @@ func (s *session) doubtSince(ctx context.Context, lsn event.LSN) error {
 	streak.Forget(delivery.EndedBefore(checkpoint.Index(values, s.options.CheckpointKey()), lsn))
 	return s.followTables(ctx, false)
 }
+
+// observe offers a snapshot to the next checkpoints. The publication was intact after it, so the slot sends every row that it sees.
+func (s *session) observe() {
+	if k, slot := s.keeper.Load(), s.checked.Load(); k != nil && slot != nil {
+		k.Observe(slot)
+	}
+}

@@ -142,14 +142,17 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.out.Close()
-	err = queue.Scan(ctx, func(l *state.Letter) error {
+	err = inOrder(ctx, queue, func(l *state.Letter) error {
 		if err := r.letter(ctx, l); err != nil || r.closing.Published < r.batch && time.Now().Before(r.due) {
 			return err
 		}
 		return r.commit(ctx)
 	})
 	if err == nil {
-		err = r.finish(ctx)
+		err = r.commit(ctx)
+	}
+	if err == nil {
+		err = r.out.Finish(ctx)
 	}
 	return cmp.Or(context.Cause(ctx), r.letters.Sink().Failed(), err)
 }
@@ -212,9 +215,8 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 	if r.reason, err = r.types.complete(ctx, r.o, l); err != nil || r.reason != "" {
 		return delivery.NeverSent, err
 	}
-	// The guard must see what was sent, if l may be older than that. And a letter with many events has a commit of its own.
-	if !publish.SameRun(r.sent, l.Position) || len(l.WAL) > decode.MaxBatch {
-		if err := r.finish(ctx); err != nil {
+	if len(l.WAL) > decode.MaxBatch { // it may have many events, and be given up in their middle
+		if err := r.commit(ctx); err != nil {
 			return all, err
 		}
 	}
@@ -259,13 +261,4 @@ func (r *retry) commit(ctx context.Context) error {
 	r.result.Superseded += r.closing.Superseded
 	r.closing, r.due = Result{}, time.Time{}
 	return nil
-}
-
-// finish commits, and makes the guard forget what it has read.
-func (r *retry) finish(ctx context.Context) error {
-	defer r.guard.Close()
-	if err := r.commit(ctx); err != nil {
-		return err
-	}
-	return r.out.Finish(ctx)
 }

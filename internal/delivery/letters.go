@@ -86,8 +86,9 @@ func count(ctx context.Context, o wiring.Options, passed func(*state.Letter) boo
 	}
 	err := letters.Scan(ctx, func(l *state.Letter) error {
 		if l.Outcome == state.Open {
-			from := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID})
-			if c.Open++; passed != nil && passed(l) {
+			from := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID, Committed: l.Time})
+			// A slot may still send events from before a row that a command has made a letter of.
+			if c.Open++; passed != nil && l.Position.InWAL() && passed(l) {
 				from = Since{}
 			}
 			for key := range opener.Keys(l) {

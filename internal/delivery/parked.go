@@ -48,11 +48,12 @@ type Since struct {
 	timeline, xid uint32
 	commit        event.LSN
 	index         uint64
+	time          int64 // of its commit or later, in Unix microseconds; only its order matters
 }
 
 // SinceEvent returns the place of ev.
 func SinceEvent(ev *decode.Event) Since {
-	return Since{ev.Position.Timeline, ev.XID, ev.Position.CommitLSN, ev.Position.Index}
+	return Since{ev.Position.Timeline, ev.XID, ev.Position.CommitLSN, ev.Position.Index, ev.Committed.UnixMicro()}
 }
 
 // before reports whether s is known to be before other: by the WAL or, if one of them was read from its table, by transaction ID.
@@ -62,6 +63,8 @@ func (s Since) before(other Since) bool {
 		return other != s
 	case s.commit != 0 && other.commit != 0:
 		return cmp.Or(cmp.Compare(s.timeline, other.timeline), cmp.Compare(s.commit, other.commit), cmp.Compare(s.index, other.index)) < 0
+	case s.commit != 0 && s.time > other.time: // it has committed after the other's row was read
+		return false
 	}
 	return s.xid != 0 && other.xid != 0 && int32(s.xid-other.xid) < 0
 }
@@ -81,6 +84,14 @@ func (p ParkedKeys) Has(key Key, at Since) bool {
 func (p ParkedKeys) has(key Key, at Since) bool {
 	from, ok := p[key]
 	return ok && !at.before(from)
+}
+
+// Postpone frees the events of the transaction in which a key was parked. The caller will meet the dead letter's row, and park the key there.
+func (p ParkedKeys) Postpone(key Key, xid uint32) {
+	if from, ok := p[key]; ok && from.xid == xid {
+		from.xid++
+		p[key] = from
+	}
 }
 
 // Passed parks each key for all events, because the caller publishes only events that follow the dead letters.

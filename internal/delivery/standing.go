@@ -72,6 +72,8 @@ func (e *evidence) withoutRecord() Standing {
 	case !e.thinned:
 	case e.known == Delivered && !e.expires: // only a tombstone can have removed its record
 		return Older
+	case e.known.Open() && e.compare(e.newest) < 0 && e.newest.Tombstone: // that may have been delivered, without proof so far
+		return Undecided
 	case e.row == nil, e.expires, e.newest != nil && e.newest.Tombstone:
 		return Vanished
 	}

@@ -30,6 +30,7 @@ type Options struct {
 	// Rules are those of the Publisher. Without LeftOut, the Command makes dead letters of rows, for which it needs Server.
 	Rules
 	Server replication.Server
+	Late   bool // the rows may be older than what the bridge has passed
 	// Open opens the sink. It is called again if a topic has changed.
 	Open func(context.Context) (sink.Sink, error)
 	Book *delivery.Book // if not nil, what it withholds is left out
@@ -71,15 +72,18 @@ func Start(ctx context.Context, o Options) (*Command, error) {
 	}
 	var run [4]byte
 	_, _ = rand.Read(run[:]) // crypto/rand.Read never fails
-	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>1) << 32}}
+	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>2) << 32}}
 	o.Save = c.save
 	c.Publisher = New(o.Options, out, o.Rules)
 	return c, nil
 }
 
-// SameRun reports whether two dead letters were made in the order of their events: both by the bridge, or both by one Command.
-func SameRun(a, b event.Position) bool {
-	return a.InWAL() == b.InWAL() && (a.InWAL() || a.Index>>32 == b.Index>>32)
+// The index in the position of a row's dead letter has a flag, 30 random bits for the Command, and 32 for a counter.
+const lateFlag = 1 << 62
+
+// FoundLate reports whether a dead letter is that of a row which may be older than letters before it. run is the same for those of one Command.
+func FoundLate(at event.Position) (run uint64, late bool) {
+	return at.Index >> 32, !at.InWAL() && at.Index&lateFlag != 0
 }
 
 // Event publishes an event from the WAL. See Publisher.Publish.
@@ -103,6 +107,12 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 		if it.Known, err = c.out.Book.Row(row); err != nil {
 			return it.Known, err
 		}
+	}
+	switch {
+	case it.Known.Open():
+		c.hold(&row.Event)
+	case c.out.Late || it.Known == delivery.Unknown:
+		c.next.Index |= lateFlag // for all later rows too, so that they keep their order
 	}
 	s, err := c.unlessWithheld(ctx, &it)
 	c.Unordered = c.Unordered || s == delivery.Delivered && it.Known == delivery.Unknown

@@ -164,10 +164,17 @@ func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delive
 	case KindUndecided:
 		return delivery.Unknown, err
 	}
-	if ev := it.Event; it.Known == delivery.Waiting && p.sources[ev.Source].ParkKeys { // the bridge will park its key
-		p.Parked.Add(delivery.KeyOf(p.router, ev), delivery.Since{})
+	if it.Known == delivery.Waiting { // the bridge will park its key
+		p.hold(it.Event)
 	}
 	return delivery.NeverSent, err
+}
+
+// hold parks the key of ev for all events that follow, if its source has park_keys.
+func (p *Publisher) hold(ev *decode.Event) {
+	if p.sources[ev.Source].ParkKeys {
+		p.Parked.Add(delivery.KeyOf(p.router, ev), delivery.Since{})
+	}
 }
 
 // park makes later events with the keys of l follow it, if its source has park_keys. ev is its first event.

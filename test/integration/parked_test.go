@@ -29,19 +29,33 @@ func TestEveryCommandKeepsAKeyParked(t *testing.T) {
 	d.loseTheSlot()
 	d.write("a", "3, 'k', 3")
 	d.do(0, "replay --in-place --from-table")
-	d.do(0, "recover", "1 events wait for a dead letter")
+	d.do(0, "recover", "2 events wait for a dead letter")
 	d.lateTenant("4, 'k', 4")
-	d.do(68, "reconcile --repair", "1 rows are open dead letters, and 3 more are parked")
+	d.write("a", "5, 'k', 5") // it is parked before 4 is
+	d.do(68, "reconcile --repair", "1 rows are open dead letters, and 4 more are parked")
 	d.mustHave("")
 	d.configure(parking, "")
 	d.stream()
-	d.do(0, "dlq retry", "4 published")
-	d.write("a", "5, 'k', 5")
+	d.do(0, "dlq retry", "5 published")
+	d.write("a", "6, 'k', 6")
 	d.do(0, "reconcile")
-	d.mustHave("BBB 2 3 4 5")
+	d.mustHave("BBB 2 3 4 5 6")
 	if r := d.records()[2]; header(r, event.HeaderPosition) != "" || header(r, event.HeaderSource) != event.SourceTable {
 		t.Errorf("a row that was parked from its table has the headers %s", r.Headers)
 	}
+}
+
+// The slot sends an event again that is older than the row of which recover has made a dead letter.
+func TestNoEventIsParkedBehindALaterOne(t *testing.T) {
+	d := newDesk(t, parking, smallRecords)
+	d.write("a", "1, 'k', 1")
+	d.unpublished("2, 'k', " + tooBig)
+	d.do(0, "recover")
+	d.write("a", "3, 'k', 3")
+	d.configure(parking, "")
+	d.stream()
+	d.do(0, "dlq retry")
+	d.mustHave("1 1 BBB 3")
 }
 
 func TestNoReplayPublishesADiscardedLetter(t *testing.T) {

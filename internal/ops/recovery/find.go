@@ -28,12 +28,11 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if r.book, err = delivery.Open(ctx, o, r.streak); err != nil {
 		return err
 	}
-	r.book.Keys.Passed()
 	if r.reader, err = wiring.NewReader(ctx, o, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
 		return err
 	}
 	r.topics = map[string]*topic{}
-	s := &search{recovery: r, join: join{spill.New("", entryBytes, sorterMemory)}, namer: delivery.NewNamer(o), router: route.New(r.RouteConfig())}
+	s := &search{recovery: r, missing: missing, join: join{spill.New("", entryBytes, sorterMemory)}, namer: delivery.NewNamer(o), router: route.New(r.RouteConfig())}
 	defer func() { _ = s.join.Close() }() // it holds only temporary data
 	if err := ops.Steps(ctx, s.readCandidates, s.readTwins, s.readRecords, s.checkCovered); err != nil {
 		return err
@@ -58,8 +57,9 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 type search struct {
 	*recovery
 	join
-	namer  *delivery.Namer
-	router *route.Router
+	missing *spill.Table
+	namer   *delivery.Namer
+	router  *route.Router
 
 	read    int64 // rows
 	counted bool  // a candidate has an id that another table may have too
@@ -99,6 +99,9 @@ func (s *search) readCandidates(ctx context.Context) error {
 		s.read++
 		s.progress(stageCandidates, s.read, s.report.Candidates)
 		switch known, err := s.book.Row(row); {
+		case known.Open():
+			s.book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
+			return s.missing.Add(placeOf(row)) // the publisher parks its key when it meets the row
 		case err != nil, known.Withheld(), broken != nil && known.Settled():
 			return err
 		case broken == nil:

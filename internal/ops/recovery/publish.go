@@ -32,8 +32,11 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Table) (err error
 	if !late {
 		guard.Tail = &r.bound.from
 	}
+	if !late && r.reader != nil { // what was before a dead letter is in its topic, so a missing row follows it, whatever its transaction ID is
+		r.book.Keys.Passed()
+	}
 	out, err := publish.Start(ctx, publish.Options{
-		Options: o, Rules: publish.Rules{Parked: r.book.Keys, Guard: guard}, Server: r.primary, Book: r.book,
+		Options: o, Rules: publish.Rules{Parked: r.book.Keys, Guard: guard}, Server: r.primary, Late: late, Book: r.book,
 		Open: publish.To(wiring.Broker(o), cfg), Fail: fail, Timeout: publish.Timeout,
 	})
 	if err != nil {
