@@ -52,7 +52,7 @@ func TestMemoryWithDeadLetters(t *testing.T) {
 	}
 }
 
-// measure runs each command with n open dead letters of n keys, and again after all are closed.
+// measure runs each command with n open dead letters, ten for each key, and again after all are closed.
 func (p peaks) measure(t *testing.T, n int) {
 	w := bareWorld(t, newest(t), "", nil)
 	configure := func(options string) string {
@@ -63,10 +63,10 @@ func (p peaks) measure(t *testing.T, n int) {
 	w.setup()
 	for from := 0; from < n; from += 1000 {
 		w.exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
-			SELECT 'forbidden', i, 'T', to_json((SELECT string_agg(md5((i * 31 + j)::text), '') FROM generate_series(1, 31) j))
+			SELECT 'forbidden', i / 10, 'T', to_json((SELECT string_agg(md5((i * 31 + j)::text), '') FROM generate_series(1, 31) j))
 			FROM generate_series($1::int + 1, $2::int) i`, from, min(n, from+1000))
 	}
-	walferry(t, "run", "--until-lsn", w.walEnd(), "-c", parking["open"]).exit(0)
+	walferry(t, "run", "--until-lsn", w.walEnd(), "-c", configure("allowed_topics: ['@.order']")).exit(0) // park_keys would wait for Kafka at each key
 	ofConsumers := w.writeConsumerLetters(n, n/10)
 
 	open := n
