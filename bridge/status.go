@@ -171,8 +171,9 @@ func (s *session) tick(confirmed event.LSN) {
 	}
 	s.status.Inflight, s.status.oldest = inflight, oldest
 	s.explainStall(inflight > 0 && time.Since(s.status.LastProgress) > stallExplainedAfter)
+	checked := s.status.State == Streaming // before that, a gap may still be found
 	s.mu.Unlock()
-	if until := s.options.Until; until != 0 && confirmed >= until {
+	if until := s.options.Until; until != 0 && confirmed >= until && checked {
 		s.reached()
 	}
 }
