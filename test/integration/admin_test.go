@@ -136,6 +136,10 @@ func mustHaveReport(t *testing.T, w *world, text string, running bool) {
 			ConfirmedLagBytes *int64 `json:"confirmed_lag_bytes"`
 			SafeWALSizeBytes  int64  `json:"safe_wal_size_bytes"`
 		} `json:"slot"`
+		Undelivered struct {
+			OpenDeadLetters int `json:"open_dead_letters"`
+			ParkedKeys      int `json:"parked_keys"`
+		} `json:"undelivered"`
 		Bridge *bridge.Status `json:"bridge"`
 		Errors []string       `json:"errors"`
 	}
