@@ -21,6 +21,7 @@ var (
 	binary      = flag.String("binary", "../../bin/walferry", "the walferry to test")
 	firstSeed   = flag.Uint64("first", 1, "the first seed")
 	seeds       = flag.Uint64("seeds", 4, "how many seeds")
+	listed      = flag.String("only", "", "run only those of the seeds that are in this list, such as 11,23")
 	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
 	brokerNames = flag.String("brokers", "kafka,kafka,file", "the brokers that a seed chooses from")
 	sourceNames = flag.String("sources", "wal", "the sources that a seed chooses from")
@@ -52,10 +53,10 @@ func TestSequences(t *testing.T) {
 	plans := make(chan plan, *seeds)
 	for i := range *seeds {
 		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","))
-		if *onlySteps != "" {
-			p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return !slices.Contains(strings.Split(*onlySteps, ","), strconv.Itoa(s.index)) })
+		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return !allows(*onlySteps, s.index) })
+		if allows(*listed, int(p.seed)) {
+			plans <- p
 		}
-		plans <- p
 	}
 	close(plans)
 	brokers := map[string]func(*world) broker{"kafka": kafkaBrokers(t), "file": newFile}
@@ -76,6 +77,11 @@ func TestSequences(t *testing.T) {
 		counts = append(counts, fmt.Sprintf("%s: %d", name, all.tally[name]))
 	}
 	summary = fmt.Sprintf("%s\nsequences: %d seeds, %d violations\n", strings.Join(counts, ", "), all.seeds, all.violations)
+}
+
+// allows reports whether a list of numbers has n, or is empty.
+func allows(list string, n int) bool {
+	return list == "" || slices.Contains(strings.Split(list, ","), strconv.Itoa(n))
 }
 
 func (r *results) add(s *site, p plan, o *outcome) {

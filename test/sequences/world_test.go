@@ -130,7 +130,9 @@ func (s *site) build(w *world, p plan) {
 
 func (s *site) createDatabase(w *world) {
 	if s.postgres == nil {
-		pg, err := servers.Postgres(w.ctx, slices.Max(servers.PostgresVersions()), servers.PostgresOptions{})
+		pg, err := servers.Postgres(w.ctx, slices.Max(servers.PostgresVersions()), servers.PostgresOptions{
+			Settings: map[string]string{"shared_buffers": "16MB"},
+		})
 		w.check(err)
 		s.postgres = pg
 		s.t.Cleanup(func() { _ = pg.Close() })
