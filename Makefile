@@ -72,8 +72,9 @@ temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, o
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test
-test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds, simulation, integration
+test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds, simulation, sequences, integration
 	@$(MAKE) sim SEEDS=2000
+	@$(MAKE) sequences SEEDS=4
 	@$(MAKE) integration
 
 .PHONY: vet
