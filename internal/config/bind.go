@@ -278,12 +278,24 @@ func scalarText(n ast.Node) (string, bool) {
 	switch n := n.(type) {
 	case *ast.StringNode:
 		return n.Value, true
+	case *ast.MappingNode:
+		return colonText(n)
 	case *ast.LiteralNode:
 		return n.Value.Value, true
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
 		return n.GetToken().Value, true
 	}
 	return "", false
+}
+
+// colonText returns a text such as host:9092 in a list inside {}. The parser takes it for a mapping, although YAML wants a space after a key.
+func colonText(n *ast.MappingNode) (string, bool) {
+	if len(n.Values) != 1 || n.Start.Type == token.MappingStartType {
+		return "", false
+	}
+	key, isKey := scalarText(n.Values[0].Key)
+	value, isValue := scalarText(n.Values[0].Value)
+	return key + ":" + value, isKey && isValue && strings.HasPrefix(n.Values[0].Value.GetToken().Origin, value)
 }
 
 func kind(n ast.Node) string {

@@ -50,8 +50,9 @@ func TestShapeErrors(t *testing.T) {
 		{"duplicate", database("    slot: x\n"), `w.yaml:7:5: duplicate key "slot" in databases[0]: it is set already on line 5`},
 		{"no value", database("    drain_timeout: # 10s\n"), "w.yaml:7:5: databases[0].drain_timeout has no value: give it one, or remove the key"},
 		{"null section", database("    messages:\n"), ""},
+		{"colon in braces", "kafka: {brokers: [127.0.0.1:9092, h:1 ]}\n" + strings.TrimPrefix(database(""), kafka), ""},
 		{
-			"colon in braces", "kafka: {brokers: [h:1]}\n" + strings.TrimPrefix(database(""), kafka),
+			"colon and space", "kafka: {brokers: [h: 1]}\n" + strings.TrimPrefix(database(""), kafka),
 			"w.yaml:1:19: kafka.brokers[0] must be a text, not a mapping: put quotes around a text that has a colon in it",
 		},
 		{"alias", database("    password_file: *x\n"), "w.yaml:7:20: databases[0].password_file must be a text, not a YAML alias, anchor or tag: write the value itself"},
