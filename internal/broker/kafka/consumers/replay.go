@@ -53,7 +53,7 @@ func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(o
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return result, fmt.Errorf("read the progress of earlier replays, the offsets of group %q: %w", result.Topic, err)
 	}
-	letters, progress := newSorter(), kadm.Offsets{}
+	letters, progress, origins := newSorter(), kadm.Offsets{}, map[string]bool{topic: true}
 	defer letters.close()
 	err = c.read(ctx, topic, func(r *kgo.Record) error {
 		switch done, _ := committed.Lookup(topic, r.Partition); {
@@ -62,6 +62,7 @@ func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(o
 			result.Earlier++
 		default:
 			progress.AddOffset(topic, r.Partition, r.Offset+1, -1)
+			origins[cmp.Or(header(r, "consume-topic"), topic)] = true
 			return letters.add(r)
 		}
 		return nil
@@ -73,7 +74,8 @@ func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(o
 	if err != nil || len(progress) == 0 {
 		return result, err
 	}
-	if _, err := kafka.EnsureTopic(ctx, client, kafka.NewTopic{Name: result.Topic, PartitionsFrom: topic}, c.Create); err != nil {
+	target := kafka.NewTopic{Name: result.Topic, PartitionsFrom: topic, Configs: roomFor(ctx, client, origins)}
+	if _, err := kafka.EnsureTopic(ctx, client, target, c.Create); err != nil {
 		return result, err
 	}
 	s := &sender{client: client, result: &result, expired: expired, keys: map[string]bool{}}
