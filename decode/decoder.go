@@ -90,6 +90,8 @@ type Config struct {
 	MaxRecord int
 	// CompleteIDs exempts event ids from truncation when Abridge shortens an oversized message.
 	CompleteIDs bool
+	// Unread, if not nil, is called for a transactional message that looks like events, but whose prefix is not in Messages.
+	Unread func(prefix []byte)
 }
 
 // Decoder reads the messages of one replication connection, in order. It is not safe for concurrent use. Each connection needs its own

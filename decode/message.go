@@ -1,6 +1,7 @@
 package decode
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math"
@@ -46,7 +47,8 @@ func (d *Decoder) prefixed(prefix []byte) *prefixed {
 func (d *Decoder) message(r *reader) error {
 	flags := r.uint8()
 	r.uint64() // skip the message's own LSN: events are identified by their commit LSN
-	ours := d.prefixed(r.cstring())
+	prefix := r.cstring()
+	ours := d.prefixed(prefix)
 	content := r.next(int(int32(r.uint32())))
 	if err := r.end(); err != nil {
 		return err
@@ -62,7 +64,11 @@ func (d *Decoder) message(r *reader) error {
 	case !d.open:
 		return r.malformed("a transactional message outside of a transaction")
 	}
-	if a, ok := readArray(content, len(content)+d.dropped); ok {
+	a, isArray := readArray(content, len(content)+d.dropped)
+	if ours == nil && d.cfg.Unread != nil && (isArray || bytes.Contains(content, []byte(`"payload"`))) {
+		d.cfg.Unread(prefix)
+	}
+	if isArray {
 		return d.beginArray(ours, a)
 	}
 	var err error

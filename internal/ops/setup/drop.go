@@ -156,7 +156,7 @@ func (d *dropping) dropCheckpoints(ctx context.Context) error {
 func (d *dropping) findPublication(ctx context.Context) error {
 	name := "publication " + replication.QuoteIdentifier(d.Database.Publication)
 	var created, owned, shared bool
-	err := d.owner.QueryRow(ctx, `/* walferry:drop */ select coalesce(obj_description(oid, 'pg_publication') = $2, false), pg_has_role(pubowner, 'USAGE'),
+	err := d.owner.QueryRow(ctx, `/* walferry:drop */ select coalesce(split_part(obj_description(oid, 'pg_publication'), chr(10), 1) = $2, false), pg_has_role(pubowner, 'USAGE'),
 		exists(select from pg_catalog.pg_replication_slots where database = current_database() and slot_name not in ($3, $4))
 		from pg_catalog.pg_publication where pubname = $1`, d.Database.Publication, createdBy, d.Database.Slot, d.Database.RetentionName()).Scan(&created, &owned, &shared)
 	switch {
