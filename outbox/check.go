@@ -3,8 +3,11 @@ package outbox
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -18,6 +21,8 @@ type Querier interface {
 // with the role that writes the events, which needs no further rights.
 //
 // Check does not see whether walferry runs at the moment. It need not: Postgres keeps the events until walferry has read them.
+//
+// With [Config.MessagePrefix], it relies on the prefixes that `walferry init` has noted in the publication's comment: see [ErrPrefixUnknown].
 func (w *Writer) Check(ctx context.Context, db Querier) error {
 	return w.findings(func(query string, args ...any) row { return db.QueryRow(ctx, query, args...) })
 }
@@ -32,21 +37,15 @@ type row interface{ Scan(dest ...any) error }
 // readers has what must exist for walferry to read events: of table $1.$2, or of messages if $2 is empty.
 const readers = `SELECT current_setting('wal_level'),
 	CASE WHEN $2::text = '' THEN EXISTS (SELECT FROM pg_catalog.pg_publication WHERE $3::text IN ('', pubname))
-		ELSE EXISTS (SELECT FROM pg_catalog.pg_publication_tables JOIN pg_catalog.pg_publication USING (pubname)
-			WHERE pubinsert AND schemaname = $1::text AND tablename = $2::text AND $3::text IN ('', pubname)) END,
+		ELSE EXISTS (SELECT FROM pg_catalog.pg_publication_tables t JOIN pg_catalog.pg_publication USING (pubname)
+			WHERE pubinsert AND to_jsonb(t)->>'rowfilter' IS NULL AND schemaname = $1::text AND tablename = $2::text AND $3::text IN ('', pubname)) END,
 	count(slot_name), count(slot_name) FILTER (WHERE wal_status = 'lost')
 	FROM pg_catalog.pg_replication_slots
-	WHERE plugin = 'pgoutput' AND NOT temporary AND database = current_database() AND $4::text IN ('', slot_name)`
+	WHERE plugin = 'pgoutput' AND NOT temporary AND database = current_database()
+		AND (slot_name = $4::text OR $4::text = '' AND slot_name !~ '_retain$')` // that slot only keeps WAL for replays
 
 func (w *Writer) findings(query func(query string, args ...any) row) error {
-	sample := Event{AggregateType: "a", AggregateID: "a", Type: "a", Payload: []byte("{}")}
-	args, err := w.row(&sample, nil)
-	if err != nil {
-		return fmt.Errorf("outbox: check: %w", err)
-	}
-	if w.cfg.MessagePrefix != "" {
-		args = w.messages([][]any{args})[0]
-	}
+	_, args := w.statement([][]any{make([]any, len(w.columns))})
 	var found []error
 	var plan string
 	// EXPLAIN checks names, types and rights like the statement itself, and does not run it.
@@ -66,6 +65,8 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 		add("wal_level is %s: set it to logical, and restart Postgres", level)
 	}
 	switch {
+	case published && w.table == "" && slots > lost:
+		found = append(found, w.checkPrefix(query))
 	case published:
 	case w.table == "":
 		add("there is no publication%s: run `walferry init`", named(w.cfg.Publication))
@@ -79,6 +80,36 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 		add("the replication slot%s is lost, because Postgres has removed WAL that it needs: run `walferry recover`", named(w.cfg.Slot))
 	}
 	return errors.Join(found...)
+}
+
+// ErrPrefixUnknown is in the error of [Writer.Check] if the database does not show which prefixes walferry reads. The events may be read or not.
+var ErrPrefixUnknown = errors.New("outbox: cannot see whether anybody reads the events")
+
+// checkPrefix looks for Config.MessagePrefix in the comments of publications.
+func (w *Writer) checkPrefix(query func(query string, args ...any) row) error {
+	var comments string
+	err := query(`SELECT coalesce(string_agg(line, chr(10)), '') FROM pg_catalog.pg_publication p, pg_catalog.pg_replication_slots,
+		regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
+		WHERE $1::text IN ('', pubname) AND $2::text IN ('', slot_name) AND database = current_database() AND wal_status <> 'lost'
+		AND starts_with(line, 'slot ' || slot_name || ' reads messages: ')`, w.cfg.Publication, w.cfg.Slot).Scan(&comments)
+	if err != nil {
+		return fmt.Errorf("outbox: check who reads the events: %w", err)
+	}
+	finding := ErrPrefixUnknown
+	for line := range strings.Lines(comments) {
+		var patterns []string
+		if _, list, _ := strings.Cut(line, ": "); json.Unmarshal([]byte(list), &patterns) != nil {
+			continue
+		}
+		finding = errors.New("outbox: nobody reads the events")
+		for _, pattern := range patterns {
+			if regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString(w.cfg.MessagePrefix) {
+				return nil
+			}
+		}
+	}
+	return fmt.Errorf("%w: no publication names the prefix %q: set it in walferry's option messages, and run `walferry init` as the publication's owner",
+		finding, w.cfg.MessagePrefix)
 }
 
 // named returns the configured name for an error, if there is one.
@@ -104,6 +135,10 @@ func (w *Writer) remedy(err error) string {
 		return "; run `walferry init`, or Writer.Schema in a migration"
 	case code == "42703" && len(w.cfg.Headers) > 0: // undefined column
 		return "; Config.Headers must be columns: ALTER TABLE " + w.name("") + " ADD COLUMN … text"
+	case code == "42703":
+		return "; Config.Columns says which columns have other names, or do not exist"
+	case code == "42804": // datatype mismatch
+		return "; a payload column of type bytea needs Config.Binary, one of type text Config.Text, and json or jsonb neither"
 	}
 	return ""
 }

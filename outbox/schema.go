@@ -15,13 +15,17 @@ func (w *Writer) Schema() string {
 	if w.table == "" {
 		return ""
 	}
-	sql := "CREATE TABLE IF NOT EXISTS " + w.name("") + ` (
-  id uuid PRIMARY KEY DEFAULT encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-    PLACING substring(int8send((extract(epoch FROM clock_timestamp()) * 1000)::bigint) FROM 3) FROM 1 FOR 6), 52, 1), 53, 1), 'hex')::uuid,
-  aggregatetype varchar(255) NOT NULL,
-  aggregateid varchar(255) NOT NULL,
-  type varchar(255) NOT NULL,
-  payload ` + w.payloadType()
+	sql := "CREATE TABLE IF NOT EXISTS " + w.name("") + " (\n  " + w.column(roleID) + ` uuid PRIMARY KEY DEFAULT encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
+    PLACING substring(int8send((extract(epoch FROM clock_timestamp()) * 1000)::bigint) FROM 3) FROM 1 FOR 6), 52, 1), 53, 1), 'hex')::uuid`
+	for role := roleAggregateType; role < rolePayload; role++ {
+		if w.columns[role] == "" {
+			continue
+		}
+		if sql += ",\n  " + w.column(role) + " varchar(255)"; role != roleKey || !w.cfg.AllowNullKey {
+			sql += " NOT NULL"
+		}
+	}
+	sql += ",\n  " + w.column(rolePayload) + " " + w.payloadType()
 	for _, header := range w.cfg.Headers {
 		sql += ",\n  " + pgx.Identifier{header}.Sanitize() + " text"
 	}
@@ -34,7 +38,8 @@ func (w *Writer) PartitionedSchema() string {
 	if w.table == "" {
 		return ""
 	}
-	return w.Schema() + fmt.Sprintf(" PARTITION BY RANGE (id);\nCREATE TABLE IF NOT EXISTS %s PARTITION OF %s DEFAULT", w.name("_default"), w.name(""))
+	return w.Schema() + fmt.Sprintf(" PARTITION BY RANGE (%s);\nCREATE TABLE IF NOT EXISTS %s PARTITION OF %s DEFAULT",
+		w.column(roleID), w.name("_default"), w.name(""))
 }
 
 // Partition returns the statements that add a partition for the events whose IDs are made at from or later, and before to. The table's owner
@@ -55,4 +60,12 @@ func (w *Writer) Partition(from, to time.Time) string {
 // name returns the quoted name of the table, or of a partition with that suffix.
 func (w *Writer) name(suffix string) string {
 	return pgx.Identifier{w.schema, w.table + suffix}.Sanitize()
+}
+
+// column returns the name of a role's column, quoted unless it is the default.
+func (w *Writer) column(role int) string {
+	if w.columns[role] == roles[role] {
+		return roles[role]
+	}
+	return pgx.Identifier{w.columns[role]}.Sanitize()
 }

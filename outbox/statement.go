@@ -14,62 +14,93 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// inserts returns the statement for one event, which takes its values, and the one for many, which takes an array for each column. So
-// there are two statements to prepare, whatever the number of events.
-func (w *Writer) inserts() (one, many string) {
+// inserts sets the statement for one event, which takes its values, and the one for many, which takes an array for each column. So the
+// number of statements to prepare does not depend on the number of events.
+func (w *Writer) inserts() {
 	var names, values, arrays, fields []string
 	for i, column := range w.columns {
-		name, kind := pgx.Identifier{column}.Sanitize(), "text"
-		switch column {
-		case "id":
-			kind = "uuid"
-		case "payload":
-			kind = w.payloadType()
+		if column == "" {
+			continue
 		}
-		names = append(names, name)
-		values = append(values, fmt.Sprintf("$%d::%s", i+1, kind))
-		arrays = append(arrays, fmt.Sprintf("$%d::%s[]", i+1, kind))
-		fields = append(fields, "e."+name)
+		// COALESCE with a NULL of the column's type gives a parameter that type, and rejects bytes for a column that would store them as hex.
+		value := fmt.Sprint("$", len(names)+1)
+		array := fmt.Sprintf("COALESCE(%s, ARRAY[%s])", value, w.null(i))
+		if kind := map[int]string{roleID: "uuid", rolePayload: w.payloadType()}[i]; kind != "" {
+			value, array = value+"::"+kind, value+"::"+kind+"[]"
+		}
+		field := fmt.Sprint("c", i)
+		if i == rolePayload && w.cfg.Binary {
+			value, field = "COALESCE("+value+", "+w.null(i)+")", "COALESCE("+field+", "+w.null(i)+")"
+		}
+		names, values = append(names, pgx.Identifier{column}.Sanitize()), append(values, value)
+		arrays, fields = append(arrays, fmt.Sprintf("unnest(%s) AS c%d", array, i)), append(fields, field)
 	}
 	insert := fmt.Sprintf("INSERT INTO %s (%s) ", w.name(""), strings.Join(names, ", "))
-	one = insert + fmt.Sprintf("VALUES (%s)", strings.Join(values, ", "))
-	many = insert + fmt.Sprintf("SELECT %s FROM unnest(%s) AS e(%s)", strings.Join(fields, ", "), strings.Join(arrays, ", "), strings.Join(names, ", "))
-	return one, many
+	w.one = insert + fmt.Sprintf("VALUES (%s)", strings.Join(values, ", "))
+	many := insert + fmt.Sprintf("SELECT %s FROM (SELECT %s", strings.Join(fields, ", "), strings.Join(arrays, ", "))
+	w.many = many + ") e"
+	// Plain SQL has no RAISE, so a cast fails in its place. COALESCE with NULL turns a domain into its base type.
+	w.measured = many + fmt.Sprintf(`, unnest($%d::bigint[]) AS rest) e WHERE CASE
+		WHEN c%[2]d IS NULL OR pg_typeof(COALESCE(%[3]s, NULL)) <> 'jsonb'::regtype THEN true
+		WHEN %[4]s <= %[5]d THEN true ELSE ('%[6]s' || %[4]s || ' bytes, Config.MaxRecord allows %[5]d')::boolean END`,
+		len(names)+1, rolePayload, w.null(rolePayload), fmt.Sprintf("rest + length(convert_to(c%d::jsonb::text, 'UTF8'))", rolePayload), w.cfg.MaxRecord, asJSONB)
+}
+
+// null returns SQL for a NULL with the type of a column. It needs no right to read the table.
+func (w *Writer) null(column int) string {
+	return "(NULL::" + w.name("") + ")." + pgx.Identifier{w.columns[column]}.Sanitize()
 }
 
 func (w *Writer) payloadType() string {
-	if w.cfg.Binary {
+	switch {
+	case w.cfg.Binary:
 		return "bytea"
+	case w.cfg.Text:
+		return "text"
 	}
 	return "json"
 }
 
-// statement checks the events, and returns what writes them. The arguments are of types that each driver sends in the same way, prepared
-// or not: string, []byte and nil.
-func (w *Writer) statement(ctx context.Context, events []Event) (query string, args []any, err error) {
+// rows checks the events, and returns their values.
+func (w *Writer) rows(ctx context.Context, events []Event) (rows [][]any, err error) {
 	var inherited map[string]string
 	if w.cfg.FromContext != nil {
 		inherited = w.cfg.FromContext(ctx)
 	}
-	rows := make([][]any, len(events))
+	rows = make([][]any, len(events))
 	for i := range events {
-		row, err := w.row(&events[i], inherited)
-		if err != nil {
-			return "", nil, fmt.Errorf("event %d: %w", i+1, err)
+		if rows[i], err = w.row(&events[i], inherited); err != nil {
+			return nil, fmt.Errorf("event %d: %w", i+1, err)
 		}
-		rows[i] = row
 	}
+	return rows, nil
+}
+
+// statement returns what writes the rows. The arguments are of types that each driver sends in the same way, prepared or not: string,
+// []byte and nil.
+func (w *Writer) statement(rows [][]any) (query string, args []any) {
+	measure := w.table != "" && w.payloadType() == "json" && slices.ContainsFunc(rows, w.mayOutgrow)
 	if w.cfg.MessagePrefix != "" {
 		rows = w.messages(rows)
 	}
-	if len(rows) == 1 {
-		return w.one, rows[0], nil
+	query = w.many
+	for column, value := range rows[0] {
+		switch {
+		case w.table != "" && w.columns[column] == "":
+		case len(rows) == 1 && !measure:
+			query, args = w.one, append(args, value)
+		default:
+			args = append(args, array(rows, column))
+		}
 	}
-	args = make([]any, len(rows[0]))
-	for column := range args {
-		args[column] = array(rows, column)
+	if !measure {
+		return query, args
 	}
-	return w.many, args, nil
+	rests := make([][]any, len(rows))
+	for i, row := range rows {
+		rests[i] = []any{fmt.Sprint(w.sizeWithoutPayload(row))}
+	}
+	return w.measured, append(args, array(rests, 0))
 }
 
 // row returns the values of an event's columns: nil for NULL, []byte for bytea, or else a string.
@@ -80,6 +111,11 @@ func (w *Writer) row(ev *Event, inherited map[string]string) ([]any, error) {
 	}
 	row := make([]any, 5, len(w.columns))
 	row[0], row[1], row[2], row[3] = id.String(), ev.AggregateType, ev.AggregateID, ev.Type
+	for role := range rolePayload {
+		if w.columns[role] == "" || role == roleKey && w.cfg.AllowNullKey && ev.AggregateID == "" {
+			row[role] = nil
+		}
+	}
 	switch {
 	case ev.Payload == nil:
 	case w.cfg.Binary:
@@ -132,18 +168,13 @@ func array(rows [][]any, column int) string {
 	return string(append(b, '}'))
 }
 
-// placeholder stands for the aggregate type in Config.Topic.
-const placeholder = "{aggregatetype}"
-
 // check returns what would end the transaction, or halt walferry after the commit. It shows no data but for one character.
 func (w *Writer) check(ev *Event, row []any) error {
-	size := -len(ev.AggregateType) // it is no part of the record
 	for i, value := range row {
 		text, ok := value.(string)
 		if !ok {
 			continue
 		}
-		size += len(text)
 		required := i > 0 && i < 4 // aggregatetype, aggregateid and type
 		switch {
 		case !utf8.ValidString(text):
@@ -156,17 +187,14 @@ func (w *Writer) check(ev *Event, row []any) error {
 			return fmt.Errorf("%s has more than 255 characters", w.columns[i])
 		}
 	}
-	if w.cfg.Binary {
-		size += len(ev.Payload)
-	}
-	if size > w.cfg.MaxRecord {
+	if size := w.sizeWithoutPayload(row) + w.payloadSize(ev.Payload); size > w.cfg.MaxRecord {
 		return fmt.Errorf("the record has %d bytes, Config.MaxRecord allows %d", size, w.cfg.MaxRecord)
 	}
-	if reason := illegalTopic(strings.ReplaceAll(w.cfg.Topic, placeholder, ev.AggregateType)); reason != "" {
-		return fmt.Errorf("aggregatetype does not make a legal topic name: %s", reason)
+	if err := w.checkTopic(row); err != nil {
+		return err
 	}
-	if ev.Payload != nil && !w.cfg.Binary && !json.Valid(ev.Payload) {
-		return errors.New("payload is not valid JSON")
+	if ev.Payload != nil && w.payloadType() == "json" && !json.Valid(ev.Payload) {
+		return errors.New("neither Config.Text nor Config.Binary is set, and the payload is not valid JSON")
 	}
 	return nil
 }
