@@ -8,6 +8,8 @@
 // Two consumers may get the same event at the same time. One of them then waits until the other's transaction has ended. If that was
 // committed, the event is a duplicate. If not, it is handled. Limit the wait by the context, or by Postgres' lock_timeout: then Handle returns an
 // error, nothing is decided, and the event must be handled again before those after it.
+//
+// An ID that one of Debezium's JSON converters has wrapped is the same event as the bare ID.
 package inbox
 
 import (
@@ -15,7 +17,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 
@@ -42,18 +43,15 @@ type Beginner interface {
 //
 // After a serialization failure or a deadlock Handle starts again, at most ten times. So fn may run more than once, and only its
 // last transaction has an effect. fn must not commit, and should not wait for other services, because a connection and locks wait with it.
+//
+// If the database is to blame for an error, the error has a method Unavailable() bool that returns true: fn was not reached, or the
+// connection broke and no other works. The test for that may take a second beyond the deadline of ctx.
 func (b Inbox) Handle(ctx context.Context, db Beginner, consumer, id string, fn func(tx pgx.Tx) error) (fresh bool, err error) {
-	err = restart(ctx, func() error {
-		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) error {
-			seen, err := b.Seen(ctx, tx, consumer, id)
-			fresh = !seen
-			if err != nil || seen {
-				return err
-			}
-			return fn(tx)
-		})
-	})
-	return fresh && err == nil, err
+	return handle(ctx, b, pgxOpener(db), consumer, id, fn)
+}
+
+func handle[Tx any](ctx context.Context, b Inbox, open opener[Tx], consumer, id string, fn func(Tx) error) (fresh bool, err error) {
+	return transact(ctx, open, func(t transaction[Tx]) (bool, error) { return b.rememberOne(t.session, consumer, id) }, fn)
 }
 
 // For returns [Inbox.Handle] for one database and consumer. It is the first argument of consume.WithInbox.
@@ -67,79 +65,31 @@ func (b Inbox) For(db Beginner, consumer string) func(ctx context.Context, id st
 // new, in ascending order. An ID that is there twice is new once. If all are duplicates, fn is not called. HandleBatch returns how
 // many events have taken effect.
 //
-// One event that fails rolls all of them back. Then call Handle for each, to find it.
+// One event that fails rolls all of them back. Then call Handle for each, to find it. consume.NewBatch does that for you.
 func (b Inbox) HandleBatch(ctx context.Context, db Beginner, consumer string, ids []string, fn func(tx pgx.Tx, fresh []int) error) (n int, err error) {
-	err = restart(ctx, func() error {
-		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) error {
-			fresh, err := b.remember(ctx, tx, consumer, ids)
-			n = len(fresh)
-			if err != nil || n == 0 {
-				return err
-			}
-			return fn(tx, fresh)
-		})
-	})
+	var fresh []int
+	_, err = transact(ctx, pgxOpener(db), func(t transaction[pgx.Tx]) (_ bool, err error) {
+		fresh, err = b.remember(ctx, t.tx, consumer, ids)
+		return len(fresh) > 0, err
+	}, func(tx pgx.Tx) error { return fn(tx, fresh) })
 	if err != nil {
 		return 0, err
 	}
-	return n, nil
+	return len(fresh), nil
+}
+
+// ForBatch returns [Inbox.HandleBatch] for one database and consumer. It is the first argument of consume.WithInboxBatch.
+func (b Inbox) ForBatch(db Beginner, consumer string) func(ctx context.Context, ids []string, fn func(pgx.Tx, []int) error) (n int, err error) {
+	return func(ctx context.Context, ids []string, fn func(pgx.Tx, []int) error) (int, error) {
+		return b.HandleBatch(ctx, db, consumer, ids, fn)
+	}
 }
 
 // Seen is for those who own their transaction. It returns true if the consumer has handled the event before: then skip it. Otherwise it
 // remembers the event, if the transaction commits. After an error, roll back.
 func (b Inbox) Seen(ctx context.Context, tx pgx.Tx, consumer, id string) (bool, error) {
-	if err := check(consumer, id); err != nil {
-		return false, err
-	}
-	tag, err := tx.Exec(ctx, b.insert(), consumer, id)
-	if err != nil {
-		return false, b.explain("remember an event", err)
-	}
-	return tag.RowsAffected() == 0, nil
-}
-
-func (b Inbox) insert() string {
-	return "INSERT INTO " + b.name() + " (consumer, id) VALUES ($1, $2) ON CONFLICT DO NOTHING"
-}
-
-// remember returns the indexes of the IDs that are new.
-func (b Inbox) remember(ctx context.Context, tx pgx.Tx, consumer string, ids []string) ([]int, error) {
-	if err := check(consumer, ids...); err != nil {
-		return nil, err
-	}
-	// In the same order everywhere, two transactions with the same events wait for each other without a deadlock.
-	rows, err := tx.Query(ctx, "INSERT INTO "+b.name()+` (consumer, id)
-		SELECT $1, id FROM unnest($2::text[]) AS e(id) ORDER BY id COLLATE "C" ON CONFLICT DO NOTHING RETURNING id`, consumer, ids)
-	if err != nil {
-		return nil, b.explain("remember events", err)
-	}
-	inserted, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		return nil, b.explain("remember events", err)
-	}
-	isNew := make(map[string]bool, len(inserted))
-	for _, id := range inserted {
-		isNew[id] = true
-	}
-	var fresh []int
-	for i, id := range ids {
-		if isNew[id] {
-			fresh = append(fresh, i)
-			delete(isNew, id) // the same ID again is a duplicate
-		}
-	}
-	return fresh, nil
-}
-
-// check rejects names that would make different events the same.
-func check(consumer string, ids ...string) error {
-	if consumer == "" {
-		return errors.New("inbox: the consumer has no name")
-	}
-	if slices.Contains(ids, "") {
-		return errors.New("inbox: the event has no ID: does the record have the header id?")
-	}
-	return nil
+	fresh, err := b.rememberOne(pgxSession(ctx, tx), consumer, id)
+	return !fresh && err == nil, err
 }
 
 // restart runs the transaction again while Postgres ends it to resolve a conflict with others.
@@ -181,6 +131,8 @@ func (b Inbox) explain(action string, err error) error {
 	switch sqlState(err) {
 	case "42501": // insufficient privilege
 		remedy = "; its owner can GRANT SELECT, INSERT, DELETE ON " + b.name() + " to the role of this service"
+	case "42P10", "23505", "55000": // no such key, a conflict in another key, a deferrable key
+		remedy = "; " + b.needsKey()
 	case "42P01", "3F000": // undefined table or schema
 		remedy = "; run Inbox.Schema in a migration"
 	}

@@ -1,50 +1,89 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"time"
 )
 
 // HandleSQL is [Inbox.Handle] for database/sql, with pgx's driver or lib/pq.
 func (b Inbox) HandleSQL(ctx context.Context, db *sql.DB, consumer, id string, fn func(tx *sql.Tx) error) (fresh bool, err error) {
-	err = restart(ctx, func() error {
-		tx, err := db.BeginTx(ctx, nil)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = tx.Rollback() }() // does nothing after Commit
-		seen, err := b.SeenSQL(ctx, tx, consumer, id)
-		fresh = !seen
-		if err != nil || seen {
-			return err
-		}
-		if err := fn(tx); err != nil {
-			return err
-		}
-		return tx.Commit()
-	})
-	return fresh && err == nil, err
+	return b.ForSQL(db, consumer)(ctx, id, fn)
 }
 
-// ForSQL is [Inbox.For] for database/sql.
+// ForSQL is [Inbox.For] for database/sql. Limit the pool with SetMaxOpenConns: by default it has no limit.
 func (b Inbox) ForSQL(db *sql.DB, consumer string) func(ctx context.Context, id string, fn func(*sql.Tx) error) (fresh bool, err error) {
-	return func(ctx context.Context, id string, fn func(*sql.Tx) error) (bool, error) {
-		return b.HandleSQL(ctx, db, consumer, id, fn)
+	return ForTx(b, consumer, func(ctx context.Context) (*sql.Tx, SQLTx, error) {
+		tx, err := db.BeginTx(ctx, nil)
+		return tx, tx, err
+	})
+}
+
+// SQLTx is a transaction of database/sql, or of a library that builds on it.
+type SQLTx interface {
+	statements
+	Commit() error
+	Rollback() error
+}
+
+type statements interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// ForTx is [Inbox.For] for libraries such as GORM and sqlx. begin starts a transaction, and returns it twice: as handlers want it, and as
+// the inbox does.
+func ForTx[Tx any](b Inbox, consumer string, begin func(context.Context) (Tx, SQLTx, error)) func(ctx context.Context, id string, fn func(Tx) error) (fresh bool, err error) {
+	open := func(ctx context.Context) (transaction[Tx], error) {
+		tx, plain, err := begin(ctx)
+		if err != nil || plain == nil {
+			return transaction[Tx]{}, cmp.Or(err, errors.New("inbox: the function of ForTx has returned no SQLTx"))
+		}
+		return transaction[Tx]{sqlSession(ctx, plain), tx, plain.Commit, plain.Rollback}, nil
+	}
+	return func(ctx context.Context, id string, fn func(Tx) error) (bool, error) {
+		return handle(ctx, b, open, consumer, id, fn)
 	}
 }
 
 // SeenSQL is [Inbox.Seen] for database/sql. The transactions of sqlx and bun have the *sql.Tx as field Tx.
 func (b Inbox) SeenSQL(ctx context.Context, tx *sql.Tx, consumer, id string) (bool, error) {
-	if err := check(consumer, id); err != nil {
-		return false, err
+	fresh, err := b.rememberOne(sqlSession(ctx, tx), consumer, id)
+	return !fresh && err == nil, err
+}
+
+func sqlSession(ctx context.Context, db statements) session {
+	return session{
+		exec: func(query string, args ...any) (int64, error) {
+			result, err := db.ExecContext(ctx, query, args...)
+			if err != nil {
+				return 0, err
+			}
+			return result.RowsAffected()
+		},
+		// GORM's QueryRowContext returns a row that panics if the statement cannot be prepared.
+		query: func(query string, args ...any) row {
+			rows, err := db.QueryContext(ctx, query, args...)
+			return firstRow{rows, err}
+		},
 	}
-	result, err := tx.ExecContext(ctx, b.insert(), consumer, id)
-	if err != nil {
-		return false, b.explain("remember an event", err)
+}
+
+type firstRow struct {
+	rows *sql.Rows
+	err  error
+}
+
+func (r firstRow) Scan(dest ...any) error {
+	if r.err != nil {
+		return r.err
 	}
-	n, err := result.RowsAffected()
-	return n == 0, err
+	if !r.rows.Next() {
+		return cmp.Or(r.rows.Err(), sql.ErrNoRows)
+	}
+	return cmp.Or(r.rows.Scan(dest...), r.rows.Close())
 }
 
 // MaintainSQL is [Inbox.Maintain] for database/sql.

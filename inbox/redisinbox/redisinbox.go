@@ -3,13 +3,14 @@
 // An event is handled again if the service dies between its work and [Claim.Complete], if the work outlasts the lease, or if Redis loses
 // keys in a restart or failover. If the work is in Postgres, use the package inbox instead.
 //
-// Call [Inbox.Check] at the start, and [Inbox.Handle] for each event.
+// Call [Inbox.Check] at the start, and [Inbox.Handle] for each event. Under the package consume, errors of Redis and [ErrClaimed] cost no attempt.
 package redisinbox
 
 import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -23,7 +24,7 @@ var (
 	// ErrDuplicate says that the event was handled before. Skip it.
 	ErrDuplicate = errors.New("redisinbox: the event was handled before")
 	// ErrClaimed says that another handler has claimed the event. That handler may still fail, so try again later, and do not skip the event.
-	ErrClaimed = errors.New("redisinbox: another handler has claimed the event")
+	ErrClaimed error = unavailableError{errors.New("redisinbox: another handler has claimed the event")}
 	// ErrLost says that a claim has expired, and another handler has taken the event.
 	ErrLost = errors.New("redisinbox: the claim has expired, and another handler has taken the event")
 )
@@ -76,20 +77,41 @@ func (b Inbox) Handle(ctx context.Context, consumer, id string, fn func(context.
 		return false, err
 	}
 	working, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
 	var renewals sync.WaitGroup
 	renewals.Go(func() { stop(c.keep(working)) })
+	defer func() { // also after a panic or runtime.Goexit
+		stop(nil)
+		renewals.Wait() // a late renewal would undo a release
+		// Even if ctx has ended meanwhile, Redis must learn the result.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.inbox.Lease)
+		defer cancel()
+		if fresh {
+			err = c.Complete(ctx)
+		} else {
+			err = errors.Join(err, c.Release(ctx))
+		}
+		fresh = err == nil
+	}()
 	err = fn(working)
-	stop(nil)
-	renewals.Wait() // a late renewal would undo a release
-	// Even if ctx has ended meanwhile, Redis must learn the result.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.inbox.Lease)
-	defer cancel()
-	if err != nil {
-		return false, errors.Join(err, c.Release(ctx))
-	}
-	err = c.Complete(ctx)
 	return err == nil, err
+}
+
+// unavailableError is not the event's fault, so the package consume counts no attempt.
+type unavailableError struct{ error }
+
+func (e unavailableError) Unwrap() error   { return e.error }
+func (unavailableError) Unavailable() bool { return true }
+
+// bare returns an ID without what Debezium's header converters json and json_schema add. The schema changes with the table.
+func bare(id string) string {
+	var with struct{ Payload json.RawMessage }
+	if strings.HasPrefix(id, `{"schema":{`) && json.Unmarshal([]byte(id), &with) == nil && with.Payload != nil && string(with.Payload) != "null" {
+		id = string(with.Payload)
+	}
+	if strings.HasPrefix(id, `"`) {
+		_ = json.Unmarshal([]byte(id), &id) // other text stays as it is
+	}
+	return id
 }
 
 // Claim is the exclusive right to handle one event, until the lease ends.
@@ -110,10 +132,17 @@ func (b Inbox) Claim(ctx context.Context, consumer, id string) (*Claim, error) {
 	case min(b.Keep, b.Lease) < time.Millisecond:
 		return nil, errors.New("redisinbox: Keep and Lease must be at least a millisecond")
 	}
-	c := &Claim{b, "inbox:" + consumer + ":" + id, rand.Text()}
-	switch value, err := claim.Run(ctx, b.Client, []string{c.key}, c.token, b.Lease.Milliseconds()).Text(); {
+	c := &Claim{b, "inbox:" + consumer + ":" + bare(id), rand.Text()}
+	value, err := "", error(redis.Nil)
+	if bare(id) != id { // it may be stored as it is
+		value, err = b.Client.Get(ctx, "inbox:"+consumer+":"+id).Result()
+	}
+	if errors.Is(err, redis.Nil) {
+		value, err = claim.Run(ctx, b.Client, []string{c.key}, c.token, b.Lease.Milliseconds()).Text()
+	}
+	switch {
 	case err != nil:
-		return nil, fmt.Errorf("redisinbox: claim an event: %w", err)
+		return nil, unavailableError{fmt.Errorf("redisinbox: claim an event: %w", err)}
 	case value == done:
 		return nil, ErrDuplicate
 	case value != c.token:
@@ -141,7 +170,7 @@ func (c *Claim) Release(ctx context.Context) error {
 func (c *Claim) set(ctx context.Context, action, value string, expiry time.Duration) error {
 	switch ours, err := replace.Run(ctx, c.inbox.Client, []string{c.key}, c.token, value, expiry.Milliseconds()).Bool(); {
 	case err != nil:
-		return fmt.Errorf("redisinbox: %s a claim: %w", action, err)
+		return unavailableError{fmt.Errorf("redisinbox: %s a claim: %w", action, err)}
 	case !ours:
 		return ErrLost
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -164,6 +165,48 @@ func TestKeysOfReleasesAreRead(t *testing.T) {
 		}
 		if _, err := (redisinbox.Inbox{Client: client}).Claim(t.Context(), "released", id); !errors.Is(err, stored.want) {
 			t.Errorf("%s: got %v, want %v", stored.value, err, stored.want)
+		}
+	}
+}
+
+func TestAPanicReleases(t *testing.T) {
+	events := redisinbox.Inbox{Client: client}
+	for id, leave := range map[string]func(){"panic": func() { panic("once") }, "exit": runtime.Goexit} {
+		var first sync.WaitGroup
+		first.Go(func() {
+			defer func() { _ = recover() }()
+			_, err := events.Handle(t.Context(), t.Name(), id, func(context.Context) error { leave(); return nil })
+			t.Errorf("%s: Handle has returned %v", id, err)
+		})
+		first.Wait()
+		if fresh, err := events.Handle(t.Context(), t.Name(), id, func(context.Context) error { return nil }); !fresh || err != nil {
+			t.Errorf("after %s: new %v, %v; want the second attempt to succeed", id, fresh, err)
+		}
+	}
+}
+
+// The claim of a process that has died, and a Redis that is away, are not the fault of the event.
+func TestWhatCostsNoAttempt(t *testing.T) {
+	_, err := redisinbox.Inbox{Client: client}.Claim(t.Context(), t.Name(), "1")
+	mustBe(t, "the first claim", err, nil)
+	away := redis.NewClient(&redis.Options{Network: "unix", Addr: filepath.Join(t.TempDir(), "none"), MaxRetries: -1})
+	defer away.Close()
+	for _, c := range []*redis.Client{client, away} {
+		_, err := redisinbox.Inbox{Client: c}.Handle(t.Context(), t.Name(), "1", nil)
+		var outage interface{ Unavailable() bool }
+		if !errors.As(err, &outage) || !outage.Unavailable() {
+			t.Errorf("got %v, want it to be unavailable", err)
+		}
+	}
+}
+
+func TestWrappedIDs(t *testing.T) {
+	const stored = `{"schema":{"type":"string","optional":false},"payload":"old"}`
+	mustBe(t, "SET", client.Set(t.Context(), "inbox:wrapped:"+stored, "done", time.Hour).Err(), nil)
+	for i, id := range []string{`{"schema":{"type":"string","default":"0"},"payload":"a"}`, `{"schema":{"type":"string"},"payload":"a"}`, `"a"`, "a", stored} {
+		fresh, err := redisinbox.Inbox{Client: client}.Handle(t.Context(), "wrapped", id, func(context.Context) error { return nil })
+		if err != nil || fresh != (i == 0) {
+			t.Errorf("%s: new %v, %v; want only the first to be new", id, fresh, err)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestWithoutOutbox(t *testing.T) {
 func TestWithoutInbox(t *testing.T) {
 	withAndWithout(t, "choreography", "bob has 200 with 0 held, but should have 100 with 0 held", func(s *shoptest.Shop, removed bool) {
 		if removed { // each message counts as new
-			s.Rewrite(service.Payment, "ON CONFLICT DO NOTHING", "ON CONFLICT (consumer, id) DO UPDATE SET id = excluded.id")
+			s.Rewrite(service.Payment, "ON CONFLICT (consumer, id) DO NOTHING", "ON CONFLICT (consumer, id) DO UPDATE SET id = excluded.id")
 		}
 		s.Must(s.Post("/users", message.User{ID: "bob", CreditCents: 100}))
 		s.Deliver(slices.Repeat(s.Sent(), 2)...)

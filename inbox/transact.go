@@ -1,0 +1,102 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// transaction is an open transaction of any driver.
+type transaction[Tx any] struct {
+	session
+	tx               Tx
+	commit, rollback func() error
+}
+
+// session runs statements in a transaction.
+type session struct {
+	exec  func(query string, args ...any) (rows int64, err error)
+	query func(query string, args ...any) row
+}
+
+type opener[Tx any] func(context.Context) (transaction[Tx], error)
+
+func pgxSession(ctx context.Context, db Querier) session {
+	return session{
+		exec: func(query string, args ...any) (int64, error) {
+			tag, err := db.Exec(ctx, query, args...)
+			return tag.RowsAffected(), err
+		},
+		query: func(query string, args ...any) row { return db.QueryRow(ctx, query, args...) },
+	}
+}
+
+func pgxOpener(db Beginner) opener[pgx.Tx] {
+	return func(ctx context.Context) (transaction[pgx.Tx], error) {
+		tx, err := db.BeginTx(ctx, pgx.TxOptions{})
+		return transaction[pgx.Tx]{pgxSession(ctx, tx), tx, func() error { return tx.Commit(ctx) }, func() error { return tx.Rollback(ctx) }}, err
+	}
+}
+
+// judgedError says whether the database is to blame, and not the event. The package consume then counts no attempt.
+type judgedError struct {
+	error
+	unavailable bool
+}
+
+func (e judgedError) Unwrap() error     { return e.error }
+func (e judgedError) Unavailable() bool { return e.unavailable }
+
+// transact runs remember and, if that finds something new, fn, in one transaction. It starts again after a conflict.
+func transact[Tx any](ctx context.Context, open opener[Tx], remember func(transaction[Tx]) (bool, error), fn func(Tx) error) (fresh bool, err error) {
+	err = restart(ctx, func() error {
+		asked := time.Now()
+		t, err := open(ctx)
+		if err != nil {
+			return judgedError{err, true}
+		}
+		defer func() { _ = t.rollback() }() // does nothing if the transaction has ended
+		if fresh, err = remember(t); err != nil {
+			return judgedError{err, !badID(err)}
+		}
+		began := time.Now()
+		if fresh {
+			err = fn(t.tx)
+		}
+		if err == nil {
+			err = t.commit()
+		}
+		// If the wait for the connection took more than a tenth of the time, fn has not had its chance.
+		starved := errors.Is(ctx.Err(), context.DeadlineExceeded) && began.Sub(asked) > time.Since(asked)/10
+		if err != nil && (!fresh || starved || serverFault(err) || t.rollback() != nil && away(ctx, open)) {
+			return judgedError{err, true}
+		}
+		return err
+	})
+	return fresh && err == nil, err
+}
+
+// badID reports whether an ID can never be stored: it is empty, no valid text, or too long for the index.
+func badID(err error) bool {
+	return errors.Is(err, errBadID) || strings.HasPrefix(sqlState(err), "22") || strings.HasPrefix(sqlState(err), "54")
+}
+
+// serverFault reports whether Postgres says that it shuts down, has crashed, is starting, or has no disk space or connections left.
+func serverFault(err error) bool {
+	return slices.Contains([]string{"57P01", "57P02", "57P03", "53100", "53300"}, sqlState(err))
+}
+
+// away confirms an outage. A broken connection alone is none, because a handler can break it each time, for example by taking too long.
+func away[Tx any](ctx context.Context, open opener[Tx]) bool {
+	if errors.Is(ctx.Err(), context.Canceled) && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+		return false // the caller has given up
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	t, err := open(ctx)
+	return err != nil || t.rollback() != nil
+}
