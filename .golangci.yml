@@ -40,6 +40,7 @@ linters:
           allow:
             - $gostd
             - github.com/jackc/pgx/v5
+            - github.com/walferry/walferry/outbox$ # for outboxtest
         inbox:
           list-mode: strict
           files:
@@ -62,10 +63,46 @@ linters:
           list-mode: strict
           files:
             - ${base-path}/consume/**
+            - "!${base-path}/consume/telemetry/**"
             - "!$test"
           allow:
             - $gostd
             - github.com/twmb/franz-go
+            - github.com/walferry/walferry/consume
+        # Reads headers and bytes; knows no broker.
+        consume-event:
+          list-mode: strict
+          files:
+            - ${base-path}/consume/event/**
+            - "!$test"
+          allow:
+            - $gostd
+        # Adapters for the hooks of consume. The service chooses the SDK and the exporters.
+        telemetry:
+          list-mode: strict
+          files:
+            - ${base-path}/consume/telemetry/**
+            - "!$test"
+          allow:
+            - $gostd
+            - github.com/prometheus/client_golang/prometheus$
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/walferry/walferry/consume
+            - go.opentelemetry.io/otel
+          deny:
+            - pkg: go.opentelemetry.io/otel/sdk
+              desc: the service chooses its SDK
+        # People copy them, so they need nothing internal.
+        small-examples:
+          list-mode: lax
+          files:
+            - ${base-path}/examples/lock/**
+            - ${base-path}/examples/orm/**
+            - ${base-path}/examples/service/**
+            - "!$test"
+          deny:
+            - pkg: github.com/walferry/walferry/internal
+              desc: a copy could not import it
         # Pure functions of bytes: no I/O, no logger, no driver.
         decode:
           list-mode: strict

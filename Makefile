@@ -37,7 +37,7 @@ unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE 
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
-MODULES := bench consume examples/shop inbox inbox/redisinbox outbox test/compat test/services
+MODULES := bench consume consume/telemetry examples/lock examples/orm examples/service examples/shop inbox inbox/redisinbox outbox test/compat test/services
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -95,15 +95,16 @@ fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 .PHONY: unit
 unit: ## Run the unit tests and every fuzz seed, under the race detector
 	$(unit_packages) && $(TEST) $$packages
-	for module in $(filter-out examples/shop test/compat test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+	for module in $(filter-out examples/% test/compat test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 .PHONY: page
 page: ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
 	$(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
 
 .PHONY: redis
-redis: ## Test inbox/redisinbox on a real Redis (needs redis-server)
+redis: ## Test inbox/redisinbox and examples/lock on a real Redis (needs redis-server)
 	cd inbox/redisinbox && $(TEST) -count=1 -tags redis .
+	cd examples/lock && $(TEST) -count=1 -tags redis .
 
 # The seed of a panic is in its traceback, by a label of the goroutine.
 simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m -run TestSimulation
@@ -148,8 +149,12 @@ bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=
 	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
 
 .PHONY: speed
-speed: servers ## Measure outbox, inbox and consume beside hand-written code
-	cd test/services && $(GO) test -tags speed -count=1 -v -run TestSpeed .
+speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Batch|WithoutWork': only these)
+	cd test/services && $(GO) test -tags speed -count=1 -v -timeout 30m -run 'TestSpeed.*($(RUN))' .
+
+.PHONY: outage
+outage: servers ## Take Postgres away from three consumers under load, for TIME (60s)
+	cd test/services && $(GO) test -count=1 -v -timeout 0 -run TestPostgresAway . -outage $(TIME)
 
 .PHONY: switch
 switch: servers build ## Switch from a real Debezium Server to walferry and back, under load (780 MB once; Java 21+ in JAVA_HOME)
@@ -176,7 +181,7 @@ fuzz: ## Fuzz each target for TIME (60s)
 	while IFS=: read -r file func; do \
 		name=$${func#func }; \
 		echo "$(GO) test -fuzz $$name $$(dirname "$$file")"; \
-		$(GO) test -run '^$$' -vet=off -fuzz "^$$name\$$" -fuzztime $(TIME) -fuzzminimizetime 1s "$$(dirname "$$file")" </dev/null || exit 1; \
+		$(GO) test -C "$$(dirname "$$file")" -run '^$$' -vet=off -fuzz "^$$name\$$" -fuzztime $(TIME) -fuzzminimizetime 1s . </dev/null || exit 1; \
 	done
 
 .PHONY: captures
@@ -194,7 +199,7 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 .PHONY: integration
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
 	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
-	$(in_memory); cd examples/shop && $(TEST) -count=1 ./...
+	$(in_memory); for tests in orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
 
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)

@@ -14,7 +14,8 @@ import (
 // checker decides which errors of the client end Run. Only the goroutine that polls uses it.
 type checker struct {
 	group  string
-	log    *slog.Logger
+	log    *journal
+	beyond func(context.Context, place) bool
 	absent map[place]period // partitions for which the brokers say UNKNOWN_TOPIC_ID
 }
 
@@ -31,6 +32,10 @@ func (c *checker) check(ctx context.Context, fetches kgo.Fetches) error {
 		var answer *kerr.Error
 		known := errors.As(e.Err, &answer)
 		switch {
+		case errors.Is(e.Err, kerr.OffsetOutOfRange) && c.beyond(ctx, place{e.Topic, e.Partition}):
+			return fmt.Errorf("consume: topic %s, partition %d: the offset of group %s is beyond the end of the partition: %w; somebody has set it, "+
+				"or Kafka has lost records: set another offset for the group (kafka-consumer-groups.sh --reset-offsets), and start again",
+				e.Topic, e.Partition, c.group, e.Err)
 		case errors.Is(e.Err, kerr.OffsetOutOfRange):
 			return fmt.Errorf("consume: topic %s, partition %d: the next record of group %s was deleted before it was handled: %w; "+
 				"check what is missing, then set another offset for the group (kafka-consumer-groups.sh --reset-offsets), and start again",
@@ -45,7 +50,7 @@ func (c *checker) check(ctx context.Context, fetches kgo.Fetches) error {
 			return fmt.Errorf("consume: topic %q, partition %d: %w", e.Topic, e.Partition, e.Err)
 		case known && answer.Retriable: // leaders move, topics do not exist yet
 		default:
-			c.log.Warn("consume: Kafka's client reports an error and tries again", "topic", e.Topic, "partition", e.Partition, "error", e.Err)
+			c.log.event(ctx, slog.LevelWarn, "consume: Kafka's client reports an error and tries again", "topic", e.Topic, "partition", e.Partition, "error", e.Err)
 		}
 	}
 	return nil
@@ -60,4 +65,13 @@ func (c *checker) created(at place, now time.Time) bool {
 	p.last = now
 	c.absent[at] = p
 	return now.Sub(p.first) > 15*time.Second
+}
+
+// beyond reports whether an offset that is out of range is too high. It compares with the oldest record, because the end may have passed it since.
+func (c *Consumer) beyond(ctx context.Context, at place) bool {
+	oldest, err := listOffsets(ctx, c.client, atOldest, at)
+	c.engine.mu.Lock()
+	defer c.engine.mu.Unlock()
+	p := c.engine.partitions[at]
+	return err == nil && p != nil && max(p.next, p.found.offset) > oldest[at].Offset
 }

@@ -9,42 +9,54 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // Handler handles one record. nil says that it is finished. After any other result the record is handled again, and later records of its key
-// wait: see [Permanent] and [RetryAfter] for exceptions.
+// wait: see [Permanent], [RetryAfter] and [Unavailable] for exceptions.
 //
 // A record from a retry topic, or a replayed dead letter, has its original topic, partition, offset and timestamp.
 //
 // The context ends only if the handler takes too long: see [ErrRevoked], [ErrDraining] and [ErrTimeout]. Do not keep the record, and do not
-// finish its work in another goroutine after the return. A panic counts as an error.
+// finish its work in another goroutine after the return. A panic counts as an error. A handler may change its record: each attempt, and a dead
+// letter, has the record as it was fetched.
+//
+// The value may be an envelope, or the reference of a claim check. [Read] and [Router] tell them from data.
 type Handler func(ctx context.Context, r *kgo.Record) error
+
+// BatchHandler is a [Handler] for several records of one partition, those of a key in order. nil says that all are finished, and an error
+// that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt.
+type BatchHandler func(ctx context.Context, records []*kgo.Record) error
 
 // Config says what a [Consumer] reads, and how. Group and Topics are required. Durations and numbers have the default named here if they are 0.
 type Config struct {
-	// Group is the consumer group. Its committed offsets say where to continue.
+	// Group is the consumer group. Its committed offsets say where to continue. Consumers with different Topics or handlers need different groups.
 	Group string
 
 	// Topics are the topics to read. A new group begins with their oldest records.
 	Topics []string
 
-	// Concurrency is how many handlers run at the same time, each with another key. Default: 100.
+	// Concurrency is how many handlers run at the same time, each with another key. If they use a pool of connections, make the pool
+	// larger than this. Default: 100.
 	Concurrency int
+
+	// BatchSize is the most records that a [BatchHandler] gets at a time. It gets what has arrived, and never waits for more. Default: 100.
+	BatchSize int
 
 	// MaxRecords and MaxBytes limit what the consumer holds in memory of each partition. Records of keys that wait for another attempt have
 	// one half, all others the other half. If a half is full, the consumer fetches no more of the partition until there is room. Up to one
 	// fetch more may arrive. Defaults: 20,000 and 16 MiB.
 	MaxRecords, MaxBytes int
 
-	// MinBackoff and MaxBackoff are the pauses before a record is handled again, the first and the longest. The pause doubles each time.
-	// Defaults: 100 ms and 1 minute.
+	// MinBackoff and MaxBackoff are the pauses before a record is handled again, the first and the longest. The pause doubles each time,
+	// and varies by a quarter. Defaults: 100 ms and 1 minute.
 	MinBackoff, MaxBackoff time.Duration
 
 	// Attempts is how often a record is tried in place, while its key waits. Then it moves to the first retry topic, or else to DeadLetters.
-	// Choose enough attempts to outlast an outage of what the handler needs. The count begins again when the partition moves or the service
+	// An error that is [Unavailable] does not count. The count begins again when the partition moves or the service
 	// restarts. Default: no limit, or 1 with RetryDelays.
 	Attempts int
 
@@ -72,19 +84,27 @@ type Config struct {
 	CommitInterval time.Duration
 
 	// Log gets errors of handlers and of Kafka, with topic, partition and offset. This package adds no keys, values or headers to them.
-	// Default: slog.Default().
+	// Repeated lines are summed up every 30 seconds, with their number as "times". Default: slog.Default().
 	Log *slog.Logger
+
+	// Hooks are called in this order.
+	Hooks []Hooks
 }
 
 // Consumer handles records of Kafka topics, those of one key in order. Create one with [New].
 type Consumer struct {
-	cfg    Config
-	handle Handler
-	opts   []kgo.Opt
-	tiers  map[string]int // see Config.tiers
-	engine *engine
-	errors checker
-	client *kgo.Client // set by Run
+	cfg         Config
+	handle      Handler
+	handleBatch BatchHandler // instead of handle
+	opts        []kgo.Opt
+	tiers       map[string]int // see Config.tiers
+	engine      *engine
+	errors      checker
+	client      *kgo.Client // set by Run, like send
+	send        func(context.Context, *kgo.Record, func(*kgo.Record, error))
+	log         *journal
+	health      health
+	warned      atomic.Bool // the log says that the consumer is not consuming
 
 	pausing   sync.Mutex // for adjust
 	committed sync.Mutex // held during a commit, so that there is one at a time, and none after a partition has moved
@@ -99,12 +119,26 @@ var legalTopic = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 // New returns a Consumer. The options are for the client of franz-go, at least kgo.SeedBrokers. They come after those of this package, so they
 // can replace them: see the package's documentation.
 func New(cfg Config, handle Handler, opts ...kgo.Opt) (*Consumer, error) {
+	if cfg.BatchSize != 0 {
+		return nil, errors.New("consume: Config.BatchSize needs NewBatch")
+	}
+	cfg.BatchSize = 1
+	return newConsumer(cfg, handle, nil, opts)
+}
+
+// NewBatch is [New] for a handler of batches.
+func NewBatch(cfg Config, handle BatchHandler, opts ...kgo.Opt) (*Consumer, error) {
+	cfg.BatchSize = cmp.Or(cfg.BatchSize, 100)
+	return newConsumer(cfg, nil, handle, opts)
+}
+
+func newConsumer(cfg Config, handle Handler, handleBatch BatchHandler, opts []kgo.Opt) (*Consumer, error) {
 	switch {
-	case cfg.Group == "" || len(cfg.Topics) == 0 || handle == nil:
+	case cfg.Group == "" || len(cfg.Topics) == 0 || handle == nil && handleBatch == nil:
 		return nil, errors.New("consume: Config.Group, Config.Topics and a handler are required")
 	case cfg.Attempts > 0 && cfg.DeadLetters == "" && len(cfg.RetryDelays) == 0:
 		return nil, errors.New("consume: Config.Attempts needs Config.DeadLetters or Config.RetryDelays, where records go after the last attempt")
-	case min(cfg.Concurrency, cfg.MaxRecords, cfg.MaxBytes, cfg.Attempts) < 0:
+	case min(cfg.Concurrency, cfg.MaxRecords, cfg.MaxBytes, cfg.Attempts, cfg.BatchSize) < 0:
 		return nil, errors.New("consume: a number in Config is negative")
 	case min(cfg.MinBackoff, cfg.MaxBackoff, cfg.Timeout, cfg.DrainTimeout, cfg.CommitInterval) < 0,
 		len(cfg.RetryDelays) > 0 && slices.Min(cfg.RetryDelays) < 0:
@@ -130,8 +164,10 @@ func New(cfg Config, handle Handler, opts ...kgo.Opt) (*Consumer, error) {
 	cfg.DrainTimeout = cmp.Or(cfg.DrainTimeout, 30*time.Second)
 	cfg.CommitInterval = cmp.Or(cfg.CommitInterval, time.Second)
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
-	c := &Consumer{cfg: cfg, handle: handle, opts: opts, tiers: tiers, limit: metadataLimit}
-	c.errors = checker{group: cfg.Group, log: cfg.Log, absent: map[place]period{}}
-	c.engine = newEngine(cfg, c.attempt)
+	c := &Consumer{cfg: cfg, handle: handle, handleBatch: handleBatch, opts: opts, tiers: tiers, limit: metadataLimit}
+	c.log = &journal{log: cfg.Log.With("group", cfg.Group), lines: map[string]*line{}}
+	c.health = health{verdict: errNotRunning, look: make(chan struct{}, 1), missing: map[string]bool{}}
+	c.errors = checker{group: cfg.Group, log: c.log, beyond: c.beyond, absent: map[place]period{}}
+	c.engine = newEngine(cfg, c.turn)
 	return c, nil
 }

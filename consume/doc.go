@@ -1,12 +1,17 @@
 // Package consume handles records of Kafka topics in the order of their keys, with more handlers at a time than the topics have partitions.
 //
-// Create a [Consumer] with [New], and call [Consumer.Run] until the service ends. [Consumer.Status] says what blocks a partition.
+// Create a [Consumer] with [New], and call [Consumer.Run] until the service ends. [Consumer.Ready] says whether it consumes, and
+// [Consumer.Status] what blocks a partition. A [Router] gives handlers decoded events instead of records.
 //
 // # What it promises
 //
 //   - Each record is handled at least once: a [Handler] returns nil, or the dead letter is written. [WithInbox] skips duplicates.
 //   - Records of a partition with the same key are handled one after another, in order. Records without a key have no order.
 //   - A record that fails is handled again after a pause, by default forever. Only its key waits.
+//   - An outage uses up no attempts: see [Unavailable].
+//   - The group commits where it begins in each partition, even if no record arrives. kgo.ConsumeStartOffset applies only when the group
+//     first meets a topic. Partitions that are added later, a topic that the consumer has waited for, and the group's retry and replay topics
+//     begin at their oldest record.
 //   - A rebalance or an orderly end of Run causes no duplicates, if the handlers return in time. After a crash, the last second may repeat.
 //     One exception: if more than about 3,000 records of a partition wait for failing keys, finished records after those are handled again.
 //
@@ -16,7 +21,7 @@
 //
 //   - A commit never passes an unfinished record. Its metadata lists which later records are finished, so that they are not handled
 //     again. If the list is longer than Kafka's 4096 bytes, its end is left out.
-//   - A commit says only what this assignment has received, or found in an earlier commit. There is one commit at a time, and none after
+//   - A commit says only where the group begins, or what this assignment has received or found. There is one commit at a time, and none after
 //     the partition has moved: Kafka would accept it, and the next member would start at the wrong offset.
 //   - Each assignment has its own state. What a handler returns after its assignment has ended changes nothing.
 //   - Between a poll and AllowRebalance nothing waits, for handlers or for room.

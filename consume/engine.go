@@ -2,33 +2,36 @@ package consume
 
 import (
 	"context"
+	"hash/maphash"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// batch is how many records of a key a worker takes at a time.
-const batch = 16
-
 // engine decides which record is handled when, and what may be committed. It does no I/O: the consumer brings records and takes progress.
 type engine struct {
-	records, bytes int // limits for each partition
-	workers        int // limit
-	attempt        func(ctx context.Context, r *kgo.Record, failures int, v *verdict) (*verdict, error)
-	backoff        func(failures int, err error) time.Duration
-	room           chan struct{} // a partition that was full has room again
+	cfg     Config
+	handle  func(*worker) // does a turn, without the lock
+	room    chan struct{} // a partition that was full has room again
+	breath  chan struct{} // the same, for the goroutine that polls
+	seed    maphash.Seed  // for keys
+	seeking atomic.Int32  // workers that are about to look for work
 
-	mu         sync.Mutex
-	partitions map[place]*partition
-	ready      []*lane // those that no worker has, with a record that can be handled
-	working    int
+	mu            sync.Mutex
+	partitions    map[place]*partition
+	ready         []*partition // those with ready lanes
+	turn          int          // the index in ready that was served last
+	workers, idle []*worker
+	pause         pause
+	returns       uint64 // turns in which a handler got anywhere
 }
 
-func newEngine(cfg Config, attempt func(context.Context, *kgo.Record, int, *verdict) (*verdict, error)) *engine {
+func newEngine(cfg Config, handle func(*worker)) *engine {
 	return &engine{
-		records: cfg.MaxRecords, bytes: cfg.MaxBytes, workers: cfg.Concurrency, attempt: attempt, backoff: cfg.backoff,
-		room: make(chan struct{}, 1), partitions: map[place]*partition{},
+		cfg: cfg, handle: handle, seed: maphash.MakeSeed(), partitions: map[place]*partition{},
+		room: make(chan struct{}, 1), breath: make(chan struct{}, 1),
 	}
 }
 
@@ -40,151 +43,47 @@ func (e *engine) assign(ctx context.Context, at place, found progress) {
 		old.stopping.Store(true)
 		old.cancel(ErrRevoked)
 	}
-	e.partitions[at] = newPartition(ctx, at, found)
+	p := newPartition(ctx, at, found)
+	p.tier, p.own = e.cfg.tiers()[at.topic]
+	e.partitions[at] = p
+}
+
+// begin notes where an assignment without a commit starts, so that the next commit says it even if no record arrives.
+func (e *engine) begin(at place, offset int64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if p := e.partitions[at]; p != nil {
+		p.found, p.fresh = decodeProgress(offset, ""), true
+	}
 }
 
 // receive takes records of a partition, in the order of their offsets. It never blocks.
 func (e *engine) receive(at place, records []*kgo.Record) {
-	now := time.Now()
+	now := time.Now().UnixNano()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	p := e.partitions[at]
 	if p == nil || p.stopping.Load() {
 		return
 	}
-	for _, r := range records {
-		it := p.receive(r, now)
-		if it == nil {
-			continue
-		}
-		l := p.lanes[string(r.Key)]
-		if l == nil || r.Key == nil {
-			l = &lane{partition: p, keyed: r.Key != nil}
-			l.queue = l.one[:0]
-			if l.keyed {
-				l.key = string(r.Key)
-				p.lanes[l.key] = l
-			}
-			e.ready = append(e.ready, l)
-		}
-		it.lane, l.queue = l, append(l.queue, it)
-		l.load().add(r, 1)
-		p.volume += size(r)
+	p.prune()
+	most := e.cfg.BatchSize
+	if p.own { // each of these records has a delay and an origin to check
+		most = 1
 	}
-	if p.volume >= e.bytes/2 {
+	for _, r := range records {
+		if it := p.receive(r); it != nil {
+			it.since, it.size, it.most = now, size(r), most
+			p.enqueue(it, r.Key, maphash.Bytes(e.seed, r.Key))
+			p.volume += it.size
+		}
+	}
+	if p.volume >= e.cfg.MaxBytes/4 {
 		p.copyOld()
 	}
-	p.measure(e.records, e.bytes)
+	p.measure(e.cfg.MaxRecords, e.cfg.MaxBytes)
+	e.list(p)
 	e.hire()
-}
-
-// hire starts a worker if there is work for one more. Each worker hires the next, so that there are only as many as the handlers need.
-func (e *engine) hire() {
-	if len(e.ready) > 0 && e.working < e.workers {
-		e.working++
-		go e.work()
-	}
-}
-
-func (e *engine) work() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for len(e.ready) > 0 {
-		l := e.ready[0]
-		e.ready[0] = nil
-		e.ready = e.ready[1:]
-		if l.partition.stopping.Load() {
-			continue
-		}
-		e.hire()
-		items := l.queue[:min(batch, len(l.queue))]
-		for _, it := range items {
-			it.taken = true
-		}
-		l.partition.running++
-		e.mu.Unlock()
-		n, v, err := e.handle(l, items)
-		e.mu.Lock()
-		e.settle(l, items, n, v, err)
-	}
-	e.working--
-}
-
-// handle returns how many of the items are finished, and why the next one is not. Nobody else changes the lane meanwhile, except that
-// receive appends to its queue.
-func (e *engine) handle(l *lane, items []*item) (n int, v *verdict, err error) {
-	failures, v := l.failures, l.verdict
-	for _, it := range items {
-		if l.partition.stopping.Load() {
-			return n, v, nil
-		}
-		if v, err = e.attempt(l.partition.ctx, it.record, failures, v); err != nil {
-			return n, v, err
-		}
-		it.done.Store(true)
-		n, failures, v = n+1, 0, nil
-	}
-	return n, nil, nil
-}
-
-// settle takes the lane back from a worker.
-func (e *engine) settle(l *lane, items []*item, n int, v *verdict, err error) {
-	p := l.partition
-	for i, it := range items {
-		it.taken = false
-		if i < n {
-			l.load().add(it.record, -1)
-			it.record, it.lane = nil, nil
-			p.highest = max(p.highest, it.offset)
-		}
-	}
-	l.queue = l.queue[n:]
-	if n > 0 && l.failures > 0 {
-		l.move(&p.waiting, &p.active)
-		l.failures, l.err = 0, nil
-	}
-	l.verdict = v
-	p.running--
-	switch {
-	case p.stopping.Load():
-		p.rest()
-	case err != nil:
-		if l.failures == 0 {
-			l.move(&p.active, &p.waiting)
-		}
-		l.failures++
-		l.err = err
-		time.AfterFunc(e.backoff(l.failures, err), func() { e.wake(l) })
-	case len(l.queue) > 0:
-		e.ready = append(e.ready, l)
-	case l.keyed:
-		delete(p.lanes, l.key)
-	}
-	if p.full {
-		if p.measure(e.records, e.bytes); !p.full {
-			select {
-			case e.room <- struct{}{}:
-			default:
-			}
-		}
-	}
-}
-
-func (l *lane) move(from, to *load) {
-	for _, it := range l.queue {
-		from.add(it.record, -1)
-		to.add(it.record, 1)
-	}
-}
-
-// wake ends the pause after a failure.
-func (e *engine) wake(l *lane) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if !l.partition.stopping.Load() {
-		e.ready = append(e.ready, l)
-		e.hire()
-	}
 }
 
 // rest closes idle when the last worker has left a partition that is stopping.
@@ -260,7 +159,7 @@ func (e *engine) closeGaps(stopping []*partition, deadline <-chan struct{}) {
 		e.mu.Lock()
 		fits := true
 		for _, p := range stopping {
-			if now, ok := p.progress(); ok && p.active.records > 0 {
+			if now, ok := p.progress(); ok && p.active.records > 0 && !e.pause.on {
 				_, complete := now.encode(metadataLimit)
 				fits = fits && complete
 			}
@@ -278,12 +177,14 @@ func (e *engine) closeGaps(stopping []*partition, deadline <-chan struct{}) {
 }
 
 // forget ends the assignments. What their handlers still return counts for nothing.
-func (e *engine) forget(places []place) {
+func (e *engine) forget(places []place) (ended []place) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, at := range places {
 		if p := e.partitions[at]; p != nil && p.stopping.Load() {
 			delete(e.partitions, at)
+			ended = append(ended, at)
 		}
 	}
+	return ended
 }

@@ -46,3 +46,31 @@ func RetryAfter(after time.Duration, err error) error {
 	}
 	return delayedError{err, after}
 }
+
+// outage is an error that knows whether the record is innocent. The packages inbox and redisinbox return such errors, without importing this one.
+type outage interface {
+	error
+	Unavailable() bool
+}
+
+type unavailableError struct{ error }
+
+func (e unavailableError) Unwrap() error   { return e.error }
+func (unavailableError) Unavailable() bool { return true }
+
+// Unavailable marks an error that is not the record's fault: something that the handler needs is away. It costs no attempt, so it never
+// leads to a dead letter, even inside [Permanent]. The key waits for up to five seconds, or as [RetryAfter] says. After five keys in a row
+// the whole consumer pauses, and tries one record at a time until one gets further. Unavailable(nil) is nil.
+//
+// An error with a method Unavailable() bool that returns true has the same effect.
+func Unavailable(err error) error {
+	if err == nil {
+		return nil
+	}
+	return unavailableError{err}
+}
+
+func unavailable(err error) bool {
+	o, ok := errors.AsType[outage](err)
+	return ok && o.Unavailable()
+}

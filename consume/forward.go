@@ -99,7 +99,7 @@ func (c *Consumer) produce(ctx context.Context, r *kgo.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	answer := make(chan error, 1)
-	c.client.Produce(ctx, r, func(_ *kgo.Record, err error) { answer <- err })
+	c.send(ctx, r, func(_ *kgo.Record, err error) { answer <- err })
 	select {
 	case err := <-answer:
 		return err

@@ -1,11 +1,15 @@
 package consume
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
+	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -39,14 +43,16 @@ type world struct {
 	random *rand.Rand // of the schedule; handlers have their own
 	cfg    Config
 
-	mu      sync.Mutex
-	logs    map[place][]*kgo.Record
-	handled map[place]map[int64]int // by offset: how often a handler has returned nil
-	tries   map[place]map[int64]int
-	busy    map[string]bool // partition and key: a handler runs
-	commits map[place]mark
-	crashed bool
-	limit   int // of metadata
+	mu         sync.Mutex
+	logs       map[place][]*kgo.Record
+	handled    map[place]map[int64]int // by offset: how often a handler has returned nil
+	tries      map[place]map[int64]int
+	faults     map[place]map[int64]int // how often it has failed alone, outside of an outage
+	outageEnds time.Time
+	busy       map[string]bool // partition and key: a handler runs
+	commits    map[place]mark
+	crashed    bool
+	limit      int // of metadata
 }
 
 // member is a process with an engine.
@@ -60,11 +66,12 @@ type member struct {
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{
 		t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), logs: map[place][]*kgo.Record{}, handled: map[place]map[int64]int{},
-		tries: map[place]map[int64]int{}, busy: map[string]bool{}, commits: map[place]mark{},
+		tries: map[place]map[int64]int{}, faults: map[place]map[int64]int{}, busy: map[string]bool{}, commits: map[place]mark{},
 	}
 	w.cfg = Config{
 		MaxRecords: 1 + w.random.IntN(60), MaxBytes: 200 + w.random.IntN(2000), Concurrency: 1 + w.random.IntN(12),
 		MinBackoff: time.Millisecond, MaxBackoff: time.Duration(1+w.random.IntN(100)) * time.Millisecond,
+		Group: "g", Topics: []string{"t"}, DeadLetters: "dead", Attempts: w.random.IntN(4), Log: slog.New(slog.DiscardHandler),
 	}
 	if w.limit = metadataLimit; seed%2 == 0 {
 		w.limit = 60 + w.random.IntN(200)
@@ -73,8 +80,10 @@ func newWorld(t *testing.T, seed uint64) *world {
 	for partition := range int32(1 + w.random.IntN(3)) {
 		at, offset := place{"t", partition}, int64(w.random.IntN(3))
 		w.handled[at], w.tries[at], w.commits[at] = map[int64]int{}, map[int64]int{}, mark{offset: -1}
+		w.faults[at] = map[int64]int{}
 		for range w.random.IntN(80) {
-			r := &kgo.Record{Topic: at.topic, Partition: partition, Offset: offset, Value: make([]byte, w.random.IntN(50))}
+			r := &kgo.Record{Topic: at.topic, Partition: partition, Offset: offset, Value: bytes.Repeat([]byte("v"), w.random.IntN(50))}
+			r.Headers = []kgo.RecordHeader{{Key: "id", Value: fmt.Append(nil, offset)}}
 			if k := w.random.IntN(keys + 1); k > 0 {
 				r.Key = fmt.Append(nil, "key ", k)
 			}
@@ -87,55 +96,117 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 func (w *world) start() *member {
 	m := &member{w: w, at: map[place]int64{}}
-	m.engine = newEngine(w.cfg, func(ctx context.Context, r *kgo.Record, _ int, _ *verdict) (*verdict, error) {
-		return nil, m.handle(ctx, r)
-	})
+	c, err := New(w.cfg, func(ctx context.Context, r *kgo.Record) error { return m.handle(ctx, []*kgo.Record{r}) })
+	if cfg := w.cfg; w.seed%3 == 0 {
+		cfg.BatchSize = 2 + int(w.seed%29)
+		c, err = NewBatch(cfg, m.handle)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	m.engine, c.send = c.engine, m.bury
 	return m
 }
 
-// handle is a handler that is slow, or fails, as the seed says.
-func (m *member) handle(ctx context.Context, r *kgo.Record) error {
-	w, at, name := m.w, place{r.Topic, r.Partition}, fmt.Sprint(r.Partition, string(r.Key))
+// intact fails unless r has the bytes of the log.
+func (w *world) intact(at place, offset int64, r *kgo.Record) {
+	want := w.logs[at][slices.IndexFunc(w.logs[at], func(r *kgo.Record) bool { return r.Offset == offset })]
+	if !bytes.Equal(r.Key, want.Key) || !bytes.Equal(r.Value, want.Value) || header(r, "id") != header(want, "id") {
+		w.t.Errorf("%v: offset %d is not as it was fetched", at, offset)
+	}
+}
+
+// bury is the dead-letter topic. A record may arrive only after all of its attempts.
+func (m *member) bury(_ context.Context, letter *kgo.Record, answer func(*kgo.Record, error)) {
+	w, r := m.w, original(letter)
+	at := place{r.Topic, r.Partition}
 	w.mu.Lock()
-	w.tries[at][r.Offset]++
-	fate := rand.New(rand.NewPCG(w.seed, uint64(r.Offset)<<16+uint64(r.Partition)<<8+uint64(w.tries[at][r.Offset]))).IntN(100)
-	if !m.dead && r.Key != nil {
-		if w.busy[name] {
+	defer w.mu.Unlock()
+	if w.tries[at][r.Offset]++; m.dead || w.tries[at][r.Offset]%3 == 0 {
+		answer(letter, errors.New("refused"))
+		return
+	}
+	if w.intact(at, r.Offset, r); w.faults[at][r.Offset] < w.cfg.Attempts {
+		w.t.Errorf("%v: offset %d is a dead letter after %d faults of its own, want %d", at, r.Offset, w.faults[at][r.Offset], w.cfg.Attempts)
+	}
+	w.handled[at][r.Offset]++
+	answer(letter, nil)
+}
+
+// enter checks that records may begin, and returns their offsets and the names of their keys.
+func (m *member) enter(at place, records []*kgo.Record) (offsets []int64, names []string) {
+	w := m.w
+	for _, r := range records {
+		w.intact(at, r.Offset, r)
+		offsets = append(offsets, r.Offset)
+		if m.dead || r.Key == nil {
+			continue
+		}
+		name := fmt.Sprint(r.Partition, string(r.Key))
+		if w.busy[name] && !slices.Contains(names, name) {
 			w.t.Errorf("two handlers of %s at the same time", name)
 		}
-		w.busy[name] = true
+		w.busy[name], names = true, append(names, name)
 		for _, earlier := range w.logs[at] {
-			if earlier.Offset < r.Offset && string(earlier.Key) == string(r.Key) && earlier.Key != nil && w.handled[at][earlier.Offset] == 0 {
+			if earlier.Offset < r.Offset && bytes.Equal(earlier.Key, r.Key) && w.handled[at][earlier.Offset] == 0 && !slices.Contains(offsets, earlier.Offset) {
 				w.t.Errorf("%s: offset %d begins before %d is finished", name, r.Offset, earlier.Offset)
 			}
 		}
 	}
+	return offsets, names
+}
+
+// handle is a handler that ruins its records. It is slow, fails, exits or meets an outage, as the seed says.
+func (m *member) handle(ctx context.Context, records []*kgo.Record) error {
+	r := records[0]
+	w, at := m.w, place{r.Topic, r.Partition}
+	w.mu.Lock()
+	w.tries[at][r.Offset]++
+	fate := rand.New(rand.NewPCG(w.seed, uint64(r.Offset)<<16+uint64(r.Partition)<<8+uint64(w.tries[at][r.Offset]))).IntN(100)
+	offsets, names := m.enter(at, records)
 	w.mu.Unlock()
-	var err error
-	select {
-	case <-time.After(time.Duration(fate*fate/100) * time.Millisecond):
-		if fate%5 == 0 {
-			err = errors.New("failed")
-		}
-	case <-ctx.Done():
-		err = context.Cause(ctx)
+	for _, r := range records {
+		clear(r.Key)
+		clear(r.Value)
+		clear(r.Headers[0].Value)
+		*r = kgo.Record{Value: make([]byte, fate)}
 	}
+	wait(ctx, time.Duration(fate*fate/100)*time.Millisecond)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if m.dead {
-		return err
+		return context.Cause(ctx)
 	}
-	delete(w.busy, name)
-	if err == nil {
-		w.handled[at][r.Offset]++
+	for _, name := range names {
+		delete(w.busy, name)
 	}
-	return err
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case time.Now().Before(w.outageEnds):
+		return Unavailable(errors.New("away"))
+	case fate%5 == 0:
+		if len(offsets) == 1 {
+			w.faults[at][offsets[0]]++
+		}
+		if fate%25 == 0 {
+			runtime.Goexit()
+		}
+		return errors.New("failed")
+	}
+	for _, offset := range offsets {
+		w.handled[at][offset]++
+	}
+	return nil
 }
 
 // assign and the methods after it do what run.go does.
 func (m *member) assign(at place) {
 	c := m.w.commits[at]
 	m.engine.assign(m.w.t.Context(), at, decodeProgress(c.offset, c.metadata))
+	if c.offset < 0 {
+		m.engine.begin(at, 0)
+	}
 	m.at[at] = c.offset
 }
 
@@ -148,8 +219,7 @@ func (m *member) poll() {
 		var records []*kgo.Record
 		for _, r := range m.w.logs[at] {
 			if r.Offset >= from && len(records) < 20 {
-				c := *r // each fetch has records of its own
-				records = append(records, &c)
+				records = append(records, clone(r)) // each fetch has records of its own
 				m.at[at] = r.Offset + 1
 			}
 		}
@@ -190,7 +260,9 @@ func (m *member) release(all []place, patience time.Duration) {
 	m.commit(all)
 	m.engine.forget(all)
 	for _, at := range all {
-		delete(m.at, at)
+		if delete(m.at, at); m.w.commits[at].offset < 0 {
+			m.w.t.Errorf("%v: the group does not know where it stands after an assignment", at)
+		}
 	}
 }
 
@@ -215,6 +287,11 @@ func (w *world) run() {
 			m.assign(at)
 		}
 		for range w.random.IntN(12) {
+			if w.random.IntN(15) == 0 {
+				w.mu.Lock()
+				w.outageEnds = time.Now().Add(time.Duration(w.random.IntN(500)) * time.Millisecond)
+				w.mu.Unlock()
+			}
 			m.poll()
 			<-time.After(time.Duration(w.random.IntN(60)) * time.Millisecond)
 			if w.random.IntN(3) == 0 {
@@ -238,6 +315,13 @@ func (w *world) run() {
 		m.poll()
 		<-time.After(20 * time.Millisecond)
 	}
+	m.engine.mu.Lock()
+	for at, p := range m.engine.partitions {
+		if p.active != (load{}) || p.waiting != (load{}) || p.stalled != 0 || p.full || p.index.lanes > 0 {
+			w.t.Errorf("%v: all is finished, but %+v are active, %+v wait, %d are stalled, in %d lanes", at, p.active, p.waiting, p.stalled, p.index.lanes)
+		}
+	}
+	m.engine.mu.Unlock()
 	m.release(all, time.Second)
 	for at, log := range w.logs {
 		for _, r := range log {

@@ -1,11 +1,9 @@
 package consume
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -16,59 +14,14 @@ type place struct {
 	partition int32
 }
 
-// item is a record that has been received, until it is finished and the frontier has passed it.
-type item struct {
-	lane   *lane // nil when finished, like record
-	record *kgo.Record
-	offset int64
-	since  time.Time   // when it was received
-	done   atomic.Bool // set by the worker, before it takes the engine's lock
-	taken  bool        // a worker has it
-	copied bool        // the record has memory of its own
-}
-
-// lane has the records of one key, in order. At most one worker has it at a time.
-type lane struct {
-	partition *partition
-	key       string // empty for records without a key, which have a lane each
-	keyed     bool
-	queue     []*item
-	one       [1]*item // memory for a queue of one
-	failures  int      // of the first record in the queue
-	verdict   *verdict // that record is to become a dead letter
-	err       error    // of its last failure
-}
-
-// load is where the records of the lane count.
-func (l *lane) load() *load {
-	if l.failures > 0 {
-		return &l.partition.waiting
-	}
-	return &l.partition.active
-}
-
-// load is how many records a partition holds in memory, and their bytes.
-type load struct{ records, bytes int }
-
-func (l *load) add(r *kgo.Record, sign int) {
-	l.records += sign
-	l.bytes += sign * size(r)
-}
-
-func size(r *kgo.Record) int {
-	n := len(r.Key) + len(r.Value)
-	for _, h := range r.Headers {
-		n += len(h.Key) + len(h.Value)
-	}
-	return n
-}
-
 // partition is one assignment of a partition. If the partition comes back later, it gets a new one, so that late results of old handlers
 // change nothing. All methods need the engine's lock.
 type partition struct {
 	place
 	ctx    context.Context // of handlers
 	cancel context.CancelCauseFunc
+	own    bool // of a retry topic or the replay topic
+	tier   int  // see Config.tiers
 
 	found     progress // of the commit that the assignment started from; records take their offsets out of open when they arrive
 	next      int64    // the offset after the last received record; -1: none was received
@@ -77,26 +30,34 @@ type partition struct {
 	items     []*item  // in the order of their offsets. Finished ones may be among them
 	blank     []item   // for the next records
 	committed mark     // the last commit
+	fresh     bool     // found is where the group begins, and comes from no commit
+	end       int64    // of the partition in Kafka; -1: unknown
 
-	lanes   map[string]*lane
-	active  load // records that can be handled now
-	waiting load // records of keys that wait for another attempt
+	index   index
+	spare   *lane // empty lanes
+	ready   queue // lanes that no worker has, with a record that can be handled
+	listed  bool  // in engine.ready
+	stalled int   // lanes that wait for something unavailable
+	active  load  // records that can be handled now
+	waiting load  // records of keys that wait for another attempt
 	full    bool
-	volume  int // bytes received since the last copyOld
+	volume  int   // bytes received since the last copyOld
+	aged    int64 // next, at the last copyOld
 
-	running  int // lanes that a worker has
+	running  int // workers that have lanes of it
 	stopping atomic.Bool
 	idle     chan struct{} // closed when it is stopping and nothing is running
 }
 
 func newPartition(ctx context.Context, at place, found progress) *partition {
-	p := &partition{place: at, found: found, epoch: found.epoch, next: -1, highest: -1, lanes: map[string]*lane{}, idle: make(chan struct{})}
+	p := &partition{place: at, found: found, epoch: found.epoch, next: -1, highest: -1, end: -1, committed: mark{offset: -1}}
+	p.index.buckets, p.idle = make([]*lane, 1), make(chan struct{})
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	return p
 }
 
 // receive notes a record, and returns nil if no handler needs it. Offsets may have gaps, of compaction and transactions.
-func (p *partition) receive(r *kgo.Record, now time.Time) *item {
+func (p *partition) receive(r *kgo.Record) *item {
 	if r.Offset < p.next { // the brokers have lost the end of the partition, and the user's options say to continue
 		p.items, p.found, p.highest = nil, progress{offset: r.Offset, until: r.Offset, epoch: r.LeaderEpoch}, -1
 	}
@@ -120,9 +81,9 @@ func (p *partition) receive(r *kgo.Record, now time.Time) *item {
 	if len(p.blank) == 0 {
 		p.blank = make([]item, 16) // fewer allocations; few enough that one stuck record does not keep many alive
 	}
-	it := &p.blank[0]
-	p.blank = p.blank[1:]
-	it.record, it.offset, it.since = r, r.Offset, now
+	it := &p.blank[len(p.blank)-1]
+	p.blank = p.blank[:len(p.blank)-1]
+	it.record, it.offset = r, r.Offset
 	p.items = append(p.items, it)
 	return it
 }
@@ -136,19 +97,21 @@ func (p *partition) prune() {
 		}
 		return false
 	}
-	for len(p.items) > 0 && finished(p.items[0]) {
-		p.items[0] = nil
-		p.items = p.items[1:]
+	n := 0
+	for n < len(p.items) && finished(p.items[n]) {
+		n++
 	}
+	clear(p.items[:n])
+	p.items = p.items[n:]
 	if len(p.items) > 2*(p.active.records+p.waiting.records)+64 {
 		p.items = slices.DeleteFunc(p.items, finished)
 	}
 }
 
-// progress returns what may be committed. It is false if nothing was received: then there is nothing new to say.
+// progress returns what may be committed. It is false if there is nothing new to say.
 func (p *partition) progress() (progress, bool) {
 	if p.next < 0 {
-		return progress{}, false
+		return p.found, p.fresh
 	}
 	p.prune()
 	var open []int64
@@ -176,16 +139,20 @@ func (p *partition) copyOld() {
 	p.volume = 0
 	p.prune()
 	for _, it := range p.items {
-		if it.taken || it.copied || it.done.Load() {
+		if it.offset >= p.aged || it.taken || it.copied || it.done.Load() {
 			continue
 		}
-		r := *it.record
-		r.Key, r.Value, r.Headers = bytes.Clone(r.Key), bytes.Clone(r.Value), slices.Clone(r.Headers)
-		for i := range r.Headers {
-			r.Headers[i].Value = bytes.Clone(r.Headers[i].Value)
-		}
-		it.record, it.copied = &r, true
+		it.record, it.copied = clone(it.record), true
 	}
+	p.aged = p.next
+}
+
+// view returns a record as handlers see it. It needs no lock.
+func (p *partition) view(r *kgo.Record) *kgo.Record {
+	if p.own {
+		return original(r)
+	}
+	return r
 }
 
 // measure sets full. Records that wait and records that can be handled have half of the room each, so that keys that fail do not take

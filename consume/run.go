@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,33 +21,66 @@ import (
 // nil if ctx has ended and the last commit has succeeded. Call it once.
 func (c *Consumer) Run(ctx context.Context) error {
 	work := context.WithoutCancel(ctx) // handlers keep its values, and may finish after its end
-	alive, kill := context.WithCancel(work)
-	defer kill()
-	client, err := kgo.NewClient(append(append(c.defaults(work), c.opts...), kgo.WithContext(alive))...)
+	defer c.log.flush(work, 0)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var refused atomic.Pointer[error]
+	c.health.end = func(err error) {
+		refused.CompareAndSwap(nil, &err)
+		cancel()
+	}
+	client, kill, err := c.connect(work, nil)
 	if err != nil {
 		return fmt.Errorf("consume: %w", err)
 	}
-	c.client = client
-	ctx, cancel := context.WithCancel(ctx)
-	kept := make(chan struct{})
-	go func() {
-		defer close(kept)
-		c.keep(ctx)
-	}()
-	err = c.poll(ctx)
+	c.client, c.send = client, client.Produce
+	var background sync.WaitGroup
+	background.Go(func() { c.keep(ctx) })
+	background.Go(func() { c.watch(ctx) })
+	if err = c.poll(ctx); refused.Load() != nil {
+		err = *refused.Load()
+	}
 	cancel()
-	<-kept
+	background.Wait()
 	err = errors.Join(err, c.release(work, client, c.engine.places(), ErrDraining, c.cfg.DrainTimeout))
 	client.AllowRebalance()
 	// Close waits until the group is left. If brokers do not answer, only the end of the client's own context stops that.
-	leave, cancel := context.WithTimeout(work, 3*time.Second)
-	defer cancel()
+	leave, stop := context.WithTimeout(work, 3*time.Second)
+	defer stop()
 	if left := client.LeaveGroupContext(leave); left != nil && err == nil {
 		c.cfg.Log.Warn("consume: could not leave the group, so its partitions move only after the session timeout", "error", left)
 	}
 	kill()
 	client.Close()
 	return err
+}
+
+// connect returns the client, and a function that ends its context. Only a client can tell whether the user's options have a
+// kgo.AdjustFetchOffsetsFn. If so, a second client takes its place, which calls both that function and ours.
+func (c *Consumer) connect(work context.Context, users adjuster) (*kgo.Client, context.CancelFunc, error) {
+	alive, kill := context.WithCancel(work)
+	s := &starter{Consumer: c, work: work, users: users}
+	ours := s.adjust
+	opts := append(c.defaults(work), kgo.OnOffsetsFetched(s.fetched), kgo.AdjustFetchOffsetsFn(ours))
+	opts = append(append(opts, c.opts...), kgo.WithContext(alive))
+	if users != nil {
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(ours))
+	}
+	client, err := kgo.NewClient(opts...)
+	if err != nil {
+		kill()
+		return nil, nil, err
+	}
+	set, _ := client.OptValue(kgo.AdjustFetchOffsetsFn).(adjuster)
+	if users != nil || reflect.ValueOf(set).Pointer() == reflect.ValueOf(ours).Pointer() {
+		return client, kill, nil
+	}
+	kill()
+	client.Close()
+	if set == nil {
+		set = func(_ context.Context, all offsets) (offsets, error) { return all, nil }
+	}
+	return c.connect(work, set)
 }
 
 func (c *Consumer) defaults(work context.Context) []kgo.Opt {
@@ -60,10 +97,7 @@ func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 		kgo.RebalanceTimeout(c.cfg.DrainTimeout + 30*time.Second),
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),
-		kgo.OnOffsetsFetched(func(_ context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
-			c.assign(work, response)
-			return nil
-		}),
+		kgo.WithHooks(&c.health),
 		kgo.OnPartitionsRevoked(func(_ context.Context, client *kgo.Client, revoked map[string][]int32) {
 			if err := c.release(work, client, places(revoked), ErrRevoked, c.cfg.DrainTimeout); err != nil {
 				c.cfg.Log.Warn("consume: partitions were revoked, and some of their records will be handled again", "error", err)
@@ -75,7 +109,7 @@ func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 			c.engine.stop(all, ErrRevoked, 0)
 			c.committed.Lock()
 			defer c.committed.Unlock()
-			c.engine.forget(all)
+			c.announce(Lost, c.engine.forget(all)...)
 		}),
 	}
 }
@@ -87,19 +121,6 @@ func places(partitions map[string][]int32) (all []place) {
 		}
 	}
 	return all
-}
-
-// assign begins with partitions whose committed offsets have been read, before any of their records arrives.
-func (c *Consumer) assign(work context.Context, response *kmsg.OffsetFetchResponse) {
-	for _, topic := range response.Topics {
-		for _, p := range topic.Partitions {
-			metadata := ""
-			if p.Metadata != nil {
-				metadata = *p.Metadata
-			}
-			c.engine.assign(work, place{topic.Topic, p.Partition}, decodeProgress(p.Offset, metadata))
-		}
-	}
 }
 
 // slice is how many records the engine gets at a time. It keeps workers out meanwhile.
@@ -125,17 +146,23 @@ func (c *Consumer) poll(ctx context.Context) error {
 			wait(ctx, 100*time.Millisecond)
 		}
 		c.breathe(ctx)
-		c.adjust()
+		c.adjust(true)
 	}
 }
 
 // breathe gives quick handlers a moment to make room. A pause is expensive, because the client throws away what it has fetched already.
 func (c *Consumer) breathe(ctx context.Context) {
-	for range 100 {
+	for limit := time.After(100 * time.Millisecond); ; {
 		if pause, _ := c.difference(); len(pause) == 0 {
 			return
 		}
-		wait(ctx, time.Millisecond)
+		select {
+		case <-c.engine.breath:
+		case <-limit:
+			return
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
@@ -146,12 +173,12 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// adjust pauses the partitions that are full, and no others.
-func (c *Consumer) adjust() {
+// adjust resumes the partitions that have room. Only after breathe does it pause those that are full.
+func (c *Consumer) adjust(breathed bool) {
 	c.pausing.Lock()
 	defer c.pausing.Unlock()
 	pause, resume := c.difference()
-	if len(pause) > 0 {
+	if breathed && len(pause) > 0 {
 		c.client.PauseFetchPartitions(pause)
 	}
 	if len(resume) > 0 {
@@ -185,14 +212,14 @@ func (c *Consumer) keep(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-c.engine.room:
-			c.adjust()
+			c.adjust(false)
 		case <-tick.C:
-			c.adjust() // a rebalance in the middle of the last one may have left a partition paused
+			c.adjust(false) // a rebalance in the middle of the last one may have left a partition paused
 			c.committed.Lock()
 			err := c.commit(ctx, c.client, c.engine.places())
 			c.committed.Unlock()
 			if err != nil && ctx.Err() == nil {
-				c.cfg.Log.Warn("consume: a commit failed, the next one will have it too", "error", err)
+				c.log.event(ctx, slog.LevelWarn, "consume: a commit failed, the next one will have it too", "error", err)
 			}
 		}
 	}
@@ -207,7 +234,7 @@ func (c *Consumer) release(work context.Context, client *kgo.Client, all []place
 	c.committed.Lock()
 	defer c.committed.Unlock()
 	err := c.commit(work, client, all)
-	c.engine.forget(all)
+	c.announce(Revoked, c.engine.forget(all)...)
 	if err != nil {
 		err = fmt.Errorf("consume: the last commit failed, so finished records will be handled again: %w", err)
 	}
@@ -219,9 +246,13 @@ func (c *Consumer) release(work context.Context, client *kgo.Client, all []place
 
 // commit needs the lock committed.
 func (c *Consumer) commit(ctx context.Context, client *kgo.Client, all []place) error {
+	return c.store(ctx, client, c.engine.commits(all, c.limit))
+}
+
+// store needs the lock committed.
+func (c *Consumer) store(ctx context.Context, client *kgo.Client, commits map[place]mark) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	commits := c.engine.commits(all, c.limit)
 	if len(commits) == 0 {
 		return nil
 	}

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// Status says how far a partition is. Lag is not in it: compare Frontier with the end of the partition, and consider that
-// offsets have gaps.
+// Status says how far a partition is.
 type Status struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -20,6 +19,10 @@ type Status struct {
 	Waiting    int   `json:"waiting"`    // those of them whose key waits for another attempt
 	Paused     bool  `json:"paused"`     // no more records are fetched, because the limits are reached
 
+	// Lag is how many records are not finished, in memory or in Kafka. Those in Kafka are counted by offsets, which may have gaps, and
+	// every two seconds. -1: unknown.
+	Lag int64 `json:"lag"`
+
 	// Blocking is the record at the frontier, nil if everything received is finished. If it is old, it keeps the committed offset back.
 	Blocking *Blocking `json:"blocking,omitempty"`
 }
@@ -29,7 +32,7 @@ type Blocking struct {
 	Key      string    `json:"key,omitempty"` // its [KeyHash]; empty: the record has no key
 	Offset   int64     `json:"offset"`
 	Since    time.Time `json:"since"`           // when the consumer received it
-	Failures int       `json:"failures"`        // 0: it waits for a worker, or the handler has not returned
+	Failures int       `json:"failures"`        // 0: it waits for a worker or for something unavailable, or the handler has not returned
 	Error    string    `json:"error,omitempty"` // of the last attempt
 }
 
@@ -48,9 +51,10 @@ func (e *engine) status() (all []Status) {
 	for at, p := range e.partitions {
 		s := Status{Topic: at.topic, Partition: at.partition, Frontier: -1, Highest: p.highest, Paused: p.full}
 		s.Unfinished, s.Waiting = p.active.records+p.waiting.records, p.waiting.records
-		if now, ok := p.progress(); ok {
+		if now, ok := p.progress(); ok && p.next >= 0 {
 			s.Frontier = now.offset
 		}
+		s.Lag = p.lag()
 		for _, it := range p.items {
 			if !it.done.Load() {
 				s.Blocking = p.blocking(it)
@@ -65,13 +69,21 @@ func (e *engine) status() (all []Status) {
 	return all
 }
 
-func (p *partition) blocking(it *item) *Blocking {
-	b := &Blocking{Offset: it.offset, Since: it.since}
-	if it.lane.keyed {
-		b.Key = KeyHash([]byte(it.lane.key))
+func (p *partition) lag() int64 {
+	next := max(p.next, p.found.until)
+	if p.end < 0 || next < 0 && p.end > 0 {
+		return -1
 	}
-	if it.lane.queue[0] == it && it.lane.err != nil {
-		b.Failures, b.Error = it.lane.failures, it.lane.err.Error()
+	return max(p.end-max(next, 0), 0) + int64(p.active.records+p.waiting.records+len(p.found.open))
+}
+
+func (p *partition) blocking(it *item) *Blocking {
+	b := &Blocking{Offset: it.offset, Since: time.Unix(0, it.since)}
+	if it.lane.keyed {
+		b.Key = KeyHash(it.lane.key)
+	}
+	if s := it.lane.setback; s != nil && it.lane.first == it {
+		b.Failures, b.Error = s.failures, s.err.Error()
 	}
 	return b
 }

@@ -168,3 +168,30 @@ func TestSpeedWithPoisonedKeys(t *testing.T) {
 	}
 	interleave(t, "1 % of the keys always fail", 0.95, func() float64 { return run(0) }, func() float64 { return run(10) })
 }
+
+// From Kafka to a commit in Postgres, with one INSERT for each event, and the same handlers and connections for both.
+func TestSpeedOfBatchHandlers(t *testing.T) {
+	const n = 50_000
+	db, s := durable(t), newStream(t, 4)
+	db.dsn += "&pool_max_conns=10"
+	pool := newInbox(t, db)
+	s.events(0, n)
+	measure := func(events int, create func(consume.Config) (*consume.Consumer, error)) func() float64 {
+		return func() float64 {
+			db.exec("TRUNCATE inbox, effects")
+			m := newMeter(events)
+			count := consume.Hooks{Result: func(r consume.Result) {
+				if r.Outcome == consume.Handled {
+					m.count(1)
+				}
+			}}
+			defer s.run(create(s.config(consume.Config{Group: s.group(), Concurrency: 8, Hooks: []consume.Hooks{count}}))).stop(t)
+			return m.rate(t)
+		}
+	}
+	interleave(t, "batch handlers and single ones, with the inbox", 5, measure(n/10, func(cfg consume.Config) (*consume.Consumer, error) {
+		return consume.New(cfg, consume.WithInbox(box.For(pool, "billing"), s.bill), s.brokers)
+	}), measure(n, func(cfg consume.Config) (*consume.Consumer, error) {
+		return consume.NewBatch(cfg, consume.WithInboxBatch(box.ForBatch(pool, "billing"), s.billAll), s.brokers)
+	}))
+}

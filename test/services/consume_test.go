@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,8 +114,20 @@ type member struct {
 
 func (s *stream) start(cfg consume.Config, handle consume.Handler, opts ...kgo.Opt) *member {
 	s.t.Helper()
-	cfg.Group, cfg.Topics, cfg.Log = s.name, []string{s.name}, slog.New(slog.DiscardHandler)
-	c, err := consume.New(cfg, handle, append([]kgo.Opt{s.brokers, kgo.HeartbeatInterval(100 * time.Millisecond)}, opts...)...)
+	return s.run(consume.New(s.config(cfg), handle, append([]kgo.Opt{s.brokers, kgo.HeartbeatInterval(100 * time.Millisecond)}, opts...)...))
+}
+
+// config fills in what a test has left open.
+func (s *stream) config(cfg consume.Config) consume.Config {
+	cfg.Group, cfg.Log = cmp.Or(cfg.Group, s.name), cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Topics == nil {
+		cfg.Topics = []string{s.name}
+	}
+	return cfg
+}
+
+func (s *stream) run(c *consume.Consumer, err error) *member {
+	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -233,8 +246,8 @@ func TestC2IdlePartition(t *testing.T) {
 		eventually(t, "the partition is assigned", func() bool { return len(m.Status()) > 0 })
 		m.stop(t)
 	}
-	if at, _ := s.offset(); at != -1 {
-		t.Errorf("committed %d, and nothing was ever read", at)
+	if at, _ := s.offset(); at != 0 {
+		t.Errorf("committed %d, want 0, where the group began", at)
 	}
 }
 

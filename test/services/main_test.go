@@ -5,6 +5,7 @@ package services
 import (
 	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"net/url"
 	"os"
@@ -31,9 +32,22 @@ import (
 const patience = 90 * time.Second
 
 // closers stop the servers that tests have started.
-var closers []func() error
+var (
+	closers []func() error
+	closing sync.Mutex
+)
+
+func closeAtEnd(stop func() error) {
+	closing.Lock()
+	defer closing.Unlock()
+	closers = append(closers, stop)
+}
 
 func TestMain(m *testing.M) {
+	// Parallel tests wait most of the time, so more of them can run than there are cores.
+	if err := flag.Set("test.parallel", "6"); err != nil {
+		panic(err)
+	}
 	code := m.Run()
 	for _, stop := range closers {
 		if err := stop(); err != nil {
@@ -53,7 +67,7 @@ var kafka = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	closers = append(closers, broker.Close)
+	closeAtEnd(broker.Close)
 	return broker.Addr(), nil
 })
 
@@ -68,7 +82,7 @@ func postgres(version string) func() (string, error) {
 		if err != nil {
 			return "", err
 		}
-		closers = append(closers, pg.Close)
+		closeAtEnd(pg.Close)
 		return pg.DSN("postgres"), nil
 	})
 }
@@ -154,14 +168,14 @@ type walferry struct {
 }
 
 // init does what `walferry init` does. The outbox tables and the messages are in YAML, below databases; $ is the prefix of topics.
-func (db *database) init(sources string) *walferry {
+func (db *database) init(sources string, ofKafka ...string) *walferry {
 	db.t.Helper()
 	brokers, err := kafka()
 	if err != nil {
 		db.t.Fatal(err)
 	}
-	text := fmt.Sprintf("databases:\n  - {name: %s, dsn: '%s', slot: %[1]s, publication: walferry, %[3]s}\nkafka: {brokers: '%[4]s', topics: {partitions: 1}}\n",
-		db.name, db.dsn, strings.ReplaceAll(sources, "$", db.name), brokers)
+	text := fmt.Sprintf("databases:\n  - {name: %s, dsn: '%s', slot: %[1]s, publication: walferry, %[3]s}\nkafka: {brokers: '%[4]s', topics: {partitions: 1}, %[5]s}\n",
+		db.name, db.dsn, strings.ReplaceAll(sources, "$", db.name), brokers, strings.Join(ofKafka, ", "))
 	cfg, err := config.Parse("test.yaml", []byte(text), os.LookupEnv)
 	if err != nil {
 		db.t.Fatal(err)

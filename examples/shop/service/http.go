@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"time"
 
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -25,12 +27,18 @@ func Route[Body any](s *Service, path string, fn func(context.Context, Tx, Body)
 			http.Error(w, "read the JSON body: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		var answer string
-		ctx, end := s.observe(WithTraceparent(r.Context(), r.Header.Get(traceparent)), r.Pattern, trace.SpanKindServer)
-		err := end(s.Transact(ctx, func(tx Tx) (err error) {
+		answer, result, start := "", "ok", time.Now()
+		ctx, span := otel.Tracer("shop").Start(WithTraceparent(r.Context(), r.Header.Get(traceparent)), r.Pattern, trace.WithSpanKind(trace.SpanKindServer))
+		defer span.End()
+		err := s.Transact(ctx, func(tx Tx) (err error) {
 			answer, err = fn(ctx, tx, body)
 			return err
-		}))
+		})
+		if err != nil {
+			result = "error"
+			span.SetStatus(codes.Error, err.Error())
+		}
+		s.durations.WithLabelValues(r.Pattern, result).Observe(time.Since(start).Seconds())
 		switch {
 		case errors.Is(err, ErrRejected):
 			http.Error(w, err.Error(), http.StatusBadRequest)

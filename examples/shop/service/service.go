@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/telemetry/metrics"
+	"github.com/walferry/walferry/consume/telemetry/traces"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/outbox"
@@ -28,6 +30,9 @@ const (
 
 // Topics has one topic for each service that sends messages.
 func Topics() []string { return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory} }
+
+// DeadLetters is the topic for records that a service cannot read.
+const DeadLetters = "shop.dead-letters"
 
 // Config is the same for all services.
 type Config struct {
@@ -57,6 +62,7 @@ type Service struct {
 	inbox     inbox.Inbox
 	client    *http.Client
 	durations *prometheus.HistogramVec
+	consumed  *metrics.Metrics
 }
 
 // Job is work that a service does when it starts, and again after each interval.
@@ -67,11 +73,7 @@ type Job struct {
 
 // New returns a service without handlers.
 func New(name string, cfg Config, db inbox.Beginner) (*Service, error) {
-	writer, err := outbox.New(outbox.Config{
-		Topic:       "shop.{aggregatetype}",
-		Headers:     []string{traceparent},
-		FromContext: func(ctx context.Context) map[string]string { return map[string]string{traceparent: Traceparent(ctx)} },
-	})
+	writer, err := outbox.New(outbox.Config{Topic: "shop.{aggregatetype}", Headers: []string{traceparent}, FromContext: traces.Headers})
 	if err != nil {
 		return nil, err
 	}
@@ -79,10 +81,11 @@ func New(name string, cfg Config, db inbox.Beginner) (*Service, error) {
 	s := &Service{
 		Config: cfg, Name: name, DB: db, Outbox: writer,
 		Handlers: map[message.Type]consume.Handler{}, Jobs: map[string]Job{},
-		Mux: http.NewServeMux(), Metrics: promauto.With(registry), client: NewClient(),
+		Mux: http.NewServeMux(), Metrics: promauto.With(registry), client: NewClient(), consumed: metrics.New(),
 	}
+	registry.MustRegister(s.consumed)
 	s.durations = s.Metrics.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "shop_handler_duration_seconds", Help: "Time to handle a message or an HTTP request.",
+		Name: "shop_handler_duration_seconds", Help: "Time to handle an HTTP request.",
 	}, []string{"handler", "result"})
 	s.Mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	return s, nil

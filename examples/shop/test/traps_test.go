@@ -132,7 +132,7 @@ func TestS6ParallelCancels(t *testing.T) {
 
 // startOrderService starts the order service after the records have reached a broker.
 func startOrderService(t *testing.T, s *shoptest.Shop, records []*kgo.Record) {
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, service.Topics()...))
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, append(service.Topics(), service.DeadLetters)...))
 	s.Must(err)
 	t.Cleanup(cluster.Close)
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
@@ -296,4 +296,16 @@ func TestS16ReconciliationRepairsOnlyOldData(t *testing.T) {
 		wantHTTP(t, s, "/metrics", 200, "shop_inconsistencies 4")
 		s.WantEnd(2)
 	})
+}
+
+// A message that cannot be read becomes a dead letter, so the next one of its order is handled.
+func TestAnUnreadableMessageBlocksNoOrder(t *testing.T) {
+	s := newShop(t, "orchestration")
+	s.Place(shoptest.Order("1"))
+	s.Advance(message.TakeStock)
+	replies := s.Sent(message.StockTaken)
+	damaged := withNewIDs(replies)
+	damaged[0].Value = []byte("not JSON")
+	startOrderService(t, s, append(damaged, replies...))
+	s.Await(service.Order, `SELECT state FROM orders`, "reserved")
 }

@@ -17,6 +17,9 @@ import (
 	"syscall"
 	"time"
 
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+
 	"github.com/walferry/walferry/examples/shop"
 	"github.com/walferry/walferry/examples/shop/reconcile"
 	"github.com/walferry/walferry/examples/shop/service"
@@ -89,7 +92,15 @@ func serve(ctx context.Context, name string, style shop.Style) error {
 	if err := json.Unmarshal([]byte(os.Getenv("SHOP_CONFIG")), &cfg); err != nil {
 		return fmt.Errorf("read SHOP_CONFIG: %w", err)
 	}
-	if err := service.ExportTraces(os.Stdout); err != nil {
+	var collector []sdktrace.TracerProviderOption
+	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")+os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") != "" {
+		exporter, err := otlptracehttp.New(ctx)
+		if err != nil {
+			return fmt.Errorf("export traces by OTLP: %w", err)
+		}
+		collector = append(collector, sdktrace.WithBatcher(exporter, sdktrace.WithBatchTimeout(100*time.Millisecond))) // a run ends with kills
+	}
+	if err := service.ExportTraces(os.Stdout, collector...); err != nil {
 		return err
 	}
 	return shop.Serve(ctx, name, style, cfg)

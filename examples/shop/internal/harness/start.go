@@ -92,7 +92,7 @@ func (r *run) createTopics(ctx context.Context) error {
 	for _, topic := range topics {
 		relayed = append(relayed, relayPrefix+topic)
 	}
-	created, err := kadm.NewClient(client).CreateTopics(ctx, 2, 1, nil, slices.Concat(topics, relayed)...)
+	created, err := kadm.NewClient(client).CreateTopics(ctx, 2, 1, nil, slices.Concat(topics, relayed, []string{service.DeadLetters})...)
 	if err := cmp.Or(err, created.Error()); err != nil {
 		return fmt.Errorf("create the topics: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/examples/shop"
@@ -37,8 +38,8 @@ func (r *run) checkTraces(ctx context.Context) error {
 		}
 		for line := range bytes.Lines(exported) {
 			s := span{Service: name}
-			// A kill can leave an incomplete line.
-			if json.Unmarshal(line, &s) == nil && s.SpanContext.TraceID == fmt.Sprintf("%032x", 1) && s.Status.Code != "Error" {
+			// A kill can leave an incomplete line. The span of a skipped message keeps the name "process TOPIC".
+			if json.Unmarshal(line, &s) == nil && s.SpanContext.TraceID == fmt.Sprintf("%032x", 1) && s.Status.Code != "Error" && !strings.HasPrefix(s.Name, "process ") {
 				spans = append(spans, s)
 			}
 		}

@@ -1,0 +1,131 @@
+package consume
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Ready returns nil if the consumer is consuming, and else why not. It does no I/O, so a readiness probe can call it. The answer is up to
+// six seconds old.
+//
+// A consumer is ready if Kafka answers, its topics exist, it is a member of its group, and its handlers neither find something [Unavailable]
+// nor all hang. A member without partitions is ready. Single records that fail do not count: see [Consumer.Status].
+func (c *Consumer) Ready() error {
+	c.health.mu.Lock()
+	err := c.health.verdict
+	c.health.mu.Unlock()
+	if err == nil {
+		_, err = c.engine.outage()
+	}
+	if err != nil {
+		return fmt.Errorf("consume: not ready: %w", err)
+	}
+	return nil
+}
+
+var (
+	errNotRunning = errors.New("the consumer is not running")
+	errConnecting = errors.New("the consumer is connecting to Kafka")
+)
+
+// health collects what the client and the watcher find out.
+type health struct {
+	end  func(error)   // ends Run with an error
+	look chan struct{} // asks the watcher to look now
+
+	mu             sync.Mutex
+	verdict        error
+	connect, group incident
+	start          error           // why assigned partitions have not begun
+	missing        map[string]bool // topics that did not exist at some time
+}
+
+type incident struct {
+	err error
+	at  time.Time
+}
+
+// recent returns the error, unless the client would have repeated it by now.
+func (i incident) recent() error {
+	if time.Since(i.at) > 10*time.Second {
+		return nil
+	}
+	return i.err
+}
+
+// OnBrokerConnect is a hook of the client. Polls do not return these errors.
+func (h *health) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	if err == nil {
+		return
+	}
+	err = fmt.Errorf("connect to broker %s:%d: %w", broker.Host, broker.Port, err)
+	if errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) || errors.Is(err, kerr.IllegalSaslState) {
+		h.end(fmt.Errorf("consume: Kafka refuses the login, check the option kgo.SASL: %w", err))
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.connect = incident{err, time.Now()}
+}
+
+// OnGroupManageError is a hook of the client.
+func (h *health) OnGroupManageError(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.group = incident{err, time.Now()}
+}
+
+func (h *health) set(verdict error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.verdict = verdict
+}
+
+func (h *health) starting(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.start = err
+}
+
+func (h *health) miss(topic string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.missing[topic] = true
+}
+
+func (h *health) wasMissing(topic string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.missing[topic]
+}
+
+// explain adds the likely cause to the error of a request.
+func (h *health) explain(err error) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if cause := h.connect.recent(); cause != nil {
+		return fmt.Errorf("%w; check the address, and whether the listener needs TLS or SASL", cause)
+	}
+	return err
+}
+
+// membership returns why the consumer is no working member of its group.
+func (h *health) membership(joined, assigned bool) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.start != nil:
+		return fmt.Errorf("store where the group begins: %w", h.start)
+	case assigned:
+	case h.group.recent() != nil:
+		return fmt.Errorf("join the group: %w", h.group.err)
+	case !joined:
+		return errors.Join(errors.New("it has not joined its group yet, which may be waiting for a slow or dead member"), h.connect.recent())
+	}
+	return nil
+}

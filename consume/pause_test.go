@@ -1,0 +1,143 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// In an outage of a minute, 2,000 keys cause a few calls and one line. Afterwards all are handled within the longest stall.
+func TestAnOutagePauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		var log strings.Builder
+		end := time.Now().Add(time.Minute)
+		c := begin(t, Config{Concurrency: 10, Attempts: 1, DeadLetters: "dead"}, func(context.Context, *kgo.Record) error {
+			if time.Now().After(end) {
+				return nil
+			}
+			calls.Add(1)
+			return Permanent(Unavailable(errors.New("away")))
+		})
+		c.log.log = slog.New(slog.NewTextHandler(&log, nil))
+		c.health.set(nil)
+		c.engine.receive(orders, records(0, 2000))
+		<-time.After(time.Minute)
+		if err := c.Ready(); err == nil || calls.Load() > 40 || strings.Count(log.String(), "\n") != 1 {
+			t.Errorf("Ready says %v after %d calls, with the log\n%s", err, calls.Load(), &log)
+		}
+		<-time.After(longestStall * 3 / 2)
+		if s, err := c.Status()[0], c.Ready(); s.Frontier != 2000 || err != nil {
+			t.Errorf("got %+v and %v, want all to be finished", s, err)
+		}
+	})
+}
+
+func TestOneKeyPausesNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := begin(t, Config{}, func(_ context.Context, r *kgo.Record) error {
+			if r.Offset == 0 {
+				return Unavailable(errors.New("away"))
+			}
+			return nil
+		})
+		c.engine.receive(orders, records(0, 1))
+		<-time.After(time.Minute)
+		c.engine.receive(orders, records(1, 10))
+		if synctest.Wait(); c.Status()[0].Unfinished != 1 {
+			t.Errorf("got %+v, want the other keys to be handled immediately", c.Status())
+		}
+		c.engine.stop([]place{orders}, ErrRevoked, 0)
+	})
+}
+
+func TestJitter(t *testing.T) {
+	cfg := Config{MinBackoff: time.Second, MaxBackoff: time.Minute}
+	for s, want := range map[setback]time.Duration{{failures: 1}: time.Second, {failures: 99}: time.Minute, {stalls: 99}: longestStall} {
+		seen := map[time.Duration]bool{}
+		for range 100 {
+			d := cfg.delay(&s)
+			if seen[d] = true; (d-want).Abs() > want/4 || d > cfg.MaxBackoff {
+				t.Errorf("%+v: got %v, want about %v", s, d, want)
+			}
+		}
+		if len(seen) < 90 {
+			t.Errorf("%+v: got %d different pauses of 100", s, len(seen))
+		}
+	}
+}
+
+func TestRepeatedLinesAreSummedUp(t *testing.T) {
+	var log strings.Builder
+	j := journal{log: slog.New(slog.NewTextHandler(&log, nil)), lines: map[string]*line{}}
+	for range 2 {
+		for range 1000 {
+			j.event(t.Context(), slog.LevelWarn, "failed")
+		}
+		j.flush(t.Context(), 0)
+	}
+	if got := log.String(); strings.Count(got, "\n") != logBurst+2 || !strings.Contains(got, "times=990") || !strings.Contains(got, "times=1000") {
+		t.Errorf("got\n%swant ten lines and two sums", got)
+	}
+}
+
+// After a long wait for its transaction, a handler has the whole timeout, and still learns of a rebalance.
+func TestTheTimeoutBeginsAgain(t *testing.T) {
+	for want, lasts := range map[error]time.Duration{ErrTimeout: 19 * time.Second, ErrRevoked: 15 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			start, causes := time.Now(), make(chan error, 1)
+			slow := func(ctx context.Context, _ string, fn func(int) error) (bool, error) {
+				wait(ctx, 9*time.Second)
+				return true, fn(0)
+			}
+			c := begin(t, Config{Timeout: 10 * time.Second}, WithInbox(slow, func(ctx context.Context, _ int, _ *kgo.Record) error {
+				<-ctx.Done()
+				causes <- context.Cause(ctx)
+				return nil
+			}))
+			c.engine.receive(orders, []*kgo.Record{{Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("1")}}}})
+			if synctest.Wait(); errors.Is(want, ErrRevoked) {
+				c.engine.stop([]place{orders}, ErrRevoked, lasts)
+			}
+			if got := <-causes; !errors.Is(got, want) || time.Since(start) != lasts {
+				t.Errorf("got %v after %v, want %v after %v", got, time.Since(start), want, lasts)
+			}
+		})
+	}
+}
+
+// Hooks of the client, such as kotel's, put the trace into the record's context.
+func TestValuesOfTheRecordsContext(t *testing.T) {
+	type key struct{}
+	ended, cancel := context.WithCancel(context.WithValue(t.Context(), key{}, "trace"))
+	cancel()
+	got := make(chan bool)
+	c := begin(t, Config{}, func(ctx context.Context, _ *kgo.Record) error {
+		got <- ctx.Value(key{}) == "trace" && context.Cause(ctx) == nil
+		return nil
+	})
+	if c.engine.receive(orders, []*kgo.Record{{Context: ended}}); !<-got {
+		t.Error("want the values of the record's context, and not its end")
+	}
+}
+
+func TestNotReadyWhileAllHandlersHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := begin(t, Config{}, func(ctx context.Context, _ *kgo.Record) error { wait(ctx, time.Minute); return nil })
+		c.engine.receive(orders, records(0, 3))
+		w := watcher{Consumer: c}
+		for i, hangs := range []bool{false, false, true, false} {
+			if synctest.Wait(); (w.handlers(t.Context()) != nil) != hangs {
+				t.Errorf("after %d s: want hanging to be %v", 25*i, hangs)
+			}
+			<-time.After(25 * time.Second)
+		}
+	})
+}

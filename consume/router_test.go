@@ -1,0 +1,77 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/consume/event"
+)
+
+func TestRouterRules(t *testing.T) {
+	var got string
+	named := func(name string) EventHandler {
+		return JSON(func(_ context.Context, _ event.Event, order struct{ Total int }) error {
+			got = fmt.Sprint(name, " ", order.Total)
+			return nil
+		})
+	}
+	var router Router
+	router.On("Placed", named("first"))
+	router.On("Placed", named("second"), "2", "3")
+	router.On("Paid", named("any"), AnyVersion)
+	data, reference := []byte(`{"total": 7, "more": 1}`), []byte(`{"schema":"public","table":"outbox","id":"1"}`)
+	check := func(eventType, version string, value []byte, want string) {
+		t.Helper()
+		m := event.Message{Value: value, Headers: map[string]string{"eventType": eventType, "version": version}}
+		if string(value) == string(reference) {
+			m.Headers["walferry-claim-check"] = "true"
+		}
+		got = "skipped"
+		if err := router.HandleMessage(t.Context(), m); errors.As(err, new(permanentError)) {
+			got = err.Error()
+		} else if err != nil {
+			got = "again"
+		}
+		if !strings.Contains(got, want) || strings.Contains(got, "4711") {
+			t.Errorf("%s %s %s: got %q, want %q and no data", eventType, version, value, got, want)
+		}
+	}
+	check("Placed", "", data, "first 7")
+	check("Placed", "1", data, "first 7")
+	check("Placed", "3", data, "second 7")
+	check("Placed", "4", data, `no handler for version "4"`)
+	check("Paid", "9", data, "any 7")
+	check("Other", "", data, "skipped")
+	check("Other", "", reference, "skipped")
+	check("", "", data, "has no type")
+	check("Placed", "", nil, "Router.Tombstone")
+	check("Placed", "", reference, "Router.Resolve")
+	check("Placed", "", []byte("null"), "is null")
+	check("Placed", "", []byte(`{"total": 4711.5}`), "does not fit")
+	check("Placed", "", []byte("<4711>"), "not JSON")
+	router.Unknown = named("unknown")
+	router.Resolve = func(context.Context, event.ClaimCheck) ([]byte, error) { return nil, nil }
+	check("Other", "", data, "unknown 7")
+	check("Other", "", reference, "a claim check has no data")
+	check("Placed", "", reference, "again")
+}
+
+// An inbox starts its transaction again after a deadlock. The handler then gets data that it has not changed.
+func TestOnceDecodesAgain(t *testing.T) {
+	twice := func(_ context.Context, _ string, fn func(int) error) (bool, error) {
+		return true, errors.Join(fn(0), fn(0))
+	}
+	got := ""
+	err := JSON(Once(twice, func(_ context.Context, _ int, e event.Event, totals []int) error {
+		got += fmt.Sprint(totals)
+		clear(totals)
+		clear(e.Data)
+		return nil
+	}))(t.Context(), event.Event{ID: "1", Data: []byte("[7]")})
+	if err != nil || got != "[7][7]" {
+		t.Errorf("got %s, %v, want [7] twice", got, err)
+	}
+}
