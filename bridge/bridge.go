@@ -291,6 +291,7 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.walsender = s.stream.PID()
 	s.publication.Store(s.stream.Publication)
+	s.decode.Unread = wiring.WarnOfPrefixes(s.options.Options)
 	s.decoder = wal.NewDecoder(s.stream, s.decode)
 	s.inflight = replication.NewInflight(s.stream.Start, s.options.Limits().Chunks, replication.Hooks{Failed: s.fail, Finished: s.finished})
 	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick}

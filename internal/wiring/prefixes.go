@@ -3,7 +3,7 @@ package wiring
 import "sync"
 
 // WarnOfPrefixes returns a value for decode.Config.Unread. It logs each prefix once, and at most ten, because any role can write messages.
-func (o Options) WarnOfPrefixes() func(prefix []byte) {
+func WarnOfPrefixes(o Options) func(prefix []byte) {
 	var mu sync.Mutex
 	warned := map[string]bool{}
 	return func(prefix []byte) {
