@@ -63,9 +63,10 @@ type Event struct {
 
 // ClaimCheck names the row of an outbox table. The names come from the message: compare them with those that you expect before you query.
 type ClaimCheck struct {
-	Schema string `json:"schema"`
-	Table  string `json:"table"`
-	ID     string `json:"id"`
+	Database string `json:"-"` // its name in walferry.yaml; empty if the message does not say it
+	Schema   string `json:"schema"`
+	Table    string `json:"table"`
+	ID       string `json:"id"`
 }
 
 // Format says how values are wrapped.
@@ -109,7 +110,7 @@ func (r Reader) Read(m Message) (Event, error) {
 	e.Type = cmp.Or(e.Type, e.Headers[cmp.Or(r.TypeHeader, "eventType")], e.Headers[cmp.Or(r.TypeHeader, "type")])
 	e.Version = cmp.Or(e.Version, e.Headers[cmp.Or(r.VersionHeader, "eventVersion")], e.Headers[cmp.Or(r.VersionHeader, "version")])
 	if e.Tombstone = e.Data == nil; claimed {
-		e.ClaimCheck = new(ClaimCheck)
+		e.ClaimCheck = &ClaimCheck{Database: e.Headers["walferry-database"]}
 		if json.Unmarshal(e.Data, e.ClaimCheck) != nil || e.ClaimCheck.ID == "" {
 			return Event{}, errors.New("event: the message has the header walferry-claim-check, but no reference to a row")
 		}

@@ -157,6 +157,7 @@ func TestRoundTripOfEachFormat(t *testing.T) {
 				return note(topic, fmt.Sprintf("%s %s is gone", e.ID, e.Key))
 			},
 			Resolve: func(ctx context.Context, claim event.ClaimCheck) (payload []byte, err error) {
+				equal(t, "database", claim.Database, db.name)
 				err = pool.QueryRow(ctx, "SELECT payload FROM "+pgx.Identifier{claim.Schema, claim.Table}.Sanitize()+" WHERE id = $1", claim.ID).Scan(&payload)
 				return payload, err
 			},

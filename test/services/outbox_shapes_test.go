@@ -45,7 +45,7 @@ func TestWriteText(t *testing.T) {
 
 func TestCheckKnowsWhoReads(t *testing.T) {
 	db := newDatabase(t, newest, "")
-	w, table := newWriter(t, outbox.Config{MessagePrefix: "outbox"}), newWriter(t, outbox.Config{})
+	w, table := newWriter(t, outbox.Config{MessagePrefix: "outgoing"}), newWriter(t, outbox.Config{})
 	for _, step := range [][]string{{"", "cannot see"}, {", messages: {prefix: 'out*', topic: $}"}, {", messages: {prefix: other}", "nobody reads"}} {
 		bridge, log := db.init("outbox: [{table: outbox}]"+step[0]), new(logbook)
 		checks(t, w, db.dsn, step[1:]...)
