@@ -25,6 +25,8 @@ type engine struct {
 	turn          int          // the index in ready that was served last
 	workers, idle []*worker
 	pause         pause
+	sprinting     bool // see pace
+	sprintEnd     *time.Timer
 	returns       uint64 // turns in which a handler got anywhere
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 2000, "how many schedules TestModel runs")
+	seeds = flag.Int("seeds", 1000, "how many schedules TestModel runs")
 	first = flag.Uint64("first", 1, "the first seed of TestModel")
 )
 

@@ -141,3 +141,24 @@ func TestNotReadyWhileAllHandlersHang(t *testing.T) {
 		}
 	})
 }
+
+// After many quick records, slow ones still get all workers.
+func TestASprintEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var slow atomic.Int64
+		c := begin(t, Config{Concurrency: 10}, func(ctx context.Context, r *kgo.Record) error {
+			if r.Offset >= 5000 {
+				slow.Add(1)
+				<-ctx.Done()
+			}
+			return nil
+		})
+		c.engine.receive(orders, records(0, 5100))
+		synctest.Wait()
+		sprinted := c.engine.sprints()
+		if <-time.After(2 * sprintTime); !sprinted || slow.Load() != 10 {
+			t.Errorf("got %d handlers, want 10; there was a sprint: %v", slow.Load(), sprinted)
+		}
+		c.engine.stop([]place{orders}, ErrRevoked, 0)
+	})
+}

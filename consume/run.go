@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -129,12 +130,18 @@ const slice = 2000
 // poll gives records to the engine. It never waits for handlers, because it blocks rebalances from a poll until AllowRebalance.
 func (c *Consumer) poll(ctx context.Context) error {
 	for {
-		fetches := c.client.PollRecords(ctx, slice)
+		most := slice
+		if c.engine.sprints() { // the client fetches again only when it has given all away, so workers would run dry meanwhile
+			most = 100 * slice
+		}
+		fetches := c.client.PollRecords(ctx, most)
 		err := c.errors.check(ctx, fetches)
 		if err == nil && ctx.Err() == nil {
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-				if len(p.Records) > 0 {
-					c.engine.receive(place{p.Topic, p.Partition}, p.Records)
+				for records := range slices.Chunk(p.Records, slice) {
+					if c.engine.receive(place{p.Topic, p.Partition}, records); most > slice {
+						runtime.Gosched() // the worker takes them while they are in the CPU's cache
+					}
 				}
 			})
 		}

@@ -20,6 +20,9 @@ type worker struct {
 	reached bool     // a handler has returned something else than Unavailable
 	backups []backup
 
+	turns    int
+	lapBegan time.Time
+
 	seen      *item // what the watcher found it handling, and since when
 	seenSince time.Time
 }
@@ -27,7 +30,7 @@ type worker struct {
 // hire starts a worker if there is work, and all others are in handlers. Each worker hires the next, so that there are only as many as the
 // handlers need.
 func (e *engine) hire() {
-	if e.seeking.Load() > 0 || len(e.ready) == 0 || e.pause.closed() {
+	if e.seeking.Load() > 0 || len(e.ready) == 0 || e.pause.closed() || e.sprinting && len(e.idle) < len(e.workers) {
 		return
 	}
 	if len(e.idle) == 0 && len(e.workers) < e.cfg.Concurrency {
@@ -60,11 +63,12 @@ func (e *engine) work(w *worker) {
 func (e *engine) next(w *worker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.seeking.Add(-1)
+	surplus := e.seeking.Add(-1) > 0 && e.sprinting
 	if w.partition != nil {
 		e.settle(w)
+		e.pace(w)
 	}
-	for len(e.ready) > 0 && !e.pause.closed() && w.partition == nil {
+	for len(e.ready) > 0 && !e.pause.closed() && w.partition == nil && !surplus {
 		if e.turn++; e.turn >= len(e.ready) {
 			e.turn = 0
 		}
