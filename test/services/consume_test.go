@@ -56,7 +56,7 @@ func newStreamOn(t *testing.T, addrs string, partitions int32) *stream {
 	s := &stream{t: t, name: fmt.Sprintf("c%d", time.Now().UnixNano()), handled: map[string]int{}, last: map[string]int{}, commits: map[int32]int64{}}
 	s.brokers = kgo.SeedBrokers(strings.Split(addrs, ",")...)
 	var err error
-	if s.client, err = kgo.NewClient(s.brokers, kgo.ProducerLinger(0)); err != nil {
+	if s.client, err = kgo.NewClient(s.brokers, kgo.ProducerLinger(0), kgo.UnknownTopicRetries(100)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.client.Close)
