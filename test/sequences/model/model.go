@@ -19,9 +19,10 @@ type Event struct {
 	// Hidden says that the source never had the row, and that no bridge can know that yet. It need not arrive before [Model.Reveal].
 	Hidden bool
 
-	delivered, streamed, original bool // it has any record; one from the source; one that is not from a replay
-	open, discarded               bool
-	gone                          bool // its row is deleted
+	delivered, streamed bool   // it has any record; one from the source
+	forms               []bool // Reference of each record that is not from a replay
+	open, discarded     bool
+	gone                bool // its row is deleted
 }
 
 func (e *Event) String() string {

@@ -70,14 +70,19 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	case e.open && slices.Contains(o.Letters, e.N):
 		m.violate(Withheld, "%s was published (%s), but stays a dead letter", e, r.Path)
 	}
-	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && e.original && m.Readable && !m.Compacted {
+	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse. A repair may not.
+	visible := slices.Contains(e.forms, r.Reference) || e.forms != nil && o.Verdict != nil
+	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted {
 		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
 	}
 	if !e.delivered {
 		m.judgeFirst(e, r, o)
 	}
 	m.irregular = m.irregular || e.delivered != (r.Path == Replay)
-	e.delivered, e.streamed, e.original = true, e.streamed || r.Path == Stream, e.original || r.Path != Replay
+	e.delivered, e.streamed = true, e.streamed || r.Path == Stream
+	if r.Path != Replay {
+		e.forms = append(e.forms, r.Reference)
+	}
 	m.last[e.key()] = e.N
 }
 

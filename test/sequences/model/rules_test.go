@@ -66,6 +66,8 @@ func TestRules(t *testing.T) {
 		{"at least once", plain, seen{both, both, {Records: records(Table, 1)}}, nil},
 		{"exactly once", Model{ExactlyOnce: true}, seen{both, onlySecond}, []string{Repeated}},
 		{"recovered twice", Model{Readable: true}, seen{both, {Records: records(Table, 1)}}, []string{Repeated}},
+		{"recovered in another form", Model{Readable: true}, seen{{Records: changed(1, reference)}, {Records: records(Table, 1)}}, nil},
+		{"repaired in another form", Model{Readable: true}, seen{{Records: changed(1, reference)}, {Records: records(Table, 1), Verdict: differ}}, []string{Repeated}},
 		{"reference", plain, seen{{Records: changed(1, reference)}}, nil},
 		{"reference to no row", plain, seen{{Rows: second}, {Records: changed(1, reference)}}, []string{Pruned, Dangling}},
 		{"letter pruned", plain, seen{letter, {Letters: first, Rows: []int{}}}, []string{Pruned}},
