@@ -44,7 +44,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		skipped:          counter("events_skipped_total", "Events that Postgres sent again and the checkpoint says are published.", "database"),
 		deadLetters:      counter("dead_letters_total", "Events that became dead letters.", "database"),
 		lost:             counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
-		nonTransactional: counter("messages_ignored_total", "Logical messages with the outbox prefix that are not transactional and so not events.", "database"),
+		nonTransactional: counter("messages_ignored_total", "Logical messages with the outbox prefix that are not events: they are not transactional, or messages.prefix is not set.", "database"),
 	}
 	reg.MustRegister(m)
 	return m

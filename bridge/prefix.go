@@ -10,8 +10,8 @@ import (
 // An earlier version published logical messages with config.FormerPrefix by default. If messages.prefix is not configured, the bridge decodes them
 // all the same, so that none is dropped in silence.
 
-// checkSources decides what becomes of such messages. If that version wrote the checkpoint in value, they are events. Otherwise the first one stops the
-// bridge. It fails if there is nothing to publish.
+// checkSources decides what becomes of such messages. If that version wrote the checkpoint in value, they are events. If the slot was adopted, the first one
+// stops the bridge. Otherwise they are logged and counted, because any role can write one. It fails if there is nothing to publish.
 func (s *session) checkSources(value []byte) error {
 	c, _ := checkpoint.Parse(value)
 	unset, former := s.db.Messages[0].Prefix == "", s.options.FormerMessages(c)
@@ -19,14 +19,23 @@ func (s *session) checkSources(value []byte) error {
 		s.log.Warn().Msg("logical messages with the prefix " + config.FormerPrefix + " are events because that was the default of an earlier version. Any database role can write them. " +
 			"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 	}
-	if s.asksPrefix = unset && !former; s.asksPrefix && len(s.decode.Tables) == 0 {
+	s.asksPrefix = s.state != nil && (c == nil || c.UnknownMessages)
+	if s.noPrefix = unset && !former; s.noPrefix && len(s.decode.Tables) == 0 {
 		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.db.Name)
 	}
 	return nil
 }
 
-// unknownMessage returns the error that stops the bridge before such a message.
-func unknownMessage(at event.Position) error {
+// unconfigured handles such a message that is no event.
+func (s *session) unconfigured(at event.Position) error {
+	if !s.asksPrefix {
+		if s.nonTransactional.Inc(); !s.ignores {
+			s.ignores = true
+			s.log.Warn().Stringer("position", at).Msg("ignored a logical message, because messages.prefix is not set. If it is an event, set that to " +
+				config.FormerPrefix + ", else to \"\". Further ones are only counted, in walferry_messages_ignored_total")
+		}
+		return nil
+	}
 	return hint.Errorf("add `messages: {prefix: "+config.FormerPrefix+"}` to the database in the configuration if services write events with pg_logical_emit_message, "+
 		"else `messages: {prefix: \"\"}`. Nothing is lost until then",
 		"messages.prefix is not set, so it is not known whether the logical message at %s is an event: earlier versions published those with its prefix, %s", at, config.FormerPrefix)

@@ -48,7 +48,7 @@ func (s *session) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	k.Beside, rewrite = streak.Beside, rewrite || streak.Changed()
+	k.Beside, k.UnknownMessages, rewrite = streak.Beside, s.asksPrefix, rewrite || streak.Changed()
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
 	if err := k.Begin(ctx, found, r, rewrite); err != nil {
 		return err

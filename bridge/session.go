@@ -41,6 +41,7 @@ type session struct {
 	fail    context.CancelCauseFunc // ends the session immediately
 	renew   context.CancelFunc      // drains the session, so that the next one starts
 
+	noPrefix   bool                    // no logical message is published
 	asksPrefix bool                    // it is not known whether messages with the former prefix are events
 	poison     Poisoned                // stored notes about unpublishable events, and the operator's decisions about them
 	large      largeEvent              // the latest oversized event, saved for a possible dead letter
@@ -79,8 +80,8 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 	switch {
 	case s.skipPublished(&ev.Position):
 		return nil
-	case s.asksPrefix && ev.Layout.Table == "":
-		return unknownMessage(ev.Position)
+	case s.noPrefix && ev.Layout.Table == "":
+		return s.unconfigured(ev.Position)
 	}
 	s.message = m
 	_, err := s.publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
@@ -92,7 +93,7 @@ func (*session) Committed(event.LSN) error { return nil }
 
 // Ignored implements wal.Handler. It counts a logical message that is not transactional, and logs the first one.
 func (s *session) Ignored() {
-	if s.asksPrefix {
+	if s.noPrefix {
 		return
 	}
 	s.nonTransactional.Inc()

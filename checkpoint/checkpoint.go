@@ -34,6 +34,8 @@ type Checkpoint struct {
 	// ConfiguredMessages is true if logical messages count as events only when their prefix is configured explicitly. Older versions of walferry had
 	// a default prefix and did not write this field.
 	ConfiguredMessages bool `json:"configured_messages,omitempty"`
+	// UnknownMessages is true if the slot was adopted, and no configuration has said since whether its logical messages are events.
+	UnknownMessages bool `json:"unknown_messages,omitempty"`
 	// Snapshot is a result of pg_current_snapshot(). Every transaction visible in it committed before the LSN in Pos.
 	Snapshot string `json:"snapshot,omitempty"`
 	// Streak names the stretch of unbroken streaming that the checkpoint belongs to. A version of walferry that keeps no record of what

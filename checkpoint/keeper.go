@@ -60,6 +60,8 @@ type Keeper struct {
 	Beside func(c *Checkpoint) map[string][]byte
 	// ConfiguredMessages, if true, sets Checkpoint.ConfiguredMessages. If false, the stored value is kept; a slot's first checkpoint gets true.
 	ConfiguredMessages bool
+	// UnknownMessages, if true, sets Checkpoint.UnknownMessages. That stays until ConfiguredMessages is true.
+	UnknownMessages bool
 
 	resumed  replication.Progress             // the progress from which the session resumed; set by Begin
 	durable  atomic.Uint64                    // the LSN of the last checkpoint written
@@ -106,6 +108,7 @@ func (k *Keeper) Begin(ctx context.Context, s ServerState, r Resume, rewrite boo
 	k.next = Checkpoint{Version: version, SystemID: s.SystemID, Timeline: s.Timelines.Current(), Membership: s.Membership, Snapshot: r.Snapshot}
 	before, err := Parse(k.Store.Values()[k.Key])
 	k.next.ConfiguredMessages = k.ConfiguredMessages || err != nil || before.ConfiguredMessages
+	k.next.UnknownMessages = !k.ConfiguredMessages && (k.UnknownMessages || err == nil && before.UnknownMessages)
 	k.next.TimelineBegan, _, _ = s.Timelines.Bounds(k.next.Timeline)
 	k.resumed, k.last = r.From, r.From
 	if r.Doubt != (replication.Transaction{}) {

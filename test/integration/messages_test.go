@@ -76,6 +76,7 @@ func TestLogicalMessagesAreOffByDefault(t *testing.T) {
 		o.AdoptSlot = true
 		return w.start(o)
 	}
+	w.exec("SELECT pg_logical_emit_message(true, 'outbox', 'hello')")
 	adopt().mustStop(bridge.Fatal, `messages: {prefix: ""}`, "messages: {prefix: outbox}")
 	w.cfg.Databases[0].PrefixGiven = true
 	w.exec("SELECT pg_logical_emit_message(true, 'outbox', 'hello')")
