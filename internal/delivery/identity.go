@@ -50,6 +50,9 @@ func (n *Namer) Identity(m *route.Message) Digest {
 	return digest([]byte(m.Topic), m.Key, m.ID(), n.Value(m))
 }
 
+// Named returns the part of a message's identity that depends neither on its format nor on a claim check. Other events may share it.
+func Named(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key, m.ID()) }
+
 // Ours reports whether a record can be an event of the database.
 func (n *Namer) Ours(m *route.Message) bool {
 	_, hasID := m.Header(event.HeaderID)

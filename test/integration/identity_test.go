@@ -114,3 +114,16 @@ func TestRecoverFindsRecordsWithATimeOfTheirOwn(t *testing.T) {
 	d.do(0, "recover")
 	d.mustHave("1 2 3")
 }
+
+func TestRecoverDoesNotRepeatARowInAnotherFormat(t *testing.T) {
+	d := newDesk(t, "on_poison: halt", "")
+	d.stream()
+	d.do(0, "checkpoint save before")
+	d.write("a", "1, 'k', 1")
+	d.write("b", "2, 'k', 2")
+	d.do(0, "reconcile --repair")
+	d.stop()
+	d.configure("format: envelope", "")
+	d.do(0, "recover --from before")
+	d.mustHave("1 2")
+}

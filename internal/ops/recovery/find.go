@@ -63,6 +63,7 @@ type search struct {
 
 	read    int64 // rows
 	counted bool  // a candidate has an id that another table may have too
+	byName  bool  // a candidate is looked for by delivery.Named
 	poison  error // the first row that can never be published
 	others  int   // the number of further ones
 }
@@ -132,6 +133,12 @@ func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message
 	switch {
 	case known.Given(t.complete).Settled():
 		needs = nothing
+	case known == delivery.Delivered: // perhaps with another configuration, so any record with its id will do
+		needs = nothing
+		if err := s.row(delivery.Named(m), uint64(s.read), placeOf(row), sending); err != nil {
+			return err
+		}
+		s.byName = true
 	case t.Compacted && !t.Assumed:
 		needs = sendingCompacted
 	}
@@ -160,13 +167,16 @@ func (s *search) readTwins(ctx context.Context) error {
 // readRecords adds the records of the candidates' topics to the join.
 func (s *search) readRecords(ctx context.Context) error {
 	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), s.bound.from, func(id delivery.Digest, k *broker.Stored) error {
+		side, write := byte(original), fmt.Sprint(k.Partition, k.Offset)
 		if at, ok := k.Header(s.Kafka.PositionHeader); ok {
-			return s.record(id, original, string(at))
+			write = string(at)
+		} else if _, ok := k.Header(event.HeaderReplay); ok {
+			side, write = replayed, ""
 		}
-		if _, ok := k.Header(event.HeaderReplay); ok {
-			return s.record(id, replayed, "")
+		if err := s.record(id, side, write); err != nil || !s.byName {
+			return err
 		}
-		return s.record(id, original, fmt.Sprint(k.Partition, k.Offset))
+		return s.record(delivery.Named(&k.Message), side, write)
 	})
 }
 
