@@ -111,6 +111,7 @@ func TestReconcileOfFormats(t *testing.T) {
 	each("INSERT INTO %s (payload) VALUES ('5')")
 	expect(true, "map[missing 5:3]")
 	each(`UPDATE %s SET payload = '9' WHERE id = 1; UPDATE %[1]s SET type = 'Other' WHERE id = 2; UPDATE %[1]s SET meta = '{}' WHERE id = 3`)
+	w.exec("SELECT pg_stat_force_next_flush()") // else the rows may be new ones, with the ids of deleted rows
 	expect(false, "map[different 1:3 different 2:3 different 3:3]")
 }
 

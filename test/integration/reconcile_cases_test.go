@@ -100,9 +100,12 @@ func TestReconcileDoesNotCallMissingWhatMayHaveExpired(t *testing.T) {
 	w.repairs(1)
 	check("25 is repaired", nil, 12)
 	w.deleteRecords(topic, 0, 27)
-	check("only the repair is held", nil, 29) // which says nothing of others
+	check("only the repair is held", nil, 12) // it has recorded the rows that it found
 	w.deleteRecords(topic, 0, 28)
-	check("all have expired", nil, 30)
+	check("all have expired", nil, 12)
+	if r := w.reconciled(); r.Total.Recorded != 18 || r.Agree {
+		t.Errorf("after all have expired: %+v", r)
+	}
 	if _, err := w.kafkaAdmin().DeleteTopics(t.Context(), topic); err != nil {
 		t.Fatal(err)
 	}

@@ -183,8 +183,10 @@ func (e *group) end() error {
 			if e.differing--; t.state.Owed() {
 				e.owed(&t.row, false)
 			}
-		case len(e.strangers) > 0 && t.state == delivery.Delivered && e.topics[t.topic].complete(): // so one of them is its own
-			e.topics[t.topic].counts.Pruned--
+		case e.ownsStranger(t):
+			if e.topics[t.topic].counts.Pruned--; t.state.Owed() {
+				e.owed(&t.row, false)
+			}
 			if err := e.report(Different, t, &e.strangers[0]); err != nil {
 				return err
 			}
@@ -197,4 +199,10 @@ func (e *group) end() error {
 		}
 	}
 	return nil
+}
+
+// ownsStranger reports whether a record with the id of t and other content counts as t's. It does if the topic must have a record of t. It also does if
+// t may have been updated, so that a repair does not publish the update.
+func (e *group) ownsStranger(t *twin) bool {
+	return len(e.strangers) > 0 && (t.state == delivery.Delivered && e.topics[t.topic].complete() || t.state.Owed() && e.sources[t.source].undated)
 }
