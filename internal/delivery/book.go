@@ -42,16 +42,24 @@ func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err e
 	}
 	b := &Book{streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
 	if b.Census, err = count(ctx, o, nil, b.add); err == nil && len(streak.Tables) > 0 {
-		err = o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
-			b.doubts, err = streak.inspect(ctx, conn)
-			return err
-		})
+		err = b.trust(ctx, o)
 	}
 	if err != nil {
 		b.Close()
 		return nil, err
 	}
 	return b, nil
+}
+
+// trust finds out for which tables the streak holds. It holds for none if dead letters have expired: their rows would look delivered.
+func (b *Book) trust(ctx context.Context, o wiring.Options) error {
+	if expired, err := state.Expired(ctx, wiring.Letters(o)); err != nil || expired != b.streak.Expired {
+		return err
+	}
+	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+		b.doubts, err = b.streak.inspect(ctx, conn)
+		return err
+	})
 }
 
 // Close removes the temporary files.

@@ -15,6 +15,8 @@ type Settlement struct {
 	Version int    `json:"version"`
 	Streak  string `json:"streak"`  // it counts only with this one
 	Checked uint64 `json:"checked"` // the xmin of the command's snapshot
+	// Expired is state.Expired from before the command has read the dead letters.
+	Expired int64 `json:"expired,omitempty"`
 	// Owed has, by schema.table, the transactions with rows that are not accounted for.
 	Owed map[string]ranges `json:"owed"`
 }
@@ -23,8 +25,8 @@ type Settlement struct {
 const maxRanges = 4096
 
 // NewSettlement returns the Settlement for the rows that a snapshot sees of o's tables.
-func NewSettlement(o wiring.Options, snapshot string) *Settlement {
-	s := &Settlement{Version: version, Checked: oldest(snapshot), Owed: map[string]ranges{}}
+func NewSettlement(o wiring.Options, snapshot string, expired int64) *Settlement {
+	s := &Settlement{Version: version, Checked: oldest(snapshot), Expired: expired, Owed: map[string]ranges{}}
 	for _, t := range o.Database.Outbox {
 		s.Owed[t.Table] = nil
 	}
@@ -61,6 +63,7 @@ func (r *record) apply(value []byte) {
 	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
 		return
 	}
+	r.Expired = s.Expired
 	for name, owed := range s.Owed {
 		if t := r.Tables[name]; t != nil {
 			t.XIDs.set(0, s.Checked, true)

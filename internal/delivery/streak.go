@@ -29,6 +29,8 @@ type record struct {
 	SystemID string `json:"system_id"`
 	Timeline uint32 `json:"timeline"`
 	Letters  string `json:"letters"` // where the exceptions are
+	// Expired is state.Expired at the last Settlement. If more dead letters are gone, the exceptions are not known.
+	Expired int64 `json:"expired,omitempty"`
 	// Reached is a transaction ID below which the bridge has passed all transactions. Later checkpoints of the streak raise it.
 	Reached uint64 `json:"reached"`
 	// Stale, while it is above Reached, says that the walsender may ignore an added table. See replication.Server.SkipsAddedTables.

@@ -87,3 +87,17 @@ type Retry interface {
 	// Close abandons what is not committed, and closes the sink.
 	Close(ctx context.Context)
 }
+
+// Expiring is implemented by Letters that their server may delete.
+type Expiring interface {
+	// Expired returns a number that is 0 until letters are deleted, and then changes whenever more are.
+	Expired(ctx context.Context) (int64, error)
+}
+
+// Expired is Expiring.Expired for any Letters, or for none.
+func Expired(ctx context.Context, letters Letters) (int64, error) {
+	if e, ok := letters.(Expiring); ok {
+		return e.Expired(ctx)
+	}
+	return 0, nil
+}

@@ -91,3 +91,18 @@ func TestPruneKeepsWhatReconcileHasFoundMissing(t *testing.T) {
 	d.pruneUntil("a", "", "reconcile --repair")
 	d.mustHave("1")
 }
+
+func TestPruneKeepsTheRowOfAnExpiredDeadLetter(t *testing.T) {
+	d := newDesk(t, "on_poison: dead_letter", smallRecords)
+	d.write("a", "1, 'k', "+tooBig, "2, 'l', 2")
+	d.pruneUntil("a", "1")
+	letters := d.deadLetters()
+	d.deleteRecords(letters[0].Topic, 0, letters[len(letters)-1].Offset+1)
+	d.pruneUntil("a", "1")
+	d.configure("on_poison: dead_letter", "")
+	d.pruneUntil("a", "", "reconcile --repair")
+	d.mustHave("2 BBB")
+	d.stop()
+	d.write("a", "3, 'k', 3")
+	d.pruneUntil("a", "")
+}

@@ -65,7 +65,11 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		s := delivery.NewSettlement(o.Options, snapshot)
+		expired, err := state.Expired(ctx, wiring.Letters(o.Options))
+		if err != nil {
+			return err
+		}
+		s := delivery.NewSettlement(o.Options, snapshot, expired)
 		if err := s.Save(ctx, o.Options, streak); err != nil {
 			return err
 		}

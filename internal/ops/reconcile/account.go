@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
@@ -39,11 +40,15 @@ func (w *run) openBook(ctx context.Context) (err error) {
 	if w.streak, w.unbroken = delivery.Load(o, values), doubt == nil; w.unbroken {
 		w.streak.Reach(w.snapshot.XIDs)
 	}
+	expired, err := state.Expired(ctx, wiring.Letters(o))
+	if err != nil {
+		return err
+	}
 	if w.book, err = delivery.Open(ctx, o, w.streak); err != nil {
 		return err
 	}
 	w.guard = &delivery.Guard{Options: o, Book: w.book}
-	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs), delivery.NewSettlement(o, w.snapshot.XIDs)
+	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs, expired), delivery.NewSettlement(o, w.snapshot.XIDs, expired)
 	w.comparison.owed = func(r *row, missing bool) {
 		w.contradicted = w.contradicted || r.state == delivery.Delivered
 		w.owe(w.rows[r.source].Table, r.xid, missing)

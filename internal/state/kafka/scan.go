@@ -45,6 +45,18 @@ func (q Letters) Version(ctx context.Context) (version string, err error) {
 	return version, err
 }
 
+// Expired implements state.Expiring.
+func (q Letters) Expired(ctx context.Context) (offsets int64, err error) {
+	err = q.withReader(ctx, func(r *kafka.Reader) error {
+		ranges, err := r.Ranges(ctx, q.Topic)
+		for _, kept := range ranges {
+			offsets += kept.From
+		}
+		return err
+	})
+	return offsets, err
+}
+
 // read visits each tombstone of the database, and the last part of each of its letters.
 func (q Letters) read(ctx context.Context, visit func(of name, r *kgo.Record, wal []byte) error) error {
 	open := parts{}
