@@ -86,7 +86,7 @@ func count(ctx context.Context, o wiring.Options, passed func(*state.Letter) boo
 	}
 	err := letters.Scan(ctx, func(l *state.Letter) error {
 		if l.Outcome == state.Open {
-			from := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID, Committed: l.Time})
+			from := sinceLetter(l)
 			// A slot may still send events from before a row that a command has made a letter of.
 			if c.Open++; passed != nil && l.Position.InWAL() && passed(l) {
 				from = Since{}

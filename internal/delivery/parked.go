@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"hash/maphash"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
 )
 
@@ -48,13 +50,30 @@ type Since struct {
 	timeline, xid uint32
 	commit        event.LSN
 	index         uint64
-	time          int64 // of its commit or later, in Unix microseconds; only its order matters
+	time          int64  // of its commit or later, in Unix microseconds; only its order matters
+	table, id     uint64 // hashes; table is 0 once the WAL has sent the row
 }
 
 // SinceEvent returns the place of ev.
 func SinceEvent(ev *decode.Event) Since {
-	return Since{ev.Position.Timeline, ev.XID, ev.Position.CommitLSN, ev.Position.Index, ev.Committed.UnixMicro()}
+	at := ev.Position
+	s := Since{timeline: at.Timeline, xid: ev.XID, commit: at.CommitLSN, index: at.Index, time: ev.Committed.UnixMicro()}
+	if ev.Layout != nil {
+		s.table, s.id = maphash.String(seed, ev.Layout.Schema+"."+ev.Layout.Table), maphash.Bytes(seed, ev.ID)
+	}
+	return s
 }
+
+// sinceLetter returns the place of a dead letter's first event.
+func sinceLetter(l *state.Letter) Since {
+	s := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID, Committed: l.Time})
+	if l.IDHash == "" { // else ID is shortened
+		s.table, s.id = maphash.String(seed, l.Where), maphash.String(seed, l.ID)
+	}
+	return s
+}
+
+var seed = maphash.MakeSeed()
 
 // before reports whether s is known to be before other: by the WAL or, if one of them was read from its table, by transaction ID.
 func (s Since) before(other Since) bool {
@@ -76,20 +95,29 @@ func (p ParkedKeys) Add(key Key, from Since) {
 	}
 }
 
-// Has reports whether an event of that key has to wait for a dead letter.
+// Has reports whether an event of that key has to wait for a dead letter. Call it for the events of a transaction in their order.
 func (p ParkedKeys) Has(key Key, at Since) bool {
-	return p.has(key, at) || p.has(Key{aggregate: key.aggregate}, at)
+	inTopic, inAll := p.has(key, at), p.has(Key{aggregate: key.aggregate}, at)
+	return inTopic || inAll
 }
 
 func (p ParkedKeys) has(key Key, at Since) bool {
 	from, ok := p[key]
+	// A slot that recover has kept sends the transaction of a dead letter's row again. What it sends before that row is earlier.
+	if from.commit == 0 && at.commit != 0 && from.xid == at.xid && from.table != 0 && from.table == at.table {
+		if from.id != at.id {
+			return false
+		}
+		from.table = 0
+		p[key] = from
+	}
 	return ok && !at.before(from)
 }
 
 // Postpone frees the events of the transaction in which a key was parked. The caller will meet the dead letter's row, and park the key there.
 func (p ParkedKeys) Postpone(key Key, xid uint32) {
 	if from, ok := p[key]; ok && from.xid == xid {
-		from.xid++
+		from.xid, from.table = xid+1, 0
 		p[key] = from
 	}
 }

@@ -197,3 +197,13 @@ func TestOpenDeadLettersAreShownForAsLongAsTheyExist(t *testing.T) {
 	d.do(0, "dlq retry --discard "+d.firstLetter())
 	shows(0, 0)
 }
+
+func TestAKeptSlotParksOnlyWhatFollowsTheRowOfALetter(t *testing.T) {
+	d := newDesk(t, parking, smallRecords)
+	d.unpublished("1, 'l', 1")
+	d.exec("INSERT INTO a.outbox VALUES (2, 'k', 2), (3, 'k', " + tooBig + "), (4, 'k', 4)")
+	d.do(0, "recover")
+	d.configure(parking, "")
+	d.stream()
+	d.mustHave("1 2 2")
+}

@@ -120,7 +120,7 @@ func TestSourcesOfDifferentShapes(t *testing.T) {
 	r := w.run("")
 	w.caughtUp()
 	want := []string{
-		"eu k p id=1 again=T kind=T tenant=acme baggage=a=b", "eu k  id=2", `eu k {"schema":"public","table":"orders","id":"3"} id=3 a=1 walferry-claim-check=true`,
+		"eu k p id=1 again=T kind=T tenant=acme baggage=a=b", "eu k  id=2", `eu k {"schema":"public","table":"orders","id":"3"} id=3 a=1 walferry-claim-check=true walferry-database=shop`,
 		"mail 4 bytes id=4", "mail k 1 id=5", "audit <nil> 2 id=6",
 	}
 	records := w.mustHaveRecords(want...)
