@@ -68,7 +68,7 @@ func (b *Book) Close() { b.letters.Close() }
 func (b *Book) add(opener *Opener, l *state.Letter) error {
 	id := cmp.Or(l.IDHash, state.Hash([]byte(l.ID)))
 	names := []Digest{byPosition(l.Position)}
-	for ev := range opener.Events(l) {
+	for ev := range opener.Events(l) { //nolint:errcheck // an event that is broken counts too
 		var shape []byte
 		if ev != nil && l.Outcome == state.Open {
 			names = append(names, keyInAll(ev.AggregateID).aggregate)

@@ -39,7 +39,10 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 	for _, l := range []*state.Letter{
 		letter("open", "big", 200, state.Open), letter("given up", "big", 200, state.Discarded),
 		letter("again", "big", 200, state.Discarded), letter("again", "big", 400, state.Open),
-		{}, {Where: "public.outbox"}, {Where: "public.outbox", IDHash: strings.Repeat("ab", 100)}, {Where: "public.outbox", IDHash: "no hex"},
+		{},
+		{Where: "public.outbox"},
+		{Where: "public.outbox", IDHash: strings.Repeat("ab", 100)},
+		{Where: "public.outbox", IDHash: "no hex"},
 		{Where: "public.outbox", ID: "no bytes"},
 	} {
 		if err := b.add(opener, l); err != nil {

@@ -25,8 +25,15 @@ func options(t testing.TB, outbox string) wiring.Options {
 func TestIdentitiesDiffer(t *testing.T) {
 	namer, seen := NewNamer(options(t, "topic: t")), map[Digest]bool{}
 	for _, parts := range [][4]string{
-		{"t", "k", "i"}, {"tk", "", "i"}, {"t", "ki", ""}, {"", "tk", "i"}, {"t", "k", "j"}, {"u", "k", "i"}, {"t", "l", "i"},
-		{"t", "k", "i", "value"}, {"t", "k", "i", "NULL"},
+		{"t", "k", "i"},
+		{"tk", "", "i"},
+		{"t", "ki", ""},
+		{"", "tk", "i"},
+		{"t", "k", "j"},
+		{"u", "k", "i"},
+		{"t", "l", "i"},
+		{"t", "k", "i", "value"},
+		{"t", "k", "i", "NULL"},
 	} {
 		m := &route.Message{Topic: parts[0], Key: []byte(parts[1]), Value: []byte(parts[3])}
 		if m.Add(event.HeaderID, []byte(parts[2])); parts[3] == "NULL" {

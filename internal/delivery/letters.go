@@ -42,7 +42,7 @@ func (o *Opener) Keys(l *state.Letter) iter.Seq[Key] {
 		if !o.parks {
 			return
 		}
-		for ev := range o.Events(l) {
+		for ev := range o.Events(l) { //nolint:errcheck // an event that is broken parks its key too
 			var key Key
 			if ev != nil {
 				if !o.sources[ev.Source].ParkKeys {

@@ -148,8 +148,10 @@ func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 		return nil, fmt.Errorf("a row without xmin, tableoid or ctid: %w", err)
 	}
 	r := q.row
-	*r = Row{XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn,
-		Event: decode.Event{XID: uint32(x), Source: q.Source, Layout: q.layout, Headers: r.Event.Headers[:0]}}
+	*r = Row{
+		XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn,
+		Event: decode.Event{XID: uint32(x), Source: q.Source, Layout: q.layout, Headers: r.Event.Headers[:0]},
+	}
 	if r.Unsent {
 		return nil, nil
 	}
