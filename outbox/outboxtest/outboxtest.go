@@ -31,8 +31,8 @@ func Written(t testing.TB, w *outbox.Writer, db outbox.Querier, action func()) [
 	return slices.DeleteFunc(read(), func(r outbox.Record) bool { return old[r.Headers["id"]] })
 }
 
-// Tx is a transaction that records what Writer.Write writes in it, also logical messages. The zero value needs no database: Exec, Commit
-// and Rollback succeed, and other methods panic.
+// Tx is a transaction that records what Writer.Write writes in it, also logical messages. The zero value needs no database: Exec, Begin,
+// Commit and Rollback succeed, and other methods panic.
 type Tx struct {
 	pgx.Tx // gets all statements, if it is not nil
 
@@ -40,6 +40,18 @@ type Tx struct {
 	Records []outbox.Record
 
 	committed bool
+	parent    *Tx // of a savepoint
+}
+
+// Begin starts a savepoint. Its commit adds its records to those of tx.
+func (tx *Tx) Begin(ctx context.Context) (_ pgx.Tx, err error) {
+	nested := &Tx{parent: tx}
+	if tx.Tx != nil {
+		if nested.Tx, err = tx.Tx.Begin(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return nested, nil
 }
 
 // RecordEvent is called by the Writer.
@@ -57,6 +69,9 @@ func (tx *Tx) Exec(ctx context.Context, sql string, args ...any) (pgconn.Command
 func (tx *Tx) Commit(ctx context.Context) (err error) {
 	if tx.Tx != nil {
 		err = tx.Tx.Commit(ctx)
+	}
+	if err == nil && !tx.committed && tx.parent != nil {
+		tx.parent.Records = append(tx.parent.Records, tx.Records...)
 	}
 	if tx.committed = tx.committed || err == nil; !tx.committed {
 		tx.Records = nil
