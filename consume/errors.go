@@ -70,6 +70,13 @@ func Unavailable(err error) error {
 	return unavailableError{err}
 }
 
+// marked reports whether err says already if the record is to blame.
+func marked(err error) bool {
+	_, judged := errors.AsType[outage](err)
+	_, permanent := errors.AsType[permanentError](err)
+	return judged || permanent
+}
+
 func unavailable(err error) bool {
 	o, ok := errors.AsType[outage](err)
 	return ok && o.Unavailable()

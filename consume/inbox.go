@@ -89,12 +89,10 @@ func transact(ctx context.Context, run func(outer context.Context, work func() c
 	defer end()
 	reached := false
 	err := run(outer, func() context.Context { reached = true; return work() })
-	_, judged := errors.AsType[outage](err)
-	_, permanent := errors.AsType[permanentError](err)
 	switch {
 	case err != nil && errors.Is(context.Cause(outer), errNoTransaction):
 		return Unavailable(fmt.Errorf("%w: %w", errNoTransaction, err))
-	case reached, judged, permanent:
+	case reached, marked(err):
 		return err
 	}
 	return Unavailable(err)

@@ -3,6 +3,7 @@ package consume
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -38,13 +39,16 @@ type EventHandler func(ctx context.Context, e event.Event) error
 type Router struct {
 	Reader event.Reader
 
-	// Unknown gets the events whose type has no handler, if they must not be skipped.
+	// Unknown gets the events whose type has no handler, if they must not be skipped. Their claim checks are not resolved.
 	Unknown EventHandler
 
 	// Tombstone gets all tombstones. If it is nil, they are routed like other events, and fail in [JSON] and [Protobuf].
 	Tombstone EventHandler
 
 	// Resolve returns the payload that a claim check refers to. If it is nil, a claim check of a known type fails with a [Permanent] error.
+	//
+	// If the row is missing, return no payload, or the ErrNoRows of pgx or database/sql. That uses up an attempt, and so does
+	// [Config.Timeout]. Any other error is [Unavailable], unless it is [Permanent].
 	Resolve func(ctx context.Context, claim event.ClaimCheck) ([]byte, error)
 
 	routes map[string]map[string]EventHandler // by type and version
@@ -106,10 +110,22 @@ func (r *Router) HandleMessage(ctx context.Context, m event.Message) error {
 	case e.ClaimCheck != nil && r.Resolve == nil:
 		return Permanent(fmt.Errorf("%w: set Router.Resolve", event.ErrClaimCheck))
 	case e.ClaimCheck != nil:
-		if e.Data, err = r.Resolve(ctx, *e.ClaimCheck); err != nil || e.Data == nil {
-			return fmt.Errorf("consume: resolve a claim check: %w", cmp.Or(err, errors.New("no payload was found")))
+		if e.Data, err = r.resolve(ctx, *e.ClaimCheck); err != nil {
+			return fmt.Errorf("consume: resolve a claim check: %w", err)
 		}
 		e.ClaimCheck = nil
 	}
 	return handle(ctx, e)
+}
+
+// resolve calls Resolve. That happens before the inbox can confirm an outage, so an error is one unless it points to the event.
+func (r *Router) resolve(ctx context.Context, claim event.ClaimCheck) ([]byte, error) {
+	payload, err := r.Resolve(ctx, claim)
+	switch {
+	case err == nil && payload == nil:
+		return nil, errors.New("no payload was found")
+	case err == nil, marked(err), errors.Is(err, sql.ErrNoRows), ctx.Err() != nil:
+		return payload, err
+	}
+	return nil, Unavailable(err)
 }

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"strings"
@@ -74,4 +75,25 @@ func TestOnceDecodesAgain(t *testing.T) {
 	if err != nil || got != "[7][7]" {
 		t.Errorf("got %s, %v, want [7] twice", got, err)
 	}
+}
+
+// Resolve runs before the inbox, so it is the first to meet an outage.
+func TestResolveInOutageCostsNoAttempt(t *testing.T) {
+	late, cancel := context.WithCancelCause(t.Context())
+	cancel(ErrTimeout)
+	var router Router
+	router.On("", func(context.Context, event.Event) error { return nil })
+	m := event.Message{Value: []byte(`{"schema":"public","table":"outbox","id":"1"}`), Headers: map[string]string{"walferry-claim-check": "true"}}
+	check := func(ctx context.Context, cause error, want bool) {
+		t.Helper()
+		router.Resolve = func(context.Context, event.ClaimCheck) ([]byte, error) { return nil, cause }
+		if err := router.HandleMessage(ctx, m); err == nil || unavailable(err) != want {
+			t.Errorf("%v: got %v, want an error with unavailable = %v", cause, err, want)
+		}
+	}
+	check(t.Context(), errors.New("connection refused"), true)
+	check(t.Context(), nil, false)
+	check(t.Context(), fmt.Errorf("select: %w", sql.ErrNoRows), false)
+	check(t.Context(), Permanent(errors.New("another table")), false)
+	check(late, context.Canceled, false)
 }

@@ -42,7 +42,7 @@ func Decode[T any](decode func(event.Event) (T, error), handle func(ctx context.
 		case e.ClaimCheck != nil:
 			return Permanent(event.ErrClaimCheck)
 		case e.Tombstone:
-			return Permanent(fmt.Errorf("%w: set Router.Tombstone", event.ErrTombstone))
+			return Permanent(fmt.Errorf("%w: set Router.Tombstone to a handler without JSON, Protobuf or Decode", event.ErrTombstone))
 		}
 		decoded := func() (event.Event, T, error) {
 			e := e
