@@ -95,7 +95,7 @@ var rules = []struct {
 }{
 	// Events that cannot be published.
 	{is(errDecided), Retry, ""},
-	{of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it"},
+	{of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders},
 	{when(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If the column is newer than the row, " +
 		"and only a header needs it, remove it from outbox.headers until the older rows are published. Otherwise " + wayOut},
 	{of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
@@ -211,7 +211,7 @@ func badSecret(err error) bool {
 // table, so the row can be corrected.
 func wayOutOf(err error) string {
 	if e, ok := errors.AsType[sink.EventError](err); ok && e.Event().Position == (event.Position{}) {
-		return "or correct the row or delete it"
+		return "or correct the row or delete it" + updateReorders
 	}
 	return wayOut
 }
@@ -254,3 +254,5 @@ func sqlState(prefixes ...string) matcher {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
 	})
 }
+
+const updateReorders = ". Without outbox.order_column, an UPDATE makes the row the newest of its key. on_poison: dead_letter with park_keys keeps the order"

@@ -61,7 +61,7 @@ func dlqRetryCommand() *cobra.Command {
 		}
 		if r.Open > 0 {
 			return fmt.Errorf("%d dead letters still cannot be published, and %d are parked behind them "+
-				"(hint: correct the configuration or the topic; or write the event again, and then --discard its dead letter)", r.Open-r.Parked, r.Parked)
+				"(hint: correct the configuration or the topic; or write the event again, as the newest of its key, and then --discard its dead letter)", r.Open-r.Parked, r.Parked)
 		}
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -26,6 +28,7 @@ const (
 	Older                     // a later event of its key was delivered
 	Undecided                 // its key has another record, and nothing tells which is later
 	Vanished                  // its key has no record, but may have had one
+	Unordered                 // its key has other events, and their order is not known because rows were updated
 )
 
 // Guard keeps commands that publish past events from giving a key of a compacted topic an older value. It compares an event with the last record of
@@ -108,12 +111,10 @@ func (g *Guard) Judge(ctx context.Context, ev *decode.Event, m *route.Message, k
 	if err != nil || !t.Compacted || m.Key == nil {
 		return Newer, err
 	}
-	if t.records == nil {
-		if err := g.read(ctx, m.Topic, t); err != nil {
-			return Newer, err
-		}
+	if err := g.read(ctx, m.Topic, t); err != nil {
+		return Newer, err
 	}
-	e := evidence{ev: ev, known: known, own: g.names(m), expires: t.Expires, index: g.rows.index, ownTimes: g.rows.ownTimes}
+	e := evidence{ev: ev, known: known, own: g.names(m), expires: t.Expires, index: g.rows.index, ownTimes: g.rows.ownTimes, updated: g.rows.updated[m.Topic] != ""}
 	var until time.Time
 	until, e.thinned = g.reader.Thinned(m.Topic)
 	e.inOrder = g.Tail != nil && known == Waiting && g.rows.byXID && (!e.thinned || until.Before(*g.Tail))
@@ -125,13 +126,32 @@ func (g *Guard) Judge(ctx context.Context, ev *decode.Event, m *route.Message, k
 	return e.standing(), err
 }
 
+// NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was created again.
+func (g *Guard) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
+	t, err := g.topic(ctx, m.Topic)
+	if err != nil || !t.Compacted || m.Key == nil {
+		return false, err
+	}
+	if err := g.read(ctx, m.Topic, t); err != nil {
+		return false, err
+	}
+	if _, thinned := g.reader.Thinned(m.Topic); thinned {
+		return false, nil
+	}
+	last, err := first[lastRecord](t.records, keyOf(m))
+	return last == nil && err == nil, err
+}
+
+// WhyUnordered explains the standing Unordered in a topic, and says what helps.
+func (g *Guard) WhyUnordered(topic string) string { return g.rows.updated[topic] }
+
 func keyOf(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key) }
 
 // names are two ways to find the row of a record. If the configuration has changed, only the second does.
 type names struct{ Identity, ID Digest }
 
 func (g *Guard) names(m *route.Message) names {
-	return names{g.namer.Identity(m), digest([]byte(m.Topic), m.Key, m.ID())}
+	return names{g.namer.Identity(m), Named(m)}
 }
 
 // isStreamed reports whether a record is from a running bridge or another writer, and not from a command.
@@ -141,8 +161,11 @@ func isStreamed(s *broker.Stored) bool {
 	return !replayed && !fromTable
 }
 
-// read indexes the records of a topic, and before the first topic the rows.
+// read indexes the records of a topic once, and before the first topic the rows.
 func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
+	if t.records != nil {
+		return nil
+	}
 	if g.Before != nil {
 		if err := g.Before(ctx); err != nil {
 			return err
@@ -152,7 +175,7 @@ func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
 		if g.ends, err = g.reader.Ends(ctx, wiring.TopicPatterns(g.Options)); err != nil {
 			return err
 		}
-		if err := g.readRows(ctx); err != nil {
+		if err := g.readRows(ctx); err != nil && !errors.Is(err, table.ErrForbidden) { // then only the topics are evidence
 			return err
 		}
 	}
@@ -170,7 +193,7 @@ func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
 	})
 }
 
-// Close closes the connections, and removes the temporary files. If the Guard is used again, it reads everything anew.
+// Close closes the connections, and removes the temporary files. If the Guard is used again, it reads everything again.
 func (g *Guard) Close() {
 	for _, t := range g.topics {
 		if t.records != nil {

@@ -19,8 +19,9 @@ import (
 type rowIndex struct {
 	*spill.Table
 	index    []checkpoint.Entry
-	byXID    bool // the order of some rows is only that of their transaction IDs
-	ownTimes bool // see wiring.OwnTimes
+	byXID    bool              // the order of some rows is only that of their transaction IDs
+	ownTimes bool              // see wiring.OwnTimes
+	updated  map[string]string // by topic: why the order of its rows is not known
 }
 
 // ranked is a row with its place in the order of all rows.
@@ -33,7 +34,7 @@ type ranked struct {
 // delivered returns the name of the newest delivered row of a key. The key itself names its newest row.
 func delivered(key Digest) Digest { return digest(key[:]) }
 
-// readRows fills g.rows. Without the right to read the tables, only the topics are evidence.
+// readRows fills g.rows.
 func (g *Guard) readRows(ctx context.Context) (err error) {
 	o, book := g.Options, g.Book
 	if book == nil {
@@ -42,7 +43,7 @@ func (g *Guard) readRows(ctx context.Context) (err error) {
 		}
 		defer book.Close()
 	}
-	g.rows = &rowIndex{Table: newTable[ranked](), ownTimes: wiring.OwnTimes(o)}
+	g.rows = &rowIndex{Table: newTable[ranked](), ownTimes: wiring.OwnTimes(o), updated: map[string]string{}}
 	g.rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
 		return e.SystemID != book.streak.SystemID || e.Timeline != book.streak.Timeline
 	})
@@ -53,23 +54,43 @@ func (g *Guard) readRows(ctx context.Context) (err error) {
 	defer snapshot.Close(ctx)
 	queries, router, m, rank := wiring.Queries(o), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
 	g.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
-	err = snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
+	updated, err := whyUpdated(ctx, snapshot, queries)
+	if err != nil {
+		return err
+	}
+	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		if rank++; broken != nil {
 			return nil
 		}
 		if guarded, err := g.message(ctx, router, m, &row.Event); !guarded {
 			return err
 		}
+		g.rows.updated[m.Topic] = cmp.Or(g.rows.updated[m.Topic], updated[row.Table()])
 		s, err := book.Row(row)
 		if err != nil {
 			return err
 		}
 		return g.rows.add(keyOf(m), g.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil})
 	})
-	if errors.Is(err, table.ErrForbidden) {
-		return nil
+}
+
+// whyUpdated explains, by schema.table, that the order of a table's rows is not known. An UPDATE makes a row look like the newest.
+func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Query) (map[string]string, error) {
+	why := map[string]string{}
+	for _, q := range queries {
+		if snapshot.Order(q) == table.ByColumn {
+			continue
+		}
+		n, reset, err := snapshot.Updates(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		if name := q.Table.Schema + "." + q.Table.Name; n > 0 {
+			why[name] = "its topic is compacted, and rows of table " + name + " were updated, so the newest value of its key is not known. " +
+				"Set outbox.order_column; or, if the updated rows are deleted: " + reset
+		}
 	}
-	return err
+	return why, nil
 }
 
 // message fills m if ev goes to a compacted topic. A row that is poison today may have been delivered, so it gets its plain key and id.

@@ -21,6 +21,7 @@ type evidence struct {
 	thinned  bool // records of the topic are gone
 	expires  bool // see broker.Topic
 	inOrder  bool // if the bridge had sent the event, the topic would still have it
+	updated  bool // the ranks of the rows may be wrong
 	ownTimes bool // see wiring.OwnTimes
 	index    []checkpoint.Entry
 }
@@ -29,6 +30,8 @@ type evidence struct {
 func (e *evidence) standing() Standing {
 	at, last := e.ev.Position, e.last
 	switch {
+	case last == nil && e.updated && (e.compare(e.newest) != 0 || e.compare(e.delivered) != 0):
+		return Unordered
 	case last == nil:
 	case last.Names.Identity == e.own.Identity:
 		return Last
@@ -39,6 +42,8 @@ func (e *evidence) standing() Standing {
 			return Older
 		}
 		return Newer
+	case e.updated:
+		return Unordered
 	case e.inOrder && last.Streamed: // a lower transaction ID does not make it older: the bridge has stopped before it
 		return Newer
 	}

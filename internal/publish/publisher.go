@@ -123,8 +123,12 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 	}
 	standing, err := p.Guard.Judge(ctx, it.Event, &p.message, it.Known)
 	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
-	if err == nil && (standing == delivery.Undecided && !held || standing == delivery.Vanished && p.Partial) {
+	switch {
+	case err != nil:
+	case standing == delivery.Undecided && !held, standing == delivery.Vanished && p.Partial:
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
+	case standing == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
+		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.Guard.WhyUnordered(topic)}
 	}
 	return standing == delivery.Older, err
 }

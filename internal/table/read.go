@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -220,6 +221,9 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 // inheritance children under the child's name, not the parent's.
 func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
 	err = s.conn.QueryRow(ctx, `/* walferry:relkind */ select relkind <> 'p' from pg_catalog.pg_class where oid = to_regclass($1)`, tableName(q.Table)).Scan(&only)
+	if errors.Is(err, pgx.ErrNoRows) {
+		err = hint.Errorf("create it, or correct outbox.table", "it does not exist")
+	}
 	return only, err
 }
 

@@ -115,3 +115,42 @@ func TestRecoverDoesNotTakeALateCommitForSuperseded(t *testing.T) {
 	d.do(0, "recover")
 	d.mustHave("old new")
 }
+
+func TestReconcileRefillsACompactedTopic(t *testing.T) {
+	d := compactedDesk(t, "on_poison: halt", "")
+	d.write("a", "1, 'k', 'old'", "2, 'k', 'new'")
+	d.stream()
+	d.stop()
+	if _, err := d.kafkaAdmin().DeleteTopics(t.Context(), d.prefix+".t"); err != nil {
+		t.Fatal(err)
+	}
+	d.newTopic("t", 1, "cleanup.policy=compact")
+	d.stream()
+	d.do(68, "reconcile --json", `"missing": 2`)
+	d.pruneUntil("a", "1 2")
+	d.do(0, "reconcile --repair")
+	d.mustHave("old new")
+}
+
+func TestAnUpdatedRowDoesNotPassForTheNewestValue(t *testing.T) {
+	t.Run("repair and replay", func(t *testing.T) {
+		d := compactedDesk(t, "on_poison: halt", "")
+		d.lateTenant("1, 'k', 'old'")
+		d.write("c", "2, 'k', 'new'")
+		d.update("UPDATE c.outbox SET at = at WHERE id = 1")
+		d.stream()
+		d.do(68, "reconcile --repair")
+		d.do(0, "replay --in-place --from-table")
+		d.mustHave("new new")
+	})
+	t.Run("recover", func(t *testing.T) {
+		d := compactedDesk(t, "on_poison: halt", "")
+		d.loseTheSlot()
+		d.write("a", "1, 'k', 'old'", "2, 'k', 'new'")
+		d.update("UPDATE a.outbox SET at = at WHERE id = 1")
+		d.do(65, "recover", "Set outbox.order_column")
+		d.configure("order_column: id", "")
+		d.do(0, "recover")
+		d.mustHave("old new")
+	})
+}

@@ -19,7 +19,7 @@ var ofRecovery = []mutant{
 	{
 		name:    "id-of-another-topic",
 		repeats: "an id that another topic has is taken for published: ours",
-		edits:   []edit{{"internal/delivery/identity.go", "[]byte(m.Topic), m.Key", "nil, m.Key"}},
+		edits:   []edit{{"internal/delivery/identity.go", "[]byte(m.Topic), m.Key, m.ID(), ", "nil, m.Key, m.ID(), "}},
 		checker: checker{"./internal/delivery", "TestIdentitiesDiffer"},
 		says:    "is somebody else's",
 	},

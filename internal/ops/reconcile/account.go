@@ -76,6 +76,11 @@ func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message,
 	if guards, err := a.guard.Guards(ctx, m.Topic); !guards {
 		return known, err
 	}
+	if known == delivery.Delivered {
+		lost, err := a.guard.NeverHad(ctx, m)
+		a.contradicted = a.contradicted || lost
+		return known.Given(lost), err
+	}
 	standing, err := a.guard.Judge(ctx, &t.Event, m, known)
 	return map[delivery.Standing]delivery.State{delivery.Newer: delivery.NeverSent, delivery.Last: delivery.Delivered, delivery.Older: delivery.Superseded}[standing], err
 }

@@ -102,7 +102,7 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 			r.rank = uint64(t.Event.Committed.UnixMicro())
 		}
 	}
-	if r.state, err = w.state(t); err == nil && r.state.Owed() && w.comparison.topics[number].compacted {
+	if r.state, err = w.state(t); err == nil && !r.state.Withheld() && w.comparison.topics[number].compacted {
 		r.state, err = w.compacted(ctx, t, k, r.state)
 	}
 	return r, err
