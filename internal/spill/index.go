@@ -65,14 +65,6 @@ func (x *Index) Find(key []byte) iter.Seq2[[]byte, error] {
 	}
 }
 
-// Has reports whether the index contains a record with the given key.
-func (x *Index) Has(key []byte) (bool, error) {
-	for _, err := range x.Find(key) {
-		return err == nil, err
-	}
-	return false, nil
-}
-
 // load reads block n of the index file into x.block, unless it is already there.
 func (x *Index) load(n int) error {
 	if n == x.loaded {

@@ -81,8 +81,13 @@ func TestIndexOfAFileThatWasCut(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if is, err := x.Has([]byte{1}); !is || err != nil {
-		t.Errorf("the first block: %t, %v", is, err)
+	found := false
+	for _, err := range x.Find([]byte{1}) {
+		found = err == nil
+		break
+	}
+	if !found {
+		t.Error("the first block is not found")
 	}
 	if err := x.file.Truncate(blockRecords); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ var ofRecovery = []mutant{
 	{
 		name:    "open-when-lost",
 		repeats: "what a snapshot does not see is taken for all that a lost slot had not sent, but for transactions that were open: ours",
-		edits:   []edit{{"internal/ops/recovery/bound.go", "xmin, _, ok := table.SnapshotLimits(snapshot)", "_, xmin, ok := ops.SnapshotLimits(snapshot)"}},
+		edits:   []edit{{"internal/ops/recovery/bound.go", "xmin, _, ok := table.SnapshotLimits(snapshot)", "_, xmin, ok := table.SnapshotLimits(snapshot)"}},
 		checker: checker{"./internal/ops/recovery", "TestBound"},
 		says:    "want 495",
 	},
