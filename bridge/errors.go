@@ -95,7 +95,8 @@ var rules = []struct {
 }{
 	// Events that cannot be published.
 	{is(errDecided), Retry, ""},
-	{of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders},
+	{of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders +
+		". on_poison: dead_letter with park_keys keeps the order"},
 	{when(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If the column is newer than the row, " +
 		"and only a header needs it, remove it from outbox.headers until the older rows are published. Otherwise " + wayOut},
 	{of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
@@ -255,4 +256,5 @@ func sqlState(prefixes ...string) matcher {
 	})
 }
 
-const updateReorders = ". Without outbox.order_column, an UPDATE makes the row the newest of its key. on_poison: dead_letter with park_keys keeps the order"
+// updateReorders follows the advice to correct a row.
+const updateReorders = ". Without outbox.order_column, an UPDATE makes the row the newest of its key"
