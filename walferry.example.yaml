@@ -2,7 +2,7 @@
 # may be left out. An unknown key is an error.
 #
 # ${NAME} inside a value is replaced by the environment variable NAME, which must be set; write $${ for a literal ${.
-# Durations are like 500ms, 10s, 2m; sizes like 1000000, 1MB, 64MiB (1MB is 1,000,000 bytes, 1MiB is 1,048,576).
+# Durations are like 500ms, 10s, 7d; sizes like 1000000, 1MB, 1.5GiB (1MB is 1,000,000 bytes, 1MiB is 1,048,576).
 # Relative paths of files start at the working directory.
 
 # One entry for each slot; required.
@@ -14,13 +14,16 @@ databases:
     # libpq connection string: a URL or key=value pairs. PG* environment variables and ~/.pgpass fill what it leaves out.
     # Use sslmode=verify-full for any server on another host. Of several hosts the first that takes writes is chosen, and
     # each has 3 s, unless target_session_attrs and connect_timeout say otherwise. Required, or else dsn_file.
-    # With a secret from the environment: dsn: "host=db user=walferry password='${PGSECRET}' sslmode=verify-full"
+    # The connection strings of SQLAlchemy, Prisma, JDBC and Npgsql work too.
     dsn: postgres://walferry@127.0.0.1:5432/shop
 
     # A file that holds the connection string, read again at every connect.
     dsn_file: ""
 
-    # A file that holds the password, read again at every connect; it replaces the password of the connection string.
+    # Replaces the password of the connection string, and needs no escapes: password: ${PGSECRET}
+    password: ""
+
+    # Or a file that holds this password, read again at every connect.
     password_file: ""
 
     # Logical replication slot: 1 to 63 of a-z, 0-9 and _. Required.
@@ -265,6 +268,7 @@ state:
   # The database of those tables, as in databases. "" is the database of the events.
   dsn: ""
   dsn_file: ""
+  password: ""
   password_file: ""
 
 # at_least_once, or exactly_once: events and the checkpoint that covers them are committed in one Kafka transaction, so

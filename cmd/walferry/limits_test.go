@@ -26,7 +26,7 @@ func TestConfigurationsAboveTheLimits(t *testing.T) {
 		{strings.Repeat("a: 1\n", 1001), "1000 keys"},
 		{strings.Repeat("? a\n", 1001), "1000 keys"},
 		{strings.Repeat("a", 513) + ": 1", "too long"},
-		{"databases:\n" + aliases, "not a YAML alias"},
+		{"databases:\n- &a0 x\n" + aliases, ":17:15: too large with its aliases written out"},
 	} {
 		walferry(t, "config", "validate", "-c", write(t, test[0])).exits(exitConfig, test[1])
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/goccy/go-yaml/token"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/input"
 )
 
 const (
@@ -63,6 +63,9 @@ func (d *document) entry(entry *ast.MappingValueNode, path string, v reflect.Val
 	name, ok := scalarText(entry.Key)
 	if !ok {
 		name = entry.Key.GetToken().Value
+	}
+	if path == "" && strings.HasPrefix(name, extensionPrefix) {
+		return
 	}
 	where := cmp.Or(path, theFile)
 	var keys []string
@@ -163,7 +166,7 @@ func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.
 	if !ok {
 		hint := ""
 		if kind(n) == aMapping { // inside {}, the YAML parser treats any colon as the end of a key
-			hint = ": put quotes around a text that has a colon in it"
+			hint = ": put quotes around a text that begins with { or has a colon in it"
 		}
 		want, _ := setScalar(v, "")
 		d.errorf(path, "must be %s, not %s%s", want, kind(n), hint)
@@ -183,10 +186,10 @@ func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.
 		d.errorf(path, "%v", err)
 		return
 	}
-	values := strings.Split(tag.Get("enum"), "|")
-	isOne := values[0] == "" || expanded == tag.Get("default") || slices.Contains(values, expanded)
-	if !d.must(isOne, path, "be one of %s", strings.Join(values, ", ")) {
-		return
+	if values := strings.Split(tag.Get("enum"), "|"); values[0] != "" && expanded != tag.Get("default") {
+		if expanded, ok = input.Choice(expanded, values...); !d.must(ok, path, "be one of %s", strings.Join(values, ", ")) {
+			return
+		}
 	}
 	want, ok := setScalar(v, expanded)
 	d.must(ok, path, "be %s", want)
@@ -202,19 +205,19 @@ func setScalar(v reflect.Value, text string) (want string, ok bool) {
 		*p = Secret(text)
 		return "a text", true
 	case *bool:
-		*p = slices.Contains([]string{"true", "True", "TRUE"}, text) // the spellings of YAML 1.2
-		return "true or false", *p || slices.Contains([]string{"false", "False", "FALSE"}, text)
+		*p, ok = input.Bool(text)
+		return "true or false", ok
 	case *int:
-		n, err := strconv.ParseUint(text, 10, 15)
+		n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 15)
 		*p = int(n)
 		return "a whole number from 0 to 32767", err == nil
 	case *Size:
-		*p, ok = parseSize(text)
+		bytes, ok := input.Size(text)
+		*p = Size(bytes)
 		return "a size such as 64MiB, 1MB or 1000000", ok
 	case *time.Duration:
-		duration, err := time.ParseDuration(text)
-		*p = duration
-		return "a duration of 0s or more such as 500ms, 10s or 2m", err == nil && duration >= 0
+		*p, ok = input.Duration(text)
+		return "a duration of 0s or more such as 500ms, 10s or 2m", ok && *p >= 0
 	}
 	panic("config: no key can have the type " + v.Type().String())
 }
@@ -304,8 +307,8 @@ func kind(n ast.Node) string {
 		return aMapping
 	case *ast.SequenceNode:
 		return "a list"
-	case *ast.AliasNode, *ast.AnchorNode, *ast.TagNode:
-		return "a YAML alias, anchor or tag: write the value itself"
+	case *ast.TagNode:
+		return "a YAML tag: remove it, or put a text that begins with ! in quotes"
 	}
 	return "a text"
 }

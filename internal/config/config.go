@@ -39,12 +39,14 @@ type Database struct {
 	// Name labels this database in metrics and logs: 1 to 63 characters from a-z, 0-9, _ and -. It is part of the checkpoint's Kafka key, so it must
 	// not change while the slot exists. Required, unique.
 	Name string `yaml:"name,required"`
-	// DSN is a libpq connection string: a URL, or key=value pairs. The PG* environment variables and ~/.pgpass complete it. With several
+	// DSN is a connection string that [input.DSN] can read. The PG* environment variables and ~/.pgpass complete it. With several
 	// hosts, walferry uses the first one that accepts writes, and waits 3 s for each; target_session_attrs and connect_timeout change this.
 	// Exactly one of DSN and DSNFile is set.
 	DSN Secret `yaml:"dsn"`
 	// DSNFile is a file that holds the DSN. It is read again at every connect.
 	DSNFile string `yaml:"dsn_file"`
+	// Password replaces the password of the DSN. It may have any character, without escapes. Default none.
+	Password Secret `yaml:"password"`
 	// PasswordFile is a file that holds the password. It replaces the password of the DSN, and is read again at every connect, so a rotated
 	// secret needs no restart. Default none.
 	PasswordFile string `yaml:"password_file"`

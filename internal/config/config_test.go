@@ -279,36 +279,6 @@ func TestSecretIsNeverShown(t *testing.T) {
 }
 
 func TestSize(t *testing.T) {
-	for _, test := range []struct {
-		text string
-		want Size
-		ok   bool
-	}{
-		{"0", 0, true},
-		{"1000000", 1000000, true},
-		{"12B", 12, true},
-		{"1KB", 1000, true},
-		{"10KiB", 10240, true},
-		{"1MB", 1000000, true},
-		{"64MiB", 67108864, true},
-		{"2GB", 2000000000, true},
-		{"8589934591GiB", 9223372035781033984, true},
-		{"8589934592GiB", 0, false},
-		{"9223372036854775808", 0, false},
-		{"", 0, false},
-		{"MiB", 0, false},
-		{"-1", 0, false},
-		{"+1", 0, false},
-		{"1.5MiB", 0, false},
-		{"1 MiB", 0, false},
-		{"1mib", 0, false},
-		{"1TiB", 0, false},
-		{"1BB", 0, false},
-	} {
-		if got, ok := parseSize(test.text); got != test.want || ok != test.ok {
-			t.Errorf("parseSize(%q): got %d, %v, want %d, %v", test.text, got, ok, test.want, test.ok)
-		}
-	}
 	for size, want := range map[Size]string{0: "0B", 1: "1B", 1000000: "1MB", 33554432: "32MiB", 1001: "1001B", 3000: "3KB"} {
 		if got := size.String(); got != want {
 			t.Errorf("got %s, want %s", got, want)

@@ -40,11 +40,11 @@ func TestShapeErrors(t *testing.T) {
 			"w.yaml:3:5: databases[0].dsn is required, unless dsn_file is set",
 		}, "\n")},
 		{"list for a text", database("    topic: 1\n    password_file: [x]\n"), strings.Join([]string{
-			`w.yaml:7:5: unknown key "topic" in databases[0]: valid keys: name, dsn, dsn_file, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain`,
+			`w.yaml:7:5: unknown key "topic" in databases[0]: valid keys: name, dsn, dsn_file, password, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain`,
 			"w.yaml:8:20: databases[0].password_file must be a text, not a list",
 		}, "\n")},
 		{"misspelt", database("    slott: x\n"), `w.yaml:7:5: unknown key "slott" in databases[0]: did you mean "slot"? ` +
-			"valid keys: name, dsn, dsn_file, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain"},
+			"valid keys: name, dsn, dsn_file, password, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain"},
 		{"misspelt at the top", database("adnim: {}\n"), `w.yaml:7:1: unknown key "adnim" in the file: did you mean "admin"? valid keys: databases, kafka, sink, state, delivery, checkpoint, admin, log`},
 		{"other case", database("log: {Level: info}\n"), `w.yaml:7:7: unknown key "Level" in log: did you mean "level"? valid keys: level, format`},
 		{"duplicate", database("    slot: x\n"), `w.yaml:7:5: duplicate key "slot" in databases[0]: it is set already on line 5`},
@@ -53,16 +53,15 @@ func TestShapeErrors(t *testing.T) {
 		{"colon in braces", "kafka: {brokers: [127.0.0.1:9092, h:1 ]}\n" + strings.TrimPrefix(database(""), kafka), ""},
 		{
 			"colon and space", "kafka: {brokers: [h: 1]}\n" + strings.TrimPrefix(database(""), kafka),
-			"w.yaml:1:19: kafka.brokers[0] must be a text, not a mapping: put quotes around a text that has a colon in it",
+			"w.yaml:1:19: kafka.brokers[0] must be a text, not a mapping: put quotes around a text that begins with { or has a colon in it",
 		},
-		{"alias", database("    password_file: *x\n"), "w.yaml:7:20: databases[0].password_file must be a text, not a YAML alias, anchor or tag: write the value itself"},
-		{"merge", database("    <<: *x\n"), `w.yaml:7:5: unknown key "<<" in databases[0]: ` +
-			"valid keys: name, dsn, dsn_file, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain"},
+		{"alias", database("    password_file: *x\n"), "w.yaml:7:20: a value that begins with * is a YAML alias, and no anchor above has its name: if it is a text, put it in quotes"},
+		{"merge", database("    <<: x\n"), "w.yaml:7:5: << must have a mapping or a list of mappings, such as *defaults, not a text"},
 		{"two documents", database("---\na: 1\n"), "w.yaml:8:1: only one YAML document may be in the file"},
 		{"marked document", "---\n" + database("...\n"), ""},
 		{"byte order mark and CRLF", "\ufeff" + strings.ReplaceAll(database("    outbx: 1 # x\n    slott: 1\n"), "\n", "\r\n"), strings.Join([]string{
-			`w.yaml:7:5: unknown key "outbx" in databases[0]: did you mean "outbox"? valid keys: name, dsn, dsn_file, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain`,
-			`w.yaml:8:5: unknown key "slott" in databases[0]: did you mean "slot"? valid keys: name, dsn, dsn_file, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain`,
+			`w.yaml:7:5: unknown key "outbx" in databases[0]: did you mean "outbox"? valid keys: name, dsn, dsn_file, password, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain`,
+			`w.yaml:8:5: unknown key "slott" in databases[0]: did you mean "slot"? valid keys: name, dsn, dsn_file, password, password_file, slot, publication, outbox, messages, skip_replicated, drain_timeout, shutdown_grace, retain`,
 		}, "\n")},
 		{"columns count characters", database("log: {level: größe, format: ö}\n"), strings.Join([]string{
 			`w.yaml:7:14: log.level must be one of debug, info, warn, error, not "größe"`,
@@ -207,7 +206,7 @@ func TestValueErrors(t *testing.T) {
 		}, "\n")},
 		{"brokers in one text", other("kafka: {brokers: 'a:1,b'}"), `w.yaml:8:18: kafka.brokers[1] must be host:port such as 127.0.0.1:9092, not "a:1,b"`},
 		{"number", inKafka("topics: {partitions: -1}"), `w.yaml:10:24: kafka.topics.partitions must be a whole number from 0 to 32767, not "-1"`},
-		{"bool", inKafka("topics: {create: yes}"), `w.yaml:10:20: kafka.topics.create must be true or false, not "yes"`},
+		{"bool", inKafka("topics: {create: maybe}"), `w.yaml:10:20: kafka.topics.create must be true or false, not "maybe"`},
 		{"enum", inKafka("compression: brotli"), `w.yaml:10:16: kafka.compression must be one of none, gzip, snappy, lz4, zstd, not "brotli"`},
 		{"linger", inKafka("linger: 61s"), `w.yaml:10:11: kafka.linger must be at most 1m0s, not "61s"`},
 		{"topic of Kafka's own", other("kafka: {brokers: ['h:1']}\ncheckpoint: {topic: __consumer_offsets}\n"), `w.yaml:9:21: checkpoint.topic must be a topic name of 1 to 249 of a-z, A-Z, 0-9, '.', _ and -, without __ at its start, not "__consumer_offsets"`},
@@ -217,7 +216,7 @@ func TestValueErrors(t *testing.T) {
 			"w.yaml:9:21: checkpoint.topic must not be a topic of events, as it is in databases[0].outbox[0]",
 		},
 		{"checkpoint interval", other("kafka: {brokers: ['h:1']}\ncheckpoint: {interval: 10ms}\n"), `w.yaml:9:24: checkpoint.interval must be from 100ms to 1m0s, not "10ms"`},
-		{"size", inKafka("max_record: 1 MB"), `w.yaml:10:15: kafka.max_record must be a size such as 64MiB, 1MB or 1000000, not "1 MB"`},
+		{"size", inKafka("max_record: 1,5MB"), `w.yaml:10:15: kafka.max_record must be a size such as 64MiB, 1MB or 1000000, not "1,5MB"`},
 		{"small record", inKafka("max_record: 1023"), `w.yaml:10:15: kafka.max_record must be from 1KiB to 64MiB, not "1023"`},
 		{"large record", inKafka("max_record: 65MiB"), `w.yaml:10:15: kafka.max_record must be from 1KiB to 64MiB, not "65MiB"`},
 		{"small buffer", inKafka("max_buffered: 3999999"), "w.yaml:10:17: kafka.max_buffered must be at least 4 times max_record, that is 4080KiB"},

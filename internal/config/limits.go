@@ -9,6 +9,8 @@ import (
 
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/token"
+
+	"github.com/walferry/walferry/internal/input"
 )
 
 // The limits of a configuration file; docs/limits.md states them. The YAML parser has none of its own, and its time and memory grow with each of these.
@@ -16,6 +18,7 @@ const (
 	MaxDepth  = 32 // lists and mappings inside each other
 	maxFile   = Size(1 << 20)
 	maxMarks  = 100_000 // line breaks and punctuation, which bound the number of tokens
+	maxValues = 100_000 // with aliases written out
 	maxKeys   = 1000    // of one mapping
 	maxPath   = 512     // bytes of a key and all keys above it
 	maxErrors = 100
@@ -24,6 +27,7 @@ const (
 var errTooLarge = fmt.Errorf("too large: the limit is %s", maxFile)
 
 // ReadFile is os.ReadFile for a file with settings. It refuses one above the size limit without reading the rest, which may have no end.
+// The result has no byte order mark.
 func ReadFile(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -34,7 +38,7 @@ func ReadFile(path string) ([]byte, error) {
 	if len(data) > int(maxFile) {
 		return nil, &os.PathError{Op: "read", Path: path, Err: errTooLarge}
 	}
-	return data, err
+	return input.Decode(data), err
 }
 
 // CheckSize returns an error if data is too large to be parsed as a configuration.

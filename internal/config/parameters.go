@@ -26,7 +26,12 @@ var ignoredParameters = map[string][]string{
 	"wal_sender_timeout says when a dead connection ends": {"keepalives", "keepalives_count", "keepalives_idle", "keepalives_interval", "tcp_user_timeout"},
 	"walferry has no connection pool": {
 		"pool_health_check_period", "pool_max_conn_idle_time", "pool_max_conn_lifetime", "pool_max_conn_lifetime_jitter", "pool_max_conns",
-		"pool_min_conns", "pool_min_idle_conns", "pool_ping_timeout",
+		"pool_min_conns", "pool_min_idle_conns", "pool_ping_timeout", "connection_limit", "pool", "pool_timeout",
+	},
+	// Those of Prisma, SQLAlchemy, Doctrine, Rails, lib/pq and Supabase.
+	otherDriver: {
+		"binary_parameters", "charset", "encoding", "pgbouncer", "prepared_statement_cache_size", "prepared_statements", "schema", "serverVersion",
+		"socket_timeout", "statement_cache_size", "supa",
 	},
 }
 
@@ -36,6 +41,7 @@ var rejectedParameters = map[string][]string{
 	"walferry does not check who owns a socket":                               {"requirepeer"},
 	"walferry does not support SCRAM keys: use password or password_file":     {"scram_client_key", "scram_server_key"},
 	"walferry does not check revocation lists":                                {"sslcrl", "sslcrldir"},
+	"write sslmode, sslrootcert, sslcert and sslkey, as for psql":             {"ssl", "sslaccept", "sslfactory", "sslidentity"},
 }
 
 // reason returns the explanation (the map key) under which table lists a connection parameter, or "" if it is not listed.

@@ -15,6 +15,8 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
+
+	"github.com/walferry/walferry/internal/input"
 )
 
 // Load reads the file at path and parses it with the environment of the process. See [Parse].
@@ -84,7 +86,7 @@ func (d *document) parse(data []byte) ast.Node {
 	}
 	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
-		d.syntaxError(err)
+		d.syntaxError(err, data)
 		if i := noBreakSpace.FindIndex(data); i != nil {
 			d.errorAt(node{line: 1 + bytes.Count(data[:i[0]], []byte("\n")), column: 1}, "this line has a no-break space (U+00A0): YAML needs ordinary spaces")
 		}
@@ -100,18 +102,22 @@ func (d *document) parse(data []byte) ast.Node {
 			root = doc.Body
 		}
 	}
-	return root
+	return d.withoutAliases(root)
 }
 
 // syntaxError reports a YAML syntax error. It strips the source excerpt and any quoted input from the parser's message,
 // because both may hold a secret.
-func (d *document) syntaxError(err error) {
+func (d *document) syntaxError(err error, data []byte) {
 	at, message := node{line: 1, column: 1}, "the parser gave up"
 	if syntax, ok := errors.AsType[*yaml.SyntaxError](err); ok {
 		message, _, _ = strings.Cut(syntax.Message, "\"")
 		at = positionOf(syntax.Token)
 	}
-	d.errorAt(at, "not valid YAML: %s", strings.TrimRight(message, " :"))
+	message = strings.TrimRight(message, " :")
+	if lines := strings.Split(string(data), "\n"); 0 < at.line && at.line <= len(lines) && needsQuotes(lines[at.line-1]) {
+		message += "; if this value is a text, put it in quotes"
+	}
+	d.errorAt(at, "not valid YAML: %s", message)
 }
 
 // errorf reports a problem with the value at a YAML path; the message is prefixed with the path. If the value or one of its parents already has an
@@ -158,9 +164,9 @@ func (d *document) place(path string) string {
 // quote returns the value at a YAML path as it was written, quoted for an error message.
 func (d *document) quote(path string) string { return show(d.nodes[path].text) }
 
-// show quotes text for an error message. If text contains @, show returns a placeholder, because text may be a misplaced URL with a password.
+// show quotes text for an error message. If text may be a misplaced connection string, show returns a placeholder.
 func show(text string) string {
-	if strings.Contains(text, "@") {
+	if input.MaybeSecret(text) {
 		return "the one given"
 	}
 	return fmt.Sprintf("%.60q", text)

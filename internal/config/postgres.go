@@ -37,10 +37,7 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 		}
 		dsn = strings.TrimSpace(dsn)
 	}
-	if config, err = pgx.ParseConfig(dsn); err != nil {
-		return nil, nil, &keyError{key, explain(err)}
-	}
-	if ignored, err = clientParameters(config); err != nil {
+	if config, ignored, err = parseDSN(dsn); err != nil {
 		return nil, nil, &keyError{key, err}
 	}
 	if len(hosts(config)) > 1 {
@@ -49,6 +46,7 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 			config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 		}
 	}
+	config.Password = cmp.Or(db.Password.Reveal(), config.Password)
 	if db.PasswordFile != "" {
 		if config.Password, err = readSecret("password_file", db.PasswordFile); err != nil {
 			return nil, nil, err

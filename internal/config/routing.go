@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/route/debezium"
 )
@@ -193,6 +194,8 @@ func (d *document) policies(path string, c *Config, r *Routing, table bool) {
 		d.errorf(path+".park_keys", "must be false without %s", lacks)
 	}
 	for kind, policy := range r.OnPoisonKind {
+		policy, _ = input.Choice(policy, Halt, DeadLetter, ClaimCheck)
+		r.OnPoisonKind[kind] = policy
 		at := path + ".on_poison_kind." + kind
 		switch {
 		case !slices.Contains(route.Kinds, route.Kind(kind)):

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
+
+	"github.com/walferry/walferry/internal/input"
 )
 
 const redacted = "redacted"
@@ -37,7 +38,7 @@ type keyError struct {
 func (e *keyError) Error() string { return e.key + " " + e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
-// readSecret returns the content of the file at path, without its trailing newline. Its errors are of type *keyError and name the configuration key.
+// readSecret returns the content of the file at path, without the line breaks at its end. Its errors are of type *keyError and name the configuration key.
 // They omit the path, because users sometimes put the secret itself there by mistake.
 func readSecret(key, path string) (string, error) {
 	data, err := ReadFile(path)
@@ -47,7 +48,7 @@ func readSecret(key, path string) (string, error) {
 	if err != nil {
 		return "", &keyError{key, fmt.Errorf("names a file that cannot be read: %w", err)}
 	}
-	text := strings.TrimSuffix(strings.TrimSuffix(string(data), "\n"), "\r")
+	text := input.Line(string(data))
 	if text == "" {
 		return "", &keyError{key, errors.New("names an empty file")}
 	}

@@ -1,15 +1,11 @@
 package config
 
-import (
-	"math"
-	"strconv"
-	"strings"
-)
+import "strconv"
 
-// Size is a number of bytes. YAML gives it as an integer, with or without a unit: 1000000, 1MB, 64MiB.
+// Size is a number of bytes. YAML gives it with or without a unit: 1000000, 1MB, 1.5GiB.
 type Size int64
 
-// sizeUnits lists the large units first, and B last, because every other name ends in it.
+// sizeUnits lists the large units first.
 var sizeUnits = []struct {
 	name  string
 	bytes Size
@@ -23,19 +19,4 @@ func (s Size) String() string {
 		}
 	}
 	return "0B"
-}
-
-func parseSize(text string) (Size, bool) {
-	factor := Size(1)
-	for _, unit := range sizeUnits {
-		if number, ok := strings.CutSuffix(text, unit.name); ok {
-			text, factor = number, unit.bytes
-			break
-		}
-	}
-	n, err := strconv.ParseUint(text, 10, 63)
-	if err != nil || Size(n) > math.MaxInt64/factor {
-		return 0, false
-	}
-	return Size(n) * factor, true
 }

@@ -16,9 +16,10 @@ type State struct {
 	// Store is postgres for tables in the schema walferry_state. It needs a sink.file that is a path. Default "": Kafka keeps the state of its
 	// events, and a file has none.
 	Store string `yaml:"store" enum:"postgres"`
-	// DSN, DSNFile and PasswordFile lead to the database of those tables, like the options of [Database]. Default: the database of the events.
+	// DSN, DSNFile, Password and PasswordFile lead to the database of those tables, like the options of [Database]. Default: the database of the events.
 	DSN          Secret `yaml:"dsn"`
 	DSNFile      string `yaml:"dsn_file"`
+	Password     Secret `yaml:"password"`
 	PasswordFile string `yaml:"password_file"`
 }
 
@@ -38,7 +39,7 @@ func (s State) ConnConfig() (*pgx.ConnConfig, error) {
 }
 
 func (s State) database() *Database {
-	return &Database{DSN: s.DSN, DSNFile: s.DSNFile, PasswordFile: s.PasswordFile}
+	return &Database{DSN: s.DSN, DSNFile: s.DSNFile, Password: s.Password, PasswordFile: s.PasswordFile}
 }
 
 // lacksState returns the option that would give c checkpoints, or "" if it has them.
@@ -64,6 +65,8 @@ func (d *document) state(c *Config) {
 			"a command such as `walferry recover` would print events to its own output, and count them as delivered")
 	case c.State.Elsewhere():
 		d.connection("state", c.State.database())
+	case c.State.Password != "":
+		d.errorf("state.password", "needs state.dsn or state.dsn_file")
 	case c.State.PasswordFile != "":
 		d.errorf("state.password_file", "needs state.dsn or state.dsn_file")
 	}

@@ -83,6 +83,9 @@ func (d *document) connection(path string, db *Database) string {
 	if !d.oneOf(path, "dsn", db.DSN != "", "dsn_file", db.DSNFile != "") {
 		return ""
 	}
+	if db.Password != "" && db.PasswordFile != "" {
+		d.errorf(path+".password_file", "must not be set together with password")
+	}
 	config, ignored, err := db.connConfig()
 	if e, ok := errors.AsType[*keyError](err); ok {
 		d.errorf(path+"."+e.key, "%v", e.err)

@@ -108,6 +108,7 @@ func (im *importer) database() (db section, err error) {
 	name := regexp.MustCompile(`\$\{.*\}|[^a-z0-9_-]`).ReplaceAllString(strings.ToLower(im.take("database.dbname")), "")
 	db.set("name", cmp.Or(name, "outbox"))
 	db.set("dsn", im.dsn())
+	db.set("password", im.value("database.password", "x"))
 	db.set("slot", cmp.Or(im.value("slot.name", "x"), "debezium"))
 	db.set("publication", cmp.Or(im.value("publication.name", "x"), "dbz_publication"))
 	sources := func(key string, names []string) (all []yaml.MapSlice) {
@@ -137,7 +138,6 @@ func (im *importer) dsn() string {
 		{"port", "port", "5432"},
 		{"dbname", "dbname", "x"},
 		{"user", "user", "x"},
-		{"password", "password", "x"},
 		{"sslmode", "sslmode", "require"},
 	} {
 		if value := im.value("database."+p[1], p[2]); strings.ContainsAny(value, " \t\n'\\$") {

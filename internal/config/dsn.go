@@ -1,0 +1,59 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/input"
+)
+
+// otherDriver is the reason for ignoring a parameter.
+const otherDriver = "it is an option of another driver"
+
+// parseDSN parses every connection string that walferry is given. ignored has a warning for each parameter without an effect.
+func parseDSN(text string) (config *pgx.ConnConfig, ignored []string, err error) {
+	dsn, foreign, err := input.DSN(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	if config, err = pgx.ParseConfig(dsn); err != nil {
+		return nil, nil, explain(err)
+	}
+	if misread(config) {
+		return nil, nil, errors.New("has a part that is not where it belongs, perhaps after an empty value or in another driver's spelling: write " +
+			input.DSNForm + ", or key=value pairs with spaces between them; a password with special characters is easier in password or password_file")
+	}
+	ignored, err = clientParameters(config)
+	for _, name := range foreign {
+		ignored = append(ignored, fmt.Sprintf("sets %s, which is ignored: %s", name, otherDriver))
+	}
+	return config, ignored, err
+}
+
+// settingName matches the names that Postgres allows for a setting, or for an option of its protocol.
+var settingName = regexp.MustCompile(`^[A-Za-z_[:^ascii:]][\w$.[:^ascii:]]*$`)
+
+// misread reports whether pgx has put a piece of a connection string in a place where it makes no sense. pgx takes any text before an = for
+// the name of a setting. Such a piece may have the password, and errors and the server's log repeat names, hosts, user and database.
+func misread(config *pgx.ConnConfig) bool {
+	for name := range config.RuntimeParams {
+		if !settingName.MatchString(name) || input.IsDriverKey(name) {
+			return true
+		}
+	}
+	for _, h := range hosts(config) {
+		if input.HasPassword(h.Host) || !strings.HasPrefix(h.Host, "/") && strings.ContainsAny(h.Host, "@;=") {
+			return true
+		}
+	}
+	for _, shown := range []string{config.User, config.Database, config.RuntimeParams["application_name"]} {
+		if input.HasPassword(shown) || strings.Contains(shown, "://") && strings.Contains(shown, "@") {
+			return true
+		}
+	}
+	return false
+}
