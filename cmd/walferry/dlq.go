@@ -126,12 +126,12 @@ func dlqAddCommand() *cobra.Command {
 	var scope bridge.Scope
 	cmd.Flags().BoolVar(&scope.SameReason, "same-reason", false, "also for events of the same source that cannot be published for the same reason")
 	until := cmd.Flags().String("until-lsn", "", "also for all later events that cannot be published, if they are committed before this `LSN`")
-	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) (err error) {
-		if *until != "" {
-			if scope.Until, err = lsnFlag("--until-lsn", *until); err != nil {
-				return err
-			}
+	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error {
+		end, err := lsnFlag("--until-lsn", *until)
+		if err != nil {
+			return err
 		}
+		scope.Until = end.CommitLSN
 		n, err := bridge.DecideDeadLetter(ctx, options(cfg, db), at, scope)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
@@ -183,7 +183,7 @@ func atPosition(cmd *cobra.Command, do func(ctx context.Context, cfg *config.Con
 	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "give up after this `duration`")
 	cmd.Args = oneArg
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		at, err := event.ParsePosition(args[0])
+		at, err := position(args[0])
 		if err != nil {
 			return &usageError{err}
 		}

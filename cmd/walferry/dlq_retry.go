@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/publish"
 )
@@ -31,10 +30,12 @@ func dlqRetryCommand() *cobra.Command {
 	discard := cmd.Flags().StringSlice("discard", nil, "never publish the dead letters with these `positions`")
 	timeout := cmd.Flags().Duration("timeout", 10*time.Minute, "give up after this `duration`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		for _, position := range *discard {
-			if _, err := event.ParsePosition(position); err != nil {
+		for i, text := range *discard {
+			at, err := position(text)
+			if err != nil {
 				return &usageError{fmt.Errorf("--discard: %w", err)}
 			}
+			(*discard)[i] = at.String()
 		}
 		cfg, db, err := chosenOne(*path, *name, needsState)
 		if err != nil {

@@ -64,10 +64,11 @@ func execute(args []string) int {
 		Version:       version,
 	}
 	root.SetVersionTemplate(versionText())
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
+	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
 		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
 	root.AddCommand(poisonCommand())
+	parseAsInFiles(root)
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if e, ok := errors.AsType[*usageError](err); ok {
@@ -112,13 +113,13 @@ func noArgs(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	if !cmd.HasSubCommands() {
-		text := fmt.Sprintf("`%s` takes no argument, but got %q", cmd.CommandPath(), args[0])
+		text := fmt.Sprintf("`%s` takes no argument, but got %s", cmd.CommandPath(), shown(args[0]))
 		if _, err := os.Stat(args[0]); err == nil && cmd.Flag("config") != nil {
 			text += "; did you mean --config " + quote.Word(args[0]) + "?"
 		}
 		return &usageError{errors.New(text)}
 	}
-	text := fmt.Sprintf("unknown command %q", args[0])
+	text := fmt.Sprintf("unknown command %s", shown(args[0]))
 	cmd.SuggestionsMinimumDistance = 2
 	if known := cmd.SuggestionsFor(args[0]); len(known) > 0 {
 		text += fmt.Sprintf("; did you mean `%s %s`?", cmd.CommandPath(), strings.Join(known, "` or `"+cmd.CommandPath()+" "))

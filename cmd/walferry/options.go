@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/mattn/go-isatty"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -32,6 +34,9 @@ func (e *configError) Unwrap() error { return e.error }
 func loadConfig(path string) (*config.Config, error) {
 	cfg, err := config.Load(path)
 	if errors.Is(err, fs.ErrNotExist) {
+		if input.HasPassword(path) || strings.Contains(path, "://") {
+			err = errors.New("--config needs a file, not a connection string")
+		}
 		err = fmt.Errorf("%w (hint: `walferry config new` writes one, --config names another)", err)
 	}
 	if err != nil {
@@ -62,7 +67,7 @@ func chosen(path, name string, needs need) (cfg *config.Config, databases []conf
 		}
 	}
 	if len(databases) == 0 {
-		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %q", name)}
+		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %s", shown(name))}
 	}
 	return cfg, databases, nil
 }

@@ -3,12 +3,11 @@ package main
 import (
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/prune"
 )
 
@@ -30,9 +29,9 @@ func pruneCommand() *cobra.Command {
 	keep := cmd.Flags().String("keep", "", "keep rows that are younger than this `duration`, such as 7d or 12h; required")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only count what would be removed")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "wait for the bridge for this `duration` at most")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if o.Keep, err = parseDays(*keep); err != nil || o.Keep <= 0 {
-			return &usageError{fmt.Errorf("--keep must be a positive duration such as 7d or 12h, not %q", *keep)}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if o.Keep, _ = input.Duration(*keep); o.Keep <= 0 {
+			return &usageError{fmt.Errorf("--keep must be a positive duration such as 7d or 12h, not %s", shown(*keep))}
 		}
 		cfg, databases, err := chosen(*path, *name, needsState)
 		if err != nil {
@@ -53,13 +52,4 @@ func pruneCommand() *cobra.Command {
 		return err
 	}
 	return cmd
-}
-
-// parseDays is time.ParseDuration that also accepts whole days, such as 7d.
-func parseDays(text string) (time.Duration, error) {
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		days, err := strconv.ParseUint(number, 10, 16)
-		return time.Duration(days) * 24 * time.Hour, err
-	}
-	return time.ParseDuration(text)
 }

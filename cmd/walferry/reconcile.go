@@ -15,6 +15,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 
@@ -82,12 +83,12 @@ func (s *byteSize) Type() string   { return "bytes" }
 
 // Set implements pflag.Value.
 func (s *byteSize) Set(text string) error {
-	n, err := humanize.ParseBytes(text)
-	if err == nil && (n < leastMemory || n > mostMemory) {
-		err = fmt.Errorf("must be from %s to %s", humanize.IBytes(leastMemory), humanize.IBytes(mostMemory))
+	n, ok := input.Size(strings.ReplaceAll(text, ",", "")) // this flag was released with commas between thousands
+	if !ok || n < leastMemory || n > mostMemory {
+		return fmt.Errorf("must be from %s to %s", humanize.IBytes(leastMemory), humanize.IBytes(mostMemory))
 	}
 	*s = byteSize(n)
-	return err
+	return nil
 }
 
 const (

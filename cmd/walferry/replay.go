@@ -15,7 +15,7 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
@@ -52,7 +52,7 @@ func replayCommand() *cobra.Command {
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	var f replayFlags
 	flags := cmd.Flags()
-	flags.StringVar(&f.fromLSN, "from-lsn", "", "start at the first transaction with a commit LSN >= this `LSN`")
+	flags.StringVar(&f.fromLSN, "from-lsn", "", "start at the first transaction with a commit LSN >= this `LSN`, or at that of an event's position")
 	flags.StringVar(&f.fromTime, "from-time", "", "start at this `time`, such as 2026-11-30T02:15:00Z, or so long ago, such as 45m")
 	flags.StringVar(&f.Request.FromName, "from", "", "start at the saved checkpoint with this `name`")
 	flags.StringVar(&f.toLSN, "to-lsn", "", "end before this `LSN`")
@@ -92,6 +92,7 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		}
 		return n
 	}
+	f.to, _ = input.Choice(f.to, "kafka", "stdout")
 	froms := given("from-lsn", "from-time", "from")
 	request, target, now := &f.Request, &f.Target, time.Now()
 	for _, rule := range []struct {
@@ -119,8 +120,10 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		}
 	}
 	var errs [4]error
-	request.FromLSN, errs[0] = lsnFlag("--from-lsn", f.fromLSN)
-	request.ToLSN, errs[1] = lsnFlag("--to-lsn", f.toLSN)
+	from, to := &request.Positions[0], &request.Positions[1]
+	*from, errs[0] = lsnFlag("--from-lsn", f.fromLSN)
+	*to, errs[1] = lsnFlag("--to-lsn", f.toLSN)
+	request.FromLSN, request.ToLSN = from.CommitLSN, to.CommitLSN
 	request.FromTime, errs[2] = timeFlag("--from-time", f.fromTime, now)
 	request.ToTime, errs[3] = timeFlag("--to-time", f.toTime, now)
 	switch err := cmp.Or(errs[:]...); {
@@ -135,32 +138,6 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		target.Prefix = ""
 	}
 	return nil
-}
-
-// lsnFlag parses the value of the named flag as an LSN. It returns 0 for an empty value.
-func lsnFlag(name, text string) (lsn event.LSN, err error) {
-	if text == "" {
-		return 0, nil
-	}
-	if lsn, err = event.ParseLSN(text); err != nil || lsn == 0 {
-		return 0, fmt.Errorf("%s: %q is not an LSN such as 16/B374D848", name, text)
-	}
-	return lsn, nil
-}
-
-// timeFlag parses the value of the named flag as an RFC 3339 time, or as a duration before now. It returns the zero time for an empty value.
-func timeFlag(name, text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if ago, err := time.ParseDuration(text); err == nil && ago > 0 {
-		return now.Add(-ago).UTC(), nil
-	}
-	at, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		return at, fmt.Errorf("%s: %q is neither a time such as 2026-11-30T02:15:00Z nor a duration such as 45m", name, text)
-	}
-	return at, nil
 }
 
 func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progress) error {

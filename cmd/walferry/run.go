@@ -46,9 +46,11 @@ func runCommand() *cobra.Command {
 			return err
 		}
 		if *until != "" {
-			if o.Until, err = lsnFlag("--until-lsn", *until); err != nil {
+			end, err := lsnFlag("--until-lsn", *until)
+			if err != nil {
 				return &usageError{err}
 			}
+			o.Until = end.CommitLSN
 			if len(cfg.Databases) != 1 {
 				return &usageError{fmt.Errorf("--until-lsn needs one database, the configuration has %d", len(cfg.Databases))}
 			}

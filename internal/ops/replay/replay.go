@@ -81,7 +81,10 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	r := &run{Options: o, fail: fail, report: Report{Topics: map[string]int64{}}}
-	err := replay(ctx, r)
+	err := o.Request.checkPositions(ctx, o.Options)
+	if err == nil {
+		err = replay(ctx, r)
+	}
 	if err != nil && ctx.Err() != nil {
 		err = cmp.Or(context.Cause(ctx), err)
 	}

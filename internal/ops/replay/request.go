@@ -1,18 +1,26 @@
 package replay
 
 import (
+	"context"
 	"fmt"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // Request says which events to replay. One of FromLSN, FromTime and FromName is set (FromTable needs none), and at most one of ToLSN and ToTime. If
 // neither ToLSN nor ToTime is set, the replay ends at the bridge's current checkpoint.
 type Request struct {
+	// Positions are those of the events whose commits FromLSN and ToLSN are, if the operator has named events.
+	Positions [2]event.Position
+
 	FromLSN  event.LSN
 	FromTime time.Time
 	FromName string // the name of a saved checkpoint to start from
@@ -93,4 +101,28 @@ func (w *Window) entryAt(at time.Time) (last *checkpoint.Entry) {
 		}
 	}
 	return last
+}
+
+// checkPositions refuses the position of an event that this server never had, because its LSN means other transactions here.
+func (q Request) checkPositions(ctx context.Context, o wiring.Options) error {
+	if q.Positions[0].SystemID == "" && q.Positions[1].SystemID == "" {
+		return nil
+	}
+	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		server, err := replication.ReadServer(ctx, conn)
+		if err != nil {
+			return err
+		}
+		timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+		if err != nil {
+			return err
+		}
+		for _, at := range q.Positions {
+			if here := timelines.Of(at.CommitLSN); at.SystemID != "" && (at.SystemID != server.SystemID || at.Timeline != here) {
+				return hint.Errorf("check --config and --database, or choose the range by time",
+					"event %s is from another cluster or timeline: on this server, a position at that LSN begins with %s/%d", at, server.SystemID, here)
+			}
+		}
+		return nil
+	})
 }

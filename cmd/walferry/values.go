@@ -1,0 +1,83 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/input"
+)
+
+// parseAsInFiles makes the flags of cmd and of all its subcommands read durations as the configuration does.
+func parseAsInFiles(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Value.Type() == "duration" {
+			if f.Value = (durationValue{f.Value}); f.DefValue == "0s" {
+				f.DefValue = "0" // pflag leaves only this default out of the help
+			}
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		parseAsInFiles(sub)
+	}
+}
+
+// durationValue wraps pflag's own value for durations.
+type durationValue struct{ pflag.Value }
+
+// Set implements pflag.Value.
+func (v durationValue) Set(text string) error {
+	d, ok := input.Duration(text)
+	if !ok {
+		return errors.New("must be a duration such as 30s, 5m or 7d")
+	}
+	return v.Value.Set(d.String())
+}
+
+// lsnFlag parses the value of the named flag as an LSN, or as the position of an event. It returns the zero position for an empty value.
+func lsnFlag(name, text string) (event.Position, error) {
+	at, ok := input.LSN(text)
+	if !ok && text != "" {
+		return at, fmt.Errorf("%s: %s is not an LSN such as 16/B374D848, or the position of an event in the WAL", name, shown(text))
+	}
+	return at, nil
+}
+
+// timeFlag parses the value of the named flag as a time, or as a duration before now. It returns the zero time for an empty value.
+func timeFlag(name, text string, now time.Time) (time.Time, error) {
+	at, err := input.Time(text, now)
+	if err != nil && text != "" {
+		return at, fmt.Errorf("%s: %s %w", name, shown(text), err)
+	}
+	return at, nil
+}
+
+// position parses an argument as the position of an event.
+func position(text string) (event.Position, error) {
+	at, ok := input.Position(text)
+	if !ok {
+		return at, fmt.Errorf("%s is not a position such as 7312345678901234567/1/0/15A1DB3/0", shown(text))
+	}
+	return at, nil
+}
+
+// flagError is the error for a flag that cannot be parsed. pflag's own repeats the word.
+func flagError(_ *cobra.Command, err error) error {
+	if input.MaybeSecret(err.Error()) {
+		err = errors.New("an unknown flag, or one for another kind of value, has what may be a connection string")
+	}
+	return &usageError{err}
+}
+
+// shown quotes a word of the command line for a message, unless it may be a connection string, or a part of one that the shell has split.
+func shown(word string) string {
+	if input.MaybeSecret(word) {
+		return "what may be a connection string"
+	}
+	return strconv.Quote(word)
+}
