@@ -280,6 +280,7 @@ linters:
             - github.com/jackc/pgx/v5
             - github.com/walferry/walferry$ # the example configuration
             - github.com/walferry/walferry/decode # the roles of columns
+            - github.com/walferry/walferry/internal/awsiam # the password of a login to RDS
             - github.com/walferry/walferry/internal/config
             - github.com/walferry/walferry/internal/format # the rules of CloudEvents
             - github.com/walferry/walferry/internal/input

@@ -26,6 +26,12 @@ databases:
     # Or a file that holds this password, read again at every connect.
     password_file: ""
 
+    # Log in to Amazon RDS or Aurora with AWS credentials, instead of a password; see docs/providers.md.
+    aws_iam: false
+
+    # The server's region. "" takes it from the host name, or else from AWS's configuration.
+    aws_region: ""
+
     # Logical replication slot: 1 to 63 of a-z, 0-9 and _. Required.
     slot: walferry
 
@@ -210,13 +216,16 @@ kafka:
     insecure_skip_verify: false
 
   sasl:
-    # PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER; "" does not authenticate, and then no other key may be set.
+    # PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM; "" does not authenticate, and then no other key may be set.
     mechanism: ""
     username: ""
 
     # Exactly one of these with PLAIN and SCRAM. The file is read again at every connect.
     password: ""
     password_file: ""
+
+    # For AWS_MSK_IAM: the brokers' region. "" takes it from their host names, or else from AWS's configuration.
+    aws_region: ""
 
     # For OAUTHBEARER: exactly one of token_file and token_url.
     oauth:
@@ -270,6 +279,8 @@ state:
   dsn_file: ""
   password: ""
   password_file: ""
+  aws_iam: false
+  aws_region: ""
 
 # at_least_once, or exactly_once: events and the checkpoint that covers them are committed in one Kafka transaction, so
 # that a consumer with isolation.level=read_committed gets each event once, a tenth of a second later. It needs

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/awsiam"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/schema"
@@ -150,6 +151,8 @@ var rules = []struct {
 	// Connection exceptions, timeouts of idle sessions and transactions, rollbacks, locks, pg_cancel_backend and statement_timeout,
 	// shutdown and startup, and a lack of connections, memory or disk.
 	{sqlState("08", "25P03", "25P04", "57P05", "40", "55P03", "57014", "57P01", "57P02", "57P03", "53", "58030"), Retry, ""},
+	{awsiam.Rejected, Fatal, "the role needs GRANT rds_iam, and the IAM policy rds-db:connect for it. " +
+		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
 	{sqlState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`"},
 	{sqlState("3D000"), Fatal, "the database of the DSN does not exist"},
 	{sqlState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},

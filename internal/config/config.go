@@ -50,6 +50,7 @@ type Database struct {
 	// PasswordFile is a file that holds the password. It replaces the password of the DSN, and is read again at every connect, so a rotated
 	// secret needs no restart. Default none.
 	PasswordFile string `yaml:"password_file"`
+	RDSLogin
 	// Slot is the name of the logical replication slot: 1 to 63 of a-z, 0-9 and _. Required.
 	Slot string `yaml:"slot,required"`
 	// Publication is the name of the publication, exactly as the catalog has it, at most 63 bytes. Required.
@@ -198,14 +199,16 @@ type TLS struct {
 
 // SASL authenticates to Kafka.
 type SASL struct {
-	// Mechanism is PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. Default "": no authentication.
-	Mechanism string `yaml:"mechanism" enum:"PLAIN|SCRAM-SHA-256|SCRAM-SHA-512|OAUTHBEARER"`
+	// Mechanism is PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM. Default "": no authentication.
+	Mechanism string `yaml:"mechanism" enum:"PLAIN|SCRAM-SHA-256|SCRAM-SHA-512|OAUTHBEARER|AWS_MSK_IAM"`
 	// Username is the SASL user. For PLAIN and SCRAM, Username and exactly one of Password and PasswordFile are required.
 	Username string `yaml:"username"`
 	Password Secret `yaml:"password"`
 	// PasswordFile is a file that holds the password. [SASL.Load] reads it again at every call.
 	PasswordFile string `yaml:"password_file"`
 	OAuth        OAuth  `yaml:"oauth"`
+	// AWSRegion is the region of the brokers, for AWS_MSK_IAM. Default "": that in their host names, or else that of AWS's configuration.
+	AWSRegion string `yaml:"aws_region"`
 }
 
 // Admin is the HTTP server for metrics and health.

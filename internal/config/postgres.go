@@ -47,6 +47,9 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 		}
 	}
 	config.Password = cmp.Or(db.Password.Reveal(), config.Password)
+	if err := db.logInByIAM(config); err != nil {
+		return nil, nil, err
+	}
 	if db.PasswordFile != "" {
 		if config.Password, err = readSecret("password_file", db.PasswordFile); err != nil {
 			return nil, nil, err

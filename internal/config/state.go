@@ -21,6 +21,7 @@ type State struct {
 	DSNFile      string `yaml:"dsn_file"`
 	Password     Secret `yaml:"password"`
 	PasswordFile string `yaml:"password_file"`
+	RDSLogin
 }
 
 // StorePostgres is a value of [State.Store].
@@ -39,7 +40,7 @@ func (s State) ConnConfig() (*pgx.ConnConfig, error) {
 }
 
 func (s State) database() *Database {
-	return &Database{DSN: s.DSN, DSNFile: s.DSNFile, Password: s.Password, PasswordFile: s.PasswordFile}
+	return &Database{DSN: s.DSN, DSNFile: s.DSNFile, Password: s.Password, PasswordFile: s.PasswordFile, RDSLogin: s.RDSLogin}
 }
 
 // lacksState returns the option that would give c checkpoints, or "" if it has them.
@@ -69,6 +70,8 @@ func (d *document) state(c *Config) {
 		d.errorf("state.password", "needs state.dsn or state.dsn_file")
 	case c.State.PasswordFile != "":
 		d.errorf("state.password_file", "needs state.dsn or state.dsn_file")
+	case c.State.RDSLogin != RDSLogin{}:
+		d.errorf("state.aws_iam", "needs state.dsn or state.dsn_file, and so does state.aws_region")
 	}
 }
 

@@ -136,6 +136,7 @@ func (d *document) kafka(k *Kafka) {
 	d.header("kafka.position_header", k.PositionHeader)
 	d.tls(&k.TLS)
 	d.sasl(&k.SASL)
+	d.mskIAM(k, loopback)
 	d.registry(&k.SchemaRegistry)
 	if k.SASL.Mechanism == OAuthBearer && !k.TLS.Enabled && !loopback {
 		d.warnf("kafka.sasl.mechanism", "is OAUTHBEARER without TLS: the token travels in clear text; enable kafka.tls")
@@ -234,6 +235,9 @@ func (d *document) sasl(s *SASL) {
 		if !reflect.ValueOf(*s).IsZero() {
 			d.errorf("kafka.sasl.mechanism", "is required for the other keys of kafka.sasl to have an effect")
 		}
+		return
+	}
+	if s.Mechanism == MSKIAM {
 		return
 	}
 	if s.Mechanism == OAuthBearer {

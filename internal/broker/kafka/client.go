@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/walferry/walferry/internal/awsiam"
 	"github.com/walferry/walferry/internal/config"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -77,6 +78,8 @@ func mechanisms(s config.SASL) []sasl.Mechanism {
 	switch s.Mechanism {
 	case config.OAuthBearer:
 		return []sasl.Mechanism{&bearer{OAuth: s.OAuth}}
+	case config.MSKIAM:
+		return []sasl.Mechanism{msk{&awsiam.Login{Region: s.AWSRegion}}}
 	case "PLAIN":
 		return []sasl.Mechanism{plain.Plain(func(ctx context.Context) (plain.Auth, error) {
 			auth, err := load(ctx)

@@ -32,7 +32,7 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 	case is(kerr.TransactionalIDAuthorizationFailed):
 		return sink.Fatal, "grant the client WRITE on transactional IDs that begin with walferry/", true
 	case is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState):
-		return sink.Fatal, "check kafka.sasl and the listener's mechanisms", true
+		return sink.Fatal, "check kafka.sasl and the listener's mechanisms; with AWS_MSK_IAM, the policy must allow kafka-cluster:Connect", true
 	case is(kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidTxnState, kerr.OperationNotAttempted,
 		kerr.ConcurrentTransactions, kerr.UnknownServerError):
 		return sink.Retry, "", true // the next session starts with a new producer

@@ -33,7 +33,8 @@ DO $walferry$ BEGIN
     CREATE ROLE {{$role}} LOGIN REPLICATION;
   END IF;
 END $walferry$;
-GRANT CONNECT ON DATABASE {{$database}} TO {{$role}};
+GRANT CONNECT ON DATABASE {{$database}} TO {{$role}};{{if .AWSIAM}}
+GRANT rds_iam TO {{$role}};{{end}}
 {{with .Tables}}
 -- The default of {{(index (index . 0).Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
 {{range .}}{{tableSQL . 140000}};

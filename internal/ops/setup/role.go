@@ -42,7 +42,7 @@ func (s *setup) connectOwner(ctx context.Context) error {
 	}
 	s.role = replication.QuoteIdentifier(own.User)
 	if s.Admin == nil {
-		if s.conn, err = replication.ConnectSQL(ctx, own); cannotLogIn(err) {
+		if s.conn, err = replication.ConnectSQL(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
 			err = &hint.Error{Reason: err.Error(), Hint: "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"}
 		}
 		s.owner = s.conn
@@ -88,6 +88,10 @@ func (s *setup) ensureRole(ctx context.Context) error {
 			`not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
 				select from pg_catalog.pg_auth_members m join pg_catalog.pg_roles g on g.oid = roleid where member = r.oid and g.rolname = 'rds_replication')))`,
 			replication.GrantSQL(ctx, s.owner, own.User), "gave role " + s.role + " the right to replicate",
+		},
+		{
+			fmt.Sprint(s.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
+			"GRANT rds_iam TO " + s.role, "let role " + s.role + " log in by IAM",
 		},
 		{
 			"not has_database_privilege($1, current_database(), 'CONNECT')",
