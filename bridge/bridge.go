@@ -58,7 +58,7 @@ type Bridge struct {
 
 	metrics                   *Metrics
 	skipped, nonTransactional prometheus.Counter // this and the following metrics are already labeled with the database
-	deadLetters               prometheus.Counter
+	deadLetters, updated      prometheus.Counter
 	commitToAck               prometheus.Observer
 
 	// State that carries over from one replication session to the next.
@@ -74,6 +74,7 @@ type Bridge struct {
 	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid
 	judged     map[string]bool                // topics that warnOfWeakTopics has checked
 	ignores    bool                           // the warning about non-transactional logical messages has been logged
+	sawUpdate  bool                           // so has the warning about updated rows
 
 	acknowledged atomic.Uint64 // number of events that the sink has acknowledged since the process started
 	letterParts  atomic.Uint64 // number of records of dead letters that it has acknowledged
@@ -104,10 +105,13 @@ func (e *Error) Unwrap() error { return e.Err }
 // RetainEvery is the default of Options.RetainEvery.
 const RetainEvery = time.Minute
 
-// Explain wraps err in an *Error with the error class and operator hint that a running bridge would report. It returns nil if err is nil.
+// Explain wraps err in an *Error with the error class and operator hint that a running bridge would report. It returns nil and an *Error as they are.
 func Explain(database string, err error) error {
 	if err == nil {
 		return nil
+	}
+	if e, ok := err.(*Error); ok { //nolint:errorlint // an error that wraps it has more to say
+		return e
 	}
 	v := classify(err)
 	return &Error{database, v.class, v.hint, err}
@@ -292,6 +296,7 @@ func (s *session) open(ctx context.Context) error {
 	s.walsender = s.stream.PID()
 	s.publication.Store(s.stream.Publication)
 	s.decode.Unread = wiring.WarnOfPrefixes(s.options.Options)
+	s.decode.Updated = s.rowUpdated
 	s.decoder = wal.NewDecoder(s.stream, s.decode)
 	s.inflight = replication.NewInflight(s.stream.Start, s.options.Limits().Chunks, replication.Hooks{Failed: s.fail, Finished: s.finished})
 	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick}

@@ -15,7 +15,7 @@ type Metrics struct {
 	publishLatency, commitToAck *prometheus.HistogramVec
 	restarts                    *prometheus.CounterVec
 	nonTransactional, skipped   *prometheus.CounterVec
-	deadLetters, lost           *prometheus.CounterVec
+	deadLetters, lost, updated  *prometheus.CounterVec
 
 	mu      sync.Mutex
 	bridges map[string]*Bridge // by database
@@ -44,6 +44,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		skipped:          counter("events_skipped_total", "Events that Postgres sent again and the checkpoint says are published.", "database"),
 		deadLetters:      counter("dead_letters_total", "Events that became dead letters.", "database"),
 		lost:             counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
+		updated:          counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
 		nonTransactional: counter("messages_ignored_total", "Logical messages with the outbox prefix that are not events: they are not transactional, or messages.prefix is not set.", "database"),
 	}
 	reg.MustRegister(m)
@@ -58,7 +59,7 @@ func (m *Metrics) add(b *Bridge) {
 	m.bridges[name], b.metrics = b, m
 	b.skipped, b.nonTransactional = m.skipped.WithLabelValues(name), m.nonTransactional.WithLabelValues(name)
 	b.commitToAck = m.commitToAck.WithLabelValues(name)
-	b.deadLetters = m.deadLetters.WithLabelValues(name)
+	b.deadLetters, b.updated = m.deadLetters.WithLabelValues(name), m.updated.WithLabelValues(name)
 	m.lost.WithLabelValues(name)
 }
 

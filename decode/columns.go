@@ -94,7 +94,7 @@ type Header struct {
 
 // Type is the type of a column in Postgres. It is zero if the table or message has no such column.
 type Type struct {
-	OID      uint32 `json:"oid"` // of a domain over bytea, json or jsonb: that type's. Of another domain: its own in the WAL, its base type's in a query
+	OID      uint32 `json:"oid"` // of a domain over bytea, json, jsonb or oid: that type's. Of another domain: its own in the WAL, its base type's in a query
 	Modifier int32  `json:"mod"` // atttypmod
 }
 

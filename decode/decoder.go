@@ -92,6 +92,8 @@ type Config struct {
 	CompleteIDs bool
 	// Unread, if not nil, is called for a transactional message that looks like events, but whose prefix is not in Messages.
 	Unread func(prefix []byte)
+	// Updated, if not nil, is called with schema.table for an UPDATE that is known to have changed a configured column of an outbox row.
+	Updated func(table string)
 }
 
 // Decoder reads the messages of one replication connection, in order. It is not safe for concurrent use. Each connection needs its own
@@ -99,7 +101,7 @@ type Config struct {
 type Decoder struct {
 	cfg       Config
 	relations map[uint32]*relation
-	domains   map[uint32]uint32 // the base types of domains over bytea, json and jsonb
+	domains   map[uint32]uint32 // the base types of domains over bytea, json, jsonb and oid
 	saved     bool              // the messages come from EachSaved
 	open      bool              // between BEGIN and COMMIT
 	txn       Transaction       // the open transaction, or else the most recent one
@@ -108,6 +110,7 @@ type Decoder struct {
 	array     array      // the logical message whose events are being decoded
 	unmapped  []byte     // scratch space for the values of columns that are not configured
 	large     *abridger  // shortens the oversized message that is arriving in parts; nil if there is none
+	updates   *updates   // nil until Config.Updated needs it
 
 	// Abridge sets these fields when it has shortened an oversized message, for the next call of Decode.
 	content *members // the already parsed content of a logical message; nil if the content is still in the message
@@ -155,7 +158,10 @@ func (d *Decoder) Decode(wal []byte) (*Change, error) {
 		d.txn.Next.Index++
 	case 'M':
 		err = d.message(&r)
-	case 'U', 'D', 'T': // UPDATE, DELETE, TRUNCATE
+	case 'U':
+		d.update(&r)
+		fallthrough
+	case 'D', 'T': // UPDATE, DELETE, TRUNCATE
 		d.txn.Next.Index++
 	case 'O': // the origin of a replicated transaction
 	default:
@@ -223,6 +229,7 @@ func (d *Decoder) insert(r *reader) error {
 	if err := rel.read(r); err != nil {
 		return err
 	}
+	d.rememberInsert(oid, rel)
 	return d.finishEvent(Row, d.omitted)
 }
 

@@ -57,6 +57,7 @@ func newDecoder(oids ...uint32) *decode.Decoder {
 			{Schema: "public", Name: "outbox_bytea", Columns: decode.DefaultColumns()},
 		},
 		Messages: []decode.Messages{{Prefix: "outbox", Members: decode.DefaultColumns()}}, SystemID: "7000", OIDs: oids,
+		Updated: func(string) {}, // so that the fuzz targets reach the parser of updates
 		Timeline: func(l event.LSN) uint32 {
 			if l < 0x1000 {
 				return 1

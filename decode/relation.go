@@ -72,11 +72,11 @@ func (d *Decoder) describe(oid uint32, schema, name string, names []string, type
 	d.relations[oid] = rel
 }
 
-// readType remembers domains over bytea, json and jsonb. Postgres describes each type that is not built in before the relation that uses it. It sends a
+// readType remembers domains over bytea, json, jsonb and oid. Postgres describes each type that is not built in before the relation that uses it. It sends a
 // domain under the name of its base type (proto.c, logicalrep_write_typ).
 func (d *Decoder) readType(r *reader) error {
 	oid, schema, name := r.uint32(), r.cstring(), r.cstring()
-	base := map[string]uint32{"bytea": ByteaOID, "json": JSONOID, "jsonb": JSONBOID}[string(name)]
+	base := map[string]uint32{"bytea": ByteaOID, "json": JSONOID, "jsonb": JSONBOID, "oid": 26}[string(name)]
 	if len(schema) == 0 && base != 0 { // "" is pg_catalog
 		d.domains[oid] = base
 	}

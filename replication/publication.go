@@ -271,7 +271,8 @@ func CheckStorage(ctx context.Context, conn *pgx.Conn, tables []Table) error {
 	return err
 }
 
-// InspectStorage returns a problem for each inheritance child and each foreign or unlogged partition whose rows would bypass replication.
+// InspectStorage returns a problem for each inheritance child and each foreign or unlogged partition whose rows would bypass replication, and
+// for each needed column that holds large objects.
 func InspectStorage(ctx context.Context, conn *pgx.Conn, tables []Table) (problems []error, err error) {
 	var root, part Table
 	var partition, foreign bool
@@ -284,7 +285,8 @@ func InspectStorage(ctx context.Context, conn *pgx.Conn, tables []Table) (proble
 	if err != nil {
 		return nil, fmt.Errorf("read where the outbox tables store their rows: %w", err)
 	}
-	return problems, nil
+	large, err := inspectLargeObjects(ctx, conn, tables)
+	return append(problems, large...), err
 }
 
 func storageError(root, part Table, partition, foreign bool) error {

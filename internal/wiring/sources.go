@@ -39,6 +39,7 @@ func (o Options) source(r *config.Routing) (decode.Columns, route.Source) {
 	if d := r.DebeziumOptions; d != nil {
 		s.Rename, s.Steps = d.Rename, slices.Insert(s.Steps, 0, d.Step(&columns, o.describe, int(o.Kafka.MaxRecord)))
 	}
+	s.Steps = slices.Insert(s.Steps, 0, noLargeObjects)
 	switch r.Tombstones {
 	case "on_empty":
 		s.Steps = append(s.Steps, route.EmptyAsTombstone)

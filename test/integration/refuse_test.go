@@ -162,7 +162,7 @@ func TestPublicationWasAwayForAWhile(t *testing.T) {
 		w.exec("DROP PUBLICATION walferry")
 		w.order("k", `"written without a publication"`)
 		written := w.insertLSN()
-		w.setup()
+		w.exec("CREATE PUBLICATION walferry FOR TABLE outbox")
 		w.order("k", "3")
 		for range 2 {
 			w.mustStop(bridge.Fatal, "publication", "walferry recover")

@@ -80,6 +80,19 @@ func (r *recovery) planWithSlot(c, current *checkpoint.Checkpoint) error {
 	return nil
 }
 
+// checkKeptSlot fails if the slot that would be kept cannot be read.
+func (r *recovery) checkKeptSlot(ctx context.Context) error {
+	if r.kept == nil {
+		return nil
+	}
+	err := ops.CheckSlotAge(ctx, r.Options.Options, false)
+	if errors.Is(err, ops.ErrUnchecked) {
+		r.Say("warning: " + err.Error())
+		return nil
+	}
+	return err
+}
+
 // boundOf selects the outbox rows that may still have been unpublished at checkpoint c. It fails if c does not match this server's WAL history.
 func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry) (bound, error) {
 	if r.From != "" && c.OfCluster(r.Database.Slot, r.server.SystemID) != nil {

@@ -120,7 +120,7 @@ type recovery struct {
 // are read, which also aborts their open Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	defer r.close(ctx)
-	err := ops.Steps(ctx, r.inspect, r.plan, r.announce, r.fence, r.openSnapshot, r.publishMissing)
+	err := ops.Steps(ctx, r.inspect, r.plan, r.checkKeptSlot, r.announce, r.fence, r.openSnapshot, r.publishMissing)
 	if err == nil && !r.DryRun {
 		err = r.finish(ctx)
 	}

@@ -37,7 +37,7 @@ GRANT CONNECT ON DATABASE {{$database}} TO {{$role}};{{if .AWSIAM}}
 GRANT rds_iam TO {{$role}};{{end}}
 {{with .Tables}}
 -- The default of {{(index (index . 0).Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
-{{range .}}{{tableSQL . 140000}};
+{{range $i, $t := .}}{{tableSQL $t (index $.Outbox $i) 140000}};
 {{end}}{{end}}
 DO $walferry$
 DECLARE

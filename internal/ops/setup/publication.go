@@ -59,7 +59,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 			return s.explainPublish(ctx, fmt.Errorf("create publication %q: %w", name, err))
 		}
 		s.did("created publication " + quoted)
-		s.added = s.tables
+		s.added, s.newPublication = s.tables, true
 		return nil
 	}
 	s.did("publication " + quoted + " exists")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/wiring"
@@ -30,6 +31,7 @@ type setup struct {
 	needsCheckpoint bool              // the slot's first checkpoint must be written to Kafka
 	snapshot        string            // a pg_current_snapshot() from before the slot was created, "" if none is known
 	publication     *replication.Publication
+	newPublication  bool // this run has created it
 	tables          []replication.Table
 	added           []replication.Table // the outbox tables that this run added to the publication
 }
@@ -54,7 +56,7 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 func (s *setup) run(ctx context.Context) error {
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	if err := ops.Steps(ctx, s.connect, s.look, s.ensureRole, s.prepareState, s.ensureTables); err != nil {
+	if err := ops.Steps(ctx, s.connect, s.look, s.ensureRole, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
 		return err
 	}
 	if s.backfill != nil {
@@ -122,8 +124,8 @@ func (s *setup) ensureTables(ctx context.Context) error {
 	}
 	tables, published := s.Tables()
 	s.tables = published
-	for _, t := range tables {
-		if err := s.ensureTable(ctx, t); err != nil {
+	for i, t := range tables {
+		if err := s.ensureTable(ctx, t, s.Database.Outbox[i]); err != nil {
 			return err
 		}
 	}
@@ -141,7 +143,7 @@ func (s *setup) checkPublication(ctx context.Context) (err error) {
 	return err
 }
 
-func (s *setup) ensureTable(ctx context.Context, t decode.Table) error {
+func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.Outbox) error {
 	name := wiring.Published(t).String()
 	exists, err := s.ask(ctx, "table "+name, `/* walferry:exists */ select exists(select from pg_catalog.pg_class
 		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1))`, t.Schema, t.Name)
@@ -152,7 +154,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table) error {
 		s.did("table " + name + " exists")
 		return nil
 	}
-	if _, err := s.owner.Exec(ctx, tableSQL(t, s.server.Version)); err != nil {
+	if _, err := s.owner.Exec(ctx, tableSQL(t, outbox, s.server.Version)); err != nil {
 		schema := replication.QuoteIdentifier(t.Schema)
 		return s.explain(fmt.Errorf("create table %s: %w", name, err), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}

@@ -1,12 +1,16 @@
 package setup
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -18,13 +22,16 @@ const uuidv7 = `encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
 // tableSQL returns the statement that creates an outbox table, for the given server_version_num.
 //
 // The payload column is json, not jsonb: Postgres stores json exactly as written, and needs less CPU to output it.
-func tableSQL(t decode.Table, version int) string {
+func tableSQL(t decode.Table, outbox config.Outbox, version int) string {
 	var columns []string
 	for i, column := range t.Columns {
 		if t.Columns.Index(column.Name) != i { // there is no such column, or it has an earlier role too
 			continue
 		}
 		kind := "text"
+		if column.Name == outbox.TimeColumn {
+			kind = ops.TimeColumnSQL
+		}
 		if i < len(decode.Roles) {
 			kind = decode.Roles[i].SQL
 		}
@@ -33,9 +40,33 @@ func tableSQL(t decode.Table, version int) string {
 		}
 		columns = append(columns, pgx.Identifier{column.Name}.Sanitize()+" "+kind)
 	}
+	if name := outbox.TimeColumn; name != "" {
+		columns = withColumn(columns, name, ops.TimeColumnSQL)
+	}
+	if name := outbox.OrderColumn; name != "" {
+		columns = withColumn(columns, name, ops.OrderColumnSQL)
+	}
 	sql := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n)", wiring.Published(t), strings.Join(columns, ",\n  "))
 	if version < 180000 {
 		sql = strings.Replace(sql, "uuidv7()", uuidv7, 1)
 	}
 	return sql
+}
+
+// withColumn adds the definition of a column, unless there is one.
+func withColumn(columns []string, name, kind string) []string {
+	name = pgx.Identifier{name}.Sanitize() + " "
+	if slices.ContainsFunc(columns, func(c string) bool { return strings.HasPrefix(c, name) }) {
+		return columns
+	}
+	return append(columns, name+kind)
+}
+
+// warnOfTables reports what is wrong with the outbox tables, but does not keep a bridge from running.
+func (s *setup) warnOfTables(ctx context.Context) error {
+	found, err := ops.InspectTables(ctx, s.Options, s.owner)
+	for _, f := range found {
+		s.did(fmt.Sprintf("warning: %s: %s (hint: %s)", f.Found, f.Why, strings.Join(f.Cure, " ")))
+	}
+	return err
 }

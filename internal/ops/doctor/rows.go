@@ -1,0 +1,95 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/replication"
+)
+
+// rowsSQL returns for each table: whether row-level security applies to this role, how many rows were updated in it and its partitions, and the columns
+// that an UPDATE may be meant for. Keys, generated columns and times that are always set are not among those.
+const rowsSQL = `select n::int - 1, row_security_active(c.oid),
+		(with recursive tree(relid) as (select c.oid union select inhrelid from pg_catalog.pg_inherits join tree on inhparent = relid where c.relkind = 'p')
+			select sum(pg_stat_get_tuples_updated(relid))::bigint from tree),
+		array(select attname::text from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid
+			where attrelid = c.oid and attnum > 0 and attidentity = '' and attgenerated = '' and not (typcategory = 'D' and attnotnull)
+			and not exists(select from pg_catalog.pg_constraint where conrelid = c.oid and contype = 'p' and attnum = any(conkey)) order by attnum),
+		relkind = 'p'
+	from unnest($1::name[], $2::name[]) with ordinality as w(schema, name, n)
+	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name order by n`
+
+// checkRows reports outbox tables whose rows are updated, hidden from walferry's role, or open to the web.
+func (p *postgres) checkRows(ctx context.Context) error {
+	tables, published := p.wiring.Tables()
+	var schemas, names, hidden []string
+	for _, t := range tables {
+		schemas, names = append(schemas, t.Schema), append(names, t.Name)
+	}
+	var (
+		i                    int
+		secured, partitioned bool
+		updates              int64
+		columns              []string
+	)
+	rows, _ := p.conn.Query(ctx, rowsSQL, schemas, names) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&i, &secured, &updates, &columns, &partitioned}, func() error {
+		if secured {
+			hidden = append(hidden, published[i].String())
+		}
+		if updates > 0 {
+			p.updated(published[i], updates, partitioned, slices.DeleteFunc(columns, func(c string) bool { return tables[i].Columns.Index(c) >= 0 }))
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read the statistics of the outbox tables: %w", err)
+	}
+	if len(hidden) > 0 {
+		p.add(Note, "row-level security", fmt.Sprintf("applies to role %s in %s", p.settings.role, some(hidden)),
+			"`walferry run` gets all rows, but recover, reconcile, prune, init --backfill and replay --from-table refuse to work",
+			fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", replication.QuoteIdentifier(p.settings.role)))
+	}
+	found, err := ops.InspectTables(ctx, p.wiring, p.conn)
+	p.take(found)
+	return err
+}
+
+// updated reports that rows of a table were updated. The statistics do not name the columns, so it warns only if no unpublished column explains them.
+func (p *postgres) updated(t replication.Table, updates int64, partitioned bool, unpublished []string) {
+	const name, why = "updated rows", "an event has the values of the INSERT: a payload that an UPDATE sets is never published"
+	found := fmt.Sprintf("rows of %s were updated %d times", t, updates)
+	if len(unpublished) > 0 {
+		p.add(Note, name, found, "that is harmless if only "+some(unpublished)+" changed. Otherwise `walferry reconcile` finds records that differ from their rows")
+		return
+	}
+	reset := "SELECT pg_stat_reset_single_table_counters(%s::regclass);"
+	if partitioned {
+		reset = "SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s);"
+	}
+	p.add(Warning, name, found, why, "let the service write each row complete, in one INSERT. Find the records that differ from their rows:", "walferry reconcile",
+		"once the updated rows are deleted:", fmt.Sprintf(reset, replication.QuoteLiteral(t.String())))
+}
+
+// checkSlotAge reports a slot that is older than its publication.
+func (p *postgres) checkSlotAge(ctx context.Context) error {
+	if p.publication == nil || p.timelines == nil {
+		return nil // an earlier check has reported on them
+	}
+	const name, why = "slot and publication", "`walferry run` stops at the first change that is older than the publication"
+	ctx, cancel := context.WithTimeout(ctx, postgresTimeout/3)
+	defer cancel()
+	switch err := ops.CheckSlotAge(ctx, p.wiring, false); {
+	case errors.Is(err, ops.ErrOlderSlot):
+		p.failToRecover(name, why, err)
+	case err != nil:
+		p.add(Note, name, strings.Join(strings.Fields(err.Error()), " "), why)
+	}
+	return nil
+}
