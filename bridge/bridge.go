@@ -37,7 +37,7 @@ type Options struct {
 	AwaitDecisions bool
 	// CountDeadLetters makes Run read the dead letters now and then, so that Status and the metrics say how many are open.
 	CountDeadLetters bool
-	// Until, if not 0, ends Run when everything up to this LSN is confirmed.
+	// Until, if not 0, ends Run when everything up to this LSN is confirmed, by this bridge or by another instance.
 	Until event.LSN
 	// RetainEvery is how often the slot that retains WAL for replays is advanced; 0 means once a minute. Only tests set it.
 	RetainEvery time.Duration
@@ -224,7 +224,7 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 			err = cmp.Or(b.missingSlot(opening), err)
 		}
 		if classify(err).class == Standby {
-			b.awaitFreeSlot(opening)
+			err = cmp.Or(b.awaitFreeSlot(opening), err)
 		}
 		return false, err
 	}
@@ -246,12 +246,19 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 }
 
 // awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would
-// cost the server two processes.
-func (b *Bridge) awaitFreeSlot(ctx context.Context) {
-	_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // if the connection fails, the next session reports it
+// cost the server two processes. It fails only if Options.Until is set: see awaitOtherReader.
+func (b *Bridge) awaitFreeSlot(ctx context.Context) error {
+	err := b.options.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if b.options.Until != 0 {
+			return b.awaitOtherReader(ctx, conn)
+		}
 		replication.AwaitFree(ctx, conn, b.db.Slot)
 		return nil
 	})
+	if b.options.Until == 0 || err == nil || ctx.Err() != nil { // the next session reports a connection that fails
+		return nil
+	}
+	return err
 }
 
 const (

@@ -66,6 +66,9 @@ func classify(err error) classification {
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		return classification{Fatal, e.Hint}
 	}
+	if e, ok := errors.AsType[*replication.RightsError](err); ok {
+		return classification{Fatal, e.Grants}
+	}
 	if e, ok := errors.AsType[*schema.Error](err); ok {
 		if e.Topic == "" { // doctor has no event
 			return classification{Fatal, e.Hint}
@@ -114,8 +117,11 @@ var rules = []struct {
 	{of[*replication.MalformedError], Fatal, malformed},
 
 	// Errors about the replication slot or its checkpoint.
-	{of[*replication.SlotLostError], Lost, "`walferry recover` publishes the rows that the outbox tables still hold, and makes a new slot. " +
-		"Other events after the last confirmed LSN are lost. To prevent it, raise max_slot_wal_keep_size"},
+	{lostBy("wal_removed"), Lost, recoverLost + ". To prevent it, raise max_slot_wal_keep_size"},
+	{lostBy("idle_timeout"), Lost, recoverLost + ". To prevent it, raise idle_replication_slot_timeout, or set it to 0"},
+	{lostBy("rows_removed"), Lost, recoverLost + ". To prevent it, give each standby hot_standby_feedback = on and a primary_slot_name"},
+	{lostBy("wal_level_insufficient"), Lost, recoverLost + ". To prevent it, set wal_level = logical on every server"},
+	{of[*replication.SlotLostError], Lost, recoverLost},
 	{is(errAccepted), Retry, ""}, // wraps a GapError, so this rule must precede the rules for GapError
 	{when(func(e *replication.GapError) bool { return e.OtherCluster }), Gap, "if both clusters are in use, for example staging and production: " +
 		"give this one a `name` or a `checkpoint.topic` of its own. " +
@@ -155,10 +161,13 @@ var rules = []struct {
 		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
 	{sqlState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`"},
 	{sqlState("3D000"), Fatal, "the database of the DSN does not exist"},
+	{when(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
 	{sqlState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
 	{sqlState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written: `walferry init` makes what is missing. " + replication.OlderThanPublication},
 	{sqlState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
 	{sqlState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
+	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
+	{when(func(e *pgconn.ConnectError) bool { return sqlState("XX000")(e) }), Retry, ""},
 	{of[*pgconn.PgError], Fatal, "unexpected SQLSTATE: see the server's log"},
 
 	// What any client of a broker may get.
@@ -186,6 +195,7 @@ var rules = []struct {
 const (
 	// wayOut is the advice included in the hint for every event that can never be published.
 	wayOut      = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
+	recoverLost = "`walferry recover` publishes the rows that the outbox tables still hold, and makes a new slot. Other events after the last confirmed LSN are lost"
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
 	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
 		"`kafka-leader-election.sh --bootstrap-server <broker> --election-type unclean --topic %s --partition %d`; " +
@@ -226,6 +236,10 @@ func brokerKnows(err error) bool {
 }
 
 type matcher func(error) bool
+
+func lostBy(reason string) matcher {
+	return when(func(e *replication.SlotLostError) bool { return e.Reason == reason })
+}
 
 func poisonous(kind route.Kind) matcher {
 	return when(func(e *route.PoisonError) bool { return e.Kind == kind })

@@ -180,7 +180,7 @@ func (r *rig) answerSQL() {
 	}
 	r.server(1)
 	row("publication", "16390/700", true, true, 180001)
-	row("untimed", "0")
+	row("settings", "statement_timeout", "0")
 	row("set", "")
 	row("follow", "public.outbox", 16400, true, 1000)
 	r.table(true, false, "")

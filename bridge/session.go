@@ -169,5 +169,5 @@ func (s *session) publish(ctx, stop context.Context) error {
 // hurries reports whether to write checkpoints without delay: the session is draining, Options.Until is reached, or Postgres may be shutting down.
 func (s *session) hurries() bool {
 	until := s.options.Until
-	return s.draining.Load() || s.disconnected.Load() || until != 0 && s.inflight.Flushed() >= until
+	return s.draining.Load() || s.disconnected.Load() || until != 0 && replication.Reached(s.inflight.Flushed(), until)
 }

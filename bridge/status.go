@@ -173,7 +173,7 @@ func (s *session) tick(confirmed event.LSN) {
 	s.explainStall(inflight > 0 && time.Since(s.status.LastProgress) > stallExplainedAfter)
 	checked := s.status.State == Streaming // before that, a gap may still be found
 	s.mu.Unlock()
-	if until := s.options.Until; until != 0 && confirmed >= until && checked {
+	if until := s.options.Until; until != 0 && replication.Reached(confirmed, until) && checked {
 		s.reached()
 	}
 }

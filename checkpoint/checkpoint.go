@@ -143,6 +143,10 @@ func (c *Checkpoint) Resume(s ServerState) (Resume, error) {
 	if err != nil {
 		return fromSlot, err
 	}
+	if end == 0 {
+		return fromSlot, c.gap(s, "the server is on timeline %d, and does not tell where it left timeline %d, on which the checkpoint was written",
+			s.Timelines.Current(), c.Timeline)
+	}
 	r := Resume{From: c.Progress(), Snapshot: c.Snapshot}
 	covered := max(c.Pos, c.OpenCommit)
 	if covered > end {
@@ -205,12 +209,15 @@ func (c *Checkpoint) OfCluster(slot, systemID string) error {
 }
 
 // timelineEnd returns the LSN at which the server left the checkpoint's timeline. It fails with *replication.GapError if the server
-// was never on that timeline.
+// was never on that timeline. It returns 0 for an earlier timeline if the server does not tell its history: no WAL is known to be shared.
 func (c *Checkpoint) timelineEnd(s ServerState) (event.LSN, error) {
 	if err := c.OfCluster(s.Slot, s.SystemID); err != nil {
 		return 0, err
 	}
 	began, end, ok := s.Timelines.Bounds(c.Timeline)
+	if !s.Timelines.Known() && c.Timeline <= s.Timelines.Current() {
+		return end, nil
+	}
 	if ok && (c.TimelineBegan == 0 || c.TimelineBegan == began) {
 		return end, nil
 	}

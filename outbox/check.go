@@ -35,7 +35,8 @@ func (w *Writer) CheckSQL(ctx context.Context, db *sql.DB) error {
 type row interface{ Scan(dest ...any) error }
 
 // readers has what must exist for walferry to read events: of table $1.$2, or of messages if $2 is empty.
-const readers = `SELECT current_setting('wal_level'),
+// From Postgres 19 on, the first slot turns logical decoding on, so with effective_wal_level replica only a slot is missing.
+const readers = `SELECT CASE WHEN current_setting('effective_wal_level', true) IN ('replica', 'logical') THEN 'logical' ELSE current_setting('wal_level') END,
 	CASE WHEN $2::text = '' THEN EXISTS (SELECT FROM pg_catalog.pg_publication WHERE $3::text IN ('', pubname))
 		ELSE EXISTS (SELECT FROM pg_catalog.pg_publication_tables t JOIN pg_catalog.pg_publication USING (pubname)
 			WHERE pubinsert AND to_jsonb(t)->>'rowfilter' IS NULL AND schemaname = $1::text AND tablename = $2::text AND $3::text IN ('', pubname)) END,
@@ -77,7 +78,7 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 	case 0:
 		add("this database has no replication slot%s: run `walferry init`", named(w.cfg.Slot))
 	case lost:
-		add("the replication slot%s is lost, because Postgres has removed WAL that it needs: run `walferry recover`", named(w.cfg.Slot))
+		add("the replication slot%s is lost, because Postgres has invalidated it: run `walferry recover`", named(w.cfg.Slot))
 	}
 	return errors.Join(found...)
 }

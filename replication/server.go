@@ -49,7 +49,7 @@ func InspectServer(ctx context.Context, conn *pgx.Conn) (s Server, problems []er
 		(select setting::bigint * 1000000 from pg_catalog.pg_settings where name = 'wal_sender_timeout')`).
 		Scan(&s.SystemID, &s.Timeline, &s.Version, &walLevel, &recovery, &encoding, &s.Database, &s.SenderTimeout)
 	if err != nil {
-		return s, nil, fmt.Errorf("read the server's settings: %w", err)
+		return s, nil, fmt.Errorf("read the server's settings: %w", explainRefusal(ctx, conn, err))
 	}
 	if s.Version < 140000 {
 		problems = append(problems, hint.Errorf("walferry needs Postgres 14 or later", "the server is Postgres %d", s.Version/10000))
@@ -57,8 +57,8 @@ func InspectServer(ctx context.Context, conn *pgx.Conn) (s Server, problems []er
 	if recovery {
 		problems = append(problems, ErrInRecovery)
 	}
-	if walLevel != "logical" {
-		problems = append(problems, hint.Errorf("ALTER SYSTEM SET wal_level = 'logical'; -- then restart Postgres", "wal_level is %s", walLevel))
+	if !decodes(walLevel, s.Version) {
+		problems = append(problems, walLevelError(ctx, conn, walLevel))
 	}
 	if encoding == "SQL_ASCII" {
 		problems = append(problems, hint.Errorf("bytes that are not UTF-8 would stop the walsender for good; move the outbox to a database with a real encoding",
@@ -100,18 +100,28 @@ var textFormat = map[string]string{
 	"client_min_messages": "warning", // the level at which Postgres 18 reports that it skips a publication
 }
 
-// ConnectSQL opens an ordinary SQL connection, and disables any timeouts that are set for the role or database. It uses the simple query protocol,
-// which works through connection poolers.
+// ConnectSQL opens an ordinary SQL connection with the simple query protocol, and disables any timeouts that are set for the role or database.
+// It refuses a pooler whose clients share sessions.
 func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	return connectSQL(ctx, cfg, map[string]string{})
+}
+
+// connectSQL is ConnectSQL with more settings, to which it adds its own.
+func connectSQL(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
 	cfg = cfg.Copy()
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
-	cfg.RuntimeParams["client_encoding"] = "UTF8" // pgx's simple protocol requires this setting and standard_conforming_strings
-	cfg.RuntimeParams["standard_conforming_strings"] = "on"
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
-	cfg.AfterConnect = disableTimeouts
 	conn, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})
+	}
+	settings["client_encoding"], settings["standard_conforming_strings"] = "UTF8", "on" // pgx's simple protocol requires both
+	if err = refusePooler(ctx, conn.PgConn(), &cfg.Config); err == nil {
+		err = applySettings(ctx, conn.PgConn(), settings)
+	}
+	if err != nil {
+		closeConn(ctx, conn.PgConn())
+		return nil, fmt.Errorf("connect to Postgres: %w", err)
 	}
 	return conn, nil
 }
@@ -134,31 +144,38 @@ func (e *connectError) Unwrap() error { return e.err }
 
 // ConnectToRead is like ConnectSQL, but the session prints values exactly as the replication stream does. It also applies the given settings.
 func ConnectToRead(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
-	cfg = cfg.Copy()
-	maps.Copy(cfg.RuntimeParams, textFormat)
-	maps.Copy(cfg.RuntimeParams, settings)
-	return ConnectSQL(ctx, cfg)
+	all := maps.Clone(textFormat)
+	maps.Copy(all, settings)
+	return connectSQL(ctx, cfg, all)
+}
+
+// walsenderConn is a replication connection.
+type walsenderConn struct {
+	conn      *pgconn.PgConn
+	pid       string // of the server's process, in the form of Slot.ActivePID
+	timelines Timelines
 }
 
 // connectWalsender opens a replication connection and reads the timeline history. It fails with ErrOtherServer unless it reaches the given server.
 // application is used as application_name, unless the DSN sets one.
-func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application string, server Server) (*pgconn.PgConn, Timelines, error) {
+func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application string, server Server) (w walsenderConn, err error) {
 	cfg = cfg.Copy()
-	maps.Copy(cfg.RuntimeParams, textFormat)
 	cfg.RuntimeParams["replication"] = "database"
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
-	// A walsender decodes each transaction in a transaction of its own. transaction_timeout would end the stream if that takes long.
-	cfg.AfterConnect = disableTimeouts
-	conn, err := pgconn.ConnectConfig(ctx, &cfg.Config)
-	if err != nil {
-		return nil, nil, fmt.Errorf("connect to Postgres for replication: %w", &connectError{err})
+	if w.conn, err = pgconn.ConnectConfig(ctx, &cfg.Config); err != nil {
+		return w, fmt.Errorf("connect to Postgres for replication: %w", &connectError{err})
 	}
-	timelines, err := readTimelines(ctx, conn, server)
-	if err != nil {
-		closeConn(ctx, conn)
-		return nil, nil, err
+	if err = applySettings(ctx, w.conn, textFormat); err == nil {
+		w.pid, err = backendPID(ctx, w.conn)
 	}
-	return conn, timelines, nil
+	if err == nil {
+		w.timelines, err = readTimelines(ctx, w.conn, server)
+	}
+	if err != nil {
+		closeConn(ctx, w.conn)
+		return walsenderConn{}, err
+	}
+	return w, nil
 }
 
 func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Timelines, error) {
@@ -171,20 +188,31 @@ func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Tim
 	}
 	var history pglogrepl.TimelineHistoryResult
 	if id.Timeline > 1 { // timeline 1 has no history file
-		if history, err = pglogrepl.TimelineHistory(ctx, conn, id.Timeline); err != nil {
+		history, err = pglogrepl.TimelineHistory(ctx, conn, id.Timeline)
+		if withheld(err) && !conn.IsClosed() {
+			return withoutHistory(server.Timeline), nil
+		}
+		if err != nil {
 			return nil, fmt.Errorf("read the history of timeline %d: %w", id.Timeline, err)
 		}
 	}
 	return ParseTimelines(server.Timeline, string(history.Content))
 }
 
+// withheld reports whether the server will not answer TIMELINE_HISTORY at another attempt either: it forbids the command, does not support
+// it, or lacks the file.
+func withheld(err error) bool {
+	code := sqlState(err)
+	return strings.HasPrefix(code, "42") || code == "0A000" || code == "58P01" || code == "XX000"
+}
+
 // ReadTimelines reads the timeline history over a new replication connection. It fails with ErrOtherServer unless it reaches the given server.
 func ReadTimelines(ctx context.Context, cfg *pgx.ConnConfig, server Server) (Timelines, error) {
-	conn, timelines, err := connectWalsender(ctx, cfg, "walferry", server)
+	w, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err == nil {
-		closeConn(ctx, conn)
+		closeConn(ctx, w.conn)
 	}
-	return timelines, err
+	return w.timelines, err
 }
 
 // GrantSQL returns the statement that lets a role create slots. Amazon RDS forbids the REPLICATION attribute, so there it grants rds_replication.
@@ -195,18 +223,6 @@ func GrantSQL(ctx context.Context, conn *pgx.Conn, role string) string {
 		return "GRANT rds_replication TO " + QuoteIdentifier(role)
 	}
 	return "ALTER ROLE " + QuoteIdentifier(role) + " LOGIN REPLICATION"
-}
-
-// disableTimeouts turns off the settings that end long or idle sessions. It asks the server which of them exist, because a start-up packet
-// with an unknown setting is rejected: transaction_timeout is new in Postgres 17.
-func disableTimeouts(ctx context.Context, conn *pgconn.PgConn) error {
-	_, err := conn.Exec(ctx, `/* walferry:untimed */ select set_config(name, '0', false) from pg_catalog.pg_settings
-		where name in ('statement_timeout', 'lock_timeout', 'transaction_timeout', 'idle_session_timeout',
-			'idle_in_transaction_session_timeout')`).ReadAll()
-	if err != nil {
-		return fmt.Errorf("turn the session's timeouts off: %w", err)
-	}
-	return nil
 }
 
 // closeConn closes a Postgres connection, taking at most a second.

@@ -66,13 +66,19 @@ func lag(end, at event.LSN) int64 {
 // ErrNoSlot means that the replication slot does not exist.
 var ErrNoSlot = errors.New("the slot does not exist")
 
-// SlotLostError reports that the server has invalidated a slot. The WAL that the slot needs is gone.
+// SlotLostError reports that the server has invalidated a slot, which then sends nothing more.
 type SlotLostError struct {
 	Slot, Reason string
 }
 
 func (e *SlotLostError) Error() string {
-	return fmt.Sprintf("slot %q is lost (%s): the server has removed WAL that was not confirmed", e.Slot, e.Reason)
+	cause := map[string]string{
+		"wal_removed":            "the server has removed WAL that was not confirmed",
+		"idle_timeout":           "nobody read it for longer than idle_replication_slot_timeout",
+		"rows_removed":           "the server has removed rows of the catalog that it needs, while it was a standby",
+		"wal_level_insufficient": "the server was a standby of a primary without logical decoding",
+	}[e.Reason]
+	return fmt.Sprintf("slot %q is lost (%s): %s", e.Slot, e.Reason, cmp.Or(cause, "the server has invalidated it"))
 }
 
 // GapError reports that events may be missing: they were not published, and the slot will not send them.
@@ -128,7 +134,7 @@ func ReadSlot(ctx context.Context, conn *pgx.Conn, name string) (*Slot, error) {
 		err = ErrNoSlot
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read slot %q: %w", name, err)
+		return nil, fmt.Errorf("read slot %q: %w", name, explainRefusal(ctx, conn, err))
 	}
 	s.Synchronous = IsStandby(standbys, application)
 	return &s, nil

@@ -31,11 +31,11 @@ type SlotCreator struct {
 
 // NewSlotCreator opens a replication connection. It fails with ErrOtherServer unless it reaches the given server.
 func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*SlotCreator, error) {
-	conn, timelines, err := connectWalsender(ctx, cfg, "walferry", server)
+	w, err := connectWalsender(ctx, cfg, "walferry", server)
 	if err != nil {
 		return nil, err
 	}
-	return &SlotCreator{Server: server, Timelines: timelines, conn: conn, name: fmt.Sprintf("walferry_tmp_%d", conn.PID())}, nil
+	return &SlotCreator{Server: server, Timelines: w.timelines, conn: w.conn, name: "walferry_tmp_" + w.pid}, nil
 }
 
 // copySQL copies a logical slot. Its arguments are the source name, the new name, and whether the copy is temporary.

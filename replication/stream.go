@@ -48,6 +48,7 @@ type Stream struct {
 
 	cfg     Config
 	conn    *pgconn.PgConn
+	pid     string
 	frames  *frames
 	paced   *paced // nil if reads are not paced
 	message Message
@@ -110,14 +111,15 @@ func Open(ctx context.Context, cfg Config, sql *pgx.Conn) (*Stream, error) {
 }
 
 // connect opens the replication connection. pgconn reads through s.frames, which keeps replication messages out of pgconn's own buffer.
-func (s *Stream) connect(ctx context.Context) (err error) {
+func (s *Stream) connect(ctx context.Context) error {
 	cfg := s.cfg.Conn.Copy()
 	cfg.DialFunc = s.dial
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		s.frames = newFrames(r, s.cfg.ReadBuffer)
 		return pgproto3.NewFrontend(s.frames, w)
 	}
-	s.conn, s.Timelines, err = connectWalsender(ctx, cfg, "walferry/"+s.cfg.Slot, s.Server)
+	w, err := connectWalsender(ctx, cfg, "walferry/"+s.cfg.Slot, s.Server)
+	s.conn, s.pid, s.Timelines = w.conn, w.pid, w.timelines
 	return err
 }
 
@@ -194,7 +196,7 @@ func (s *Stream) CheckSlotHeld(ctx context.Context, sql *pgx.Conn) error {
 func (s *Stream) holds(slot *Slot) bool { return slot.ActivePID == s.PID() }
 
 // PID returns the process ID of the stream's walsender, in the form of Slot.ActivePID.
-func (s *Stream) PID() string { return fmt.Sprint(s.conn.PID()) }
+func (s *Stream) PID() string { return s.pid }
 
 func (s *Stream) notHeld() error {
 	return fmt.Errorf("slot %q is not held by this session any more: %w", s.cfg.Slot, ErrStreamEnded)

@@ -34,7 +34,7 @@ func runCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	path := configFlag(cmd)
-	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed (one database only)")
+	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
 	var o bridge.Options
 	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
 	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "begin where the slot stands if it has no checkpoint; what it skipped before is not known")

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -50,7 +51,12 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 		b.AcceptGap, b.Databases = o.Bridge.AcceptGap, len(cfg.Databases)
 		d.bridges = append(d.bridges, bridge.New(b))
 	}
-	if d.closeAdmin, err = serveAdmin(ctx, cfg.Admin.Listen, o.Version, d.Statuses, registry, o.Bridge.Log); err != nil {
+	d.closeAdmin, err = serveAdmin(ctx, cfg.Admin.Listen, o.Version, d.Statuses, registry, o.Bridge.Log)
+	if o.Bridge.Until != 0 && errors.Is(err, syscall.EADDRINUSE) { // it may run beside a bridge with the same configuration
+		o.Bridge.Log.Info().Str("admin", cfg.Admin.Listen).Msg("the address is in use, so this run has no admin server")
+		d.closeAdmin, err = func() {}, nil
+	}
+	if err != nil {
 		return nil, err
 	}
 	return d, nil

@@ -172,7 +172,7 @@ func (w *world) answerSQL() {
 		return []any{"7000", 1, 180001, "logical", false, "UTF8", "shop", int(w.profile.toldTimeout)}
 	})
 	row("publication", func() []any { return []any{"16390/700", true, true, 180001} })
-	row("untimed", func() []any { return []any{"0"} })
+	row("settings", func() []any { return []any{"statement_timeout", "0"} })
 	row("set", func() []any { return []any{""} })
 	row("follow", func() []any { return []any{"public.outbox", outbox.ID, true, 1000} })
 	row("tables", func() []any {

@@ -138,6 +138,8 @@ func (p *postgres) checkServer(good bool) {
 	case p.server.SkipsAddedTables():
 		p.add(Note, "version", version, "it has a bug: rows of a table that is added to the publication may be left out. After you add one, run `walferry reconcile`",
 			"install the latest minor version of Postgres "+fmt.Sprint(p.server.Version/10000))
+	case good && p.server.Version >= 190000:
+		p.ok("server", "%s, wal_level allows logical decoding, role %s", version, s.role)
 	case good:
 		p.ok("server", "%s, wal_level is logical, role %s", version, s.role)
 	}
@@ -176,6 +178,10 @@ func (p *postgres) checkReplication(ctx context.Context) (err error) {
 	p.timelines, err = replication.ReadTimelines(ctx, p.cfg, p.server)
 	if err == nil {
 		p.ok(name, "works, %d of %d walsenders are free", p.settings.freeSends, p.settings.sends)
+		if !p.timelines.Known() {
+			p.add(Note, "timeline history", fmt.Sprintf("the server does not tell the history of timeline %d", p.server.Timeline),
+				"after each failover or restore, walferry stops with a gap until `walferry recover` has run")
+		}
 		return nil
 	}
 	p.fail(name, "walferry reads events over a replication connection", err)

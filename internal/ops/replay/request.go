@@ -62,6 +62,8 @@ func (q *Request) resolve(w *Window, p *positions, found checkpoint.ServerState)
 		switch {
 		case err != nil:
 			return r, err
+		case left == 0:
+			return r, outsideWindow(w, "checkpoint %q, at %s, is of timeline %d, and the server does not tell where that ended: it", q.FromName, saved.Pos, saved.Timeline)
 		case saved.Pos > left:
 			return r, outsideWindow(w, "checkpoint %q, at %s, is in WAL that a promotion at %s has discarded: it", q.FromName, saved.Pos, left)
 		}

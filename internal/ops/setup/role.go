@@ -104,6 +104,10 @@ func (s *setup) ensureRole(ctx context.Context) error {
 				s.did(right.did)
 			}
 		}
+		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && right.grant == create && own.Password != "" && refusesHash(refused) {
+			return hint.Errorf("walferry sends only a hash of the password, which some providers refuse, such as Neon. Then create the role yourself, "+
+				"in the provider's console or by CREATE ROLE "+s.role+" LOGIN PASSWORD '…', and run `walferry init` again", "create role %s: %v", s.role, err)
+		}
 		if err != nil {
 			return s.explain(fmt.Errorf("set up role %s: %w", s.role, err), "use a role that may create roles with REPLICATION, such as a superuser")
 		}
@@ -152,6 +156,11 @@ func (s *setup) grantSelect(ctx context.Context) error {
 func cannotLogIn(err error) bool {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && strings.HasPrefix(refused.Code, "28")
+}
+
+// refusesHash reports whether an error of CREATE ROLE may be that of a check which needs the password itself.
+func refusesHash(e *pgconn.PgError) bool {
+	return e.Code == "XX000" || e.Code == "22023" || e.Code == "0A000" || e.Code == "P0001"
 }
 
 // explain attaches do, a hint for the user, to an insufficient_privilege error from Postgres. It returns other errors unchanged.

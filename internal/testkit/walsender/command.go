@@ -180,6 +180,8 @@ func (c *Session) execute(stmt statement) Result {
 	switch {
 	case word == "SHOW":
 		return s.show(argument)
+	case word == "SELECT" && argument == "pg_backend_pid()":
+		return Answer(int(c.pid))
 	case replication && word == "IDENTIFY_SYSTEM":
 		return s.identifySystem(c.Startup()["database"])
 	case replication && word == "TIMELINE_HISTORY":
