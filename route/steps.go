@@ -1,7 +1,6 @@
 package route
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -108,33 +107,6 @@ func addMembers(m *Message, object []byte, wanted func(name string) bool) string
 	}
 	return ""
 }
-
-// isTrace reports whether name is a header of W3C Trace Context or W3C Baggage.
-func isTrace(name string) bool {
-	return name == "traceparent" || name == "tracestate" || name == "baggage"
-}
-
-// addTrace adds the trace headers from a JSON object, or from lines that java.util.Properties.store has written. It ignores what it cannot
-// read, because a broken trace must not stop an event.
-func addTrace(m *Message, value []byte) string {
-	if value = bytes.TrimSpace(value); bytes.HasPrefix(value, []byte("{")) {
-		addMembers(m, value, isTrace)
-		return ""
-	}
-	for line := range strings.Lines(string(value)) {
-		name, text, _ := strings.Cut(line, "=")
-		if name = strings.TrimSpace(name); !isTrace(name) {
-			continue
-		}
-		if _, known := m.Header(name); !known {
-			m.Add(name, []byte(propertyEscapes.Replace(strings.TrimSpace(text))))
-		}
-	}
-	return ""
-}
-
-// propertyEscapes undoes the escapes of java.util.Properties.store, for the characters that trace headers may have.
-var propertyEscapes = strings.NewReplacer(`\\`, `\`, `\t`, "\t", `\`, "")
 
 // EmptyAsTombstone is a Step that makes a tombstone of a payload without bytes.
 func EmptyAsTombstone(_ context.Context, m *Message, _ *decode.Event) error {
