@@ -13,6 +13,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -53,13 +54,14 @@ var (
 		return redis.call('PEXPIRE', KEYS[1], ARGV[3])`)
 )
 
-// Check fails if Redis evicts keys when its memory is full, because it would forget events in silence. In a cluster it asks only one node.
+// Check fails if Redis evicts keys when its memory is full, because it would forget events in silence. With maxmemory 0, no policy
+// evicts. In a cluster it asks only one node.
 func (b Inbox) Check(ctx context.Context) error {
 	info, err := b.Client.Info(ctx, "memory").Result() // providers often forbid CONFIG GET
 	if err != nil {
 		return fmt.Errorf("redisinbox: read the eviction policy: %w", err)
 	}
-	if !strings.Contains(info, "maxmemory_policy:noeviction") {
+	if fields := strings.Fields(info); !slices.Contains(fields, "maxmemory_policy:noeviction") && !slices.Contains(fields, "maxmemory:0") {
 		return errors.New("redisinbox: Redis may evict the IDs of handled events: use an instance with maxmemory-policy noeviction")
 	}
 	return nil

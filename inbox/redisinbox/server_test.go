@@ -148,8 +148,11 @@ func TestCompleteAfterTheClaimIsGone(t *testing.T) {
 func TestCheckFindsEviction(t *testing.T) {
 	for _, policy := range []string{"allkeys-lru", "volatile-ttl", "noeviction"} {
 		mustBe(t, "set the policy", client.ConfigSet(t.Context(), "maxmemory-policy", policy).Err(), nil)
-		if err := (redisinbox.Inbox{Client: client}).Check(t.Context()); (err == nil) != (policy == "noeviction") {
-			t.Errorf("%s: %v", policy, err)
+		for _, limit := range []string{"1gb", "0"} {
+			mustBe(t, "set the limit", client.ConfigSet(t.Context(), "maxmemory", limit).Err(), nil)
+			if err := (redisinbox.Inbox{Client: client}).Check(t.Context()); (err == nil) != (policy == "noeviction" || limit == "0") {
+				t.Errorf("%s with maxmemory %s: %v", policy, limit, err)
+			}
 		}
 	}
 }
