@@ -24,6 +24,7 @@ sboms:
     args: [bin, -json, -output, $document, $artifact]
     documents: ["{{ .Binary }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}.cdx.json"]
 
+# The image is pushed at once, although the release is still a draft. So it has only its version as a tag, and no tag that moves.
 dockers_v2:
   - images: [ghcr.io/walferry/walferry]
     tags: ["{{ .Version }}"]
@@ -36,5 +37,5 @@ changelog:
 
 release:
   github: {owner: walferry, name: walferry}
-  draft: true # a person reads it before it is public
+  draft: true # a person reads the notes before they and the archives are public
   footer: "[Changelog](https://github.com/walferry/walferry/blob/v{{ .Version }}/CHANGELOG.md)"

@@ -243,7 +243,7 @@ release-check: $(RELEASE_TOOLS) ## Check the release configuration, and build a 
 	$(goreleaser) release --snapshot --clean --skip=docker
 
 .PHONY: release
-release: $(RELEASE_TOOLS) ## Publish the tag that is checked out, as a draft (.github/workflows/release.yml does it)
+release: $(RELEASE_TOOLS) ## Push the image of the tag that is checked out, and draft its release (.github/workflows/release.yml does it)
 	$(goreleaser) release --clean
 
 .PHONY: clean

@@ -1,4 +1,4 @@
-# A tag vX.Y.Z becomes a draft of a release, with binaries, images, checksums and SBOMs: .goreleaser.yaml says what is in it.
+# A tag vX.Y.Z becomes a draft of a release, with binaries, checksums and SBOMs. Its image is pushed at once. .goreleaser.yaml has the details.
 name: release
 
 on:
