@@ -96,6 +96,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--postgres", "postgres://u:s3cret@h:port/db"},
 		{"produce"},
 		{"produce", "--postgres", "host=h", "--rate", "-1"},
+		{"produce", "--postgres", "mysql://u:s3cret@h/db?a=b"},
 		{"consume"},
 		{"consume", "extra", "--kafka", "h:1"},
 	} {

@@ -28,7 +28,11 @@ func produceCommand() *cobra.Command {
 		if *dsn == "" || *rate < 0 {
 			return &usageError{errors.New("--postgres is required, and --rate must not be negative")}
 		}
-		return produce(cmd.Context(), *dsn, *rate)
+		libpq, err := postgresFlag(*dsn)
+		if err != nil {
+			return &usageError{err}
+		}
+		return produce(cmd.Context(), libpq, *rate)
 	}
 	return cmd
 }

@@ -15,7 +15,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/setup"
 )
 
@@ -28,14 +30,12 @@ type options struct {
 	keep    bool
 }
 
-func (o options) check() error {
+func (o *options) check() (err error) {
 	if o.events < 1 || o.rate < 0 {
 		return errors.New("--events must be at least 1, and --rate must not be negative")
 	}
-	if o.dsn != "" {
-		if _, err := pgx.ParseConfig(o.dsn); err != nil { // which can hold the password
-			return errors.New("--postgres must be postgres://user@host:port/database or key=value pairs")
-		}
+	if o.dsn, err = postgresFlag(o.dsn); err != nil {
+		return err
 	}
 	for _, broker := range o.brokers {
 		if _, _, err := net.SplitHostPort(broker); err != nil {
@@ -43,6 +43,18 @@ func (o options) check() error {
 		}
 	}
 	return nil
+}
+
+// postgresFlag returns the value of --postgres in a form of libpq. Its errors have no part of that value, which can hold the password.
+func postgresFlag(text string) (dsn string, err error) {
+	if text == "" {
+		return "", nil
+	}
+	if _, err := (&config.Database{DSN: config.Secret(text)}).ConnConfig(); err != nil {
+		return "", fmt.Errorf("--postgres: %w", errors.Unwrap(err)) // Unwrap drops the `database "":` prefix
+	}
+	dsn, _, err = input.DSN(text)
+	return dsn, err
 }
 
 const (

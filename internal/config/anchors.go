@@ -121,9 +121,10 @@ func (a *aliases) merged(entry *ast.MappingValueNode) (entries []*ast.MappingVal
 
 // needsQuotes reports whether a line has a value that looks like a text, but begins with a character that has a meaning in YAML.
 func needsQuotes(line string) bool {
-	line = strings.TrimLeft(line, " -")
-	if _, value, ok := strings.Cut(line, ": "); ok {
-		line = strings.TrimSpace(value)
+	_, value, ok := strings.Cut(line, ": ")
+	if !ok {
+		_, value, _ = strings.Cut(line, "- ")
 	}
+	line = strings.TrimSpace(value)
 	return strings.IndexAny(line, "{*&!|>@`") == 0 && (line[0] != '{' || !strings.Contains(line, ": "))
 }

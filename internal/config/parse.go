@@ -64,8 +64,12 @@ type node struct {
 	text         string
 }
 
-// noBreakSpace matches that character where YAML needs a space. It comes with text that is copied from a web page.
-var noBreakSpace = regexp.MustCompile(`(?m)^[ -]*(\w+:)?\x{a0}`)
+// pasted matches what comes with text from a web page or another editor, and says what is wrong with it.
+var pasted = map[*regexp.Regexp]string{
+	regexp.MustCompile(`(?m)^[ -]*([\w.<-]+:)?\x{a0}`): "this line has a no-break space (U+00A0): YAML needs ordinary spaces",
+	regexp.MustCompile(`(?m)^ *\t[ \t]*[\w-]`):         "this line is indented with a tab: YAML needs spaces",
+	regexp.MustCompile("(?m)^```"):                     "this line is a code fence of Markdown: remove it",
+}
 
 // parse returns the root of the only YAML document in data, or nil after an error.
 func (d *document) parse(data []byte) ast.Node {
@@ -87,8 +91,10 @@ func (d *document) parse(data []byte) ast.Node {
 	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		d.syntaxError(err, data)
-		if i := noBreakSpace.FindIndex(data); i != nil {
-			d.errorAt(node{line: 1 + bytes.Count(data[:i[0]], []byte("\n")), column: 1}, "this line has a no-break space (U+00A0): YAML needs ordinary spaces")
+		for pattern, problem := range pasted {
+			if i := pattern.FindIndex(data); i != nil {
+				d.errorAt(node{line: 1 + bytes.Count(data[:i[0]], []byte("\n")), column: 1}, "%s", problem)
+			}
 		}
 		return nil
 	}

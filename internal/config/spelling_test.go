@@ -25,3 +25,15 @@ func TestANoBreakSpaceIsNamed(t *testing.T) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }
+
+func TestWhatComesWithPastedTextIsNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"```yaml\n" + spelled + "```\n":                     "w.yaml:1:1: this line is a code fence",
+		strings.Replace(spelled, "  slot", "\tslot", 1):     "w.yaml:5:1: this line is indented with a tab",
+		"x-a:\u00a0&a\n  topic: t\n  format: f\n" + spelled: "w.yaml:1:1: this line has a no-break space",
+	} {
+		if _, err := config.Parse("w.yaml", []byte(text), os.LookupEnv); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

@@ -1,0 +1,72 @@
+package integration
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/config"
+)
+
+// Each form logs in with a password that needs escapes in all of them. Neither walferry nor the server prints it.
+func TestConnectionStringsOfOtherDriversLogIn(t *testing.T) {
+	pg, secure := securePostgres(t)
+	secure.exec("DROP ROLE known")
+	w := bareWorld(t, pg.DSN("postgres"), "", nil)
+	const password = `s3cret'\;"@/+`
+	escaped, place := url.QueryEscape(password), fmt.Sprintf("127.0.0.1:%d/%s", pg.Port(), w.prefix)
+	npgsql := fmt.Sprintf(`Host=127.0.0.1;Port=%d;Database=%s;Username=known`, pg.Port(), w.prefix)
+	run := func(dsn, more string, code int, args ...string) {
+		t.Helper()
+		w.cfg.Databases[0].DSN = config.Secret(dsn)
+		path := w.configFile("")
+		replaceInFile(t, path, "    slot: ", more+"\n    slot: ")
+		stdout, stderr := walferry(t, append(args, "--config", path)...).exit(code)
+		if strings.Contains(stdout+stderr+pg.Log(), "s3cret") {
+			t.Errorf("%s shows the password:\n%s%s%s", dsn, stdout, stderr, pg.Log())
+		}
+	}
+	run(npgsql, fmt.Sprintf("    password: %q", password), 0, "init", "--admin-dsn", "DATABASE_URL='"+pg.DSN("postgres")+"'")
+	var want []content
+	for _, test := range [][2]string{
+		{"postgresql+psycopg://known:" + escaped + "@" + place + "?sslmode=disable"},
+		{` "postgres://known:` + escaped + "@" + place + `?schema=public"`},
+		{"jdbc:postgresql://" + place + "?user=known&password=" + escaped},
+		{npgsql + `;Password="` + strings.ReplaceAll(password, `"`, `""`) + `";SSL Mode=Disable`},
+		{npgsql, "    password_file: " + writeFile(t, "\ufeff"+password+"\r\n\r\n")},
+	} {
+		want = concat(want, w.order("k", "1"))
+		run(test[0], test[1], 0, "run", "--until-lsn", w.walEnd())
+	}
+	w.mustPublish("order", want)
+	run("'postgres://known:"+escaped+"@"+place+"?sslmode=require", "", 78, "run")
+}
+
+func TestReplayFromAPastedPositionOrTime(t *testing.T) {
+	w := retained(t, newest(t), nil)
+	w.order("k", "1")
+	w.order("k", "2")
+	w.order("k", "3")
+	w.drainAll()
+	path, records := w.configFile(""), w.records()
+	second, third := header(records[1], "walferry-position"), header(records[2], "walferry-position")
+	stdout, _ := walferry(t, "replay", "-c", path, "--to", "stdout", "--from-lsn", "walferry-position:"+second, "--to-lsn", third).exit(0)
+	if strings.Count(stdout, "\n") != 1 || !strings.Contains(stdout, header(records[1], "id")) {
+		t.Errorf("got %s, want only event %s", stdout, second)
+	}
+	for _, foreign := range []string{"1" + second[strings.Index(second, "/"):], strings.Replace(second, "/1/", "/2/", 1)} {
+		for _, from := range []string{"--from-table=false", "--from-table"} {
+			if _, stderr := walferry(t, "replay", "-c", path, from, "--from-lsn", foreign).exit(1); !strings.Contains(stderr, "from another cluster or timeline") {
+				t.Errorf("%s: got %s", foreign, stderr)
+			}
+		}
+	}
+
+	// The refusal names the time that walferry has understood.
+	w.exec("SET timezone = 'Asia/Kolkata'")
+	printed := w.query("SELECT '2020-03-01 10:00:00.038672Z'::timestamptz::text")
+	if _, stderr := walferry(t, "replay", "-c", path, "--from-time", printed).exit(1); !strings.Contains(stderr, "2020-03-01T15:30:00+05:30") {
+		t.Errorf("%s: got %s", printed, stderr)
+	}
+}
