@@ -257,6 +257,7 @@ linters:
             - "!$test"
           allow:
             - $gostd
+            - github.com/walferry/walferry/internal/hint # the error that says what to do
         # Finds, describes, creates and reads topics; knows nothing of rows and events.
         kafka:
           list-mode: strict

@@ -9,7 +9,6 @@
 name: walferry
 
 x-walferry: &walferry
-  image: walferry:compose
   build:
     context: .
     dockerfile: deploy/Dockerfile
@@ -17,11 +16,11 @@ x-walferry: &walferry
   volumes:
     - ./deploy/compose/walferry.yaml:/etc/walferry/walferry.yaml:ro
   read_only: true
+  tmpfs: ["/tmp:mode=1777"] # for `walferry recover`
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
 x-demo: &demo
-  image: walferry-demo:compose
   build:
     context: .
     dockerfile: deploy/Dockerfile

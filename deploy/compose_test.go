@@ -34,6 +34,7 @@ type composeService struct {
 	Environment     map[string]*string // nil: taken from the shell that starts it
 	Ports           []string           // "host IP:published:target"
 	Volumes         []string           // "source:target:ro"
+	Tmpfs           []string           // "target:options"
 	ReadOnly        bool               `yaml:"read_only"`
 	CapDrop         []string           `yaml:"cap_drop"`
 	SecurityOpt     []string           `yaml:"security_opt"`
@@ -87,7 +88,7 @@ func TestComposeHasItsServices(t *testing.T) {
 
 func TestComposeImagesArePinned(t *testing.T) {
 	for name, service := range compose(t) {
-		if !pinned(service.Image) {
+		if service.Build == nil && !pinned(service.Image) {
 			t.Errorf("service %s: image %q has no tag, or one that moves", name, service.Image)
 		}
 	}

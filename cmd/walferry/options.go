@@ -39,6 +39,9 @@ func loadConfig(path string) (*config.Config, error) {
 		}
 		err = fmt.Errorf("%w (hint: `walferry config new` writes one, --config names another)", err)
 	}
+	if errors.Is(err, fs.ErrPermission) {
+		err = fmt.Errorf("%w (hint: walferry runs as user %d; with docker run, add --user \"$(id -u)\")", err, os.Getuid())
+	}
 	if err != nil {
 		return nil, &configError{err}
 	}

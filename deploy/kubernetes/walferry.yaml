@@ -12,6 +12,8 @@
 # A bridge that has halted before an event continues after a decision:
 #
 #   kubectl exec POD -- /walferry dlq show --config /etc/walferry/walferry.yaml
+#
+# If the slot is lost, the pods exit with 66. Add --recover to args: see docs/recover.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -91,7 +93,10 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/walferry, readOnly: true}
             - {name: secret, mountPath: /run/secrets/walferry, readOnly: true}
+            - {name: tmp, mountPath: /tmp} # for a recovery of many rows, and for many dead letters
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap: {name: walferry}
         - name: secret

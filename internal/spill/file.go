@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"github.com/walferry/walferry/internal/hint"
 )
 
 // tempFile is a temporary file that is unlinked right after creation, so it disappears even if the process is killed.
@@ -16,9 +18,35 @@ func createTemp(dir string) (*tempFile, error) {
 		err = os.Remove(file.Name())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("create a temporary file: %w", err)
+		return nil, unwritable("create", err)
 	}
 	return &tempFile{file}, nil
+}
+
+// Check returns an error if the system's temporary directory takes no file.
+func Check() error {
+	f, err := createTemp("")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(make([]byte, 4096))
+	return errors.Join(err, f.Close())
+}
+
+func unwritable(verb string, err error) error {
+	return &hint.Error{
+		Reason: fmt.Sprintf("%s a temporary file: %v", verb, err), Err: err,
+		Hint: "set TMPDIR (or --dir of reconcile) to a directory that walferry may write to, and that has room. In a container with a read-only root, mount a volume at /tmp",
+	}
+}
+
+// Write implements io.Writer.
+func (f *tempFile) Write(b []byte) (int, error) {
+	n, err := f.File.Write(b)
+	if err != nil {
+		err = unwritable("write", err)
+	}
+	return n, err
 }
 
 // ReadAt implements io.ReaderAt. It reports io.EOF as io.ErrUnexpectedEOF, because callers read only bytes that they have written.

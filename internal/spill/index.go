@@ -1,18 +1,18 @@
 package spill
 
 import (
-	"bufio"
 	"bytes"
 	"iter"
 	"sort"
 )
 
-// Index looks up sorted fixed-width records by their leading bytes, the key. The records are stored in a temporary file; memory holds only one block
-// of records and the first key of each block. An Index is not safe for concurrent use. After an error, only Close may be called.
+// Index looks up sorted fixed-width records by their leading bytes, the key. Memory holds the last records, one more block and the first key of
+// each block; the others are in a temporary file. An Index is not safe for concurrent use. After an error, only Close may be called.
 type Index struct {
 	width, key int
-	file       *tempFile
-	out        *bufio.Writer
+	dir        string
+	file       *tempFile // nil until the records exceed tailBytes
+	tail       []byte    // the records after those in file; it begins with a block
 	added      int
 	first      []byte // the first key of each block of the file, concatenated
 	block      []byte // cache of the block most recently read from the file
@@ -22,23 +22,31 @@ type Index struct {
 // blockRecords is the number of records in a block, the unit in which the index file is read.
 const blockRecords = 256
 
+// tailBytes is the size above which an Index writes its last records to its file.
+const tailBytes = 256 << 10
+
 // NewIndex returns an Index for records of width bytes. key is the length of the key at the start of each record. The index file is created in dir,
 // or in the system's temporary directory if dir is empty.
-func NewIndex(dir string, width, key int) (*Index, error) {
-	file, err := createTemp(dir)
-	if err != nil {
-		return nil, err
-	}
-	return &Index{width: width, key: key, file: file, out: bufio.NewWriter(file), block: make([]byte, 0, blockRecords*width), loaded: -1}, nil
+func NewIndex(dir string, width, key int) *Index {
+	return &Index{width: width, key: key, dir: dir, block: make([]byte, 0, blockRecords*width), loaded: -1}
 }
 
 // Add appends a copy of record to the index. Records must be added in sorted order, and before the first call to Find.
-func (x *Index) Add(record []byte) error {
+func (x *Index) Add(record []byte) (err error) {
 	if x.added%blockRecords == 0 {
 		x.first = append(x.first, record[:x.key]...)
 	}
 	x.added++
-	_, err := x.out.Write(record)
+	if x.tail = append(x.tail, record...); x.added%blockRecords != 0 || len(x.tail) < tailBytes {
+		return nil
+	}
+	if x.file == nil {
+		if x.file, err = createTemp(x.dir); err != nil {
+			return err
+		}
+	}
+	_, err = x.file.Write(x.tail)
+	x.tail = x.tail[:0]
 	return err
 }
 
@@ -65,19 +73,25 @@ func (x *Index) Find(key []byte) iter.Seq2[[]byte, error] {
 	}
 }
 
-// load reads block n of the index file into x.block, unless it is already there.
+// load reads block n into x.block, unless it is already there.
 func (x *Index) load(n int) error {
 	if n == x.loaded {
 		return nil
 	}
-	if err := x.out.Flush(); err != nil { // writes the records that Add has buffered; a no-op after the first lookup
-		return err
-	}
 	x.loaded = n
 	x.block = x.block[:min(blockRecords, x.added-n*blockRecords)*x.width]
+	if inFile := x.added - len(x.tail)/x.width; n*blockRecords >= inFile {
+		copy(x.block, x.tail[(n*blockRecords-inFile)*x.width:])
+		return nil
+	}
 	_, err := x.file.ReadAt(x.block, int64(n)*int64(blockRecords*x.width))
 	return err
 }
 
 // Close removes the index's temporary file.
-func (x *Index) Close() error { return x.file.Close() }
+func (x *Index) Close() error {
+	if x.file == nil {
+		return nil
+	}
+	return x.file.Close()
+}

@@ -12,11 +12,8 @@ import (
 func TestIndexFindsWhatWasAdded(t *testing.T) {
 	const width, key = 20, 16
 	random := rand.New(rand.NewPCG(1, 2))
-	for _, n := range []int{0, 1, 2, blockRecords - 1, blockRecords, blockRecords + 1, 3*blockRecords + 7} {
-		x, err := NewIndex(t.TempDir(), width, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+	for _, n := range []int{0, 1, 2, blockRecords - 1, blockRecords, blockRecords + 1, 3*blockRecords + 7, tailBytes/width + 7} {
+		x := NewIndex(t.TempDir(), width, key)
 		var keys, records [][]byte
 		others, want := map[string]bool{}, map[string][]byte{}
 		for i := range n {
@@ -71,13 +68,11 @@ func TestIndexFindsWhatWasAdded(t *testing.T) {
 }
 
 func TestIndexOfAFileThatWasCut(t *testing.T) {
-	x, err := NewIndex(t.TempDir(), 1, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	const width = tailBytes / blockRecords // each block is written
+	x := NewIndex(t.TempDir(), width, 1)
 	defer x.Close()
 	for i := range 2 * blockRecords {
-		if err := x.Add([]byte{byte(i / 2)}); err != nil {
+		if err := x.Add(bytes.Repeat([]byte{byte(i / 2)}, width)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -89,9 +84,10 @@ func TestIndexOfAFileThatWasCut(t *testing.T) {
 	if !found {
 		t.Error("the first block is not found")
 	}
-	if err := x.file.Truncate(blockRecords); err != nil {
+	if err := x.file.Truncate(blockRecords * width); err != nil {
 		t.Fatal(err)
 	}
+	var err error
 	for _, err = range x.Find([]byte{200}) {
 	}
 	if !errors.Is(err, io.ErrUnexpectedEOF) {

@@ -63,7 +63,7 @@ func (t *Table) First(key []byte) ([]byte, error) {
 }
 
 // seal sorts the records, once.
-func (t *Table) seal() (err error) {
+func (t *Table) seal() error {
 	s := t.sorter
 	if s.sorted {
 		return nil
@@ -72,9 +72,7 @@ func (t *Table) seal() (err error) {
 		s.sort()
 		return nil
 	}
-	if t.index, err = NewIndex("", s.width, t.key); err != nil {
-		return err
-	}
+	t.index = NewIndex("", s.width, t.key)
 	for record, err := range s.Sorted() {
 		if err == nil {
 			err = t.index.Add(record)

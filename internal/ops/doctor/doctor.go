@@ -72,6 +72,7 @@ func Run(ctx context.Context, o Options) []Check {
 	for _, warning := range o.Config.Warnings() {
 		all.add(Note, "settings", warning, "")
 	}
+	all.checkTemporary()
 	k := o.checkBroker(ctx)
 	all.on = k.Name
 	all.take(k.List)

@@ -134,10 +134,7 @@ func (c *comparison) defect(f *defect, r *row) error {
 
 // defectIndex returns the mismatches found, indexed by the tableoid and ctid of their rows. It may be called once, after finish.
 func (c *comparison) defectIndex() (*spill.Index, error) {
-	x, err := spill.NewIndex(c.dir, defectWidth, locationWidth)
-	if err != nil {
-		return nil, err
-	}
+	x := spill.NewIndex(c.dir, defectWidth, locationWidth)
 	if err := each(c.defects, func() error { return nil }, x.Add); err != nil {
 		return nil, errors.Join(err, x.Close())
 	}
