@@ -285,6 +285,7 @@ linters:
             - github.com/walferry/walferry/internal/config
             - github.com/walferry/walferry/internal/format # the rules of CloudEvents
             - github.com/walferry/walferry/internal/input
+            - github.com/walferry/walferry/internal/retryafter # for its HTTP clients
             - github.com/walferry/walferry/route # Kafka's rule for names of topics
         # Publishes while it runs; knows nothing of commands and HTTP.
         bridge:

@@ -257,6 +257,10 @@ kafka:
     password_file: ""
     token_file: ""
 
+    # More HTTP headers, with their values or with files that hold them: {target-sr-cluster: lsrc-123}. Values are never shown.
+    headers: {}
+    header_files: {}
+
     # As in tls, for a URL with https.
     ca_file: ""
     cert_file: ""

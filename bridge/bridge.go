@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/retryafter"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
@@ -179,7 +180,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		}
 		if stop.Err() == nil {
 			b.sessionEnded(v, err)
-			pause(stop, wait/2+rand.N(wait)) // jitter, so that bridges that failed together do not retry together
+			pause(stop, retryafter.Of(err)+wait/2+rand.N(wait)) // jitter, so that bridges that failed together do not retry together
 		}
 		if stop.Err() != nil {
 			if v.class == Retry && b.sent.CommitLSN != 0 { // duplicates are possible only if events were sent

@@ -29,6 +29,8 @@ func (d *document) bind(n ast.Node, path string, v reflect.Value, tag reflect.St
 		d.list(n, path, v)
 	case reflect.Map:
 		d.texts(n, path, v.Addr().Interface().(*map[string]string))
+	case reflect.Pointer:
+		d.secrets(n, path, v.Addr().Interface().(**Secrets))
 	default:
 		d.scalar(n, path, v, tag)
 	}

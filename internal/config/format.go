@@ -44,6 +44,9 @@ type SchemaRegistry struct {
 	PasswordFile string `yaml:"password_file"`
 	// TokenFile holds a bearer token, instead of Username.
 	TokenFile string `yaml:"token_file"`
+	// Headers are sent with each request, and so is the content of each file in HeaderFiles. The keys are names of HTTP headers.
+	Headers     *Secrets `yaml:"headers"`
+	HeaderFiles *Secrets `yaml:"header_files"`
 	// CAFile, CertFile and KeyFile are as in [TLS], for a URL with https.
 	CAFile   string `yaml:"ca_file"`
 	CertFile string `yaml:"cert_file"`
@@ -60,8 +63,15 @@ func (r *SchemaRegistry) Load() (client *http.Client, secret string, err error) 
 	case r.TokenFile != "":
 		secret, err = readToken(registryPath+".token_file", r.TokenFile)
 	}
+	var header http.Header
+	if err == nil {
+		header, err = r.headers()
+	}
 	if err == nil {
 		client, err = httpClient(registryPath, TLS{CAFile: r.CAFile, CertFile: r.CertFile, KeyFile: r.KeyFile})
+	}
+	if err == nil {
+		client.Transport = withHeaders{client.Transport, r.URL, header}
 	}
 	return client, secret, err
 }
@@ -70,7 +80,7 @@ func (d *document) registry(r *SchemaRegistry) {
 	if *r == (SchemaRegistry{}) {
 		return
 	}
-	d.url(registryPath+".url", r.URL, r.Username+r.TokenFile != "", r.CAFile+r.CertFile != "")
+	d.url(registryPath+".url", r.URL, r.Username+r.TokenFile != "" || r.Headers != nil || r.HeaderFiles != nil, r.CAFile+r.CertFile != "")
 	switch {
 	case r.Username != "" && r.TokenFile != "":
 		d.errorf(registryPath+".token_file", "must not be set together with username")

@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/walferry/walferry/internal/retryafter"
 )
 
 // httpTimeout limits a request to the schema registry or to a token endpoint.
@@ -17,7 +19,8 @@ func httpClient(path string, t TLS) (*http.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &http.Client{Timeout: httpTimeout, Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}}, nil
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
+	return &http.Client{Timeout: httpTimeout, Transport: retryafter.Transport{Next: transport}}, nil
 }
 
 // url checks the address of an HTTP server. secrets and certificates say whether any are configured for it.

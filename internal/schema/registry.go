@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,7 +88,7 @@ func (l *lookup) schema(ctx context.Context) (s sr.SubjectSchema, err error) {
 	case err != nil:
 		err = explain(ctx, err)
 	case l.Framed:
-		l.version, err = l.versionOfFrame(ctx)
+		l.version, err = l.versionOfFrame(ctx, versions)
 	case slices.Contains(versions, l.version):
 	case l.version == l.Version:
 		err = halt(register, "subject %q of the schema registry has no version %d", l.shown, l.Version)
@@ -117,30 +118,51 @@ func (l *lookup) missingSubject(ctx context.Context) error {
 	return route.Reject(route.Format, "the schema registry has no subject %q for the event's type", l.shown)
 }
 
-// matching returns the subjects that match a pattern in which * and {type} stand for any text. It fails if there is none.
-func matching(ctx context.Context, client *sr.Client, pattern string) ([]string, error) {
-	subjects, err := client.Subjects(ctx)
+// matching returns the subjects that match a pattern in which * and {type} stand for any text. They are those of the pattern's context, and
+// name it as the pattern does. It fails if there is none.
+func matching(ctx context.Context, client *sr.Client, pattern string) (subjects []string, err error) {
+	prefix, wild := splitSubject(strings.ReplaceAll(pattern, typePlaceholder, "*"))
+	wanted := contextName(cmp.Or(prefix, contextOfURL(client)))
+	if prefix != "" {
+		ctx = sr.WithParams(ctx, sr.SubjectPrefix(":*:")) // all contexts, whichever the URL names
+	}
+	all, err := client.Subjects(ctx)
 	if err != nil {
 		return nil, explain(ctx, err)
 	}
-	wild := strings.ReplaceAll(pattern, typePlaceholder, "*")
-	if subjects = slices.DeleteFunc(subjects, func(s string) bool { return !decode.Match(wild, s) }); len(subjects) == 0 {
+	for _, subject := range all {
+		switch named, name := splitSubject(subject); {
+		case !decode.Match(wild, name):
+		case contextName(named) == wanted:
+			subjects = append(subjects, prefix+name)
+		case named != "" && decode.Match(wanted, contextName(named)):
+			subjects = append(subjects, subject)
+		}
+	}
+	if len(subjects) == 0 {
 		return nil, halt(register, "the schema registry has no subject %q", pattern)
 	}
 	return subjects, nil
 }
 
 // versionOfFrame returns the version of the subject that has the ID in the payload's frame.
-func (l *lookup) versionOfFrame(ctx context.Context) (int, error) {
+func (l *lookup) versionOfFrame(ctx context.Context, versions []int) (int, error) {
 	if id, _, _ := wire.DecodeID(l.frame); 0 < id && id <= math.MaxInt32 { // to other numbers, a registry answers as to a wrong URL
-		uses, err := l.client.SchemaVersionsByID(ctx, id)
+		uses, err := l.client.SchemaVersionsByID(sr.WithParams(ctx, sr.Subject(l.subject)), id) // the subject tells the context of the ID
 		if err != nil && !hasCode(err, sr.ErrSchemaNotFound) {
 			return 0, explain(ctx, err)
 		}
-		for _, use := range uses {
-			if use.Subject == l.subject {
-				return use.Version, nil
+		name := l.subject
+		named := func(use sr.SubjectVersion) bool { return use.Subject == name }
+		if len(uses) > 0 && len(versions) > 0 && !slices.ContainsFunc(uses, named) {
+			s, err := l.client.SchemaByVersion(ctx, l.subject, slices.Max(versions)) // it has the registry's own name for the subject
+			if err != nil {
+				return 0, explain(ctx, err)
 			}
+			name = s.Subject
+		}
+		if i := slices.IndexFunc(uses, named); i >= 0 {
+			return uses[i].Version, nil
 		}
 	}
 	return 0, route.Reject(route.Format, "the schema ID in its payload is not one of subject %q", l.shown)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/oauth2/clientcredentials"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/retryafter"
 )
 
 // ErrNoToken means that the token endpoint did not answer, or reported a failure of its own. A later attempt may succeed.
@@ -25,6 +26,13 @@ var ErrNoToken = errors.New("kafka.sasl.oauth.token_url gives no token")
 type bearer struct {
 	config.OAuth
 	issued atomic.Pointer[issued] // the latest token of the endpoint, unless a broker has rejected it
+	busy   atomic.Pointer[busy]   // the latest answer with Retry-After
+}
+
+// busy is a failure that stands for all requests until the time that the endpoint has asked for.
+type busy struct {
+	err   error
+	until time.Time
 }
 
 type issued struct {
@@ -65,15 +73,27 @@ func (b *bearer) token(ctx context.Context) (string, error) {
 	if old != nil && time.Now().Before(old.renew) {
 		return old.token, nil
 	}
-	t, err := b.request(ctx)
+	t, err := b.requestUnlessBusy(ctx)
 	switch {
 	case err == nil:
-		b.issued.Store(&issued{t.AccessToken, time.Now().Add(time.Until(t.Expiry) / 2), t.Expiry})
+		ends := expiry(t)
+		b.issued.Store(&issued{t.AccessToken, time.Now().Add(time.Until(ends) / 2), ends})
 		return t.AccessToken, nil
 	case old != nil && time.Now().Before(old.expiry):
 		return old.token, nil
 	}
 	return "", err
+}
+
+func (b *bearer) requestUnlessBusy(ctx context.Context) (*oauth2.Token, error) {
+	if last := b.busy.Load(); last != nil && time.Now().Before(last.until) {
+		return nil, last.err
+	}
+	t, err := b.request(ctx)
+	if wait := retryafter.Of(err); wait > 0 {
+		b.busy.Store(&busy{err, time.Now().Add(wait)})
+	}
+	return t, err
 }
 
 // request asks the endpoint for a token. Its errors leave out the text of the answer, which may repeat the client secret.
@@ -82,6 +102,7 @@ func (b *bearer) request(ctx context.Context) (*oauth2.Token, error) {
 	if err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
+	client.Transport = wholeSeconds{client.Transport}
 	flow := clientcredentials.Config{TokenURL: b.TokenURL, ClientID: b.ClientID, ClientSecret: secret, EndpointParams: url.Values{}}
 	for name, value := range b.Parameters {
 		flow.EndpointParams.Set(name, value)

@@ -1,0 +1,92 @@
+package config
+
+import (
+	"errors"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml/ast"
+)
+
+// Secrets is a mapping whose values are never shown. Sections have a pointer to it, so that they stay comparable.
+type Secrets map[string]Secret
+
+func (s *Secrets) all() Secrets {
+	if s == nil {
+		return nil
+	}
+	return *s
+}
+
+// secrets is texts for a mapping of secrets.
+func (d *document) secrets(n ast.Node, path string, into **Secrets) {
+	var texts map[string]string
+	if d.texts(n, path, &texts); len(texts) == 0 {
+		return
+	}
+	all := Secrets{}
+	for name, text := range texts {
+		all[name] = Secret(text)
+	}
+	*into = &all
+}
+
+// headers returns Headers, and what HeaderFiles hold now.
+func (r *SchemaRegistry) headers() (http.Header, error) {
+	header := http.Header{}
+	for _, part := range []struct {
+		key string
+		all Secrets
+	}{{"headers", r.Headers.all()}, {"header_files", r.HeaderFiles.all()}} {
+		for _, name := range slices.Sorted(maps.Keys(part.all)) {
+			if !consistsOf(strings.ToLower(name), lower+digits+"!#$%&'*+-.^_`|~") { // not shown: it may be a whole line with its value
+				return nil, &keyError{registryPath + "." + part.key, errors.New("has a key that is not the name of an HTTP header")}
+			}
+			key, value := registryPath+"."+part.key+"."+name, part.all[name].Reveal()
+			if part.key == "header_files" {
+				var err error
+				if value, err = readSecret(key, value); err != nil {
+					return nil, err
+				}
+			}
+			value = strings.TrimSpace(value)
+			if problem := r.headerProblem(header, name, value); problem != "" {
+				return nil, &keyError{key, errors.New(problem)}
+			}
+			header.Set(name, value)
+		}
+	}
+	return header, nil
+}
+
+func (r *SchemaRegistry) headerProblem(earlier http.Header, name, value string) string {
+	switch name = http.CanonicalHeaderKey(name); {
+	case !isPrintable(value):
+		return "must give one line of printable ASCII"
+	case earlier.Get(name) != "":
+		return "names a header that is set already"
+	case name == "Authorization" && r.Username+r.TokenFile != "":
+		return "must not be set together with username or token_file"
+	case slices.Contains([]string{"Host", "Connection", "Content-Length", "Transfer-Encoding", "Accept-Encoding"}, name):
+		return "must be left out: the HTTP client sets it"
+	}
+	return ""
+}
+
+// withHeaders is an HTTP transport that adds headers to the requests for one server. A redirect to another server does not get them.
+type withHeaders struct {
+	next   http.RoundTripper
+	server string // a URL
+	header http.Header
+}
+
+func (t withHeaders) RoundTrip(request *http.Request) (*http.Response, error) {
+	if server, err := url.Parse(t.server); err == nil && server.Scheme == request.URL.Scheme && server.Host == request.URL.Host {
+		request = request.Clone(request.Context())
+		maps.Copy(request.Header, t.header)
+	}
+	return t.next.RoundTrip(request)
+}

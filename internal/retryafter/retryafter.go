@@ -1,0 +1,64 @@
+// Package retryafter turns an HTTP server's request to come back later into an error, so that whoever repeats the request can wait as asked.
+package retryafter
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// longest limits the wait, because a wrong header must not stop events for hours.
+const longest = 5 * time.Minute
+
+type busyError struct {
+	status int
+	wait   time.Duration
+}
+
+func (e *busyError) Error() string {
+	return fmt.Sprintf("HTTP status %d, with the request to wait for %s", e.status, e.wait)
+}
+
+// Of returns how long the server that caused err wants to be left alone, or 0.
+func Of(err error) time.Duration {
+	if e, ok := errors.AsType[*busyError](err); ok {
+		return e.wait
+	}
+	return 0
+}
+
+// Transport fails a request whose answer has the status 429 or 503 and the header Retry-After.
+type Transport struct{ Next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
+	answer, err := t.Next.RoundTrip(request)
+	if err != nil || answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
+		return answer, err
+	}
+	wait := asked(answer.Header)
+	if wait == 0 {
+		return answer, nil
+	}
+	_ = answer.Body.Close() // it is not read
+	return nil, &busyError{answer.StatusCode, wait}
+}
+
+// asked reads Retry-After, which is a number of seconds or a time (RFC 9110, section 10.2.3). A time is compared with the server's own clock.
+func asked(header http.Header) time.Duration {
+	text := header.Get("Retry-After")
+	if seconds, err := strconv.ParseUint(text, 10, 16); err == nil || errors.Is(err, strconv.ErrRange) {
+		return min(time.Duration(seconds)*time.Second, longest)
+	}
+	then, err := http.ParseTime(text)
+	if err != nil {
+		return 0
+	}
+	now, err := http.ParseTime(header.Get("Date"))
+	if err != nil {
+		now = time.Now()
+	}
+	return max(0, min(then.Sub(now), longest))
+}
