@@ -15,28 +15,47 @@ func fromDebeziumCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "from-debezium FILE",
 		Short: "Write a configuration file that does what a Debezium connector does",
-		Long: "Write a configuration file with the slot, the topics and the records of a Debezium connector. FILE is the connector\n" +
-			"as JSON or properties, or application.properties of Debezium Server. An existing file is not replaced.\n\n" +
+		Long: "Write a configuration file with the slot, the topics and the records of a Debezium connector. FILE has the connector\n" +
+			"as JSON, as properties or as a resource of Strimzi, or the properties or variables of Debezium Server; - is standard input.\n" +
+			"An existing file is not replaced.\n\n" +
 			"Settings without an equivalent are listed. If one of them may change the records, the file is still written, but the\n" +
 			"exit code is 78. Passwords are copied into the file, which only you can read.",
 		Example: "  walferry config from-debezium application.properties\n" +
-			"  walferry config from-debezium connector.json --worker connect-distributed.properties",
+			"  walferry config from-debezium connector.json --worker connect-distributed.properties\n" +
+			"  kubectl get kafkaconnect,kafkaconnector -o yaml | walferry config from-debezium - --connector orders",
 		Args: oneArg,
 	}
+	const stdin = "standard input"
 	var in importer.Input
 	path := configFlag(cmd)
-	worker := cmd.Flags().String("worker", "", "properties `file` of the Kafka Connect worker, for its brokers and converters")
+	worker := cmd.Flags().String("worker", "", "`file` of the Kafka Connect worker, for its brokers and converters: properties, variables, Compose or Strimzi")
+	cmd.Flags().StringVar(&in.Name, "connector", "", "`name` of the connector, if FILE has several")
 	cmd.Flags().StringVar(&in.Brokers, "brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if in.Connector, err = config.ReadFile(args[0]); err == nil && *worker != "" {
-			in.Worker, err = config.ReadFile(*worker)
+		if args[0] == "-" && *worker == "-" {
+			return &usageError{errors.New("FILE and --worker must not both be standard input")}
+		}
+		source, read := args[0], func(path string) ([]byte, error) {
+			if path == "-" {
+				return config.Read(stdin, cmd.InOrStdin())
+			}
+			return config.ReadFile(path)
+		}
+		if in.Connector, err = read(source); err == nil && *worker != "" {
+			in.Worker, err = read(*worker)
 		}
 		if err != nil {
 			return &configError{err}
 		}
 		result, err := importer.Import(in)
+		if _, ofWorker := errors.AsType[importer.WorkerError](err); ofWorker {
+			source = *worker
+		}
+		if source == "-" {
+			source = stdin
+		}
 		if err != nil {
-			return &configError{fmt.Errorf("%s: %w", args[0], err)}
+			return &configError{fmt.Errorf("%s: %w", source, err)}
 		}
 		if err := writeNew(cmd, *path, result.YAML); err != nil {
 			return err

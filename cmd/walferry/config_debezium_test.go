@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -24,4 +25,25 @@ func TestConfigFromDebezium(t *testing.T) {
 		t.Fatal(err)
 	}
 	walferry(t, "config", "from-debezium", changed, "--config", path+"2").exits(exitConfig, "wrote ", "transforms.mask")
+}
+
+func TestConfigFromDebeziumOnStandardInput(t *testing.T) {
+	const samples = "../../internal/ops/importer/testdata/"
+	piped := func(path string, args ...string) said {
+		t.Helper()
+		file, err := os.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		before := os.Stdin
+		defer func() { os.Stdin, _ = before, file.Close() }()
+		os.Stdin = file
+		return walferry(t, append([]string{"config", "from-debezium", "--config", filepath.Join(t.TempDir(), "walferry.yaml")}, args...)...)
+	}
+	piped(samples+"strimzi.yaml", "-", "--connector", "orders").exits(0, "wrote ")
+	piped(samples+"worker.env", samples+"connectors.json", "--worker", "-").exits(0, "wrote ")
+	piped(write(t, ""), "-").exits(exitConfig, "standard input: the file is empty")
+	piped(write(t, ""), samples+"connectors.json", "--worker", "-").exits(exitConfig, "standard input: the worker's configuration: the file is empty")
+	piped(write(t, strings.Repeat("#", 1<<20+1)), "-").exits(exitConfig, "standard input: too large: the limit is 1MiB")
+	piped(write(t, ""), "-", "--worker", "-").exits(exitUsage, "must not both be")
 }

@@ -34,6 +34,11 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }() // it was only read
+	return Read(path, file)
+}
+
+// Read is ReadFile for a file that is open, such as standard input.
+func Read(path string, file io.Reader) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(file, int64(maxFile)+1))
 	if len(data) > int(maxFile) {
 		return nil, &os.PathError{Op: "read", Path: path, Err: errTooLarge}

@@ -71,8 +71,8 @@ var pasted = map[*regexp.Regexp]string{
 	regexp.MustCompile("(?m)^```"):                     "this line is a code fence of Markdown: remove it",
 }
 
-// parse returns the root of the only YAML document in data, or nil after an error.
-func (d *document) parse(data []byte) ast.Node {
+// documents returns the YAML documents in data, or nil after an error.
+func (d *document) documents(data []byte) *ast.File {
 	if err := CheckSize(data); err != nil {
 		d.errorAt(node{line: 1, column: 1}, "%v", err)
 		return nil
@@ -88,7 +88,7 @@ func (d *document) parse(data []byte) ast.Node {
 	if !ok {
 		return nil
 	}
-	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
+	file, err := parser.Parse(withoutEmptyDocuments(tokens), 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		d.syntaxError(err, data)
 		for pattern, problem := range pasted {
@@ -96,6 +96,15 @@ func (d *document) parse(data []byte) ast.Node {
 				d.errorAt(node{line: 1 + bytes.Count(data[:i[0]], []byte("\n")), column: 1}, "%s", problem)
 			}
 		}
+		return nil
+	}
+	return file
+}
+
+// parse returns the root of the only YAML document in data, or nil after an error.
+func (d *document) parse(data []byte) ast.Node {
+	file := d.documents(data)
+	if file == nil {
 		return nil
 	}
 	var root ast.Node = &ast.NullNode{}

@@ -12,14 +12,14 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 )
 
 // Input is what Debezium is configured with.
 type Input struct {
-	Connector []byte // a connector as JSON or as properties, or application.properties of Debezium Server
-	Worker    []byte // properties of the Kafka Connect worker; may be empty
+	Connector []byte // a connector or a Debezium Server, as JSON, YAML, properties or variables
+	Worker    []byte // the Kafka Connect worker, in one of these forms; may be nil
+	Name      string // chooses one of several connectors; may be empty
 	Brokers   string // if not empty, it replaces the brokers of these files
 }
 
@@ -36,8 +36,11 @@ type importer struct {
 	server   bool
 	settings map[string]string // by their names in a connector of Kafka Connect; those of the producer begin with producer.
 	names    map[string]string // for each setting that is not translated yet, its name in the file
-	worker   map[string]string
+	worker   settings
 	examples map[string]string // for each environment variable that the result needs, a value with which it can be validated
+
+	converters        settings // options of Debezium Server for all converters, below converter. and format.
+	transformPrefixes []string // of the router's and the decoder's settings
 }
 
 // Import translates a configuration. It fails if walferry cannot do the connector's work.
@@ -46,7 +49,12 @@ func Import(in Input) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !strings.HasSuffix(im.take("connector.class"), "PostgresConnector") {
+	switch class := im.take(connectorClass); {
+	case strings.Contains(class, "${"):
+		return nil, errors.New("connector.class is a placeholder: write its value instead")
+	case strings.IndexAny(class, `"'`) == 0:
+		return nil, errors.New("connector.class is in quotes, which are part of a value in Java properties: remove them from all values")
+	case !isPostgres(class):
 		return nil, errors.New("connector.class is not Debezium's PostgresConnector: walferry reads only Postgres")
 	}
 	if im.server && im.take("sink.type") != "kafka" {
@@ -60,6 +68,8 @@ func Import(in Input) (*Result, error) {
 	root.set("databases", []yaml.MapSlice{yaml.MapSlice(database)})
 	root.set("kafka", im.kafka(in.Brokers))
 	im.rest()
+	slices.Sort(im.Differences)
+	im.Differences = slices.Compact(im.Differences) // an option may be for several converters
 	text, err := yaml.MarshalWithOptions(yaml.MapSlice(root), yaml.IndentSequence(true))
 	if err != nil {
 		return nil, err
@@ -109,19 +119,23 @@ func (im *importer) database() (db section, err error) {
 	db.set("name", cmp.Or(name, "outbox"))
 	db.set("dsn", im.dsn())
 	db.set("password", im.value("database.password", "x"))
-	db.set("slot", cmp.Or(im.value("slot.name", "x"), "debezium"))
-	db.set("publication", cmp.Or(im.value("publication.name", "x"), "dbz_publication"))
+	slot, publication := im.slot()
+	db.set("slot", slot)
+	db.set("publication", publication)
 	sources := func(key string, names []string) (all []yaml.MapSlice) {
 		for _, name := range names {
 			all = append(all, yaml.MapSlice{{Key: key, Value: name}, {Key: "debezium", Value: yaml.MapSlice(block)}})
 		}
 		return all
 	}
-	tables, err := im.tables()
+	tables, err := im.tables(messages)
 	if err != nil {
 		return nil, err
 	}
-	if db.set("outbox", sources("table", tables)); !messages {
+	if len(tables) > 0 {
+		db.set("outbox", sources("table", tables))
+	}
+	if !messages {
 		db.set("messages", map[string]string{"prefix": ""})
 		return db, nil
 	}
@@ -129,6 +143,21 @@ func (im *importer) database() (db section, err error) {
 	db.set("messages", sources("prefix", prefixes))
 	im.notef("logical messages are published only if they are transactional, and if their prefix matches in upper and lower case too")
 	return db, err
+}
+
+// slot returns Debezium's slot and publication or, if walferry cannot read that slot, the names for new ones.
+func (im *importer) slot() (slot, publication string) {
+	const suffix, maxName = "_walferry", 63
+	slot = cmp.Or(im.value("slot.name", "x"), "debezium")
+	if strings.EqualFold(im.take("plugin.name"), "pgoutput") {
+		return slot, cmp.Or(im.value("publication.name", "x"), "dbz_publication")
+	}
+	if !strings.Contains(slot, "${") {
+		slot = slot[:min(len(slot), maxName-len(suffix))]
+	}
+	im.differsf("plugin.name is not pgoutput, so walferry cannot read Debezium's slot, and the file names a new one: " +
+		`do not stop Debezium yet, but follow "The switch from decoderbufs" in docs/debezium.md`)
+	return slot + suffix, slot + suffix
 }
 
 func (im *importer) dsn() string {
@@ -146,20 +175,22 @@ func (im *importer) dsn() string {
 			pairs = append(pairs, p[0]+"="+value)
 		}
 	}
-	if im.take("plugin.name") != "pgoutput" {
-		im.differsf("plugin.name is not pgoutput, so walferry cannot use Debezium's slot: name a new slot, and run `walferry init` before you stop Debezium")
-	}
 	if mode := im.take("snapshot.mode"); mode != "no_data" && mode != "never" {
 		im.notef("snapshot.mode: walferry continues where the slot stands; for a new slot, `walferry init --backfill` publishes the existing rows")
 	}
 	return strings.Join(pairs, " ")
 }
 
-var jaasOption = regexp.MustCompile(`\b(username|password)\s*=\s*(?:"([^"\\]*)"|'([^'\\]*)')`)
+var (
+	jaasOption = regexp.MustCompile(`\b(username|password)\s*=\s*(?:"([^"\\]*)"|'([^'\\]*)')`)
+	// notInAddress matches what Kafka's client ignores in a list of brokers: protocols, spaces and a last comma.
+	notInAddress = regexp.MustCompile(`\b[\w.%-]+://|\s|,\s*$`)
+)
 
 func (im *importer) kafka(brokers string) (kafka section) {
 	own := im.take("producer.bootstrap.servers")
-	kafka.set("brokers", im.expand("kafka.brokers", cmp.Or(brokers, own, "${KAFKA_BROKERS}"), "x:9092"))
+	brokers = im.expand("kafka.brokers", cmp.Or(brokers, own, "${KAFKA_BROKERS}"), "x:9092")
+	kafka.set("brokers", notInAddress.ReplaceAllString(brokers, ""))
 	kafka = append(kafka, yaml.MapItem{Key: "position_header", Value: ""})
 	kafka.set("compression", im.value("producer.compression.type", "lz4"))
 	var topics, sasl section
@@ -191,59 +222,4 @@ func (im *importer) kafka(brokers string) (kafka section) {
 	}
 	kafka.set("sasl", sasl)
 	return kafka
-}
-
-// advice is what to say about a setting without an equivalent.
-type advice struct {
-	keys     string // patterns for decode.Match, with spaces between them
-	harmless string // the value with which Debezium does what walferry does
-	differs  bool
-	text     string
-}
-
-// advices takes whether the connector may read several tables.
-func advices(several bool) []advice {
-	return []advice{
-		{"time.precision.mode", "adaptive", true, "walferry writes times as with adaptive; it matters if a key, header or envelope has one"},
-		{"interval.handling.mode", "numeric", true, "walferry writes intervals as with numeric"},
-		{"*.name.adjustment.mode", "none", true, "walferry does not change the names of fields and schemas"},
-		{"*.empty.array.behavior", "ignore", true, "walferry drops empty arrays from an expanded payload"},
-		{"*.decimal.format", "base64", true, "walferry writes decimals in base64"},
-		{"column.* converters post.processors datatype.propagate.* sanitize.field.names", "", true, "walferry does not filter, mask or convert columns"},
-		{"*.exclude.list *.blacklist", "", true, "walferry excludes nothing: name only the tables and prefixes that you want"},
-		{"producer.partitioner.* producer.interceptor.*", "", true, "walferry runs no Java classes, and hashes keys as kafka.partitioner says"},
-		{"slot.drop.on.stop", "false", true, "turn it off before you stop Debezium, or the slot and its events are lost"},
-		{"provide.transaction.metadata", "false", true, "walferry writes no topic of transactions"},
-		{"%*.debezium.*", "", true, "profiles are not imported: if this one is active, write the setting without it"},
-		{"transforms.*.predicate", "", several, "walferry takes every listed table as an outbox, and publishes no changes of the others: remove them"},
-		{"*.delegate.converter.type", "", false, "walferry has no delegate: it sends a column that is no bytea as its text"},
-		{"*tracing.span.context.field", "", false, "to pass traces on, name the column in columns.tracecontext"},
-		{"errors.tolerance", "none", false, "walferry skips no event: it halts, or with on_poison: dead_letter moves the event to a topic"},
-		{"exactly.once.support", "", false, "set delivery: exactly_once"},
-		{"heartbeat.interval.ms", "0", false, "walferry advances an idle slot without heartbeats, and writes no topic of them"},
-		{"database.ssl*", "", false, "add sslrootcert, sslcert and sslkey to the dsn, as PEM files"},
-		{"producer.ssl.*.location", "", false, "give certificates and keys to kafka.tls, as PEM files"},
-		{"producer.max.request.size", "", false, "set kafka.max_record"},
-	}
-}
-
-// rest reports the settings that were not translated.
-func (im *importer) rest() {
-	all := advices(strings.ContainsAny(im.settings["table.include.list"]+im.settings["table.whitelist"], ",|*+["))
-	for _, key := range slices.Sorted(maps.Keys(im.names)) {
-		i := slices.IndexFunc(all, func(a advice) bool {
-			return slices.ContainsFunc(strings.Fields(a.keys), func(pattern string) bool { return decode.Match(pattern, key) })
-		})
-		name, _, _ := strings.Cut(im.names[key], ".with.salt.") // the name of a column's mask ends in a secret
-		switch {
-		case im.settings[key] == "": // it may be the rest of a secret that was broken over two lines
-		case i < 0:
-			im.Unused = append(im.Unused, name)
-		case strings.EqualFold(im.settings[key], all[i].harmless):
-		case all[i].differs:
-			im.differsf("%s: %s", name, all[i].text)
-		default:
-			im.notef("%s: %s", name, all[i].text)
-		}
-	}
 }

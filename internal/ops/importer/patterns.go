@@ -1,44 +1,12 @@
 package importer
 
 import (
-	"cmp"
 	"fmt"
+	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
 )
-
-// tables returns the names and patterns of the outbox tables.
-func (im *importer) tables() ([]string, error) {
-	const key = "table.include.list"
-	list, schemas := im.take(key, "table.whitelist"), im.take("schema.include.list", "schema.whitelist")
-	if list == "" {
-		im.differsf("%s is not set, and the tables named outbox are assumed: list your outbox tables", key)
-		list = "(" + strings.NewReplacer(",", "|", " ", "").Replace(cmp.Or(schemas, "public")) + ").outbox"
-	}
-	tables, err := im.patterns(key, list)
-	for i, table := range tables {
-		switch {
-		case strings.Contains(table, "."):
-		case strings.HasPrefix(table, "*"): // from .*outbox
-			tables[i] = "*." + table
-		default: // from public.*
-			tables[i] = strings.Replace(table, "*", ".*", 1)
-		}
-		if tables[i] != table {
-			im.differsf("%s does not show where the schema ends, and %s is assumed: check that it matches all your outbox tables", key, tables[i])
-		}
-		if schema, _, _ := strings.Cut(tables[i], "."); schemas != "" && strings.Contains(schema, "*") {
-			im.differsf("schema.include.list does not restrict the pattern %s: list the schemas' tables", tables[i])
-		}
-		if table != strings.ToLower(table) && strings.Contains(table, "*") { // unlike a wrong name, a wrong pattern is no error at the start
-			im.differsf("%s: Debezium ignores case, but the pattern %s does not: spell it as the catalog does", key, table)
-		} else if table != strings.ToLower(table) {
-			im.notef("%s: Debezium ignores case, but walferry needs %s exactly as the catalog spells it", key, table)
-		}
-	}
-	return tables, err
-}
 
 // patterns converts a list of regular expressions to names and patterns for decode.Match. A single dot stands for itself.
 func (im *importer) patterns(key, list string) (all []string, err error) {
@@ -46,17 +14,22 @@ func (im *importer) patterns(key, list string) (all []string, err error) {
 	if len(list) > maxList {
 		return nil, tooLarge
 	}
+	list, reveal := im.hideVariables(key, list)
 	for entry := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
 		re, err := syntax.Parse(strings.TrimSpace(entry), syntax.Perl)
-		if err != nil || strings.Contains(entry, "${") {
+		whole := key == tableList && reveal.Replace(entry) != entry && !strings.Contains(entry, ".") // the variable may hold a list
+		if err != nil || whole || strings.Contains(entry, "${") {
 			return nil, fmt.Errorf("%s has a placeholder, or a regular expression that walferry cannot read: write the names instead", key)
 		}
 		wider := false
 		names := spell(re, &wider)
+		for i, name := range names {
+			names[i] = reveal.Replace(name)
+		}
 		if wider {
 			im.differsf("%s: %s may match more than its regular expression does", key, strings.Join(names, ", "))
 		}
-		if narrower(re, key != "table.include.list") {
+		if narrower(re, key != tableList) {
 			im.differsf("%s: %s may match less than its regular expression does: case matters, and a dot is only a dot", key, strings.Join(names, ", "))
 		}
 		for _, name := range names {
@@ -69,6 +42,26 @@ func (im *importer) patterns(key, list string) (all []string, err error) {
 	}
 	slices.Sort(all)
 	return slices.Compact(all), nil
+}
+
+var variable = regexp.MustCompile(`\$*\$\{\w+\}`)
+
+// hideVariables expands the placeholders of a list, and replaces each by a character that stands for itself in a regular expression.
+func (im *importer) hideVariables(key, list string) (hidden string, reveal *strings.Replacer) {
+	const first, most = '\U000F0000', 100 // characters for private use
+	var pairs []string
+	hidden = variable.ReplaceAllStringFunc(im.expand(key, list, "x"), func(match string) string {
+		if strings.HasPrefix(match, "$$") || len(pairs) == 2*most {
+			return match
+		}
+		im.examples[strings.Trim(match, "${}")] = fmt.Sprint("x", len(pairs)) // names must differ
+		pairs = append(pairs, string(first+rune(len(pairs))), match)
+		return pairs[len(pairs)-2]
+	})
+	if len(pairs) > 0 {
+		im.notef("%s has placeholders: each variable must hold a part of one name, not a list or a regular expression", key)
+	}
+	return hidden, strings.NewReplacer(pairs...)
 }
 
 // narrower reports whether re has a part that ignores case or, if dots is set, a single dot. A table's name with a dot too many is invalid anyway.

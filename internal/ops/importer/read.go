@@ -1,77 +1,125 @@
 package importer
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 
-	"github.com/magiconair/properties"
-
-	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/jsondepth"
 	"github.com/walferry/walferry/route/debezium"
 )
 
+// WorkerError is a mistake in Input.Worker.
+type WorkerError struct{ Err error }
+
+func (e WorkerError) Error() string { return "the worker's configuration: " + e.Err.Error() }
+
+// read finds the connector and its worker in the files. The connector's file may have the worker too.
 func read(in Input) (*importer, error) {
-	file, err := parse(in.Connector)
+	found, err := parse(in.Connector)
 	if err != nil {
 		return nil, err
 	}
 	im := &importer{settings: map[string]string{}, names: map[string]string{}, examples: map[string]string{}}
-	if im.worker, err = parse(in.Worker); err != nil {
-		return nil, fmt.Errorf("the worker's configuration: %w", err)
-	}
-	im.settings["producer.bootstrap.servers"] = im.worker["bootstrap.servers"]
-	for name, value := range im.worker {
-		if strings.HasPrefix(name, "producer.") {
-			im.settings[name], im.names[name] = value, name
+	if in.Worker != nil {
+		if im.worker, err = readWorker(in.Worker); err != nil {
+			return nil, WorkerError{err}
 		}
 	}
-	_, im.server = file["debezium.source.connector.class"]
-	prefix := regexp.MustCompile(`^debezium\.(?:source\.|sink\.kafka\.)?|^(producer\.)override\.`)
-	for name, value := range file {
-		key := prefix.ReplaceAllString(name, "$1")
-		im.settings[key], im.names[key] = strings.TrimSpace(value), name
+	connector, err := chooseConnector(found, in.Name)
+	if err != nil {
+		return nil, err
 	}
+	if im.server = connector[serverClass].value != ""; !im.server && im.worker == nil {
+		if im.worker, err = chooseWorker(found); err != nil {
+			return nil, err
+		}
+	}
+	im.settings["producer.bootstrap.servers"] = im.worker["bootstrap.servers"].value
+	im.add("producer.", im.worker.below("producer."))
+	for _, key := range []string{"exactly.once.source.support", "topic.creation.enable", elsewhere} {
+		im.add(key, settings{"": im.worker[key]})
+	}
+	if im.server {
+		im.addServer(connector)
+		return im, nil
+	}
+	im.add("", connector)
+	im.add("producer.", im.cut("producer.override."))
 	return im, nil
 }
 
-// parse reads JSON or properties. It drops the errors of the parsers, because they quote the file.
-func parse(data []byte) (map[string]string, error) {
-	if err := config.CheckSize(data); err != nil {
+func readWorker(data []byte) (settings, error) {
+	found, err := parse(data)
+	if err != nil {
 		return nil, err
 	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
-	if !bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
-		p, err := (&properties.Loader{Encoding: properties.UTF8, DisableExpansion: true}).LoadBytes(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")))
-		if err != nil {
-			return nil, errors.New("the file is neither JSON nor Java properties")
+	worker, err := chooseWorker(found)
+	if worker == nil && err == nil {
+		err = errors.New("the file has no setting of a worker, such as bootstrap.servers, BOOTSTRAP_SERVERS or CONNECT_VALUE_CONVERTER, " +
+			"and no KafkaConnect of Strimzi")
+	}
+	return worker, err
+}
+
+var (
+	serverPrefix = regexp.MustCompile(`^debezium\.(?:sink\.kafka\.|((?:sink|format|transforms|predicates)\b))`)
+	ofOnePart    = regexp.MustCompile(`^format\.(key|value|header)(\.|$)`)
+)
+
+// addServer adds the settings of Debezium Server. Those of the connector come first, because the others replace them.
+func (im *importer) addServer(server settings) {
+	im.add("", server.below("debezium.source."))
+	im.converters = settings{}
+	for key, s := range im.cut("converter.") {
+		im.converters["converter."+key] = s
+	}
+	for _, name := range slices.Sorted(maps.Keys(server)) {
+		switch s, key := server[name], serverPrefix.ReplaceAllString(name, "$1"); {
+		case strings.HasPrefix(name, "debezium.source."):
+		case key == name && key != elsewhere && !strings.HasPrefix(key, "%"):
+			im.add("quarkus:", settings{key: s}) // the connector does not get it, whatever its name is
+		case strings.HasPrefix(key, "format.") && !ofOnePart.MatchString(key):
+			im.converters[key] = s
+		default:
+			im.add("", settings{key: s})
 		}
-		return p.Map(), nil
 	}
-	if jsondepth.Of(data) > config.MaxDepth {
-		return nil, fmt.Errorf("too deep: the limit is %d levels", config.MaxDepth)
-	}
-	var members map[string]json.RawMessage
-	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(data, &members)); ok {
-		return nil, fmt.Errorf("line %d is not valid JSON", 1+bytes.Count(data[:syntax.Offset], []byte("\n")))
-	}
-	if inner := members["config"]; inner != nil {
-		return parse(inner)
-	}
-	settings := map[string]string{}
-	for name, raw := range members {
-		var text string
-		if json.Unmarshal(raw, &text) != nil { // a number or a boolean
-			text = string(raw)
+}
+
+// below returns the settings that have a prefix, by the rest of their keys.
+func (s settings) below(prefix string) settings {
+	inner := settings{}
+	for key, one := range s {
+		if rest, ok := strings.CutPrefix(key, prefix); ok {
+			inner[rest] = one
 		}
-		settings[name] = text
 	}
-	return settings, nil
+	return inner
+}
+
+// add adds settings that are still to be translated, with a prefix before their keys.
+func (im *importer) add(prefix string, more settings) {
+	for key, s := range more {
+		im.settings[prefix+key], im.names[prefix+key] = s.value, s.name
+	}
+}
+
+// cut removes the settings that have a prefix and are not translated yet. It returns them by the rest of their keys.
+func (im *importer) cut(prefix string) settings {
+	inner := settings{}
+	maps.DeleteFunc(im.names, func(key, name string) bool {
+		rest, ok := strings.CutPrefix(key, prefix)
+		if ok {
+			inner[rest] = setting{im.settings[key], name}
+			delete(im.settings, key)
+		}
+		return ok
+	})
+	return inner
 }
 
 // take returns the first of these settings that is set, and marks all as translated.
@@ -98,7 +146,7 @@ func (im *importer) expand(key, text, example string) string {
 	provided := 0
 	return placeholder.ReplaceAllStringFunc(text, func(match string) string {
 		parts := placeholder.FindStringSubmatch(match)
-		name := strings.TrimPrefix(parts[2], "env:")
+		name := strings.TrimPrefix(strings.TrimPrefix(parts[2], "strimzienv:"), "env:")
 		switch {
 		case replacement && debezium.HasGroup(im.settings[router+debezium.TopicRegex], name):
 			return "${" + name + "}"
