@@ -36,19 +36,24 @@ func initCommand() *cobra.Command {
 			"which publishes them first, or --no-backfill. In a terminal, walferry asks.",
 		Example: "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
 			"  walferry init --print > outbox.sql   # for a migration; then: walferry init\n" +
-			"  walferry init --backfill             # publish also the rows that the tables already have",
+			"  walferry init --backfill             # publish also the rows that the tables already have\n" +
+			"  walferry init --backfill --where \"status = 'pending'\"   # only those that a polling relay has not sent",
 		Args: noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")
 	acceptGap := cmd.Flags().Bool("accept-gap", false, "create the slot again even if its checkpoint says that there was one; the events in between are not published (recover does that, also later with --from)")
 	backfill := cmd.Flags().Bool("backfill", false, "publish also the rows that are older than the slot, which must not exist; needs SELECT on the tables")
+	where := cmd.Flags().String("where", "", "with --backfill: publish only the older rows that meet this SQL `condition`, such as those that a polling relay has not sent")
 	noBackfill := cmd.Flags().Bool("no-backfill", false, "do not publish rows that are older than the slot")
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; creating a slot waits for open transactions. A backfill has no limit unless this is set")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *backfill && *noBackfill {
 			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
+		}
+		if cmd.Flags().Changed("where") && (!*backfill || strings.TrimSpace(*where) == "") {
+			return &usageError{errors.New(`--where needs --backfill and a condition, as in --backfill --where "status = 'pending'"`)}
 		}
 		cfg, databases, err := chosen(*path, *name, needsStateIf(*backfill))
 		if err != nil {
@@ -75,7 +80,7 @@ func initCommand() *cobra.Command {
 					return err
 				}
 			}
-			if err := initDatabase(cmd, cfg, o, older, *report, *timeout); err != nil {
+			if err := initDatabase(cmd, cfg, o, older, *where, *report, *timeout); err != nil {
 				return err
 			}
 			if db.RetentionSlot() == "" {
@@ -100,7 +105,7 @@ func sameConfig(cmd *cobra.Command) string {
 	return ""
 }
 
-func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, backfill bool, report string, timeout time.Duration) error {
+func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, backfill bool, where, report string, timeout time.Duration) error {
 	if backfill && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
@@ -110,7 +115,7 @@ func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, back
 		return setup.Run(ctx, o, func(what string) { printf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
 	}
 	return recovering(cfg, o.Database, report, cmd.OutOrStdout(), func(r recovery.Options) (*recovery.Report, error) {
-		r.AcceptGap, r.Admin = o.AcceptGap, o.Admin
+		r.AcceptGap, r.Admin, r.Where = o.AcceptGap, o.Admin, where
 		return setup.Backfill(ctx, r)
 	})
 }
@@ -118,16 +123,19 @@ func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, back
 // askForBackfill asks the user whether to publish outbox rows written before the slot is created. If there are no such rows, it returns false.
 func askForBackfill(cmd *cobra.Command, o wiring.Options, timeout time.Duration) (bool, error) {
 	ctx, stop := within(cmd, timeout)
-	found, err := setup.OlderRows(ctx, o)
+	found, advice, err := setup.OlderRows(ctx, o)
 	stop()
 	if err != nil || len(found) == 0 {
 		return false, err
 	}
 	what := o.Database.Name + ": " + strings.Join(found, "; ") + ". A new slot sends only rows that are written after it was created"
-	if !isatty.IsTerminal(os.Stdin.Fd()) {
-		return false, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill")}
+	if advice != "" {
+		advice = " (hint: " + advice + ")"
 	}
-	printf(cmd.OutOrStdout(), "%s.\n", what)
+	if !isatty.IsTerminal(os.Stdin.Fd()) {
+		return false, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
+	}
+	printf(cmd.OutOrStdout(), "%s%s.\n", what, advice)
 	return confirm(cmd.Context(), cmd, "Publish the older rows first?")
 }
 

@@ -20,8 +20,9 @@ import (
 // Book tells the state of events by what walferry has recorded. It does not read the topics of events. It is not safe for concurrent use.
 type Book struct {
 	Census
-	streak *Streak
-	doubts map[string]*doubts // by schema.table; the streak proves nothing for other tables
+	Omission *Omission
+	streak   *Streak
+	doubts   map[string]*doubts // by schema.table; the streak proves nothing for other tables
 	// letters has the state and the transaction of each dead letter, under the digests by which it is looked up. An open letter sorts first.
 	letters *spill.Table
 	// shapes has, by schema.table, which of the configured columns its dead letters have: a byte for each, 1 or 0. A column may be newer than a letter.
@@ -41,6 +42,10 @@ func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err e
 		streak = Load(o, values)
 	}
 	b := &Book{streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
+	if b.Omission, err = streak.Omission(); err != nil {
+		b.Close()
+		return nil, err
+	}
 	if b.Census, err = count(ctx, o, nil, b.add); err == nil && len(streak.Tables) > 0 {
 		err = b.trust(ctx, o)
 	}
@@ -118,6 +123,9 @@ func byContent(table, id string, shape []byte, ev *decode.Event) Digest {
 func (b *Book) Row(row *table.Row) (State, error) {
 	name := row.Table()
 	streamed := b.streamed(name, row.TableOID, row.XID)
+	if b.Omission.has(row, b.streak.SystemID) {
+		streamed = LeftOut
+	}
 	if row.Unsent {
 		return streamed, nil
 	}

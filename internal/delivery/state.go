@@ -18,20 +18,23 @@ const (
 	Discarded               // a person has given it up
 	Waiting                 // the bridge gets it, but no checkpoint says yet that it has
 	NeverSent               // the bridge does not get it, and its topic does not have it
+	LeftOut                 // the condition of a backfill has left it out
 )
 
 func (s State) String() string {
-	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent"}[s]
+	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out"}[s]
 }
 
-// Settled reports whether nothing is left to do for the event, so that its row may be deleted.
-func (s State) Settled() bool { return s == Delivered || s == Superseded || s == Discarded }
+// Settled reports whether nothing is left to do for the event, so that its row may be deleted. For LeftOut, see Omission.CheckSettled.
+func (s State) Settled() bool {
+	return s == Delivered || s == Superseded || s == Discarded || s == LeftOut
+}
 
 // Open reports whether the event is an open dead letter.
 func (s State) Open() bool { return s == DeadLetter || s == Parked }
 
-// Withheld reports whether no command but `walferry dlq retry` may publish the event.
-func (s State) Withheld() bool { return s.Open() || s == Discarded || s == Superseded }
+// Withheld reports whether no command but `walferry dlq retry` may publish the event, or `walferry replay` if it is LeftOut.
+func (s State) Withheld() bool { return s.Open() || s == Discarded || s == Superseded || s == LeftOut }
 
 // Owed reports whether the event is neither settled, nor kept as a dead letter.
 func (s State) Owed() bool { return !s.Settled() && !s.Open() }

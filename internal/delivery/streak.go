@@ -50,8 +50,9 @@ type streamed struct {
 // Streak records, for each outbox table, the ranges of transactions that were streamed without a break, or that a command has made up for. The writer
 // of the checkpoint keeps it. Its exported methods are safe for concurrent use.
 type Streak struct {
-	key   string
-	index []checkpoint.Entry
+	key      string
+	index    []checkpoint.Entry
+	omission []byte // see Omission
 
 	mu sync.Mutex
 	record
@@ -64,7 +65,7 @@ type Streak struct {
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
 func Load(o wiring.Options, values state.Values) *Streak {
 	s := &Streak{key: o.CheckpointKey()}
-	s.index = checkpoint.Index(values, s.key)
+	s.index, s.omission = checkpoint.Index(values, s.key), values[s.key+omissionKey]
 	if stored := values[s.key+streakKey]; json.Unmarshal(stored, &s.record) != nil || !s.valid() {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
 	}

@@ -108,6 +108,9 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 			return it.Known, err
 		}
 	}
+	if it.Known == delivery.LeftOut { // only a replay gets here with such a row, and it repeats what consumers have
+		it.Known = delivery.Unknown
+	}
 	switch {
 	case it.Known.Open():
 		c.hold(&row.Event)

@@ -24,6 +24,7 @@ type Query struct {
 	Source      int    // identifies the outbox table in the resulting events; copied to decode.Event.Source
 	OrderColumn string // the column to sort the rows by, or "" for none
 	Since       uint64 // selects only rows whose xmin, extended to 64 bits, is at least this transaction ID; 0 selects all rows
+	Where       string // an SQL condition on the rows that Snapshot.CheckWhere has accepted; "" selects all
 	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction
 	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.

@@ -120,6 +120,9 @@ func (s *Snapshot) from(q Query, only bool) string {
 	}
 	sql += tableName(q.Table) + " as t, " + nextXID
 	where := []string{"true"}
+	if q.Where != "" {
+		where = append(where, enclosed(q.Where))
+	}
 	if q.Since > 0 {
 		where = append(where, fullXID("t.xmin")+" >= "+strconv.FormatUint(q.Since, 10))
 	}

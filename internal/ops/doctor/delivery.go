@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -47,6 +48,9 @@ func (p *postgres) checkBook(ctx context.Context) {
 	} else {
 		p.add(Warning, name, fmt.Sprintf("%d are open, and %d keys are parked", book.Open, len(book.Keys)), why,
 			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
+	}
+	if err := book.Omission.CheckSettled(); err != nil {
+		p.take(finding.List{{Status: Note, Name: "left-out rows", Why: "`walferry prune` deletes nothing", Err: err}})
 	}
 	var unproven []string
 	for _, t := range p.wiring.Database.Outbox {

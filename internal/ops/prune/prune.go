@@ -53,6 +53,9 @@ func Run(ctx context.Context, o Options) error {
 			return err
 		}
 		defer book.Close()
+		if err := book.Omission.CheckSettled(); err != nil {
+			return err
+		}
 		horizon, _, _ := table.SnapshotLimits(snapshot)
 		return o.pruneTables(ctx, conn.Config(), server, horizon, &judge{Book: book})
 	}))
@@ -71,6 +74,9 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 		}
 		s := delivery.NewSettlement(o.Options, snapshot, expired)
 		if err := s.Save(ctx, o.Options, streak); err != nil {
+			return err
+		}
+		if err := streak.SettleOmission(ctx, o.Options); err != nil {
 			return err
 		}
 		o.Say(fmt.Sprintf("the rows of %d tables count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))

@@ -70,6 +70,7 @@ type Counts struct {
 	Late         int64 `json:"late"`       // first delivered after a later event of their key, because a command has sent one of the two
 	Recorded     int64 `json:"recorded"`   // not compared, for example because their record has expired, but recorded as delivered
 	Superseded   int64 `json:"superseded"` // a compacted topic has, or had, a later event of their key
+	LeftOut      int64 `json:"left_out"`   // by the condition of a backfill
 
 	// Unpublishable is the sum of the next four.
 	Unpublishable int64 `json:"unpublishable"`
@@ -94,6 +95,7 @@ func (c *Counts) without(s delivery.State) {
 	*[...]*int64{
 		delivery.Unknown: &c.Unknown, delivery.Waiting: &c.Unknown, delivery.Delivered: &c.Recorded, delivery.Superseded: &c.Superseded,
 		delivery.DeadLetter: &c.DeadLetters, delivery.Parked: &c.Parked, delivery.Discarded: &c.Discarded, delivery.NeverSent: &c.Blocked,
+		delivery.LeftOut: &c.LeftOut,
 	}[s]++
 	c.Unpublishable = c.Undelivered() + c.Discarded
 }
@@ -176,6 +178,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	}
 	say(c.Blocked, "%d rows cannot be published, and are no dead letters: correct the configuration, or delete them. With on_poison: dead_letter, --repair moves them", c.Blocked)
 	say(c.Discarded, "%d rows were discarded as dead letters", c.Discarded)
+	say(c.LeftOut, "%d rows were left out by `walferry init --backfill --where`, and --repair does not publish them", c.LeftOut)
 	say(c.Superseded, "%d rows are superseded: their topic is compacted, and a later event of their key was delivered", c.Superseded)
 	say(c.Recorded, "%d rows have no record to compare, but walferry has recorded their delivery", c.Recorded)
 	say(c.OrderUnknown, "the order of %d records cannot be checked: they have no position, or earlier copies may have expired", c.OrderUnknown)

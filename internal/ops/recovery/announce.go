@@ -16,6 +16,9 @@ func (r *recovery) announce(context.Context) error {
 	if r.backfill {
 		which = "all rows of the outbox tables"
 	}
+	if r.Where != "" {
+		which = "the rows of the outbox tables that meet the condition"
+	}
 	will := "will publish "
 	if r.DryRun {
 		will = "would publish "

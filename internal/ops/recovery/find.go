@@ -28,6 +28,9 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if r.book, err = delivery.Open(ctx, o, r.streak); err != nil {
 		return err
 	}
+	if r.omission != nil {
+		r.book.Omission = nil // the new condition replaces an earlier one
+	}
 	if r.reader, err = wiring.NewReader(ctx, o, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
 		return err
 	}
@@ -50,7 +53,7 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if compacted && r.kept != nil && r.unpublished && !r.drained && !r.DryRun {
 		return errDrainFirst
 	}
-	return nil
+	return s.checkRelay(ctx)
 }
 
 // search is one call of find.
@@ -62,6 +65,7 @@ type search struct {
 	router  *route.Router
 
 	read    int64 // rows
+	unnamed int64 // records without an id
 	counted bool  // a candidate has an id that another table may have too
 	byName  bool  // a candidate is looked for by delivery.Named
 	poison  error // the first row that can never be published
@@ -188,6 +192,9 @@ func (s *search) readTopics(ctx context.Context, names []string, from time.Time,
 	names = slices.DeleteFunc(names, func(name string) bool { return s.topics[name].Partitions == 0 })
 	what := broker.Range{Topics: names, Since: from, Progress: func(done, total int64) { s.progress(stageTopics, done, total) }}
 	return s.reader.Read(ctx, what, func(k *broker.Stored) error {
+		if k.ID() == nil {
+			s.unnamed++
+		}
 		if !s.namer.Ours(&k.Message) {
 			return nil
 		}

@@ -24,6 +24,11 @@ func (r *recovery) finish(ctx context.Context) error {
 	if err := r.recordRecovered(ctx); err != nil {
 		return err
 	}
+	if r.omission != nil { // before the checkpoint, which says that all older rows are accounted for
+		if err := r.store.Write(ctx, r.omission.Values(r.Options.Options)); err != nil {
+			return fmt.Errorf("record the rows that are left out: %w", err)
+		}
+	}
 	k := &checkpoint.Keeper{Store: r.store, Key: r.CheckpointKey(), Kept: r.IndexKept(), ConfiguredMessages: r.Database.PrefixGiven, Beside: r.streak.Beside}
 	if err := k.Begin(ctx, r.server, resume, true); err != nil {
 		return err

@@ -191,7 +191,7 @@ const (
 func (r *recovery) queries() []table.Query {
 	queries := wiring.Queries(r.Options.Options)
 	for i := range queries {
-		queries[i].Since, queries[i].Of = r.bound.since, r.transaction
+		queries[i].Since, queries[i].Of, queries[i].Where = r.bound.since, r.transaction, r.Where
 	}
 	return queries
 }

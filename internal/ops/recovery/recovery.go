@@ -32,6 +32,8 @@ type Options struct {
 	// From, if set, names a saved checkpoint to recover from. Missing rows after it are published even if the slot matches the current
 	// checkpoint, as it does after a gap was accepted.
 	From string
+	// Where, if set, is an SQL condition. A backfill publishes only the rows that meet it, and records the others as left out.
+	Where string
 	// DryRun only reports what would be done.
 	DryRun bool
 	// Say is called with each line of text for the user.
@@ -101,7 +103,8 @@ type recovery struct {
 	store    checkpoint.Store // nil for a dry run
 	streak   *delivery.Streak // nil if a transaction is skipped
 	book     *delivery.Book
-	reader   broker.Reader // nil if the broker cannot be read back
+	omission *delivery.Omission // nil without Where
+	reader   broker.Reader      // nil if the broker cannot be read back
 	topics   map[string]*topic
 	snapshot *table.Snapshot
 	report   Report
@@ -135,7 +138,7 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 	if err := r.Resolve(ctx, r.conn); err != nil { // a table that was created just before the snapshot has rows that the new slot does not send
 		return err
 	}
-	if err := r.count(ctx); err != nil {
+	if err := ops.Steps(ctx, r.leaveOut, r.count); err != nil {
 		return err
 	}
 	missing := spill.NewTable(placeBytes, placeBytes)

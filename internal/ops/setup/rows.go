@@ -10,20 +10,24 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // OlderRows describes the outbox tables that already have rows, which a new slot would never send. If the slot exists, it returns
-// nothing. It makes no changes, and fails on the same preliminary checks as Run.
-func OlderRows(ctx context.Context, o wiring.Options) (found []string, err error) {
+// nothing. It makes no changes, and fails on the same preliminary checks as Run. advice is that of recovery.RelayAdvice.
+func OlderRows(ctx context.Context, o wiring.Options) (found []string, advice string, err error) {
 	s := &setup{Options: o}
 	defer s.close(ctx)
 	if err = ops.Steps(ctx, s.connect, s.look); err == nil && s.slot == nil {
 		_, tables := s.Tables()
 		found, err = s.withRows(ctx, tables)
 	}
-	return found, bridge.Explain(o.Database.Name, err)
+	if len(found) > 0 {
+		advice, err = recovery.RelayAdvice(ctx, s.owner, wiring.Queries(s.Options))
+	}
+	return found, advice, bridge.Explain(o.Database.Name, err)
 }
 
 // noteOldRows tells the user which outbox tables have rows that are too old for the slot to send. It runs after the slot is created,

@@ -1,0 +1,146 @@
+package delivery
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"slices"
+	"sort"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+const omissionKey = "/left-out/1"
+
+// MaxNamed is how many rows an Omission knows by their content, so that it fits into one record.
+const MaxNamed = 20_000
+
+// Omission lists the rows that the condition of a backfill has left out. Their content identifies them after an UPDATE, a rewrite or a move of
+// the table. If there are too many, only their transactions do. The condition itself is not stored: no stored text is run as SQL.
+//
+// A nil *Omission has no rows.
+type Omission struct {
+	Version  int        `json:"version"`
+	SystemID string     `json:"system_id"`
+	Rows     int64      `json:"rows"`
+	Settled  bool       `json:"settled,omitempty"` // a person has said that the rows may be deleted
+	Tables   []*omitted `json:"tables"`
+
+	ended uint64 // all transactions below it had ended when the rows were read
+}
+
+// omitted are the rows of one table or partition.
+type omitted struct {
+	Table string `json:"table"`
+	OID   uint32 `json:"oid"`
+	Names []byte `json:"names,omitempty"` // sorted hashes of id and payload, nameBytes each
+	XIDs  ranges `json:"xids,omitempty"`
+
+	names  []uint64
+	recent ranges // must stay exact: between them are transactions that the slot sends
+}
+
+const nameBytes = 8
+
+func nameOf(row *table.Row) []byte {
+	sum := digest(row.Event.ID, row.Event.Payload)
+	return sum[:nameBytes]
+}
+
+// NewOmission returns an Omission for that many rows of a snapshot. Call Add for each, and then Values.
+func NewOmission(systemID, snapshot string, rows int64) *Omission {
+	return &Omission{Version: version, SystemID: systemID, Rows: rows, ended: oldest(snapshot)}
+}
+
+// Add notes a row that is left out.
+func (m *Omission) Add(row *table.Row) {
+	i := slices.IndexFunc(m.Tables, func(t *omitted) bool { return t.OID == row.TableOID })
+	if i < 0 {
+		i, m.Tables = len(m.Tables), append(m.Tables, &omitted{Table: row.Table(), OID: row.TableOID})
+	}
+	switch t := m.Tables[i]; {
+	case m.ByContent() && !row.Unsent:
+		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(row)))
+	case row.XID >= m.ended:
+		t.recent.set(row.XID, row.XID+1, true)
+	case !t.XIDs.has(row.XID):
+		t.XIDs.set(row.XID, row.XID+1, true)
+		t.XIDs.coarsen(min(256, maxRanges/len(m.Tables)+1))
+	}
+}
+
+// ByContent reports whether the rows are known by their content.
+func (m *Omission) ByContent() bool { return m.Rows <= MaxNamed }
+
+// Values returns what is to be stored. Without rows, it removes an earlier Omission.
+func (m *Omission) Values(o wiring.Options) state.Values {
+	var value []byte
+	for _, t := range m.Tables {
+		slices.Sort(t.names)
+		for _, name := range t.names {
+			t.Names = binary.BigEndian.AppendUint64(t.Names, name)
+		}
+		t.XIDs.setAll(t.recent, true)
+		t.names, t.recent = nil, nil
+	}
+	if m.Rows > 0 {
+		value, _ = json.Marshal(m) // marshaling strings and numbers cannot fail
+	}
+	return state.Values{o.CheckpointKey() + omissionKey: value}
+}
+
+// Omission returns what a backfill has left out, or nil.
+func (s *Streak) Omission() (*Omission, error) {
+	if s.omission == nil {
+		return nil, nil
+	}
+	m := &Omission{}
+	if json.Unmarshal(s.omission, m) != nil || m.Version != version || slices.Contains(m.Tables, nil) {
+		return nil, hint.Errorf("find out who wrote it. If the rows are deleted, delete the value too",
+			"the stored value %s cannot be read, so it is not known which rows `walferry init --backfill --where` has left out", s.key+omissionKey)
+	}
+	return m, nil
+}
+
+// has reports whether a row of the cluster with that system identifier is left out.
+func (m *Omission) has(row *table.Row, systemID string) bool {
+	if m == nil {
+		return false
+	}
+	of, name := row.Table(), nameOf(row)
+	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
+		same := t.OID == row.TableOID && m.SystemID == systemID
+		if same && t.XIDs.has(row.XID) {
+			return true
+		}
+		if !same && t.Table != of {
+			return false
+		}
+		_, found := sort.Find(len(t.Names)/nameBytes, func(i int) int { return bytes.Compare(name, t.Names[i*nameBytes:][:nameBytes]) })
+		return found
+	})
+}
+
+// CheckSettled fails until a person has said that the rows may be deleted. A wrong condition must not cost events.
+func (m *Omission) CheckSettled() error {
+	if m == nil || m.Settled {
+		return nil
+	}
+	return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`",
+		"`walferry init --backfill --where` has left out %d rows, and nothing proves that they were delivered", m.Rows)
+}
+
+// SettleOmission records a person's word that the rows that a backfill has left out may be deleted.
+func (s *Streak) SettleOmission(ctx context.Context, o wiring.Options) error {
+	m, err := s.Omission()
+	if m == nil || m.Settled {
+		return err
+	}
+	m.Settled = true
+	key := o.CheckpointKey() + omissionKey
+	return state.Put(ctx, wiring.State(o), key, m.Values(o)[key])
+}
