@@ -4,26 +4,22 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/ops/starter"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
 func configNewCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "new",
-		Short: "Write a configuration file that has every key, with its default and what it does",
-		Long: "Write a configuration file that has every key, with its default and what it does. An existing file is not replaced.\n" +
-			"Only retain differs from its default: Postgres keeps 24 hours of WAL for `walferry replay`, and at most 1 GiB.\n" +
+		Short: "Write a short configuration file to start with",
+		Long: "Write a short configuration file to start with. An existing file is not replaced. walferry.example.yaml has every key.\n" +
+			"The event's type is published as the header eventType. Postgres keeps 24 hours of WAL for `walferry replay`, at most 1 GiB.\n" +
 			"With --table, look at an outbox table that exists, and choose its columns by their names. This needs no right on the\n" +
 			"table. If walferry's role does not exist yet, add --admin-dsn.",
 		Example: "  walferry config new --dsn postgres://walferry:secret@127.0.0.1/shop --brokers 127.0.0.1:9092\n" +
@@ -32,86 +28,53 @@ func configNewCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	path, admin := configFlag(cmd), adminFlags(cmd)
-	flags := map[string]*string{
-		"databases[0].dsn":             cmd.Flags().String("dsn", "", "`DSN` of the database, with walferry's own role"),
-		"databases[0].outbox[0].table": cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table"),
-		"kafka.brokers":                cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them"),
-	}
+	dsn := cmd.Flags().String("dsn", "", "`DSN` of the database, with walferry's own role")
+	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
+	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
+	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		values := map[string]string{"databases[0].retain.max_bytes": "1GiB", "databases[0].retain.max_age": "24h"}
-		for key, value := range flags {
-			if *value != "" {
-				values[key] = *value
-			}
-		}
-		_, cfg, err := newConfig(*path, values)
+		file := starter.New(*dsn, *brokers, *table, *topic)
+		cfg, err := parseNew(*path, file)
 		if err != nil {
 			return err
 		}
-		if name := labelOf(cfg.Databases[0]); name != "" {
-			values["databases[0].name"] = name
-		}
+		file.NameAfter(cfg.Databases[0])
 		if cmd.Flags().Changed("table") {
+			cfg.Databases[0].Name = file.Name
 			o := options(cfg, cfg.Databases[0])
 			if o.Admin, err = admin(cfg.Databases); err != nil {
 				return err
 			}
-			found, err := lookAtTable(cmd, o)
-			if err != nil {
+			if err := fitToTable(cmd, o, file); err != nil {
 				return err
 			}
-			maps.Copy(values, found)
 		}
-		text, _, invalid := newConfig(*path, values)
-		if err := writeNew(cmd, *path, text); err != nil {
+		if err := writeNew(cmd, *path, file.YAML()); err != nil {
 			return err
 		}
-		return invalid // an invalid configuration is still written, so that the user can complete it
+		_, err = parseNew(*path, file) // an invalid configuration is still written, so that the user can complete it
+		return err
 	}
 	return cmd
 }
 
-// newConfig puts values into the example configuration, and returns the YAML and its parsed form. If validation fails, it still returns the YAML.
-func newConfig(path string, values map[string]string) (text string, cfg *config.Config, err error) {
-	if text, err = config.New(values); err != nil {
-		return "", nil, err
-	}
-	if cfg, err = config.Parse(path, []byte(text), os.LookupEnv); err != nil {
-		return text, nil, &configError{err}
-	}
-	return text, cfg, nil
-}
-
-// labelOf derives a valid value for the configuration key databases[].name from the Postgres database name in db's DSN.
-func labelOf(db config.Database) string {
-	conn, err := db.ConnConfig()
+func parseNew(path string, file *starter.File) (*config.Config, error) {
+	cfg, err := config.Parse(path, []byte(file.YAML()), os.LookupEnv)
 	if err != nil {
-		return "" // config.Parse has already reported the invalid DSN
+		return nil, &configError{err}
 	}
-	label := regexp.MustCompile(`[^a-z0-9_-]+`).ReplaceAllString(strings.ToLower(conn.Database), "-")
-	return label[:min(len(label), 63)]
+	return cfg, nil
 }
 
-// lookAtTable derives configuration values from the column names of the first outbox table, and prints the column mapping that it chose.
-func lookAtTable(cmd *cobra.Command, o wiring.Options) (map[string]string, error) {
+// fitToTable chooses the columns of file, and prints the choices.
+func fitToTable(cmd *cobra.Command, o wiring.Options, file *starter.File) error {
 	ctx, stop := within(cmd, time.Minute)
 	defer stop()
-	columns, err := setup.Columns(ctx, o)
-	if err != nil {
-		return nil, err
+	lines, err := file.Fit(ctx, o)
+	for _, line := range lines {
+		printf(cmd.ErrOrStderr(), "%-14s %s\n", line.Label, line.Text)
 	}
-	values, unused := config.ForTable(columns)
-	for _, role := range decode.Roles[:decode.StandardRoles] {
-		column := values[config.ColumnKey(role.Name)]
-		if column == "" {
-			column = "none"
-		}
-		printf(cmd.ErrOrStderr(), "%-14s %s\n", role.Name, column)
-	}
-	if len(unused) > 0 {
-		printf(cmd.ErrOrStderr(), "%-14s %s\n", "not published", strings.Join(unused, ", "))
-	}
-	return values, nil
+	return err
 }
 
 // writeNew writes text to a new file, or to standard output if path is "-". Only the owner can read the file, because it may hold a password.

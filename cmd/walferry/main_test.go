@@ -19,7 +19,6 @@ import (
 
 	"github.com/creack/pty"
 
-	example "github.com/walferry/walferry"
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/reconcile"
@@ -334,9 +333,13 @@ func TestConfigNew(t *testing.T) {
 		t.Errorf("the database is called %q, want order-db", got)
 	}
 	walferry(t, "config", "new", "--config", path).exits(exitUsage, path+" exists already")
-	want := strings.NewReplacer("max_bytes: 0B", "max_bytes: 1GiB", "max_age: 0s", "max_age: 24h").Replace(example.ExampleConfig)
-	if s := walferry(t, "config", "new", "--config", "-").exits(0); s.stdout != want {
-		t.Errorf("without flags it is not the example with a small retain:\n%s", s.stdout)
+	text := walferry(t, "config", "new", "--config", "-").exits(0).stdout
+	if cfg, err = config.Load(write(t, text)); err != nil {
+		t.Fatal(err)
+	}
+	db := cfg.Databases[0]
+	if db.Outbox[0].Headers["eventType"] != "type" || db.Retain.MaxBytes != 1<<30 || db.Retain.MaxAge.Hours() != 24 || strings.Count(text, "\n") > 20 {
+		t.Errorf("got\n%s\nwant at most 20 lines, with the type as a header and a small retain", text)
 	}
 }
 

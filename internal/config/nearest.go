@@ -14,6 +14,9 @@ func nearest(name string, candidates []string) string {
 	return ""
 }
 
+// IsNear reports whether one name may be a misspelling of the other.
+func IsNear(a, b string) bool { return isNear(a, b, 2) }
+
 // isNear reports whether the Levenshtein distance between a and b, counted in bytes, is at most edits.
 func isNear(a, b string, edits int) bool {
 	switch {

@@ -18,7 +18,7 @@ func TestConfigNewForATableThatExists(t *testing.T) {
 		t.Errorf("config new for a table that does not exist says %s", stderr)
 	}
 	_, stderr := walferry(t, append(create, "events")...).exit(0)
-	for _, part := range []string{"aggregateid    message_key\n", "type           none\n", "not published  headers\n", "wrote " + path} {
+	for _, part := range []string{"aggregateid    message_key\n", "type           none\n", "headers        headers\n", "wrote " + path} {
 		if !strings.Contains(stderr, part) {
 			t.Errorf("config new does not say %q: %s", part, stderr)
 		}

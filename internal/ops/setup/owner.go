@@ -1,0 +1,19 @@
+package setup
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// AsOwner calls do with a connection as Run has it for tables: that of the administrator, or else of walferry's role.
+func AsOwner(ctx context.Context, o wiring.Options, do func(*pgx.Conn) error) error {
+	s := &setup{Options: o}
+	defer s.close(ctx)
+	if err := s.connectOwner(ctx); err != nil {
+		return err
+	}
+	return do(s.owner)
+}

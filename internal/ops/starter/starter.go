@@ -1,0 +1,102 @@
+// Package starter writes a first configuration file: `walferry config new`. The file has only what a start needs, and what differs from the defaults.
+package starter
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+)
+
+// File is what varies in a new configuration. Its texts may refer to environment variables.
+type File struct {
+	Name, DSN, Brokers, Table, Topic string
+
+	columns                 config.Columns
+	typeColumn              string // "" if the table has none
+	orderColumn, timeColumn string
+	nullKeys                bool
+}
+
+// New returns the File for the table that `walferry init` creates. An empty argument selects an example.
+func New(dsn, brokers, table, topic string) *File {
+	f := &File{
+		Name: "shop", DSN: cmp.Or(dsn, "postgres://walferry@127.0.0.1:5432/shop"), Brokers: cmp.Or(brokers, "127.0.0.1:9092"),
+		Table: cmp.Or(table, "public.outbox"), Topic: topic,
+	}
+	for role, c := range decode.DefaultColumns() {
+		f.columns[role] = c.Name
+	}
+	f.typeColumn = f.columns[decode.RoleType]
+	return f
+}
+
+// NameAfter sets f.Name from the name of the Postgres database that db connects to.
+func (f *File) NameAfter(db config.Database) {
+	if conn, err := db.ConnConfig(); err == nil { // config.Parse reports an invalid DSN
+		label := regexp.MustCompile(`[^a-z0-9_-]+`).ReplaceAllString(strings.ToLower(cmp.Or(conn.Database, conn.User, f.Name)), "-")
+		f.Name = label[:min(len(label), 63)]
+	}
+}
+
+const byAggregateType = "outbox.event.{aggregatetype}"
+
+// YAML returns the text of the file, without validating it.
+func (f *File) YAML() string {
+	var b strings.Builder
+	line := func(indent int, key, value string) {
+		if value != "" {
+			fmt.Fprintf(&b, "%*s%s: %s\n", indent, "", key, scalar(value))
+		}
+	}
+	b.WriteString("# walferry.example.yaml has every key, with its default and what it does.\ndatabases:\n")
+	line(2, "- name", f.Name)
+	line(4, "dsn", f.DSN)
+	b.WriteString("    slot: walferry\n    publication: walferry\n    outbox:\n")
+	line(6, "- table", f.Table)
+	heading := "        columns:\n"
+	for role, standard := range decode.DefaultColumns() {
+		if name := f.columns[role]; name != standard.Name {
+			fmt.Fprintf(&b, "%s          %s: %s\n", heading, decode.Roles[role].Name, scalar(literal(name)))
+			heading = ""
+		}
+	}
+	line(8, "topic", cmp.Or(f.Topic, byAggregateType))
+	if f.typeColumn != "" {
+		b.WriteString("        headers:\n")
+		line(10, "eventType", f.typeColumn)
+	}
+	if f.nullKeys {
+		b.WriteString("        allow_null_key: true # records without a key have no order\n")
+	}
+	line(8, "order_column", literal(f.orderColumn))
+	line(8, "time_column", f.timeColumn)
+	b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\nkafka:\n")
+	line(2, "brokers", f.Brokers)
+	b.WriteString("admin:\n  listen: 127.0.0.1:9400 # status page, metrics and health\n")
+	return b.String()
+}
+
+// literal keeps a name from being read as a reference to an environment variable.
+func literal(name string) string { return strings.ReplaceAll(name, "${", "$${") }
+
+var (
+	plain   = regexp.MustCompile(`^([A-Za-z]|\d+\.\d+\.)([\w./:@?=&,{}-]*[\w/}])?$`)
+	keyword = regexp.MustCompile(`(?i)^(null|true|false|yes|no|on|off|y|n)$`)
+)
+
+// scalar returns text as a YAML value in a block mapping. A JSON string is one.
+func scalar(text string) string {
+	if plain.MatchString(text) && !keyword.MatchString(text) {
+		return text
+	}
+	var b strings.Builder
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(text) // encoding a string cannot fail
+	return strings.TrimSuffix(b.String(), "\n")
+}

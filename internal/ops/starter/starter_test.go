@@ -1,0 +1,46 @@
+package starter
+
+import (
+	"strings"
+	"testing"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+)
+
+func parse(t *testing.T, f *File) *config.Config {
+	t.Helper()
+	cfg, err := config.Parse("new.yaml", []byte(f.YAML()), func(string) (string, bool) { return "s", true })
+	if err != nil {
+		t.Fatalf("%v\n%s", err, f.YAML())
+	}
+	return cfg
+}
+
+func TestFlagsStayText(t *testing.T) {
+	cfg := parse(t, New(`host=db user=u password='a "b": #c & ${X}' sslmode=verify-full`, "a:1,[::1]:2", "yes", "{type}.events"))
+	db := cfg.Databases[0]
+	got := strings.Join([]string{db.DSN.Reveal(), strings.Join(cfg.Kafka.Brokers, " "), db.Outbox[0].Table, db.Outbox[0].Topic}, "|")
+	if want := `host=db user=u password='a "b": #c & s' sslmode=verify-full|a:1 [::1]:2|public.yes|{type}.events`; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+// The file names a column exactly as the catalog does.
+func FuzzColumn(f *testing.F) {
+	for _, name := range []string{"Body", "null", "1.5", "1.2.3", "a: b", "a,b", "a{b}", "${HOME}", "$${", "#", "a\nb", `"\`, "é\u2028", "*a", "a:", "- a"} {
+		f.Add(name)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		if name == "" || len(name) > 63 || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+			name = "payload" // the configuration refuses the others
+		}
+		file := New("", "", "", "")
+		file.columns[decode.RolePayload] = name
+		if got := parse(t, file).Databases[0].Outbox[0].Columns[decode.RolePayload]; got != name {
+			t.Errorf("got %q, want %q", got, name)
+		}
+	})
+}
