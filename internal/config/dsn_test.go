@@ -130,7 +130,7 @@ func TestAPasswordApartFromTheDSN(t *testing.T) {
 	const password = `it's\x @/`
 	text := "sink: {file: f}\nstate: {store: postgres, dsn: host=a, password: '${PW}'}\n" +
 		"databases: [{name: a, slot: s, publication: p, dsn: 'host=b password=old', password: '${PW}'}]"
-	c, err := Parse("w.yaml", []byte(text), func(string) (string, bool) { return password, true })
+	c, err := Parse("w.yaml", []byte(text), func(string) (string, bool) { return password + "\n", true })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,6 +158,20 @@ func TestSecretFilesAsEditorsSaveThem(t *testing.T) {
 		if c.Password != "pw" || sasl != "pw" || token != "pw" {
 			t.Errorf("%q: got %q, %q and %q", content, c.Password, sasl, token)
 		}
+	}
+}
+
+func TestCertificatesWithAByteOrderMark(t *testing.T) {
+	marked := func(path string) string {
+		data, err := ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return write(t, "marked", "\ufeff"+string(data))
+	}
+	certificate, key := keyPair(t)
+	if _, err := (&TLS{Enabled: true, CAFile: marked(certificate), CertFile: marked(certificate), KeyFile: marked(key)}).Load(); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -347,6 +347,7 @@ func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		minimum, "", "# x", "a", "[]", "{}", "? a\n: b\n", "a: &x\n  <<: *x\n", "--- \n---\n", "\ufeffa: 1\r\n", "%YAML 1.2\n---\na: 1\n",
 		"databases: [~, {outbox: [~, {columns: ~}]}]", "databases: [{name: |\n  a\n}]", "kafka: {brokers: 'a,${B}', max_record: 9MiB}",
+		"x-a: &a {level: &b info}\nlog: {<<: [*a, *a], format: *b}", "&a a: &b\n*a : *b\n<<:\n", "x-a: &a\n  - &b\n  - *b\ndatabases: *a", "&a", "? &a [b]\n: *a",
 		"log: !!map {level: \"\\u00e9\", format: >-\n  json}", "databases:\n  - dsn: 'host=localhost password=$${x}'\n    drain_timeout: 1h\n",
 	} {
 		f.Add(seed)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+
+	"github.com/walferry/walferry/internal/input"
 )
 
 // Load returns a new tls.Config that requires at least TLS 1.2, or nil if TLS is off. It reads the certificate and key files on every call. An empty
@@ -26,7 +28,7 @@ func (t *TLS) load(path string) (*tls.Config, error) {
 			return nil, &keyError{path + ".ca_file", fmt.Errorf("cannot be read: %w", err)}
 		}
 		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
+		if !config.RootCAs.AppendCertsFromPEM(input.Decode(pem)) {
 			return nil, &keyError{path + ".ca_file", errors.New("holds no PEM certificate")}
 		}
 	}
@@ -38,12 +40,25 @@ func (t *TLS) load(path string) (*tls.Config, error) {
 	case t.CertFile == "":
 		return nil, &keyError{path + ".cert_file", errors.New("is required with key_file")}
 	}
-	certificate, err := tls.LoadX509KeyPair(t.CertFile, t.KeyFile)
+	certificate, err := loadKeyPair(t.CertFile, t.KeyFile)
 	if err != nil {
 		return nil, &keyError{path + ".cert_file", fmt.Errorf("and key_file cannot be used: %w", err)}
 	}
 	config.Certificates = []tls.Certificate{certificate}
 	return config, nil
+}
+
+// loadKeyPair is tls.LoadX509KeyPair for files that may have a byte order mark, which hides their first PEM block.
+func loadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	certificate, err := ReadFile(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := ReadFile(keyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(certificate, key)
 }
 
 // Load returns the SASL credentials for Kafka, or three empty strings if SASL is off. It reads password_file on every call.

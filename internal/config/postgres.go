@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/input"
 )
 
 // connectTimeout is the per-host timeout for a DSN with several hosts and no connect_timeout. Without it, a host that hangs would use up the overall
@@ -46,7 +48,7 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 			config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 		}
 	}
-	config.Password = cmp.Or(db.Password.Reveal(), config.Password)
+	config.Password = cmp.Or(input.Line(db.Password.Reveal()), config.Password)
 	if err := db.logInByIAM(config); err != nil {
 		return nil, nil, err
 	}
