@@ -113,6 +113,10 @@ databases:
         # "": the id tells it, and must be a UUIDv7.
         time_column: ""
 
+        # For rows that lack a configured column, the name that it has there: {body: payload}. walferry remembers that by itself for
+        # a backlog, so few need this; see docs/migrations.md.
+        former_columns: {}
+
         # What becomes of a row that can never be published. halt: the bridge of this database waits until somebody decides with
         # `walferry dlq`. dead_letter: the row goes to kafka.dead_letter_topic, and the events after it are published.
         on_poison: halt
@@ -133,8 +137,14 @@ databases:
       # Only messages with this prefix are events, for example outbox. "": none are. Any database role can write messages.
       prefix: ""
 
-      # As above, and so are all other keys of a table but table, order_column and time_column.
+      # As above, and so are all other keys of a table but table, order_column, time_column and former_columns.
       topic: outbox.event.{aggregatetype}
+
+    # walferry stops at a row or message that an earlier configuration would have published, and at a table whose name differs from
+    # one in outbox only by case or quotes. List here what is no event: [public.old_outbox]. * stands for any text.
+    ignore:
+      tables: []
+      prefixes: []
 
     # Leaves out what came with a replication origin: the rows that a subscription writes, say. Postgres 16 and later.
     skip_replicated: false

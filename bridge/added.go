@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -20,6 +21,7 @@ func (s *session) matched(ctx context.Context, before, now *replication.Publicat
 		return err
 	}
 	s.publication.Store(now)
+	wiring.Memory(s.options.Options).See(now)
 	s.log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
 	return s.followTables(ctx, false)
 }
@@ -31,9 +33,13 @@ func (s *session) warnOfAdded(ctx context.Context, known replication.Membership,
 	for _, m := range now.Matches {
 		tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
 	}
+	renamed := map[string]bool{}
+	for name, published := range known {
+		renamed[published] = now.Membership[name] == ""
+	}
 	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
 		name := t.Schema + "." + t.Name
-		return known[name] != "" || now.Membership[name] == ""
+		return known[name] != "" || now.Membership[name] == "" || renamed[now.Membership[name]]
 	})
 	if len(added) == 0 {
 		return nil

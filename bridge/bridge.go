@@ -74,6 +74,7 @@ type Bridge struct {
 	walsender  string                         // PID of the last session's walsender, which may briefly still hold the slot
 	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid
 	judged     map[string]bool                // topics that warnOfWeakTopics has checked
+	named      bool                           // the patterns without a table have been logged
 	ignores    bool                           // the warning about non-transactional logical messages has been logged
 	sawUpdate  bool                           // so has the warning about updated rows
 
@@ -126,7 +127,7 @@ func New(o Options) *Bridge {
 	db := o.Database
 	o.Log = o.Log.With().Str("database", db.Name).Str("slot", db.Slot).Logger()
 	topics := kafkasink.NewTopics()
-	o.Options = wiring.Audited(o.Shared(), topics)
+	o.Options = wiring.Remember(wiring.Audited(o.Shared(), topics), nil)
 	o.RetainEvery = cmp.Or(o.RetainEvery, RetainEvery)
 	b := &Bridge{
 		options: o, db: db, log: o.Log, decode: wiring.Decoding(o.Options, true), topics: topics, judged: map[string]bool{},
@@ -217,6 +218,7 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 	defer fail(nil)
 	stop, renew := context.WithCancel(stop)
 	defer renew()
+	defer func() { err = b.explainMissingTable(context.WithoutCancel(ctx), err) }()
 	s := &session{Bridge: b, fail: fail, renew: renew}
 	opening, cancel := context.WithTimeout(stop, openTimeout)
 	defer cancel()
@@ -279,6 +281,10 @@ func (s *session) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkNames(ctx, sql); err != nil {
+		_ = sql.Close(ctx) // it has no open transaction
+		return err
+	}
 	_, tables := s.options.Tables()
 	for _, pattern := range s.decode.Tables[len(tables):] {
 		tables = append(tables, replication.Table{Schema: pattern.Schema, Name: pattern.Name}) // a new tenant's table may get its columns later
@@ -305,6 +311,7 @@ func (s *session) open(ctx context.Context) error {
 	s.publication.Store(s.stream.Publication)
 	s.decode.Unread = wiring.WarnOfPrefixes(s.options.Options)
 	s.decode.Updated = s.rowUpdated
+	s.decode.Guard = s.guard()
 	s.decoder = wal.NewDecoder(s.stream, s.decode)
 	s.inflight = replication.NewInflight(s.stream.Start, s.options.Limits().Chunks, replication.Hooks{Failed: s.fail, Finished: s.finished})
 	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick}

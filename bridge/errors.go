@@ -101,8 +101,8 @@ var rules = []struct {
 	{is(errDecided), Retry, ""},
 	{of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders +
 		". on_poison: dead_letter with park_keys keeps the order"},
-	{when(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If the column is newer than the row, " +
-		"and only a header needs it, remove it from outbox.headers until the older rows are published. Otherwise " + wayOut},
+	{when(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
+		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/migrations.md). Otherwise " + wayOut},
 	{of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
 	{poisonous(route.Unroutable), Poison, wayOut + "; then correct what writes such events, or the options topic and allowed_topics"},
 	{poisonous(route.TooLarge), Poison, wayOut + "; or raise kafka.max_record"},

@@ -28,6 +28,9 @@ func (s *session) checkSources(value []byte) error {
 
 // unconfigured handles such a message that is no event.
 func (s *session) unconfigured(at event.Position) error {
+	if err := s.decode.Guard.Message([]byte(config.FormerPrefix), at); err != nil {
+		return err
+	}
 	if !s.asksPrefix {
 		if s.nonTransactional.Inc(); !s.ignores {
 			s.ignores = true

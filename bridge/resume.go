@@ -12,12 +12,15 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
 func (s *session) resume(ctx context.Context) error {
+	memory := wiring.Memory(s.options.Options)
 	if s.state == nil {
+		memory.Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
 		return s.checkSources(nil)
 	}
 	found := checkpoint.ServerState{
@@ -48,7 +51,10 @@ func (s *session) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	k.Beside, k.UnknownMessages, rewrite = streak.Beside, s.asksPrefix, rewrite || streak.Changed()
+	if err := wiring.UseSources(ctx, s.options.Options, s.store.Values(), found, s.stream.Publication); err != nil {
+		return err
+	}
+	k.Beside, k.UnknownMessages, rewrite = memory.Beside(streak.Beside), s.asksPrefix, rewrite || streak.Changed() || memory.Changed()
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
 	if err := k.Begin(ctx, found, r, rewrite); err != nil {
 		return err

@@ -184,6 +184,7 @@ func (r *rig) answerSQL() {
 	row("set", "")
 	row("follow", "public.outbox", 16400, true, 1000)
 	r.table(true, false, "")
+	r.pg.Handle("names", func(string) walsender.Result { return walsender.Result{} })
 	r.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
 	r.slot("reserved", "")
 }

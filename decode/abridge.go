@@ -87,7 +87,7 @@ func (a *abridger) kind() {
 
 func (a *abridger) relation() {
 	rel := a.d.relations[binary.BigEndian.Uint32(a.out[1:])]
-	if a.next = nil; rel != nil && rel.source >= 0 && rel.missing == "" {
+	if a.next = nil; rel != nil && rel.source >= 0 && !a.d.lacksColumn(rel) {
 		a.columns, a.omitted = rel.columns, make([]int, len(rel.layout.Columns))
 		a.copy(3, a.column) // the tuple type (1 byte) and the number of columns (2 bytes)
 	}

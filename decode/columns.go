@@ -117,6 +117,7 @@ type Layout struct {
 	ev                *Event
 	fields            []*[]byte // by index in Columns: where the value is stored
 	required, headers []int     // indexes in Columns
+	written           []int     // indexes in Columns
 	repeats           [][2]int  // indexes of a column that has the name of an earlier one, and of that earlier one
 }
 
@@ -138,6 +139,11 @@ func NewLayout(t Table, ev *Event) *Layout {
 		}
 	}
 	return l
+}
+
+// Written reports whether the rows from the WAL have column i, under any name. They do not if the column is newer.
+func (l *Layout) Written(i int) bool {
+	return slices.Contains(l.written, l.Columns.Index(l.Columns[i].Name))
 }
 
 // Set stores the value of column i without a copy; nil is NULL. Of columns with the same name, only the first needs it.

@@ -94,6 +94,8 @@ type Config struct {
 	Unread func(prefix []byte)
 	// Updated, if not nil, is called with schema.table for an UPDATE that is known to have changed a configured column of an outbox row.
 	Updated func(table string)
+	History History // may be nil
+	Guard   Guard   // may be nil
 }
 
 // Decoder reads the messages of one replication connection, in order. It is not safe for concurrent use. Each connection needs its own
@@ -214,11 +216,14 @@ func (d *Decoder) insert(r *reader) error {
 	if rel == nil || r.short {
 		return r.malformed(fmt.Sprintf("row of relation %d, which was never described", oid))
 	}
+	if rel.watched != nil {
+		return d.cfg.Guard.Row(*rel.watched, d.txn.Next)
+	}
 	if rel.source < 0 {
 		return nil
 	}
 	d.startEvent(rel.source, rel.layout)
-	if rel.missing != "" {
+	if d.lacksColumn(rel) {
 		if d.saved {
 			_ = rel.read(r) // the caller needs the key, if it can be read
 		}

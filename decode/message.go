@@ -65,6 +65,11 @@ func (d *Decoder) message(r *reader) error {
 		return r.malformed("a transactional message outside of a transaction")
 	}
 	a, isArray := readArray(content, len(content)+d.dropped)
+	if ours == nil && d.cfg.Guard != nil {
+		if err := d.cfg.Guard.Message(prefix, d.txn.Next); err != nil {
+			return err
+		}
+	}
 	if ours == nil && d.cfg.Unread != nil && (isArray || bytes.Contains(content, []byte(`"payload"`))) {
 		d.cfg.Unread(prefix)
 	}

@@ -1,6 +1,10 @@
 package decode
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/walferry/walferry/event"
+)
 
 // Table is one configured outbox table.
 type Table struct {
@@ -19,10 +23,13 @@ type relation struct {
 	source  int      // index of the outbox table in Config.Tables; -1: it is not an outbox table
 	columns []int    // for each column its index in Table.Columns, or -1
 	names   []string // column names, in tuple order
-	missing string   // name of a required column that the table lacks; if set, rows cannot be decoded
+	missing string   // name of a required column that the table lacks; see lacksColumn
 	types   []Type   // column types, in tuple order
 	layout  *Layout
 	values  []*[]byte // for each column, where its decoded value is stored
+
+	until   event.LSN // rows that commit before it can do without the missing column, says Config.History
+	watched *Relation // not nil if it is no outbox table, and Config.Guard wants to know of its rows
 }
 
 // otherTable is the relation shared by all tables that are not outbox tables. This saves memory, as FOR ALL TABLES may publish any number of them.
@@ -51,25 +58,59 @@ func (d *Decoder) readRelation(r *reader) error {
 
 // describe notes the names and types of a table's columns.
 func (d *Decoder) describe(oid uint32, schema, name string, names []string, types []Type) {
-	source, table := d.source(oid, schema, name)
-	if d.relations[oid] = otherTable; source < 0 {
+	described := Relation{oid, schema, name, names}
+	source, table := d.source(described)
+	d.relations[oid] = otherTable
+	if d.cfg.Guard != nil && d.cfg.Guard.Watches(described, source >= 0) && source < 0 {
+		d.relations[oid] = &relation{source: -1, watched: &described}
+	}
+	if source < 0 {
 		return
 	}
 	rel := &relation{source: source, names: names, types: types, layout: NewLayout(table, &d.change.Event)}
 	for n, column := range names {
-		i, value := table.Columns.Index(column), &d.unmapped
-		if i >= 0 {
-			value, rel.layout.Types[i] = rel.layout.fields[i], types[n]
+		rel.columns, rel.values = append(rel.columns, -1), append(rel.values, &d.unmapped)
+		if i := table.Columns.Index(column); i >= 0 {
+			rel.bind(n, i)
 		}
-		rel.columns, rel.values = append(rel.columns, i), append(rel.values, value)
 	}
 	for i, c := range table.Columns {
-		essential := !d.saved || i < StandardRoles && i != RoleType
-		if essential && table.Columns.Needed(i) && !slices.Contains(rel.names, c.Name) {
-			rel.missing = c.Name
+		if table.Columns.Needed(i) && !slices.Contains(names, c.Name) {
+			d.replace(rel, table, described, i)
 		}
 	}
 	d.relations[oid] = rel
+}
+
+// bind makes column n of the tuple the value of the configured column i.
+func (rel *relation) bind(n, i int) {
+	l := rel.layout
+	l.written = append(l.written, i)
+	if first := rel.columns[n]; first >= 0 {
+		l.repeats = slices.Insert(l.repeats, 0, [2]int{i, first})
+		return
+	}
+	rel.columns[n], rel.values[n], l.Types[i] = i, l.fields[i], rel.types[n]
+}
+
+// replace finds out what stands for the configured column i, which the table lacked when its rows were written.
+func (d *Decoder) replace(rel *relation, t Table, described Relation, i int) {
+	name, was, until := t.Columns[i].Name, "", event.LSN(0)
+	if d.cfg.History != nil {
+		was, until = d.cfg.History.Column(t, described, name)
+	}
+	if n := slices.Index(rel.names, was); n >= 0 && until != 0 && t.Columns.Index(name) == i {
+		rel.bind(n, i)
+	}
+	essential := !d.saved || i < StandardRoles && i != RoleType
+	if essential && (rel.missing == "" || until <= rel.until) {
+		rel.missing, rel.until = name, until
+	}
+}
+
+// lacksColumn reports whether the open transaction's rows of rel cannot be decoded.
+func (d *Decoder) lacksColumn(rel *relation) bool {
+	return rel.missing != "" && d.txn.Next.CommitLSN >= rel.until
 }
 
 // readType remembers domains over bytea, json, jsonb and oid. Postgres describes each type that is not built in before the relation that uses it. It sends a
@@ -85,17 +126,26 @@ func (d *Decoder) readType(r *reader) error {
 
 // source returns a table's index in Config.Tables, or -1, and that entry with the table's name in place of a pattern. A recreated table is
 // found by its name, a renamed table by its OID. Patterns are tried last.
-func (d *Decoder) source(oid uint32, schema, name string) (int, Table) {
-	tables := d.cfg.Tables
-	i := slices.IndexFunc(tables, func(t Table) bool { return t.Schema == schema && t.Name == name })
+func (d *Decoder) source(r Relation) (int, Table) {
+	i, t := d.cfg.find(r.OID, r.Schema, r.Name)
+	if i < 0 && d.cfg.History != nil {
+		if schema, name, ok := d.cfg.History.Table(r); ok {
+			return d.cfg.find(r.OID, schema, name)
+		}
+	}
+	return i, t
+}
+
+func (c *Config) find(oid uint32, schema, name string) (int, Table) {
+	i := slices.IndexFunc(c.Tables, func(t Table) bool { return t.Schema == schema && t.Name == name })
 	if i < 0 {
-		i = slices.Index(d.cfg.OIDs, oid)
+		i = slices.Index(c.OIDs, oid)
 	}
 	if i >= 0 {
-		return i, tables[i]
+		return i, c.Tables[i]
 	}
-	if i = slices.IndexFunc(tables, func(t Table) bool { return t.Matches(schema, name) }); i < 0 {
+	if i = slices.IndexFunc(c.Tables, func(t Table) bool { return t.Matches(schema, name) }); i < 0 {
 		return i, Table{}
 	}
-	return i, Table{schema, name, tables[i].Columns}
+	return i, Table{schema, name, c.Tables[i].Columns}
 }

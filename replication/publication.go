@@ -30,7 +30,8 @@ func (t Table) String() string { return pgx.Identifier{t.Schema, t.Name}.Sanitiz
 type Publication struct {
 	OIDs       []uint32 // OIDs of the configured tables, in order; they identify rows that were written before a table was renamed
 	Membership Membership
-	Matches    []Match // the tables that were found by patterns
+	Matches    []Match           // the tables that were found by patterns
+	Names      map[uint32]string // schema.table of all these tables, by OID
 }
 
 // Membership is a fingerprint of a publication, made from the OIDs and xmin of its catalog rows. It reveals even a change that was later reverted.
@@ -50,7 +51,7 @@ func (m Membership) Changed(now Membership) string {
 	}
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		if row, ok := now[key]; ok && row != m[key] {
-			return "table " + key + " was taken out of the publication and put back, or what is published of it was altered"
+			return "table " + key + " was taken out of the publication and put back, or what is published of it was altered, or another table has replaced it"
 		}
 	}
 	return ""
@@ -83,7 +84,7 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 	if !pub.inserts {
 		problems = append(problems, hint.Errorf("ALTER PUBLICATION "+QuoteIdentifier(name)+" SET (publish = 'insert');", "publication %q does not publish inserts", name))
 	}
-	p = &Publication{Membership: Membership{publicationKey: pub.row}}
+	p = &Publication{Membership: Membership{publicationKey: pub.row}, Names: map[uint32]string{}}
 	for i, t := range tables {
 		found := &pub.tables[i]
 		if t.matched && found.oid == 0 { // it was dropped a moment ago
@@ -96,7 +97,8 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 		if !t.matched {
 			p.OIDs = append(p.OIDs, found.oid)
 		}
-		p.Membership[t.Schema+"."+t.Name] = *found.rows
+		p.Names[found.oid] = t.Schema + "." + t.Name
+		p.Membership[p.Names[found.oid]] = *found.rows
 	}
 	return p, problems, nil
 }
@@ -195,12 +197,15 @@ func split(tables []Table) (schemas, names []string) {
 	return schemas, names
 }
 
+// ErrNoTable is in the error for a configured table that does not exist.
+var ErrNoTable = errors.New("the table does not exist")
+
 // check makes sure that every insert into t, with all of its columns, is published under its own name.
 func (c *cataloged) check(p *publication, t Table) error {
 	name := QuoteIdentifier(p.name)
 	switch {
 	case c.oid == 0:
-		return hint.Errorf("`walferry init` creates it, or correct outbox.table", "table %s does not exist", t)
+		return &hint.Error{Hint: "`walferry init` creates it, or correct outbox.table", Reason: fmt.Sprintf("table %s does not exist", t), Err: ErrNoTable}
 	case c.kind != "r" && c.kind != "p":
 		return hint.Errorf("name the table that stores the rows in outbox.table", "%s is not a table: Postgres publishes only tables", t)
 	case c.kind == "p" && !p.viaRoot:
@@ -228,7 +233,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 		generated, unsent := c.unsent[column]
 		switch {
 		case !slices.Contains(c.columns, column):
-			return hint.Errorf("map the roles to the table's columns with outbox.columns; it has: "+strings.Join(c.columns, ", "), "table %s has no column %q", t, column)
+			return hint.Errorf("map the roles to the table's columns with outbox.columns, also if one was renamed with a backlog (docs/migrations.md); it has: "+strings.Join(c.columns, ", "), "table %s has no column %q", t, column)
 		case !unsent:
 		case generated == "":
 			return hint.Errorf(publishAll(name, t), "publication %q leaves out column %q of %s", p.name, column, t)

@@ -64,6 +64,7 @@ type Database struct {
 	Messages []Messages `yaml:"messages"`
 	// PrefixGiven is true if the configuration file sets messages.prefix, even to "".
 	PrefixGiven bool
+	Ignore      Ignore `yaml:"ignore"`
 	// SkipReplicated skips rows and messages that have a replication origin, such as those of a subscription. It needs Postgres 16.
 	SkipReplicated bool `yaml:"skip_replicated"`
 	// DrainTimeout limits how long walferry waits at shutdown for Kafka to acknowledge the events in flight. Default 10s; 0s does not wait.
@@ -109,6 +110,8 @@ type Outbox struct {
 	OrderColumn string `yaml:"order_column"`
 	// TimeColumn is the column that tells `walferry prune` the age of a row, exactly as in the catalog. Default "": the ID, a UUIDv7, tells it.
 	TimeColumn string `yaml:"time_column"`
+	// FormerColumns maps a configured column to the name that it has in rows which lack it.
+	FormerColumns map[string]string `yaml:"former_columns"`
 }
 
 // Messages says which transactional messages of pg_logical_emit_message are events, and where they go.

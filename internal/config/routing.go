@@ -106,6 +106,9 @@ func (d *document) outboxes(path string, c *Config, db *Database) {
 		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
 		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)
 		d.routing(path, c, &outbox.Routing, true)
+		for column, former := range outbox.FormerColumns {
+			d.must(isIdentifier(former) && former != column, path+".former_columns."+column, "be the name of another column")
+		}
 		if strings.Contains(outbox.Table, "*") {
 			db.Patterns = append(db.Patterns, outbox)
 		} else {

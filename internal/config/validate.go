@@ -75,6 +75,7 @@ func (d *document) database(path string, c *Config, db *Database) {
 	d.must(isIdentifier(db.Publication), path+".publication", "be a name of 1 to 63 bytes without control characters")
 	d.outboxes(path+".outbox", c, db)
 	d.messages(path, c, db)
+	d.ignore(path+".ignore", db)
 }
 
 // connection checks the connection string of db and the files that it refers to. It returns the server's host:port, so that the caller can check that

@@ -69,10 +69,11 @@ type retry struct {
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
 func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, error) {
-	c, err := o.ReadCheckpoint(ctx)
+	c, values, err := o.ReadCheckpoints(ctx)
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
+	o = wiring.Remember(o, values)
 	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
 	r.guard = &delivery.Guard{Options: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
 	for {

@@ -39,14 +39,14 @@ func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err e
 				return nil, err
 			}
 		}
-		streak = Load(o, values)
+		streak, o = Load(o, values), wiring.Remember(o, values)
 	}
 	b := &Book{streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
 	if b.Omission, err = streak.Omission(); err != nil {
 		b.Close()
 		return nil, err
 	}
-	if b.Census, err = count(ctx, o, nil, b.add); err == nil && len(streak.Tables) > 0 {
+	if b.Census, err = count(ctx, o, wiring.RecallNow, nil, b.add); err == nil && len(streak.Tables) > 0 {
 		err = b.trust(ctx, o)
 	}
 	if err != nil {
@@ -71,7 +71,7 @@ func (b *Book) trust(ctx context.Context, o wiring.Options) error {
 func (b *Book) Close() { b.letters.Close() }
 
 func (b *Book) add(opener *Opener, l *state.Letter) error {
-	id := cmp.Or(l.IDHash, state.Hash([]byte(l.ID)))
+	id, where := cmp.Or(l.IDHash, state.Hash([]byte(l.ID))), opener.Where(l)
 	names := []Digest{byPosition(l.Position)}
 	for ev := range opener.Events(l) { //nolint:errcheck // an event that is broken counts too
 		var shape []byte
@@ -83,17 +83,17 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 		}
 		if ev != nil {
 			id, shape = state.Hash(ev.ID), make([]byte, len(ev.Layout.Columns))
-			for i, c := range ev.Layout.Columns {
-				if slices.Contains(l.Columns, c.Name) {
+			for i := range ev.Layout.Columns {
+				if ev.Layout.Columns.Needed(i) && ev.Layout.Written(i) { // the table may lose any other
 					shape[i] = 1
 				}
 			}
 		}
-		if !slices.ContainsFunc(b.shapes[l.Where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
-			b.shapes[l.Where] = append(b.shapes[l.Where], shape)
+		if !slices.ContainsFunc(b.shapes[where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
+			b.shapes[where] = append(b.shapes[where], shape)
 		}
-		if names = append(names, byContent(l.Where, id, shape, ev)); l.Outcome == state.Open {
-			names = append(names, byID(l.Where, id))
+		if names = append(names, byContent(where, id, shape, ev)); l.Outcome == state.Open {
+			names = append(names, byID(where, id))
 		}
 	}
 	value := binary.BigEndian.AppendUint32([]byte{byte(stateOf(l))}, l.XID)
@@ -163,6 +163,12 @@ func (b *Book) HasOpen(aggregateID []byte) (bool, error) {
 	return s.Open(), err
 }
 
+// Rewritten reports whether ALTER TABLE may have given a row its transaction ID, so that it may be of any age.
+func (b *Book) Rewritten(row *table.Row) bool {
+	d := b.doubts[row.Table()]
+	return d != nil && slices.Contains(d.rewritten, uint32(row.XID))
+}
+
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
 func (b *Book) Whole(table string) bool {
 	return b.doubts[table] != nil && b.streak.Tables[table].whole()
@@ -208,6 +214,13 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State,
 				break
 			}
 		}
+	}
+	if found != streamed || streamed != Delivered || b.shapes[table] == nil {
+		return found, nil
+	}
+	// An UPDATE, or a new type of a column, may have changed the row of an open letter.
+	if s, err := b.find(byID(table, state.Hash(ev.ID))); err != nil || s.Open() {
+		return Unknown, err
 	}
 	return found, nil
 }

@@ -56,6 +56,7 @@ func TestADeadLetterStandsForOneWrite(t *testing.T) {
 	}{
 		{"open", "big", 200, DeadLetter, DeadLetter},
 		{"open", "corrected", 600, Waiting, DeadLetter},
+		{"open", "altered", 400, Unknown, DeadLetter},
 		{"given up", "big", 200, Discarded, Delivered},
 		{"given up", "big", 201, Discarded, Delivered}, // in a savepoint
 		{"given up", "big", 600, Waiting, Waiting},

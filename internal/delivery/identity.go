@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/format"
@@ -104,4 +105,11 @@ func (i ignored) strip(value []byte) []byte {
 		value = value[max(schema.FrameLength(value, false), schema.FrameLength(value, i.protobuf)):]
 	}
 	return value
+}
+
+// OfRow returns what a row has in common with itself in the WAL: its table and id, and its content. Of each value, only limit bytes count,
+// because the decoder may have cut the rest.
+func OfRow(ev *decode.Event, limit int) (id, content Digest) {
+	cut := func(value []byte) []byte { return value[:min(len(value), limit)] }
+	return digest([]byte(ev.Layout.Schema), []byte(ev.Layout.Table), cut(ev.ID)), digest(cut(ev.AggregateType), cut(ev.AggregateID), cut(ev.Payload))
 }

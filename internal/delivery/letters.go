@@ -2,11 +2,13 @@ package delivery
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/hex"
 	"iter"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -19,12 +21,21 @@ type Opener struct {
 	router  *route.Router
 	sources []*config.Routing
 	parks   bool
+	memory  *known.Memory
 }
 
 // NewOpener returns the Opener for the dead letters of a database.
 func NewOpener(o wiring.Options) *Opener {
 	// A message with the former prefix was an event when it became a dead letter.
-	return &Opener{decode.NewDecoder(wiring.Decoding(o, true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys()}
+	return &Opener{decode.NewDecoder(wiring.Decoding(o, true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys(), wiring.Memory(o)}
+}
+
+// Where returns l.Where, or the present name of a table that was renamed since.
+func (o *Opener) Where(l *state.Letter) string {
+	if len(l.WAL) < 5 || l.WAL[0] != 'I' {
+		return l.Where
+	}
+	return o.memory.Now(binary.BigEndian.Uint32(l.WAL[1:]), l.Where)
 }
 
 // Events yields the events of l, as decode.Decoder.EachSaved does. There is more than one only if a message was too large as a whole.
@@ -33,7 +44,7 @@ func (o *Opener) Events(l *state.Letter) iter.Seq2[*decode.Event, error] {
 	if len(types) != len(l.Columns) { // the first form of a dead letter has none; the values can be read without them
 		types = make([]decode.Type, len(l.Columns))
 	}
-	return o.decoder.EachSaved(decode.Saved{Position: l.Position, XID: l.XID, Committed: l.Committed, Table: l.Where, Columns: l.Columns, Types: types, WAL: l.WAL})
+	return o.decoder.EachSaved(decode.Saved{Position: l.Position, XID: l.XID, Committed: l.Committed, Table: o.Where(l), Columns: l.Columns, Types: types, WAL: l.WAL})
 }
 
 // Keys yields the keys that l parks while it is open. If its key cannot be read any more, that is the one which it had.
@@ -75,16 +86,26 @@ type Census struct {
 // Count reads the dead letters of a database. A letter parks the later events of its key. If passed is true for it, it parks all: after a crash,
 // earlier events may be redelivered, and must not be queued after later ones. passed may be nil.
 func Count(ctx context.Context, o wiring.Options, passed func(*state.Letter) bool) (Census, error) {
-	return count(ctx, o, passed, func(*Opener, *state.Letter) error { return nil })
+	return count(ctx, o, wiring.Recall, passed, func(*Opener, *state.Letter) error { return nil })
 }
 
-// count is Count, and calls each for every letter, open or closed.
-func count(ctx context.Context, o wiring.Options, passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error) (Census, error) {
-	c, opener, letters := Census{Keys: ParkedKeys{}}, NewOpener(o), wiring.Letters(o)
+// count is Count, and calls each for every letter, open or closed. If there is one, recall adds to o what is known of earlier sources.
+func count(ctx context.Context, o wiring.Options, recall func(context.Context, wiring.Options) (wiring.Options, error),
+	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
+) (Census, error) {
+	c, letters := Census{Keys: ParkedKeys{}}, wiring.Letters(o)
 	if letters == nil {
 		return c, nil
 	}
+	var opener *Opener
 	err := letters.Scan(ctx, func(l *state.Letter) error {
+		if opener == nil {
+			recalled, err := recall(ctx, o)
+			if err != nil {
+				return err
+			}
+			opener = NewOpener(recalled)
+		}
 		if l.Outcome == state.Open {
 			from := sinceLetter(l)
 			// A slot may still send events from before a row that a command has made a letter of.

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"slices"
@@ -172,17 +173,21 @@ func (s *Streak) Skipped(xid uint32) {
 }
 
 // Recovered notes that all rows from transaction since on that a snapshot sees are accounted for. If seamless is true, the slot sends all others.
-func (s *Streak) Recovered(since uint64, snapshot string, seamless bool) {
+// If waiting is not 0, the slot has yet to send some rows from that transaction on.
+func (s *Streak) Recovered(since uint64, snapshot string, seamless bool, waiting uint64) {
 	to := oldest(snapshot)
+	done := min(to, cmp.Or(waiting, to))
 	if seamless {
 		to = forever
 	}
 	s.edit(func(t *streamed) {
 		if t.XIDs.set(since, to, true); since == 0 {
-			t.Checked = oldest(snapshot)
+			t.Checked = done
 		}
 	})
-	s.Reach(snapshot)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Reached = max(s.Reached, done)
 }
 
 // Changed reports whether the streak must be written even if the bridge makes no progress.

@@ -66,7 +66,7 @@ func TestWhatAStreakProves(t *testing.T) {
 		"unreadable":                      {stored: replace("shop/s/streak/1", "[100]", "[100,7]"), want: "uuuu"},
 		"a gap":                           {then: (*Streak).Break, want: "uddu"},
 		"a skipped transaction":           {then: func(s *Streak) { s.Skipped(550) }, want: "uddu"},
-		"a recovered gap":                 {then: func(s *Streak) { s.Break(); s.Recovered(500, "700:700:", true) }, want: "uddd"},
+		"a recovered gap":                 {then: func(s *Streak) { s.Break(); s.Recovered(500, "700:700:", true, 0) }, want: "uddd"},
 		"brokers have lost records":       {then: func(s *Streak) { s.Forget(250) }, want: "uduu"},
 		"restored":                        {end: 0x3000, want: "uuuu"},
 		"a promotion that loses WAL":      {history: "1\t0/3000\tx", want: "udww"},

@@ -34,7 +34,7 @@ func Unreadable(values Values, key string) (keys []string) {
 			ok = err == nil
 		case "/replay/":
 			ok = ok && fields.ID == name
-		case checkpoint.EndKey, "/retry/", "/retried/", "/streak/", "/settled/":
+		case checkpoint.EndKey, "/retry/", "/retried/", "/streak/", "/settled/", "/sources/":
 		case AsideKey:
 			ok = false
 		default:

@@ -103,9 +103,11 @@ func (o Options) RouteConfig() route.Config {
 	return cfg
 }
 
-// Decoding is Options.DecodeConfig. If former is true and no message prefix is configured, it decodes those with config.FormerPrefix.
+// Decoding is Options.DecodeConfig for rows that may be older than the configuration: see Remember. If former is true and no message
+// prefix is configured, it decodes those with config.FormerPrefix.
 func Decoding(o Options, former bool) decode.Config {
 	cfg := o.DecodeConfig()
+	cfg.History = Memory(o)
 	if former && !o.Database.PrefixGiven && len(cfg.Messages) > 0 {
 		cfg.Messages[0].Prefix = cmp.Or(cfg.Messages[0].Prefix, config.FormerPrefix)
 	}
@@ -209,6 +211,7 @@ func (o *Options) resolve(ctx context.Context, conn *pgx.Conn, all bool) error {
 		}
 		if !known[t.Table] && (all || !m.Empty) {
 			db.Outbox = append(db.Outbox, t)
+			o.resolved++
 		}
 	}
 	return err

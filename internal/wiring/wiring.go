@@ -12,6 +12,7 @@ import (
 
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -38,9 +39,11 @@ type Options struct {
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	DialPostgres pgconn.DialFunc
 
-	others  bool                 // the configuration has more databases
-	topics  *kafkasink.Topics    // set by Audited
-	clients *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
+	memory   *known.Memory        // set by Remember
+	resolved int                  // how many entries Resolve has appended to Database.Outbox
+	others   bool                 // the configuration has more databases
+	topics   *kafkasink.Topics    // set by Audited
+	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 }
 
 // New returns the options for one of the configuration's databases.

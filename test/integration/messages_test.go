@@ -52,6 +52,10 @@ func TestAnUpgradeKeepsLogicalMessages(t *testing.T) {
 		if run.event {
 			want = append(want, content{id: run.id, key: "k", value: "1"})
 		}
+		if !run.event { // the configuration before would have published it
+			w.mustStop(bridge.Fatal, "ignore.prefixes")
+			w.cfg.Databases[0].Ignore.Prefixes = []string{"outbox"}
+		}
 		r := w.run("")
 		w.awaitCaughtUp()
 		r.drain()

@@ -36,7 +36,7 @@ func (p *postgres) checkPublication(ctx context.Context) error {
 	for _, problem := range problems {
 		p.fail("publication", why, problem)
 	}
-	if len(problems) == 0 {
+	if len(problems) == 0 && (len(tables) > 0 || len(p.wiring.Database.Patterns) == 0) {
 		p.ok("publication", "%s has all %d outbox tables", name, len(tables))
 	}
 	return nil

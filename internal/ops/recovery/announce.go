@@ -34,7 +34,8 @@ func (r *recovery) announce(context.Context) error {
 	}
 	r.Say("cannot publish deleted rows" + messages + ", because only the WAL had them")
 	if r.kept != nil {
-		r.Say("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ": rows after that are duplicated, because the slot sends them too")
+		r.Say("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
+			"Those that precede a row which it lacks are duplicated, to keep the order")
 	}
 	r.Say(r.bound.String())
 	r.Say("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")

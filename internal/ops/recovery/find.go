@@ -103,6 +103,9 @@ func (s *search) readCandidates(ctx context.Context) error {
 	err := ops.ReadMessages(ctx, s.snapshot, s.router, s.queries(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		s.read++
 		s.progress(stageCandidates, s.read, s.report.Candidates)
+		if s.book.Rewritten(row) {
+			s.rewritten, s.bound.from = true, time.Time{}
+		}
 		switch known, err := s.book.Row(row); {
 		case known.Open():
 			s.book.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)

@@ -29,7 +29,11 @@ func (r *recovery) finish(ctx context.Context) error {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
-	k := &checkpoint.Keeper{Store: r.store, Key: r.CheckpointKey(), Kept: r.IndexKept(), ConfiguredMessages: r.Database.PrefixGiven, Beside: r.streak.Beside}
+	if err := wiring.UseSources(ctx, r.Options.Options, r.store.Values(), r.server, r.publication); err != nil {
+		return err
+	}
+	beside := wiring.Memory(r.Options.Options).Beside(r.streak.Beside)
+	k := &checkpoint.Keeper{Store: r.store, Key: r.CheckpointKey(), Kept: r.IndexKept(), ConfiguredMessages: r.Database.PrefixGiven, Beside: beside}
 	if err := k.Begin(ctx, r.server, resume, true); err != nil {
 		return err
 	}
@@ -90,6 +94,6 @@ func (r *recovery) recordRecovered(ctx context.Context) error {
 	if err := r.streak.Follow(ctx, r.Options.Options, r.server.Membership); err != nil {
 		return err
 	}
-	r.streak.Recovered(r.bound.since, r.snapshot.XIDs, r.kept == nil)
+	r.streak.Recovered(r.bound.since, r.snapshot.XIDs, r.kept == nil, r.waiting)
 	return nil
 }

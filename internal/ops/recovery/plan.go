@@ -24,6 +24,7 @@ func (r *recovery) plan(ctx context.Context) error {
 		return err
 	}
 	key := r.CheckpointKey()
+	r.Options.Options = wiring.Remember(r.Options.Options, values)
 	r.value, r.streak, r.gap = values[key], delivery.Resume(r.Options.Options, values, r.server), true
 	if r.backfill {
 		r.streak.Forget(0)
@@ -76,7 +77,7 @@ func (r *recovery) planWithSlot(c, current *checkpoint.Checkpoint) error {
 		return hint.Errorf("start `walferry run`. To recover an accepted gap: `walferry checkpoint list` shows the checkpoint before it, gap-…, for `walferry recover --from NAME`",
 			"slot %q is intact and agrees with its checkpoint: there is nothing to recover", r.Database.Slot)
 	}
-	r.kept, r.gap = &resume, ok
+	r.kept, r.gap, r.unmoved = &resume, ok, r.server.Start <= c.Pos
 	return nil
 }
 

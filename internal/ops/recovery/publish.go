@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// publish sends the missing outbox rows to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with
+// publish sends the missing outbox rows that are not left to the slot to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with
 // exactly-once delivery, so consumers see the records immediately. If the process is killed, the next run finds them in the topics.
-func (r *recovery) publish(ctx context.Context, missing *spill.Table) (err error) {
+func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err error) {
 	r.report.Topics = map[string]int64{}
 	if r.report.Missing == 0 {
 		return nil
@@ -27,7 +27,7 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Table) (err error
 			fail(err)
 		}
 	}
-	guard, late := &delivery.Guard{Options: o, Book: r.book, Say: r.Say}, r.unpublished || r.From != ""
+	guard, late := &delivery.Guard{Options: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
 	defer guard.Close()
 	if !late {
 		guard.Tail = &r.bound.from
@@ -44,10 +44,13 @@ func (r *recovery) publish(ctx context.Context, missing *spill.Table) (err error
 	}
 	defer out.Close()
 	err = r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, broken *table.RowError) error {
-		found, err := missing.First(placeOf(row))
-		if found != nil {
-			_, err = out.Row(ctx, row, broken)
+		if found, err := missing.First(placeOf(row)); found == nil {
+			return err
 		}
+		if found, err := left.First(placeOf(row)); found != nil || err != nil {
+			return err
+		}
+		_, err := out.Row(ctx, row, broken)
 		return err
 	})
 	if err == nil {

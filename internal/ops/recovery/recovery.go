@@ -51,7 +51,7 @@ type Sent = broker.Receipt
 // Report summarizes what a recovery or backfill found and published.
 type Report struct {
 	Candidates int64            // rows that may not have been published
-	Missing    int64            // rows that were not found in their topic
+	Missing    int64            // rows that were not found in their topic, and that no slot will send
 	Sent       int64            // rows that were published
 	Lost       int64            // rows that `walferry dlq skip` could not publish from the skipped transaction
 	Topics     map[string]int64 // published rows by topic
@@ -89,13 +89,17 @@ type recovery struct {
 	slot        *replication.Slot // nil if the replication slot does not exist
 	lost        bool              // the slot exists, but the server has invalidated it
 	server      checkpoint.ServerState
+	publication *replication.Publication
 
 	value       []byte             // the current checkpoint as stored in Kafka; nil if there is none
 	kept        *checkpoint.Resume // where streaming resumes if the existing slot is kept; nil if a new slot is created
 	gap         bool               // the slot does not continue the current checkpoint
 	unpublished bool               // the publication has left out rows, so the slot may still have events that are older than missing ones
+	unmoved     bool               // the kept slot has all WAL since the checkpoint
+	rewritten   bool               // some candidates may be older than the checkpoint
 	doubted     bool               // see checkCovered
 	drained     bool               // see drainSlot
+	waiting     uint64             // the lowest transaction ID of the rows that are left to the kept slot; 0 if there are none
 	bound       bound
 	entries     []checkpoint.Entry // the past checkpoints that belong to this server's timeline history
 	reason      string             // why recovery is needed, shown to the user
@@ -123,7 +127,7 @@ type recovery struct {
 // are read, which also aborts their open Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	defer r.close(ctx)
-	err := ops.Steps(ctx, r.inspect, r.plan, r.checkKeptSlot, r.announce, r.fence, r.openSnapshot, r.publishMissing)
+	err := ops.Steps(ctx, r.inspect, r.plan, r.checkKeptSlot, r.announce, r.fence, r.openSnapshot, r.checkFormer, r.publishMissing)
 	if err == nil && !r.DryRun {
 		err = r.finish(ctx)
 	}
@@ -143,10 +147,15 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 	}
 	missing := spill.NewTable(placeBytes, placeBytes)
 	defer missing.Close()
-	if err := r.find(ctx, missing); err != nil || r.DryRun {
+	if err := r.find(ctx, missing); err != nil {
 		return err
 	}
-	return r.publish(ctx, missing)
+	left, err := r.leaveToSlot(ctx, missing)
+	defer left.Close()
+	if err != nil || r.DryRun {
+		return err
+	}
+	return r.publish(ctx, missing, left)
 }
 
 func (r *recovery) tell(format string, args ...any) { r.Say(fmt.Sprintf(format, args...)) }
@@ -206,8 +215,7 @@ func (r *recovery) inspect(ctx context.Context) error {
 		return err
 	}
 	_, published := r.Tables()
-	publication, err := replication.CheckPublication(ctx, r.conn, r.Database.Publication, published)
-	if err != nil {
+	if r.publication, err = replication.CheckPublication(ctx, r.conn, r.Database.Publication, published); err != nil {
 		return err
 	}
 	if err := r.readSlot(ctx, server.Database); err != nil {
@@ -216,7 +224,7 @@ func (r *recovery) inspect(ctx context.Context) error {
 	if r.creator, err = replication.NewSlotCreator(ctx, cfg, server); err != nil {
 		return err
 	}
-	r.server = checkpoint.ServerState{Slot: r.Database.Slot, SystemID: server.SystemID, Timelines: r.creator.Timelines, Membership: publication.Membership}
+	r.server = checkpoint.ServerState{Slot: r.Database.Slot, SystemID: server.SystemID, Timelines: r.creator.Timelines, Membership: r.publication.Membership}
 	if r.slot != nil {
 		r.server.Start = r.slot.ConfirmedFlush
 	}

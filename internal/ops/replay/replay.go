@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
@@ -105,6 +106,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	if r.positions, err = read(ctx, r.Options.Options); err != nil {
 		return err
 	}
+	r.Options.Options = wiring.Remember(r.Options.Options, r.positions.values)
 	if r.notes, err = r.positions.store.Notes(); err != nil {
 		return err
 	}
@@ -161,7 +163,12 @@ func (r *run) prepare() error {
 // open makes a temporary copy of the slot that retains WAL for replays, and determines the LSN range to replay.
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 	o := r.Options.Options
-	r.copy, err = wiring.CopySlot(ctx, o, conn, r.Database.RetentionSlot(), "walferry_replay_"+r.report.ID, wiring.Decoding(o, r.FormerMessages(r.positions.current)))
+	cfg := wiring.Decoding(o, r.FormerMessages(r.positions.current))
+	cfg.Guard = &known.Guard{
+		Memory: wiring.Memory(o), Passed: r.outside, Lenient: true,
+		Warn: func(source, why string) { r.Say("warning: " + source + ": " + why) },
+	}
+	r.copy, err = wiring.CopySlot(ctx, o, conn, r.Database.RetentionSlot(), "walferry_replay_"+r.report.ID, cfg)
 	if err != nil {
 		return err
 	}
@@ -173,6 +180,12 @@ func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 	r.copy.Seek(max(r.span.From, r.from.Flushed), r.fail)
 	r.inflight = r.copy.Inflight
 	return nil
+}
+
+// outside reports whether the event at a position of the open transaction is no part of the replay.
+func (r *run) outside(at event.Position) bool {
+	t, _ := r.copy.Decoder.Transaction()
+	return !r.span.contains(t.Committed) || r.from.Covers(at.CommitLSN, at.Index)
 }
 
 // locate determines the LSN range to replay and checks that its WAL is still retained. It checks against the temporary copy of the

@@ -43,7 +43,7 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 		h.ended = now
 		h.inflight.EndChunk()
 	}
-	if !h.span.contains(ev.Committed) || h.from.Covers(ev.Position.CommitLSN, ev.Position.Index) {
+	if h.outside(ev.Position) {
 		return nil
 	}
 	s, err := h.out.Event(ctx, ev, m.At, broken)

@@ -65,7 +65,11 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if err := streak.Follow(ctx, s.Options, server.Membership); err != nil {
 		return err
 	}
-	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven, Beside: streak.Beside}
+	if err := wiring.UseSources(ctx, s.Options, store.Values(), server, s.publication); err != nil {
+		return err
+	}
+	beside := wiring.Memory(s.Options).Beside(streak.Beside)
+	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven, Beside: beside}
 	if err := k.Begin(ctx, server, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {
 		return err
 	}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/wiring"
@@ -56,7 +58,7 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 func (s *setup) run(ctx context.Context) error {
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	if err := ops.Steps(ctx, s.connect, s.look, s.ensureRole, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
+	if err := ops.Steps(ctx, s.connect, s.look, s.checkSources, s.ensureRole, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
 		return err
 	}
 	if s.backfill != nil {
@@ -84,10 +86,11 @@ func (s *setup) look(ctx context.Context) (err error) {
 	if wiring.State(s.Options) == nil {
 		return nil
 	}
-	c, err := s.ReadCheckpoint(ctx)
+	c, values, err := s.ReadCheckpoints(ctx)
 	if err != nil {
 		return err
 	}
+	s.Options = wiring.Remember(s.Options, values)
 	var moved error // not nil if the checkpoint belongs to another Postgres cluster
 	if c != nil {
 		moved = c.OfCluster(s.Database.Slot, s.server.SystemID)
@@ -153,6 +156,9 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 	case exists:
 		s.did("table " + name + " exists")
 		return nil
+	}
+	if strings.Contains(t.Schema+t.Name, `"`) {
+		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
 	}
 	if _, err := s.owner.Exec(ctx, tableSQL(t, outbox, s.server.Version)); err != nil {
 		schema := replication.QuoteIdentifier(t.Schema)

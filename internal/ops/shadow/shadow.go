@@ -80,7 +80,7 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 	o := r.Options.Options
 	opening, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	slot, err := wiring.CopySlot(opening, o, conn, o.Database.Slot, "walferry_"+r.id, r.DecodeConfig())
+	slot, err := wiring.CopySlot(opening, o, conn, o.Database.Slot, "walferry_"+r.id, wiring.Decoding(o, false))
 	if errors.Is(err, replication.ErrNoSlot) {
 		err = hint.Errorf("set slot to Debezium's slot.name", "there is no slot %q", o.Database.Slot)
 	}

@@ -1,0 +1,40 @@
+package doctor
+
+import (
+	"context"
+	"slices"
+
+	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// checkSources compares the names in outbox with the catalog, and with the sources that earlier configurations had.
+func (p *postgres) checkSources(ctx context.Context) (err error) {
+	const name, cure = "sources", "add it to outbox; or, if its rows are no events, to ignore.tables (docs/migrations.md)"
+	o := wiring.Remember(p.wiring, nil)
+	if p.readable {
+		if o, err = wiring.Recall(ctx, p.wiring); err != nil {
+			p.add(Note, name, "unknown: "+err.Error(), "a table that was renamed or has left outbox would not be noticed here")
+			return nil
+		}
+	}
+	unmatched, former, err := wiring.CheckSources(ctx, o, p.conn, p.server.SystemID)
+	if err != nil {
+		p.fail(name, "its rows are not published", err)
+		return nil
+	}
+	for _, pattern := range unmatched {
+		p.add(Warning, name, "no table matches the pattern "+pattern, "nothing is published for it", "compare it with the names in the catalog")
+	}
+	for _, t := range former {
+		p.add(Warning, name, t.String(), "its rows are not published; if the publication has it, the bridge stops at the next one", cure)
+	}
+	undrained := slices.DeleteFunc(wiring.Memory(o).Undrained(), func(table string) bool {
+		return slices.ContainsFunc(former, func(t known.Former) bool { return t.Was == table })
+	})
+	if len(undrained) > 0 {
+		p.add(Note, name, "unknown whether the slot still has rows of "+some(undrained)+", which outbox does not have any more",
+			"the bridge stops at such a row, unless its table is in outbox under another name")
+	}
+	return nil
+}

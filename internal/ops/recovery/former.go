@@ -1,0 +1,31 @@
+package recovery
+
+import (
+	"context"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// checkFormer fails if a table that has left outbox has rows in the gap. The new checkpoint would claim that they are published.
+func (r *recovery) checkFormer(ctx context.Context) error {
+	_, former, err := wiring.CheckSources(ctx, r.Options.Options, r.conn, r.server.SystemID)
+	if err != nil || r.unmoved { // the bridge then meets these rows
+		return err
+	}
+	for _, t := range former {
+		schema, name, _ := strings.Cut(t.Name, ".")
+		n, err := r.snapshot.Count(ctx, table.Query{Table: decode.Table{Schema: schema, Name: name}, Since: r.bound.since})
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			return hint.Errorf("to publish them, add it to outbox. To give them up, add it to ignore.tables (docs/migrations.md)",
+				"%s, but %d of its rows may not have been published", t, n)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,180 @@
+package known
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+// namesSQL finds the tables whose name, without its schema, is like one of $1 apart from case and quotes.
+const namesSQL = `/* walferry:names */ select c.oid, nspname || '.' || relname
+	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+	where relkind in ('r', 'p') and relpersistence <> 't' and not relispartition and nspname not in ('pg_catalog', 'information_schema')
+		and replace(relname::text, '"', '') collate "default" ilike any($1::text[]) order by 2`
+
+// formerSQL finds the tables with the OIDs $1 or the names $2. A partition has the name of its root.
+const formerSQL = `/* walferry:former */ select w.oid, nspname || '.' || relname from (select unnest($1::oid[]) union
+		select c.oid from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace where nspname || '.' || relname = any($2::text[])) as w(oid)
+	join pg_catalog.pg_class c on c.oid = coalesce(pg_catalog.pg_partition_root(w.oid), w.oid) and relkind in ('r', 'p')
+	join pg_catalog.pg_namespace s on s.oid = relnamespace order by 2`
+
+// A found is a table in the catalog.
+type found struct {
+	OID  uint32
+	Name string
+}
+
+func query(ctx context.Context, conn *pgx.Conn, sql string, args ...any) ([]found, error) {
+	rows, _ := conn.Query(ctx, sql, args...) // CollectRows returns the error
+	tables, err := pgx.CollectRows(rows, pgx.RowToStructByPos[found])
+	if err != nil {
+		return nil, fmt.Errorf("look up the names of the outbox tables: %w", err)
+	}
+	return tables, nil
+}
+
+// CheckNames fails if a table that is not published differs from an entry of outbox only by case or quotes. Otherwise it returns the
+// patterns that match no table.
+func (c *Config) CheckNames(ctx context.Context, conn *pgx.Conn) (unmatched []string, _ error) {
+	if len(c.Tables) == 0 {
+		return nil, nil
+	}
+	like, escape := map[string]bool{}, strings.NewReplacer(`\`, `\\`, `_`, `\_`, `%`, `\%`, `*`, `%`)
+	named := map[string]bool{}
+	for _, e := range c.Tables {
+		_, name, _ := strings.Cut(e.Table, ".")
+		like[escape.Replace(strings.ReplaceAll(name, `"`, ""))], named[e.Table] = true, true
+	}
+	tables, err := query(ctx, conn, namesSQL, slices.Sorted(maps.Keys(like)))
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range tables {
+		if named[t.Name] || !c.unlisted(t.Name) {
+			continue
+		}
+		if twin := c.twinOf(t.Name); twin != "" {
+			return nil, twinError(t.Name, twin)
+		}
+	}
+	for _, e := range c.Tables {
+		if isPattern(e.Table) && !slices.ContainsFunc(tables, func(t found) bool { return matches(e.Table, t.Name) }) {
+			unmatched = append(unmatched, e.Table)
+		}
+	}
+	return unmatched, nil
+}
+
+// Adopt learns of sources from the checkpoint, which is all that a version without this memory has stored. It leaves out those that now has.
+// connect is called only if there is something to look up.
+func (m *Memory) Adopt(ctx context.Context, systemID string, now replication.Membership, connect func(context.Context, func(*pgx.Conn) error) error) error {
+	var names []string
+	var rows, oids []uint32 // for each name, its row of pg_publication_rel, or else its table: see replication.Membership
+	m.edit(func() {
+		m.on(systemID)
+		if m.stored == nil || m.stored.SystemID != systemID {
+			return
+		}
+		for _, name := range slices.Sorted(maps.Keys(m.stored.Membership)) {
+			if now[name] == m.stored.Membership[name] || !strings.Contains(name, ".") || m.find(0, name) != nil {
+				continue
+			}
+			number, _, listed := strings.Cut(m.stored.Membership[name], "/")
+			oid, _ := strconv.ParseUint(number, 10, 32) // 0 finds nothing
+			if names, rows, oids = append(names, name), append(rows, 0), append(oids, uint32(oid)); listed {
+				rows[len(rows)-1], oids[len(oids)-1] = uint32(oid), 0
+			}
+		}
+		if removed := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return m.cfg.entry(name) != nil }); len(removed) > 0 {
+			m.Periods = append(m.Periods, period{Tables: removed})
+		}
+	})
+	if names == nil {
+		return nil
+	}
+	return connect(ctx, func(conn *pgx.Conn) error {
+		tables, err := query(ctx, conn, `/* walferry:adopt */ select coalesce(prrelid, relation), name
+			from unnest($1::text[], $2::oid[], $3::oid[]) as w(name, listed, relation) left join pg_catalog.pg_publication_rel r on r.oid = listed
+			where coalesce(prrelid, relation) <> 0`, names, rows, oids)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		for _, t := range tables {
+			m.note(t.OID, t.Name)
+		}
+		return err
+	})
+}
+
+// Former is a table that was a source, and that the configuration neither publishes nor ignores.
+type Former struct {
+	Name string
+	Was  string // its name as a source
+}
+
+func (f Former) String() string {
+	if f.Was != f.Name {
+		return fmt.Sprintf("table %s was an outbox under the name %s, and is not in outbox", f.Name, f.Was)
+	}
+	return fmt.Sprintf("table %s was an outbox, and is not in outbox any more", f.Name)
+}
+
+// Survey returns the former sources that still exist. It fails if a table that outbox names exists only under another name. Before
+// Use, it also learns the present names of the sources.
+func (m *Memory) Survey(ctx context.Context, conn *pgx.Conn, systemID string) (former []Former, _ error) {
+	if err := m.Adopt(ctx, systemID, nil, func(_ context.Context, do func(*pgx.Conn) error) error { return do(conn) }); err != nil {
+		return nil, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.byOID) == 0 {
+		return nil, nil
+	}
+	named := map[string]bool{}
+	for _, e := range m.cfg.Tables {
+		named[e.Table] = true
+	}
+	tables, err := query(ctx, conn, formerSQL, slices.Collect(maps.Keys(m.byOID)), slices.Collect(maps.Keys(named)))
+	exists := map[string]bool{}
+	for _, t := range tables {
+		exists[t.Name] = true
+	}
+	for _, t := range tables {
+		known := m.byOID[t.OID]
+		if known == nil || matchesAny(m.cfg.IgnoredTables, t.Name) {
+			continue
+		}
+		if was := known.name(); named[was] && !exists[was] {
+			schema, name, _ := strings.Cut(was, ".")
+			return nil, hint.Errorf("in outbox.table, replace "+was+" by "+t.Name+": its backlog is then published in order. If it is no outbox any more, add it to ignore.tables",
+				"table %s does not exist: it is now called %s", replication.Table{Schema: schema, Name: name}, t.Name)
+		}
+		if !named[t.Name] && m.cfg.entry(t.Name) == nil {
+			former = append(former, Former{t.Name, known.name()})
+		} else if !m.used {
+			known.rename(t.Name)
+			known.Present = true
+		}
+	}
+	return former, err
+}
+
+// Undrained returns the entries that have left the configuration while the slot may still have rows of them.
+func (m *Memory) Undrained() (tables []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.Periods {
+		if m.stored != nil && (p.Until == 0 || !replication.Reached(m.stored.Pos, p.Until)) {
+			tables = append(tables, slices.DeleteFunc(slices.Clone(p.Tables), func(name string) bool { return !m.cfg.unlisted(name) })...)
+		}
+	}
+	slices.Sort(tables)
+	return slices.Compact(tables)
+}

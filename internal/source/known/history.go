@@ -1,0 +1,89 @@
+package known
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+)
+
+// Table implements decode.History.
+func (m *Memory) Table(r decode.Relation) (schema, name string, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t := m.byOID[r.OID]; t != nil && t.Present {
+		return strings.Cut(t.name(), ".")
+	}
+	return "", "", false
+}
+
+// Now returns the present name of the table that a dead letter is from. oid may be that of a partition.
+func (m *Memory) Now(oid uint32, name string) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t := m.find(oid, name); t != nil && t.Present && t.name() != name && m.cfg.entry(t.name()) != nil {
+		return t.name()
+	}
+	return name
+}
+
+// find returns the table that had a name, or nil. If several had it, and none has that OID, the one that has it now comes first.
+func (m *Memory) find(oid uint32, name string) (found *table) {
+	if t := m.byOID[oid]; t != nil && slices.Contains(t.Names, name) {
+		return t
+	}
+	for _, t := range m.Tables {
+		if t.Present && t.name() == name {
+			return t
+		}
+		if slices.Contains(t.Names, name) {
+			found = t
+		}
+	}
+	return found
+}
+
+// Column implements decode.History. A row is read as the latest configuration read it whose columns it has. That holds only for rows from before
+// the next configuration was first used: in a later row, a column is missing because of a change that nobody has told walferry of.
+func (m *Memory) Column(t decode.Table, r decode.Relation, column string) (was string, until event.LSN) {
+	now := t.Schema + "." + t.Name
+	e := m.cfg.entry(now)
+	if e == nil {
+		return "", 0
+	}
+	if former := e.Former[column]; slices.Contains(r.Columns, former) {
+		return former, math.MaxUint64
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	names := []string{now, r.Schema + "." + r.Name}
+	if known := m.find(r.OID, now); known != nil {
+		names = append(names, known.Names...)
+	}
+	for _, p := range slices.Backward(m.Periods) {
+		if p.Until == 0 && m.used || p.Uses == nil || !slices.ContainsFunc(names, func(name string) bool { return matchesAny(p.Tables, name) }) {
+			continue
+		}
+		if was, ok := p.standIn(e.Uses, column); ok && (was == "" || slices.Contains(r.Columns, was)) {
+			return was, cmp.Or(p.Until, math.MaxUint64)
+		}
+	}
+	return "", 0
+}
+
+// standIn returns the one column that p had for all that a column does in uses, or "" if p did none of that and none of it needs a value.
+func (p *period) standIn(uses map[string]string, column string) (was string, ok bool) {
+	for use, name := range uses {
+		switch earlier := p.Uses[use]; {
+		case name != column, earlier == "" && strings.HasSuffix(use, Optional):
+		case earlier == "", was != "" && was != earlier:
+			return "", false
+		default:
+			was = earlier
+		}
+	}
+	return was, true
+}

@@ -1,0 +1,216 @@
+package known
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+const (
+	storeKey = "/sources/1" // follows the checkpoint's key, and ends with the version of the format
+	version  = 1
+	// kept limits each list of former sources. The oldest go first, but never those that leave together with the newest.
+	kept = 1000
+)
+
+// record is the stored form of a Memory.
+type record struct {
+	Version  int      `json:"version"`
+	SystemID string   `json:"system_id"`
+	Periods  []period `json:"periods"`  // oldest first
+	Prefixes []string `json:"prefixes"` // oldest first
+	Tables   []*table `json:"tables"`   // those that are no sources any more first, in the order in which they left
+}
+
+// period is a time in which entries of outbox had the same columns.
+type period struct {
+	Tables []string          `json:"tables"` // names and patterns
+	Uses   map[string]string `json:"uses,omitempty"`
+	Until  event.LSN         `json:"until,omitzero"` // the end of WAL when another configuration was first used; 0 until then
+}
+
+// table is a table that is or was a source.
+type table struct {
+	OID     uint32   `json:"oid"`
+	Names   []string `json:"names"` // that it had as a source; the last is the latest
+	Present bool     `json:"present,omitempty"`
+}
+
+func (t *table) name() string { return t.Names[len(t.Names)-1] }
+
+func (t *table) rename(to string) {
+	t.Names = append(newest(slices.DeleteFunc(t.Names, func(name string) bool { return name == to })), to)
+}
+
+// Memory is what is known of the sources of a database. It is safe for concurrent use.
+type Memory struct {
+	cfg *Config
+	key string
+
+	mu sync.Mutex
+	record
+	byOID      map[uint32]*table
+	stored     *checkpoint.Checkpoint // as it was at Load; may be nil
+	unreadable []byte                 // what was stored in place of the record
+	encoded    state.Values           // nil after a change
+	changed    bool
+	used       bool // Use was called since Load
+}
+
+// New returns a Memory that knows only today's configuration. key is that of the checkpoint.
+func New(cfg *Config, key string) *Memory {
+	return &Memory{cfg: cfg, key: key, record: record{Version: version}, byOID: map[uint32]*table{}}
+}
+
+// Load replaces what m knows by what a store has.
+func (m *Memory) Load(values state.Values) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stored, _ = checkpoint.Parse(values[m.key]) // without a checkpoint there is less to know
+	m.record, m.unreadable, m.encoded, m.changed, m.used = record{}, nil, nil, false, false
+	if value := values[m.key+storeKey]; json.Unmarshal(value, &m.record) != nil || !m.valid() {
+		m.record, m.unreadable = record{Version: version}, value
+	}
+	m.index()
+}
+
+func (r *record) valid() bool {
+	return r.Version == version && !slices.ContainsFunc(r.Tables, func(t *table) bool { return t == nil || len(t.Names) == 0 })
+}
+
+func (m *Memory) index() {
+	m.byOID = make(map[uint32]*table, len(m.Tables))
+	for _, t := range m.Tables {
+		m.byOID[t.OID] = t
+	}
+}
+
+// edit calls change with the lock held, and notes whether it has changed the record.
+func (m *Memory) edit(change func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before := m.encode()
+	change()
+	if m.index(); !slices.Equal(before, m.encode()) {
+		m.encoded, m.changed = nil, true
+	}
+}
+
+func (m *Memory) encode() []byte {
+	value, _ := json.Marshal(&m.record) // marshaling strings and numbers cannot fail
+	return value
+}
+
+// on forgets what is known of another cluster, where OIDs and LSNs mean something else. The caller holds the lock.
+func (m *Memory) on(systemID string) {
+	if m.SystemID != systemID {
+		m.record = record{Version: version, SystemID: systemID}
+	}
+}
+
+// Use notes that today's configuration is in use from the end of WAL on, and which tables it finds in the publication.
+func (m *Memory) Use(systemID string, walEnd event.LSN, p *replication.Publication) {
+	m.edit(func() {
+		m.on(systemID)
+		m.usePeriods(walEnd)
+		m.used = true
+		former := slices.DeleteFunc(m.Prefixes, func(prefix string) bool { return slices.Contains(m.cfg.Prefixes, prefix) })
+		m.Prefixes = append(newest(former), m.cfg.Prefixes...)
+	})
+	m.See(p)
+}
+
+func newest[T any](list []T) []T { return list[max(0, len(list)-kept):] }
+
+// usePeriods ends the period of each entry that today's configuration has changed or removed, and begins those of its own entries.
+func (m *Memory) usePeriods(walEnd event.LSN) {
+	var past, ended, current []period
+	uses := make(map[string]map[string]string, len(m.cfg.Tables))
+	for _, e := range m.cfg.Tables {
+		uses[e.Table] = e.Uses
+		i := slices.IndexFunc(current, func(p period) bool { return maps.Equal(p.Uses, e.Uses) })
+		if i < 0 {
+			i, current = len(current), append(current, period{Uses: e.Uses})
+		}
+		current[i].Tables = append(current[i].Tables, e.Table)
+	}
+	for _, p := range m.Periods {
+		if p.Until != 0 {
+			past = append(past, p)
+			continue
+		}
+		p.Tables = slices.DeleteFunc(p.Tables, func(name string) bool { return uses[name] != nil && maps.Equal(uses[name], p.Uses) })
+		if p.Until = walEnd; len(p.Tables) > 0 {
+			ended = append(ended, p)
+		}
+	}
+	m.Periods = slices.Concat(newest(past), ended, current)
+}
+
+// See notes which tables are sources now.
+func (m *Memory) See(p *replication.Publication) {
+	m.edit(func() {
+		var present []*table
+		for _, oid := range slices.Sorted(maps.Keys(p.Names)) {
+			t := cmp.Or(m.byOID[oid], &table{OID: oid})
+			t.rename(p.Names[oid])
+			present = append(present, t)
+		}
+		var past, left []*table
+		for _, t := range m.Tables {
+			switch {
+			case p.Names[t.OID] != "":
+			case t.Present:
+				left = append(left, t)
+			default:
+				past = append(past, t)
+			}
+		}
+		if len(left) > 0 {
+			past = newest(past)
+		}
+		m.Tables = slices.Concat(past, left, present)
+		for _, t := range m.Tables {
+			t.Present = p.Names[t.OID] != ""
+		}
+	})
+}
+
+// note remembers a table that was a source under a name, unless it is known. The caller holds the lock.
+func (m *Memory) note(oid uint32, name string) {
+	if m.byOID[oid] == nil {
+		m.byOID[oid] = &table{OID: oid, Names: []string{name}}
+		m.Tables, m.encoded, m.changed = append(m.Tables, m.byOID[oid]), nil, true
+	}
+}
+
+// Changed reports whether the memory must be written even if the bridge makes no progress.
+func (m *Memory) Changed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.changed
+}
+
+// Beside returns a value for checkpoint.Keeper.Beside, which stores the memory with the values of other.
+func (m *Memory) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*checkpoint.Checkpoint) state.Values {
+	return func(c *checkpoint.Checkpoint) state.Values {
+		values := maps.Clone(other(c))
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.changed = false; m.encoded == nil {
+			m.encoded = state.Values{m.key + storeKey: m.encode()}
+			if m.unreadable != nil {
+				m.encoded[m.key+state.AsideKey+state.Hash(m.unreadable)[:16]] = m.unreadable
+			}
+		}
+		maps.Copy(values, m.encoded)
+		return values
+	}
+}
