@@ -18,10 +18,14 @@ func either[T any](condition bool, yes, no T) T {
 
 func (w *world) configPath() string { return filepath.Join(w.dir, "walferry.yaml") }
 
-func (w *world) writeConfig() {
+func (w *world) writeConfig() { w.writeConfigWithout(nil) }
+
+func (w *world) writeConfigWithout(left *table) {
 	var outbox []object
 	for _, t := range either(w.options[pattern], []*table{{name: "*.outbox"}}, w.tables) {
-		outbox = append(outbox, w.outboxConfig(t.name))
+		if t != left {
+			outbox = append(outbox, w.outboxConfig(t.name))
+		}
 	}
 	database := object{"name": w.name, "dsn": w.dsn, "outbox": outbox}
 	w.source.configure(database)
@@ -44,7 +48,7 @@ func (w *world) outboxConfig(table string) object {
 		"topic":          w.name + ".events.{aggregatetype}",
 		"time_column":    "at",
 		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
-		"columns":        object{"timestamp": either(o[oldTimestamps], "at", "")},
+		"columns":        object{"payload": w.payload, "timestamp": either(o[oldTimestamps], "at", "")},
 		"allowed_topics": either(o[onlyTopicA], []string{w.name + ".events.a"}, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
 		"order_column":   either(o[orderColumn], "n", ""),

@@ -25,6 +25,7 @@ var (
 	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
 	brokerNames = flag.String("brokers", "kafka,kafka,file", "the brokers that a seed chooses from")
 	sourceNames = flag.String("sources", "wal", "the sources that a seed chooses from")
+	migrates    = flag.Bool("migrations", true, "let the sequences rename, alter and replace the tables")
 	onlySteps   = flag.String("steps", "", "run only the steps with these numbers, such as 0,3,4")
 	shortenFor  = flag.Duration("shorten", 2*time.Minute, "how long the first sequence that breaks a rule is shortened")
 	verbose     = flag.Bool("output", false, "print each sequence with the output of its commands")
@@ -52,7 +53,7 @@ func TestSequences(t *testing.T) {
 	}
 	plans := make(chan plan, *seeds)
 	for i := range *seeds {
-		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","))
+		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","), *migrates)
 		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return !allows(*onlySteps, s.index) })
 		if allows(*listed, int(p.seed)) {
 			plans <- p
@@ -104,8 +105,8 @@ func (r *results) add(s *site, p plan, o *outcome) {
 		for _, step := range f.steps {
 			numbers = append(numbers, strconv.Itoa(step.index))
 		}
-		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -steps %s -shorten 0 -output'\n\n",
-			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, strings.Join(numbers, ","))
+		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -migrations=%t -steps %s -shorten 0 -output'\n\n",
+			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, *migrates, strings.Join(numbers, ","))
 	}
 }
 

@@ -48,7 +48,7 @@ func (w *world) listLetters() (letters []letter) {
 		w.check(json.Unmarshal([]byte(line), &listed))
 		table, position, _ := strings.Cut(listed.Origin, " ")
 		if w.positions[position] == 0 { // an id is used again only after its dead letter was listed
-			w.positions[position] = w.model.Newest(table, listed.ID)
+			w.positions[position] = w.model.Newest(w.table(table).names[0], listed.ID)
 			w.tally["dead letters"]++
 		}
 		if w.positions[position] == 0 {

@@ -66,7 +66,7 @@ func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
 
 func oneOf[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }
 
-func newPlan(seed uint64, brokers, sources []string) plan {
+func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	p := plan{seed: seed, broker: brokers[d.Int()%len(brokers)], source: sources[d.Int()%len(sources)], options: options{}}
 	percent := map[option]int{
@@ -82,7 +82,7 @@ func newPlan(seed uint64, brokers, sources []string) plan {
 		}
 	}
 	add("write", "run")
-	verbs, gap := d.verbs(p.options), false
+	verbs, gap := d.verbs(p.options, migrates), false
 	for range 10 + d.IntN(10) {
 		verb := oneOf(d, verbs...)
 		for !p.prepares(verb) {
@@ -92,7 +92,7 @@ func newPlan(seed uint64, brokers, sources []string) plan {
 			verb = oneOf(d, "write", "write", "write", "bad-row", either(p.prepares("rewrite"), "rewrite", "bad-row"),
 				"recover", "recover", "recover", "recover", "run-recover", "accept-gap")
 		}
-		gap = verb == "lose-slot" || verb == "unpublish" || gap && !strings.HasSuffix(verb, "recover") && verb != "accept-gap"
+		gap = verb == "lose-slot" || verb == "unpublish" || verb == "partition" || gap && !strings.HasSuffix(verb, "recover") && verb != "accept-gap"
 		add(verb)
 	}
 	add("recover", "reconcile", "clean-up")
@@ -106,10 +106,15 @@ func (p plan) prepares(verb string) bool {
 }
 
 // verbs returns the verbs of one seed, each as often as its weight. A seed lacks some, so that the others meet more often.
-func (d dice) verbs(o options) []string {
+func (d dice) verbs(o options, migrates bool) []string {
 	weights := map[string]int{
 		"bad-row": 5, "roll-back": 1, "run": 2, "stop": 1, "kill": 2, "lose-slot": 3, "unpublish": 2, "configure": 4, "add-tenant": 2,
 		"replay-table": 2, "retry": 3, "discard": 4, "rewrite": 8, "reconcile": 1, "repair": 2, "prune": 2,
+	}
+	if migrates {
+		for _, verb := range migrations {
+			weights[verb] = 1
+		}
 	}
 	for verb, possible := range map[string]bool{"compact": o[compacted], "replay": o[retain], "dlq-add": !o[deadLetter]} {
 		if possible {
@@ -143,6 +148,9 @@ func (d dice) step(index int, verb string) step {
 	case "configure":
 		s.option = oneOf(d, largeRecords, largeRecords, largeRecords, claimCheck, claimCheck, tenantHeader, tenantHeader,
 			onlyTopicA, deadLetter, parkKeys, exactlyOnce, orderColumn)
+	}
+	if slices.Contains(migrations, verb) {
+		add(2, "", "", "", "null")
 	}
 	return s
 }

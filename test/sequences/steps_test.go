@@ -21,23 +21,30 @@ func (w *world) do(s step) {
 			<-time.After(time.Duration(s.pick) * time.Millisecond) // any moment is right: before the records, or before their checkpoint
 			w.kill()
 		},
-		"lose-slot":    w.loseSlot,
-		"unpublish":    func() { w.unpublish(t, s.rows) },
-		"add-tenant":   func() { w.addTenant(s.rows) },
-		"configure":    func() { w.toggle(s.option) },
-		"compact":      w.compact,
-		"recover":      w.recover,
-		"run-recover":  w.runRecover,
-		"accept-gap":   func() { w.acceptGap(s.pick%2 == 0) },
-		"replay":       func() { w.replay(s.pick) },
-		"replay-table": w.replayTable,
-		"dlq-add":      w.decide,
-		"retry":        func() { w.retry(func() int { return 0 }) },
-		"discard":      func() { w.retry(func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
-		"reconcile":    func() { w.reconcile(false) },
-		"repair":       func() { w.reconcile(true) },
-		"prune":        w.prune,
-		"clean-up":     w.cleanUp,
+		"lose-slot":     w.loseSlot,
+		"unpublish":     func() { w.unpublish(t, s.rows) },
+		"add-tenant":    func() { w.addTenant(s.rows) },
+		"configure":     func() { w.toggle(s.option) },
+		"rename-table":  func() { w.renameTable(t, s.rows) },
+		"rename-column": func() { w.renameColumn(t, s.rows) },
+		"retype-column": func() { w.retypeColumn(t, s.rows) },
+		"drop-column":   func() { w.dropColumn(t, s.rows) },
+		"partition":     func() { w.partition(t, s.rows) },
+		"replace-table": func() { w.replaceTable(t, s.rows) },
+		"forget-table":  func() { w.forgetTable(t, s.rows) },
+		"compact":       w.compact,
+		"recover":       w.recover,
+		"run-recover":   w.runRecover,
+		"accept-gap":    func() { w.acceptGap(s.pick%2 == 0) },
+		"replay":        func() { w.replay(s.pick) },
+		"replay-table":  w.replayTable,
+		"dlq-add":       w.decide,
+		"retry":         func() { w.retry(func() int { return 0 }) },
+		"discard":       func() { w.retry(func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
+		"reconcile":     func() { w.reconcile(false) },
+		"repair":        func() { w.reconcile(true) },
+		"prune":         w.prune,
+		"clean-up":      w.cleanUp,
 	}[s.verb]()
 }
 
@@ -94,8 +101,7 @@ func (w *world) reconfigure(change func()) {
 }
 
 func (w *world) toggle(o option) {
-	// A bridge halts under any policy at WAL that lacks a column, so that must be published first.
-	if !w.broker.supports(o) || o == tenantHeader && w.run() != caughtUp {
+	if !w.broker.supports(o) {
 		return
 	}
 	w.reconfigure(func() {

@@ -3,6 +3,7 @@ package sequences
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,21 +12,28 @@ import (
 
 // A table is the outbox of a tenant.
 type table struct {
-	name  string
-	ids   int
-	known bool // walferry has started with it, and so must notice if it leaves the publication
+	name        string
+	names       []string // all that it has had; the model knows the first
+	partitioned bool
+	ids         int
+	known       bool // walferry has started with it, and so must notice if it leaves the publication
 }
 
 func (w *world) createTable() *table {
 	schema := fmt.Sprintf("t%d", len(w.tables))
-	t := &table{name: schema + ".outbox"}
+	t := &table{name: schema + ".outbox", names: []string{schema + ".outbox"}}
 	w.exec("create schema " + schema + "; create table " + t.name + ` (id bigint primary key, n bigint not null, aggregatetype text,
-		aggregateid text, type text default 'Happened', payload text, at timestamptz not null default now() - interval '2 hours')`)
+		aggregateid text, type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours')`)
 	if w.options[tenantHeader] {
 		w.addTenantColumn(t)
 	}
 	w.tables = append(w.tables, t)
 	return t
+}
+
+// table returns the table that has, or had, a name.
+func (w *world) table(name string) *table {
+	return w.tables[slices.IndexFunc(w.tables, func(t *table) bool { return slices.Contains(t.names, name) })]
 }
 
 func (w *world) addTenantColumn(t *table) {
@@ -54,7 +62,7 @@ func (w *world) insert(t *table, rows []row, hidden bool) (events []int) {
 		if t.ids++; w.options[idsPerTenant] {
 			id = t.ids
 		}
-		w.insertAs(model.Event{Table: t.name, ID: strconv.Itoa(id), Hidden: hidden}, r)
+		w.insertAs(model.Event{Table: t.names[0], ID: strconv.Itoa(id), Hidden: hidden}, r)
 	}
 	return events
 }
@@ -76,7 +84,7 @@ func (w *world) insertAs(e model.Event, r row) {
 	if e.Value = payload; payload == nil && w.options[noTombstones] {
 		e.Value = new("")
 	}
-	w.exec("insert into "+e.Table+" (id, n, aggregatetype, aggregateid, payload) values ($1, $2, $3, nullif($4, ''), $5)",
+	w.exec("insert into "+w.table(e.Table).name+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, $3, nullif($4, ''), $5)",
 		e.ID, e.N, cmp.Or(e.Topic, "not legal"), e.Key, payload)
 	w.model.Commit(e)
 	w.tell("%d=%s", e.N, r)
@@ -99,7 +107,7 @@ func (w *world) rewrite() {
 	w.discarded = w.discarded[1:]
 	w.tell("the id of %d:", old.N)
 	w.transaction(func() {
-		w.exec("delete from "+old.Table+" where id = $1", old.ID)
+		w.exec("delete from "+w.table(old.Table).name+" where id = $1", old.ID)
 		w.model.Delete(old.N)
 		w.insertAs(model.Event{Table: old.Table, ID: old.ID}, row{topic: "a", key: cmp.Or(old.Key, "k")})
 	})

@@ -73,6 +73,7 @@ type world struct {
 	cleanups       []func()
 
 	tables    []*table
+	payload   string   // the name of that column
 	commits   []string // the LSN after each
 	lastEvent string   // the LSN after the last commit that gave the source an event
 	bridge    *process // nil if none was started, or it has ended
@@ -92,7 +93,7 @@ type world struct {
 func (s *site) play(p plan, rule string) *outcome {
 	w := &world{
 		ctx: s.t.Context(), name: fmt.Sprintf("s%d_%08x", p.seed, rand.Uint32()), dir: s.t.TempDir(), options: maps.Clone(p.options),
-		admin: s.admin, positions: map[string]int{}, outcome: outcome{tally: map[string]int{}},
+		admin: s.admin, payload: "payload", positions: map[string]int{}, outcome: outcome{tally: map[string]int{}},
 	}
 	abortable(func() {
 		s.build(w, p)

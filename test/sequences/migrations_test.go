@@ -1,0 +1,117 @@
+package sequences
+
+import (
+	"fmt"
+	"strings"
+)
+
+// migrations are the verbs of docs/migrations.md. The option tenantHeader adds a column.
+var migrations = []string{"rename-table", "rename-column", "retype-column", "drop-column", "partition", "replace-table", "forget-table"}
+
+// migrate makes a change between two rows, while no bridge runs. So the first row is in the backlog.
+func (w *world) migrate(t *table, rows []row, change func()) {
+	w.reconfigure(func() {
+		w.transaction(func() { w.insert(t, rows[:1], false) })
+		change()
+		w.transaction(func() { w.insert(t, rows[1:], false) })
+	})
+}
+
+func (t *table) schema() string { return strings.TrimSuffix(t.name, ".outbox") }
+
+// renameTable renames the schema, so that a pattern still matches.
+func (w *world) renameTable(t *table, rows []row) {
+	w.migrate(t, rows, func() {
+		w.exec("alter schema " + t.schema() + " rename to " + t.schema() + "x")
+		t.name, t.known = t.schema()+"x.outbox", false
+		t.names = append(t.names, t.name)
+	})
+}
+
+// renameColumn needs a run with the former name: see the page.
+func (w *world) renameColumn(t *table, rows []row) {
+	if !w.remembered() {
+		return
+	}
+	w.migrate(t, rows, func() {
+		for _, t := range w.tables {
+			w.exec("alter table " + t.name + " rename " + w.payload + " to " + w.payload + "x")
+		}
+		w.payload += "x"
+	})
+}
+
+// remembered reports whether a bridge has run with today's configuration.
+func (w *world) remembered() bool { return w.runChecked() != down }
+
+// retypeColumn rewrites the table.
+func (w *world) retypeColumn(t *table, rows []row) {
+	w.migrate(t, rows, func() {
+		w.exec("alter table " + t.name + " alter n type int; alter table " + t.name + " alter n type bigint")
+	})
+}
+
+func (w *world) dropColumn(t *table, rows []row) {
+	w.migrate(t, rows, func() {
+		w.options[tenantHeader], w.model.Reconfigured = false, true
+		w.exec("alter table " + t.name + " drop if exists tenant, drop if exists type")
+	})
+}
+
+// replace puts a new table in the place of t, and returns the name of the old one.
+func (w *world) replace(t *table, partitioning string) (old string) {
+	name := fmt.Sprint("before", len(w.done))
+	old = t.schema() + "." + name
+	w.transaction(func() {
+		w.exec("alter table " + t.name + " rename to " + name + "; create table " + t.name + " (like " + old + " including all) " + partitioning)
+		if partitioning != "" {
+			w.exec("alter table " + t.name + " attach partition " + old + " default")
+		}
+		w.source.include(t.name)
+	})
+	w.gap, w.disturbed = true, true
+	return old
+}
+
+func (w *world) partition(t *table, rows []row) {
+	if !t.partitioned && t.known {
+		w.migrate(t, rows, func() {
+			w.source.exclude(w.replace(t, "partition by range (id)"))
+			t.partitioned = true
+		})
+	}
+}
+
+// replaceTable drops the old table with its backlog. That is safe only if no command will need its rows.
+func (w *world) replaceTable(t *table, rows []row) {
+	if w.runChecked() != caughtUp || w.disturbed || w.mayHalt() || w.options[compacted] || len(w.letters)+len(w.unsent)+len(w.discarded) > 0 {
+		return
+	}
+	w.stop()
+	w.migrate(t, rows, func() {
+		for _, n := range query[[]int](w, "select array_agg(n) from "+t.name) {
+			w.model.Delete(n)
+		}
+		w.exec("drop table " + w.replace(t, ""))
+		t.partitioned = false
+	})
+	w.recover()
+	w.run()
+}
+
+// forgetTable takes a table with a backlog out of the configuration, which must stop the bridge, and puts it back.
+func (w *world) forgetTable(t *table, rows []row) {
+	if len(w.tables) < 2 || w.options[pattern] || w.runChecked() != caughtUp || w.disturbed {
+		return
+	}
+	w.stop()
+	w.transaction(func() { w.insert(t, rows, false) })
+	w.writeConfigWithout(t)
+	r := w.command("run --until-lsn", w.lastEvent)
+	w.await("the slot is free", w.source.free)
+	if w.expect(r, exitError); !strings.Contains(r.output, t.name) {
+		w.abort(stuck, "the bridge does not name table %s\n%s", t.name, r.output)
+	}
+	w.writeConfig()
+	w.run()
+}
