@@ -125,7 +125,7 @@ mutants: ## Plant known bugs one at a time; the tests must turn red for each
 
 # The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
 .PHONY: faults
-faults: servers build ## Break real servers by the fault matrix (ROW=1,20: only these rows; DELIVERY=exactly_once: only with it)
+faults: servers build $(if $(ROW),,neighbours) ## Break real servers by the fault matrix (ROW=1,20: only these rows; DELIVERY=exactly_once: only with it)
 	$(if $(ROW),,$(GO) test -count=1 ./internal/testkit/servers)
 	$(GO) test -c -tags faults -o bin/faults.test ./test/integration
 	cd test/integration && ROW='$(ROW)' DELIVERY='$(DELIVERY)' ../../bin/faults.test -test.run '^TestFaults$$' -test.timeout 180m
@@ -191,6 +191,10 @@ captures: servers ## Write the captured streams in testdata anew, from Postgres 
 .PHONY: servers
 servers: ## Fetch Postgres and Kafka for the integration tests into .cache, once
 	sh test/servers/fetch.sh
+
+.PHONY: neighbours
+neighbours: ## Install PgBouncer, Patroni and pg_upgrade for rows 80 to 83 of faults into .cache, once (needs micromamba and apt-get)
+	sh test/servers/neighbours.sh
 
 # The servers of a run write 6 GB, most of it databases of a few rows: it goes to memory if there is room for twice as much.
 in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \

@@ -146,6 +146,9 @@ databases:
       tables: []
       prefixes: []
 
+    # Set it if Patroni is to copy the slot to its standbys, on Postgres 17 and later: it copies no slot that has failover.
+    slot_without_failover: false
+
     # Leaves out what came with a replication origin: the rows that a subscription writes, say. Postgres 16 and later.
     skip_replicated: false
 

@@ -180,6 +180,9 @@ func connectWalsender(ctx context.Context, cfg *pgx.ConnConfig, application stri
 
 func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Timelines, error) {
 	id, err := pglogrepl.IdentifySystem(ctx, conn)
+	if sqlState(err) == "42601" { // syntax_error
+		return nil, hint.Errorf(connectDirectly, "a pooler or proxy has made the replication connection an ordinary one")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("identify system: %w", err)
 	}

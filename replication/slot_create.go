@@ -24,6 +24,8 @@ type SlotCreator struct {
 	// Snapshot names an exported snapshot that sees exactly the transactions that committed before Start. It can be imported until the next
 	// method call on the SlotCreator.
 	Snapshot string
+	// WithoutFailover, which the caller may set, keeps Postgres from copying permanent slots to standbys. Patroni copies only such slots.
+	WithoutFailover bool
 
 	conn *pgconn.PgConn
 	name string // name of the temporary slot
@@ -57,24 +59,18 @@ func (s *SlotCreator) Create(ctx context.Context) error {
 	return err
 }
 
-// Persist copies the temporary slot to a permanent slot with the given name, which must be unused. On Postgres 17 and later it then enables failover,
+// Persist copies the temporary slot to a permanent slot with the given name, which must be unused. On Postgres 17 and later it then sets failover,
 // which a temporary slot cannot have and its copy therefore lacks.
 func (s *SlotCreator) Persist(ctx context.Context, slot string) error {
 	return s.Copy(ctx, s.name, slot)
 }
 
-// Copy creates a permanent slot at the position of the slot from, with failover on Postgres 17 and later. It does not wait for open transactions.
+// Copy creates a permanent slot at the position of the slot from, and calls SetFailover. It does not wait for open transactions.
 func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
 	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(from), QuoteLiteral(slot), false)).ReadAll(); err != nil {
 		return fmt.Errorf("create slot %q as a copy of %q: %w", slot, from, err)
 	}
-	if s.Server.Version < 170000 {
-		return nil
-	}
-	if _, err := s.conn.Exec(ctx, "ALTER_REPLICATION_SLOT "+QuoteIdentifier(slot)+" (FAILOVER true)").ReadAll(); err != nil {
-		return fmt.Errorf("slot %q is there, but it does not synchronize to standbys: %w", slot, err)
-	}
-	return nil
+	return s.SetFailover(ctx, slot)
 }
 
 // Close closes the connection, which drops the temporary slot. If slot creation was interrupted, Close waits for pgconn to send its cancel request.

@@ -53,6 +53,8 @@ type Database struct {
 	RDSLogin
 	// Slot is the name of the logical replication slot: 1 to 63 of a-z, 0-9 and _. Required.
 	Slot string `yaml:"slot,required"`
+	// SlotWithoutFailover creates slots without failover, which Postgres 17 and later do not copy to standbys, but Patroni does.
+	SlotWithoutFailover bool `yaml:"slot_without_failover"`
 	// Publication is the name of the publication, exactly as the catalog has it, at most 63 bytes. Required.
 	Publication string `yaml:"publication,required"`
 	// Outbox lists the outbox tables, each at most once. If logical messages are published (see Messages), it may be empty.

@@ -74,5 +74,9 @@ func matrix() []matrixRow {
 		{72, "brokers that refuse topics: a policy, and Kafka's defaults with one broker", "exit code, hint", refuseTopics},
 		{64, "rows that Postgres cannot send: of another table, and of 600 MB", "set, order", unsendable},
 		{73, "Kafka's password changes while the bridge runs, its file later", "C1-C4 C7 C10 log", changePassword},
+		{80, "PgBouncer as dsn, state.dsn and --admin-dsn, in each of its modes", "exit code, nothing stays", throughPgBouncer},
+		{81, "Patroni with permanent slots, switchovers under load, Postgres 15 and 17", "C1-C4 C7 doctor", patroniSwitchesOver},
+		{82, "Patroni with ignore_slots: a restart, and a switchover without the slot, Postgres 15", "C1 exit code", patroniIgnoresSlots},
+		{83, "pg_upgrade from Postgres 15 and 17 to 18, with retain", "C1 C2 C4", upgradePostgres},
 	}
 }

@@ -224,6 +224,7 @@ func (r *recovery) inspect(ctx context.Context) error {
 	if r.creator, err = replication.NewSlotCreator(ctx, cfg, server); err != nil {
 		return err
 	}
+	r.creator.WithoutFailover = r.Database.SlotWithoutFailover
 	r.server = checkpoint.ServerState{Slot: r.Database.Slot, SystemID: server.SystemID, Timelines: r.creator.Timelines, Membership: r.publication.Membership}
 	if r.slot != nil {
 		r.server.Start = r.slot.ConfirmedFlush

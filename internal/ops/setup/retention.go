@@ -55,7 +55,7 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 // copySlot creates the retention slot as a copy of the bridge's slot, which is never after the checkpoint. A new slot would begin at the end of WAL,
 // and a checkpoint that is saved now could not be replayed.
 func (s *setup) copySlot(ctx context.Context, name string) error {
-	creator, err := replication.NewSlotCreator(ctx, s.conn.Config(), s.server)
+	creator, err := s.slotCreator(ctx)
 	if err != nil {
 		return err
 	}

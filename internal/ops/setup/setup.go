@@ -58,13 +58,13 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 func (s *setup) run(ctx context.Context) error {
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	if err := ops.Steps(ctx, s.connect, s.look, s.checkSources, s.ensureRole, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
+	if err := ops.Steps(ctx, s.connect, s.look, s.checkSources, s.ensureRole, s.checkStream, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
 		return err
 	}
 	if s.backfill != nil {
-		return ops.Steps(ctx, s.grantSelect, s.backfill, s.ensureRetention)
+		return ops.Steps(ctx, s.grantSelect, s.backfill, s.endFailover, s.ensureRetention)
 	}
-	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.ensureRetention, s.noteSuperuser)
+	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.noteSuperuser)
 }
 
 func (s *setup) prepareState(ctx context.Context) error {

@@ -9,10 +9,10 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// slotSQL returns the statement that creates a logical slot, for the given server_version_num. On Postgres 17 and later it creates a
-// failover slot, which is synchronized to standbys.
-func slotSQL(name string, version int) string {
-	if version >= 170000 {
+// slotSQL returns the statement that creates a logical slot, for the given server_version_num. With failover, Postgres 17 and later
+// can synchronize the slot to standbys.
+func slotSQL(name string, version int, failover bool) string {
+	if failover && version >= 170000 {
 		return fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, 'pgoutput', temporary => false, twophase => false, failover => true)", replication.QuoteLiteral(name))
 	}
 	return fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", replication.QuoteLiteral(name))
@@ -58,7 +58,7 @@ func (s *setup) ensureSlot(ctx context.Context, name string) error {
 	if !strings.HasSuffix(s.snapshot, ":") { // a snapshot lists the open transactions after its last colon
 		s.did("waits for transactions that are open, to create slot " + name)
 	}
-	if _, err := s.conn.Exec(ctx, slotSQL(name, s.server.Version)); err != nil {
+	if _, err := s.conn.Exec(ctx, slotSQL(name, s.server.Version, !s.Database.SlotWithoutFailover)); err != nil {
 		if ctx.Err() != nil {
 			<-s.conn.PgConn().CleanupDone() // wait until pgconn cancels the statement, or Postgres would still create a slot that nobody reads
 			return replication.OpenTransactionsError("slot %q was not created in time: it waits for transactions that were open before", name)

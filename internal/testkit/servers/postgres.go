@@ -36,6 +36,8 @@ type PostgresOptions struct {
 	InitArgs []string
 	// Password is that of the superuser. Without one, everybody on this machine may connect.
 	Password string
+	// Complete runs the build that test/servers/neighbours.sh installs, which has all programs. [PG.Upgrade] needs it.
+	Complete bool
 	// Fetch puts bin, lib and share of this version into dir, if `make servers` has not fetched it. They are kept for later
 	// runs. Without Fetch, a missing version is an error.
 	Fetch func(ctx context.Context, dir string) error
@@ -79,7 +81,12 @@ func newPG(ctx context.Context, version string, opts PostgresOptions) (*PG, erro
 	if err != nil {
 		return nil, err
 	}
-	binaries, err := postgresBinaries(ctx, version, account, opts.Fetch)
+	var binaries string
+	if opts.Complete {
+		binaries, err = neighbour("postgres-"+version, account)
+	} else {
+		binaries, err = postgresBinaries(ctx, version, account, opts.Fetch)
+	}
 	if err != nil {
 		return nil, err
 	}
