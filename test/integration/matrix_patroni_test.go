@@ -84,7 +84,7 @@ func (p underPatroni) switchTo(node int) {
 	p.reconnect()
 }
 
-// awaitCopies waits until a standby has both slots, and has advanced the bridge's to where it is now. Only then is a copy safe to use.
+// awaitCopies waits until a standby has both slots, and has advanced the bridge's to where it is now.
 func (p underPatroni) awaitCopies(node int) {
 	p.t.Helper()
 	now := p.confirmed()

@@ -78,7 +78,7 @@ func (d *daemon) start(ctx context.Context, cmd *exec.Cmd, ready func(context.Co
 	}
 	defer log.Close() //nolint:errcheck // the daemon has its own handle
 	cmd.Stdout, cmd.Stderr = log, log
-	if d.process, err = startProcess(cmd, d.account, syscall.SIGINT); err != nil {
+	if d.process, err = startProcess(cmd, d.account, syscall.SIGTERM); err != nil {
 		return err
 	}
 	if err := d.process.awaitReady(ctx, postgresStartLimit, ready); err != nil {
@@ -93,7 +93,7 @@ func (d *daemon) Log() string { return d.scratch.logTail() }
 // Close ends the program, and removes everything that it has written.
 func (d *daemon) Close() (err error) {
 	if d.process.running() {
-		if err = d.process.stop(syscall.SIGINT); err != nil {
+		if err = d.process.stop(syscall.SIGTERM); err != nil {
 			err = errors.Join(err, d.process.kill())
 		}
 	}
