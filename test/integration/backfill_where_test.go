@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/delivery"
+	delivered "github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
@@ -85,7 +85,7 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 		later string // what the rows must survive
 	}{
 		"by content":     {oldest, 4, "UPDATE outbox SET status = 'archived' WHERE id <= 4; ALTER TABLE outbox ALTER id TYPE bigint"},
-		"by transaction": {newest, delivery.MaxNamed + 1, "ALTER TABLE outbox DROP status"},
+		"by transaction": {newest, delivered.MaxNamed + 1, "ALTER TABLE outbox DROP status"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := polled(t, c.admin(t), c.sent)
