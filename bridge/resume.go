@@ -179,5 +179,9 @@ func (b *Bridge) missingSlot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return &replication.GapError{Slot: b.db.Slot, Reason: "the slot does not exist any more: it was dropped, or this server never had it. Patroni drops slots that its ignore_slots does not name", From: c.Pos}
+	return &replication.GapError{
+		Slot: b.db.Slot, From: c.Pos,
+		Reason: "the slot does not exist any more: it was dropped, or this server never had it. " +
+			"Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/high-availability.md)",
+	}
 }
