@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -202,4 +203,13 @@ func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
 	d.awaitNoWalsender()
 	d.exec(`CREATE TABLE outboxmessages ` + deskTable + `; INSERT INTO outboxmessages VALUES (2, 'k', '2'); DROP TABLE outboxmessages`)
 	d.drain(1, "table public.outboxmessages is not published")
+}
+
+func TestTheOutboxIsRenamedWithoutCheckpoints(t *testing.T) {
+	w := newWorld(t, newest(t), withoutCheckpoints)
+	w.exec("ALTER TABLE outbox RENAME TO events")
+	if err := setup.Run(t.Context(), w.wiring(), func(string) {}); err == nil || !strings.Contains(err.Error(), "the publication has public.events") {
+		t.Errorf("init ends with %v", err)
+	}
+	(&desk{world: w}).mustLack("outbox")
 }

@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/wiring"
@@ -157,8 +155,8 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 		s.did("table " + name + " exists")
 		return nil
 	}
-	if strings.Contains(t.Schema+t.Name, `"`) {
-		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
+	if err := s.checkNewTable(ctx, wiring.Published(t)); err != nil {
+		return err
 	}
 	if _, err := s.owner.Exec(ctx, tableSQL(t, outbox, s.server.Version)); err != nil {
 		schema := replication.QuoteIdentifier(t.Schema)

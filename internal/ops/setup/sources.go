@@ -2,8 +2,12 @@ package setup
 
 import (
 	"context"
+	"fmt"
+	"strings"
 
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // checkSources fails before a table is created in the place of one that was renamed, or beside one that is spelled otherwise.
@@ -17,6 +21,32 @@ func (s *setup) checkSources(ctx context.Context) error {
 	}
 	for _, t := range former {
 		s.did("warning: " + t.String() + ". If the slot has a row of it, `walferry run` stops there: see docs/migrations.md")
+	}
+	return nil
+}
+
+// checkNewTable fails if a table that is to be created cannot be what the user meant. Without a store, nothing remembers a table that was
+// renamed. So any table that the publication lists with the same columns may be that.
+func (s *setup) checkNewTable(ctx context.Context, t replication.Table) error {
+	if strings.Contains(t.Schema+t.Name, `"`) {
+		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
+	}
+	if wiring.State(s.Options) != nil {
+		return nil
+	}
+	var alike []string
+	err := s.owner.QueryRow(ctx, `/* walferry:alike */ select array_agg(nspname || '.' || relname order by c.oid) from pg_catalog.pg_publication p
+		join pg_catalog.pg_publication_rel on prpubid = p.oid join pg_catalog.pg_class c on c.oid = prrelid join pg_catalog.pg_namespace s on s.oid = relnamespace
+		where pubname = $1 and $2::text[] <@ array(select attname::text from pg_catalog.pg_attribute where attrelid = c.oid)`, s.Database.Publication, t.Columns).Scan(&alike)
+	if err != nil {
+		return fmt.Errorf("read the tables of publication %q: %w", s.Database.Publication, err)
+	}
+	sources := wiring.Sources(s.Options)
+	for _, name := range alike {
+		if sources.Unlisted(name) {
+			return hint.Errorf("if the table was renamed, correct outbox.table. Otherwise add "+name+" to outbox, or to ignore.tables",
+				"table %s does not exist, and the publication has %s, which has its columns and is not in outbox", t, name)
+		}
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (c *Config) CheckNames(ctx context.Context, conn *pgx.Conn) (unmatched []st
 		return nil, err
 	}
 	for _, t := range tables {
-		if named[t.Name] || !c.unlisted(t.Name) {
+		if named[t.Name] || !c.Unlisted(t.Name) {
 			continue
 		}
 		if twin := c.twinOf(t.Name); twin != "" {
@@ -172,7 +172,7 @@ func (m *Memory) Undrained() (tables []string) {
 	defer m.mu.Unlock()
 	for _, p := range m.Periods {
 		if m.stored != nil && (p.Until == 0 || !replication.Reached(m.stored.Pos, p.Until)) {
-			tables = append(tables, slices.DeleteFunc(slices.Clone(p.Tables), func(name string) bool { return !m.cfg.unlisted(name) })...)
+			tables = append(tables, slices.DeleteFunc(slices.Clone(p.Tables), func(name string) bool { return !m.cfg.Unlisted(name) })...)
 		}
 	}
 	slices.Sort(tables)

@@ -53,8 +53,8 @@ func (c *Config) entry(table string) *Entry {
 	return nil
 }
 
-// unlisted reports whether the configuration says nothing about a table.
-func (c *Config) unlisted(table string) bool {
+// Unlisted reports whether the configuration says nothing about a table.
+func (c *Config) Unlisted(table string) bool {
 	return c.entry(table) == nil && !matchesAny(c.IgnoredTables, table)
 }
 
