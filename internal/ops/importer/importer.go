@@ -176,7 +176,7 @@ func (im *importer) dsn() string {
 		}
 	}
 	if mode := im.take("snapshot.mode"); mode != "no_data" && mode != "never" {
-		im.notef("snapshot.mode: walferry continues where the slot stands; for a new slot, `walferry init --backfill` publishes the existing rows")
+		im.notef("snapshot.mode: walferry continues where the slot stands; if Debezium has never run, `walferry init --backfill` publishes the existing rows")
 	}
 	return strings.Join(pairs, " ")
 }

@@ -18,9 +18,11 @@ var (
 	// preamble matches the white space and the comments before the first setting, in any of the formats.
 	preamble = regexp.MustCompile(`^(?:\s+|(?:#|!|//).*|/\*(?s:.*?)\*/)*`)
 	// jsonComment also matches strings, so that the comment marks in them are passed over.
-	jsonComment  = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|(?:#|//).*|/\*(?s:.*?)\*/`)
-	yamlStart    = regexp.MustCompile(`^(?:---|%YAML|- |["']?[\w.%/-]+["']?:\s)`)
-	yamlOnly     = regexp.MustCompile(`(?m)^(?:---|\s*- |\s*["']|\s*[\w.%/-]+:\s*(?:$|["'{\[|>&]|.*\s#))`)
+	jsonComment = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|(?:#|//).*|/\*(?s:.*?)\*/`)
+	yamlStart   = regexp.MustCompile(`^(?:---|%YAML|- |["']?[\w.%/-]+["']?:[\s\x{a0}])`)
+	yamlOnly    = regexp.MustCompile(`(?m)^(?:---|\s*- |\s*["']|\s*[\w.%/-]+:\s*(?:$|["'{\[|>&]|.*\s#))`)
+	// fence matches the lines around a block of code that was copied from Markdown.
+	fence        = regexp.MustCompile("(?m)^```\\w*[ \t]*$")
 	propertyLine = regexp.MustCompile(`(?m)^[\w.%-]+\s*=`)
 )
 
@@ -32,6 +34,7 @@ func parse(data []byte) ([]definition, error) {
 	}
 	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	data = bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
+	data = fence.ReplaceAll(data, nil)
 	var tree any
 	var err error
 	switch start := data[len(preamble.Find(data)):]; {

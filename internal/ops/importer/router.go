@@ -3,14 +3,21 @@ package importer
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/walferry/walferry/route/debezium"
 )
 
+const maxTransforms = 100
+
 // block returns the configuration block debezium, and whether logical messages are events.
 func (im *importer) block() (block section, messages bool, err error) {
-	prefixes := im.transforms()
+	names := strings.Fields(strings.ReplaceAll(im.take("transforms"), ",", " "))
+	if len(names) > maxTransforms {
+		return nil, false, fmt.Errorf("transforms is too large: the limit is %d names", maxTransforms)
+	}
+	prefixes := im.transforms(names)
 	if prefixes[debezium.Router] == "" {
 		return nil, false, errors.New("transforms has no io.debezium.transforms.outbox.EventRouter: walferry publishes outboxes, not changes of any table")
 	}
@@ -50,8 +57,8 @@ func (im *importer) option(prefix string, o debezium.Option) any {
 	if o.Name == "table.op.invalid.behavior" && value != "" {
 		im.notef("%s: walferry ignores an UPDATE of an outbox row; it neither logs it nor stops", o.Name)
 	}
-	if value == "true" || value == "false" {
-		return value == "true"
+	if lower := strings.ToLower(value); o.Values == "true|false" && (lower == "true" || lower == "false") {
+		return lower == "true"
 	}
 	return value
 }
@@ -65,9 +72,9 @@ func owners() map[string]debezium.Owner {
 }
 
 // transforms returns the prefix of the settings for each part of Debezium that is in use.
-func (im *importer) transforms() map[debezium.Owner]string {
+func (im *importer) transforms(names []string) map[debezium.Owner]string {
 	prefixes := map[debezium.Owner]string{debezium.Connector: ""}
-	for name := range strings.FieldsSeq(strings.ReplaceAll(im.take("transforms"), ",", " ")) {
+	for _, name := range names {
 		prefix := "transforms." + name + "."
 		if owner, ok := owners()[im.take(prefix+"type")]; ok && prefixes[owner] == "" {
 			prefixes[owner] = prefix

@@ -14,7 +14,7 @@ var (
 	assignment   = regexp.MustCompile(`^[ \t]*(?:export[ \t]+|declare -x )?([A-Z_][A-Z0-9_]*)[ \t]*=[ \t]*`)
 	quotedValue  = regexp.MustCompile(`^(?:'([^']*)'|"((?s:[^"\\]|\\.)*)")[ \t]*(?:#.*)?(?:\n|$)`)
 	shellEscape  = regexp.MustCompile("\\\\([\"\\\\`])|\\\\\n")
-	reference    = regexp.MustCompile(`^\$(?:([A-Z_][A-Z0-9_]*)|\(([A-Z_][A-Z0-9_]*)\))$`)
+	reference    = regexp.MustCompile(`^\$([A-Z_][A-Z0-9_]*)$|\$\(([A-Z_][A-Z0-9_]*)\)`)
 	serverName   = regexp.MustCompile(`^(_[A-Z0-9]+_)?DEBEZIUM_`) // a profile may come first
 	anyVariable  = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
 	afterComment = regexp.MustCompile(`[ \t]+#[ \t].*`)
@@ -49,7 +49,7 @@ func cutVariables(text string) (variables map[string]string, rest string, err er
 	return variables, others.String(), nil
 }
 
-// withBraces turns a value that is just $NAME, or $(NAME) as in Kubernetes, into a placeholder.
+// withBraces makes placeholders of Kubernetes' $(NAME), and of a value that is just $NAME. Inside a value, that may be part of a password.
 func withBraces(value string) string { return reference.ReplaceAllString(value, "$${$1$2}") }
 
 func dotted(variable string) string { return strings.ToLower(strings.ReplaceAll(variable, "_", ".")) }
