@@ -31,8 +31,10 @@ func (im *importer) advices() []advice {
 		{"%*.debezium.*", "", true, "profiles are not imported: if this one is active, write the setting without it"},
 		{elsewhere, "", true, "the variables from there are not read: give the import all variables of the container, as `env` prints them in it"},
 		{"quarkus:quarkus.debezium.*", "", true, "walferry does not read it: if your version of Debezium Server does, write it below debezium.source"},
-		{"quarkus:*converter* quarkus:*transforms* quarkus:debezium.topic.* quarkus:topic.*", "", true,
-			"Debezium Server ignores it, because it is not below debezium.source, .format or .transforms; so does walferry"},
+		{
+			"quarkus:*converter* quarkus:*transforms* quarkus:debezium.topic.* quarkus:topic.*", "", true,
+			"Debezium Server ignores it, because it is not below debezium.source, .format or .transforms; so does walferry",
+		},
 		// These change nothing in what the router writes, or are reported with the setting that uses them.
 		{"tombstones.on.delete message.key.columns predicates predicates.* topic.cache.size *.schemas.cache.size *.plugin.version " +
 			"*.converter.converter.type *.delegate.converter.type.* *tracing.operation.name", ".*", false, ""},
@@ -46,8 +48,10 @@ func (im *importer) advices() []advice {
 		{"*.exclude.list *.blacklist", "", true, "walferry excludes nothing: name only the tables and prefixes that you want"},
 		{"skipped.operations", `none|[udt, ]*`, true, "walferry publishes every insert"},
 		{"slot.stream.params database.initial.statements", "", true, "walferry does not pass it to Postgres; it matters if it filters or formats rows"},
-		{"producer.partitioner.* producer.interceptor.* producer.*serializer* sourceinfo.struct.maker", "", true,
-			"walferry runs no Java classes, and hashes keys as kafka.partitioner says"},
+		{
+			"producer.partitioner.* producer.interceptor.* producer.*serializer* sourceinfo.struct.maker", "", true,
+			"walferry runs no Java classes, and hashes keys as kafka.partitioner says",
+		},
 		{"slot.drop.on.stop", "false", true, "turn it off before you stop Debezium, or the slot and its events are lost"},
 		{"provide.transaction.metadata", "false", true, "walferry writes no topic of transactions"},
 		{"notification.sink.topic.name", "", true, "walferry writes no topic of notifications"},
@@ -56,12 +60,16 @@ func (im *importer) advices() []advice {
 
 		{"*tracing.span.context.field", "", false, "to pass traces on, name the column in columns.tracecontext"},
 		{"*tracing.with.context.field.only", "", false, "walferry makes no spans; columns.tracecontext passes on the trace of a row"},
-		{"errors.tolerance event.processing.failure.handling.mode", "none|fail", false,
-			"walferry skips no event: it halts, or with on_poison: dead_letter moves the event to a topic"},
+		{
+			"errors.tolerance event.processing.failure.handling.mode", "none|fail", false,
+			"walferry skips no event: it halts, or with on_poison: dead_letter moves the event to a topic",
+		},
 		{"exactly.once.support exactly.once.source.support transaction.boundary", "disabled", false, "set delivery: exactly_once"},
 		{"heartbeat.* topic.heartbeat.*", "0", false, "walferry advances an idle slot without heartbeats, and writes no topic of them"},
-		{"signal.data.collection snapshot.select.statement.overrides* snapshot.include.collection.list", "", false,
-			"walferry takes no snapshots: `walferry init --backfill` and `walferry replay` publish old rows"},
+		{
+			"signal.data.collection snapshot.select.statement.overrides* snapshot.include.collection.list", "", false,
+			"walferry takes no snapshots: `walferry init --backfill` and `walferry replay` publish old rows",
+		},
 		{"*.value.placeholder", "", false, "only updates have such values, and walferry publishes inserts"},
 		{"publish.via.partition.root", "true", false, "list a partitioned table by its own name, not by those of its partitions"},
 		{"database.ssl*", "", false, "add sslrootcert, sslcert and sslkey to the dsn, as PEM files"},
