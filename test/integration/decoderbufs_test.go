@@ -114,6 +114,7 @@ func testSwitchFromDecoderbufs(t *testing.T, admin string) {
 	w.exec("SELECT pg_create_logical_replication_slot($1, $2)", w.prefix, *otherPlugin)
 	steps, path := w.switchSteps(), w.importWithoutPlugin()
 	command := func(line string, more ...string) *command {
+		line, _, _ = strings.Cut(line, "#")
 		return walferry(t, slices.Concat(strings.Fields(line)[1:], []string{"--config", path}, more)...)
 	}
 	more, end := w.writeNumbered()
