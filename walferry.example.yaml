@@ -182,6 +182,7 @@ kafka:
     partitions: 0
 
     # Replicas of all topics that walferry creates, including checkpoints and dead letters. 0: one for each broker, at most 3.
+    # A broker that is down counts if other topics have replicas on it.
     replication_factor: 0
 
   # none, gzip, snappy, lz4 or zstd.
@@ -203,6 +204,13 @@ kafka:
   # Bound on key, value and headers of one record together, 1KiB to 64MiB. It must not exceed max.message.bytes of any
   # topic, less a little for the batch around the record.
   max_record: 1020KiB
+
+  # Bound on one request with records, for services that take less than Kafka does; at least 64KiB above max_record. 0B: no
+  # bound other than that of max_buffered.
+  max_request: 0B
+
+  # How long the brokers may take for a request with records; 1s to 2m. A broker that is silent for 10s more counts as down.
+  request_timeout: 10s
 
   # Kafka header that carries the event's position in the WAL; "" turns it off.
   position_header: walferry-position
@@ -286,9 +294,10 @@ sink:
   # one database.
   file: ""
 
-# Where a sink.file that is a path keeps checkpoints and dead letters; see docs/state.md. With Kafka they are in Kafka.
+# Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see
+# docs/state.md.
 state:
-  # postgres: in tables of the schema walferry_state. "": a file has none.
+  # postgres: in tables of the schema walferry_state; leave checkpoint.topic out then. "": in Kafka, and a file has none.
   store: ""
 
   # The database of those tables, as in databases. "" is the database of the events.

@@ -205,7 +205,8 @@ func TestErrorsOfPublishing(t *testing.T) {
 		{"", kerr.NotEnoughReplicas, Retry, ""},
 		{"", kerr.SaslAuthenticationFailed, Retry, ""}, // the next session's connect says it
 		{"", kerr.InvalidTimestamp, Fatal, "clock"},    // ours, and not the event's
-		{"", kerr.PolicyViolation, Fatal, "the brokers refuse the record"},
+		{"", kerr.PolicyViolation, Retry, "kafka.request_timeout"},
+		{"", kerr.UnsupportedCompressionType, Fatal, "kafka.compression"},
 		{"", errors.New("new to us"), Fatal, "the brokers refuse the record"},
 		{"", kgo.ErrRecordTimeout, Retry, ""},
 		{"", kgo.ErrClientClosed, Retry, ""},

@@ -110,7 +110,7 @@ func (s *Store) open(ctx context.Context) (err error) {
 		err = s.endHanging(ctx)
 	}
 	if err == nil {
-		err = s.write(ctx, map[string][]byte{s.cfg.Key + sessionKey: opened()})
+		err = s.cfg.unsupported(s.write(ctx, map[string][]byte{s.cfg.Key + sessionKey: opened()}))
 	}
 	if err != nil {
 		return err
@@ -256,7 +256,8 @@ func (cfg Config) with(ctx context.Context, f func(context.Context, *kgo.Client)
 
 // newClient returns a Kafka client for the checkpoint topic. The client stops when ctx ends.
 func (cfg Config) newClient(ctx context.Context, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kafka.NewClient(ctx, append(slices.Concat(cfg.Client, opts), kgo.KeepControlRecords())...) // reads need transaction markers
+	plain := []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}                                    // checkpoints are small, and some services refuse kgo's default, snappy
+	return kafka.NewClient(ctx, append(slices.Concat(plain, cfg.Client, opts), kgo.KeepControlRecords())...) // reads need transaction markers
 }
 
 // timeout returns how long a transaction may be open.

@@ -17,7 +17,7 @@ import (
 // NewTopic returns the settings for creating the checkpoint topic. It asks for small segments, because Kafka compacts only closed ones and every
 // start reads the whole topic. It includes fallbacks: managed clusters often reject segments under 50 MiB, and some reject any size setting.
 func NewTopic(name string) kafka.NewTopic {
-	const compact, day = "cleanup.policy=compact", "segment.ms=86400000"
+	const compact, day = kafka.Compacted, "segment.ms=86400000"
 	return kafka.NewTopic{Name: name, Partitions: 1, Configs: []kafka.TopicConfig{
 		{compact, day, "segment.bytes=16777216"}, {compact, day, "segment.bytes=52428800"}, {compact, day}, {compact},
 	}}
@@ -33,10 +33,15 @@ const (
 	UnsafeTransactions = "late requests of one transaction can become part of the next, so exactly-once is not sure; Kafka 4.0 with transaction.version=2 is (KIP-890)"
 )
 
-// CheckTransactions checks that the cluster has a transaction coordinator. If no client has asked for one before, this makes the brokers create
-// __transaction_state.
+// CheckTransactions checks that the cluster has a transaction coordinator, and lets the client use it. If no client has asked for one before,
+// this makes the brokers create __transaction_state.
 func CheckTransactions(ctx context.Context, cfg Config) error {
-	return cfg.with(ctx, cfg.awaitCoordinator)
+	return cfg.with(ctx, func(ctx context.Context, client *kgo.Client) error {
+		if err := cfg.awaitCoordinator(ctx, client); err != nil {
+			return err
+		}
+		return cfg.tryProducer(ctx, client)
+	})
 }
 
 // prepare makes sure that the topic exists and keeps the last value of every key, and that transactions have a coordinator.
@@ -54,7 +59,7 @@ func (cfg Config) prepare(ctx context.Context, client *kgo.Client) error {
 		return fmt.Errorf("look up cleanup.policy of topic %q: %w", cfg.Topic, err)
 	case policy != "compact":
 		return hint.Errorf("kafka-configs.sh --bootstrap-server <broker> --alter --entity-type topics --entity-name "+cfg.Topic+" --add-config cleanup.policy=compact",
-			"topic %q cannot keep checkpoints: its cleanup.policy is %q, want \"compact\"", cfg.Topic, policy)
+			"topic %q cannot keep checkpoints: its cleanup.policy is %q, want \"compact\"; if the cluster has no compaction, set state.store to postgres", cfg.Topic, policy)
 	}
 	return cfg.awaitCoordinator(ctx, client)
 }
@@ -67,8 +72,11 @@ const (
 )
 
 // awaitCoordinator waits until the transactional ID has a coordinator, and fails if the cluster cannot have one. Without this check, kgo would retry
-// for half a minute and not say why. All other errors are left to the first write.
+// for half a minute and not say why. Temporary errors are left to the first write.
 func (cfg Config) awaitCoordinator(ctx context.Context, client *kgo.Client) error {
+	if err := offersTransactions(ctx, client); err != nil {
+		return err
+	}
 	request := kmsg.NewPtrFindCoordinatorRequest()
 	request.CoordinatorType, request.CoordinatorKey = 1, cfg.TransactionalID
 	waiting, cancel := context.WithTimeout(ctx, coordinatorTimeout)
@@ -83,10 +91,13 @@ func (cfg Config) awaitCoordinator(ctx context.Context, client *kgo.Client) erro
 	if errors.Is(err, kerr.CoordinatorNotAvailable) {
 		return missingCoordinator(ctx, client)
 	}
-	if _, answered := errors.AsType[*kerr.Error](err); answered {
+	switch answer, answered := errors.AsType[*kerr.Error](err); {
+	case !answered:
+		return err
+	case answer.Retriable:
 		return nil
 	}
-	return err
+	return cfg.unsupported(fmt.Errorf("checkpoints in topic %q need transactional ID %q: %w", cfg.Topic, cfg.TransactionalID, err))
 }
 
 // missingCoordinator returns an error that explains why there is no transaction coordinator, or nil if the brokers only need more time.

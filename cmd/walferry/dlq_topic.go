@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/quote"
@@ -43,21 +44,29 @@ func dlqListCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		topic, n := cmp.Or(strings.Join(args, ""), cfg.Kafka.DeadLetterTopic), 0
-		o, place := options(cfg, databases[0]), "topic "+topic
-		if len(args) == 0 {
-			place = wiring.Letters(o).Place()
+		if len(args) > 0 {
+			cfg.State = config.State{} // a topic is read, wherever the bridge keeps its dead letters
 		}
-		err = dlq.List(ctx, o, topic, func(l dlq.Letter) error {
+		place := "topic " + topic
+		if cfg.State.Store != "" {
+			place = wiring.Letters(options(cfg, databases[0])).Place()
+		} else {
+			databases = databases[:1] // they share the topic
+		}
+		show := func(l dlq.Letter) error {
 			if n++; *asJSON {
 				return jsonEncoder(cmd.OutOrStdout()).Encode(l)
 			}
 			_, err := io.WriteString(cmd.OutOrStdout(), quote.Sprintf("%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason))
 			return err
-		})
-		if err == nil {
-			printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", place, n)
 		}
-		return err
+		for _, db := range databases {
+			if err := dlq.List(ctx, options(cfg, db), topic, show); err != nil {
+				return err
+			}
+		}
+		printf(cmd.ErrOrStderr(), "dead letters in %s: %d\n", place, n)
+		return nil
 	}
 	return cmd
 }

@@ -61,13 +61,15 @@ func initCommand() *cobra.Command {
 		}
 		if *onlyPrint {
 			sql, err := setup.SQL(databases)
-			tables, stateErr := setup.StateSQL(options(cfg, databases[0])) // with such tables there is one database
+			tables, stateErr := setup.StateSQL(cfg, databases)
 			if err := cmp.Or(err, stateErr); err != nil {
 				return &configError{err}
 			}
 			printRaw(cmd.OutOrStdout(), sql+tables)
 			return nil
 		}
+		ready := 0
+		defer func() { noteSlotsAfterFailure(cmd, databases, ready) }()
 		for _, db := range databases {
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
@@ -83,7 +85,7 @@ func initCommand() *cobra.Command {
 			if err := initDatabase(cmd, cfg, o, older, *where, *report, *timeout); err != nil {
 				return err
 			}
-			if db.RetentionSlot() == "" {
+			if ready++; db.RetentionSlot() == "" {
 				printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
 			}
 		}
@@ -96,6 +98,16 @@ func initCommand() *cobra.Command {
 }
 
 const noRetention = "no WAL is kept for replays, because retain is not set: `walferry replay --from-table` replays the rows that the tables still hold"
+
+// noteSlotsAfterFailure names the slots of the first databases, which are ready, if a later one has failed.
+func noteSlotsAfterFailure(cmd *cobra.Command, databases []config.Database, ready int) {
+	if ready == len(databases) {
+		return
+	}
+	for _, db := range databases[:ready] {
+		printf(cmd.ErrOrStderr(), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s%[3]s` removes it\n", db.Name, db.Slot, sameConfig(cmd))
+	}
+}
 
 // sameConfig returns " --config FILE" for use in a suggested command line, or "" if cmd was run without --config.
 func sameConfig(cmd *cobra.Command) string {

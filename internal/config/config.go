@@ -149,6 +149,11 @@ type Kafka struct {
 	// MaxRecord limits the combined size of a Kafka record's key, value and headers: 1KiB to 64MiB. It must be slightly below max.message.bytes of
 	// every topic, to leave room for batch overhead. Default 1020KiB, which fits the brokers' default of 1 MiB.
 	MaxRecord Size `yaml:"max_record" default:"1020KiB"`
+	// MaxRequest limits the size of a request with records, for services that take less than Kafka does. It must be 64KiB above MaxRecord.
+	// Default 0B: a quarter of MaxBuffered.
+	MaxRequest Size `yaml:"max_request"`
+	// RequestTimeout is how long the brokers may take for a request with records: 1s to 2m. Default 10s.
+	RequestTimeout time.Duration `yaml:"request_timeout" default:"10s"`
 	// PositionHeader is the Kafka header that carries the event's position in the WAL. Default walferry-position; ""
 	// turns it off.
 	PositionHeader string `yaml:"position_header" default:"walferry-position"`

@@ -74,7 +74,7 @@ func TestMinimumHasDefaults(t *testing.T) {
 			DrainTimeout: 10 * time.Second, ShutdownGrace: 5 * time.Second,
 		}},
 		Kafka: Kafka{
-			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", Partitioner: "murmur2", Linger: 20 * time.Millisecond,
+			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", Partitioner: "murmur2", Linger: 20 * time.Millisecond, RequestTimeout: 10 * time.Second,
 			MaxBuffered: 8 << 20, MaxRecord: 1020 << 10, PositionHeader: "walferry-position", DeadLetterTopic: "walferry.dead-letters",
 		},
 		Delivery:   "at_least_once",
@@ -242,7 +242,7 @@ func TestWarnings(t *testing.T) {
 			"walferry.yaml:9:9: sink.file has no checkpoints: walferry does not notice if events are skipped because the slot was recreated or moved; a crash of Postgres repeats more events",
 		}},
 		{"no checkpoints", minimum + "checkpoint: {topic: ''}\n", []string{
-			"walferry.yaml:12:21: checkpoint.topic is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved",
+			"walferry.yaml:12:21: checkpoint.topic is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved; state.store keeps them in Postgres",
 			"walferry.yaml:2:5: databases[0] has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix outbox: " +
 				"set messages.prefix to that, or to \"\"",
 		}},

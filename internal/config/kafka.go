@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/walferry/walferry/internal/input"
 )
@@ -59,6 +60,21 @@ func loadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	return tls.X509KeyPair(certificate, key)
+}
+
+const (
+	requestRoom = Size(64 << 10) // what a request needs besides its largest record
+	maxRequest  = Size(100 << 20)
+)
+
+func (d *document) requests(k *Kafka) {
+	d.must(time.Second <= k.RequestTimeout && k.RequestTimeout <= 2*time.Minute, "kafka.request_timeout", "be from 1s to 2m")
+	switch {
+	case k.MaxRequest == 0:
+	case !d.must(requestRoom+minRecord <= k.MaxRequest && k.MaxRequest <= maxRequest, "kafka.max_request", "be from %v to %v, or 0B", requestRoom+minRecord, maxRequest):
+	case k.MaxRequest-requestRoom < k.MaxRecord:
+		d.errorf("kafka.max_request", "must be %v above max_record: lower kafka.max_record to %dKiB", requestRoom, (k.MaxRequest-requestRoom)>>10)
+	}
 }
 
 // Load returns the SASL credentials for Kafka, or three empty strings if SASL is off. It reads password_file on every call.

@@ -13,8 +13,8 @@ import (
 
 // State says where checkpoints, decisions and dead letters are kept if the sink cannot keep them.
 type State struct {
-	// Store is postgres for tables in the schema walferry_state. It needs a sink.file that is a path. Default "": Kafka keeps the state of its
-	// events, and a file has none.
+	// Store is postgres for tables in the schema walferry_state. A sink.file must then be a path. Default "": Kafka keeps the state of its
+	// events, which needs transactions and compaction, and a file has none.
 	Store string `yaml:"store" enum:"postgres"`
 	// DSN, DSNFile, Password and PasswordFile lead to the database of those tables, like the options of [Database]. Default: the database of the events.
 	DSN          Secret `yaml:"dsn"`
@@ -54,14 +54,27 @@ func (c *Config) lacksState() string {
 	return "checkpoint.topic"
 }
 
+// stateBesideKafka checks the options that need the state in Kafka. If it is elsewhere, there is no checkpoint topic.
+func (d *document) stateBesideKafka(c *Config) {
+	if c.State.Store == "" || c.Sink.File != "" {
+		return
+	}
+	if c.ExactlyOnce() {
+		d.errorf("delivery", "must be at_least_once with state.store: exactly_once commits events and checkpoints together, in Kafka")
+	}
+	if _, given := d.nodes["checkpoint.topic"]; given && c.Checkpoint.Topic != "" {
+		d.errorf("checkpoint.topic", "must be left out with state.store, which keeps the checkpoints")
+	}
+	c.Checkpoint.Topic = ""
+}
+
 func (d *document) state(c *Config) {
+	d.stateBesideKafka(c)
 	switch {
 	case c.State == State{}:
 	case c.State.Store == "":
 		d.errorf("state.store", "is required for the other keys of state to have an effect")
-	case c.Sink.File == "":
-		d.errorf("state.store", "must be left out with Kafka: its state stays in Kafka, beside the events")
-	case isStream(c.Sink.File):
+	case c.Sink.File != "" && isStream(c.Sink.File):
 		d.errorf("state.store", "needs a sink.file that is the path of a regular file: "+
 			"a command such as `walferry recover` would print events to its own output, and count them as delivered")
 	case c.State.Elsewhere():

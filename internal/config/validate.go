@@ -134,6 +134,7 @@ func (d *document) kafka(k *Kafka) {
 	if k.MaxRecord <= maxRecord && k.MaxBuffered/bufferRecords < k.MaxRecord {
 		d.errorf("kafka.max_buffered", "must be at least %d times max_record, that is %v", bufferRecords, bufferRecords*k.MaxRecord)
 	}
+	d.requests(k)
 	d.header("kafka.position_header", k.PositionHeader)
 	d.tls(&k.TLS)
 	d.sasl(&k.SASL)
@@ -181,7 +182,8 @@ func (d *document) checkpoint(c *Config) {
 		if c.ExactlyOnce() {
 			d.errorf("checkpoint.topic", "must not be empty with delivery: exactly_once, which commits events and checkpoints together")
 		}
-		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved")
+		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved; "+
+			"state.store keeps them in Postgres")
 		for i, db := range c.Databases {
 			if !db.PrefixGiven { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
 				d.warnf(fmt.Sprintf("databases[%d]", i), "has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix %s: "+

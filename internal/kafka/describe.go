@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 // Features describes a broker's support for transactions.
 type Features struct {
+	Transactions          bool  // the broker has the request that ends a transaction
 	TransactionVersion    int16 // the finalized level of the Kafka feature transaction.version, or 0 if there is none
 	DescribesTransactions bool  // the broker supports the DescribeTransactions request (KIP-664, Kafka 3.0)
 }
@@ -28,9 +30,10 @@ func ReadFeatures(ctx context.Context, from kmsg.Requestor) (f Features, err err
 			f.TransactionVersion = feature.MaxVersionLevel
 		}
 	}
-	f.DescribesTransactions = slices.ContainsFunc(response.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
-		return kmsg.Key(k.ApiKey) == kmsg.DescribeTransactions
-	})
+	has := func(key kmsg.Key) bool {
+		return slices.ContainsFunc(response.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return kmsg.Key(k.ApiKey) == key })
+	}
+	f.Transactions, f.DescribesTransactions = has(kmsg.EndTxn), has(kmsg.DescribeTransactions)
 	return f, nil
 }
 
@@ -45,13 +48,13 @@ func ConfigValues(config kadm.ResourceConfig) map[string]string {
 
 // Weakness is a topic setting that can lose acknowledged records when one broker fails, and that a cluster of three brokers can avoid.
 type Weakness struct {
-	Key, Value string // the unsafe topic setting; Key is "" if the problem is that the topic has only one replica
+	Key, Value string // the unsafe topic setting; if the topic has too few replicas, Key is "" and Value says how many
 	Better     string // the recommended value for the topic setting
 }
 
 func (w Weakness) String() string {
 	if w.Key == "" {
-		return "one replica"
+		return w.Value
 	}
 	return w.Key + "=" + w.Value
 }
@@ -59,7 +62,10 @@ func (w Weakness) String() string {
 // Weaknesses returns the settings that put a topic at risk of data loss, given its replica count and configuration. config may be empty.
 func Weaknesses(replicas int, config map[string]string) (found []Weakness) {
 	if replicas < 2 {
-		found = append(found, Weakness{})
+		found = append(found, Weakness{Value: "one replica"})
+	}
+	if replicas == 2 && cmp.Or(config["min.insync.replicas"], "1") == "1" { // with 2, it refuses records instead of losing them
+		found = append(found, Weakness{Value: "two replicas"})
 	}
 	if replicas > 2 && config["min.insync.replicas"] == "1" {
 		found = append(found, Weakness{"min.insync.replicas", "1", "2"})

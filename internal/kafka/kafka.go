@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -92,6 +91,8 @@ type NewTopic struct {
 	Replicas       int16 // the replication factor, filled in by EnsureTopic
 	// Configs are alternative topic configurations, tried in order until the brokers accept one. The last has only the essential settings.
 	Configs []TopicConfig
+	// Refused are the settings that the brokers do not take, filled in by EnsureTopic if it fails. Command leaves them out.
+	Refused TopicConfig
 }
 
 // TopicConfig is the configuration of a topic, as key=value.
@@ -102,6 +103,8 @@ type CreateError struct {
 	Topic   NewTopic
 	Message string // the broker's error message; may be empty
 	Err     error
+	// BrokerAway is true if the topic needs a broker that other topics have a replica on, and that is down.
+	BrokerAway bool
 }
 
 func (e *CreateError) Error() string {
@@ -119,8 +122,16 @@ func (e *CreateError) Unwrap() error { return e.Err }
 func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creation) (kmsg.MetadataResponseTopic, error) {
 	found, brokers, err := FindTopic(ctx, client, t.Name)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		t.Replicas = cmp.Or(how.Replicas, int16(min(brokers, 3)))
-		if err := t.create(ctx, client, how); err != nil || how.DryRun {
+		if t.Replicas = how.Replicas; t.Replicas == 0 {
+			if t.Replicas, err = defaultReplicas(ctx, client, brokers); err != nil {
+				return found, err
+			}
+		}
+		err = t.create(ctx, client, how)
+		if e, ok := errors.AsType[*CreateError](err); ok {
+			e.BrokerAway = how.Replicas == 0 && int(t.Replicas) > brokers && errors.Is(err, kerr.InvalidReplicationFactor)
+		}
+		if err != nil || how.DryRun {
 			return found, err
 		}
 		err = Retry(ctx, func() (err error) { // the metadata of a new topic takes time to reach all brokers
@@ -165,12 +176,10 @@ func (t *NewTopic) Command() string {
 	if t.Replicas > 0 {
 		command += fmt.Sprintf(" --replication-factor %d", t.Replicas)
 	}
-	configs := t.attempts()
-	if t.Replicas > 2 {
-		configs = configs[:len(configs)-1]
-	}
-	for _, config := range configs[len(configs)-1] {
-		command += " --config " + config
+	for _, config := range t.advised() {
+		if !slices.Contains(t.Refused, config) {
+			command += " --config " + config
+		}
 	}
 	return command
 }
@@ -187,21 +196,8 @@ func (t *NewTopic) create(ctx context.Context, client *kgo.Client, how Creation)
 	if !how.Allowed {
 		return &MissingTopicError{Topic: *t}
 	}
-	const brokerDefault = -1
-	admin := kadm.NewClient(client)
-	send := admin.CreateTopics
-	if how.DryRun {
-		send = admin.ValidateCreateTopics
-	}
 	for configs := t.attempts(); ; configs = configs[1:] {
-		values := map[string]*string{}
-		for _, option := range configs[0] {
-			key, value, _ := strings.Cut(option, "=")
-			values[key] = &value
-		}
-		responses, err := send(ctx, cmp.Or(t.Partitions, brokerDefault), t.Replicas, values, t.Name)
-		response, missing := responses.On(t.Name, nil)
-		err = cmp.Or(err, missing, response.Err)
+		response, err := t.request(ctx, client, configs[0], how.DryRun)
 		switch {
 		case errors.Is(err, kerr.TopicAlreadyExists):
 			return nil
@@ -211,8 +207,11 @@ func (t *NewTopic) create(ctx context.Context, client *kgo.Client, how Creation)
 				how.Created(*t)
 			}
 			return nil
-		case len(configs) == 1 || !errors.Is(err, kerr.PolicyViolation) && !errors.Is(err, kerr.InvalidConfig):
-			return &CreateError{*t, response.ErrMessage, err}
+		case !isRefusal(err):
+			return &CreateError{Topic: *t, Message: response.ErrMessage, Err: err}
+		case len(configs) == 1:
+			t.Refused = t.findRefused(ctx, client)
+			return &CreateError{Topic: *t, Message: response.ErrMessage, Err: err}
 		}
 	}
 }
@@ -224,7 +223,7 @@ func (t *NewTopic) attempts() (attempts []TopicConfig) {
 	if len(configs) == 0 {
 		configs = []TopicConfig{{}}
 	}
-	if t.Replicas < 3 {
+	if t.Replicas < safeReplicas {
 		return configs
 	}
 	for _, config := range configs {

@@ -51,5 +51,5 @@ func Put(ctx context.Context, s Store, key string, value []byte) error {
 // ErrNone is the error of a command that needs a Store, if the configuration has none.
 var ErrNone = &hint.Error{
 	Reason: "it needs checkpoints, and checkpoint.topic is empty",
-	Hint:   "set checkpoint.topic; with sink.file, set state.store to postgres",
+	Hint:   "set checkpoint.topic; with sink.file, or brokers without transactions or compaction, set state.store to postgres",
 }

@@ -3,7 +3,10 @@ package wiring
 import pgstate "github.com/walferry/walferry/internal/state/postgres"
 
 func (o Options) postgresState() pgstate.Store {
-	s := pgstate.Store{Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), CopyPath: o.Sink.File + ".checkpoint", Log: o.Log}
+	s := pgstate.Store{Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log}
+	if o.Sink.File != "" {
+		s.CopyPath = o.Sink.File + ".checkpoint"
+	}
 	if o.State.Elsewhere() {
 		s.Config, s.Admin, s.Elsewhere = o.State.ConnConfig, nil, true
 	}

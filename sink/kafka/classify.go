@@ -3,7 +3,9 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -24,7 +26,8 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	}
 	if rejected, is := errors.AsType[*kafka.CreateError](err); is &&
 		isAny(rejected.Err, kerr.PolicyViolation, kerr.InvalidConfig, kerr.InvalidReplicationFactor, kerr.InvalidPartitions) {
-		return sink.Fatal, "create it with what the brokers ask for: " + rejected.Topic.Command(), true
+		class, hint = classifyCreation(rejected)
+		return class, hint, true
 	}
 	if errors.Is(err, ErrTopicChanged) {
 		return sink.Retry, "", true
@@ -45,6 +48,22 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 		return sink.Retry, "", true
 	}
 	return "", "", false
+}
+
+// classifyCreation says what to do about a topic that the brokers refuse to create.
+func classifyCreation(e *kafka.CreateError) (sink.Class, string) {
+	create := "create it with what the brokers ask for: " + e.Topic.Command()
+	switch {
+	case e.BrokerAway:
+		return sink.Retry, fmt.Sprintf("other topics have %d replicas, so a broker is down: start it. If it is gone for good, set kafka.topics.replication_factor", e.Topic.Replicas)
+	case errors.Is(e, kerr.InvalidPartitions) && e.Topic.Partitions == 0:
+		return sink.Fatal, "set kafka.topics.partitions, because brokers before Kafka 2.4 do not choose the number; or " + create
+	case slices.Contains(e.Topic.Refused, kafka.Compacted):
+		return sink.Fatal, "the brokers have no compaction: " + kafka.StateElsewhere
+	case len(e.Topic.Refused) > 0:
+		return sink.Fatal, "the brokers refuse " + strings.Join(e.Topic.Refused, " and ") + ", so add the nearest values that they allow, and " + create
+	}
+	return sink.Fatal, create
 }
 
 func isAny(err error, targets ...error) bool {

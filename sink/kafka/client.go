@@ -58,7 +58,15 @@ func (k *Sink) maxBatch(topic string) int32 {
 // maxRequest returns the maximum size of a produce request in bytes, before compression.
 func maxRequest(cfg Config) int {
 	least := cfg.Route.MaxRecord + BatchOverhead + requestOverhead + cfg.MaxBufferedRecords*recordOverhead
-	return min(max(cfg.MaxBuffered/requestShare, least), requestMax)
+	return min(max(cfg.MaxBuffered/requestShare, least), cmp.Or(cfg.MaxRequest, requestMax))
+}
+
+// maxRecords returns how many records may be unacknowledged, so that every batch fits into Config.MaxRequest with its overheads.
+func maxRecords(cfg Config) int {
+	if cfg.MaxRequest == 0 {
+		return cfg.MaxBufferedRecords
+	}
+	return min(cfg.MaxBufferedRecords, (cfg.MaxRequest-cfg.Route.MaxRecord-BatchOverhead-requestOverhead)/recordOverhead)
 }
 
 // LZ4 returns an option that compresses in 64 KiB blocks without a content checksum, like Kafka's Java client. Batches already have a checksum.

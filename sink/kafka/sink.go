@@ -33,8 +33,11 @@ type Config struct {
 	Screen bool
 	// MaxBufferedRecords limits the number of unacknowledged records, because each takes memory besides its bytes.
 	MaxBufferedRecords int
-	Create             kafka.Creation
-	Topics             *Topics // topic state shared by the sinks of consecutive sessions; if nil, the sink creates its own
+	// MaxRequest, if not 0, limits the bytes of a produce request. It must be well above Route.MaxRecord: the difference limits the number of
+	// unacknowledged records too.
+	MaxRequest int
+	Create     kafka.Creation
+	Topics     *Topics // topic state shared by the sinks of consecutive sessions; if nil, the sink creates its own
 	// PartitionsFrom, if not nil, returns the topic whose partition count a newly created topic should copy. A topic that does not exist is ignored.
 	PartitionsFrom func(topic string) string
 	// Acknowledged, if not nil, is called serially for each acknowledged Kafka record. It must be quick, and must not retain the record.
@@ -100,6 +103,7 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 	if cfg.Topics == nil {
 		cfg.Topics = NewTopics()
 	}
+	cfg.MaxBufferedRecords = maxRecords(cfg)
 	k := &Sink{
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
 	}

@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -36,8 +35,10 @@ func TestEveryCommandLogsInByIAM(t *testing.T) {
 	k.dropSlot(k.prefix)
 	k.ends("recover", 0)
 	k.awaitValues("1 2")
+	run := k.cli("run")
 	k.ends("reconcile", 0)
 	k.ends("prune --keep 1h", 0)
+	run.terminate()
 	k.ends("drop --yes", 0)
 }
 
@@ -56,12 +57,7 @@ func TestIAMKeysAreRotatedWhileItRuns(t *testing.T) {
 
 	account.write("")
 	k.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
-	await(t, "the bridge to wait for credentials", func() error {
-		if !strings.Contains(run.stderr.String(), "no AWS credentials") {
-			return errors.New("it has not said so")
-		}
-		return nil
-	})
+	run.awaitOneOf("no AWS credentials")
 	account.rotate()
 	k.insert("k", "2")
 	k.awaitValues("1 2")

@@ -437,7 +437,11 @@ func testReconcileWithACLs(t *testing.T, broker *servers.Broker) {
 	refused := func(topic string) {
 		t.Helper()
 		_, err := reconcile.Run(t.Context(), reconcile.Options{Options: w.wiring(), Memory: 1 << 20, Timeout: patience})
-		if err == nil || !strings.Contains(err.Error(), topic) || !strings.Contains(err.Error(), "`walferry reconcile` needs READ and DESCRIBE_CONFIGS") {
+		want := "`walferry reconcile` needs READ and DESCRIBE_CONFIGS"
+		if topic == own.DeadLetterTopic {
+			want = "grant the client READ on topic " + topic
+		}
+		if err == nil || !strings.Contains(err.Error(), topic) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want one of topic %s", err, topic)
 		}
 	}

@@ -523,7 +523,7 @@ func testCheckpointsWithACLs(t *testing.T, broker *servers.Broker) {
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpWrite))
 	w.refused("cleanup.policy", topic, "TOPIC_AUTHORIZATION_FAILED", hint)
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpDescribeConfigs))
-	w.refused(topic, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "grant the client WRITE on transactional IDs that begin with walferry/")
+	w.refused(topic, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "grant the client WRITE on transactional IDs with the prefix walferry.")
 	grantLimited(t, admin, kadm.NewACLs().TransactionalIDs(id).Operations(kadm.OpWrite))
 	w.refused("read checkpoints", topic, "TOPIC_AUTHORIZATION_FAILED", hint)
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpRead))

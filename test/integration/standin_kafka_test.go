@@ -85,6 +85,17 @@ func (k *standIn) mustNotSay(output string, texts ...string) {
 	}
 }
 
+// awaitOneOf waits until the command has logged one of the texts.
+func (c *command) awaitOneOf(texts ...string) {
+	c.t.Helper()
+	await(c.t, "a line of the log", func() error {
+		if log := c.stderr.String(); !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(log, text) }) {
+			return fmt.Errorf("none has %q", texts)
+		}
+		return nil
+	})
+}
+
 // catchUp publishes everything that was written so far.
 func (k *standIn) catchUp(texts ...string) string {
 	k.t.Helper()

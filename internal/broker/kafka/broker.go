@@ -50,6 +50,7 @@ func (b Broker) SinkConfig(cfg broker.Config) kafkasink.Config {
 	k := kafkasink.Config{
 		Config: cfg.Config, Screen: cfg.Screen, PartitionsFrom: cfg.Like, Create: b.Creation(cfg.Created), Topics: b.Topics,
 		Compression: compression(b.Kafka.Compression), Linger: b.Kafka.Linger, Partitioner: b.Kafka.Partitioner, MaxBufferedRecords: b.MaxRecords,
+		MaxRequest: int(b.Kafka.MaxRequest),
 	}
 	if cfg.Acked != nil {
 		k.Acknowledged = func(r *kgo.Record) {

@@ -41,6 +41,9 @@ func (c *Clients) WhyUnacknowledged(stalled bool) string { return c.log.why(stal
 // ClientOptions configure a Kafka client.
 type ClientOptions = []kgo.Opt
 
+// defaultBatch is kgo's limit for a batch. kgo refuses it if requests must be smaller.
+const defaultBatch = 1_000_012
+
 // Client returns the options for connecting to the brokers. Secrets are reread for each connection, because they may be rotated.
 func (b Broker) Client() (ClientOptions, error) {
 	c := b.Clients
@@ -48,6 +51,12 @@ func (b Broker) Client() (ClientOptions, error) {
 		c = NewClients(b.Options)
 	}
 	opts := []kgo.Opt{kgo.SeedBrokers(b.Kafka.Brokers...), kgo.ClientID(b.Kafka.ClientID), kgo.WithLogger(c.log), kgo.WithHooks(c.log)}
+	if limit := int32(b.Kafka.MaxRequest); limit > 0 {
+		opts = append(opts, kgo.BrokerMaxWriteBytes(limit), kgo.ProducerBatchMaxBytes(min(limit, defaultBatch)))
+	}
+	if b.Kafka.RequestTimeout > 0 {
+		opts = append(opts, kgo.ProduceRequestTimeout(b.Kafka.RequestTimeout))
+	}
 	if _, err := b.Kafka.TLS.Load(); err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -28,9 +29,13 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 	case is(kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed):
 		return sink.Fatal, "grant the client WRITE, DESCRIBE and, for kafka.topics.create, CREATE on the topic; " +
 			"READ and DESCRIBE_CONFIGS as well on checkpoint.topic; and IDEMPOTENT_WRITE on clusters before 2.8; " +
-			"`walferry reconcile` needs READ and DESCRIBE_CONFIGS on all topics of events; it, recover, replay and prune need READ and DESCRIBE on kafka.dead_letter_topic", true
+			"`walferry reconcile` needs READ and DESCRIBE_CONFIGS on all topics of events, and recover and init --backfill need READ", true
 	case is(kerr.TransactionalIDAuthorizationFailed):
-		return sink.Fatal, "grant the client WRITE on transactional IDs that begin with walferry/", true
+		return sink.Fatal, "grant the client WRITE on transactional IDs with the prefix walferry. If it may have no transactions, " + kafka.StateElsewhere, true
+	case is(kerr.UnsupportedForMessageFormat, kerr.UnsupportedCompressionType):
+		return sink.Fatal, "set kafka.compression to gzip or none, because some services take nothing else. If that does not help, the brokers lack idempotent producers", true
+	case is(kerr.PolicyViolation): // how Azure Event Hubs ends a request that it has throttled for too long
+		return sink.Retry, "the service may be throttling walferry: raise its throughput limit, or kafka.request_timeout", true
 	case is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState):
 		return sink.Fatal, "check kafka.sasl and the listener's mechanisms; with AWS_MSK_IAM, the policy must allow kafka-cluster:Connect", true
 	case is(kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidTxnState, kerr.OperationNotAttempted,

@@ -3,10 +3,12 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -74,6 +76,8 @@ func (l *kafkaLogger) Log(level kgo.LogLevel, msg string, keyvals ...any) {
 const (
 	// noConnection is kgo's log message for a failed connection attempt. Its fields hold the address and the error.
 	noConnection = "unable to open connection to broker"
+	// noAnswer begins kgo's log messages for a connection that ends before a response.
+	noAnswer = "read from broker errored"
 	// noLeader is kgo's log message for a partition that has buffered records but no known leader.
 	noLeader = "produce partition load error, bumping error count on first stored batch"
 )
@@ -94,6 +98,9 @@ func explain(msg string, keyvals []any) string {
 		}
 	case noConnection:
 		return fmt.Sprintf("broker %v: %v", values["addr"], values["err"])
+	}
+	if err, _ := values["err"].(error); strings.HasPrefix(msg, noAnswer) && values["req"] == "Produce" && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) {
+		return fmt.Sprintf("broker %v hangs up after requests with records: if the service limits their size, set kafka.max_request", values["addr"])
 	}
 	return ""
 }

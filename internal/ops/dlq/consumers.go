@@ -19,5 +19,6 @@ func Replay(ctx context.Context, o wiring.Options, topic, group string, expired 
 // cluster returns the Kafka cluster that has the dead letters of consumers.
 func cluster(o wiring.Options) (consumers.Cluster, error) {
 	opts, err := o.KafkaClient()
-	return consumers.Cluster{Client: opts, Create: o.SinkConfig().Create}, err
+	cfg := o.SinkConfig()
+	return consumers.Cluster{Client: opts, Create: cfg.Create, Compression: cfg.Compression, MaxRequest: cfg.MaxRequest}, err
 }

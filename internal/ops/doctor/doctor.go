@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -107,6 +108,7 @@ func (o *Options) checkBroker(ctx context.Context) finding.Broker {
 	}
 	var topics []string
 	for _, db := range o.Databases {
+		db.Messages = slices.DeleteFunc(slices.Clone(db.Messages), func(m config.Messages) bool { return m.Prefix == "" }) // they are off
 		topics = append(topics, wiring.TopicPatterns(wiring.New(o.Config, db, zerolog.Nop()))...)
 	}
 	return b.Check(ctx, o.Config, topics)

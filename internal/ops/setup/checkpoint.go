@@ -13,14 +13,18 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// firstCheckpoint writes the slot's first checkpoint to Kafka, if one is needed. The slot already exists and retains WAL, so temporary
-// errors are retried, for example while brokers load their transaction state.
+// firstCheckpoint writes the slot's first checkpoint to Kafka, if one is needed.
 func (s *setup) firstCheckpoint(ctx context.Context) error {
 	if !s.needsCheckpoint {
 		return nil
 	}
+	return s.patiently(ctx, s.writeCheckpoint)
+}
+
+// patiently repeats a write to the store after temporary errors, for example while brokers load their transaction state.
+func (s *setup) patiently(ctx context.Context, write func(context.Context) error) error {
 	for waits := false; ; waits = true {
-		err := s.writeCheckpoint(ctx)
+		err := write(ctx)
 		explained, ok := errors.AsType[*bridge.Error](bridge.Explain(s.Database.Name, err))
 		if !ok || explained.Class != bridge.Retry || ctx.Err() != nil {
 			return err

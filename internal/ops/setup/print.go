@@ -6,6 +6,7 @@ import (
 	"text/template"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
@@ -100,7 +101,28 @@ func SQL(databases []config.Database) (string, error) {
 }
 
 // StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".
-func StateSQL(o wiring.Options) (string, error) {
+func StateSQL(cfg *config.Config, databases []config.Database) (all string, err error) {
+	if cfg.State.Elsewhere() { // they share the tables
+		databases = databases[:1]
+	}
+	for _, db := range databases {
+		sql, err := stateSQL(wiring.New(cfg, db, zerolog.Nop()))
+		if err != nil || sql == "" {
+			return "", err
+		}
+		if len(databases) > 1 {
+			conn, err := db.ConnConfig()
+			if err != nil {
+				return "", err
+			}
+			all += `\connect ` + replication.QuoteIdentifier(conn.Database) + "\n"
+		}
+		all += sql
+	}
+	return all, nil
+}
+
+func stateSQL(o wiring.Options) (string, error) {
 	tables, ok := wiring.State(o).(state.Tables)
 	if !ok {
 		return "", nil

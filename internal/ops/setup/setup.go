@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops"
@@ -29,6 +28,7 @@ type setup struct {
 	server          replication.Server
 	slot            *replication.Slot // nil if the slot did not exist when the setup began
 	needsCheckpoint bool              // the slot's first checkpoint must be written to Kafka
+	unfinished      bool              // a failure from here on may leave a slot that no bridge reads
 	snapshot        string            // a pg_current_snapshot() from before the slot was created, "" if none is known
 	publication     *replication.Publication
 	newPublication  bool // this run has created it
@@ -41,7 +41,7 @@ type setup struct {
 // same checks as a bridge, and calls did with one line per action. If it fails, run it again. If a checkpoint exists but its slot is
 // gone, Run creates a new slot only if o.AcceptGap is set.
 func Run(ctx context.Context, o wiring.Options, did func(string)) error {
-	return bridge.Explain(o.Database.Name, (&setup{Options: o, did: did}).run(ctx))
+	return (&setup{Options: o, did: did}).run(ctx)
 }
 
 // Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.
@@ -50,15 +50,17 @@ func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report,
 		report, err = recovery.Backfill(ctx, o)
 		return err
 	}}).run(ctx)
-	return report, bridge.Explain(o.Database.Name, err)
+	return report, err
 }
 
-func (s *setup) run(ctx context.Context) error {
+func (s *setup) run(ctx context.Context) (err error) {
+	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
 	if err := ops.Steps(ctx, s.connect, s.look, s.checkSources, s.ensureRole, s.checkStream, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
 		return err
 	}
+	s.unfinished = s.unfinished || s.slot == nil
 	if s.backfill != nil {
 		return ops.Steps(ctx, s.grantSelect, s.backfill, s.endFailover, s.ensureRetention)
 	}
@@ -66,7 +68,14 @@ func (s *setup) run(ctx context.Context) error {
 }
 
 func (s *setup) prepareState(ctx context.Context) error {
-	return s.PrepareCheckpoints(ctx, s.server.SystemID, s.did)
+	s.unfinished = s.slot != nil && s.needsCheckpoint // an earlier run has left it
+	if err := s.reachBroker(ctx); err != nil {
+		return err
+	}
+	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
+		return err
+	}
+	return s.rehearse(ctx)
 }
 
 // look determines, before anything is changed, whether the slot needs a first checkpoint. It fails if a checkpoint exists but its slot is

@@ -4,12 +4,16 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/state"
@@ -19,7 +23,12 @@ import (
 const timeout = time.Minute
 
 // withReader calls do if the dead-letter topic exists.
-func (q Letters) withReader(ctx context.Context, do func(*kafka.Reader) error) error {
+func (q Letters) withReader(ctx context.Context, do func(*kafka.Reader) error) (err error) {
+	defer func() {
+		if errors.Is(err, kerr.TopicAuthorizationFailed) && strings.Contains(err.Error(), q.Topic) { // a visit may fail for another topic
+			err = hint.Errorf("grant the client READ on topic "+q.Topic+", even if it does not exist yet: only the dead letters say which events were left out", "%v", err)
+		}
+	}()
 	opts, err := q.Store.Broker.Client()
 	if err != nil {
 		return err

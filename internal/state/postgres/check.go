@@ -52,6 +52,9 @@ func (s Store) checkCopy(found *finding.List) {
 	switch c, _, err := s.Copy(); {
 	case err != nil:
 		found.Fail(name, why, err)
+	case s.CopyPath == "":
+		found.Add(finding.Note, name, "goes unnoticed if it brings back the slot too, as a disk snapshot does", "the topics may then have events that the database has lost",
+			"set state.dsn to another server")
 	case c == nil:
 		found.Add(finding.Warning, name, s.CopyPath+" does not exist here: a restore or a clone of the server would go unnoticed", why,
 			"let `walferry run` write to that directory, or set state.dsn to another server")

@@ -11,6 +11,9 @@ import (
 
 // Copy implements state.Copied.
 func (s Store) Copy() (c *checkpoint.Checkpoint, place string, err error) {
+	if s.CopyPath == "" {
+		return nil, "", nil
+	}
 	value, err := os.ReadFile(s.CopyPath)
 	if err == nil {
 		c, err = checkpoint.Parse(value)

@@ -24,7 +24,7 @@ type Store struct {
 	Admin     *pgx.ConnConfig                 // if not nil, the store logs in with it instead, to the same database
 	Elsewhere bool                            // the store has a DSN of its own
 	Key       string                          // of the database's checkpoint
-	CopyPath  string                          // the file that gets a copy of each checkpoint
+	CopyPath  string                          // the file that gets a copy of each checkpoint; "" if there is none
 	Log       zerolog.Logger
 }
 

@@ -73,7 +73,7 @@ func (w *writer) Write(ctx context.Context, values map[string][]byte) error {
 			delete(w.values, key)
 		}
 	}
-	if value, ok := values[w.store.Key]; ok { // after the commit, so that only a restore puts the copy ahead
+	if value, ok := values[w.store.Key]; ok && w.store.CopyPath != "" { // after the commit, so that only a restore puts the copy ahead
 		err := w.store.writeCopy(value)
 		if err != nil && !w.noCopy {
 			w.store.Log.Warn().Err(err).Msg("the copy of the checkpoint cannot be written: a restore of the database may go unnoticed")

@@ -39,8 +39,8 @@ func checkpoints(name string) use {
 
 func deadLetters(name string) use {
 	return use{
-		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way", finding.Warning, kafkasink.DeadLetterTopic(name),
-		[]kmsg.ACLOperation{kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
+		"dead-letter topic", "without it an event that can never be published cannot be moved out of the way, and `walferry recover` reads it",
+		finding.Warning, kafkasink.DeadLetterTopic(name), []kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribe},
 	}
 }
 
@@ -54,7 +54,10 @@ func (b *brokers) events(name string) use {
 
 // checkTopics checks the topics that the configuration names, and the existing topics that match a name pattern for event topics.
 func (b *brokers) checkTopics(ctx context.Context) error {
-	uses := map[string]use{b.kafka.DeadLetterTopic: deadLetters(b.kafka.DeadLetterTopic)}
+	uses := map[string]use{}
+	if b.Config.State.Store == "" {
+		uses[b.kafka.DeadLetterTopic] = deadLetters(b.kafka.DeadLetterTopic)
+	}
 	if name := b.Config.Checkpoint.Topic; name != "" {
 		uses[name] = checkpoints(name)
 	}
@@ -68,6 +71,9 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 		}
 	}
 	names := slices.Sorted(maps.Keys(uses))
+	if len(names) == 0 { // no names would mean all topics
+		return nil
+	}
 	found, err := b.describe(ctx, names)
 	if err != nil {
 		return err
@@ -132,6 +138,9 @@ func (b *brokers) addPattern(ctx context.Context, uses map[string]use, pattern s
 func (b *brokers) checkNewTopic(ctx context.Context, pattern string, found bool) {
 	const name, why = "new event topic", "an event of a new aggregate type stops walferry until its topic exists"
 	err := b.wouldCreate(ctx, b.events(strings.ReplaceAll(pattern, "*", "doctor")).topic)
+	if e, ok := errors.AsType[*kafka.CreateError](err); ok {
+		e.Topic.Name = strings.ReplaceAll(pattern, "*", "NAME") // nobody needs the topic that was tried
+	}
 	switch {
 	case err == nil:
 		return
@@ -238,7 +247,7 @@ func (b *brokers) checkReplicas(u use, partitions []kmsg.MetadataResponseTopicPa
 			b.setConfig(finding.Warning, u, config, weakness.Key, weakness.Better, why)
 			continue
 		}
-		b.Add(finding.Warning, u.name, u.topic.Name+" has one replica", why, "give it three replicas with kafka-reassign-partitions.sh")
+		b.Add(finding.Warning, u.name, u.topic.Name+" has "+weakness.String(), why, "give it three replicas with kafka-reassign-partitions.sh")
 	}
 }
 

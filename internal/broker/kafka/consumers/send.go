@@ -71,7 +71,7 @@ func (s *sender) flush(ctx context.Context) error {
 		}
 		switch {
 		case errors.Is(err, kerr.MessageTooLarge):
-			return hint.Errorf("raise max.message.bytes of that topic, and replay again",
+			return hint.Errorf("raise max.message.bytes of that topic, or kafka.max_request if that is set, and replay again",
 				"the dead letter from %s is too large for topic %q", originOf(round[i]), s.result.Topic)
 		case err != nil:
 			return fmt.Errorf("send the dead letter from %s to topic %q: %w", originOf(round[i]), s.result.Topic, err)
