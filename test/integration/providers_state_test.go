@@ -149,7 +149,7 @@ func TestBrokersWithoutTransactionsAndCompaction(t *testing.T) {
 	k.awaitValues("1 2 3 " + large)
 	run := k.cli("run")
 	k.ends("reconcile", 0)
-	k.ends("prune --keep 0s", 0)
+	k.ends("prune --keep 1ms", 0)
 	run.terminate()
 	if left := k.query("SELECT count(*)::text FROM outbox"); left != "0" {
 		t.Errorf("prune has left %s rows", left)

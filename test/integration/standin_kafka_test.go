@@ -3,7 +3,6 @@ package integration
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -41,7 +40,7 @@ func answer[Request kmsg.Request, Response kmsg.Response](k *standIn, edit func(
 	})
 }
 
-// cli starts a command. WALFERRY_TEST_BINARY names another build of walferry.
+// cli starts a command.
 func (k *standIn) cli(line string) *command {
 	k.t.Helper()
 	file := writeFile(k.t, fmt.Sprintf(`
@@ -52,11 +51,9 @@ admin: {listen: ""}
 log: {format: json, level: debug}
 %s
 `, cmp.Or(k.dsn, k.cfg.Databases[0].DSN.Reveal()), k.prefix, k.table, k.database, k.cfg.Kafka.Brokers[0], k.kafka, k.rest))
-	path, err := os.Getenv("WALFERRY_TEST_BINARY"), error(nil)
-	if path == "" {
-		if path, err = binary(); err != nil {
-			k.t.Fatal(err)
-		}
+	path, err := binary()
+	if err != nil {
+		k.t.Fatal(err)
 	}
 	return start(k.t, "env", slices.Concat(k.env, []string{path}, strings.Fields(line), []string{"--config", file})...)
 }
