@@ -49,11 +49,8 @@ func initCommand() *cobra.Command {
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; creating a slot waits for open transactions. A backfill has no limit unless this is set")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if *backfill && *noBackfill {
-			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
-		}
-		if cmd.Flags().Changed("where") && (!*backfill || strings.TrimSpace(*where) == "") {
-			return &usageError{errors.New(`--where needs --backfill and a condition, as in --backfill --where "status = 'pending'"`)}
+		if err := checkBackfillFlags(cmd, *backfill, *noBackfill, *where); err != nil {
+			return err
 		}
 		cfg, databases, err := chosen(*path, *name, needsStateIf(*backfill))
 		if err != nil {
@@ -95,6 +92,16 @@ func initCommand() *cobra.Command {
 		return nil
 	}
 	return cmd
+}
+
+func checkBackfillFlags(cmd *cobra.Command, backfill, noBackfill bool, where string) error {
+	switch {
+	case backfill && noBackfill:
+		return &usageError{errors.New("choose one of --backfill and --no-backfill")}
+	case cmd.Flags().Changed("where") && (!backfill || strings.TrimSpace(where) == ""):
+		return &usageError{errors.New(`--where needs --backfill and a condition, as in --backfill --where "status = 'pending'"`)}
+	}
+	return nil
 }
 
 const noRetention = "no WAL is kept for replays, because retain is not set: `walferry replay --from-table` replays the rows that the tables still hold"
