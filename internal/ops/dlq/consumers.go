@@ -20,5 +20,5 @@ func Replay(ctx context.Context, o wiring.Options, topic, group string, expired 
 func cluster(o wiring.Options) (consumers.Cluster, error) {
 	opts, err := o.KafkaClient()
 	cfg := o.SinkConfig()
-	return consumers.Cluster{Client: opts, Create: cfg.Create, Compression: cfg.Compression, MaxRequest: cfg.MaxRequest}, err
+	return consumers.Cluster{Client: append(opts, cfg.Compression), Create: cfg.Create, MaxRequest: cfg.MaxRequest}, err
 }

@@ -25,8 +25,7 @@ type Cluster struct {
 	Client []kgo.Opt
 	Create kafka.Creation
 
-	Compression kgo.Opt
-	MaxRequest  int // the limit of requests that Client has, or 0
+	MaxRequest int // the limit of requests that Client has, or 0
 }
 
 // Letter describes a consumer's dead letter, without its key and payload.

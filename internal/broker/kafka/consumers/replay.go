@@ -36,7 +36,7 @@ const maxRecord = 64 << 20
 func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(origin string)) (Replayed, error) {
 	result := Replayed{Topic: group + ".replay"}
 	client, err := kafka.NewClient(ctx, append(slices.Clone(c.Client),
-		c.Compression, kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(int32(cmp.Or(c.MaxRequest, maxRecord))), kgo.RecordDeliveryTimeout(timeout),
+		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(int32(cmp.Or(c.MaxRequest, maxRecord))), kgo.RecordDeliveryTimeout(timeout),
 		kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.KeepControlRecords())...)
 	if err != nil {
 		return result, err
