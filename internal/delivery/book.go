@@ -166,7 +166,7 @@ func (b *Book) HasOpen(aggregateID []byte) (bool, error) {
 // Rewritten reports whether ALTER TABLE may have given a row its transaction ID, so that it may be of any age.
 func (b *Book) Rewritten(row *table.Row) bool {
 	d := b.doubts[row.Table()]
-	return d != nil && slices.Contains(d.rewritten, uint32(row.XID))
+	return d != nil && uint32(row.XID) != d.created && slices.Contains(d.rewritten, uint32(row.XID))
 }
 
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.

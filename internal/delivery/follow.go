@@ -121,6 +121,7 @@ func (s *Streak) Distrust(until uint64, fresh bool) uint64 {
 type doubts struct {
 	updated   bool
 	rewritten []uint32          // transactions that have changed a column, and so may have rewritten all rows
+	created   uint32            // the one of them that has created the table
 	attached  map[uint32]uint64 // by partition: the transaction that attached it, with any rows that it had
 }
 
@@ -139,17 +140,19 @@ func (s *Streak) inspect(ctx context.Context, conn *pgx.Conn) (map[string]*doubt
 		root, relation uint32
 		updated        bool
 		rewritten      []uint32
+		created        uint32
 		attached, next uint64
 	)
 	rows, _ := conn.Query(ctx, `/* walferry:doubts */ `+treesSQL+`select name, root, relid, pg_stat_get_tuples_updated(relid) > 0,
 		array(select distinct xmin::text::bigint from pg_catalog.pg_attribute where attrelid = root),
+		(select xmin::text::bigint from pg_catalog.pg_attribute where attrelid = root and attnum = -1),
 		coalesce(`+table.FullXID("attached", "x.n")+`, 0), x.n from tree, `+nextSQL+` as x(n)`, slices.Collect(maps.Keys(s.Tables)))
-	_, err = pgx.ForEachRow(rows, []any{&name, &root, &relation, &updated, &rewritten, &attached, &next}, func() error {
+	_, err = pgx.ForEachRow(rows, []any{&name, &root, &relation, &updated, &rewritten, &created, &attached, &next}, func() error {
 		if s.checkNext(next); s.Tables[name].OID != root {
 			return nil
 		}
 		if all[name] == nil {
-			all[name] = &doubts{rewritten: rewritten, attached: map[uint32]uint64{}}
+			all[name] = &doubts{rewritten: rewritten, created: created, attached: map[uint32]uint64{}}
 		}
 		all[name].updated, all[name].attached[relation] = all[name].updated || updated, attached
 		return nil

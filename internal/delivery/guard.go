@@ -143,7 +143,10 @@ func (g *Guard) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
 }
 
 // WhyUnordered explains the standing Unordered in a topic, and says what helps.
-func (g *Guard) WhyUnordered(topic string) string { return g.rows.updated[topic] }
+func (g *Guard) WhyUnordered(topic string) string {
+	return cmp.Or(g.rows.updated[topic], "its topic is compacted, and ALTER TABLE has rewritten several rows of its key, so the newest value is not known. "+
+		"Set outbox.order_column, or delete the older rows")
+}
 
 func keyOf(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key) }
 

@@ -29,10 +29,14 @@ type ranked struct {
 	Sort      uint64 // decides which row of several a name stands for
 	Rank, XID uint64
 	Tombstone bool
+	Rewritten bool // its rank among the rows with the same XID says nothing
 }
 
 // delivered returns the name of the newest delivered row of a key. The key itself names its newest row.
 func delivered(key Digest) Digest { return digest(key[:]) }
+
+// oldestOf returns the name of the first rewritten row of a key.
+func oldestOf(key Digest) Digest { return digest(key[:], nil) }
 
 // readRows fills g.rows.
 func (g *Guard) readRows(ctx context.Context) (err error) {
@@ -70,7 +74,8 @@ func (g *Guard) readRows(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		return g.rows.add(keyOf(m), g.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil})
+		rewritten := snapshot.Order(queries[row.Event.Source]) != table.ByColumn && book.Rewritten(row)
+		return g.rows.add(keyOf(m), g.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil, rewritten})
 	})
 }
 
@@ -120,6 +125,9 @@ func (x *rowIndex) add(key Digest, n names, s State, newest ranked) error {
 	if s != Waiting { // another tenant's pruned row may have had the id
 		err = cmp.Or(err, put(x.Table, n.ID, &oldest))
 	}
+	if newest.Rewritten {
+		err = cmp.Or(err, put(x.Table, oldestOf(key), &oldest))
+	}
 	if s == Delivered {
 		err = cmp.Or(err, put(x.Table, delivered(key), &newest))
 	}
@@ -137,6 +145,9 @@ func (x *rowIndex) look(key Digest, e *evidence) (err error) {
 	e.row, e.newest, e.delivered = find(e.own.Identity), find(key), find(delivered(key))
 	if e.last != nil {
 		e.lastRow = find(e.last.Names.Identity, e.last.Names.ID)
+	}
+	if e.row != nil && e.row.Rewritten && e.newest != nil && e.newest.Rewritten { // then no later row decides
+		e.updated = e.updated || e.row.Rank != e.newest.Rank || e.compare(find(oldestOf(key))) != 0
 	}
 	return err
 }

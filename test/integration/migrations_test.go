@@ -192,18 +192,20 @@ func TestTheRowOfADeadLetterIsAltered(t *testing.T) {
 	}
 }
 
-// After a rewrite all rows look new. Their records may be of any age.
+// After a rewrite all rows look new, and only their places order them. VACUUM has given the newest row the first place.
 func TestRecoverAfterARewrite(t *testing.T) {
-	d := newSite(t, newest(t))
-	d.list("", "table: public.outbox")
-	d.event("outbox", "payload", "1")
-	d.drain(0)
-	for range 2 { // until a checkpoint has a later snapshot
-		d.drain(0)
-	}
+	d := compactedDesk(t, "on_poison: halt", "")
+	d.write("a", "1, 'k', 'one'", "2, 'k', 'old'")
+	d.exec("DELETE FROM a.outbox WHERE id = 1")
+	d.exec("VACUUM a.outbox")
+	d.write("a", "3, 'k', 'new'")
+	d.stream()
+	d.compactTo("new")
 	d.loseTheSlot()
-	d.event("outbox", "payload", "2")
-	d.exec("ALTER TABLE outbox ADD n serial")
+	d.write("a", "4, 'l', 'x'")
+	d.exec("ALTER TABLE a.outbox ADD n serial")
+	d.do(65, "recover", "rewritten", "outbox.order_column")
+	d.configure("order_column: id", "")
 	d.do(0, "recover")
-	d.mustHave("1 2")
+	d.mustHave("new x")
 }

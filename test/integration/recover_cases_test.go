@@ -162,13 +162,13 @@ func TestRecoverWhatASlotHasSkipped(t *testing.T) {
 			ahead := w.order("k", "3")
 			before := w.confirmed()
 			r := w.recover()
-			r.mustSend(t, concat(skipped, ahead))
-			r.mustSay(t, "ahead of the checkpoint", "keeps the slot", "are duplicated")
+			r.mustSend(t, skipped)
+			r.mustSay(t, "ahead of the checkpoint", "keeps the slot", "1 of these are left to the slot")
 			if w.confirmed() != before {
 				t.Error("the slot has moved")
 			}
 			w.drainAll()
-			w.mustPublish("order", concat(want, skipped, ahead, []content{{id: "m", key: "k", value: "1"}}, ahead))
+			w.mustPublish("order", concat(want, skipped, []content{{id: "m", key: "k", value: "1"}}, ahead))
 		})
 	}
 }

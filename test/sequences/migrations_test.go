@@ -44,8 +44,11 @@ func (w *world) renameColumn(t *table, rows []row) {
 // remembered reports whether a bridge has run with today's configuration.
 func (w *world) remembered() bool { return w.runChecked() != down }
 
-// retypeColumn rewrites the table.
+// retypeColumn rewrites the table. After that, commands may refuse to publish to a compacted topic.
 func (w *world) retypeColumn(t *table, rows []row) {
+	if w.options[compacted] {
+		return
+	}
 	w.migrate(t, rows, func() {
 		w.exec("alter table " + t.name + " alter n type int; alter table " + t.name + " alter n type bigint")
 	})
