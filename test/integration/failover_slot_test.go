@@ -17,6 +17,18 @@ import (
 
 func retainsAnHour(c *config.Config) { c.Databases[0].Retain.MaxAge = time.Hour }
 
+// awaitStandby waits until a standby streams from the world's server, and has everything that is committed by now.
+func (w *world) awaitStandby() {
+	w.t.Helper()
+	end := w.walEnd()
+	await(w.t, "the standby to have everything", func() error {
+		if w.query("SELECT count(*)::text FROM pg_stat_replication WHERE application_name !~ '^walferry' AND replay_lsn >= $1::pg_lsn", end) == "0" {
+			return errors.New("it lags")
+		}
+		return nil
+	})
+}
+
 // Every command that makes a slot honours slot_without_failover, and init applies it to slots that exist.
 func TestSlotWithoutFailover(t *testing.T) {
 	w := newWorld(t, newest(t), retainsAnHour)

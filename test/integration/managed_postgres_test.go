@@ -212,13 +212,7 @@ func TestWithoutTimelineHistory(t *testing.T) {
 	want := w.order("k", "1")
 	w.drainAll()
 	missing := w.order("k", "2")
-	end := w.walEnd()
-	await(t, "the standby to have everything", func() error {
-		if w.query("SELECT coalesce(bool_and(replay_lsn >= $1::pg_lsn), false)::text FROM pg_stat_replication", end) != "true" {
-			return errors.New("it lags")
-		}
-		return nil
-	})
+	w.awaitStandby()
 	if err := errors.Join(primary.Stop("immediate"), standby.Promote(t.Context())); err != nil {
 		t.Fatal(err)
 	}

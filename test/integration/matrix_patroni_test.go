@@ -78,6 +78,7 @@ func (p underPatroni) apply(begins string) {
 // switchTo makes a node the primary, as soon as Patroni agrees.
 func (p underPatroni) switchTo(node int) {
 	p.t.Helper()
+	p.awaitStandby() // Patroni also promotes one that has not reconnected yet, and so loses transactions
 	await(p.t, "a switchover", func() error {
 		return p.cluster.Control(p.t.Context(), "", "switchover", fmt.Sprint("--candidate=node", node))
 	})
