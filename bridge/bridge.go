@@ -227,7 +227,7 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 			err = cmp.Or(b.missingSlot(opening), err)
 		}
 		if classify(err).class == Standby {
-			err = cmp.Or(b.awaitFreeSlot(opening), err)
+			err = cmp.Or(b.standBy(opening), err)
 		}
 		return false, err
 	}
@@ -249,19 +249,12 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 }
 
 // awaitFreeSlot waits until no instance holds the slot, or ctx ends. It polls on one connection: each attempt to open the stream would
-// cost the server two processes. It fails only if Options.Until is set: see awaitOtherReader.
-func (b *Bridge) awaitFreeSlot(ctx context.Context) error {
-	err := b.options.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if b.options.Until != 0 {
-			return b.awaitOtherReader(ctx, conn)
-		}
+// cost the server two processes.
+func (b *Bridge) awaitFreeSlot(ctx context.Context) {
+	_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // if the connection fails, the next session reports it
 		replication.AwaitFree(ctx, conn, b.db.Slot)
 		return nil
 	})
-	if b.options.Until == 0 || err == nil || ctx.Err() != nil { // the next session reports a connection that fails
-		return nil
-	}
-	return err
 }
 
 const (

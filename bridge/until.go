@@ -10,6 +10,19 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
+// standBy waits while another instance holds the slot. It fails only if Options.Until is set.
+func (b *Bridge) standBy(ctx context.Context) error {
+	if b.options.Until == 0 {
+		b.awaitFreeSlot(ctx)
+		return nil
+	}
+	err := b.options.WithSQL(ctx, func(conn *pgx.Conn) error { return b.awaitOtherReader(ctx, conn) })
+	if ctx.Err() == nil {
+		return err
+	}
+	return nil // the next session waits on
+}
+
 // awaitOtherReader waits until the slot is free or ctx ends. It ends Run if the slot's holder has published everything up to Options.Until.
 func (b *Bridge) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
 	defer state.Hurry(ctx, b.state)()

@@ -24,12 +24,11 @@ func upgradePostgres(f *faultRun) {
 
 			walferry(t, "run", "--config", file, "--until-lsn", w.query("select pg_current_wal_insert_lsn()::text")).exit(0)
 			w.mustPublish("order", want)
-			running.terminate()
-			w.awaitNoWalsender()
 			w.exec(w.recipe("moving.md", "SELECT pg_drop_replication_slot("))
 			if err := old.Stop("fast"); err != nil {
 				t.Fatal(err)
 			}
+			running.terminate()
 			upgraded, err := old.Upgrade(context.Background(), "18", servers.PostgresOptions{InitArgs: checksums})
 			if err != nil {
 				t.Fatal(err)
