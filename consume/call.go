@@ -50,17 +50,17 @@ func (c *Consumer) call(w *worker, items []*item, before setback) {
 				w.backups[i] = backup{}
 			}
 		}
-		if err == nil {
-			w.reached = true
-		} else {
+		if err != nil {
 			c.failed(w, items, before, err)
+		} else if !w.doubt || len(items) > 1 || s.outcome(0) != Skipped {
+			w.reached = true
 		}
 	}()
 	ctx, r := w.partition.ctx, w.partition.view(items[0].record)
 	if r.Context != nil && len(items) == 1 {
 		ctx = withValues{ctx, context.WithoutCancel(r.Context)}
 	}
-	if c.handleBatch != nil || c.cfg.Timeout > 0 || len(c.cfg.Hooks) > 0 {
+	if c.handleBatch != nil || c.cfg.Timeout > 0 || len(c.cfg.Hooks) > 0 || w.doubt {
 		s = &scope{assignment: ctx, timeout: c.cfg.Timeout, records: append(make([]*kgo.Record, 0, len(items)), r)}
 		for _, it := range items[1:] {
 			s.records = append(s.records, it.record)

@@ -27,13 +27,19 @@ func (p *pause) closed() bool { return p.on && !p.probe }
 
 // learn begins or ends the pause, by the results of a turn.
 func (e *engine) learn(w *worker) {
+	if w.reached || w.items[0].done.Load() {
+		e.returns++
+	}
 	if w.reached {
-		if e.returns++; e.pause.on {
+		if e.pause.on {
 			e.pause.timer.Stop()
 		}
 		if e.pause.cause != nil {
 			e.pause = pause{}
 		}
+	}
+	if e.pause.on && w.doubt && w.after == nil && w.items[0].done.Load() { // the probe was skipped, and has shown nothing
+		e.pause.probe = true
 	}
 	if w.after == nil || w.after.stalls == 0 {
 		return
@@ -48,6 +54,9 @@ func (e *engine) learn(w *worker) {
 
 // awaitProbe pauses until the next probe. It does not wait for the last one, which may hang.
 func (e *engine) awaitProbe() {
+	if e.pause.on {
+		e.pause.timer.Stop()
+	}
 	e.pause.on, e.pause.probe = true, false
 	e.pause.probes++
 	e.pause.timer = time.AfterFunc(e.cfg.delay(&setback{stalls: e.pause.probes}), func() {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/event"
 )
 
 // In an outage of a minute, 2,000 keys cause a few calls and one line. Afterwards all are handled within the longest stall.
@@ -38,6 +40,47 @@ func TestAnOutagePauses(t *testing.T) {
 			t.Errorf("got %+v and %v, want all to be finished", s, err)
 		}
 	})
+}
+
+// Events for other services need no database, so they do not show that an outage is over. Nor do they delay its end.
+func TestSkippedEventsEndNoOutage(t *testing.T) {
+	for _, every := range []int64{4, 4000} {
+		synctest.Test(t, func(t *testing.T) {
+			var calls atomic.Int64
+			var router Router
+			end := time.Now().Add(time.Minute)
+			router.On("mine", func(context.Context, event.Event) error {
+				if time.Now().After(end) {
+					return nil
+				}
+				calls.Add(1)
+				return Unavailable(errors.New("away"))
+			})
+			c := begin(t, Config{Concurrency: 10}, router.Handle)
+			c.health.set(nil)
+			ready := 0
+			for second := range int64(60) {
+				all := records(second*40, second*40+40)
+				for _, r := range all {
+					if r.Headers = []kgo.RecordHeader{{Key: "type", Value: []byte("foreign")}}; r.Offset%every == 0 {
+						r.Headers[0].Value = []byte("mine")
+					}
+				}
+				c.engine.receive(orders, all)
+				if synctest.Wait(); second > 0 && c.Ready() == nil {
+					ready++
+				}
+				<-time.After(time.Second)
+			}
+			if ready > 0 || calls.Load() > 40 {
+				t.Errorf("one event in %d: ready in %d seconds of the outage, with %d calls", every, ready, calls.Load())
+			}
+			<-time.After(longestStall * 3 / 2)
+			if s, err := c.Status()[0], c.Ready(); s.Frontier != 2400 || err != nil {
+				t.Errorf("got %+v and %v, want all to be finished", s, err)
+			}
+		})
+	}
 }
 
 func TestOneKeyPausesNoOther(t *testing.T) {

@@ -18,6 +18,7 @@ type worker struct {
 	before  *setback // of the first item
 	after   *setback // of the first item that is not done, if it has failed in this turn
 	reached bool     // a handler has returned something else than Unavailable
+	doubt   bool     // the turn began in an outage, so a skipped event must not count as reached
 	backups []backup
 
 	turns    int
@@ -85,7 +86,7 @@ func (e *engine) next(w *worker) bool {
 		e.idle, w.backups = append(e.idle, w), nil // a backup keeps its fetch alive
 		return false
 	}
-	if e.pause.on {
+	if w.doubt = e.pause.cause != nil; e.pause.on {
 		e.awaitProbe()
 	}
 	e.hire()
