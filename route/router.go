@@ -56,6 +56,7 @@ type Message struct {
 	Key       []byte    // nil if the message has no key
 	Value     []byte    // nil: a tombstone
 	Headers   []Header
+	Claimed   bool // it is a claim check: after the steps, a reference replaces Value
 	// Buffer holds the bytes of Key, Value and the event's headers. Fill overwrites it, and replaces it if it is too small.
 	Buffer []byte
 }
@@ -133,6 +134,7 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 // value of a claim check.
 func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, reference []byte) (size int, err error) {
 	m.Partition, m.Time, m.Key, m.Value, m.Headers = AnyPartition, ev.Committed, ev.AggregateID, ev.Payload, m.Headers[:0]
+	m.Claimed = reference != nil
 	if ev.PayloadHex && ev.Payload != nil {
 		digits, ok := bytes.CutPrefix(ev.Payload, []byte(`\x`))
 		if rt.payload, err = hex.AppendDecode(rt.payload[:0], digits); !ok || err != nil {

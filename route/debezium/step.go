@@ -88,8 +88,24 @@ func (s *step) apply(ctx context.Context, m *route.Message, ev *decode.Event) (e
 			}
 		}
 	}
-	m.Value = s.payload()
+	if m.Value = s.payload(); m.Claimed {
+		s.rescue(m)
+	}
 	return s.err
+}
+
+// rescue makes headers of what the envelope would say about an event, because the reference of a claim check replaces it.
+func (s *step) rescue(m *route.Message) {
+	fields := s.envelope
+	if len(fields) > 0 && s.version != "" {
+		fields = append([]placement{{s.version, "version"}}, fields...)
+	}
+	for _, p := range fields {
+		_, taken := m.Header(p.alias)
+		if i, ok := s.find(p); ok && !taken && s.ev.Value(i) != nil {
+			m.Add(p.alias, s.convert(s.header, i))
+		}
+	}
 }
 
 func (s *step) describe(ctx context.Context, l *decode.Layout) (columns []*column, err error) {

@@ -45,6 +45,9 @@ func trips() map[string]trip {
 		"debezium_expanded_fields": {options: debezium("envelope", expand), payload: "json"},
 		"debezium_string":          {options: debezium("header", "key.converter: string, value.converter: string"), payload: "json"},
 		"debezium_binary":          {options: debezium("header", "key.converter: string, value.converter: binary"), payload: "protobuf"},
+		"debezium_schema_version": {options: "debezium: {topic.prefix: p, route.topic.replacement: TOPIC, table.field.event.schema.version: version, " +
+			"table.fields.additional.placement: 'type:envelope:eventType'}", payload: "json"},
+		"debezium_server_fields": {options: debezium("envelope", "runtime: server"), payload: "json"},
 	}
 	for _, payload := range []string{"json", "text", "message", "protobuf"} {
 		all["payload_"+payload] = trip{options: headers, payload: payload}
@@ -138,6 +141,7 @@ func TestRoundTripOfEachFormat(t *testing.T) {
 		writers[name] = newWriter(t, cfg)
 		db.exec(writers[name].Schema())
 	}
+	db.exec("ALTER TABLE debezium_schema_version ALTER version TYPE int USING NULL")
 	bridge := db.init("outbox: ["+strings.Join(tables, ", ")+"], messages: ["+strings.Join(messages, ", ")+"]",
 		"max_record: 16KiB", "schema_registry: {url: '"+registry(t)+"'}")
 	var mu sync.Mutex
@@ -179,9 +183,6 @@ func TestRoundTripOfEachFormat(t *testing.T) {
 	for name, c := range all {
 		const id = "00000000-0000-0000-0000-00000000000"
 		want := []string{id + "1 42 OrderPlaced v2 7 true", id + "2 42 is gone", id + "3 42 OrderPlaced v2 7 true"}[:len(c.events())]
-		if strings.Contains(name, "fields") { // the reference replaces Debezium's envelope, and the type in it
-			want[2] = "consume: the event has no type: let walferry publish it with `headers: {eventType: type}`, or set Router.Reader"
-		}
 		equal(t, name, strings.Join(seen[db.name+"."+name], "\n"), strings.Join(want, "\n"))
 	}
 	t.Log(len(all), "formats")
