@@ -133,6 +133,8 @@ func (b Inbox) explain(action string, err error) error {
 		remedy = "; its owner can GRANT SELECT, INSERT, DELETE ON " + b.name() + " to the role of this service"
 	case "42P10", "23505", "55000": // no such key, a conflict in another key, a deferrable key
 		remedy = "; " + b.needsKey()
+	case "42804": // datatype mismatch
+		remedy = "; batches need IDs as text: ALTER TABLE " + b.name() + " ALTER id TYPE text"
 	case "42P01", "3F000": // undefined table or schema
 		remedy = "; run Inbox.Schema in a migration"
 	}

@@ -49,6 +49,13 @@ func TestInboxWithOtherColumnTypes(t *testing.T) {
 		conn := connect(t, db.dsn)
 		handle(t, conn, "billing", "0199C2B0-7c2e-7000-8000-000000000001", true)
 		handle(t, conn, "billing", "0199C2B0-7c2e-7000-8000-000000000001", false)
+		ids := []string{"0199C2B0-7c2e-7000-8000-000000000001", "0199C2B0-7c2e-7000-8000-000000000002"}
+		n, err := box.HandleBatch(t.Context(), conn, "billing", ids, func(pgx.Tx, []int) error { return nil })
+		if kind == "uuid" {
+			says(t, err, "ALTER id TYPE text")
+		} else {
+			equal(t, "new events of a batch, and its error", fmt.Sprint(n, err), "1 <nil>")
+		}
 	}
 }
 
