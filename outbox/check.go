@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -22,7 +23,8 @@ type Querier interface {
 //
 // Check does not see whether walferry runs at the moment. It need not: Postgres keeps the events until walferry has read them.
 //
-// With [Config.MessagePrefix], it relies on the prefixes that `walferry init` has noted in the publication's comment: see [ErrPrefixUnknown].
+// It relies on the tables and prefixes that `walferry init` has noted in the publication's comment. If a slot has no such note, a table
+// counts as read if it is published. For a prefix, see [ErrPrefixUnknown].
 func (w *Writer) Check(ctx context.Context, db Querier) error {
 	return w.findings(func(query string, args ...any) row { return db.QueryRow(ctx, query, args...) })
 }
@@ -34,16 +36,18 @@ func (w *Writer) CheckSQL(ctx context.Context, db *sql.DB) error {
 
 type row interface{ Scan(dest ...any) error }
 
-// readers has what must exist for walferry to read events: of table $1.$2, or of messages if $2 is empty.
+// readers has what must exist for walferry to read events: of table $3.$4, or of messages if $4 is empty.
 // From Postgres 19 on, the first slot turns logical decoding on, so with effective_wal_level replica only a slot is missing.
 const readers = `SELECT CASE WHEN current_setting('effective_wal_level', true) IN ('replica', 'logical') THEN 'logical' ELSE current_setting('wal_level') END,
-	CASE WHEN $2::text = '' THEN EXISTS (SELECT FROM pg_catalog.pg_publication WHERE $3::text IN ('', pubname))
+	CASE WHEN $4::text = '' THEN EXISTS (SELECT FROM pg_catalog.pg_publication WHERE $1::text IN ('', pubname))
 		ELSE EXISTS (SELECT FROM pg_catalog.pg_publication_tables t JOIN pg_catalog.pg_publication USING (pubname)
-			WHERE pubinsert AND to_jsonb(t)->>'rowfilter' IS NULL AND schemaname = $1::text AND tablename = $2::text AND $3::text IN ('', pubname)) END,
+			WHERE pubinsert AND to_jsonb(t)->>'rowfilter' IS NULL AND schemaname = $3::text AND tablename = $4::text AND $1::text IN ('', pubname)) END,
 	count(slot_name), count(slot_name) FILTER (WHERE wal_status = 'lost')
-	FROM pg_catalog.pg_replication_slots
-	WHERE plugin = 'pgoutput' AND NOT temporary AND database = current_database()
-		AND (slot_name = $4::text OR $4::text = '' AND slot_name !~ '_retain$')` // that slot only keeps WAL for replays
+	FROM pg_catalog.pg_replication_slots WHERE ` + candidate
+
+// candidate selects the slots that walferry may read from, given Config.Slot as $2. One that ends in _retain only keeps WAL for replays.
+const candidate = `plugin = 'pgoutput' AND NOT temporary AND database = current_database()
+	AND (slot_name = $2::text OR $2::text = '' AND slot_name !~ '_retain$')`
 
 func (w *Writer) findings(query func(query string, args ...any) row) error {
 	_, args := w.statement([][]any{make([]any, len(w.columns))})
@@ -56,7 +60,7 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 	var level string
 	var published bool
 	var slots, lost int
-	if err := query(readers, w.schema, w.table, w.cfg.Publication, w.cfg.Slot).Scan(&level, &published, &slots, &lost); err != nil {
+	if err := query(readers, w.cfg.Publication, w.cfg.Slot, w.schema, w.table).Scan(&level, &published, &slots, &lost); err != nil {
 		return errors.Join(append(found, fmt.Errorf("outbox: check who reads the events: %w", err))...)
 	}
 	add := func(format string, args ...any) {
@@ -66,8 +70,8 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 		add("wal_level is %s: set it to logical, and restart Postgres", level)
 	}
 	switch {
-	case published && w.table == "" && slots > lost:
-		found = append(found, w.checkPrefix(query))
+	case published && slots > lost:
+		found = append(found, w.checkSource(query))
 	case published:
 	case w.table == "":
 		add("there is no publication%s: run `walferry init`", named(w.cfg.Publication))
@@ -86,31 +90,49 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 // ErrPrefixUnknown is in the error of [Writer.Check] if the database does not show which prefixes walferry reads. The events may be read or not.
 var ErrPrefixUnknown = errors.New("outbox: cannot see whether anybody reads the events")
 
-// checkPrefix looks for Config.MessagePrefix in the comments of publications.
-func (w *Writer) checkPrefix(query func(query string, args ...any) row) error {
-	var comments string
-	err := query(`SELECT coalesce(string_agg(line, chr(10)), '') FROM pg_catalog.pg_publication p, pg_catalog.pg_replication_slots,
-		regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
-		WHERE $1::text IN ('', pubname) AND $2::text IN ('', slot_name) AND database = current_database() AND wal_status <> 'lost'
-		AND starts_with(line, 'slot ' || slot_name || ' reads messages: ')`, w.cfg.Publication, w.cfg.Slot).Scan(&comments)
+// notes has a JSON string for each slot that may be walferry's, with a line for each list that `walferry init` has noted for it.
+const notes = `SELECT coalesce(json_agg(coalesce((SELECT string_agg(substr(line, length(label) + 1), chr(10))
+		FROM pg_catalog.pg_publication p, regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
+		WHERE $1::text IN ('', pubname) AND starts_with(line, label)), '')), '[]')::text
+	FROM pg_catalog.pg_replication_slots, format('slot %s reads %s: ', slot_name, $3::text) label
+	WHERE wal_status IS DISTINCT FROM 'lost' AND ` + candidate
+
+// checkSource looks for the table or the prefix in the comments of publications.
+func (w *Writer) checkSource(query func(query string, args ...any) row) error {
+	kind, name := "tables", w.schema+"."+w.table
+	if w.table == "" {
+		kind, name = "messages", w.cfg.MessagePrefix
+	}
+	var text []byte
+	var slots []string
+	err := query(notes, w.cfg.Publication, w.cfg.Slot, kind).Scan(&text)
+	if err == nil {
+		err = json.Unmarshal(text, &slots)
+	}
 	if err != nil {
 		return fmt.Errorf("outbox: check who reads the events: %w", err)
 	}
 	finding := ErrPrefixUnknown
-	for line := range strings.Lines(comments) {
+	for list := range strings.Lines(strings.Join(slots, "\n")) {
 		var patterns []string
-		if _, list, _ := strings.Cut(line, ": "); json.Unmarshal([]byte(list), &patterns) != nil {
+		if json.Unmarshal([]byte(list), &patterns) != nil {
 			continue
 		}
 		finding = errors.New("outbox: nobody reads the events")
 		for _, pattern := range patterns {
-			if regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString(w.cfg.MessagePrefix) {
+			if regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString(name) {
 				return nil
 			}
 		}
 	}
-	return fmt.Errorf("%w: no publication names the prefix %q: set it in walferry's option messages, and run `walferry init` as the publication's owner",
-		finding, w.cfg.MessagePrefix)
+	const remedy = "%w: no publication names the %s %q in its comment: set it in walferry's option %s, and run `walferry init` as the publication's owner"
+	switch {
+	case w.table == "":
+		return fmt.Errorf(remedy, finding, "prefix", name, "messages")
+	case slices.Contains(slots, ""): // that slot may read all that is published
+		return nil
+	}
+	return fmt.Errorf(remedy, finding, "table", name, "outbox")
 }
 
 // named returns the configured name for an error, if there is one.

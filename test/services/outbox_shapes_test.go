@@ -46,7 +46,10 @@ func TestWriteText(t *testing.T) {
 func TestCheckKnowsWhoReads(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	w, table := newWriter(t, outbox.Config{MessagePrefix: "outgoing"}), newWriter(t, outbox.Config{})
-	for _, step := range [][]string{{"", "cannot see"}, {", messages: {prefix: 'out*', topic: $}"}, {", messages: {prefix: other}", "nobody reads"}} {
+	for _, step := range [][]string{
+		{"", "cannot see"}, {", messages: {prefix: 'out*', topic: $}"},
+		{", messages: {prefix: other}, ignore: {prefixes: ['out*']}", "nobody reads"},
+	} {
 		bridge, log := db.init("outbox: [{table: outbox}]"+step[0]), new(logbook)
 		checks(t, w, db.dsn, step[1:]...)
 		equal(t, "unknown", errors.Is(w.Check(t.Context(), db.conn), outbox.ErrPrefixUnknown), step[0] == "")
@@ -61,6 +64,30 @@ func TestCheckKnowsWhoReads(t *testing.T) {
 	checks(t, table, db.dsn, noSlot)
 	db.exec("ALTER PUBLICATION walferry SET TABLE outbox WHERE (type = 'Other')")
 	checks(t, table, db.dsn, unpublished, noSlot)
+}
+
+// A table that is in the publication is still not read, unless walferry's configuration names it.
+func TestCheckKnowsWhichTablesAreRead(t *testing.T) {
+	onPostgres(t, func(t *testing.T, db *database) {
+		w, messages := newWriter(t, outbox.Config{Table: "billing.outbox"}), newWriter(t, outbox.Config{MessagePrefix: "m"})
+		db.exec("CREATE SCHEMA billing; CREATE PUBLICATION walferry FOR ALL TABLES;" + w.Schema())
+		const unread = `nobody reads the events: no publication names the table "billing.outbox"`
+		for _, step := range [][]string{
+			{"messages: {prefix: m}", unread}, {"outbox: [{table: outbox}], messages: {prefix: m}", unread},
+			{"outbox: [{table: '*.outbox'}], messages: {prefix: m}"}, {"outbox: [{table: outbox}, {table: billing.outbox}], messages: {prefix: m}"},
+		} {
+			db.init(step[0])
+			checks(t, w, db.dsn, step[1:]...)
+			checks(t, messages, db.dsn)
+		}
+		other := newWriter(t, outbox.Config{Table: "other"})
+		db.exec(other.Schema())
+		checks(t, other, db.dsn, `names the table "public.other"`)
+		// Nothing shows what this slot reads, as with a walferry that does not own its publication.
+		db.exec("SELECT pg_copy_logical_replication_slot($1, $2)", db.name, db.name+"_other")
+		checks(t, other, db.dsn)
+		checks(t, newWriter(t, outbox.Config{Table: "other", Slot: db.name}), db.dsn, `names the table "public.other"`)
+	})
 }
 
 // Payloads grow until Write refuses one. The bridge publishes all before it, and the last is not far from the limit.

@@ -142,7 +142,7 @@ func (s *setup) ensureTables(ctx context.Context) error {
 	if err := s.ensurePublication(ctx); err != nil {
 		return err
 	}
-	if err := s.notePrefixes(ctx); err != nil {
+	if err := s.noteSources(ctx); err != nil {
 		return err
 	}
 	return s.checkPublication(ctx)
