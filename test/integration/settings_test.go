@@ -24,7 +24,7 @@ func TestConnectionStringsAsPeopleHaveThem(t *testing.T) {
 	w.drainAll()
 	w.mustPublish("order", want)
 	for parameter, says := range map[string]string{
-		"&schema=public":         `"schema"`, // of other languages' clients
+		"&dialect=postgres":      `"dialect"`, // of other languages' clients
 		"&max_connections=10":    `"max_connections"`,
 		"&work_mem=much":         `"work_mem"`,
 		"&options=-c%20nix%3D10": `"nix"`,
