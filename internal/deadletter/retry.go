@@ -226,7 +226,7 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 		s := delivery.NeverSent
 		if broken != nil {
 			r.reason = publish.Why(broken)
-		} else if s, err = r.out.Publish(ctx, &publish.Item{Event: ev, At: time.Now(), Known: delivery.DeadLetter}); err != nil {
+		} else if s, err = r.out.Publish(ctx, &publish.Item{Event: ev, At: time.Now(), Known: delivery.DeadLetter, Orphan: r.opener.Orphaned(l)}); err != nil {
 			return s, err
 		}
 		switch {

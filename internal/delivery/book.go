@@ -67,6 +67,14 @@ func (b *Book) trust(ctx context.Context, o wiring.Options) error {
 	})
 }
 
+// With returns a view of b in which the rows of m are left out. m must be complete.
+func (b *Book) With(m *Omission) *Book {
+	view := *b
+	m.seal()
+	view.Omission = m
+	return &view
+}
+
 // Close removes the temporary files.
 func (b *Book) Close() { b.letters.Close() }
 
@@ -113,7 +121,11 @@ func byContent(table, id string, shape []byte, ev *decode.Event) Digest {
 	parts := [][]byte{[]byte(table), []byte(id), shape}
 	for i, has := range shape {
 		if has == 1 && i < len(ev.Layout.Columns) {
-			parts = append(parts, ev.Value(i))
+			value := ev.Value(i)
+			if i == decode.RolePayload {
+				value = plain(value)
+			}
+			parts = append(parts, value)
 		}
 	}
 	return digest(parts...)
@@ -164,10 +176,7 @@ func (b *Book) HasOpen(aggregateID []byte) (bool, error) {
 }
 
 // Rewritten reports whether ALTER TABLE may have given a row its transaction ID, so that it may be of any age.
-func (b *Book) Rewritten(row *table.Row) bool {
-	d := b.doubts[row.Table()]
-	return d != nil && uint32(row.XID) != d.created && slices.Contains(d.rewritten, uint32(row.XID))
-}
+func (b *Book) Rewritten(row *table.Row) bool { return b.doubts[row.Table()].rewrote(uint32(row.XID)) }
 
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
 func (b *Book) Whole(table string) bool {
@@ -199,6 +208,9 @@ func (b *Book) streamed(table string, relation uint32, xid uint64) State {
 // has its own. If the row was streamed, nothing is lost by taking it for the letter's. Otherwise it counts as a new write.
 func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State, error) {
 	found := streamed
+	if b.shapes[table] == nil {
+		return found, nil
+	}
 	for _, shape := range b.shapes[table] {
 		name := byContent(table, state.Hash(ev.ID), shape, ev)
 		for entry, err := range b.letters.Find(name[:]) {
@@ -209,13 +221,13 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State,
 			if s.Open() {
 				return s, nil
 			}
-			if xid == ev.XID || streamed == Delivered || xid == 0 && streamed != Waiting {
+			if xid == ev.XID || b.doubts[table].rewrote(ev.XID) || streamed == Delivered || xid == 0 && streamed != Waiting {
 				found = s
 				break
 			}
 		}
 	}
-	if found != streamed || streamed != Delivered || b.shapes[table] == nil {
+	if found != streamed || streamed != Delivered {
 		return found, nil
 	}
 	// An UPDATE, or a new type of a column, may have changed the row of an open letter.

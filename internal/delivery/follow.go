@@ -171,5 +171,10 @@ func (d *doubts) hide(t *streamed, relation uint32, xid uint64) bool {
 	return !t.whole() && xid >= t.Checked && (d.updated || slices.Contains(d.rewritten, uint32(xid)))
 }
 
+// rewrote reports whether a transaction may have rewritten the table. d may be nil.
+func (d *doubts) rewrote(xid uint32) bool {
+	return d != nil && xid != d.created && slices.Contains(d.rewritten, xid)
+}
+
 // whole reports whether no row of the table can have been left out.
 func (t *streamed) whole() bool { return len(t.XIDs) == 1 && t.XIDs[0] == 0 }

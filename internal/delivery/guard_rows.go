@@ -116,6 +116,9 @@ func (g *Guard) message(ctx context.Context, router *route.Router, m *route.Mess
 
 func (x *rowIndex) add(key Digest, n names, s State, newest ranked) error {
 	err := put(x.Table, n.Identity, &newest)
+	if s == LeftOut { // most likely a polling relay has sent it
+		s = Delivered
+	}
 	if s.Withheld() {
 		return err
 	}

@@ -32,8 +32,19 @@ func NewOpener(o wiring.Options) *Opener {
 
 // Where returns l.Where, or the present name of a table that was renamed since.
 func (o *Opener) Where(l *state.Letter) string {
+	name, _ := o.table(l)
+	return name
+}
+
+// Orphaned reports whether the table of l was replaced, so that the rows which followed l may be in no outbox table.
+func (o *Opener) Orphaned(l *state.Letter) bool {
+	_, replaced := o.table(l)
+	return replaced
+}
+
+func (o *Opener) table(l *state.Letter) (name string, replaced bool) {
 	if len(l.WAL) < 5 || l.WAL[0] != 'I' {
-		return l.Where
+		return l.Where, false
 	}
 	return o.memory.Now(binary.BigEndian.Uint32(l.WAL[1:]), l.Where)
 }

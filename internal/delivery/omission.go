@@ -47,7 +47,7 @@ type omitted struct {
 const nameBytes = 8
 
 func nameOf(row *table.Row) []byte {
-	sum := digest(row.Event.ID, row.Event.Payload)
+	sum := digest(row.Event.ID, plain(row.Event.Payload))
 	return sum[:nameBytes]
 }
 
@@ -76,9 +76,8 @@ func (m *Omission) Add(row *table.Row) {
 // ByContent reports whether the rows are known by their content.
 func (m *Omission) ByContent() bool { return m.Rows <= MaxNamed }
 
-// Values returns what is to be stored. Without rows, it removes an earlier Omission.
-func (m *Omission) Values(o wiring.Options) state.Values {
-	var value []byte
+// seal brings the rows of Add into their stored form.
+func (m *Omission) seal() {
 	for _, t := range m.Tables {
 		slices.Sort(t.names)
 		for _, name := range t.names {
@@ -87,6 +86,12 @@ func (m *Omission) Values(o wiring.Options) state.Values {
 		t.XIDs.setAll(t.recent, true)
 		t.names, t.recent = nil, nil
 	}
+}
+
+// Values returns what is to be stored. Without rows, it removes an earlier Omission.
+func (m *Omission) Values(o wiring.Options) state.Values {
+	var value []byte
+	m.seal()
 	if m.Rows > 0 {
 		value, _ = json.Marshal(m) // marshaling strings and numbers cannot fail
 	}

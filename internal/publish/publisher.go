@@ -67,9 +67,10 @@ func New(o wiring.Options, out Output, rules Rules) *Publisher {
 
 // Item is an event on its way to a Publisher.
 type Item struct {
-	Event *decode.Event
-	At    time.Time      // when it was received
-	Known delivery.State // what has become of it so far
+	Event  *decode.Event
+	At     time.Time      // when it was received
+	Known  delivery.State // what has become of it so far
+	Orphan bool           // later events of its key may have no rows, so a key that has vanished from a compacted topic is not brought back
 	// Broken, if not nil, says why it cannot be published. Event then has the values that could be read.
 	Broken error
 }
@@ -125,7 +126,7 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
 	switch {
 	case err != nil:
-	case standing == delivery.Undecided && !held, standing == delivery.Vanished && p.Partial:
+	case standing == delivery.Undecided && !held, standing == delivery.Vanished && (p.Partial || it.Orphan && !held):
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
 	case standing == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.Guard.WhyUnordered(topic)}

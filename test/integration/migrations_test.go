@@ -209,3 +209,70 @@ func TestRecoverAfterARewrite(t *testing.T) {
 	d.do(0, "recover")
 	d.mustHave("new x")
 }
+
+const replaceOutbox = "ALTER TABLE a.outbox RENAME TO before; CREATE TABLE a.outbox " + deskTable
+
+func TestACompactedTopicAndAReplacedTable(t *testing.T) {
+	d := compactedDesk(t, "on_poison: dead_letter", smallRecords)
+	d.write("a", "1, 'gone', "+tooBig, "2, 'gone', NULL", "3, 'k', '1'")
+	d.stream()
+	d.stop()
+	d.write("a", "4, 'l', '2'")
+	d.exec(replaceOutbox)
+	d.write("a", "5, 'l', '3'")
+	d.exec("ALTER PUBLICATION walferry ADD TABLE a.outbox")
+	d.do(0, "recover")
+	d.compactTo("1 3")
+	d.configure("on_poison: dead_letter", "")
+	d.do(1, "dlq retry", "may have a newer value")
+	d.mustHave("1 3")
+}
+
+// Only the slot has the older event.
+func TestTheNewTableIsPublishedLate(t *testing.T) {
+	d := newDesk(t, "on_poison: halt", "")
+	d.write("a", "1, 'k', '1'")
+	d.exec(replaceOutbox)
+	d.write("a", "2, 'k', '2'")
+	d.do(0, "init")
+	d.do(0, "recover")
+	d.stream()
+	d.mustHave("1 2")
+}
+
+func TestDecisionsOutliveANewTypeOfThePayload(t *testing.T) {
+	d := newSite(t, newest(t))
+	d.list("", "table: public.outbox, on_poison: dead_letter")
+	for _, member := range []string{"a", "b"} {
+		d.event("outbox", "payload", `{"z":"\u00e9","`+member+`":"`+strings.Repeat("x", 2000)+`"}`)
+	}
+	d.stream()
+	d.do(1, "dlq retry --discard "+d.firstLetter())
+	d.stop()
+	d.exec("ALTER TABLE outbox ALTER payload TYPE jsonb")
+	d.path = d.withSources("outbox: [{table: public.outbox, topic: '@.{aggregatetype}', on_poison: dead_letter}]", "topics: {partitions: 1}")
+	d.stream()
+	d.do(68, "reconcile --repair", "1 rows were discarded", "1 rows are open dead letters")
+	d.mustHave("")
+}
+
+func TestADeadLetterWithoutARow(t *testing.T) {
+	d := newDesk(t, "on_poison: dead_letter", smallRecords)
+	d.write("a", "1, 'k', "+tooBig)
+	d.exec("DELETE FROM a.outbox")
+	d.stream()
+	d.do(68, "reconcile", "have no row")
+	d.loseTheSlot()
+	d.do(1, "reconcile", "`walferry recover`")
+}
+
+func TestABackfillLeavesOutTheNewerValueOfAKey(t *testing.T) {
+	d := &desk{world: bareWorld(t, newest(t), "", nil)}
+	t.Cleanup(func() { d.dropSlot(d.prefix + "_retain") })
+	d.exec("CREATE SCHEMA a; CREATE TABLE a.outbox " + deskTable)
+	d.write("a", "1, 'k', 'old'", "2, 'k', 'new'", "3, 'l', 'x'")
+	d.configure("order_column: id", "")
+	d.newTopic("t", 1, "cleanup.policy=compact")
+	d.do(0, "init --backfill --where id<>2", "1 events are left out as superseded")
+	d.mustHave("x")
+}

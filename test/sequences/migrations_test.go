@@ -21,6 +21,9 @@ func (t *table) schema() string { return strings.TrimSuffix(t.name, ".outbox") }
 
 // renameTable renames the schema, so that a pattern still matches.
 func (w *world) renameTable(t *table, rows []row) {
+	if t.partitioned && w.disturbed { // walferry may not know yet that the new table has taken the place of the old one
+		return
+	}
 	w.migrate(t, rows, func() {
 		w.exec("alter schema " + t.schema() + " rename to " + t.schema() + "x")
 		t.name, t.known = t.schema()+"x.outbox", false

@@ -15,11 +15,12 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// errDrainFirst ends a recovery before it has published anything. A compacted topic lacks rows, and the slot may still have older events of their keys.
+// errDrainFirst ends a recovery before it has published anything. Rows are missing, and the slot may have older events of their keys, which
+// the recovery cannot publish before them.
 var errDrainFirst = errors.New("the slot must be drained first")
 
 // drainSlot lets a bridge publish what the slot has, and then recovers the gap that this bridge has accepted. In the other order, the slot's
-// events would replace newer values.
+// events would pass as the newest of their keys.
 func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	current, err := checkpoint.Parse(r.value)
 	if err != nil {
@@ -27,7 +28,7 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	}
 	o := r.Options
 	o.From = cmp.Or(o.From, current.GapName())
-	r.tell("a topic is compacted, so the events that the slot still has are published first. If this command does not finish, "+
+	r.tell("the events that the slot still has may be older, so they are published first. If this command does not finish, "+
 		"continue with `walferry recover --from %s`", o.From)
 	draining := bridge.Options{Options: o.Options, Until: r.slot.ServerLSN}
 	draining.AcceptGap = true

@@ -13,7 +13,7 @@ import (
 // checkFormer fails if a table that has left outbox has rows in the gap. The new checkpoint would claim that they are published.
 func (r *recovery) checkFormer(ctx context.Context) error {
 	_, former, err := wiring.CheckSources(ctx, r.Options.Options, r.conn, r.server.SystemID)
-	if err != nil || r.unmoved { // the bridge then meets these rows
+	if err != nil || r.unmoved || r.drained { // a bridge meets these rows, or has met them
 		return err
 	}
 	for _, t := range former {

@@ -33,17 +33,17 @@ func (r *recovery) leaveToSlot(ctx context.Context, missing *spill.Table) (left 
 		r.tell("warning: the rows that the slot still has are duplicated, and may pass its other events, because no copy of it can be read: %v", err)
 		return left, ctx.Err()
 	}
-	n := int64(0)
+	n, inTables := int64(0), int64(0)
 	err = r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, _ *table.RowError) error {
-		if found, err := missing.First(placeOf(row)); found == nil {
-			return err
-		}
-		if known, err := r.book.Row(row); err != nil || known.Open() {
-			return err
-		}
+		found, findErr := missing.First(placeOf(row))
+		known, bookErr := r.book.Row(row)
 		sameID, same, err := p.has(row)
-		switch {
-		case same:
+		if same {
+			inTables++
+		}
+		switch err = cmp.Or(findErr, bookErr, err); {
+		case err != nil, known.Withheld(), found == nil && !same:
+		case found != nil && same:
 			n, r.waiting = n+1, min(cmp.Or(r.waiting, row.XID), row.XID)
 			return left.Add(placeOf(row))
 		case sameID || r.unpublished: // it may be later than the rows so far. Any other is from before the slot's position
@@ -52,6 +52,9 @@ func (r *recovery) leaveToSlot(ctx context.Context, missing *spill.Table) (left 
 		}
 		return err
 	})
+	if err == nil && r.unpublished && n < r.report.Missing && inTables < p.events && !r.drained && !r.DryRun {
+		return left, errDrainFirst
+	}
 	if r.report.Missing -= n; err == nil && n > 0 {
 		r.tell("%d of these are left to the slot, which still has them", n)
 	}
@@ -61,7 +64,8 @@ func (r *recovery) leaveToSlot(ctx context.Context, missing *spill.Table) (left 
 // pending has the rows that a kept slot will send. It implements wal.Handler.
 type pending struct {
 	*recovery
-	rows *spill.Table // the digests of id and of content, and the transaction
+	rows   *spill.Table // the digests of id and of content, and the transaction
+	events int64        // rows and logical messages
 }
 
 // read reads a temporary copy of the slot, up to the snapshot.
@@ -100,7 +104,10 @@ func (p *pending) Reached(next replication.Transaction) error {
 }
 
 func (p *pending) Event(_ context.Context, _ *replication.Message, ev *decode.Event, _ error) error {
-	if ev.Layout.Table == "" || p.kept.From.Covers(ev.Position.CommitLSN, ev.Position.Index) {
+	if p.kept.From.Covers(ev.Position.CommitLSN, ev.Position.Index) {
+		return nil
+	}
+	if p.events++; ev.Layout.Table == "" {
 		return nil
 	}
 	id, content := delivery.OfRow(ev, int(p.Kafka.MaxRecord))

@@ -29,6 +29,9 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	}
 	guard, late := &delivery.Guard{Options: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
 	defer guard.Close()
+	if r.omission != nil {
+		guard.Book = r.book.With(r.omission)
+	}
 	if !late {
 		guard.Tail = &r.bound.from
 	}

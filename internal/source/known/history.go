@@ -14,20 +14,38 @@ import (
 func (m *Memory) Table(r decode.Relation) (schema, name string, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if t := m.byOID[r.OID]; t != nil && t.Present {
+	t := m.byOID[r.OID]
+	if t != nil && slices.Contains(t.Names, r.Schema+"."+r.Name) {
+		t = m.successor(t)
+	}
+	if t != nil && t.Present {
 		return strings.Cut(t.name(), ".")
 	}
 	return "", "", false
 }
 
-// Now returns the present name of the table that a dead letter is from. oid may be that of a partition.
-func (m *Memory) Now(oid uint32, name string) string {
+// Now returns the present name of the table that a dead letter is from, or of the table that has replaced it. oid may be that of a partition.
+func (m *Memory) Now(oid uint32, name string) (_ string, replaced bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if t := m.find(oid, name); t != nil && t.Present && t.name() != name && m.cfg.entry(t.name()) != nil {
-		return t.name()
+	was := m.find(oid, name)
+	if was == nil {
+		return name, false
 	}
-	return name
+	if t := m.successor(was); t.Present && t.name() != name && m.cfg.entry(t.name()) != nil {
+		name = t.name()
+	}
+	return name, !was.Present
+}
+
+// successor returns t if it is a source, or else the last of the tables that have taken each other's names after it.
+func (m *Memory) successor(t *table) *table {
+	for i := 0; i < len(m.Tables) && !t.Present; i++ {
+		if next := m.Tables[i]; slices.Contains(next.Names, t.name()) && (next.Present || i > slices.Index(m.Tables, t)) {
+			t = next
+		}
+	}
+	return t
 }
 
 // find returns the table that had a name, or nil. If several had it, and none has that OID, the one that has it now comes first.

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -64,6 +65,11 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 // read returns the slot, if it can be streamed.
 func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Server) (*replication.Slot, error) {
 	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
+	if errors.Is(err, replication.ErrNoSlot) {
+		if c, _, _ := s.Checkpoint(ctx); c != nil {
+			return nil, hint.Errorf("it was dropped: `walferry recover` publishes what it has not sent, and makes a new one", "%v", err)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,23 @@
+package delivery
+
+import (
+	"bytes"
+	"encoding/json"
+)
+
+// maxPlain is the size up to which plain parses a payload.
+const maxPlain = 2 << 20
+
+// plain returns what a row's payload keeps if its column changes between text, json and jsonb: of JSON, the value without its spacing, its
+// escapes and the order of its members.
+func plain(payload []byte) []byte {
+	if len(payload) > maxPlain || !json.Valid(payload) {
+		return payload
+	}
+	var value any
+	d := json.NewDecoder(bytes.NewReader(payload))
+	d.UseNumber()
+	_ = d.Decode(&value)           // it is valid
+	text, _ := json.Marshal(value) // and so can be encoded
+	return text
+}
