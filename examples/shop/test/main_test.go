@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -13,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/walferry/walferry/examples/shop"
@@ -70,9 +72,17 @@ func wantHTTP(t *testing.T, s *shoptest.Shop, path string, status int, text stri
 
 // TestEndToEnd kills each service, walferry, the broker and Postgres once. The harness fails if a message leaves the trace of its purchase.
 func TestEndToEnd(t *testing.T) {
+	var exporters sync.Map // the services whose spans have arrived by OTLP
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // a kill can cut it
+		if name := regexp.MustCompile(`(?s)service\.name.{4}([a-z]+)`).FindSubmatch(body); name != nil && r.URL.Path == "/v1/traces" {
+			exporters.Store(string(name[1]), true)
+		}
+	}))
+	defer collector.Close()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "--walferry=../../../bin/walferry",
 		"--style=tcc", "--orders=200", "--faults", "--kills=1", "--deadline=4s", "--seed=1")
-	cmd.Env = append(os.Environ(), "SHOP_MAIN=1", "GORACE=halt_on_error=1")
+	cmd.Env = append(os.Environ(), "SHOP_MAIN=1", "GORACE=halt_on_error=1", "OTEL_EXPORTER_OTLP_ENDPOINT="+collector.URL)
 	got, err := cmd.CombinedOutput()
 	for _, want := range []string{
 		`shop: 200 orders, [1-9]\d* confirmed, [1-9]\d* cancelled, 0 inconsistent\n$`,
@@ -80,6 +90,11 @@ func TestEndToEnd(t *testing.T) {
 	} {
 		if err != nil || !regexp.MustCompile(want).Match(got) {
 			t.Fatalf("got error %v and this output, want %q:\n%s", err, want, got)
+		}
+	}
+	for _, name := range []string{service.Order, service.Payment, service.Inventory} {
+		if _, ok := exporters.Load(name); !ok {
+			t.Errorf("the collector has no spans of the service %s", name)
 		}
 	}
 }
