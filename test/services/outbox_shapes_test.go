@@ -47,7 +47,8 @@ func TestCheckKnowsWhoReads(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	w, table := newWriter(t, outbox.Config{MessagePrefix: "outgoing"}), newWriter(t, outbox.Config{})
 	for _, step := range [][]string{
-		{"", "cannot see"}, {", messages: {prefix: 'out*', topic: $}"},
+		{"", "cannot see"},
+		{", messages: {prefix: 'out*', topic: $}"},
 		{", messages: {prefix: other}, ignore: {prefixes: ['out*']}", "nobody reads"},
 	} {
 		bridge, log := db.init("outbox: [{table: outbox}]"+step[0]), new(logbook)
