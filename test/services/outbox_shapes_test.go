@@ -74,8 +74,10 @@ func TestCheckKnowsWhichTablesAreRead(t *testing.T) {
 		db.exec("CREATE SCHEMA billing; CREATE PUBLICATION walferry FOR ALL TABLES;" + w.Schema())
 		const unread = `nobody reads the events: no publication names the table "billing.outbox"`
 		for _, step := range [][]string{
-			{"messages: {prefix: m}", unread}, {"outbox: [{table: outbox}], messages: {prefix: m}", unread},
-			{"outbox: [{table: '*.outbox'}], messages: {prefix: m}"}, {"outbox: [{table: outbox}, {table: billing.outbox}], messages: {prefix: m}"},
+			{"messages: {prefix: m}", unread},
+			{"outbox: [{table: outbox}], messages: {prefix: m}", unread},
+			{"outbox: [{table: '*.outbox'}], messages: {prefix: m}"},
+			{"outbox: [{table: outbox}, {table: billing.outbox}], messages: {prefix: m}"},
 		} {
 			db.init(step[0])
 			checks(t, w, db.dsn, step[1:]...)
