@@ -81,11 +81,14 @@ func (m *Memory) Column(t decode.Table, r decode.Relation, column string) (was s
 	if known := m.find(r.OID, now); known != nil {
 		names = append(names, known.Names...)
 	}
-	for _, p := range slices.Backward(m.Periods) {
-		if p.Until == 0 && m.used || p.Uses == nil || !slices.ContainsFunc(names, func(name string) bool { return matchesAny(p.Tables, name) }) {
-			continue
-		}
-		if was, ok := p.standIn(e.Uses, column); ok && (was == "" || slices.Contains(r.Columns, was)) {
+	has := func(p period) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return matchesAny(p.Tables, name) })
+	}
+	earlier := slices.DeleteFunc(slices.Clone(m.Periods), func(p period) bool { return p.Until == 0 && m.used || p.Uses == nil })
+	isNew := !slices.ContainsFunc(earlier, has) // the table may then lack what was added to the other tables at the same time
+	for _, p := range slices.Backward(earlier) {
+		was, ok := p.standIn(e.Uses, column)
+		if ok && (isNew && was == "" || has(p) && (was == "" || slices.Contains(r.Columns, was))) {
 			return was, cmp.Or(p.Until, math.MaxUint64)
 		}
 	}

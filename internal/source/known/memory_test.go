@@ -51,6 +51,17 @@ func TestWhatStandsForAColumn(t *testing.T) {
 	}
 }
 
+func TestANewTableMayLackANewHeader(t *testing.T) {
+	_, values := session(nil, outbox("s.t", "payload", "a"), "1", 10, nil)
+	m, _ := session(values, outbox("s.new", "payload", "b", "header h?", "h"), "1", 20, nil)
+	for column, want := range map[string]event.LSN{"h": 20, "b": 0} {
+		was, until := m.Column(decode.Table{Schema: "s", Name: "new"}, decode.Relation{Schema: "s", Name: "new", Columns: []string{"a"}}, column)
+		if was != "" || until != want {
+			t.Errorf("%s: got %q until %s, want NULL until %s", column, was, until, want)
+		}
+	}
+}
+
 func refuses(m *Memory, oid uint32, name string) bool {
 	g := &Guard{Memory: m, Passed: func(event.Position) bool { return false }, Warn: func(string, string) {}}
 	r := decode.Relation{OID: oid, Schema: "elsewhere", Name: name}
