@@ -59,6 +59,10 @@ func TestConfigNewForCommonTables(t *testing.T) {
 			table: "outboxevent", columns: "id int, aggregatetype varchar, aggregateid varchar, type varchar, timestamp timestamp, payload varchar, tracingspancontext varchar",
 			row: `1, 'order', 'k', 'T', now(), 'p', E'#Mon\ntraceparent=` + trace + `\n'`, record: "outbox.event.order key=k [eventType=T id=1 traceparent=" + trace + "] p",
 		},
+		"id that is counted for each aggregate": {
+			table: "outbox", columns: "aggregate_id text, id int, event_id text, topic text, payload text, PRIMARY KEY (aggregate_id, id)",
+			row: "'k', 1, 'e', 'orders', 'p'", record: "orders key=k [id=e] p",
+		},
 		"key that may be NULL": {
 			table: "outbox", columns: "id int, topic text NOT NULL, key text, payload bytea",
 			row: "1, 'orders', NULL, 'p'", record: "orders key= [id=1] p", says: "allow_null_key",

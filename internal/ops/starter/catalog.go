@@ -21,12 +21,14 @@ type column struct {
 	Nullable bool
 	Counted  bool // a sequence fills it
 	Key      bool // it is the primary key
+	KeyPart  bool // it is one of several columns of the primary key
 }
 
 // columnsSQL leaves out generated columns, which Postgres does not publish by default.
 const columnsSQL = `/* walferry:columns */ select attname::text, regexp_replace(typoutput::text, '_?out$', ''), not (attnotnull or typnotnull),
 		attidentity <> '' or pg_get_expr(adbin, adrelid) like 'nextval(%' is true,
-		exists(select from pg_catalog.pg_constraint where conrelid = c.oid and contype = 'p' and conkey = array[attnum])
+		exists(select from pg_catalog.pg_constraint where conrelid = c.oid and contype = 'p' and conkey = array[attnum]),
+		exists(select from pg_catalog.pg_constraint where conrelid = c.oid and contype = 'p' and attnum = any(conkey) and cardinality(conkey) > 1)
 	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 	join pg_catalog.pg_attribute on attrelid = c.oid and attnum > 0 and attgenerated = '' join pg_catalog.pg_type t on t.oid = atttypid
 	left join pg_catalog.pg_attrdef on (adrelid, adnum) = (attrelid, attnum)

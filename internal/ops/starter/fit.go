@@ -78,7 +78,7 @@ func (f *fitting) run(relay string) ([]Line, error) {
 		f.say("note", "%s", f.framework.note)
 	}
 	topic := f.take(f.framework.topic + " " + topicNames)
-	id, aggregate, key, kind, payload := f.take(idNames), f.take(aggregateNames), f.take(keyNames), f.take(typeNames), f.take(payloadNames)
+	id, aggregate, key, kind, payload := f.takeID(), f.take(aggregateNames), f.take(keyNames), f.take(typeNames), f.take(payloadNames)
 	headers, trace := f.takeHeaders(), f.take(traceNames)
 	if payload.Name == "" {
 		payload = f.takeOnly(func(c column) bool { return slices.Contains([]string{"json", "jsonb", "bytea", "oid"}, c.Kind) })
@@ -147,6 +147,19 @@ func (f *fitting) takeOnly(meets func(column) bool) column {
 func (f *fitting) use(c column) column {
 	f.unused = slices.DeleteFunc(f.unused, func(other column) bool { return other == c })
 	return c
+}
+
+// takeID prefers an id that does not repeat. A number that is only a part of the primary key may be counted for each aggregate.
+func (f *fitting) takeID() column {
+	repeats := func(c column) bool { return c.KeyPart && !c.Counted && c.Kind != "uuid" }
+	if id := find(slices.DeleteFunc(slices.Clone(f.unused), repeats), idNames); id.Name != "" {
+		return f.use(id)
+	}
+	id := f.take(idNames)
+	if repeats(id) {
+		f.say("warning", "column %s is only a part of the primary key: if it repeats, consumers that skip known ids drop events", id.Name)
+	}
+	return id
 }
 
 // takeHeaders takes the column of headers, unless it holds something else than JSON objects: the bridge would halt at such a row.
