@@ -48,7 +48,7 @@ func testContent(t *testing.T, _ Features, d Destination) {
 		want := want[headers(&got)["id"]]
 		if got.Topic != want.Topic || string(got.Key) != string(want.Key) || string(got.Value) != string(want.Value) ||
 			(got.Value == nil) != (want.Value == nil) || !maps.Equal(headers(&got), headers(&want)) {
-			t.Errorf("stored %q, want %q", got, want)
+			t.Errorf("stored %q, want %q", []any{got.Topic, got.Key, got.Value, got.Headers}, []any{want.Topic, want.Key, want.Value, want.Headers})
 		}
 	}
 }

@@ -151,10 +151,11 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 		return err
 	}
 	left, err := r.leaveToSlot(ctx, missing)
-	defer left.Close()
 	if err != nil || r.DryRun {
+		left.Close()
 		return err
 	}
+	defer left.Close()
 	return r.publish(ctx, missing, left)
 }
 
