@@ -41,6 +41,8 @@ func TestMessagesOfAnAdoptedSlotAreAskedAbout(t *testing.T) {
 	w.database = `messages: {prefix: ""}`
 	w.emit("a4", "")
 	w.insert("a5")
+	w.catchUp(today).exits(1) // the configuration before would have published it
+	w.database = `ignore: {prefixes: [outbox]}`
 	w.catchUp(today).exits(0)
 	w.delivered("a1", "a2", "a3", "a5")
 }
