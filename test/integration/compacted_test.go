@@ -154,3 +154,12 @@ func TestAnUpdatedRowDoesNotPassForTheNewestValue(t *testing.T) {
 		d.mustHave("old new")
 	})
 }
+
+// The bridge would publish the older value after the replay, and might park the newer one.
+func TestNoReplayOfRowsPassesAHaltedBridge(t *testing.T) {
+	d := compactedDesk(t, "on_poison: halt", smallRecords)
+	d.write("a", "1, 'l', "+tooBig, "2, 'k', 'old'", "3, 'k', 'new'")
+	d.drain(65)
+	d.do(1, "replay --in-place --from-table", "halted")
+	d.mustHave("")
+}

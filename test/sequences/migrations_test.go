@@ -52,6 +52,7 @@ func (w *world) retypeColumn(t *table, rows []row) {
 	if w.options[compacted] {
 		return
 	}
+	w.model.Rewritten = true
 	w.migrate(t, rows, func() {
 		w.exec("alter table " + t.name + " alter n type int; alter table " + t.name + " alter n type bigint")
 	})

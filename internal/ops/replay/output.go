@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
@@ -80,16 +81,20 @@ func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err err
 	}
 	o.Book, o.Parked = r.book, r.book.Keys
 	if r.Target.InPlace {
-		r.guard = &delivery.Guard{Options: o.Options, Book: r.book, Say: r.Say, Before: r.checkNoGap}
+		r.guard = &delivery.Guard{Options: o.Options, Book: r.book, Say: r.Say, Before: r.checkSlot}
 		o.Guard, o.Partial = r.guard, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil
 	}
 	return nil
 }
 
-// checkNoGap fails if a replay of rows could send an event that the slot leaves out, before the older ones that the slot still has.
-func (r *run) checkNoGap(ctx context.Context) error {
+// checkSlot fails if a replay of rows could send an event that the slot leaves out, or that the bridge may park. The older ones that the slot
+// still has would replace it.
+func (r *run) checkSlot(ctx context.Context) error {
 	if r.stream != nil {
 		return nil
+	}
+	if p, err := bridge.ReadPoison(ctx, r.Options.Options); err == nil && p.Note != nil {
+		return hint.Errorf("`walferry dlq show` says how the bridge can continue", "a compacted topic takes no replay of rows while the bridge is halted before event %s", p.Note.Position)
 	}
 	return r.WithSQL(ctx, func(conn *pgx.Conn) error {
 		_, _, err := wiring.Source(r.Options.Options).Verify(ctx, conn)

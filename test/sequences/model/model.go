@@ -78,6 +78,7 @@ type Model struct {
 	ExactlyOnce  bool
 	Readable     bool // walferry can read the broker's records
 	Reconfigured bool // rows may now make other records than they did
+	Rewritten    bool // ALTER TABLE has erased the order of some rows
 
 	events     []*Event
 	last       map[key]int // the event of a key's last record

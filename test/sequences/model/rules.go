@@ -155,6 +155,7 @@ func (m *Model) judgeReplay(e *Event, o Observation) {
 	case !e.delivered || e.gone || e.Flawed || e.open || e.discarded:
 	case m.Compacted: // a replay may leave out whatever could replace a newer value
 	case o.Parking && m.before(e, func(other *Event) bool { return other.open || other.Flawed }) != nil:
+	case o.Parking && m.Rewritten && len(o.Letters) > 0: // any row may seem to follow a dead letter
 	case !slices.ContainsFunc(o.Records, func(r Record) bool { return r.N == e.N }):
 		m.violate(Incomplete, "the replay left out %s", e)
 	}
