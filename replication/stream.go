@@ -146,6 +146,8 @@ func (s *Stream) start(ctx context.Context, sql *pgx.Conn) error {
 	// Read the slot again. Until START_REPLICATION succeeded, another session could hold the slot and move it.
 	slot, readErr := ReadSlot(ctx, sql, s.cfg.Slot)
 	switch {
+	case errors.Is(readErr, ErrNoSlot): // it was dropped a moment ago, which SQLSTATE 42704 does not tell from a missing publication
+		return readErr
 	case err != nil && readErr == nil:
 		return cmp.Or(slot.Check(s.Server.Database), err) // slot.Check explains the failure better than SQLSTATE 55000 does
 	case err != nil || readErr != nil:

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -64,4 +66,17 @@ func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
 	}
 	<-dropped
 	w.mustPublish("order", want)
+}
+
+// The slot goes between the look at it and START_REPLICATION. That is a gap like any other, which run --recover recovers.
+func TestTheSlotIsDroppedWhileASessionStarts(t *testing.T) {
+	w := newWorld(t, newest(t), nil)
+	var dials atomic.Int32
+	w.dialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if dials.Add(1) == 2 {
+			w.dropOwnSlot()
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	w.mustStop(bridge.Gap, "does not exist any more")
 }
