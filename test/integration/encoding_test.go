@@ -47,7 +47,7 @@ func TestSettingsOfTheRoleDoNotChangeBytes(t *testing.T) {
 		"float4":      {"0.1", "16777217"},
 		"text":        {"ä 🐘"},
 		"xml":         {"<a/>"},
-		"oid":         {"16384"},
+		"int8":        {"16384"},
 	}
 	settings := map[string]string{
 		"DateStyle": "German, DMY", "TimeZone": "Asia/Kolkata", "IntervalStyle": "iso_8601", "bytea_output": "escape",

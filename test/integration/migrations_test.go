@@ -261,7 +261,7 @@ func TestADeadLetterWithoutARow(t *testing.T) {
 	d.write("a", "1, 'k', "+tooBig)
 	d.exec("DELETE FROM a.outbox")
 	d.stream()
-	d.do(68, "reconcile", "have no row")
+	d.do(0, "reconcile", "1 open dead letters have no row")
 	d.loseTheSlot()
 	d.do(1, "reconcile", "`walferry recover`")
 }

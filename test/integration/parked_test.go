@@ -202,8 +202,9 @@ func TestAKeptSlotParksOnlyWhatFollowsTheRowOfALetter(t *testing.T) {
 	d := newDesk(t, parking, smallRecords)
 	d.unpublished("1, 'l', 1")
 	d.exec("INSERT INTO a.outbox VALUES (2, 'k', 2), (3, 'k', " + tooBig + "), (4, 'k', 4)")
+	d.unpublished("5, 'l', 5") // so that recover cannot leave these rows to the slot
 	d.do(0, "recover")
 	d.configure(parking, "")
 	d.stream()
-	d.mustHave("1 2 2")
+	d.mustHave("1 2 5 2")
 }

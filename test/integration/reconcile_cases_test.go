@@ -337,7 +337,7 @@ func TestReconcileOfTwoTablesWithOrders(t *testing.T) {
 		c.Kafka.PositionHeader = "" // so it is the column that says what the order is
 	})
 	topic := w.createTopic("order", 2, nil)
-	w.exec("ALTER TABLE outbox ALTER id TYPE text; ALTER TABLE outbox2 ALTER id TYPE text, ADD COLUMN n int")
+	w.exec("ALTER TABLE outbox ALTER id TYPE text; ALTER TABLE outbox2 ALTER id TYPE text, DROP n, ADD COLUMN n int")
 	p := w.publisher()
 	for i, n := range []int{0, 1, 3, 2, 4} {
 		w.exec("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ('a' || $1::int, 'order', 'k', 'T', '1')", n)

@@ -188,9 +188,11 @@ func TestReplayOfRowsWithoutAColumn(t *testing.T) {
 	w.exec("ALTER TABLE outbox ADD COLUMN tenant text")
 	w.order("k", "2")
 	w.drainAll()
-	w.cfg.Databases[0].Outbox[0].Headers = map[string]string{"tenant": "tenant"}
+	outbox := &w.cfg.Databases[0].Outbox[0]
+	topic := outbox.Topic
+	outbox.Topic += ".{tenant}"
 	w.mustRefuse(replay.Request{FromLSN: from}, "public.outbox.tenant: is not among the columns", "outbox.headers")
-	w.cfg.Databases[0].Outbox[0].Headers = nil
+	outbox.Topic, outbox.Headers = topic, map[string]string{"tenant": "tenant"} // a header needs no value
 	if report, err := w.replaying(func(o *replay.Options) { o.Request.FromLSN = from }); err != nil || report.Events != 2 {
 		t.Errorf("%+v, %v; want 2 events", report, err)
 	}

@@ -12,12 +12,12 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// forgetfulPostgres starts a server that keeps no more than 2 MB of WAL for a slot.
+// forgetfulPostgres starts a server that keeps no more than 2 MB of WAL for a slot. Autovacuum would write that much, and cost a slow test its new slot.
 func forgetfulPostgres(t *testing.T, version string) *servers.PG {
 	t.Helper()
 	return ownPostgres(t, version, servers.PostgresOptions{
 		InitArgs: []string{"--wal-segsize=1"},
-		Settings: map[string]string{"max_slot_wal_keep_size": "2MB", "min_wal_size": "2MB", "max_wal_size": "2MB"},
+		Settings: map[string]string{"max_slot_wal_keep_size": "2MB", "min_wal_size": "2MB", "max_wal_size": "2MB", "autovacuum": "off"},
 	})
 }
 

@@ -145,10 +145,9 @@ func (w *run) result() *Result {
 	}
 	r.Total.add(&w.outside)
 	slices.SortFunc(r.Topics, func(a, b TopicResult) int { return cmp.Compare(a.Topic, b.Topic) })
-	r.Hints = append(r.Hints, w.advice(&r.Total)...)
-	r.Total.DeadLetters = max(r.Total.DeadLetters, w.book.Open-r.Total.Parked) // those without a row are undelivered too
 	r.Verdict = r.Total.verdict(w.o.ExactlyOnce)
 	r.Agree = r.Verdict == Agree
+	r.Hints = append(r.Hints, w.advice(&r.Total)...)
 	r.Seconds = time.Since(w.began).Seconds()
 	return r
 }
