@@ -303,7 +303,9 @@ func (s *session) open(ctx context.Context) error {
 	s.walsender = s.stream.PID()
 	s.publication.Store(s.stream.Publication)
 	s.decode.Unread = wiring.WarnOfPrefixes(s.options.Options)
-	s.decode.Updated = s.rowUpdated
+	if s.decode.Updated = nil; s.stream.Publication.Updates { // to notice one, the decoder hashes each row
+		s.decode.Updated = s.rowUpdated
+	}
 	s.decode.Guard = s.guard()
 	s.decoder = wal.NewDecoder(s.stream, s.decode)
 	s.inflight = replication.NewInflight(s.stream.Start, s.options.Limits().Chunks, replication.Hooks{Failed: s.fail, Finished: s.finished})

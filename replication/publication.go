@@ -32,6 +32,7 @@ type Publication struct {
 	Membership Membership
 	Matches    []Match           // the tables that were found by patterns
 	Names      map[uint32]string // schema.table of all these tables, by OID
+	Updates    bool              // it publishes UPDATE too
 }
 
 // Membership is a fingerprint of a publication, made from the OIDs and xmin of its catalog rows. It reveals even a change that was later reverted.
@@ -84,7 +85,7 @@ func InspectPublication(ctx context.Context, conn *pgx.Conn, name string, tables
 	if !pub.inserts {
 		problems = append(problems, hint.Errorf("ALTER PUBLICATION "+QuoteIdentifier(name)+" SET (publish = 'insert');", "publication %q does not publish inserts", name))
 	}
-	p = &Publication{Membership: Membership{publicationKey: pub.row}, Names: map[uint32]string{}}
+	p = &Publication{Membership: Membership{publicationKey: pub.row}, Names: map[uint32]string{}, Updates: pub.updates}
 	for i, t := range tables {
 		found := &pub.tables[i]
 		if t.matched && found.oid == 0 { // it was dropped a moment ago
@@ -121,7 +122,8 @@ func Unpublished(ctx context.Context, conn *pgx.Conn, name string, tables []Tabl
 type publication struct {
 	name             string
 	row              string // "oid/xmin" of the pg_publication row, used to detect changes
-	inserts, viaRoot bool
+	inserts, updates bool
+	viaRoot          bool
 	version          int         // server_version_num
 	tables           []cataloged // catalog data of the requested tables
 }
@@ -164,8 +166,8 @@ const tablesSQL = `/* walferry:tables */ with p as (select *, to_jsonb(p)->>'pub
 func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []Table) (*publication, error) {
 	p := &publication{name: name}
 	err := conn.QueryRow(ctx, `/* walferry:publication */ select concat_ws('/', oid, xmin), pubinsert, pubviaroot,
-		current_setting('server_version_num')::int from pg_catalog.pg_publication where pubname = $1`, name).
-		Scan(&p.row, &p.inserts, &p.viaRoot, &p.version)
+		current_setting('server_version_num')::int, pubupdate from pg_catalog.pg_publication where pubname = $1`, name).
+		Scan(&p.row, &p.inserts, &p.viaRoot, &p.version, &p.updates)
 	if err == nil && len(tables) > 0 {
 		sql := tablesSQL
 		if p.version < 150000 { // Postgres 14 cannot publish schemas, and has no pg_publication_namespace
