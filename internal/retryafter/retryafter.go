@@ -1,4 +1,4 @@
-// Package retryafter turns an HTTP server's request to come back later into an error, so that whoever repeats the request can wait as asked.
+// Package retryafter turns an HTTP server's request to come back later into an error, so that the caller can wait as asked.
 package retryafter
 
 import (
