@@ -189,8 +189,9 @@ captures: servers ## Write the captured streams in testdata anew, from Postgres 
 	$(GO) test -tags capture -count=1 -run TestCapture ./test/integration
 
 .PHONY: servers
-servers: ## Fetch Postgres and Kafka for the integration tests into .cache, once
+servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache, once
 	sh test/servers/fetch.sh
+	$(GO) run ./test/servers/nats
 
 .PHONY: neighbours
 neighbours: ## Install PgBouncer, Patroni and pg_upgrade for rows 80 to 83 of faults into .cache, once (needs micromamba and apt-get)
