@@ -43,6 +43,8 @@ type Config struct {
 	Created func(topic string)
 	// Acked is called serially for each acknowledged event. It must be quick.
 	Acked func(Receipt)
+	// Waiting is called serially with what must change for the broker to take an event, and with "" when nothing must. It must be quick.
+	Waiting func(why string)
 }
 
 // Receipt says where a broker has stored an event. Partition and Offset are -1 if the broker has no such thing.
