@@ -3,6 +3,7 @@
 package sinktest
 
 import (
+	"reflect"
 	"testing"
 	"testing/synctest"
 
@@ -34,7 +35,7 @@ type Destination interface {
 	Reject(t *testing.T, topic string) error
 }
 
-// Run tests a sink. newDestination returns an empty destination for each test.
+// Run tests a sink. newDestination returns an empty destination for each test. If that is a Restarter or an Unbinder, there are more tests.
 func Run(t *testing.T, features Features, newDestination func(*testing.T) Destination) {
 	for _, test := range []struct {
 		name string
@@ -51,6 +52,8 @@ func Run(t *testing.T, features Features, newDestination func(*testing.T) Destin
 		{"Flush", testFlush},
 		{"FlushLinger", testFlushLinger},
 		{"Close", testClose},
+		{"Restart", only[Restarter](testRestart)},
+		{"NobodyTakes", only[Unbinder](testNobodyTakes)},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			run := func(t *testing.T) { test.run(t, features, newDestination(t)) }
@@ -60,5 +63,16 @@ func Run(t *testing.T, features Features, newDestination func(*testing.T) Destin
 				run(t)
 			}
 		})
+	}
+}
+
+// only returns a test that runs if the destination is a T.
+func only[T any](test func(*testing.T, Features, Destination)) func(*testing.T, Features, Destination) {
+	return func(t *testing.T, f Features, d Destination) {
+		if _, ok := d.(T); !ok {
+			t.Logf("not tested: the destination is no %v", reflect.TypeFor[T]())
+			return
+		}
+		test(t, f, d)
 	}
 }
