@@ -1,0 +1,100 @@
+package site
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// shared is what the tests of a process have in common. Each part is made when the first test needs it.
+var shared struct {
+	binary   func() (string, error)
+	postgres func() (*servers.PG, error)
+	kafka    func() ([]string, error)
+
+	mu      sync.Mutex
+	closers []func() error
+}
+
+// Main runs the tests, and then stops the servers that they share. It returns the exit code.
+func Main(m *testing.M) int {
+	ctx := context.Background() //nolint:forbidigo // the servers outlive each test
+	shared.binary = sync.OnceValues(func() (string, error) { return build(ctx) })
+	shared.postgres = sync.OnceValues(func() (*servers.PG, error) {
+		pg, err := servers.Postgres(ctx, newest(), servers.PostgresOptions{})
+		if err == nil {
+			AtExit(pg.Close)
+		}
+		return pg, err
+	})
+	shared.kafka = sync.OnceValues(func() ([]string, error) {
+		if running := servers.KafkaFromEnv(); len(running) > 0 {
+			return running, nil
+		}
+		b, err := servers.Kafka(ctx, servers.KafkaOptions{})
+		if err != nil {
+			return nil, err
+		}
+		AtExit(b.Close)
+		return []string{b.Addr()}, nil
+	})
+	code := m.Run()
+	for _, closer := range shared.closers {
+		_ = closer()
+	}
+	return code
+}
+
+// AtExit has Main call closer after the last test.
+func AtExit(closer func() error) {
+	shared.mu.Lock()
+	defer shared.mu.Unlock()
+	shared.closers = append(shared.closers, closer)
+}
+
+func newest() string { return slices.Max(servers.PostgresVersions()) }
+
+// build returns the path of the binary: that in WALFERRY_TEST_BINARY, or one that it builds as `make build` does.
+func build(ctx context.Context) (string, error) {
+	if path := os.Getenv("WALFERRY_TEST_BINARY"); path != "" {
+		return path, nil
+	}
+	dir, err := os.MkdirTemp("", "walferry-site-")
+	if err != nil {
+		return "", err
+	}
+	AtExit(func() error { return os.RemoveAll(dir) })
+	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", dir, "github.com/walferry/walferry/cmd/walferry")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build walferry: %w\n%s", err, output)
+	}
+	return filepath.Join(dir, "walferry"), nil
+}
+
+// Binary returns the path of walferry.
+func Binary(t testing.TB) string {
+	t.Helper()
+	path, err := shared.binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// Kafka returns the seed brokers of the Kafka that the tests of this process share.
+func Kafka(t testing.TB) []string {
+	t.Helper()
+	brokers, err := shared.kafka()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return brokers
+}

@@ -1,0 +1,178 @@
+// Package site is the harness of tests that use walferry as a person does: the binary, a configuration file, and real servers.
+//
+// A package of such tests calls Main from its TestMain. Each test then makes a Site, which has a database and names of its own, so tests can
+// run in parallel. A test that breaks a server starts its own, and uses On.
+package site
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// Patience limits each wait. It is long, because only a test that fails waits for it.
+const Patience = 2 * time.Minute
+
+// Site is a database, and the configuration of a walferry for it.
+type Site struct {
+	T    *testing.T
+	Name string   // of the database; unique, and valid for slots, topics, streams and queues
+	DSN  string   // of the database, as a superuser
+	Dir  string   // for the test's files
+	Path string   // of the configuration
+	Env  []string // NAME=value, added to the environment of each command
+
+	said transcript
+}
+
+// New returns a Site on the Postgres that the tests of this process share.
+func New(t *testing.T) *Site {
+	t.Helper()
+	pg, err := shared.postgres()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return On(t, pg)
+}
+
+// Postgres starts a server of the newest version for one test.
+func Postgres(t *testing.T, opts servers.PostgresOptions) *servers.PG {
+	t.Helper()
+	pg, err := servers.Postgres(t.Context(), newest(), opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = pg.Close() })
+	return pg
+}
+
+// On returns a Site with a new database on pg.
+func On(t *testing.T, pg *servers.PG) *Site {
+	t.Helper()
+	s := &Site{T: t, Name: "t" + strings.ToLower(rand.Text()[:10]), DSN: pg.DSN("postgres"), Dir: t.TempDir()}
+	s.Exec("CREATE DATABASE " + s.Name)
+	s.DSN, s.Path = pg.DSN(s.Name), filepath.Join(s.Dir, "walferry.yaml")
+	t.Cleanup(func() { // a server has only so many slots; it may be gone already
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Second)
+		defer cancel()
+		if conn, err := pgx.Connect(ctx, pg.DSN("postgres")); err == nil {
+			_, _ = conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 2000) FROM pg_replication_slots WHERE database = $1 AND active", s.Name)
+			_, _ = conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1", s.Name)
+			_ = conn.Close(ctx)
+		}
+	})
+	return s
+}
+
+// DSNOf returns the DSN of the database for another role.
+func (s *Site) DSNOf(role string) string {
+	s.T.Helper()
+	u, err := url.Parse(s.DSN)
+	s.Check(err)
+	u.User = url.User(role)
+	return u.String()
+}
+
+// Configure writes the configuration file. In it, $NAME and $DSN stand for those fields. Unless it has the key admin, each process that
+// Run starts gets a port of its own.
+func (s *Site) Configure(yaml string) {
+	s.T.Helper()
+	yaml = strings.NewReplacer("$NAME", s.Name, "$DSN", s.DSN).Replace(yaml)
+	if !strings.Contains(yaml, "admin:") {
+		yaml += "\nadmin: {listen: '${" + adminVariable + "}'}\n"
+	}
+	s.Check(os.WriteFile(s.Path, []byte(yaml), 0o600))
+}
+
+// Check ends the test if err is not nil.
+func (s *Site) Check(err error) {
+	s.T.Helper()
+	if err != nil {
+		s.T.Fatal(err)
+	}
+}
+
+// Connect returns a connection to the database, which is closed when the test ends.
+func (s *Site) Connect() *pgx.Conn {
+	s.T.Helper()
+	conn, err := pgx.Connect(s.T.Context(), s.DSN)
+	s.Check(err)
+	s.T.Cleanup(func() { _ = conn.Close(context.WithoutCancel(s.T.Context())) })
+	return conn
+}
+
+// Exec runs statements on a connection of their own, so it works after a restart of the server.
+func (s *Site) Exec(sql string, args ...any) {
+	s.T.Helper()
+	s.with(sql, func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, sql, args...)
+		return err
+	})
+}
+
+// Query returns the only value of a query as text, and "" for NULL.
+func (s *Site) Query(sql string, args ...any) (value string) {
+	s.T.Helper()
+	s.with(sql, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT coalesce(("+sql+")::text, '')", args...).Scan(&value)
+	})
+	return value
+}
+
+func (s *Site) with(sql string, do func(context.Context, *pgx.Conn) error) {
+	s.T.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.T.Context()), Patience)
+	defer cancel()
+	conn, err := pgx.Connect(ctx, s.DSN)
+	if err == nil {
+		err = do(ctx, conn)
+		_ = conn.Close(ctx)
+	}
+	if err != nil {
+		s.T.Fatalf("%.200s: %v", sql, err)
+	}
+}
+
+// Await calls check until it returns nil, and ends the test with its last error after Patience.
+func Await(t testing.TB, what string, check func() error) {
+	t.Helper()
+	deadline := time.Now().Add(Patience)
+	for pause := 20 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("waited %v for %s: %v", Patience, what, err)
+		}
+		<-time.After(pause)
+	}
+}
+
+// AwaitQuery waits until Query returns want.
+func (s *Site) AwaitQuery(want, sql string, args ...any) {
+	s.T.Helper()
+	Await(s.T, sql, func() error {
+		if got := s.Query(sql, args...); got != want {
+			return fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+// CaughtUp waits until the slot with the Site's name has confirmed all that is committed now.
+func (s *Site) CaughtUp() {
+	s.T.Helper()
+	now := s.Query("SELECT pg_logical_emit_message(true, 'site', '')")
+	s.AwaitQuery("true", "SELECT confirmed_flush_lsn >= $2 FROM pg_replication_slots WHERE slot_name = $1", s.Name, now)
+}
