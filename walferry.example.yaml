@@ -287,11 +287,11 @@ kafka:
     cert_file: ""
     key_file: ""
 
-# Where events go instead of Kafka: leave kafka.brokers out then. For trying walferry, or for a program that reads lines. There are
-# no topics and no transactions, so delivery and checkpoint.topic must be left out too. Checkpoints need state.store.
+# Where events go instead of Kafka: leave kafka, delivery and checkpoint.topic out then; see docs/brokers.md. The keys max_record,
+# max_buffered, position_header and schema_registry apply to every destination, and may stand here instead of under kafka.
 sink:
-  # A file that events are appended to, a JSON object on each line; "-" is standard output; "" is Kafka. A file takes the events of
-  # one database.
+  # A file that events are appended to, a JSON object on each line; "-" is standard output. For trying walferry, or for a program
+  # that reads lines. A file takes the events of one database. Checkpoints need state.store.
   file: ""
 
 # Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see

@@ -34,7 +34,7 @@ func (s *session) keepCheckpoints(ctx context.Context) (end func()) {
 			if !errors.Is(err, checkpoint.ErrUnanswered) || ctx.Err() != nil || s.txn() != nil {
 				return err
 			}
-			s.log.Warn().Err(err).Msg("nothing is confirmed until Kafka takes a checkpoint")
+			s.log.Warn().Err(err).Msg("nothing is confirmed until " + s.state.Place() + " takes a checkpoint")
 			if err := s.reopenStore(ctx, k); err != nil {
 				return err
 			}

@@ -105,7 +105,7 @@ var rules = []struct {
 		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/migrations.md). Otherwise " + wayOut},
 	{of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
 	{poisonous(route.Unroutable), Poison, wayOut + "; then correct what writes such events, or the options topic and allowed_topics"},
-	{poisonous(route.TooLarge), Poison, wayOut + "; or raise kafka.max_record"},
+	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record"},
 	{poisonous(route.Refused), Poison, wayOut + "; or change the topic"},
 	{of[*route.PoisonError], Poison, wayOut + "; then correct what writes such events"},
 	{of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},

@@ -38,7 +38,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		bridges:          map[string]*Bridge{},
 		published:        counter("events_published_total", "Events that the brokers acknowledged.", "database", "topic"),
 		bytes:            counter("published_bytes_total", "Bytes of keys, values and headers that the brokers acknowledged.", "database", "topic"),
-		publishLatency:   histogram("publish_latency_seconds", "From handing an event to the Kafka client to its acknowledgement."),
+		publishLatency:   histogram("publish_latency_seconds", "From handing an event to the broker's client to its acknowledgement."),
 		commitToAck:      histogram("commit_to_ack_seconds", "From the commit, by Postgres' clock, to the acknowledgement of the transaction's last event."),
 		restarts:         counter("session_restarts_total", "Sessions that ended with an error, by its class.", "database", "class"),
 		skipped:          counter("events_skipped_total", "Events that Postgres sent again and the checkpoint says are published.", "database"),
@@ -111,7 +111,7 @@ var (
 	confirmedLagGauge  = gauge("slot_confirmed_lag_bytes", "WAL that is not confirmed: delivery.")
 	walStatusGauge     = gauge("slot_wal_status", "1 for the slot's present wal_status.", "status")
 	standbyGauge       = gauge("waits_for_standby", "1 while Postgres sends nothing until a standby has the WAL (synchronized_standby_slots).")
-	synchronousGauge   = gauge("synchronous_standby", "1 while synchronous_standby_names takes walferry for a standby, and a COMMIT may wait for Kafka.")
+	synchronousGauge   = gauge("synchronous_standby", "1 while synchronous_standby_names takes walferry for a standby, and a COMMIT may wait for the broker.")
 	openLettersGauge   = gauge("dead_letters_open", "Dead letters that are neither published nor given up, parked events too.")
 	parkedKeysGauge    = gauge("parked_keys", "Keys whose events wait for a dead letter.")
 	checkpointGauge    = gauge("checkpoint_timestamp_seconds", "When the last checkpoint was written, Unix time.")
@@ -140,7 +140,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		for _, state := range states {
 			set(stateGauge, oneIf(s.State == state), string(state))
 		}
-		if s.State == Streaming || s.State == Draining {
+		if s.State == Streaming || s.State == Blocked || s.State == Draining {
 			set(inflightGauge, float64(s.Inflight))
 			set(behindGauge, s.Behind)
 			set(overdueGauge, oneIf(!s.UncheckedSince.IsZero()))

@@ -250,7 +250,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 	}
 	n.ID = n.ID[:min(len(n.ID), maxNotedID)]
 	if noteErr := writeNote(ctx, s.options.Options, noteKey, n); noteErr != nil {
-		s.log.Warn().Err(noteErr).Msg("the halt could not be noted in checkpoint.topic: `walferry dlq show` does not know of it")
+		s.log.Warn().Err(noteErr).Msg("the halt could not be noted beside the checkpoint: `walferry dlq show` does not know of it")
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -22,6 +23,7 @@ const (
 	Waiting   State = "waiting"   // backing off after an error, before the next session
 	OnStandby State = "standby"   // waiting for the slot, which another instance holds
 	Streaming State = "streaming" // publishing
+	Blocked   State = "blocked"   // as Streaming, but the broker does not take an event, and Status.Reason says what must change
 	Draining  State = "draining"  // waiting for the last acknowledgements
 	Stopped   State = "stopped"   // stopped on request
 	Failed    State = "failed"    // stopped until an operator fixes the cause
@@ -29,7 +31,7 @@ const (
 	InGap           = State(Gap)  // stopped: events may be missing
 )
 
-var states = []State{Starting, Waiting, OnStandby, Streaming, Draining, Stopped, Failed, SlotLost, InGap}
+var states = []State{Starting, Waiting, OnStandby, Streaming, Blocked, Draining, Stopped, Failed, SlotLost, InGap}
 
 // Halted reports whether the bridge has stopped and needs an operator's intervention.
 func (s State) Halted() bool { return s == Failed || s == SlotLost || s == InGap }
@@ -111,9 +113,12 @@ func (b *Bridge) Status() Status {
 		s.Role, s.Ready = "leader", true
 		idle := time.Since(s.LastProgress)
 		stalled := s.Inflight > 0 && idle > stalledAfter
-		switch {
+		switch why, since := wiring.Blocked(b.options.Options); {
+		case why != "":
+			s.State, s.Since, s.Unanswered = Blocked, since, why
+			s.Ready, s.Reason = time.Since(since) <= stalledAfter, b.options.Sink.Name()+" does not take an event: "+why
 		case stalled || s.Unanswered != "":
-			s.Ready, s.Reason = !stalled, "Kafka does not acknowledge"
+			s.Ready, s.Reason = !stalled, b.options.Sink.Name()+" does not acknowledge"
 			if stalled {
 				s.Reason += ", " + idle.Round(time.Second).String() + " so far"
 			}
@@ -186,7 +191,7 @@ const stallExplainedAfter = 5 * time.Second
 func (s *session) explainStall(stalled bool) {
 	why := s.options.WhyUnacknowledged(stalled)
 	if why != "" && why != s.status.Unanswered && !slices.Contains(s.loggedReasons, why) {
-		s.log.Warn().Str("reason", why).Time("since", s.status.LastProgress).Msg("Kafka does not acknowledge")
+		s.log.Warn().Str("reason", why).Time("since", s.status.LastProgress).Msg(s.options.Sink.Name() + " does not acknowledge")
 		s.loggedReasons = append(s.loggedReasons, why)
 	}
 	if why == "" {

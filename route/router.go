@@ -117,7 +117,7 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 	}
 	// Check the size before sending. By the time the brokers reject a record, later records of its partition may be in flight (docs/adr/0006).
 	if err == nil && size > rt.cfg.MaxRecord {
-		err = Reject(TooLarge, "the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord)
+		err = Reject(TooLarge, "the record has %d bytes, max_record allows %d", size, rt.cfg.MaxRecord)
 	}
 	if err != nil {
 		if poison, ok := errors.AsType[*PoisonError](err); ok {

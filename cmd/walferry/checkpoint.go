@@ -29,7 +29,7 @@ func checkpointListCommand() *cobra.Command {
 		Use:   "list",
 		Short: "List the LSN that was reached at each time, and the saved checkpoints",
 		Long: "List the LSN that each database had reached, for every minute of the last two hours and every ten minutes of the\n" +
-			"week before. Also list the saved checkpoints. It needs only Kafka or state.store. `walferry replay window` shows what can be\n" +
+			"week before. Also list the saved checkpoints. It needs only the broker or state.store. `walferry replay window` shows what can be\n" +
 			"replayed.",
 		Example: "  walferry checkpoint list\n  walferry checkpoint list --database shop --json",
 		Args:    noArgs,
@@ -65,7 +65,7 @@ func checkpointShowCommand() *cobra.Command {
 		Use:   "show",
 		Short: "Show the current checkpoint",
 		Long: "Show the current checkpoint of each database as JSON: the LSN before which all is published, the server's\n" +
-			"identity and timeline, and when it was written. It needs only Kafka or state.store.",
+			"identity and timeline, and when it was written. It needs only the broker or state.store.",
 		Example: "  walferry checkpoint show --database shop",
 		Args:    noArgs,
 	}
@@ -89,7 +89,7 @@ func checkpointSaveCommand() *cobra.Command {
 		Long: "Save the current checkpoint of each database under a name, for example before a deployment. `walferry run` can\n" +
 			"be running. A replay needs the WAL, which Postgres keeps only if retain is configured, or else --from-table.\n\n" +
 			"NAME is 1 to 63 of a-z, 0-9, _, . and -. If it exists, the command fails, unless --replace is given. It needs\n" +
-			"only Kafka or state.store.",
+			"only the broker or state.store.",
 		Example: "  walferry checkpoint save before-deploy\n  walferry checkpoint save before-deploy --replace",
 		Args:    oneName,
 	}

@@ -32,8 +32,8 @@ func dlqShowCommand() *cobra.Command {
 		Use:   "show",
 		Short: "Show the event that a bridge has halted before",
 		Long: "Show, for each database, the event that its bridge has halted before: position, table or prefix, outbox id if that\n" +
-			"can be read, and reason. Payload and key are never shown. The bridge has noted this in checkpoint.topic, so the\n" +
-			"command needs Kafka but not Postgres, and does not disturb a running bridge. If Kafka could not be reached, there is\n" +
+			"can be read, and reason. Payload and key are never shown. The bridge has noted this beside its checkpoint, so the\n" +
+			"command needs only the broker or state.store, and does not disturb a running bridge. If that could not be reached, there is\n" +
 			"no note, but the log of the bridge names the event.\n\n" +
 			"Exits with 0 if the notes could be read, whether there are any or not.",
 		Example: "  walferry dlq show --config walferry.yaml\n  walferry dlq show --database shop",
@@ -110,14 +110,14 @@ func dlqAddCommand() *cobra.Command {
 		Use:   "add POSITION",
 		Short: "Move events that can never be published to the dead-letter topic",
 		Long: "Decide that the event that a bridge has halted before becomes a dead letter. POSITION is what `walferry dlq show`\n" +
-			"and the log print. The decision is written to checkpoint.topic. The bridge then publishes the event's original bytes,\n" +
-			"and what is needed to read them, to kafka.dead_letter_topic, and continues. If the event can be published by then,\n" +
+			"and the log print. The decision is stored beside the checkpoint. The bridge then publishes the event's original bytes,\n" +
+			"and what is needed to read them, as a dead letter, and continues. If the event can be published by then,\n" +
 			"it is published instead. Consumers do not get a dead letter: INSERT a correct row to make up for it. docs/operate.md\n" +
 			"shows how, and how to read dead letters.\n\n" +
 			"With --same-reason, the decision is also for all other events that come from the same table or prefix, are committed\n" +
 			"by now, and cannot be published for the same reason. With --until-lsn, it is for every event from POSITION on that is\n" +
 			"committed before that LSN and cannot be published. With both, both must be true.\n\n" +
-			"Needs Kafka but not Postgres. Fails with exit code 1 if no bridge has halted before the event, and with 64 if the\n" +
+			"Needs only the broker or state.store. Fails with exit code 1 if no bridge has halted before the event, and with 64 if the\n" +
 			"command line is wrong.",
 		Example: "  walferry dlq add 7312345678901234567/1/0/15A1DB3/0\n" +
 			"  walferry dlq add --same-reason --database shop 7312345678901234567/1/0/15A1DB3/0\n" +

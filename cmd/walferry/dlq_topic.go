@@ -22,7 +22,7 @@ func dlqListCommand() *cobra.Command {
 		Use:   "list [TOPIC]",
 		Short: "List the dead letters of the bridge or of consumers",
 		Long: "Print a line for each dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads\n" +
-			"are not shown. Without TOPIC, list the dead letters of the bridge, in kafka.dead_letter_topic or state.store.",
+			"are not shown. Without TOPIC, list the dead letters of the bridge.",
 		Example: "  walferry dlq list\n  walferry dlq list billing.dead-letters --json",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {

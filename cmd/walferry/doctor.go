@@ -14,8 +14,8 @@ import (
 func doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check Postgres and Kafka, and print what cures each problem",
-		Long: "Check everything that walferry needs of Postgres and Kafka, before or after `walferry init`, also while walferry\n" +
+		Short: "Check Postgres and the broker, and print what cures each problem",
+		Long: "Check everything that walferry needs of Postgres and the broker, before or after `walferry init`, also while walferry\n" +
 			"runs. Nothing is changed. For each problem it prints why it matters and what to type: in psql, as an administrator\n" +
 			"of that database, or in a shell.\n\n" +
 			"Exit with code 1 if there is an error or a warning. Notes do not count.",

@@ -26,7 +26,7 @@ func initCommand() *cobra.Command {
 		Use:   "init",
 		Short: "Create outbox tables, publication, slot and first checkpoint where they are missing",
 		Long: "Create what is missing, in this order: outbox tables, publication, slot, and the slot's first checkpoint in\n" +
-			"Kafka or in state.store. Check what exists. `walferry drop` undoes it.\n\n" +
+			"the broker or in state.store. Check what exists. `walferry drop` undoes it.\n\n" +
 			"Who may do this:\n" +
 			"  - An administrator, with --admin-dsn. It creates walferry's role, the tables and the publication. The role of the\n" +
 			"    configuration creates the rest, and needs no right on any table.\n" +

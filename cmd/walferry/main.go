@@ -56,7 +56,7 @@ func versionText() string {
 func execute(args []string) int {
 	root := &cobra.Command{
 		Use:           "walferry",
-		Short:         "Carries outbox events from Postgres' WAL to Kafka, losing none",
+		Short:         "Carries outbox events from Postgres to Kafka, JetStream or RabbitMQ, losing none",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          noArgs, // cobra passes an unknown subcommand as an argument, which noArgs rejects

@@ -298,7 +298,7 @@ func TestCommandsThatNeedKafka(t *testing.T) {
 		s := walferry(t, append(command, "--config", path)...).exits(exitConfig)
 		want := "walferry: this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters\n"
 		if command[0] == "reconcile" {
-			want = "walferry: this needs Kafka, but the configuration has sink.file: there are no topics to read\n"
+			want = "walferry: this reads events back, which is not possible with sink.file: there are no topics to read\n"
 		}
 		if s.stdout != "" || s.stderr != want {
 			t.Errorf("%q says %q and %q, want %q", command, s.stdout, s.stderr, want)

@@ -31,7 +31,7 @@ func needsStateIf(needed bool) need {
 func needsTopics(o wiring.Options) error {
 	b := wiring.Broker(o)
 	if _, ok := b.(broker.Readable); !ok {
-		return errors.New("this needs Kafka, but the configuration has " + b.Traits().Name + ": there are no topics to read")
+		return errors.New("this reads events back, which is not possible with " + b.Traits().Name + ": there are no topics to read")
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func reconcileCommand() *cobra.Command {
 			"unless its delivery is recorded. Open dead letters and unknown rows are no agreement.\n" +
 			"Records without a row are ignored: the row was deleted, or is newer than the snapshot.\n\n" +
 			"`walferry run` must be running, because only confirmed events are compared. The role needs SELECT on the tables.\n" +
-			"The Kafka client needs READ, DESCRIBE and DESCRIBE_CONFIGS on the topics, and WRITE for --repair. While the tables\n" +
+			"With Kafka, the client needs READ, DESCRIBE and DESCRIBE_CONFIGS on the topics, and WRITE for --repair. While the tables\n" +
 			"are read, VACUUM cannot remove rows that were deleted since.\n\n" +
 			"Exit codes: 0 if tables and topics agree, 68 if not, 1 if they could not be compared. Repaired rows are not\n" +
 			"defects. Duplicates are not defects with delivery at_least_once. For each slot, only one --repair or\n" +
@@ -56,7 +56,7 @@ func reconcileCommand() *cobra.Command {
 	flags.BoolVar(&f.asJSON, "json", false, "print JSON")
 	flags.StringVar(&f.report, "report", "", "write each defect as a line of JSON to this `file`: kind, id and place, without payload and key")
 	flags.StringVar(&f.metrics, "metrics", "", "write metrics to this `file` for node_exporter's textfile collector")
-	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "fail after this `duration` without an answer from Kafka, or if the slot needs longer to confirm the rows")
+	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "fail after this `duration` without an answer from the broker, or if the slot needs longer to confirm the rows")
 	flags.Var(&f.memory, "memory", "keep about this number of `bytes` in memory, and the rest in temporary files")
 	flags.StringVar(&f.dir, "dir", "", "`directory` of the temporary files (default: that of the system)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

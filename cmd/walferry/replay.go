@@ -185,7 +185,7 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report) {
 			r.Last.Position, r.Last.Committed.UTC().Format(time.RFC3339Nano))
 	}
 	if r.Unpublished > 0 {
-		printf(w, "  skipped %d events that cannot be published: dead letters, or larger than the current kafka.max_record\n", r.Unpublished)
+		printf(w, "  skipped %d events that cannot be published: dead letters, or larger than the current max_record\n", r.Unpublished)
 	}
 }
 

@@ -21,7 +21,7 @@ func runCommand() *cobra.Command {
 		Use:   "run",
 		Short: "Publish the outbox events of every configured database until stopped",
 		Long: "Publish the outbox events of every configured database.\n\n" +
-			"The first SIGTERM or SIGINT stops in order: walferry reads an open transaction to its COMMIT, waits for Kafka\n" +
+			"The first SIGTERM or SIGINT stops in order: walferry reads an open transaction to its COMMIT, waits for the broker\n" +
 			"up to drain_timeout, and confirms the LSN to Postgres. A signal more than a second later kills it. Neither loses an event.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +

@@ -131,7 +131,7 @@ const FormerPrefix = "outbox"
 // Kafka is the cluster that all databases publish to.
 type Kafka struct {
 	// Brokers are the seed brokers, each host:port. YAML accepts a list or a comma-separated string, which can come from an environment variable.
-	// Required unless sink.file is set.
+	// Required unless [Sink] has another destination.
 	Brokers []string `yaml:"brokers"`
 	// ClientID names the client in the logs and quotas of the brokers. Default walferry.
 	ClientID string `yaml:"client_id" default:"walferry"`
@@ -164,12 +164,6 @@ type Kafka struct {
 	SASL            SASL   `yaml:"sasl"`
 	// SchemaRegistry is needed by sources that have a [Schema].
 	SchemaRegistry SchemaRegistry `yaml:"schema_registry"`
-}
-
-// Sink sends events to a file instead of Kafka, without transactions. Checkpoints need [State]. Per-event options of [Kafka], such as MaxRecord, still apply.
-type Sink struct {
-	// File is a file that events are appended to, a JSON object on each line; - is standard output. Default "": events go to Kafka.
-	File string `yaml:"file"`
 }
 
 // Checkpoint configures where and how often the publishing progress of all databases is stored in Kafka.

@@ -132,7 +132,7 @@ func (d *document) schema(path string, c *Config, r *Routing) {
 		return
 	}
 	if c.Kafka.SchemaRegistry.URL == "" {
-		d.errorf(at+".type", "needs kafka.schema_registry.url")
+		d.errorf(at+".type", "needs %s", d.written("kafka.schema_registry.url"))
 	}
 	d.must(r.Format == Payload || r.Format == CloudEventsBinary, path+".format", "be payload or cloudevents_binary with a schema")
 	d.must(r.Tombstones != "never", path+".tombstones", "be on_null or on_empty with a schema")

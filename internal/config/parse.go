@@ -54,6 +54,7 @@ type document struct {
 	env      func(string) (string, bool)
 	nodes    map[string]node // the location of each value, keyed by YAML path such as databases[0].slot
 	failed   map[string]bool // YAML paths that have an error already
+	shared   []string        // those of sharedKeys that errors call sink.KEY
 	errs     Errors
 	warnings []string
 }
@@ -138,6 +139,7 @@ func (d *document) syntaxError(err error, data []byte) {
 // errorf reports a problem with the value at a YAML path; the message is prefixed with the path. If the value or one of its parents already has an
 // error, the new one is dropped as a follow-on error.
 func (d *document) errorf(path, format string, args ...any) {
+	path = d.written(path)
 	for p := path; ; p = parent(p) {
 		if d.failed[p] {
 			return
@@ -158,6 +160,7 @@ func (d *document) errorAt(at node, format string, args ...any) {
 }
 
 func (d *document) warnf(path, format string, args ...any) {
+	path = d.written(path)
 	d.warnings = append(d.warnings, fmt.Sprintf("%s: %s %s", d.place(path), path, fmt.Sprintf(format, args...)))
 }
 
@@ -177,7 +180,7 @@ func (d *document) place(path string) string {
 }
 
 // quote returns the value at a YAML path as it was written, quoted for an error message.
-func (d *document) quote(path string) string { return show(d.nodes[path].text) }
+func (d *document) quote(path string) string { return show(d.nodes[d.written(path)].text) }
 
 // show quotes text for an error message. If text may be a misplaced connection string, show returns a placeholder.
 func show(text string) string {

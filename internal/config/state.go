@@ -50,13 +50,15 @@ func (c *Config) lacksState() string {
 		return ""
 	case c.Sink.File != "":
 		return "state.store"
+	case !c.Sink.IsKafka(): // the broker keeps them
+		return ""
 	}
 	return "checkpoint.topic"
 }
 
 // stateBesideKafka checks the options that need the state in Kafka. If it is elsewhere, there is no checkpoint topic.
 func (d *document) stateBesideKafka(c *Config) {
-	if c.State.Store == "" || c.Sink.File != "" {
+	if c.State.Store == "" || !c.Sink.IsKafka() {
 		return
 	}
 	if c.ExactlyOnce() {

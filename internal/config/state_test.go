@@ -26,7 +26,7 @@ func TestState(t *testing.T) {
 		{"a missing file", plain, file + "state: {store: postgres, dsn_file: missing}", "state.dsn_file names a file that cannot be read"},
 		{"a password alone", plain, file + "state: {store: postgres, password_file: f}", "needs state.dsn"},
 		{"an interval", plain, file + stored + "checkpoint: {interval: 1ms}", "checkpoint.interval must be from"},
-		{"exactly once", plain, file + stored + "delivery: exactly_once", "only Kafka has transactions"},
+		{"exactly once", plain, file + stored + "delivery: exactly_once", "cannot commit events and checkpoints together"},
 		{"a pattern for its tables", "outbox: [{table: '*.*_letters'}]", file + stored, "must not match walferry_state.dead_letters"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

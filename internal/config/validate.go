@@ -148,29 +148,6 @@ func (d *document) kafka(k *Kafka) {
 	}
 }
 
-// sink checks that exactly one of kafka.brokers and sink.file is set. If sink.file is set, there is no checkpoint topic.
-func (d *document) sink(c *Config) {
-	const needsKafka = "must be left out with sink.file: only Kafka has "
-	switch {
-	case c.Sink.File == "":
-		if len(c.Kafka.Brokers) == 0 {
-			d.errorf("kafka.brokers", "is required, unless sink.file is set")
-		}
-		return
-	case len(c.Kafka.Brokers) > 0:
-		d.errorf("sink.file", "must not be set together with kafka.brokers")
-	case len(c.Databases) > 1 && c.Sink.File != "-":
-		d.errorf("sink.file", "must be - with more than one database: a file takes the events of one")
-	}
-	if c.ExactlyOnce() {
-		d.errorf("delivery", needsKafka+"transactions")
-	}
-	if _, given := d.nodes["checkpoint.topic"]; given && c.Checkpoint.Topic != "" {
-		d.errorf("checkpoint.topic", needsKafka+"topics; state.store gives a file checkpoints")
-	}
-	c.Checkpoint.Topic = ""
-}
-
 func (d *document) checkpoint(c *Config) {
 	switch {
 	case c.State.Store != "":
@@ -178,6 +155,7 @@ func (d *document) checkpoint(c *Config) {
 		d.warnf("sink.file", "has no checkpoints: walferry does not notice if events are skipped because the slot was recreated or moved; "+
 			"a crash of Postgres repeats more events")
 		return
+	case !c.Sink.IsKafka(): // the broker keeps them
 	case c.Checkpoint.Topic == "":
 		if c.ExactlyOnce() {
 			d.errorf("checkpoint.topic", "must not be empty with delivery: exactly_once, which commits events and checkpoints together")

@@ -108,7 +108,7 @@ func (w *watchdog) count(n int) {
 	switch w.inFlight += n; {
 	case w.timeout == 0:
 	case w.timer == nil:
-		err := hint.Errorf("check the brokers' logs and min.insync.replicas of the topics, then run it again",
+		err := hint.Errorf("`walferry doctor` checks the brokers; see their logs too, then run it again",
 			"the brokers have not acknowledged any event for %s", w.timeout)
 		w.timer = time.AfterFunc(w.timeout, func() { w.fail(err) })
 	case w.inFlight == 0:

@@ -187,10 +187,10 @@ func explain(ctx context.Context, err error) error {
 	case e.StatusCode >= http.StatusInternalServerError, e.StatusCode == http.StatusTooManyRequests, e.StatusCode == http.StatusRequestTimeout:
 		return fmt.Errorf("%w: HTTP status %d", ErrUnavailable, e.StatusCode)
 	case e.StatusCode == http.StatusUnauthorized, e.StatusCode == http.StatusForbidden:
-		return halt("check the credentials in kafka.schema_registry, and their right to read subjects",
+		return halt("check the credentials in schema_registry, and their right to read subjects",
 			"the schema registry denies access with HTTP status %d", e.StatusCode)
 	default:
-		return halt("check kafka.schema_registry.url: with /subjects appended, it must list the subjects",
+		return halt("check schema_registry.url: with /subjects appended, it must list the subjects",
 			"the schema registry answers with HTTP status %d and error code %d", e.StatusCode, e.ErrorCode)
 	}
 }

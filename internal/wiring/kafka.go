@@ -2,6 +2,7 @@ package wiring
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/broker"
@@ -27,7 +28,7 @@ func (o Options) kafkaState() kafkastate.Store {
 
 // Shared returns a copy of o whose Kafka clients share one logger and one dialer, which remembers the reachable broker addresses.
 func (o Options) Shared() Options {
-	o.clients = kafkabroker.NewClients(o.kafka().Options)
+	o.clients, o.blocked = kafkabroker.NewClients(o.kafka().Options), new(atomic.Pointer[blockage])
 	return o
 }
 

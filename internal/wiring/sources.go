@@ -168,6 +168,8 @@ func Publishing(o Options) broker.Config {
 	return broker.Config{
 		Config: sink.Config{Route: routes, MaxBuffered: o.Limits().Buffered},
 		Screen: slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
+
+		Waiting: o.waiting,
 	}
 }
 

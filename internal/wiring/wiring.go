@@ -5,6 +5,7 @@ package wiring
 import (
 	"context"
 	"net"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -44,6 +45,8 @@ type Options struct {
 	others   bool                 // the configuration has more databases
 	topics   *kafkasink.Topics    // set by Audited
 	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
+
+	blocked *atomic.Pointer[blockage] // set by Shared
 }
 
 // New returns the options for one of the configuration's databases.

@@ -23,7 +23,7 @@ func TestPoison(t *testing.T) {
 		"topic has a slash":       {row + "('secret', 'secret/', 'secret', 'T', '\"secret\"')", []string{"legal topic name", "'/'"}},
 		"topic is not ASCII":      {row + "('secret', 'sécret', 'secret', 'T', '\"secret\"')", []string{"legal topic name"}},
 		"topic is too long":       {row + "('secret', repeat('secret', 50), 'secret', 'T', '\"secret\"')", []string{"legal topic name", "300 characters", "249"}},
-		"topic is Kafka's own":    {row + "('secret', '__consumer_offsets', 'secret', 'T', '\"secret\"')", []string{"Kafka's own"}},
+		"topic is Kafka's own":    {row + "('secret', '__consumer_offsets', 'secret', 'T', '\"secret\"')", []string{"are reserved"}},
 		"topic is empty":          {row + "('secret', '', 'secret', 'T', '\"secret\"')", []string{"legal topic name", "empty"}},
 		"record is too large":     {row + "('secret', 'PREFIX.order', 'secret', 'T', to_jsonb(repeat('secret', 200)))", []string{"kafka.max_record", "allows 1024"}},
 		"key is too large":        {row + "('secret', 'PREFIX.order', repeat('secret', 200), 'T', '1')", []string{"kafka.max_record", "allows 1024"}},

@@ -21,7 +21,7 @@ func (p *postgres) checkSchemas(ctx context.Context) {
 			}
 			checked[use{r.Schema, topic}] = true
 			if subjects, err := p.wiring.Schema(r.Schema).Check(ctx, topic); err != nil {
-				p.fail(name, "walferry stops at the first event for topic "+topic, err, "start the registry, or correct kafka.schema_registry.url")
+				p.fail(name, "walferry stops at the first event for topic "+topic, err, "start the registry, or correct schema_registry.url")
 			} else {
 				p.ok(name, "subjects in the registry for topic %s: %d", topic, len(subjects))
 			}

@@ -89,7 +89,7 @@ func (p *postgres) checkStore(ctx context.Context) error {
 // never ahead of a checkpoint that is read later.
 func (p *postgres) checkSlot(ctx context.Context) error {
 	name := p.wiring.Database.Slot
-	const why = "Postgres keeps the events in WAL for the slot until Kafka has them"
+	const why = "Postgres keeps the events in WAL for the slot until the broker has them"
 	slot, err := replication.ReadSlot(ctx, p.conn, name)
 	missing := err
 	if err == nil {
@@ -166,7 +166,7 @@ func (p *postgres) judgeSlot(slot *replication.Slot) {
 
 // checkCheckpoint checks that checkpoint c matches the slot and the Postgres server, as a bridge does at startup. c is nil if no checkpoint exists.
 func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, c *checkpoint.Checkpoint) error {
-	const name, why = "checkpoint", "it says up to where Kafka has the events"
+	const name, why = "checkpoint", "it says up to where the broker has the events"
 	if c == nil {
 		read, err := slot.WasRead(ctx, p.conn)
 		p.fail(name, why, p.wiring.NoCheckpoint())

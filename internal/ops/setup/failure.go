@@ -32,9 +32,12 @@ func (s *setup) rehearse(ctx context.Context) error {
 	})
 }
 
-// reachBroker connects to the brokers if the store is elsewhere, so that no other step does.
+// reachBroker has the broker create what it needs. If that is nothing and the store is elsewhere, it connects, because no other step does.
 func (s *setup) reachBroker(ctx context.Context) error {
 	b := wiring.Broker(s.Options)
+	if prepared, ok := b.(broker.Prepared); ok {
+		return prepared.Prepare(ctx, wiring.TopicPatterns(s.Options), s.did)
+	}
 	if _, remote := b.(broker.Readable); !remote || s.slot != nil || s.State.Store == "" {
 		return nil
 	}

@@ -118,6 +118,6 @@ func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
 	if !slot.Active {
 		next, who = "start `walferry run`, then run `walferry "+w.Command+"` again. If it is running, `walferry status` says why it has halted", "nobody reads it"
 	}
-	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so Kafka may not have all rows yet: it is at %s, %s before that, and %s",
+	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so the broker may not have all rows yet: it is at %s, %s before that, and %s",
 		slot.Name, lsn, w.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(lsn-slot.ConfirmedFlush)), who)
 }
