@@ -70,8 +70,8 @@ func TestErrorsOfTheRooms(t *testing.T) {
 	checkAll(t, wrap, []judged{
 		{"an event against the contract", &decode.ContractError{Position: at, Where: "public.outbox", Reason: "null"}, Poison, "what writes such events"},
 		{"a row without a column", &decode.ContractError{Position: at, Where: "public.outbox", Reason: "gone", AllRows: true}, Poison, "remove it from outbox.headers"},
-		{"an event that is no record", poison, Poison, "kafka.max_record"},
-		{"poison, and Kafka fails at the drain", errors.Join(poison, kgo.ErrClientClosed), Poison, "kafka.max_record"},
+		{"an event that is no record", poison, Poison, "max_record"},
+		{"poison, and Kafka fails at the drain", errors.Join(poison, kgo.ErrClientClosed), Poison, "max_record"},
 		{"a lost slot", &replication.SlotLostError{Slot: "s", Reason: "wal_removed"}, Lost, "max_slot_wal_keep_size"},
 		{"a precondition", &hint.Error{Reason: "wal_level", Hint: "ALTER SYSTEM"}, Fatal, "ALTER SYSTEM"},
 		{"no slot", fmt.Errorf("slot %q: %w", "s", replication.ErrNoSlot), Fatal, "walferry init"},

@@ -207,7 +207,7 @@ func TestWhatConcernsAllEventsHaltsInSpiteOfThePolicy(t *testing.T) {
 	}{
 		{"a column is gone", "not among the columns", Poison, walsender.Insert(lacking, pgoutput.Text("id-0"), pgoutput.Text("order"), pgoutput.Text("k"), pgoutput.Text("T"))},
 		{"a topic is missing", "--create --topic outbox.event.typo", Fatal, walsender.Row(outboxRelation, badRow("typo"))},
-		{"the original takes too much memory", "kafka.max_record", Poison, walsender.Insert(outboxRelation, pgoutput.Text("id-0"), pgoutput.Text("order"),
+		{"the original takes too much memory", "max_record", Poison, walsender.Insert(outboxRelation, pgoutput.Text("id-0"), pgoutput.Text("order"),
 			pgoutput.Text("k"), pgoutput.Text("T"), pgoutput.Text(strings.Repeat("x", 9<<20)))},
 	} {
 		t.Run(test.name, func(t *testing.T) {

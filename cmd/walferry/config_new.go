@@ -24,6 +24,7 @@ func configNewCommand() *cobra.Command {
 			"table. If walferry's role does not exist yet, add --admin-dsn.",
 		Example: "  walferry config new --dsn postgres://walferry:secret@127.0.0.1/shop --brokers 127.0.0.1:9092\n" +
 			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --table public.events\n" +
+			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
 			"  walferry config new --config -       # to standard output",
 		Args: noArgs,
 	}
@@ -32,8 +33,13 @@ func configNewCommand() *cobra.Command {
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
+	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats or rabbitmq")
+	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats or rabbitmq")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		file := starter.New(*dsn, *brokers, *table, *topic)
+		if err := file.ChooseSink(*sink, *url, *brokers != ""); err != nil {
+			return &usageError{err}
+		}
 		cfg, err := parseNew(*path, file)
 		if err != nil {
 			return err

@@ -35,7 +35,7 @@ func dlqListCommand() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		needs := needsState
 		if len(args) > 0 {
-			needs = needsTopics
+			needs = needsConsumers
 		}
 		cfg, databases, err := chosen(*path, "", needs)
 		if err != nil {
@@ -48,7 +48,7 @@ func dlqListCommand() *cobra.Command {
 			cfg.State = config.State{} // a topic is read, wherever the bridge keeps its dead letters
 		}
 		place := "topic " + topic
-		if cfg.State.Store != "" {
+		if cfg.State.Store != "" || !cfg.Sink.IsKafka() {
 			place = wiring.Letters(options(cfg, databases[0])).Place()
 		} else {
 			databases = databases[:1] // they share the topic
@@ -89,7 +89,7 @@ func dlqReplayCommand() *cobra.Command {
 		if *group == "" {
 			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", quote.Word(args[0]))}
 		}
-		cfg, databases, err := chosen(*path, "", needsTopics)
+		cfg, databases, err := chosen(*path, "", needsConsumers)
 		if err != nil {
 			return err
 		}

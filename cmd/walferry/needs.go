@@ -27,6 +27,19 @@ func needsStateIf(needed bool) need {
 	return needsNothing
 }
 
+// needsKafkaFor asks for Kafka. what is the reason, such as "it reads the topics of Debezium".
+func needsKafkaFor(what string) need {
+	return func(o wiring.Options) error {
+		if err := needsTopics(o); err != nil || o.Sink.IsKafka() {
+			return err
+		}
+		return errors.New("this does not work with " + o.Sink.Name() + ": " + what)
+	}
+}
+
+// needsConsumers asks for the broker of the package consume.
+var needsConsumers = needsKafkaFor("it reads the dead letters of the Go package consume. `walferry dlq list` and `walferry dlq retry` have those of the bridge")
+
 // needsTopics asks for a broker that can be read back.
 func needsTopics(o wiring.Options) error {
 	b := wiring.Broker(o)

@@ -57,7 +57,7 @@ func replayCommand() *cobra.Command {
 	flags.StringVar(&f.Request.FromName, "from", "", "start at the saved checkpoint with this `name`")
 	flags.StringVar(&f.toLSN, "to-lsn", "", "end before this `LSN`")
 	flags.StringVar(&f.toTime, "to-time", "", "end at this `time`, written as in --from-time")
-	flags.StringVar(&f.to, "to", "kafka", "publish to `kafka`, or print each event as a line of JSON: stdout")
+	flags.StringVar(&f.to, "to", "kafka", "`broker` or kafka publishes to the configured broker, whichever it is; stdout prints lines of JSON")
 	flags.StringVar(&f.Target.Prefix, "topic-prefix", "replay.", "`prefix` for the name of each topic")
 	flags.BoolVar(&f.Target.InPlace, "in-place", false, "publish to the original topics")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "publish nothing; print the number of events, the first and the last")
@@ -92,7 +92,9 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		}
 		return n
 	}
-	f.to, _ = input.Choice(f.to, "kafka", "stdout")
+	if f.to, _ = input.Choice(f.to, "broker", "kafka", "stdout"); f.to == "kafka" {
+		f.to = "broker"
+	}
 	froms := given("from-lsn", "from-time", "from")
 	request, target, now := &f.Request, &f.Target, time.Now()
 	for _, rule := range []struct {
@@ -109,10 +111,10 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		{given("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
 		{f.Resume == "" && !f.table && froms != 1, "give one of --from-lsn, --from-time, --from, --from-table and --resume"},
 		{given("to-lsn", "to-time") > 1, "give one of --to-lsn and --to-time"},
-		{f.to != "kafka" && f.to != "stdout", "--to must be kafka or stdout"},
+		{f.to != "broker" && f.to != "stdout", "--to must be broker or stdout"},
 		{target.InPlace && given("topic-prefix") > 0, "--in-place and --topic-prefix exclude each other"},
 		{target.InPlace && f.to == "stdout", "--in-place and --to stdout exclude each other"},
-		{!target.InPlace && target.Prefix == "" && f.to == "kafka", "--topic-prefix must not be empty: to publish to the original topics, use --in-place"},
+		{!target.InPlace && target.Prefix == "" && f.to == "broker", "--topic-prefix must not be empty: to publish to the original topics, use --in-place"},
 		{f.Rate < 0, "--rate must not be negative"},
 	} {
 		if rule.broken {

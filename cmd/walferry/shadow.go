@@ -39,7 +39,7 @@ func shadowCommand() *cobra.Command {
 		if o.Duration <= 0 || o.Events <= 0 {
 			return &usageError{errors.New("--duration and --events must be positive")}
 		}
-		cfg, db, err := chosenOne(*path, *name, needsTopics)
+		cfg, db, err := chosenOne(*path, *name, needsKafkaFor("it compares partitions and records with those of Debezium's outbox router"))
 		if err != nil {
 			return err
 		}

@@ -116,7 +116,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 			{"BEGIN; SET LOCAL ROLE " + writer + "; SELECT pg_logical_emit_message(true, 'outbox', '{\"id\": secret-MARK}'); COMMIT", "logical message outbox", "", "not valid JSON", false},
 			{"INSERT INTO outbox VALUES ('id-2', 'order', NULL, 'T', '\"secret-MARK\"')", "public.outbox", "id-2", "aggregateid is NULL", false},
 			{"INSERT INTO outbox VALUES ('id-3', 'no topic', 'secret', 'T', '\"secret-MARK\"')", "public.outbox", "id-3", "legal topic name", false},
-			{"INSERT INTO outbox VALUES ('id-4', 'order', 'secret', 'T', to_jsonb('secret-MARK' || repeat('x', 3000000)))", "public.outbox", "id-4", "kafka.max_record", false},
+			{"INSERT INTO outbox VALUES ('id-4', 'order', 'secret', 'T', to_jsonb('secret-MARK' || repeat('x', 3000000)))", "public.outbox", "id-4", "max_record", false},
 			{"INSERT INTO outbox VALUES ('id-5', 'PREFIX.small', 'secret', 'T', to_jsonb('secret-MARK' || 'NOISE'))", "public.outbox", "id-5", "MESSAGE_TOO_LARGE", true},
 		} {
 			mark := fmt.Sprintf("secret-%d", i)

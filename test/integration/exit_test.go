@@ -78,7 +78,7 @@ func TestExitCodesOfRun(t *testing.T) {
 		w.order("k", `"`+noise(2000, 1)+`"`)
 		w.order("k", "3")
 		for range 2 {
-			stderr := mustExit(t, 65, []string{"run", "--until-lsn", w.walEnd(), "--config", w.configFile("")}, "cannot be published", "kafka.max_record", w.prefix+".order")
+			stderr := mustExit(t, 65, []string{"run", "--until-lsn", w.walEnd(), "--config", w.configFile("")}, "cannot be published", "max_record", w.prefix+".order")
 			w.mustNotConfirm(before, stderr)
 			w.mustPublish("order", want)
 		}

@@ -72,7 +72,7 @@ func testStopInATransaction(t *testing.T, copies int, edit func(*config.Config))
 	part := concat(w.order("k", "1"), w.order("k", "2"))
 	rest := concat(w.order("k", `"`+noise(2000, 1)+`"`), w.order("k", "4"))
 	w.exec("COMMIT")
-	w.run("").mustStopBefore(w, before, "kafka.max_record")
+	w.run("").mustStopBefore(w, before, "max_record")
 	w.mustPublish("order", concat(first, part))
 
 	w.cfg.Kafka.MaxRecord = 1 << 20

@@ -16,6 +16,7 @@ import (
 type File struct {
 	Name, DSN, Brokers, Table, Topic string
 
+	sink, url               string // "" for Kafka
 	columns                 config.Columns
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
@@ -75,8 +76,14 @@ func (f *File) YAML() string {
 	}
 	line(8, "order_column", literal(f.orderColumn))
 	line(8, "time_column", f.timeColumn)
-	b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\nkafka:\n")
-	line(2, "brokers", f.Brokers)
+	b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n")
+	if f.sink == "" {
+		b.WriteString("kafka:\n")
+		line(2, "brokers", f.Brokers)
+	} else {
+		b.WriteString("sink:\n  " + f.sink + ":\n")
+		line(4, "url", f.url)
+	}
 	b.WriteString("admin:\n  listen: 127.0.0.1:9400 # status page, metrics and health\n")
 	return b.String()
 }
