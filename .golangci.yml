@@ -112,6 +112,7 @@ linters:
           allow:
             - $gostd
             - github.com/walferry/walferry/internal/jsondepth
+            - github.com/walferry/walferry/internal/jsonscan
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
         # Knows LSNs; knows nothing of outbox rows, events and Kafka.
@@ -137,6 +138,7 @@ linters:
           allow:
             - $gostd
             - github.com/walferry/walferry/internal/jsondepth
+            - github.com/walferry/walferry/internal/jsonscan
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/route$

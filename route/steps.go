@@ -5,8 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +12,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/jsondepth"
+	"github.com/walferry/walferry/internal/jsonscan"
 )
 
 // RoleSteps returns the steps that apply the columns with a role other than the standard ones. A NULL changes nothing. No column can add a
@@ -80,27 +79,24 @@ const maxMembers, maxNames = 64, 2048
 // addMembers adds the wanted members of a JSON object as headers, in the order of their names. A string is sent as its text, null is left
 // out, and any other value is sent as JSON. A header that m has already is kept.
 func addMembers(m *Message, object []byte, wanted func(name string) bool) string {
-	var members map[string]json.RawMessage
-	if json.Unmarshal(object, &members) != nil {
+	var room [8]jsonscan.Member
+	members, ok := jsonscan.Members(room[:], object)
+	if !ok {
 		return jsondepth.Reason(object, "is not a JSON object")
 	}
 	names := 0
-	for name := range members {
-		names += len(name)
+	for _, member := range members {
+		names += len(member.Name)
 	}
 	if len(members) > maxMembers || names > maxNames {
 		return fmt.Sprintf("has more than %d members, or their names have more than %d bytes", maxMembers, maxNames)
 	}
-	for _, h := range m.Headers {
-		delete(members, h.Key)
-	}
-	for _, name := range slices.Sorted(maps.Keys(members)) {
-		switch value := members[name]; {
-		case !wanted(name), value[0] == 'n':
+	for _, member := range members {
+		name, value := string(member.Name), member.Value
+		switch _, has := m.Header(name); {
+		case has, !wanted(name), value[0] == 'n':
 		case value[0] == '"':
-			var text string
-			_ = json.Unmarshal(value, &text) // the object is valid, so its strings are
-			m.Add(name, []byte(text))
+			m.Add(name, jsonscan.Text(value))
 		default:
 			m.Add(name, value)
 		}

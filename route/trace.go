@@ -3,11 +3,11 @@ package route
 import (
 	"bytes"
 	"encoding/json"
-	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/walferry/walferry/internal/jsonscan"
 )
 
 // addTrace adds the headers of W3C Trace Context and W3C Baggage from a JSON object, or from lines that java.util.Properties.store has
@@ -20,15 +20,12 @@ func addTrace(m *Message, value []byte) string {
 		}
 		return ""
 	}
-	var members map[string]json.RawMessage
-	if json.Unmarshal(value, &members) != nil {
-		return ""
-	}
-	names := slices.Sorted(maps.Keys(members))
+	var room [8]jsonscan.Member
+	members, _ := jsonscan.Members(room[:], value)
 	for _, header := range []string{"baggage", "traceparent", "tracestate"} {
-		for _, name := range slices.Backward(names) { // lower case first
-			if strings.EqualFold(name, header) {
-				addTraceHeader(m, header, fieldValue(members[name]))
+		for _, member := range slices.Backward(members) { // lower case first
+			if len(member.Name) >= len(header) && bytes.EqualFold(member.Name, []byte(header)) {
+				addTraceHeader(m, header, fieldValue(member.Value))
 			}
 		}
 	}
@@ -39,12 +36,15 @@ func addTrace(m *Message, value []byte) string {
 var propertyEscapes = strings.NewReplacer(`\\`, `\`, `\t`, "\t", `\`, "")
 
 // fieldValue returns a JSON string, or the strings of an array as HTTP combines the lines of a header. For other values it returns "".
-func fieldValue(value json.RawMessage) (text string) {
-	var lines []string
-	if json.Unmarshal(value, &text) != nil && json.Unmarshal(value, &lines) == nil {
-		return strings.Join(lines, ",")
+func fieldValue(value []byte) string {
+	if value[0] == '"' {
+		return string(jsonscan.Text(value))
 	}
-	return text
+	var lines []string
+	if json.Unmarshal(value, &lines) != nil {
+		return ""
+	}
+	return strings.Join(lines, ",")
 }
 
 // addTraceHeader adds a trace header in lower case, if it has its form and m lacks it.
@@ -62,12 +62,21 @@ func addTraceHeader(m *Message, name, text string) {
 	}
 }
 
-// traceparent matches version, trace ID, parent ID and flags. Versions after 00 may add fields.
-var traceparent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}(-[!-+--~]*)?$`)
-
+// isTraceparent reports whether text has version, trace ID, parent ID and flags. Versions after 00 may add fields.
 func isTraceparent(text string) bool {
-	if !traceparent.MatchString(text) {
+	const form = "xx-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx-xxxxxxxxxxxxxxxx-xx-"
+	if len(text) < len(form)-1 {
 		return false
+	}
+	for i := range len(text) {
+		c := text[i]
+		ok := '!' <= c && c <= '~' && c != ','
+		if i < len(form) {
+			ok = c == '-' && form[i] == '-' || form[i] == 'x' && (c-'0' <= 9 || c-'a' <= 5)
+		}
+		if !ok {
+			return false
+		}
 	}
 	version, trace, parent, more := text[:2], text[3:35], text[36:52], text[55:]
 	return version != "ff" && (version != "00" || more == "") && strings.Trim(trace, "0") != "" && strings.Trim(parent, "0") != ""

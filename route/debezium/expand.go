@@ -20,10 +20,16 @@ func expand(b []byte, keepNulls bool) (*schema, value) {
 
 type expansion struct{ keepNulls, failed bool }
 
+// scalars are schemas that all payloads share, so they must not be changed.
+var scalars = [object + 1]*schema{text: {kind: text}, boolean: {kind: boolean}, integer: {kind: integer}, long: {kind: long}, double: {kind: double}}
+
 // infer returns the schema of v, or nil for a value that is dropped. The first element of an array stands for all; fit adds the fields of
 // the others.
 func (e *expansion) infer(v *value) *schema {
 	if v.inferred != nil || v.kind == null && !e.keepNulls || v.kind == array && len(v.items) == 0 {
+		return v.inferred
+	}
+	if v.inferred = scalars[v.kind]; v.inferred != nil {
 		return v.inferred
 	}
 	s := &schema{kind: v.kind, pathName: v.kind == object}
@@ -31,6 +37,7 @@ func (e *expansion) infer(v *value) *schema {
 		s.items = e.element(v.items)
 		return s
 	}
+	s.fields = make([]field, 0, len(v.items))
 	for i := range v.items {
 		if member := &v.items[i]; e.infer(member) != nil {
 			s.add(member.name, member.inferred)
@@ -54,7 +61,9 @@ func (e *expansion) element(items []value) *schema {
 			differ = true
 		}
 	}
-	s.required = differ // Debezium forgets "optional" when it merges schemas
+	if s.kind == object {
+		s.required = differ // Debezium forgets "optional" when it merges schemas
+	}
 	return s
 }
 
@@ -99,7 +108,7 @@ func arrange(s *schema, v *value) {
 			of := s.field(member.name)
 			return of == nil || of.kind != member.kind
 		})
-		slices.SortFunc(v.items, func(a, b value) int { return s.index[a.name] - s.index[b.name] })
+		slices.SortFunc(v.items, func(a, b value) int { return s.place(a.name) - s.place(b.name) })
 	}
 	for i := range v.items {
 		if v.kind == object {

@@ -3,19 +3,22 @@ package debezium
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/walferry/walferry/internal/jsonscan"
 )
 
 // maxDepth is how deep the arrays and objects of an expanded payload may be nested.
 const maxDepth = 1000
 
 // parse reads the first JSON value of b, and ignores the rest. It fails if that value is invalid, too deep, or has a whole number of more
-// than 64 bits. encoding/json only validates, because it would lose the order of members and halves of surrogate pairs.
+// than 64 bits. It does not decode with encoding/json, which would lose the order of members and halves of surrogate pairs.
 func parse(b []byte) (value, bool) {
-	if !json.Valid(b) && json.NewDecoder(bytes.NewReader(b)).Decode(new(json.RawMessage)) != nil {
+	if !jsonscan.Valid(b) && json.NewDecoder(bytes.NewReader(b)).Decode(new(json.RawMessage)) != nil {
 		return value{}, false
 	}
 	p := parser{rest: string(b)}
@@ -57,8 +60,12 @@ func (p *parser) value(depth int) value {
 	case 'n':
 		return value{text: p.take(4)}
 	}
-	number := p.take(len(p.rest) - len(strings.TrimLeft(p.rest, "0123456789+-.eE")))
-	if strings.ContainsAny(number, ".eE") {
+	length, whole := 1, true
+	for ; length < len(p.rest) && strings.IndexByte("0123456789+-.eE", p.rest[length]) >= 0; length++ {
+		whole = whole && p.rest[length]-'0' <= 9
+	}
+	number := p.take(length)
+	if !whole {
 		number, _ = javaFloat(number, 64)
 		return value{kind: double, text: number}
 	}
@@ -66,12 +73,17 @@ func (p *parser) value(depth int) value {
 	if p.failed = p.failed || err != nil; n != int64(int32(n)) {
 		return value{kind: long, text: number}
 	}
-	return value{kind: integer, text: strconv.FormatInt(n, 10)}
+	if n == 0 {
+		number = "0" // not -0
+	}
+	return value{kind: integer, text: number}
 }
 
 // container reads an array or an object. Of members with the same name, the first gives the place and the last the value.
 func (p *parser) container(k kind, end byte, depth int) value {
-	v, places := value{kind: k}, map[string]int{}
+	var places map[string]int // nil while there are few members
+	var room [6]value
+	items := room[:0]
 	p.failed = p.failed || depth > maxDepth
 	for p.take(1); !p.failed; {
 		if p.next() == end {
@@ -79,23 +91,37 @@ func (p *parser) container(k kind, end byte, depth int) value {
 			break
 		}
 		if k == array {
-			v.items = append(v.items, p.value(depth))
+			items = append(items, p.value(depth))
 			continue
 		}
 		name := p.text()
 		i, again := places[name]
-		if !again {
-			i, places[name], v.items = len(v.items), len(v.items), append(v.items, value{})
+		if places == nil {
+			i = slices.IndexFunc(items, func(v value) bool { return v.name == name })
+			again = i >= 0
 		}
-		v.items[i] = p.value(depth)
-		v.items[i].name = name
+		if !again {
+			i, items = len(items), append(items, value{})
+		}
+		items[i] = p.value(depth)
+		if items[i].name = name; places == nil && len(items) > few {
+			places = map[string]int{}
+		}
+		for places != nil && len(places) < len(items) {
+			n := len(places)
+			places[items[n].name] = n
+		}
 	}
-	return v
+	return value{kind: k, items: append([]value(nil), items...)}
 }
 
 func (p *parser) text() string {
-	var b []byte
-	for p.take(1); ; {
+	p.take(1)
+	if plain := p.rest[:strings.IndexByte(p.rest, '"')]; strings.IndexByte(plain, '\\') < 0 {
+		p.take(len(plain) + 1)
+		return plain
+	}
+	for b := []byte(nil); ; {
 		plain := p.take(strings.IndexAny(p.rest, `"\`))
 		if p.take(1) == `"` {
 			return string(b) + plain

@@ -3,6 +3,7 @@ package debezium
 import (
 	"math"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -47,7 +48,7 @@ type schema struct {
 	more     string // further members of the schema's JSON, each with a comma before it: name, version, parameters, default
 	items    *schema
 	fields   []field
-	index    map[string]int // into fields, by name
+	index    map[string]int // into fields, by name; nil while there are few
 }
 
 type field struct {
@@ -56,15 +57,35 @@ type field struct {
 }
 
 func (s *schema) add(name string, of *schema) {
-	if s.index == nil {
+	s.fields = append(s.fields, field{name, of})
+	switch {
+	case s.index != nil:
+		s.index[name] = len(s.fields) - 1
+	case len(s.fields) > few:
 		s.index = map[string]int{}
+		for i, f := range s.fields {
+			s.index[f.name] = i
+		}
 	}
-	s.index[name], s.fields = len(s.fields), append(s.fields, field{name, of})
+}
+
+// few is how many names are found faster without a map.
+const few = 16
+
+// place returns the index of a field, or -1.
+func (s *schema) place(name string) int {
+	if i, ok := s.index[name]; ok {
+		return i
+	}
+	if s.index != nil {
+		return -1
+	}
+	return slices.IndexFunc(s.fields, func(f field) bool { return f.name == name })
 }
 
 // field returns the schema of a field, or nil.
 func (s *schema) field(name string) *schema {
-	if i, ok := s.index[name]; ok {
+	if i := s.place(name); i >= 0 {
 		return s.fields[i].schema
 	}
 	return nil
