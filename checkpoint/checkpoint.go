@@ -229,7 +229,8 @@ func (c *Checkpoint) timelineEnd(s ServerState) (event.LSN, error) {
 	return 0, gap
 }
 
-// restored returns a *replication.GapError for a server whose WAL ends before the checkpoint.
+// restored returns a *replication.GapError for a server whose WAL ends before the checkpoint. Postgres itself lets a logical stream start
+// after the end of WAL, and then leaves out each new transaction that commits before that start.
 func (c *Checkpoint) restored(s ServerState) error {
 	gap := c.gap(s, "the server's WAL ends at %s, before the checkpoint: the server was restored from an older copy of its files, or a copy of it writes checkpoints under the same name", s.WALEnd)
 	gap.SlotIntact = true

@@ -18,7 +18,7 @@ import (
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	found := make(map[string]string)
-	for _, pattern := range []string{"../*.md", "*.md", "adr/*.md", "../findings/*.md", "../examples/*/*.md"} {
+	for _, pattern := range []string{"../*.md", "*.md", "adr/*.md", "../examples/*/*.md"} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -118,7 +118,7 @@ func TestPlainEnglish(t *testing.T) {
 		texts[path] = string(text)
 	}
 	for path, text := range texts {
-		if strings.HasPrefix(path, "adr/") || strings.HasPrefix(path, "../findings/") || path == "../CHANGELOG.md" {
+		if strings.HasPrefix(path, "adr/") || path == "../CHANGELOG.md" {
 			continue
 		}
 		n := 0

@@ -43,7 +43,8 @@ func NewSlotCreator(ctx context.Context, cfg *pgx.ConnConfig, server Server) (*S
 // copySQL copies a logical slot. Its arguments are the source name, the new name, and whether the copy is temporary.
 const copySQL = "select lsn from pg_copy_logical_replication_slot(%s, %s, %t)"
 
-// Create creates a temporary slot. It blocks until all transactions that are currently open have ended.
+// Create creates a temporary slot. It blocks until all transactions that are currently open have ended, in any database of the server.
+// That is a wait for locks, so a lock_timeout would end it.
 func (s *SlotCreator) Create(ctx context.Context) error {
 	created, err := pglogrepl.CreateReplicationSlot(ctx, s.conn, s.name, "pgoutput", pglogrepl.CreateReplicationSlotOptions{
 		Temporary: true, Mode: pglogrepl.LogicalReplication, SnapshotAction: "EXPORT_SNAPSHOT",

@@ -173,7 +173,7 @@ func arrayOf(element *column) *column {
 
 var (
 	computedDefault = regexp.MustCompile(`^\(?[\w.]+\(|^(CURRENT_|LOCAL)(DATE|TIME)`)
-	literalDefault  = regexp.MustCompile(`'(.*?)'`)
+	literalDefault  = regexp.MustCompile(`'(.*?)'`) // Debezium too cuts 'it''s' at the apostrophe
 )
 
 // defaultOf returns the default that Debezium writes into the schema of a column. Debezium evaluates no expression.

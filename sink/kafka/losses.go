@@ -17,7 +17,8 @@ import (
 )
 
 // Loss is a range of offsets that the brokers acknowledged and then lost. Either the disk of the only replica failed, or an out-of-sync replica
-// became leader. A loss is detected when a partition ends before its last acknowledged event.
+// became leader. A loss is detected when a partition ends before its last acknowledged event. Idempotence does not reveal it: an empty
+// partition has forgotten the producer too, and accepts any sequence number.
 type Loss struct {
 	Topic     string
 	Partition int32
