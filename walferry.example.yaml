@@ -293,6 +293,22 @@ sink:
   # A file that events are appended to, a JSON object on each line; "-" is standard output. For trying walferry, or for a program
   # that reads lines. A file takes the events of one database. Checkpoints need state.store.
   file: ""
+  # RabbitMQ; see docs/rabbitmq.md. The topic of an event is its routing key. Checkpoints and dead letters are kept in Postgres.
+  rabbitmq:
+    # amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS. Or a file with the URL, which is read again at every connect.
+    url: ""
+    url_file: ""
+    # `walferry init` creates it. {topic} stands for the topic; "" is the default exchange, where the topic names a queue.
+    exchange: walferry
+    # If no queue takes an event: wait until one does, or make it a dead_letter. on_poison does not decide this.
+    on_unroutable: wait
+    # If a confirm takes longer, walferry connects again and repeats the event. 1s to 10m.
+    confirm_timeout: 30s
+    # For amqps://. With cert_file and a URL without a user, the certificate is the login.
+    ca_file: ""
+    cert_file: ""
+    key_file: ""
+    server_name: ""
 
 # Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see
 # docs/state.md.

@@ -165,6 +165,7 @@ func (d *document) routing(path string, c *Config, r *Routing, table bool) {
 	d.format(path, r, table)
 	d.schema(path, c, r)
 	d.policies(path, c, r, table)
+	d.rabbitRouting(path, c, r)
 }
 
 func (d *document) topic(path string, c *Config, r *Routing, table bool) {

@@ -10,6 +10,8 @@ import (
 type Sink struct {
 	// File is a file that events are appended to, a JSON object on each line; - is standard output. Checkpoints need [State]. Default "": none.
 	File string `yaml:"file"`
+	// RabbitMQ is used if it has a URL. The state is then in Postgres.
+	RabbitMQ RabbitMQ `yaml:"rabbitmq"`
 
 	// The following keys are other names for those of [Kafka]. After parsing, only Kafka has their values.
 	MaxRecord      Size           `yaml:"max_record"`
@@ -25,6 +27,9 @@ type destination struct{ key, name string }
 func (s Sink) destinations() (all []destination) {
 	if s.File != "" {
 		all = append(all, destination{"sink.file", "the file"})
+	}
+	if s.RabbitMQ.IsSet() {
+		all = append(all, destination{rabbitPath, "RabbitMQ"})
 	}
 	return all
 }

@@ -2,10 +2,12 @@ package wiring
 
 import (
 	"context"
+	"errors"
 
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
+	"github.com/walferry/walferry/internal/broker/rabbitmq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -21,6 +23,9 @@ import (
 func Broker(o Options) broker.Broker {
 	if o.Sink.File != "" {
 		return filebroker.Broker{Path: o.Sink.File}
+	}
+	if o.Sink.RabbitMQ.IsSet() {
+		return rabbitmq.Broker{Config: o.Sink.RabbitMQ}
 	}
 	return o.kafka()
 }
@@ -62,7 +67,7 @@ func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader
 
 // ClassifySink returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
 func ClassifySink(err error) (class sink.Class, hint string, ok bool) {
-	for _, b := range []broker.Broker{filebroker.Broker{}, kafkabroker.Broker{}} {
+	for _, b := range []broker.Broker{filebroker.Broker{}, rabbitmq.Broker{}, kafkabroker.Broker{}} {
 		if class, hint, ok = b.Classify(err); ok {
 			return class, hint, true
 		}
@@ -79,4 +84,4 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
 
 // IsBadLogin reports whether a broker has rejected a password or a token.
-func IsBadLogin(err error) bool { return kafkabroker.IsBadLogin(err) }
+func IsBadLogin(err error) bool { return kafkabroker.IsBadLogin(err) || errors.Is(err, rabbitmq.ErrLogin) }

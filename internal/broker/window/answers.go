@@ -20,12 +20,7 @@ func (s *Sink[T]) Ack(m *Message[T], offset int64) {
 		s.mu.Unlock()
 		return
 	}
-	s.remove(m)
-	if m.next != nil {
-		s.release(m.next)
-	} else if s.last[m.key] == m {
-		delete(s.last, m.key)
-	}
+	s.pass(m)
 	s.mu.Unlock()
 
 	s.lastAck.Store(int64(time.Since(s.began)))
@@ -84,6 +79,34 @@ func (s *Sink[T]) Fail(m *Message[T], err error) {
 		err = &sink.PublishError{EventRef: m.Ref, Err: err}
 	}
 	s.fail(err, false)
+}
+
+// Drop ends m alone with err, and lets the next message of its key follow. It is for a caller of Publish that waits for m, and then puts a
+// dead letter in its place.
+func (s *Sink[T]) Drop(m *Message[T], err error) {
+	s.calls.Lock()
+	defer s.calls.Unlock()
+	s.mu.Lock()
+	if m.index < 0 {
+		s.mu.Unlock()
+		return
+	}
+	s.pass(m)
+	s.open, s.bytes = s.open-1, s.bytes-m.size
+	s.mu.Unlock()
+	m.done(err)
+	s.tell()
+	signal(s.progress)
+}
+
+// pass removes m, and releases the next message of its key. The caller holds s.mu.
+func (s *Sink[T]) pass(m *Message[T]) {
+	s.remove(m)
+	if m.next != nil {
+		s.release(m.next)
+	} else if s.last[m.key] == m {
+		delete(s.last, m.key)
+	}
 }
 
 // Abort fails all messages, because no more answers will come. Those that come all the same are ignored.

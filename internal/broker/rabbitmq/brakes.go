@@ -1,0 +1,70 @@
+package rabbitmq
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// recheck is how often a message that is held asks whether it may go, and the first pause after a refusal.
+	recheck = 200 * time.Millisecond
+	// A return costs nothing. After a nack, each attempt gives one more copy to the queues that have room.
+	maxReturnPause, maxNackPause = 2 * time.Second, 30 * time.Second
+)
+
+// brakes slow down the topics that RabbitMQ has refused a message of. Such a topic sends one message after each pause, and the pause grows.
+// Each confirm then allows two more, so that a queue with little room is not sent a whole window again.
+type brakes struct {
+	mu     sync.Mutex
+	topics map[string]*brake
+}
+
+type brake struct {
+	why             string // empty after a confirm
+	credit          int    // how many messages may be sent now
+	next            time.Time
+	pause, maxPause time.Duration
+}
+
+// apply notes a refusal.
+func (b *brakes) apply(topic, why string, maxPause time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t := b.topics[topic]
+	if t == nil {
+		if b.topics == nil || len(b.topics) >= maxPending {
+			b.topics = map[string]*brake{}
+		}
+		t = &brake{pause: recheck}
+		b.topics[topic] = t
+	}
+	t.why, t.credit, t.next, t.maxPause = why, 0, time.Now().Add(t.pause), maxPause
+}
+
+// release notes a confirm.
+func (b *brakes) release(topic string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if t := b.topics[topic]; t != nil {
+		if t.why, t.credit, t.pause = "", t.credit+2, recheck; t.credit > maxSent {
+			delete(b.topics, topic)
+		}
+	}
+}
+
+// hold reports whether a message of the topic must not be sent now.
+func (b *brakes) hold(topic string) (why string, held bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch t := b.topics[topic]; {
+	case t == nil:
+	case t.credit > 0:
+		t.credit--
+	case time.Now().Before(t.next):
+		return t.why, true
+	default:
+		t.pause = min(2*t.pause, t.maxPause)
+		t.next = time.Now().Add(t.pause)
+	}
+	return "", false
+}

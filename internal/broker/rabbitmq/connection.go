@@ -1,0 +1,153 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/sink"
+)
+
+const (
+	callLimit  = 15 * time.Second // for a login, and for each question
+	closeLimit = 250 * time.Millisecond
+	heartbeat  = 20 * time.Second // the client gives up after 30 s of silence
+	// maxFrame is the default of RabbitMQ and its clients. A consumer cannot receive properties that exceed its frame.
+	maxFrame = 128 << 10
+)
+
+// connection is a connection to RabbitMQ. The client's methods take no context, so they are ended by closing the socket.
+type connection struct {
+	*amqp.Connection
+	login  config.RabbitLogin
+	socket *socket
+}
+
+// connect logs in, with freshly read secrets.
+func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
+	login, err := cfg.Load()
+	if err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	c, err := dial(ctx, login)
+	if errors.Is(err, amqp.ErrCredentials) { // a server that has crashed fails in another way now
+		c, err = dial(ctx, login)
+	}
+	if err == nil {
+		return c, nil
+	}
+	at := func(err error) error { return fmt.Errorf("connect to RabbitMQ at %s: %w", login.Addr, err) }
+	e, protocol := errors.AsType[*amqp.Error](err)
+	switch {
+	case !protocol:
+		return nil, at(err)
+	case errors.Is(err, amqp.ErrCredentials), code(err) == amqp.AccessRefused:
+		return nil, &failure{sink.Fatal, "check user and password in sink.rabbitmq.url, or the name in the client certificate; " +
+			"the user guest may only connect from RabbitMQ's own host", at(ErrLogin)}
+	case errors.Is(err, amqp.ErrSASL):
+		return nil, &failure{sink.Fatal, "a login by password needs the mechanism PLAIN in auth_mechanisms; " +
+			"one by certificate needs EXTERNAL, and the plugin rabbitmq_auth_mechanism_ssl", at(ErrLogin)}
+	case code(err) == amqp.NotAllowed && !strings.Contains(e.Reason, "limit"):
+		return nil, &failure{sink.Fatal, "check the virtual host at the end of sink.rabbitmq.url, and give the user permissions in it: " +
+			"`rabbitmqctl set_permissions`", at(reason(err))}
+	}
+	return nil, &failure{sink.Retry, "if this goes on, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err))}
+}
+
+func dial(ctx context.Context, login config.RabbitLogin) (*connection, error) {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", login.Addr)
+	if err != nil {
+		return nil, err
+	}
+	stream := raw
+	if login.TLS != nil {
+		secure := tls.Client(raw, login.TLS)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			_ = raw.Close()
+			return nil, err
+		}
+		stream = secure
+	}
+	var auth amqp.Authentication = &amqp.ExternalAuth{}
+	if login.User != "" {
+		auth = &amqp.PlainAuth{Username: login.User, Password: login.Password.Reveal()}
+	}
+	properties := amqp.NewConnectionProperties()
+	properties.SetClientConnectionName("walferry")
+	c := &connection{login: login, socket: newSocket(stream, raw)}
+	err = c.call(ctx, func() (err error) {
+		c.Connection, err = amqp.Open(c.socket, amqp.Config{
+			SASL: []amqp.Authentication{auth}, Vhost: login.VHost, Heartbeat: heartbeat, FrameSize: maxFrame, Locale: "en_US", Properties: properties,
+		})
+		return err
+	})
+	if err != nil {
+		_ = c.socket.Close()
+		return nil, cmp.Or(c.socket.alert(), err)
+	}
+	return c, nil
+}
+
+// call runs methods of the client. If they take too long, or ctx ends, the connection ends too.
+func (c *connection) call(ctx context.Context, methods func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { _ = c.socket.Close() })
+	if err := methods(); stop() {
+		return err
+	}
+	return fmt.Errorf("no answer: %w", context.Cause(ctx))
+}
+
+// ask is call on a channel of its own, because the server refuses by closing the channel.
+func (c *connection) ask(ctx context.Context, question func(*amqp.Channel) error) error {
+	return c.call(ctx, func() error {
+		channel, err := c.Channel()
+		if err != nil {
+			return err
+		}
+		closed := channel.NotifyClose(make(chan *amqp.Error, 1))
+		err = question(channel)
+		_ = channel.Close()
+		select {
+		case e := <-closed:
+			if e != nil {
+				return e
+			}
+		default:
+		}
+		return err
+	})
+}
+
+// find returns nil if an exchange exists.
+func (c *connection) find(ctx context.Context, exchange string) error {
+	return c.ask(ctx, func(channel *amqp.Channel) error {
+		return channel.ExchangeDeclarePassive(exchange, amqp.ExchangeTopic, true, false, false, false, nil)
+	})
+}
+
+// declare creates a durable exchange. If it exists and differs, the error says how.
+func (c *connection) declare(ctx context.Context, exchange, kind string) error {
+	return c.ask(ctx, func(channel *amqp.Channel) error {
+		return channel.ExchangeDeclare(exchange, kind, true, false, false, false, nil)
+	})
+}
+
+// close says goodbye if the server listens, so that its log has no warning.
+func (c *connection) close() {
+	timer := time.AfterFunc(closeLimit, func() { _ = c.socket.Close() })
+	defer timer.Stop()
+	_ = c.Close()
+	_ = c.socket.Close()
+}

@@ -1,0 +1,153 @@
+package rabbitmq
+
+import (
+	"bytes"
+	"strings"
+	"unicode/utf8"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker/window"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/route"
+)
+
+// The headers for what an AMQP message has no place for.
+const (
+	HeaderKey       = "walferry-key"       // absent if the event has no key
+	HeaderTombstone = "walferry-tombstone" // "true" if the empty body stands for no value
+)
+
+const (
+	appID, headerContentType = "walferry", "content-type"
+	// The formats name the attributes of a CloudEvent as for Kafka. The binding for AMQP has another prefix.
+	formatPrefix, amqpPrefix = "ce_", "cloudEvents_"
+
+	// fixedProperties is more than the frame of the properties needs besides the texts in it, and fieldOverhead what each header does.
+	fixedProperties, fieldOverhead = 128, 6
+)
+
+// message is an event on its way to RabbitMQ.
+type message = window.Message[properties]
+
+// properties are what a message has besides its route.Message.
+type properties struct {
+	exchange, eventType, contentType string
+	trial                            bool // see trying
+}
+
+// layout turns events into AMQP messages.
+type layout struct {
+	config  config.RabbitMQ
+	sources []route.Source
+	frame   int        // the negotiated size of a frame
+	table   amqp.Table // of the message that is being sent
+}
+
+// prepare sets the properties of m, and leaves in m.Headers the headers of the AMQP message. It rejects what would close the connection.
+func (l *layout) prepare(m *message, ev *decode.Event) error {
+	p := &m.Data
+	p.exchange, p.contentType = l.config.ExchangeOf(m.Topic), l.contentType(m, ev)
+	if p.eventType != string(ev.Type) {
+		p.eventType = string(ev.Type)
+	}
+	if len(p.exchange) > config.MaxShortString || len(m.Topic) > config.MaxShortString {
+		return route.Reject(route.Unroutable, "its exchange or its routing key has more than %d bytes", config.MaxShortString)
+	}
+	if !isShort(m.Ref.ID) || !isShort(p.eventType) || !isShort(p.contentType) {
+		return route.Reject(route.Format, "its id, type or content type has more than %d bytes or is not UTF-8, which AMQP forbids", config.MaxShortString)
+	}
+	if err := adaptHeaders(&m.Message); err != nil {
+		return err
+	}
+	size := fixedProperties + len(m.Ref.ID) + len(p.eventType) + len(p.contentType)
+	for _, h := range m.Headers {
+		size += fieldOverhead + len(h.Key) + len(h.Value)
+	}
+	// Queues add headers of their own, and the result must still fit into the frame of a consumer.
+	if limit := l.frame - min(l.frame/4, 4<<10); size > limit {
+		return route.Reject(route.Refused, "its key and headers need %d bytes, and RabbitMQ's frame_max leaves %d", size, limit)
+	}
+	return nil
+}
+
+func isShort(text string) bool { return len(text) <= config.MaxShortString && utf8.ValidString(text) }
+
+// contentType returns the media type of the body, or "" if it is unknown.
+func (l *layout) contentType(m *message, ev *decode.Event) string {
+	if value, ok := m.Header(headerContentType); ok {
+		return string(value)
+	}
+	switch {
+	case m.Value == nil, ev.Layout == nil:
+		return ""
+	case m.Claimed, l.sources[ev.Source].Format != nil && !isCloudEvent(&m.Message): // the envelope
+		return "application/json"
+	case ev.Payload == nil:
+		return ""
+	}
+	switch ev.Layout.Types[decode.RolePayload].OID {
+	case decode.JSONOID, decode.JSONBOID:
+		return "application/json"
+	case decode.ByteaOID:
+		return "application/octet-stream"
+	}
+	return "text/plain"
+}
+
+// isCloudEvent reports whether m is a CloudEvent in binary mode.
+func isCloudEvent(m *route.Message) bool {
+	_, ok := m.Header(formatPrefix + "specversion")
+	return ok
+}
+
+func adaptHeaders(m *route.Message) error {
+	cloudEvent, kept := isCloudEvent(m), route.Message{Headers: m.Headers[:0]}
+	for _, h := range m.Headers {
+		if name, ok := strings.CutPrefix(h.Key, formatPrefix); ok && cloudEvent {
+			h.Key = amqpPrefix + name
+		}
+		earlier, repeated := kept.Header(h.Key)
+		switch {
+		case !isShort(h.Key):
+			return route.Reject(route.Format, "the name of a header has more than %d bytes or is not UTF-8, which AMQP forbids", config.MaxShortString)
+		case config.IsRabbitHeader(h.Key), h.Key == HeaderKey, h.Key == HeaderTombstone:
+			return route.Reject(route.Format, "it has a header %s, which has a meaning of its own with RabbitMQ", h.Key)
+		case repeated && !bytes.Equal(earlier, h.Value):
+			return route.Reject(route.Format, "it has two headers with one name, which AMQP forbids")
+		case !repeated && h.Key != headerContentType:
+			kept.Add(h.Key, h.Value)
+		}
+	}
+	if m.Headers = kept.Headers; m.Key != nil {
+		m.Add(HeaderKey, m.Key)
+	}
+	if m.Value == nil {
+		m.Add(HeaderTombstone, []byte("true"))
+	}
+	return nil
+}
+
+// publishing returns the AMQP message of a prepared m. It is valid until the next call.
+func (l *layout) publishing(m *message) amqp.Publishing {
+	clear(l.table)
+	for _, h := range m.Headers {
+		switch {
+		case h.Value == nil:
+			l.table[h.Key] = nil
+		case utf8.Valid(h.Value):
+			l.table[h.Key] = string(h.Value)
+		default: // clients decode a string as UTF-8
+			l.table[h.Key] = h.Value
+		}
+	}
+	p := amqp.Publishing{
+		DeliveryMode: amqp.Persistent, AppId: appID, MessageId: m.Ref.ID, Type: m.Data.eventType, ContentType: m.Data.contentType,
+		Headers: l.table, Body: m.Value,
+	}
+	if m.Time.Unix() > 0 { // AMQP has no earlier time
+		p.Timestamp = m.Time
+	}
+	return p
+}

@@ -1,0 +1,155 @@
+package config
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/route"
+)
+
+// RabbitMQ is the server that all databases publish to, by AMQP 0-9-1. The topic of an event is its routing key.
+type RabbitMQ struct {
+	// URL is amqp://USER:PASSWORD@HOST:PORT/VHOST, or amqps:// for TLS. Exactly one of URL and URLFile is set.
+	URL Secret `yaml:"url"`
+	// URLFile is a file that holds the URL. It is read again at every connect.
+	URLFile string `yaml:"url_file"`
+	// Exchange gets the events; {topic} stands for the topic of each. Default walferry; "" is the default exchange, where the topic names a queue.
+	Exchange string `yaml:"exchange" default:"walferry"`
+	// OnUnroutable says what happens to an event that no queue takes: wait (the default) until one does, or dead_letter.
+	OnUnroutable string `yaml:"on_unroutable" default:"wait" enum:"wait|dead_letter"`
+	// ConfirmTimeout is how long a confirm may take before walferry connects again: 1s to 10m. Default 30s.
+	ConfirmTimeout time.Duration `yaml:"confirm_timeout" default:"30s"`
+	// CAFile, CertFile, KeyFile and ServerName are as in [TLS], for amqps://. If the URL has no user, the certificate is the login.
+	CAFile     string `yaml:"ca_file"`
+	CertFile   string `yaml:"cert_file"`
+	KeyFile    string `yaml:"key_file"`
+	ServerName string `yaml:"server_name"`
+}
+
+// RabbitLogin is what a connection to RabbitMQ needs.
+type RabbitLogin struct {
+	Addr, VHost string
+	User        string // empty: the client certificate is the login
+	Password    Secret
+	TLS         *tls.Config // nil without TLS
+}
+
+const (
+	rabbitPath = "sink.rabbitmq"
+	// MaxShortString is the size in bytes that AMQP allows for names, and for properties such as the message ID.
+	MaxShortString = 255
+)
+
+// IsSet reports whether events go to RabbitMQ.
+func (r RabbitMQ) IsSet() bool { return r.URL != "" || r.URLFile != "" }
+
+// ExchangeOf returns the exchange for the events of a topic.
+func (r RabbitMQ) ExchangeOf(topic string) string {
+	return strings.ReplaceAll(r.Exchange, "{topic}", topic)
+}
+
+// IsRabbitHeader reports whether RabbitMQ acts on a header with that name, and wants a list as its value.
+func IsRabbitHeader(name string) bool { return name == "CC" || name == "BCC" || name == "x-death" }
+
+// Load returns the login. It reads the files on every call.
+func (r RabbitMQ) Load() (login RabbitLogin, err error) {
+	key, text := rabbitPath+".url", r.URL.Reveal()
+	if r.URLFile != "" {
+		key += "_file"
+		if text, err = readSecret(key, r.URLFile); err != nil {
+			return login, err
+		}
+	}
+	if login, err = parseRabbitURL(strings.TrimSpace(text), r.CertFile != ""); err != nil {
+		return login, &keyError{key, err}
+	}
+	if login.TLS == nil {
+		if r.CAFile+r.CertFile+r.KeyFile+r.ServerName != "" {
+			err = &keyError{key, errors.New("must begin with amqps:// for the options of TLS to have an effect")}
+		}
+		return login, err
+	}
+	files := TLS{CAFile: r.CAFile, CertFile: r.CertFile, KeyFile: r.KeyFile, ServerName: cmp.Or(r.ServerName, login.TLS.ServerName)}
+	login.TLS, err = files.load(rabbitPath)
+	return login, err
+}
+
+// parseRabbitURL reads the URL. Its errors show no part of it.
+func parseRabbitURL(text string, certificate bool) (login RabbitLogin, err error) {
+	u, err := url.Parse(text)
+	switch {
+	// With a slash in the password, the user passes for the host, and the rest of the password for the path.
+	case err != nil, u.Scheme != "amqp" && u.Scheme != "amqps", u.Hostname() == "", u.Port() != "" && !isPort(u.Port()),
+		strings.ContainsAny(strings.TrimPrefix(u.EscapedPath(), "/"), "/@"), strings.Contains(u.Host, ","), strings.Contains(text, "#"):
+		return login, errors.New("must give one URL such as amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS; " +
+			"in user, password and virtual host, write special characters with a percent sign, such as %2F for /")
+	case u.RawQuery != "":
+		return login, errors.New("must give a URL without parameters: ca_file, cert_file, key_file and server_name are keys of their own")
+	}
+	port := "5672"
+	if u.Scheme == "amqps" {
+		port, login.TLS = "5671", &tls.Config{ServerName: u.Hostname()}
+	}
+	login.Addr, login.VHost = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)), cmp.Or(strings.TrimPrefix(u.Path, "/"), "/")
+	password, _ := u.User.Password()
+	if login.User, login.Password = u.User.Username(), Secret(password); login.User == "" && !certificate {
+		login.User, login.Password = "guest", "guest" // as RabbitMQ's clients do
+	}
+	if len(login.VHost) > MaxShortString {
+		return RabbitLogin{}, fmt.Errorf("must give a virtual host of at most %d bytes", MaxShortString)
+	}
+	return login, nil
+}
+
+// rabbitMQ checks sink.rabbitmq. RabbitMQ cannot keep the state, so Postgres does.
+func (d *document) rabbitMQ(c *Config) {
+	r := c.Sink.RabbitMQ
+	if !r.IsSet() && r == defaults[RabbitMQ]() || !d.oneOf(rabbitPath, "url", r.URL != "", "url_file", r.URLFile != "") {
+		return
+	}
+	c.State.Store = cmp.Or(c.State.Store, StorePostgres)
+	login, err := r.Load()
+	d.unusable(err)
+	if host, _, _ := net.SplitHostPort(login.Addr); err == nil && login.TLS == nil && !isLoopback(host) {
+		d.warnf(rabbitPath, "has no TLS: the password travels in clear text; use amqps://")
+	}
+	name := strings.ToLower(r.ExchangeOf("x"))
+	d.must(name == "" || consistsOf(name, lower+digits+"._:-") && len(name) <= MaxShortString, rabbitPath+".exchange",
+		"be at most %d of a-z, A-Z, 0-9, '.', _, : and -, and may have {topic}", MaxShortString)
+	d.must(time.Second <= r.ConfirmTimeout && r.ConfirmTimeout <= 10*time.Minute, rabbitPath+".confirm_timeout", "be from 1s to 10m")
+	d.rabbitHeader("kafka.position_header", c.Kafka.PositionHeader)
+}
+
+func (d *document) rabbitHeader(path, name string) {
+	if IsRabbitHeader(name) || len(name) > MaxShortString {
+		d.errorf(path, "must have another name with %s: RabbitMQ acts on the headers CC, BCC and x-death, and allows %d bytes", rabbitPath, MaxShortString)
+	}
+}
+
+// rabbitRouting refuses the options of a source that RabbitMQ cannot honour, and gives the source the policy of on_unroutable.
+func (d *document) rabbitRouting(path string, c *Config, r *Routing) {
+	if !c.Sink.RabbitMQ.IsSet() {
+		return
+	}
+	if r.Columns[decode.Role("partition")] != "" {
+		d.errorf(path+".columns.partition", "must be left out with %s: RabbitMQ has no partitions; put the column into the topic, or into a header", rabbitPath)
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
+		d.rabbitHeader(path+".headers."+name, name)
+	}
+	d.must(len(r.ContentType) <= MaxShortString, path+".content_type", "have at most %d bytes with %s", MaxShortString, rabbitPath)
+	if c.Sink.RabbitMQ.OnUnroutable == DeadLetter && r.OnPoisonKind[string(route.Unroutable)] == "" {
+		kinds := map[string]string{string(route.Unroutable): DeadLetter}
+		maps.Copy(kinds, r.OnPoisonKind)
+		r.OnPoisonKind = kinds
+	}
+}
