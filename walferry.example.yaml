@@ -32,10 +32,24 @@ databases:
     # The server's region. "" takes it from the host name, or else from AWS's configuration.
     aws_region: ""
 
-    # Logical replication slot: 1 to 63 of a-z, 0-9 and _. Required.
+    # wal reads a replication slot. poll queries the tables, and needs no logical replication: see docs/polling.md.
+    source: wal
+
+    # Only with source: poll.
+    poll:
+      # The time between two polls that find less than a batch, 10ms to 1m.
+      interval: 100ms
+      # The most rows that one query reads, 1 to 10000.
+      batch: 1000
+      # A NOTIFY on this channel starts a poll at once. It does not pass a pooler. "": none.
+      notify: ""
+      # How long other instances wait for one that has died, 1s to 5m.
+      lease: 10s
+
+    # Logical replication slot: 1 to 63 of a-z, 0-9 and _. Required, unless source is poll.
     slot: walferry
 
-    # Publication, exactly as the catalog has it. Required.
+    # Publication, exactly as the catalog has it. Required, unless source is poll.
     publication: walferry
 
     # Outbox tables. Required unless logical messages are on.
@@ -105,7 +119,7 @@ databases:
           # true: payloads begin with their schema ID already, and walferry checks that it belongs to the subject.
           framed: false
 
-        # A column that orders the rows of one key, a sequence or a time stamp, for what reads the table itself (walferry
+        # A column that orders the rows of one key, a sequence or a time stamp, for what reads the table itself (polling, walferry
         # recover, init --backfill); "" if there is none.
         order_column: ""
 
@@ -116,6 +130,22 @@ databases:
         # For rows that lack a configured column, the name that it has there: {body: payload}. walferry remembers that by itself for
         # a backlog, so few need this; see docs/migrations.md.
         former_columns: {}
+
+        # Only with source: poll: how delivered rows are told from the others.
+        progress:
+          # snapshot writes to no row, and needs the table of `walferry init`. status, boolean and timestamp set a column after the
+          # broker's acknowledgement, and delete deletes the row then. "": snapshot.
+          by: ""
+          # "": xid, status, sent or sent_at, by the way. With delete it is optional, and selects rows by pending.
+          column: ""
+          # The values of a status that are published; rows with others are left alone. []: pending.
+          pending: []
+          # true publishes rows whose status is NULL too.
+          null_is_pending: false
+          # The status that delivered rows get. "": sent.
+          sent: ""
+          # Another column, which gets the time when a status or a boolean is set.
+          sent_at: ""
 
         # What becomes of a row that can never be published. halt: the bridge of this database waits until somebody decides with
         # `walferry dlq`. dead_letter: the row goes to kafka.dead_letter_topic, and the events after it are published.

@@ -51,12 +51,12 @@ type Database struct {
 	// secret needs no restart. Default none.
 	PasswordFile string `yaml:"password_file"`
 	RDSLogin
-	// Slot is the name of the logical replication slot: 1 to 63 of a-z, 0-9 and _. Required.
-	Slot string `yaml:"slot,required"`
+	// Slot is the name of the logical replication slot: 1 to 63 of a-z, 0-9 and _. Required, unless Source is poll.
+	Slot string `yaml:"slot"`
 	// SlotWithoutFailover creates slots without failover, which Postgres 17 and later do not copy to standbys, but Patroni does.
 	SlotWithoutFailover bool `yaml:"slot_without_failover"`
-	// Publication is the name of the publication, exactly as the catalog has it, at most 63 bytes. Required.
-	Publication string `yaml:"publication,required"`
+	// Publication is the name of the publication, exactly as the catalog has it, at most 63 bytes. Required, unless Source is poll.
+	Publication string `yaml:"publication"`
 	// Outbox lists the outbox tables, each at most once. If logical messages are published (see Messages), it may be empty.
 	Outbox []Outbox `yaml:"outbox"`
 	// Patterns holds the entries of the YAML list outbox whose table has a *. They are not in Outbox.
@@ -75,6 +75,9 @@ type Database struct {
 	ShutdownGrace time.Duration `yaml:"shutdown_grace" default:"5s"`
 	// Retain configures how much WAL Postgres keeps for `walferry replay` after its events are published.
 	Retain Retain `yaml:"retain"`
+	// Source is where events are found: wal, the default, or poll, which queries the tables and needs no logical replication.
+	Source string `yaml:"source" default:"wal" enum:"wal|poll"`
+	Poll   Poll   `yaml:"poll"`
 }
 
 // RetentionSlot returns the name of the slot that keeps WAL for replays, or "" if retain is not configured.
@@ -108,12 +111,13 @@ type Outbox struct {
 	Table string `yaml:"table,required"`
 	Routing
 	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
-	// Only commands that query the table use it, such as `walferry recover`. Default "": none.
+	// Only what queries the table uses it, such as polling and `walferry recover`. Default "": none.
 	OrderColumn string `yaml:"order_column"`
 	// TimeColumn is the column that tells `walferry prune` the age of a row, exactly as in the catalog. Default "": the ID, a UUIDv7, tells it.
 	TimeColumn string `yaml:"time_column"`
 	// FormerColumns maps a configured column to the name that it has in rows which lack it.
 	FormerColumns map[string]string `yaml:"former_columns"`
+	Progress      Progress          `yaml:"progress"` // only for polling
 }
 
 // Messages says which transactional messages of pg_logical_emit_message are events, and where they go.

@@ -134,6 +134,10 @@ func (d *document) messages(database string, c *Config, db *Database) {
 	if len(db.Messages) == 0 {
 		db.Messages = []Messages{defaults[Messages]()}
 	}
+	if db.Polls() { // no earlier version has polled, so none has published messages by default
+		db.PrefixGiven = true
+		return
+	}
 	if _, db.PrefixGiven = d.nodes[path+".prefix"]; section && !db.PrefixGiven {
 		d.warnf(path, "has no prefix: no logical message is an event, unless an earlier version has written the checkpoint; set messages.prefix")
 	}

@@ -72,8 +72,7 @@ func (d *document) must(ok bool, path, format string, args ...any) bool {
 
 func (d *document) database(path string, c *Config, db *Database) {
 	d.must(consistsOf(db.Name, lower+digits+"_-") && len(db.Name) <= maxIdentifier, path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
-	d.must(consistsOf(db.Slot, lower+digits+"_") && len(db.Slot) <= maxIdentifier, path+".slot", "be 1 to 63 of a-z, 0-9 and _")
-	d.must(isIdentifier(db.Publication), path+".publication", "be a name of 1 to 63 bytes without control characters")
+	d.source(path, c, db)
 	d.outboxes(path+".outbox", c, db)
 	d.messages(path, c, db)
 	d.ignore(path+".ignore", db)

@@ -29,7 +29,7 @@ func (o Options) NoCheckpoint() error {
 }
 
 // CheckpointKey returns the Kafka record key of the database's checkpoint.
-func (o Options) CheckpointKey() string { return o.Database.Name + "/" + o.Database.Slot }
+func (o Options) CheckpointKey() string { return o.Database.Name + "/" + o.Database.StateName() }
 
 // PrepareCheckpoints makes sure that checkpoints can be written; call it before creating the slot. If it creates the checkpoint topic, it reports
 // that through the did callback.

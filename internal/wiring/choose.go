@@ -49,7 +49,7 @@ func Letters(o Options) state.Letters {
 	if o.Sink.File != "" {
 		return nil
 	}
-	return kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.Slot}
+	return kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.StateName()}
 }
 
 // Source returns where the bridge gets its events.
