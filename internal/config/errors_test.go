@@ -122,11 +122,11 @@ func TestValueErrors(t *testing.T) {
 		{"variable", database("dsn: host=${DB_HOST}\n    slot: s"), "w.yaml:4:10: databases[0].dsn needs the environment variable DB_HOST, which is not set"},
 		{
 			"reference", database("dsn: host=localhost\n    slot: ${a"),
-			"w.yaml:5:11: databases[0].slot has a malformed reference: write ${NAME} for an environment variable, $${ for a literal ${",
+			"w.yaml:5:11: databases[0].slot has a malformed reference: write ${NAME} or ${NAME:-default} for an environment variable, $${ for a literal ${",
 		},
 		{
-			"reference with a default", database("dsn: host=localhost\n    slot: ${a:-b}"),
-			"w.yaml:5:11: databases[0].slot has a malformed reference: write ${NAME} for an environment variable, $${ for a literal ${",
+			"reference in a default", database("dsn: host=localhost\n    slot: ${a:-${b}}"),
+			"w.yaml:5:11: databases[0].slot has a malformed reference: write ${NAME} or ${NAME:-default} for an environment variable, $${ for a literal ${",
 		},
 		{
 			"duration without unit", database("dsn: host=localhost\n    slot: s\n    drain_timeout: 10"),
