@@ -83,6 +83,8 @@ type Bridge struct {
 	confirmed    atomic.Uint64 // the last LSN that we have confirmed to Postgres
 	lastCommit   atomic.Int64  // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 
+	pause pauseView
+
 	mu     sync.Mutex // guards the following
 	status Status
 }
@@ -154,14 +156,14 @@ func (b *Bridge) Run(ctx context.Context) error {
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.reached = reached
-	defer wal.Background(stop, func(error) {}, b.countLetters)()
+	defer wal.Background(stop, func(error) {}, b.countLetters, b.followPause)()
 	for wait := backoffFirst; ; wait = min(2*wait, backoffLast) {
 		began := time.Now()
-		confirmed, err := b.session(stop)
+		confirmed, err := b.unlessPaused(stop, b.session)
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
 		}
-		if err == nil { // the session has drained for a retry of dead letters
+		if err == nil { // the session has drained for a pause, or for a retry of dead letters
 			continue
 		}
 		v := b.classify(err)

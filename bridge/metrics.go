@@ -17,6 +17,8 @@ type Metrics struct {
 	nonTransactional, skipped   *prometheus.CounterVec
 	deadLetters, lost, updated  *prometheus.CounterVec
 
+	vectors []*prometheus.MetricVec // all of the above
+
 	mu      sync.Mutex
 	bridges map[string]*Bridge // by database
 }
@@ -24,12 +26,17 @@ type Metrics struct {
 // NewMetrics registers the metrics with reg.
 func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 	register := promauto.With(reg)
+	var vectors []*prometheus.MetricVec
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
-		return register.NewCounterVec(prometheus.CounterOpts{Namespace: "walferry", Name: name, Help: help}, labels)
+		v := register.NewCounterVec(prometheus.CounterOpts{Namespace: "walferry", Name: name, Help: help}, labels)
+		vectors = append(vectors, v.MetricVec)
+		return v
 	}
 	histogram := func(name, help string) *prometheus.HistogramVec {
 		buckets := prometheus.ExponentialBuckets(0.0005, 2, 18) // 0.5 ms to 65 s
-		return register.NewHistogramVec(prometheus.HistogramOpts{Namespace: "walferry", Name: name, Help: help, Buckets: buckets}, []string{"database"})
+		v := register.NewHistogramVec(prometheus.HistogramOpts{Namespace: "walferry", Name: name, Help: help, Buckets: buckets}, []string{"database"})
+		vectors = append(vectors, v.MetricVec)
+		return v
 	}
 	register.NewGauge(prometheus.GaugeOpts{
 		Namespace: "walferry", Name: "build_info", Help: "Always 1.", ConstLabels: prometheus.Labels{"version": version, "commit": commit},
@@ -47,6 +54,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		updated:          counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
 		nonTransactional: counter("messages_ignored_total", "Logical messages with the outbox prefix that are not events: they are not transactional, or messages.prefix is not set.", "database"),
 	}
+	m.vectors = vectors
 	reg.MustRegister(m)
 	return m
 }

@@ -31,6 +31,9 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.acquire(ctx); err != nil {
 		return err
 	}
+	if err := state.PauseOf(s.store.Values(), key).Err(); err != nil {
+		return err
+	}
 	s.restoreEnds(s.store.Values())
 	k := &checkpoint.Keeper{
 		Ends: s.topics.Ends, Store: s.store, Key: key, Interval: s.options.Checkpoint.Interval,

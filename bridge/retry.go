@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -44,6 +45,9 @@ func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (
 		if result, err = deadletter.Retry(ctx, o, discard); !errors.Is(err, broker.ErrBusy) {
 			return result, err
 		}
+	}
+	if p, err := wiring.ReadPause(ctx, o); err != nil || p != nil {
+		return result, cmp.Or(err, p.Err())
 	}
 	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
 	if err := writeNote(ctx, o, requestKey, request); err != nil {

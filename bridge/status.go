@@ -25,13 +25,14 @@ const (
 	Streaming State = "streaming" // publishing
 	Blocked   State = "blocked"   // as Streaming, but the broker does not take an event, and Status.Reason says what must change
 	Draining  State = "draining"  // waiting for the last acknowledgements
+	Paused    State = "paused"    // without a session until `walferry resume`
 	Stopped   State = "stopped"   // stopped on request
 	Failed    State = "failed"    // stopped until an operator fixes the cause
 	SlotLost        = State(Lost) // stopped: Postgres has removed WAL that the slot needs
 	InGap           = State(Gap)  // stopped: events may be missing
 )
 
-var states = []State{Starting, Waiting, OnStandby, Streaming, Blocked, Draining, Stopped, Failed, SlotLost, InGap}
+var states = []State{Starting, Waiting, OnStandby, Streaming, Blocked, Draining, Paused, Stopped, Failed, SlotLost, InGap}
 
 // Halted reports whether the bridge has stopped and needs an operator's intervention.
 func (s State) Halted() bool { return s == Failed || s == SlotLost || s == InGap }
@@ -65,6 +66,8 @@ type Status struct {
 	WALStatus      string    `json:"wal_status,omitempty"`
 	RestartLag     int64     `json:"restart_lag_bytes"`
 	ConfirmedLag   int64     `json:"confirmed_lag_bytes"`
+	// Pause is not nil while a pause is stored. The state may be another, such as that of a halted bridge.
+	Pause *Pause `json:"pause,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
 	Undelivered *Undelivered `json:"undelivered,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
@@ -109,6 +112,10 @@ func (b *Bridge) Status() Status {
 	switch s.State {
 	case OnStandby:
 		s.Role, s.Ready = "standby", true
+	case Paused: // ready, or else a rollout would wait for the end of the pause
+		if s.Role, s.Ready, s.Reason = "none", true, string(Paused); s.Pause != nil {
+			s.Reason = s.Pause.String()
+		}
 	case Streaming, Draining:
 		s.Role, s.Ready = "leader", true
 		idle := time.Since(s.LastProgress)

@@ -24,7 +24,7 @@ func configCommand() *cobra.Command {
 		for _, w := range cfg.Warnings() {
 			printf(cmd.ErrOrStderr(), "warning: %s\n", w)
 		}
-		printf(cmd.OutOrStdout(), "%s is valid: %d database(s)\n", *path, len(cfg.Databases))
+		printf(cmd.OutOrStdout(), "%s is valid: %d database(s)\n", sourceName(*path), len(cfg.Databases))
 		return nil
 	}
 	cmd.AddCommand(configNewCommand(), fromDebeziumCommand(), validate)

@@ -27,7 +27,7 @@ func fromDebeziumCommand() *cobra.Command {
 	}
 	const stdin = "standard input"
 	var in importer.Input
-	path := configFlag(cmd)
+	path := newFileFlag(cmd)
 	worker := cmd.Flags().String("worker", "", "`file` of the Kafka Connect worker, for its brokers and converters: properties, variables, Compose or Strimzi")
 	cmd.Flags().StringVar(&in.Name, "connector", "", "`name` of the connector, if FILE has several")
 	cmd.Flags().StringVar(&in.Brokers, "brokers", "", "brokers of Kafka, as `host:port`, with commas between them")

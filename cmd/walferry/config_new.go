@@ -28,7 +28,7 @@ func configNewCommand() *cobra.Command {
 			"  walferry config new --config -       # to standard output",
 		Args: noArgs,
 	}
-	path, admin := configFlag(cmd), adminFlags(cmd)
+	path, admin := newFileFlag(cmd), adminFlags(cmd)
 	dsn := cmd.Flags().String("dsn", "", "`DSN` of the database, with walferry's own role")
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")

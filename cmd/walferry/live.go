@@ -43,7 +43,7 @@ func follow(ctx, stop context.Context, line *liveLine, statuses func() []bridge.
 			log.Info().Msgf("stopping: waiting up to %s for %s; Ctrl-C again stops immediately, and may cause duplicates", limit, what)
 		case <-tick.C:
 			t := sum(statuses())
-			published := t.events - last
+			published := max(0, t.events-last) // a reload may have removed a database
 			last = t.events
 			if line.terminal != nil {
 				line.set(t.line(published))

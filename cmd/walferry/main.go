@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -67,6 +68,7 @@ func execute(args []string) int {
 	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
 		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
+	root.AddCommand(pauseCommand(), resumeCommand())
 	root.AddCommand(poisonCommand())
 	parseAsInFiles(root)
 	root.SetArgs(args)
@@ -121,10 +123,15 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	}
 	text := fmt.Sprintf("unknown command %s", shown(args[0]))
 	cmd.SuggestionsMinimumDistance = 2
-	if known := cmd.SuggestionsFor(args[0]); len(known) > 0 {
+	if known := slices.DeleteFunc(cmd.SuggestionsFor(args[0]), deletes); len(known) > 0 {
 		text += fmt.Sprintf("; did you mean `%s %s`?", cmd.CommandPath(), strings.Join(known, "` or `"+cmd.CommandPath()+" "))
 	}
 	return &usageError{errors.New(text)}
+}
+
+// deletes reports whether the command with that name deletes something, or gives up events. No suggestion leads to such a command.
+func deletes(name string) bool {
+	return slices.Contains([]string{"drop", "prune", "settle", "forget", "skip"}, name)
 }
 
 // oneArg requires exactly one positional argument. Its error message takes the argument's name from cmd.Use.

@@ -19,20 +19,13 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// configFlag adds the --config flag to cmd.
-func configFlag(cmd *cobra.Command) *string {
-	path := cmd.Flags().StringP("config", "c", "walferry.yaml", "configuration `file`")
-	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // enables shell completion; fails only for an unknown flag
-	return path
-}
-
 // configError reports a configuration that cannot be used.
 type configError struct{ error }
 
 func (e *configError) Unwrap() error { return e.error }
 
 func loadConfig(path string) (*config.Config, error) {
-	cfg, err := config.Load(path)
+	cfg, err := readConfig(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if input.HasPassword(path) || strings.Contains(path, "://") {
 			err = errors.New("--config needs a file, not a connection string")

@@ -45,6 +45,9 @@ func routeCommand() *cobra.Command {
 		case "":
 			err = errors.New("name a file, or - for standard input")
 		case "-":
+			if *path == fromStdin {
+				return &usageError{errors.New("standard input cannot have both the configuration and the sample")}
+			}
 			s.JSON, err = io.ReadAll(cmd.InOrStdin())
 		default:
 			s.JSON, err = os.ReadFile(*from)

@@ -23,6 +23,7 @@ func runCommand() *cobra.Command {
 		Long: "Publish the outbox events of every configured database.\n\n" +
 			"The first SIGTERM or SIGINT stops in order: walferry reads an open transaction to its COMMIT, waits for the broker\n" +
 			"up to drain_timeout, and confirms the LSN to Postgres. A signal more than a second later kills it. Neither loses an event.\n\n" +
+			"SIGHUP reloads the configuration file. A wrong file changes nothing, and unchanged databases keep their sessions.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
 			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
@@ -34,6 +35,7 @@ func runCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	path := configFlag(cmd)
+	adminListenFlag(cmd)
 	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
 	var o bridge.Options
 	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
@@ -41,6 +43,7 @@ func runCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		reload := hangups()
 		cfg, _, err := chosen(*path, "", needsStateIf(*recovers))
 		if err != nil {
 			return err
@@ -59,7 +62,10 @@ func runCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
-		return run(ctx, cfg, o, *recovers)
+		return run(ctx, cfg, daemon.Options{
+			Bridge: o, Recover: *recovers, Version: version, Commit: commit,
+			Reload: reload, Load: reloader(*path, needsStateIf(*recovers), *until != ""),
+		})
 	}
 	return cmd
 }
@@ -73,18 +79,18 @@ func collectEarly() {
 }
 
 // run runs the bridges until all have ended, and shows their progress.
-func run(ctx context.Context, cfg *config.Config, o bridge.Options, recovers bool) error {
+func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
 	line := newLiveLine()
 	terminal := line.terminal != nil
 	if cfg.Sink.File == "-" {
 		line = &liveLine{} // disable the status line, which would mix with the events on standard output
 	}
 	log := newLogger(cfg.Log, line.above(os.Stderr))
-	o.Log = log
+	o.Bridge.Log = log
 	for _, w := range cfg.Warnings() {
 		log.Warn().Msg(w)
 	}
-	d, err := daemon.Open(ctx, cfg, daemon.Options{Bridge: o, Recover: recovers, Version: version, Commit: commit})
+	d, err := daemon.Open(ctx, cfg, o)
 	if err != nil {
 		return err
 	}
@@ -98,7 +104,7 @@ func run(ctx context.Context, cfg *config.Config, o bridge.Options, recovers boo
 	end()
 	follower.Wait()
 	if err != nil {
-		if terminal && !recovers {
+		if terminal && !o.Recover {
 			return &loggedError{err}
 		}
 		return err

@@ -27,6 +27,7 @@ func statusCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	path := configFlag(cmd)
+	adminListenFlag(cmd)
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	ignoreHalt := cmd.Flags().Bool("ignore-halt", false, "show a halted bridge, but fail only if a slot is lost or cannot be read")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -86,6 +87,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 					printf(w, "  problem\t%s\n", k.Problem)
 				}
 			}
+		}
+		if r.Pause != nil {
+			printf(w, "  pause\t%s\n", r.Pause)
 		}
 		if u := r.Undelivered; u == nil {
 			printf(w, "  dead letters\tunknown\n")

@@ -18,7 +18,7 @@ import (
 // Handler serves /metrics, /healthz, /readyz, /status, and an HTML status page at /, all read-only. statuses returns the current status of each
 // bridge. Until ctx is done, it is sampled every second for the page's charts of the last hour.
 func Handler(ctx context.Context, statuses func() []bridge.Status, metrics prometheus.Gatherer, version string) http.Handler {
-	past := make([]history, len(statuses()))
+	past := new(histories)
 	go watch(ctx, statuses, past)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", servePage(statuses, past, version, time.Now))

@@ -40,7 +40,7 @@ const phone = `<!doctype html><style>body { margin: 0 } iframe { border: 0; widt
 
 // anHour returns a healthy database with an hour of a working day, and one that is halted. It is always the same hour, so that the images
 // change only with the page.
-func anHour(now time.Time) ([]bridge.Status, []history) {
+func anHour(now time.Time) ([]bridge.Status, *histories) {
 	began, halted := now.Add(-70*time.Minute), now.Add(-12*time.Minute)
 	shop := bridge.Status{
 		Database: "shop", State: bridge.Streaming, Role: "leader", Ready: true,
@@ -50,7 +50,8 @@ func anHour(now time.Time) ([]bridge.Status, []history) {
 		Database: "billing", State: bridge.Streaming, Role: "leader", Ready: true, Behind: 0.1,
 		WALStatus: "reserved", RestartLag: 212 << 20,
 	}
-	past, backlog := make([]history, 2), int64(0)
+	all := new(histories)
+	past, backlog := []*history{all.of("shop"), all.of("billing")}, int64(0)
 	for i := range past {
 		past[i].add(bridge.Status{State: bridge.Starting}, began)
 	}
@@ -77,7 +78,7 @@ func anHour(now time.Time) ([]bridge.Status, []history) {
 		}
 		past[1].add(billing, at)
 	}
-	return []bridge.Status{shop, billing}, past
+	return []bridge.Status{shop, billing}, all
 }
 
 // TestThePageInABrowser writes the screenshots of the documentation.

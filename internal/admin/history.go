@@ -37,14 +37,16 @@ type change struct {
 	Words, Reason string
 }
 
-// watch periodically samples each bridge's status into the matching element of past, until ctx is done.
-func watch(ctx context.Context, statuses func() []bridge.Status, past []history) {
+// watch periodically samples each bridge's status into past, until ctx is done.
+func watch(ctx context.Context, statuses func() []bridge.Status, past *histories) {
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	for {
-		for i, s := range statuses() {
-			past[i].add(s, time.Now())
+		all := statuses()
+		for _, s := range all {
+			past.of(s.Database).add(s, time.Now())
 		}
+		past.keep(all)
 		select {
 		case <-ctx.Done():
 			return
@@ -63,7 +65,7 @@ func (h *history) add(s bridge.Status, now time.Time) {
 	}
 	published := int64(0)
 	if n := len(h.counts); n > 0 {
-		published = s.Events - h.counts[n-1]
+		published = max(0, s.Events-h.counts[n-1])
 	}
 	h.counts = append(h.counts[max(0, len(h.counts)-rateOver):], s.Events)
 
@@ -83,5 +85,5 @@ func (h *history) rate() float64 {
 	if n < 2 {
 		return 0
 	}
-	return float64(h.counts[n-1]-h.counts[0]) / (float64(n-1) * sampleEvery.Seconds())
+	return float64(max(0, h.counts[n-1]-h.counts[0])) / (float64(n-1) * sampleEvery.Seconds())
 }

@@ -59,12 +59,12 @@ const (
 )
 
 // servePage returns the handler for the status page. The page is read-only, loads no external resources, and cannot be embedded in a frame.
-func servePage(statuses func() []bridge.Status, past []history, version string, clock func() time.Time) http.HandlerFunc {
+func servePage(statuses func() []bridge.Status, past *histories, version string, clock func() time.Time) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		var cards []card
 		var bad []string // names of the databases whose bridge is unhealthy
-		for i, s := range statuses() {
-			c := newCard(s, &past[i], clock())
+		for _, s := range statuses() {
+			c := newCard(s, past.of(s.Database), clock())
 			if cards = append(cards, c); c.Mood == "bad" {
 				bad = append(bad, s.Database)
 			}
@@ -125,6 +125,8 @@ func words(s bridge.Status) (mood, text string) {
 		return "good", "On standby: another process publishes"
 	case bridge.Draining:
 		return "busy", "Stopping: waiting for the last acknowledgements"
+	case bridge.Paused:
+		return "busy", "Paused: events wait"
 	case bridge.Stopped:
 		return "busy", "Stopped"
 	case bridge.SlotLost:
@@ -145,7 +147,7 @@ func words(s bridge.Status) (mood, text string) {
 
 // why returns s.Reason without the leading state name, because the page shows the state separately.
 func why(s bridge.Status) string {
-	return strings.TrimPrefix(strings.TrimPrefix(s.Reason, string(s.State)), ": ")
+	return strings.TrimLeft(strings.TrimPrefix(s.Reason, string(s.State)), ": ")
 }
 
 // toDo returns the advice that the status page gives the operator for status s.
@@ -157,7 +159,7 @@ func toDo(s bridge.Status) (todo []string) {
 		todo = append(todo, s.Lost)
 	}
 	switch mood, _ := words(s); {
-	case s.State.Halted() && s.State != bridge.SlotLost:
+	case s.State.Halted() && s.State != bridge.SlotLost, s.State == bridge.Paused:
 		todo = append(todo, "Until then Postgres keeps the WAL for this slot: watch the free space of its disk.")
 	case !s.State.Halted() && mood == "bad":
 		todo = append(todo, "walferry keeps trying, and loses no event.")

@@ -58,8 +58,7 @@ func (d *document) validate(c *Config) {
 		d.errorf("kafka.dead_letter_topic", "must differ from checkpoint.topic")
 	}
 	d.checkpoint(c)
-	_, port, err := net.SplitHostPort(c.Admin.Listen)
-	d.must(c.Admin.Listen == "" || err == nil && isPort(port), "admin.listen", `be host:port such as 127.0.0.1:9400, or "" to turn it off`)
+	d.must(IsListen(c.Admin.Listen), "admin.listen", `be host:port such as 127.0.0.1:9400, or "" to turn it off`)
 }
 
 // must returns ok, and reports an error if ok is false. format completes the message "<path> must ...".
@@ -268,6 +267,12 @@ func IsName(text string) bool {
 
 func isIdentifier(name string) bool {
 	return name != "" && len(name) <= maxIdentifier && strings.IndexFunc(name, unicode.IsControl) < 0
+}
+
+// IsListen reports whether address is a valid admin.listen.
+func IsListen(address string) bool {
+	_, port, err := net.SplitHostPort(address)
+	return address == "" || err == nil && isPort(port)
 }
 
 func isPort(port string) bool {

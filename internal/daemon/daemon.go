@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -18,8 +20,6 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Options are the settings that do not come from the configuration file.
@@ -28,14 +28,21 @@ type Options struct {
 	Bridge          bridge.Options
 	Recover         bool // recover a lost slot, and continue
 	Version, Commit string
+	// Each signal in Reload makes Run call Load, and apply the result. Reload may be nil.
+	Reload <-chan os.Signal
+	Load   func() (*config.Config, error)
 }
 
 // Daemon supervises the bridges of a configuration.
 type Daemon struct {
-	cfg        *config.Config
+	first      *config.Config // the configuration of the start
 	o          Options
-	bridges    []*bridge.Bridge // in the order of cfg.Databases
+	reloads    reloadMetrics
+	ended      chan struct{} // signals that a bridge has ended
 	closeAdmin func()
+
+	mu      sync.Mutex // only Run changes members, so it reads them without
+	members []*member  // in the order of the configuration
 }
 
 // Open creates the bridges and starts the admin server, which answers until Close, also after ctx has ended.
@@ -43,13 +50,9 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	o.Bridge.Metrics = bridge.NewMetrics(registry, o.Version, o.Commit)
-	d = &Daemon{cfg: cfg, o: o}
+	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
 	for _, db := range cfg.Databases {
-		b := o.Bridge
-		b.CountDeadLetters = b.Until == 0
-		b.Options = wiring.New(cfg, db, o.Bridge.Log)
-		b.AcceptGap, b.Databases = o.Bridge.AcceptGap, len(cfg.Databases)
-		d.bridges = append(d.bridges, bridge.New(b))
+		d.members = append(d.members, d.newMember(cfg, db, true))
 	}
 	d.closeAdmin, err = serveAdmin(ctx, cfg.Admin.Listen, o.Version, d.Statuses, registry, o.Bridge.Log)
 	if o.Bridge.Until != 0 && errors.Is(err, syscall.EADDRINUSE) { // it may run beside a bridge with the same configuration
@@ -67,30 +70,36 @@ func (d *Daemon) Close() { d.closeAdmin() }
 
 // Statuses returns the status of each bridge.
 func (d *Daemon) Statuses() (all []bridge.Status) {
-	for _, b := range d.bridges {
-		all = append(all, b.Status())
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, m := range d.members {
+		all = append(all, m.bridge.Status())
 	}
 	return all
 }
 
-// Run runs the bridges, and returns when all have ended. If one fails, the others continue, and the admin server still shows the failed one.
-func (d *Daemon) Run(ctx context.Context) error {
-	var wg sync.WaitGroup
-	errs := make([]error, len(d.bridges))
-	for i, b := range d.bridges {
-		wg.Go(func() { errs[i] = d.runBridge(ctx, b, d.cfg.Databases[i]) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+func (d *Daemon) setMembers(members []*member) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.members = members
 }
 
-func (d *Daemon) runBridge(ctx context.Context, b *bridge.Bridge, db config.Database) error {
-	if !d.o.Recover {
-		return b.Run(ctx)
+// Run runs the bridges, and returns when all have ended. If one fails, the others continue, and the admin server still shows the failed one.
+func (d *Daemon) Run(ctx context.Context) error {
+	for _, m := range d.members {
+		d.start(ctx, m)
 	}
-	o := recovery.Options{Options: wiring.New(d.cfg, db, d.o.Bridge.Log.With().Str("database", db.Name).Logger())}
-	o.Say = func(line string) { o.Log.Info().Msg(line) }
-	return recovery.RunBridge(ctx, b, o)
+	for {
+		select {
+		case <-d.o.Reload:
+			d.reload(ctx)
+		case <-d.ended:
+			over := !slices.ContainsFunc(d.members, (*member).running)
+			if !d.fallBack(ctx) && over {
+				return d.result()
+			}
+		}
+	}
 }
 
 // serveAdmin starts the admin server, if it is configured. The returned function stops it.

@@ -18,6 +18,8 @@ type Source interface {
 	// Verify fails if the source may have passed events without the bridge. Otherwise it returns the present moment, and the stored values
 	// that it has compared the source with.
 	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
+	// Holder describes the client that holds the source, so that no other bridge can publish. It returns "" if there is none.
+	Holder(ctx context.Context, conn *pgx.Conn) (string, error)
 }
 
 // Moment is a point in the life of a database.

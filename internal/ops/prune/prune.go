@@ -96,7 +96,7 @@ func (o *Options) awaitBridge(ctx context.Context, conn *pgx.Conn, command strin
 	if now.Snapshot == "" {
 		return "", nil, hint.Errorf("connect to the primary", "the server returned no transaction snapshot")
 	}
-	if err := wiring.Source(o.Options).Await(ctx, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}); err != nil {
+	if err := wiring.AwaitBridge(ctx, o.Options, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}); err != nil {
 		return "", nil, err
 	}
 	_, values, err := o.verify(ctx, conn) // somebody other than the bridge may have advanced the slot

@@ -14,7 +14,7 @@ import (
 
 // waitForSlot waits until the slot's confirmed_flush_lsn reaches the LSN of the table snapshot. By then Kafka should have every visible row.
 func (w *run) waitForSlot(ctx context.Context) error {
-	return wiring.Source(w.o.Options).Await(ctx, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn},
+	return wiring.AwaitBridge(ctx, w.o.Options, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn},
 		source.Wait{Command: "reconcile", Timeout: w.o.Timeout, Say: w.o.Say, Progress: w.progress(StageWait)})
 }
 

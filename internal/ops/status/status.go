@@ -23,6 +23,7 @@ type Report struct {
 	Database string         `json:"database"`
 	Slot     *Slot          `json:"slot,omitempty"`
 	Bridge   *bridge.Status `json:"bridge,omitempty"` // as reported by the admin server of a running walferry
+	Pause    *bridge.Pause  `json:"pause,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
 	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
 	Errors      []string            `json:"errors,omitempty"`
@@ -72,6 +73,7 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 				r.Errors = append(r.Errors, problem)
 			}
 		}
+		r.Pause = pauseOf(ctx, o, r.Bridge)
 		if halted || r.SlotUnusable() {
 			bad++
 		}
@@ -104,6 +106,17 @@ func haltedBefore(ctx context.Context, o wiring.Options) string {
 		return fmt.Sprintf("halted before event %s: `walferry dlq show`", p.Note.Position)
 	}
 	return ""
+}
+
+// pauseOf returns the pause that the running bridge knows of, or else the stored one, if the store answers soon.
+func pauseOf(ctx context.Context, o wiring.Options, running *bridge.Status) *bridge.Pause {
+	if running != nil {
+		return running.Pause
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	p, _ := wiring.ReadPause(ctx, o) // the dead letters are then shown as unknown
+	return p
 }
 
 // Running asks the walferry that answers at listen for the status of its bridges.

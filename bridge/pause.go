@@ -1,0 +1,107 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// A pause is a value beside the checkpoint. Each instance follows it, and has no session while it lasts, so Postgres never waits for a paused
+// bridge. That view lags, so a session also looks at the values that it reads after it has taken the slot. Therefore, once a pause is stored
+// and the slot has been free for a moment, nobody publishes: `walferry pause` waits for just that.
+
+// Pause is a person's request that no instance publishes: `walferry pause`.
+type Pause = state.Pause
+
+// pauseView is what a bridge knows of its pause.
+type pauseView struct {
+	mu      sync.Mutex
+	pause   *Pause
+	current context.Context // ends when a pause begins or ends
+	outdate context.CancelFunc
+}
+
+// get returns the pause or nil, and a context that ends when that changes.
+func (v *pauseView) get(ctx context.Context) (*Pause, context.Context) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.current == nil {
+		v.current, v.outdate = context.WithCancel(context.WithoutCancel(ctx))
+	}
+	return v.pause, v.current
+}
+
+func (v *pauseView) set(p *Pause) (changed bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	changed, v.pause = (p == nil) != (v.pause == nil), p
+	if changed && v.current != nil {
+		v.outdate()
+		v.current = nil
+	}
+	return changed
+}
+
+// followPause keeps the bridge's view of its pause up to date until ctx ends. While the store cannot be read, the last view holds.
+func (b *Bridge) followPause(ctx context.Context) error {
+	if b.state == nil {
+		return nil
+	}
+	b.awaitNotes(ctx, func(values state.Values) bool {
+		p := state.PauseOf(values, b.options.CheckpointKey())
+		b.mu.Lock()
+		b.status.Pause = p
+		b.mu.Unlock()
+		if b.pause.set(p) && p == nil {
+			b.log.Info().Msg("the pause has ended")
+		}
+		return false
+	})
+	return nil
+}
+
+// unlessPaused runs one session, and drains it when a pause begins. During a pause it waits instead, or fails if Options.Until is set.
+func (b *Bridge) unlessPaused(stop context.Context, session func(stop context.Context) (bool, error)) (confirmed bool, err error) {
+	p, current := b.pause.get(stop)
+	unchanged, cancel := context.WithCancel(stop)
+	defer cancel()
+	defer context.AfterFunc(current, cancel)()
+	if err = p.Err(); err == nil {
+		confirmed, err = session(unchanged)
+	}
+	if err != nil && slices.Contains([]Class{Lost, Gap}, classify(err).class) { // or else `run --recover` would publish during a pause
+		if stored, _ := wiring.ReadPause(stop, b.options.Options); stored != nil {
+			err = stored.Err()
+		}
+	}
+	switch {
+	case unchanged.Err() != nil && errors.Is(err, context.Canceled):
+		return confirmed, nil
+	case !errors.Is(err, state.ErrPaused) || b.options.Until != 0:
+		return confirmed, err
+	}
+	b.enterPause(err)
+	if p == nil { // the session has found the pause, and the view may never have it
+		pause(unchanged, notesRetry)
+	} else {
+		<-unchanged.Done()
+	}
+	if still, _ := b.pause.get(stop); still == nil && unchanged.Err() != nil && stop.Err() == nil {
+		b.enter(Starting)
+	}
+	return confirmed, nil
+}
+
+func (b *Bridge) enterPause(why error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.status.State != Paused {
+		b.log.Warn().Str("hint", state.ResumeHint).Msg(why.Error())
+	}
+	b.enterLocked(Paused)
+	b.status.Hint, b.status.Holder = state.ResumeHint, ""
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/ops/starter"
+)
+
+const (
+	defaultFile = "walferry.yaml"
+	// Values of --config that are no files. No argument can have a NUL.
+	fromStdin, fromEnvironment = "-", "\x00environment"
+
+	adminListenVariable = "WALFERRY_ADMIN_LISTEN"
+)
+
+// configFlag adds the --config flag to a command that reads the configuration. If nothing names a file and there is none, WALFERRY_DSN is used.
+func configFlag(cmd *cobra.Command) *string {
+	path := fileFlag(cmd, "configuration `file`, or - for standard input; also WALFERRY_CONFIG")
+	if _, err := os.Lstat(defaultFile); errors.Is(err, fs.ErrNotExist) && os.Getenv("WALFERRY_CONFIG") == "" && os.Getenv(starter.DSNVariable) != "" {
+		*path = fromEnvironment
+	}
+	return path
+}
+
+// newFileFlag adds the --config flag to a command that writes the configuration.
+func newFileFlag(cmd *cobra.Command) *string {
+	return fileFlag(cmd, "configuration `file`, or - for standard output; also WALFERRY_CONFIG")
+}
+
+func fileFlag(cmd *cobra.Command, usage string) *string {
+	path := cmd.Flags().StringP("config", "c", defaultFile, usage)
+	_ = cmd.MarkFlagFilename("config", "yaml", "yml") // enables shell completion; fails only for an unknown flag
+	*path = cmp.Or(os.Getenv("WALFERRY_CONFIG"), *path)
+	return path
+}
+
+// adminListenFlag adds --admin-listen to cmd. It sets the variable that all commands read.
+func adminListenFlag(cmd *cobra.Command) {
+	cmd.Flags().Func("admin-listen", "`address` that replaces admin.listen; also "+adminListenVariable, func(address string) error {
+		return os.Setenv(adminListenVariable, address)
+	})
+}
+
+// sourceName names what a value of --config stands for.
+func sourceName(path string) string {
+	switch path {
+	case fromStdin:
+		return "standard input"
+	case fromEnvironment:
+		return "the environment"
+	}
+	return path
+}
+
+// readConfig reads the configuration that a value of --config stands for.
+func readConfig(path string) (cfg *config.Config, err error) {
+	switch path {
+	case fromEnvironment:
+		cfg, err = starter.FromEnvironment(os.LookupEnv)
+	case fromStdin:
+		var data []byte
+		if data, err = config.Read(sourceName(path), os.Stdin); err == nil {
+			cfg, err = config.Parse(sourceName(path), data, os.LookupEnv)
+		}
+	default:
+		cfg, err = config.Load(path)
+	}
+	if address, set := os.LookupEnv(adminListenVariable); set && err == nil {
+		if cfg.Admin.Listen = address; !config.IsListen(address) {
+			return nil, fmt.Errorf(`--admin-listen and %s must be host:port such as 127.0.0.1:9400, or "" to turn it off, not %s`, adminListenVariable, shown(address))
+		}
+	}
+	return cfg, err
+}

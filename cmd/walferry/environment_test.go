@@ -1,0 +1,59 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestTheEnvironmentIsUsedOnlyWithoutAFile(t *testing.T) {
+	file := configFile(t, "", "a@127.0.0.1:1", "b@127.0.0.1:2")
+	t.Chdir(t.TempDir())
+	t.Setenv("WALFERRY_DSN", "postgres://walferry:"+secret+"@127.0.0.1:1/shop")
+	walferry(t, "config", "validate").exits(exitConfig, "without WALFERRY_BROKERS")
+	t.Setenv("WALFERRY_BROKERS", "nonsense")
+	walferry(t, "config", "validate").exits(exitConfig, "the configuration from WALFERRY_DSN", "must be host:port")
+	t.Setenv("WALFERRY_BROKERS", "127.0.0.1:1")
+	walferry(t, "config", "validate").exits(0).says("the environment is valid: 1 database(s)")
+	walferry(t, "config", "validate", "-c", "walferry.yaml").exits(exitConfig, "no such file")
+
+	t.Setenv("WALFERRY_CONFIG", file)
+	walferry(t, "config", "validate").exits(0).says("2 database(s)")
+	t.Setenv("WALFERRY_CONFIG", "missing.yaml")
+	walferry(t, "config", "validate").exits(exitConfig, "missing.yaml")
+	walferry(t, "config", "validate", "-c", file).exits(0)
+	t.Setenv("WALFERRY_CONFIG", os.Getenv("WALFERRY_DSN"))
+	walferry(t, "config", "validate").exits(exitConfig, "not a connection string")
+	walferry(t, "run", "--help").exits(0)
+
+	t.Setenv("WALFERRY_CONFIG", "")
+	walferry(t, "config", "new").exits(0, "wrote walferry.yaml")
+	walferry(t, "config", "validate").exits(0).says("walferry.yaml is valid")
+	t.Setenv(adminListenVariable, "9400")
+	walferry(t, "config", "validate").exits(exitConfig, "must be host:port")
+}
+
+func TestAConfigurationFromStandardInput(t *testing.T) {
+	file, err := os.Open(configFile(t, "", "a@127.0.0.1:1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func(before *os.File) { os.Stdin = before; file.Close() }(os.Stdin)
+	os.Stdin = file
+	walferry(t, "config", "validate", "-c", "-").exits(0).says("standard input is valid")
+	if _, err := reloader("-", needsNothing, false)(); err == nil || !strings.Contains(err.Error(), "only a file can be read again") {
+		t.Errorf("a reload: got %v, want a refusal", err)
+	}
+}
+
+func TestNoSuggestionDeletes(t *testing.T) {
+	for _, line := range []string{"prun", "p", "dorp", "stop", "setle", "checkpoint forgot", "dlq skp"} {
+		said := walferry(t, strings.Fields(line)...).exits(exitUsage, "unknown command").stderr
+		for _, command := range []string{"prune`", "drop`", "settle`", "forget`", "skip`"} {
+			if strings.Contains(said, command) {
+				t.Errorf("%s: %s", line, said)
+			}
+		}
+	}
+	walferry(t, "puase").exits(exitUsage, "did you mean `walferry pause`?")
+}

@@ -1,0 +1,25 @@
+package admin
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/walferry/walferry/bridge"
+)
+
+// histories has a history for each database. A reload may add and remove databases at any time.
+type histories struct{ byName sync.Map }
+
+func (h *histories) of(database string) *history {
+	found, _ := h.byName.LoadOrStore(database, new(history))
+	return found.(*history)
+}
+
+// keep forgets the databases that have no status.
+func (h *histories) keep(all []bridge.Status) {
+	for name := range h.byName.Range {
+		if !slices.ContainsFunc(all, func(s bridge.Status) bool { return s.Database == name }) {
+			h.byName.Delete(name)
+		}
+	}
+}

@@ -1,0 +1,193 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/walferry/walferry/internal/config"
+)
+
+// reloadMetrics say how reloads have ended.
+type reloadMetrics struct {
+	applied, failed prometheus.Counter
+	lastOK          prometheus.Gauge
+}
+
+func newReloadMetrics(reg prometheus.Registerer) reloadMetrics {
+	total := promauto.With(reg).NewCounterVec(prometheus.CounterOpts{
+		Name: "walferry_config_reloads_total", Help: "Reloads of the configuration, by result: applied or failed.",
+	}, []string{"result"})
+	lastOK := promauto.With(reg).NewGauge(prometheus.GaugeOpts{
+		Name: "walferry_config_last_reload_successful", Help: "0 if the last reload has failed, so that the process does not run by its file.",
+	})
+	lastOK.Set(1)
+	return reloadMetrics{total.WithLabelValues("applied"), total.WithLabelValues("failed"), lastOK}
+}
+
+func (m reloadMetrics) fail() {
+	m.lastOK.Set(0)
+	m.failed.Inc()
+}
+
+// step is what a reload does for one database of the new configuration.
+type step struct {
+	db      config.Database
+	old     *member  // nil if the database is new
+	changes []string // keys
+	restart string   // why the bridge starts again although nothing has changed for it
+}
+
+func (s step) keeps() bool { return s.old != nil && s.changes == nil && s.restart == "" }
+
+// reload reads the configuration again, and applies it if every new or changed database passes its check.
+func (d *Daemon) reload(ctx context.Context) {
+	log := d.o.Bridge.Log
+	cfg, err := d.o.Load()
+	var steps []step
+	if err == nil {
+		steps = plan(d.members, cfg)
+		err = d.checkAll(ctx, cfg, steps)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		log.Error().Err(err).Msg("the configuration is not reloaded, and nothing has changed")
+		d.reloads.fail()
+		return
+	}
+	for _, w := range cfg.Warnings() {
+		log.Warn().Msg(w)
+	}
+	process := func(c *config.Config) config.Config { return config.Config{Admin: c.Admin, Log: c.Log} }
+	if keys := config.Changed(process(d.first), process(cfg)); keys != nil {
+		log.Warn().Strs("keys", keys).Msg("these keys cannot be reloaded: they keep their values until walferry is restarted")
+	}
+	d.stopAllBut(steps)
+	if ctx.Err() != nil {
+		return
+	}
+	started := d.apply(ctx, cfg, steps)
+	log.Info().Int("databases", len(steps)).Int("started", started).Msg("the configuration is reloaded")
+	d.reloads.lastOK.Set(1)
+	d.reloads.applied.Inc()
+}
+
+// maxShares is how many times the limits of the process its bridges may have together. A bridge that keeps its session also keeps the
+// share that it got when there were fewer databases.
+const maxShares = 2
+
+// plan returns a step for each database of cfg.
+func plan(members []*member, cfg *config.Config) []step {
+	steps := make([]step, len(cfg.Databases))
+	for i, db := range cfg.Databases {
+		s := &steps[i]
+		s.db = db
+		if at := slices.IndexFunc(members, func(m *member) bool { return m.db.Name == db.Name }); at >= 0 {
+			s.old, s.changes = members[at], members[at].changes(cfg, db)
+			if !s.old.running() {
+				s.restart = "it had ended"
+			}
+		}
+	}
+	share := func(s step) float64 {
+		if s.keeps() {
+			return 1 / float64(len(s.old.cfg.Databases))
+		}
+		return 1 / float64(len(steps))
+	}
+	for {
+		total, largest := 0.0, 0
+		for i, s := range steps {
+			if total += share(s); share(s) > share(steps[largest]) {
+				largest = i
+			}
+		}
+		if total <= maxShares {
+			return steps
+		}
+		steps[largest].restart = "its share of the memory is needed for other databases"
+	}
+}
+
+// stopAllBut stops, in order, each bridge that no step keeps. All must have ended before any starts: a new one may need the file or the slot of another.
+func (d *Daemon) stopAllBut(steps []step) {
+	leaving := slices.DeleteFunc(slices.Clone(d.members), func(m *member) bool {
+		return slices.ContainsFunc(steps, func(s step) bool { return s.old == m && s.keeps() })
+	})
+	for _, m := range leaving {
+		m.stop()
+	}
+	for _, m := range leaving {
+		<-m.ended
+	}
+}
+
+// apply replaces the members, and returns how many bridges it has started.
+func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (started int) {
+	log := d.o.Bridge.Log
+	for _, m := range d.members {
+		if !slices.ContainsFunc(steps, func(s step) bool { return s.old == m }) {
+			d.o.Bridge.Metrics.Remove(m.db.Name)
+			log.Warn().Str("database", m.db.Name).Msg("the database has left the configuration: if it has a slot, Postgres keeps WAL for it until it is dropped")
+		}
+	}
+	next := make([]*member, len(steps))
+	for i, s := range steps {
+		if next[i] = s.old; s.keeps() {
+			continue
+		}
+		m, line := d.newMember(cfg, s.db, false), log.Info().Str("database", s.db.Name)
+		switch {
+		case s.old == nil:
+			line.Msg("the database is new")
+		case s.changes == nil:
+			line.Msg("the bridge starts again: " + s.restart)
+		default:
+			line.Strs("keys", s.changes).Msg("the bridge starts again with the new configuration")
+			if m.fallback = s.old; s.old.onTrial() {
+				m.fallback = s.old.fallback
+			}
+		}
+		if s.old != nil {
+			m.bridge.Succeed(s.old.bridge)
+			s.old.fallback = nil
+		}
+		d.start(ctx, m)
+		next[i] = m
+		started++
+	}
+	d.setMembers(next)
+	return started
+}
+
+// fallBack starts each bridge that a reload has kept from starting with its earlier configuration. It reports whether there was one.
+func (d *Daemon) fallBack(ctx context.Context) (started bool) {
+	next := slices.Clone(d.members)
+	for i, m := range next {
+		if ctx.Err() != nil || m.running() || m.err == nil || !m.onTrial() {
+			continue
+		}
+		d.o.Bridge.Log.Error().Str("database", m.db.Name).Err(m.err).Msg("the bridge cannot start with the new configuration, and goes back to the earlier one")
+		next[i] = d.newMember(m.fallback.cfg, m.fallback.db, false)
+		next[i].bridge.Succeed(m.bridge)
+		d.start(ctx, next[i])
+		d.reloads.fail()
+		started = true
+	}
+	d.setMembers(next)
+	return started
+}
+
+// result returns the errors of the members, which must have ended.
+func (d *Daemon) result() error {
+	var errs []error
+	for _, m := range d.members {
+		errs = append(errs, m.err)
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,93 @@
+// Package pause begins and ends the pause of a database: `walferry pause` and `walferry resume`. bridge/pause.go says why a source that
+// nobody holds proves that a stored pause has taken effect.
+package pause
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// lookEvery is how often the commands ask who holds the source.
+const lookEvery = 100 * time.Millisecond
+
+// Begin stores a pause. If there is one, it keeps its time, and its reason unless a new one is given.
+func Begin(ctx context.Context, o wiring.Options, reason string) error {
+	values, err := read(ctx, o)
+	if err != nil {
+		return err
+	}
+	p := state.PauseOf(values, o.CheckpointKey())
+	if p == nil {
+		p = &state.Pause{Since: time.Now().UTC().Truncate(time.Second)}
+	}
+	if reason != "" {
+		p.Reason = reason
+	}
+	return state.Put(ctx, wiring.State(o), o.CheckpointKey()+state.PauseKey, p.Bytes())
+}
+
+// End removes the pause, and reports whether there was one.
+func End(ctx context.Context, o wiring.Options) (bool, error) {
+	values, err := read(ctx, o)
+	if err != nil || state.PauseOf(values, o.CheckpointKey()) == nil {
+		return false, err
+	}
+	return true, state.Put(ctx, wiring.State(o), o.CheckpointKey()+state.PauseKey, nil)
+}
+
+// read returns the stored values. If there are none, no bridge would ever look there: the configuration is not that of the bridge.
+func read(ctx context.Context, o wiring.Options) (state.Values, error) {
+	store := wiring.State(o)
+	values, err := store.Read(ctx)
+	if err == nil && len(values) == 0 {
+		err = hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", store.Place(), o.CheckpointKey())
+	}
+	return values, err
+}
+
+// AwaitEffect waits until no bridge publishes. Call it after Begin.
+func AwaitEffect(ctx context.Context, o wiring.Options) error {
+	switch holder, err := await(ctx, o, false); {
+	case err == nil:
+		return nil
+	case holder != "":
+		return hint.Errorf("it may still wait for the broker, or be a version that knows no pause: `walferry status` says what it does, `walferry pause` waits again",
+			"the pause is stored, but has not taken effect: %s still reads the events", holder)
+	default:
+		return hint.Errorf("each walferry that reaches "+wiring.State(o).Place()+" obeys it; `walferry pause` looks again",
+			"the pause is stored, but it is not known whether it has taken effect: %v", err)
+	}
+}
+
+// AwaitBridge waits until a bridge has taken the source, and describes it. It returns "" if it has seen none before ctx ended.
+func AwaitBridge(ctx context.Context, o wiring.Options) string {
+	holder, _ := await(ctx, o, true) // the pause has ended either way
+	return holder
+}
+
+// await waits until the source is held, or is not. It returns the last holder that it has seen.
+func await(ctx context.Context, o wiring.Options, held bool) (holder string, err error) {
+	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		for tick := time.Tick(lookEvery); ; {
+			now, err := wiring.Source(o).Holder(ctx, conn)
+			if err != nil {
+				return err
+			}
+			if holder = now; (holder != "") == held {
+				return nil
+			}
+			select {
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			case <-tick:
+			}
+		}
+	})
+	return holder, err
+}
