@@ -29,6 +29,9 @@ const MaxPosition = 20 + 10 + 17 + 20 + 3
 // AppendText appends sysid/timeline/commit LSN/index, for example
 // 7312345678901234567/1/0/15A1DB3/0.
 func (p Position) AppendText(b []byte) []byte {
+	if p.IsRowName() {
+		return strconv.AppendUint(append(b, rowPrefix...), p.Index, 10)
+	}
 	b = append(append(b, p.SystemID...), '/')
 	b = append(strconv.AppendUint(b, uint64(p.Timeline), 10), '/')
 	b = append(p.CommitLSN.AppendText(b), '/')
@@ -39,6 +42,9 @@ func (p Position) String() string { return string(p.AppendText(nil)) }
 
 // ParsePosition parses an event position. It accepts only the exact form that Position.AppendText writes.
 func ParsePosition(text string) (Position, error) {
+	if n, err := strconv.ParseUint(strings.TrimPrefix(text, rowPrefix), 10, 64); err == nil && n != 0 && (Position{Index: n}).String() == text {
+		return Position{Index: n}, nil
+	}
 	parts := strings.Split(text, "/")
 	if len(parts) == 5 {
 		_, err0 := strconv.ParseUint(parts[0], 10, 64)

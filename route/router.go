@@ -190,7 +190,7 @@ func (rt *Router) pack(m *Message, ev *decode.Event, size int) {
 	}
 	if !ev.Position.InWAL() && ev.Position.SystemID != "" { // the dead letter of a row that was read from its table
 		m.Add(event.HeaderSource, []byte(event.SourceTable))
-	} else if rt.cfg.PositionHeader != "" {
+	} else if rt.cfg.PositionHeader != "" && !ev.Position.IsRowName() {
 		start := len(b)
 		b = ev.Position.AppendText(b)
 		m.Add(rt.cfg.PositionHeader, b[start:len(b):len(b)])

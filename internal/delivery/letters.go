@@ -120,7 +120,7 @@ func count(ctx context.Context, o wiring.Options, recall func(context.Context, w
 		if l.Outcome == state.Open {
 			from := sinceLetter(l)
 			// A slot may still send events from before a row that a command has made a letter of.
-			if c.Open++; passed != nil && l.Position.InWAL() && passed(l) {
+			if c.Open++; l.Position.IsRowName() || passed != nil && l.Position.InWAL() && passed(l) {
 				from = Since{}
 			}
 			for key := range opener.Keys(l) {

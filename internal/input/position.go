@@ -14,7 +14,8 @@ var headerName = regexp.MustCompile(`^"?[\w.-]+"?\s*[:=]`)
 func Position(text string) (event.Position, bool) {
 	parts := strings.Split(strings.Trim(headerName.ReplaceAllString(unquote(text), ""), `" `), "/")
 	if len(parts) != 5 {
-		return event.Position{}, false
+		at, err := event.ParsePosition(unquote(text)) // the name of a polled event
+		return at, err == nil
 	}
 	lsn, errLSN := event.ParseLSN(parts[2] + "/" + parts[3])
 	at, err := event.ParsePosition(parts[0] + "/" + parts[1] + "/" + lsn.String() + "/" + parts[4])

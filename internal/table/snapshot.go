@@ -36,20 +36,34 @@ func Open(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot,
 	if err != nil {
 		return nil, err
 	}
+	return begin(ctx, conn, exported, "")
+}
+
+// OpenPooled is Open for a connection that may pass a pooler in transaction mode.
+func OpenPooled(ctx context.Context, cfg *pgx.ConnConfig, exported string) (*Snapshot, error) {
+	conn, err := replication.ConnectPooled(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return begin(ctx, conn, exported, "; "+replication.LocalSettings(settings)+" set local lock_timeout = '10s'")
+}
+
+// begin makes a Snapshot of conn. set is SQL that follows the beginning of its transaction.
+func begin(ctx context.Context, conn *pgx.Conn, exported, set string) (*Snapshot, error) {
 	s := &Snapshot{conn: conn}
-	if err := s.begin(ctx, exported); err != nil {
+	if err := s.begin(ctx, exported, set); err != nil {
 		s.Close(ctx)
 		return nil, err
 	}
 	return s, nil
 }
 
-func (s *Snapshot) begin(ctx context.Context, exported string) error {
+func (s *Snapshot) begin(ctx context.Context, exported, set string) error {
 	sql := "begin isolation level repeatable read read only; set local lock_timeout = '10s'" // replication.LockedError reports a lock timeout
 	if exported != "" {
 		sql += "; set transaction snapshot " + replication.QuoteLiteral(exported)
 	}
-	if _, err := s.conn.Exec(ctx, sql); err != nil {
+	if _, err := s.conn.Exec(ctx, sql+set); err != nil {
 		return fmt.Errorf("begin a transaction that reads: %w", err)
 	}
 	var lsn string

@@ -49,9 +49,10 @@ func (o Options) describe(ctx context.Context, l *decode.Layout) ([]debezium.Col
 	var gone []string
 	err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		// These settings decide how a default is printed.
-		if _, err := conn.Exec(ctx, "set DateStyle = ISO; set TimeZone = UTC; set IntervalStyle = postgres"); err != nil {
+		if _, err := conn.Exec(ctx, "begin; set local DateStyle = ISO; set local TimeZone = UTC; set local IntervalStyle = postgres"); err != nil {
 			return err
 		}
+		defer func() { _, _ = conn.Exec(ctx, "rollback") }() // or else a pooler closes its session
 		var c debezium.Column
 		var notNull *bool
 		i := 0

@@ -84,4 +84,6 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
 
 // IsBadLogin reports whether a broker has rejected a password or a token.
-func IsBadLogin(err error) bool { return kafkabroker.IsBadLogin(err) || errors.Is(err, rabbitmq.ErrLogin) }
+func IsBadLogin(err error) bool {
+	return kafkabroker.IsBadLogin(err) || errors.Is(err, rabbitmq.ErrLogin)
+}

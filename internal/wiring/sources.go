@@ -128,7 +128,11 @@ func OpenTables(ctx context.Context, o *Options) (*table.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	snapshot, err := table.Open(ctx, cfg, "")
+	open := table.Open
+	if o.Database.Polls() {
+		open = table.OpenPooled
+	}
+	snapshot, err := open(ctx, cfg, "")
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +166,7 @@ func TopicPatterns(o Options) (patterns []string) {
 // Publishing returns the configuration of a sink for events from the WAL.
 func Publishing(o Options) broker.Config {
 	routes := o.RouteConfig()
-	if !o.Offline {
+	if !o.Offline && !o.Database.Polls() { // a polled row was just read
 		routes.Gone = (&claims{o: o, lock: make(chan struct{}, 1)}).gone
 	}
 	return broker.Config{

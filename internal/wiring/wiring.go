@@ -69,11 +69,14 @@ func (o Options) ConnConfig() (*pgx.ConnConfig, error) {
 	return cfg, nil
 }
 
-// ConnectSQL opens a regular (non-replication) connection to the database.
+// ConnectSQL opens a regular (non-replication) connection to the database. With polling it may pass a pooler, so leave nothing in its session.
 func (o Options) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	cfg, err := o.ConnConfig()
 	if err != nil {
 		return nil, err
+	}
+	if o.Database.Polls() {
+		return replication.ConnectPooled(ctx, cfg)
 	}
 	return replication.ConnectSQL(ctx, cfg)
 }

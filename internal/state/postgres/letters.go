@@ -82,7 +82,7 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 		return unlessMissing(err)
 	}
 	// Until the table is analyzed, the planner would sort all remaining letters for each page, instead of following the primary key.
-	if err := l.script(ctx, "set enable_sort = off;"); err != nil {
+	if err := l.use(ctx, func(ctx context.Context) error { return l.set(ctx, "set enable_sort = off") }); err != nil {
 		return err
 	}
 	for {

@@ -99,14 +99,25 @@ func (l *link) connect(ctx context.Context) error {
 		admin = admin.Copy()
 		admin.Database, cfg = cfg.Database, admin
 	}
-	if l.conn, err = replication.ConnectSQL(ctx, cfg); err != nil {
+	connect := replication.ConnectSQL
+	if l.store.Pooled {
+		connect = replication.ConnectPooled
+	}
+	if l.conn, err = connect(ctx, cfg); err != nil {
 		return err
 	}
 	if l.conn.PgConn().ParameterStatus("in_hot_standby") == "on" { // what it has may be out of date
 		_ = l.conn.Close(ctx)
 		return replication.ErrInRecovery
 	}
-	_, err = l.conn.Exec(ctx, "set default_transaction_isolation = 'read committed'")
+	return l.set(ctx, "set default_transaction_isolation = 'read committed'")
+}
+
+// set changes a setting that only avoids retries or slow plans, unless other clients may get the session.
+func (l *link) set(ctx context.Context, sql string) (err error) {
+	if !l.store.Pooled {
+		_, err = l.conn.Exec(ctx, sql)
+	}
 	return err
 }
 

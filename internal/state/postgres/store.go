@@ -25,6 +25,7 @@ type Store struct {
 	Elsewhere bool                            // the store has a DSN of its own
 	Key       string                          // of the database's checkpoint
 	CopyPath  string                          // the file that gets a copy of each checkpoint; "" if there is none
+	Pooled    bool                            // connections may pass a pooler, so sessions keep no settings
 	Log       zerolog.Logger
 }
 

@@ -1,0 +1,152 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+var (
+	// ErrHeld reports that another process has the lease.
+	ErrHeld = errors.New("another instance holds the lease")
+	// ErrLost reports that a Lease has ended. Nothing was written.
+	ErrLost = errors.New("the lease has ended: another process has taken it, or Postgres has restarted")
+	// ErrSwitched is the cause of an error after Lease.Fence.
+	ErrSwitched = errors.New("polling has ended for good: the database was switched to the WAL")
+)
+
+// lostState is the SQLSTATE by which a write reports ErrLost.
+const lostState = "WF001"
+
+// Lease is the right to publish and to write progress. It ends when another process takes it, which that may do Poll.Lease after the last write.
+// Each write checks that, so no clock decides whether a write counts. A Lease belongs to no connection. It is not safe for concurrent use.
+type Lease struct {
+	Record // as it was when the lease was taken; Writes is kept up to date
+
+	db    *Database
+	epoch int64
+}
+
+// Acquire takes the lease if it is free, has expired, or is that of the same holder. Otherwise it fails with ErrHeld or ErrSwitched.
+// holder must be unique to the process.
+func (d *Database) Acquire(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
+	return d.take(ctx, conn, holder, "switched is null and (expires <= clock_timestamp() or holder = "+literal(holder)+")")
+}
+
+// Seize takes the lease from any holder, also after Fence. What that holder has published and not stored is published again.
+func (d *Database) Seize(ctx context.Context, conn *pgx.Conn, holder string) (*Lease, error) {
+	return d.take(ctx, conn, holder, "true")
+}
+
+// take makes an epoch that is at least the time, so that none is used again after a restore.
+func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition string) (*Lease, error) {
+	rows, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = 0; with taken as (
+			update walferry_poll.pollers set epoch = greatest(epoch + 1, extract(epoch from now()) * 1000000), holder = %s, expires = %s
+			where name = %s and version = %d and %s returning *),
+		noted as (insert into walferry_poll.running select name, epoch, pg_postmaster_start_time() from taken
+			on conflict (name) do update set epoch = excluded.epoch, server_started = excluded.server_started)
+		select epoch, to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Name), version, condition))
+	if err != nil {
+		return nil, d.explain(conn, err)
+	}
+	if len(rows) == 0 {
+		r, err := d.Read(ctx, conn)
+		return nil, cmp.Or(err, r.Ended(), ErrHeld)
+	}
+	l := &Lease{db: d}
+	if l.epoch, err = strconv.ParseInt(string(rows[0][0]), 10, 64); err == nil {
+		l.Record, err = parseRecord(rows[0][1])
+	}
+	return l, err
+}
+
+func (d *Database) expires() string {
+	return fmt.Sprintf("clock_timestamp() + interval '%d ms'", d.Lease.Milliseconds())
+}
+
+// awaitEvery is how often AwaitFree looks at the lease.
+const awaitEvery = 250 * time.Millisecond
+
+// AwaitFree returns when Acquire is worth another attempt. It tells held of the holder each time that it finds one.
+func (d *Database) AwaitFree(ctx context.Context, conn *pgx.Conn, held func(holder string)) error {
+	for {
+		asking, cancel := context.WithTimeout(ctx, writeTimeout)
+		r, err := d.Read(asking, conn)
+		if cancel(); err != nil || !r.Held || r.Switched != "" {
+			return err
+		}
+		held(r.Holder)
+		if err := sleep(ctx, awaitEvery, nil); err != nil {
+			return err
+		}
+	}
+}
+
+// sleep waits for d, or for a signal.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-timer.C:
+	case <-wake:
+	}
+	return nil
+}
+
+// held is an SQL condition: the lease is ours, and the server has run since we took it.
+func (l *Lease) held() string {
+	return fmt.Sprintf("exists (select from walferry_poll.running r where r.name = %s and r.epoch = %d and r.server_started = pg_postmaster_start_time())",
+		literal(l.db.Name), l.epoch)
+}
+
+// update returns a statement that changes the record, and aborts its transaction unless the lease is ours. Until that ends, nobody can take the lease.
+func (l *Lease) update(set string) string {
+	return "do " + literal(fmt.Sprintf(`begin
+		update walferry_poll.pollers set %s where name = %s and epoch = %d and %s;
+		if not found then raise 'the lease of walferry has ended' using errcode = '%s'; end if;
+	end`, set, literal(l.db.Name), l.epoch, l.held(), lostState)) + ";"
+}
+
+// saving returns the statement of Save.
+func (l *Lease) saving(p Progress, writes int64) string {
+	text, _ := json.Marshal(p) // marshaling strings and numbers cannot fail
+	return l.update(fmt.Sprintf("expires = %s, progress = %s, writes = %d", l.db.expires(), literal(string(text)), writes))
+}
+
+func (l *Lease) write(ctx context.Context, conn *pgx.Conn, sql string) error {
+	_, err := run(ctx, conn, writing+sql)
+	return l.db.explain(conn, err)
+}
+
+// Renew extends the lease. Like each write, it fails with ErrLost if the lease has ended.
+func (l *Lease) Renew(ctx context.Context, conn *pgx.Conn) error {
+	return l.write(ctx, conn, l.update("expires = "+l.db.expires()))
+}
+
+// Save stores l.Progress, and extends the lease.
+func (l *Lease) Save(ctx context.Context, conn *pgx.Conn) error {
+	return l.write(ctx, conn, l.saving(l.Progress, l.Writes))
+}
+
+// Release lets another process take the lease at once.
+func (l *Lease) Release(ctx context.Context, conn *pgx.Conn) error {
+	return l.write(ctx, conn, l.update("expires = clock_timestamp()"))
+}
+
+// Fence ends polling for good: from now on Acquire fails with ErrSwitched. It stores note, which must not be empty, as Record.Switched.
+// A later call replaces the note.
+func (l *Lease) Fence(ctx context.Context, conn *pgx.Conn, note string) error {
+	err := l.write(ctx, conn, l.update("switched = "+literal(note)))
+	if err == nil {
+		l.Switched = note
+	}
+	return err
+}

@@ -1,0 +1,110 @@
+// Package poll finds events by querying the outbox tables. It needs no logical replication, and works through a pooler in transaction mode.
+//
+// Its traps:
+//   - `id > last` loses a row that commits late. So either the row holds its progress, or progress is a snapshot: a window has the rows that a new
+//     snapshot sees and the last one did not. Waiting for xmin instead would stall behind any long transaction.
+//   - Transaction IDs are not in the order of a key's events. So a window is sorted by the order column.
+//   - A cursor over pending rows would pass a late row, and then send a later one of its key. So each query starts at the first pending row, and
+//     leaves out those in flight.
+//   - A pooler gives each transaction another session. So there is no session state, and a lease instead of a lock.
+//   - A pooler hides a crash of Postgres, which may then use transaction IDs again. So each transaction looks for its lease in an unlogged
+//     table, which a crash empties. The next session starts from stored progress, whose commit is later than all IDs that it covers.
+//   - A frozen process must hold no lock. So each transaction is one message, which Postgres commits without waiting for the client.
+//   - A service may change a row between the read and the mark. So a mark names one version of a row, and never waits for a row's lock.
+//   - Progress is restored with the rows. So the store keeps a witness, and a snapshot counts only for the cluster and table that it was taken for.
+package poll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// Database is a polled database. wiring.Polling makes it from the configuration.
+type Database struct {
+	config.Poll
+	Name       string
+	Tables     []Table
+	ConnConfig func() (*pgx.ConnConfig, error)
+	Store      state.Store // keeps the witness; may be nil
+	Key        string      // the keys of the values in Store begin with it
+}
+
+// Connect opens a connection that may pass a pooler.
+func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) {
+	cfg, err := d.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	return replication.ConnectPooled(ctx, cfg)
+}
+
+func closeConn(ctx context.Context, conn *pgx.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx) // it has no open transaction
+}
+
+// The beginnings of transactions. Statistics do not know which rows are new or pending, so the plans are not left to them.
+var (
+	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(map[string]string{
+		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
+	})
+	// lock_timeout is below the default of deadlock_timeout, so that we give way to a service.
+	writing = "set transaction isolation level read committed;" + replication.LocalSettings(map[string]string{
+		"row_security": "off", "jit": "off", "lock_timeout": "500ms",
+	}) + "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true);"
+)
+
+// run sends statements as one message, which makes them one transaction, and returns the rows of the last.
+func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	return results[len(results)-1].Rows, nil
+}
+
+var literal = replication.QuoteLiteral
+
+func isTrue(value []byte) bool { return string(value) == "t" }
+
+func sqlState(err error) string {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return e.Code
+	}
+	return ""
+}
+
+const insufficientPrivilege = "42501"
+
+// ErrNotSetUp is the cause of an error if `walferry init` has not prepared the database for polling.
+var ErrNotSetUp = errors.New("polling is not set up")
+
+func (d *Database) notSetUp() error {
+	return &hint.Error{Err: ErrNotSetUp, Reason: "schema walferry_poll has no progress for the name " + d.Name, Hint: "`walferry init` creates it"}
+}
+
+// explain turns an error of a statement about the schema walferry_poll into one for the user.
+func (d *Database) explain(conn *pgx.Conn, err error) error {
+	switch sqlState(err) {
+	case "42P01", "3F000":
+		return d.notSetUp()
+	case insufficientPrivilege:
+		return &hint.Error{Err: err, Reason: "the progress of polling cannot be used: " + err.Error(), Hint: GrantSQL(conn.Config().User)}
+	case "25006", "0A000": // read-only; a standby has no unlogged tables
+		return fmt.Errorf("%w: %s", replication.ErrInRecovery, err.Error())
+	case lostState:
+		return ErrLost
+	}
+	return err
+}

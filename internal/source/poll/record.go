@@ -1,0 +1,101 @@
+package poll
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/table"
+)
+
+// Record is what a database stores about its polling: a row of walferry_poll.pollers.
+type Record struct {
+	Version  int      `json:"version"`
+	ID       string   `json:"id"`     // random; a record that is created again has another
+	Holder   string   `json:"holder"` // the last holder of the lease
+	Held     bool     `json:"held"`   // its lease has not expired
+	Writes   int64    `json:"writes"` // grows with each write that covers events
+	Progress Progress `json:"progress"`
+	Switched string   `json:"switched"` // the note of Lease.Fence; "" unless polling has ended for good
+}
+
+// Progress has the Place of each table that was ever polled, by schema.table.
+type Progress map[string]Place
+
+// Place says how far polling has come in a table. With the zero Place, no row is delivered.
+type Place struct {
+	Marked bool `json:"marked,omitempty"` // the rows hold the progress; the other fields are for progress by snapshot
+
+	// SystemID and OID identify the table whose transaction IDs the snapshots are about.
+	SystemID string `json:"system_id,omitempty"`
+	OID      uint32 `json:"oid,omitempty"`
+	// Done is a pg_snapshot. The rows of all transactions that it sees are delivered.
+	Done string `json:"done,omitempty"`
+	// Next, if not empty, is a later snapshot. Of the rows that it sees, those are delivered whose order column is at most After.
+	Next  string `json:"next,omitempty"`
+	After int64  `json:"after,omitempty"`
+	// High is the highest value of the order column in a delivered row.
+	High int64 `json:"high,omitempty"`
+}
+
+var snapshotForm = regexp.MustCompile(`^([1-9]\d*:[1-9]\d*:(\d+(,\d+)*)?)?$`)
+
+// Read returns the database's Record. It fails with ErrNotSetUp if there is none.
+func (d *Database) Read(ctx context.Context, conn *pgx.Conn) (Record, error) {
+	rows, err := conn.PgConn().Exec(ctx, `select to_jsonb(p) || jsonb_build_object('held', expires > clock_timestamp())
+		from walferry_poll.pollers p where name = `+literal(d.Name)).ReadAll()
+	switch {
+	case err != nil:
+		return Record{}, d.explain(conn, err)
+	case len(rows[0].Rows) == 0:
+		return Record{}, d.notSetUp()
+	}
+	return parseRecord(rows[0].Rows[0][0])
+}
+
+func parseRecord(text []byte) (r Record, err error) {
+	err = json.Unmarshal(text, &r)
+	if r.Version > version {
+		return r, hint.Errorf("use the version of walferry that has written it", "the progress in walferry_poll.pollers has version %d, and this walferry knows %d", r.Version, version)
+	}
+	for name, p := range r.Progress {
+		if !snapshotForm.MatchString(p.Done) || !snapshotForm.MatchString(p.Next) { // they become SQL
+			err = fmt.Errorf("table %s has no valid snapshot", name)
+		}
+	}
+	if err != nil {
+		return r, hint.Errorf("find out who wrote it. `walferry drop` and `walferry init` start again, and publish all rows that are not marked",
+			"the progress in walferry_poll.pollers cannot be read: %v", err)
+	}
+	if r.Progress == nil {
+		r.Progress = Progress{}
+	}
+	return r, nil
+}
+
+// Ended returns an error if polling has ended for good.
+func (r *Record) Ended() error {
+	if r.Switched == "" {
+		return nil
+	}
+	return &hint.Error{
+		Err: ErrSwitched, Reason: ErrSwitched.Error(),
+		Hint: "use the configuration with slot and publication. If `walferry switch-to-wal` has not finished, run it again",
+	}
+}
+
+// Queries returns a query for the rows of each table that are not delivered, in the order of polling. With table.Snapshot.ReadAll, they find all that
+// is pending in any snapshot. Call Inspect and Check first. To keep the answer true, hold the lease.
+func (d *Database) Queries(p Progress) (queries []table.Query) {
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		q := t.Query
+		q.Where, q.OrderColumn = t.Pending(p[t.Name()]), t.order()
+		queries = append(queries, q)
+	}
+	return queries
+}

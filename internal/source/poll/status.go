@@ -1,0 +1,63 @@
+package poll
+
+import (
+	"sync"
+	"time"
+)
+
+// Status says how a Poller is doing.
+type Status struct {
+	Unacknowledged int64
+	Oldest         time.Time // since when the oldest row that is read and not acknowledged is known to wait; zero if there is none
+	Waits          string    // if not empty: why Postgres holds the poller up
+	CaughtUp       bool      // the delivery of all rows that waited at the start is stored
+}
+
+// Status may be called at any time.
+func (p *Poller) Status() Status {
+	s := Status{Unacknowledged: p.unacknowledged.Load(), Oldest: p.queue.oldest(), CaughtUp: p.caughtUp.Load()}
+	waits := []*wait{&p.saving, &p.querying}
+	for i := range p.locked {
+		waits = append(waits, &p.locked[i], &p.unmarkable[i])
+	}
+	for _, w := range waits {
+		if reason := w.overdue(); reason != "" {
+			s.Waits = reason
+		}
+	}
+	return s
+}
+
+// patience is how long Postgres may hold the poller up before the status says so.
+const patience = 5 * time.Second
+
+// wait is something that may take too long.
+type wait struct {
+	mu     sync.Mutex
+	since  time.Time
+	reason string // empty if nothing waits
+}
+
+// begin starts the wait, unless it has begun.
+func (w *wait) begin(reason string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.reason == "" {
+		w.since, w.reason = time.Now(), reason
+	}
+}
+
+func (w *wait) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reason = ""
+}
+
+func (w *wait) overdue() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if time.Since(w.since) < patience {
+		return ""
+	}
+	return w.reason
+}

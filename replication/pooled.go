@@ -1,0 +1,48 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/hint"
+)
+
+// ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in the session, and neither may the
+// caller: each transaction begins with LocalSettings.
+func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	cfg = cfg.Copy()
+	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
+	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
+	maps.Copy(cfg.RuntimeParams, tracked)
+	conn, err := pgx.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})
+	}
+	for name, want := range tracked {
+		if got := conn.PgConn().ParameterStatus(name); got != want {
+			closeConn(ctx, conn.PgConn())
+			return nil, hint.Errorf(fmt.Sprintf("ALTER ROLE %s SET %s = '%s'", QuoteIdentifier(cfg.User), name, want), "a proxy has dropped the setting %s", name)
+		}
+	}
+	return conn, nil
+}
+
+// LocalSettings returns one statement, with its semicolon. Until the end of its transaction, values are printed as in the replication stream, the
+// timeouts of the role are off, and the given settings apply. It takes the transaction's snapshot.
+func LocalSettings(settings map[string]string) string {
+	all := map[string]string{"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0"}
+	maps.Copy(all, textFormat)
+	maps.Copy(all, settings)
+	var calls []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		calls = append(calls, fmt.Sprintf("set_config(%s, %s, true)", escapeLiteral(name), escapeLiteral(all[name])))
+	}
+	return "select " + strings.Join(calls, ", ") + ";"
+}
