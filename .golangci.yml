@@ -251,6 +251,18 @@ linters:
             - github.com/walferry/walferry/replication
             - github.com/walferry/walferry/route$ # the kinds of poison
             - github.com/walferry/walferry/internal/table
+        # Is asked about every event: no SDK, and nothing of brokers and databases.
+        tracing:
+          list-mode: strict
+          files:
+            - ${base-path}/internal/tracing/**
+            - "!$test"
+          allow:
+            - $gostd
+            - github.com/rs/zerolog
+            - google.golang.org/protobuf/encoding/protowire
+            - github.com/walferry/walferry/event
+            - github.com/walferry/walferry/internal/retryafter
         # Knows bytes and files.
         spill:
           list-mode: strict

@@ -106,6 +106,11 @@ redis: ## Test inbox/redisinbox and examples/lock on a real Redis (needs redis-s
 	cd inbox/redisinbox && $(TEST) -count=1 -tags redis .
 	cd examples/lock && $(TEST) -count=1 -tags redis .
 
+.PHONY: traces
+traces: servers build $(GOLANGCI_LINT) ## Test the traces with the OpenTelemetry Collector's receiver, and lint that test (COST=1: measure their CPU time instead)
+	$(in_memory); cd test/traces && WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(GO) test -count=1 $(if $(COST),-tags speed -v -run TestCost) .
+	cd test/traces && $(CURDIR)/$(GOLANGCI_LINT) run --build-tags speed ./...
+
 # The seed of a panic is in its traceback, by a label of the goroutine.
 simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m -run TestSimulation
 

@@ -24,7 +24,7 @@ func (s *session) Send(ctx context.Context, ev *decode.Event, at time.Time) erro
 	n := s.poison.Note
 	switch noted := n != nil && n.at == ev.Position; {
 	case !noted && !s.suspects[ev.Position]:
-		return s.out.publish(ctx, s.sink, ev, at)
+		return s.out.publish(ctx, s.publisher.Traced(s.sink), ev, at)
 	case noted && n.Refused:
 		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: route.Refused, Reason: n.Reason}
 	}
@@ -32,7 +32,7 @@ func (s *session) Send(ctx context.Context, ev *decode.Event, at time.Time) erro
 	if err := s.out.settle(ctx); err != nil {
 		return err
 	}
-	if err := s.out.publish(ctx, s.sink, ev, at); err != nil {
+	if err := s.out.publish(ctx, s.publisher.Traced(s.sink), ev, at); err != nil {
 		return err
 	}
 	return s.out.settle(ctx)

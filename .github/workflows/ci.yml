@@ -65,7 +65,7 @@ jobs:
         with:
           path: .cache/servers
           key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
-      - run: make integration snippets
+      - run: make integration snippets traces
 
   compat:
     runs-on: ubuntu-24.04

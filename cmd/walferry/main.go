@@ -71,6 +71,7 @@ func execute(args []string) int {
 	root.AddCommand(pauseCommand(), resumeCommand())
 	root.AddCommand(poisonCommand())
 	parseAsInFiles(root)
+	defer traceCommands(root)()
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if e, ok := errors.AsType[*usageError](err); ok {

@@ -45,6 +45,14 @@ func (s Sink) Name() string {
 	return "Kafka"
 }
 
+// SinkKey returns the key that chooses the destination of s, such as "kafka" or "file".
+func SinkKey(s Sink) string {
+	if all := s.destinations(); len(all) > 0 {
+		return strings.TrimPrefix(all[0].key, "sink.")
+	}
+	return "kafka"
+}
+
 // sharedKeys are the keys that both sink and kafka have.
 var sharedKeys = []string{"max_record", "max_buffered", "position_header", "schema_registry"}
 

@@ -75,6 +75,7 @@ func Start(ctx context.Context, o Options) (*Command, error) {
 	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>2) << 32}}
 	o.Save = c.save
 	c.Publisher = New(o.Options, out, o.Rules)
+	out.traced = c.Traced
 	return c, nil
 }
 

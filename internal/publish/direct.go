@@ -23,6 +23,7 @@ import (
 type direct struct {
 	Options
 	sink     sink.Sink
+	traced   func(sink.Sink) sink.Sink
 	letters  state.LetterWriter // nil until the first dead letter
 	limit    *rate.Limiter
 	watchdog watchdog
@@ -36,7 +37,7 @@ func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error
 		}
 	}
 	for {
-		err := d.track(ctx, ev.Position, func(done func(error)) error { return d.sink.Publish(ctx, ev, at, done) })
+		err := d.track(ctx, ev.Position, func(done func(error)) error { return d.traced(d.sink).Publish(ctx, ev, at, done) })
 		if !errors.Is(err, broker.ErrReopen) {
 			return err
 		}

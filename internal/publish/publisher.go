@@ -17,7 +17,7 @@ import (
 
 // Output sends what a Publisher has decided on.
 type Output interface {
-	// Send and SendLetter are sink.Sink.Publish, without the callback.
+	// Send and SendLetter are sink.Sink.Publish, without the callback. Send gives its event to the sink that Publisher.Traced returns.
 	Send(ctx context.Context, ev *decode.Event, at time.Time) error
 	SendLetter(ctx context.Context, l *state.Letter, at time.Time) error
 	// Settle returns when no event that was sent can fail any more without the later ones.
@@ -40,6 +40,8 @@ type Rules struct {
 	LeftOut func(ctx context.Context, ev *decode.Event, cause error) error
 	// Partial says that later events of a key may not follow. A key that has vanished from a compacted topic is then not brought back.
 	Partial bool
+
+	Spans Spans
 }
 
 // Counts says how many events a Publisher has left in each state. Delivered counts those that it has sent.
@@ -55,6 +57,8 @@ type Publisher struct {
 	router  *route.Router // without a topic prefix; the sink has its own
 	opener  *delivery.Opener
 	message route.Message
+	options *wiring.Options // until the first event, whose context says whether there is a tracer
+	tracer  *tracer         // nil if traces are off
 }
 
 // New returns a Publisher for the events of a database.
@@ -62,7 +66,7 @@ func New(o wiring.Options, out Output, rules Rules) *Publisher {
 	if rules.Parked == nil {
 		rules.Parked = delivery.ParkedKeys{}
 	}
-	return &Publisher{Rules: rules, out: out, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o)}
+	return &Publisher{Rules: rules, out: out, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), options: &o}
 }
 
 // Item is an event on its way to a Publisher.
@@ -78,7 +82,11 @@ type Item struct {
 // Publish sends an event, makes a dead letter of it, or leaves it out. It returns the state that the event has once that is acknowledged. After an
 // error, nothing more may be published.
 func (p *Publisher) Publish(ctx context.Context, it *Item) (s delivery.State, err error) {
-	if s, err = p.send(ctx, it); err != nil {
+	sampled := p.trace(ctx, it)
+	if s, err = p.send(ctx, it); sampled {
+		p.tracer.unsent(s, err)
+	}
+	if err != nil {
 		if s, err = p.reject(ctx, it, err); err != nil {
 			return s, err
 		}

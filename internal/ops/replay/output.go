@@ -43,6 +43,7 @@ func (r *run) openOutput(ctx context.Context) error {
 	if r.DryRun {
 		o.Open = func(context.Context) (sink.Sink, error) { return &counter{router: r.router}, nil }
 	}
+	o.Spans = publish.Spans{None: r.DryRun || r.Lines != nil, Copies: true, TopicPrefix: cfg.Route.TopicPrefix}
 	r.out, err = publish.Start(ctx, o)
 	if errors.Is(err, broker.ErrBusy) {
 		return hint.Errorf("stop `walferry run` for the replay, or use --to stdout", "%v", err)

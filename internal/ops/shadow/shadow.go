@@ -97,7 +97,8 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 		cfg.Route.Sources[i].Steps = append(cfg.Route.Sources[i].Steps, r.note)
 	}
 	r.out, err = publish.Start(ctx, publish.Options{
-		Options: o, Rules: publish.Rules{LeftOut: r.leftOut}, Open: publish.To(wiring.Broker(o), cfg), Fail: r.fail, Timeout: kafkaTimeout,
+		Options: o, Rules: publish.Rules{LeftOut: r.leftOut, Spans: publish.Spans{None: true}},
+		Open: publish.To(wiring.Broker(o), cfg), Fail: r.fail, Timeout: kafkaTimeout,
 	})
 	if err != nil {
 		return err

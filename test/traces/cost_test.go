@@ -1,0 +1,45 @@
+//go:build speed
+
+package traces_test
+
+import (
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in alternating rounds. It is for docs/traces.md.
+func TestCost(t *testing.T) {
+	const rows, rounds = 100_000, 7
+	addr := servers.HeldAddr(t)
+	c, s := collect(t, addr, nil), shop(t, addr, plain)
+	s.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey")
+	s.Do(0, "init")
+	env := append(s.Env, "OTEL_TRACES_SAMPLER=traceidratio", "OTEL_TRACES_SAMPLER_ARG=0.01", "OTEL_BSP_SCHEDULE_DELAY=")
+	drain := func(n int, disabled string) time.Duration {
+		s.Env = append(env, "OTEL_SDK_DISABLED="+disabled)
+		s.Exec(`INSERT INTO outbox SELECT md5(n::text), 'order', n % 1000, 'Placed', to_json(lpad(n::text, 250, 'x')), '00-' || md5(n::text) || '-`+writerSpan+`-01'
+			FROM generate_series(1, $1) n`, n)
+		until := s.Query("SELECT pg_current_wal_lsn()")
+		var before, after syscall.Rusage
+		s.Check(syscall.Getrusage(syscall.RUSAGE_CHILDREN, &before))
+		s.Do(0, "run --until-lsn "+until)
+		s.Check(syscall.Getrusage(syscall.RUSAGE_CHILDREN, &after))
+		return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
+	}
+	drain(1, "true") // creates the topic
+	start := drain(1, "true")
+	var off, on []time.Duration
+	for range rounds {
+		off, on = append(off, (drain(rows, "true")-start)/rows), append(on, (drain(rows, "false")-start)/rows)
+	}
+	slices.Sort(off)
+	slices.Sort(on)
+	t.Logf("CPU per event without traces %v, with 1 %% %v; the medians differ by %.2f x", off, on, float64(on[rounds/2])/float64(off[rounds/2]))
+	if c.received() == "" {
+		t.Error("no span has arrived")
+	}
+}
