@@ -323,6 +323,40 @@ sink:
   # A file that events are appended to, a JSON object on each line; "-" is standard output. For trying walferry, or for a program
   # that reads lines. A file takes the events of one database. Checkpoints need state.store.
   file: ""
+  # NATS JetStream; see docs/nats.md. The topic of an event is its subject.
+  nats:
+    # nats://HOST:4222, or tls:// for TLS; several with commas between.
+    url: ""
+    # At most one way to log in. Files are read again at every connect.
+    credentials_file: ""
+    nkey_file: ""
+    username: ""
+    password: ""
+    password_file: ""
+    token: ""
+    token_file: ""
+    # As kafka.tls.
+    tls:
+      enabled: false
+      ca_file: ""
+      cert_file: ""
+      key_file: ""
+      server_name: ""
+      insecure_skip_verify: false
+    # `walferry init` creates it for the subjects that no other stream takes. Later changes of the limits here have no effect on it.
+    stream:
+      name: walferry
+      # How long a message is kept; 0s: no limit.
+      max_age: 168h
+      # When the stream is full, events wait. The servers reserve this much; 0B: no limit.
+      max_bytes: 4GiB
+      # How long the stream drops an event that is sent again after a crash.
+      duplicate_window: 2m
+    # Of the streams and the bucket that walferry creates. 0: three in a cluster, otherwise one.
+    replicas: 0
+    # Where the state of all databases is kept, unless state.store is set.
+    checkpoint_bucket: walferry_checkpoints
+    dead_letter_stream: walferry_dead_letters
   # RabbitMQ; see docs/rabbitmq.md. The topic of an event is its routing key. Checkpoints and dead letters are kept in Postgres.
   rabbitmq:
     # amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS. Or a file with the URL, which is read again at every connect.

@@ -323,6 +323,6 @@ func (s *session) open(ctx context.Context) error {
 // sinkConfig returns the sink's configuration, including the callback that updates metrics for each acknowledged event.
 func (b *Bridge) sinkConfig() broker.Config {
 	cfg := wiring.Publishing(b.options.Options)
-	cfg.Observe = b.observer()
+	cfg.Observe, cfg.Resumes = b.observer(), true
 	return cfg
 }

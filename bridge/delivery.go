@@ -36,7 +36,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if s.txn() != nil {
 		return nil
 	}
-	opened, err := wiring.Broker(s.options.Options).Open(ctx, s.sinkConfig())
+	opened, err := wiring.Broker(s.options.Options).Open(ctx, s.audited(ctx, s.sinkConfig()))
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	s.restoreEnds(s.store.Values())
 	k := &checkpoint.Keeper{
-		Ends: s.topics.Ends, Store: s.store, Key: key, Interval: s.options.Checkpoint.Interval,
+		Ends: s.ends, Store: s.store, Key: key, Interval: s.options.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.options.IndexKept(), Hurry: s.hurries,
 		ConfiguredMessages: s.db.PrefixGiven, Membership: func() replication.Membership { return s.publication.Load().Membership },
 	}

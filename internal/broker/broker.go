@@ -45,6 +45,13 @@ type Config struct {
 	Acked func(Receipt)
 	// Waiting is called serially with what must change for the broker to take an event, and with "" when nothing must. It must be quick.
 	Waiting func(why string)
+
+	// Resumes says that the sink is a bridge's, which repeats events only because it does not know that they are stored. The broker may drop those.
+	Resumes bool
+	// Ends is the result of Audited.Ends of an earlier sink.
+	Ends map[string][]byte
+	// Lost is called serially, also during Open. Audited.Ends reflects a loss only after it has returned.
+	Lost func(Loss)
 }
 
 // Receipt says where a broker has stored an event. Partition and Offset are -1 if the broker has no such thing.

@@ -78,7 +78,7 @@ func TestMinimumHasDefaults(t *testing.T) {
 			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", Partitioner: "murmur2", Linger: 20 * time.Millisecond, RequestTimeout: 10 * time.Second,
 			MaxBuffered: 8 << 20, MaxRecord: 1020 << 10, PositionHeader: "walferry-position", DeadLetterTopic: "walferry.dead-letters",
 		},
-		Sink:       Sink{RabbitMQ: RabbitMQ{Exchange: "walferry", OnUnroutable: "wait", ConfirmTimeout: 30 * time.Second}},
+		Sink:       Sink{NATS: natsDefaults, RabbitMQ: RabbitMQ{Exchange: "walferry", OnUnroutable: "wait", ConfirmTimeout: 30 * time.Second}},
 		Delivery:   "at_least_once",
 		Checkpoint: Checkpoint{Topic: "walferry.checkpoints", Interval: time.Second},
 		Admin:      Admin{Listen: "127.0.0.1:9400"},

@@ -10,6 +10,8 @@ import (
 type Sink struct {
 	// File is a file that events are appended to, a JSON object on each line; - is standard output. Checkpoints need [State]. Default "": none.
 	File string `yaml:"file"`
+	// NATS is used if it has a URL.
+	NATS NATS `yaml:"nats"`
 	// RabbitMQ is used if it has a URL. The state is then in Postgres.
 	RabbitMQ RabbitMQ `yaml:"rabbitmq"`
 
@@ -27,6 +29,9 @@ type destination struct{ key, name string }
 func (s Sink) destinations() (all []destination) {
 	if s.File != "" {
 		all = append(all, destination{"sink.file", "the file"})
+	}
+	if s.NATS.IsSet() {
+		all = append(all, destination{natsPath, "NATS"})
 	}
 	if s.RabbitMQ.IsSet() {
 		all = append(all, destination{rabbitPath, "RabbitMQ"})

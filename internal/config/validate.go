@@ -37,6 +37,7 @@ const (
 // validate checks the configuration rules that field types cannot express. It also adds the schema public to unqualified table names.
 func (d *document) validate(c *Config) {
 	d.sink(c)
+	d.nats(c)
 	d.rabbitMQ(c)
 	d.state(c)
 	names, slots := make(map[string]string), make(map[string]string)

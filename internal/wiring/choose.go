@@ -7,11 +7,13 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
+	natsbroker "github.com/walferry/walferry/internal/broker/nats"
 	"github.com/walferry/walferry/internal/broker/rabbitmq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	kafkastate "github.com/walferry/walferry/internal/state/kafka"
+	natsstate "github.com/walferry/walferry/internal/state/nats"
 	pgstate "github.com/walferry/walferry/internal/state/postgres"
 	"github.com/walferry/walferry/sink"
 )
@@ -24,6 +26,9 @@ func Broker(o Options) broker.Broker {
 	if o.Sink.File != "" {
 		return filebroker.Broker{Path: o.Sink.File}
 	}
+	if o.Sink.NATS.IsSet() {
+		return o.nats()
+	}
 	if o.Sink.RabbitMQ.IsSet() {
 		return rabbitmq.Broker{Config: o.Sink.RabbitMQ}
 	}
@@ -34,6 +39,9 @@ func Broker(o Options) broker.Broker {
 func State(o Options) state.Store {
 	if o.State.Store == config.StorePostgres {
 		return o.postgresState()
+	}
+	if o.Sink.NATS.IsSet() {
+		return natsstate.Store{Broker: o.nats()}
 	}
 	if o.Checkpoint.Topic == "" {
 		return nil
@@ -48,6 +56,9 @@ func Letters(o Options) state.Letters {
 	}
 	if o.Sink.File != "" {
 		return nil
+	}
+	if o.Sink.NATS.IsSet() {
+		return natsstate.Letters{Store: natsstate.Store{Broker: o.nats()}, Database: o.Database.Name}
 	}
 	return kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.StateName()}
 }
@@ -67,7 +78,7 @@ func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader
 
 // ClassifySink returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
 func ClassifySink(err error) (class sink.Class, hint string, ok bool) {
-	for _, b := range []broker.Broker{filebroker.Broker{}, rabbitmq.Broker{}, kafkabroker.Broker{}} {
+	for _, b := range []broker.Broker{filebroker.Broker{}, natsbroker.Broker{}, rabbitmq.Broker{}, kafkabroker.Broker{}} {
 		if class, hint, ok = b.Classify(err); ok {
 			return class, hint, true
 		}
@@ -85,5 +96,5 @@ func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }
 
 // IsBadLogin reports whether a broker has rejected a password or a token.
 func IsBadLogin(err error) bool {
-	return kafkabroker.IsBadLogin(err) || errors.Is(err, rabbitmq.ErrLogin)
+	return kafkabroker.IsBadLogin(err) || natsbroker.IsBadLogin(err) || errors.Is(err, rabbitmq.ErrLogin)
 }

@@ -163,6 +163,12 @@ func TopicPatterns(o Options) (patterns []string) {
 	return slices.Compact(patterns)
 }
 
+// UsedTopics is TopicPatterns without those of logical messages that are turned off.
+func UsedTopics(o Options) []string {
+	o.Database.Messages = slices.DeleteFunc(slices.Clone(o.Database.Messages), func(m config.Messages) bool { return m.Prefix == "" })
+	return TopicPatterns(o)
+}
+
 // Publishing returns the configuration of a sink for events from the WAL.
 func Publishing(o Options) broker.Config {
 	routes := o.RouteConfig()

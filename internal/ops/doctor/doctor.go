@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -108,8 +107,7 @@ func (o *Options) checkBroker(ctx context.Context) finding.Broker {
 	}
 	var topics []string
 	for _, db := range o.Databases {
-		db.Messages = slices.DeleteFunc(slices.Clone(db.Messages), func(m config.Messages) bool { return m.Prefix == "" }) // they are off
-		topics = append(topics, wiring.TopicPatterns(wiring.New(o.Config, db, zerolog.Nop()))...)
+		topics = append(topics, wiring.UsedTopics(wiring.New(o.Config, db, zerolog.Nop()))...)
 	}
 	return b.Check(ctx, o.Config, topics)
 }

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"hash/maphash"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/event"
@@ -24,7 +25,8 @@ func (w *run) compareHeader(name string) {
 // content hashes what is compared of a Kafka record: its key, its value and its headers.
 func (w *run) content(k *route.Message) uint64 {
 	parts := append(make([][]byte, 0, 16), k.Key, w.namer.Value(k))
-	for _, h := range k.Headers {
+	byName := func(a, b route.Header) int { return strings.Compare(a.Key, b.Key) }
+	for _, h := range slices.SortedStableFunc(slices.Values(k.Headers), byName) { // not every broker keeps the order of the names
 		if w.headers[maphash.String(w.hash[0], h.Key)] {
 			parts = append(parts, []byte(h.Key), h.Value)
 		}

@@ -36,7 +36,7 @@ func (s *setup) rehearse(ctx context.Context) error {
 func (s *setup) reachBroker(ctx context.Context) error {
 	b := wiring.Broker(s.Options)
 	if prepared, ok := b.(broker.Prepared); ok {
-		return prepared.Prepare(ctx, wiring.TopicPatterns(s.Options), s.did)
+		return prepared.Prepare(ctx, wiring.UsedTopics(s.Options), s.did)
 	}
 	if _, remote := b.(broker.Readable); !remote || s.slot != nil || s.State.Store == "" {
 		return nil

@@ -1,0 +1,13 @@
+package broker
+
+// Audited is a sink that notices when its broker has lost acknowledged events, and tells Config.Lost.
+type Audited interface {
+	// Ends returns how far the broker has acknowledged events, for Config.Ends of a later sink. Any goroutine may call it.
+	Ends() map[string][]byte
+}
+
+// Loss says which acknowledged events a broker no longer has.
+type Loss struct {
+	What   string // for people
+	Events uint64 // at most so many
+}

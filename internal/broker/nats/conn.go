@@ -1,0 +1,131 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/walferry/walferry/internal/config"
+)
+
+const (
+	connectTimeout = 5 * time.Second // for each server
+	// A server that has not answered for about silence is given up.
+	pingEvery, silence = 5 * time.Second, 15 * time.Second
+)
+
+var errClosed = errors.New("the connection to NATS was closed")
+
+// Conn is one connection. It never reconnects: after a break a new session reads the secrets again, and finds out what the server has lost.
+// It is safe for concurrent use.
+type Conn struct {
+	nc       *nats.Conn
+	socket   *socket
+	alive    context.Context // its cause says why the connection is of no more use
+	end      context.CancelCauseFunc
+	replicas int
+}
+
+// Connect connects to one of the servers, with freshly read secrets. ctx bounds only that.
+func (b Broker) Connect(ctx context.Context) (*Conn, error) {
+	login, err := b.Load()
+	if err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	o := nats.GetDefaultOptions()
+	if o.TLSConfig, err = b.LoadTLS(); err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	c := &Conn{socket: &socket{ctx: ctx, dial: b.Dial}, replicas: b.Replicas}
+	c.alive, c.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	o.Servers, o.Secure, o.Name = login.Servers, o.TLSConfig != nil, "walferry "+b.Database
+	o.CustomDialer, o.SkipHostLookup, o.AllowReconnect = c.socket, true, false
+	o.Timeout, o.PingInterval, o.MaxPingsOut, o.FlusherTimeout = connectTimeout, pingEvery, int(silence/pingEvery), silence
+	o.AsyncErrorCB = func(_ *nats.Conn, _ *nats.Subscription, err error) { c.broken(err) }
+	o.ClosedCB = func(nc *nats.Conn) { c.broken(cmp.Or(nc.LastError(), nats.ErrConnectionClosed)) }
+	logIn(&o, login)
+	stop := context.AfterFunc(ctx, c.socket.close)
+	c.nc, err = o.Connect()
+	if !stop() {
+		err = context.Cause(ctx)
+	} else if errors.Is(err, nats.ErrNoServers) {
+		err = explain(cmp.Or(c.socket.failure, err))
+	} else {
+		err = explain(err)
+	}
+	if err != nil {
+		c.Close()
+		return nil, fmt.Errorf("connect to NATS at %s: %w", strings.Join(login.Servers, ","), err)
+	}
+	return c, nil
+}
+
+func logIn(o *nats.Options, login config.NATSLogin) {
+	o.User, o.Password, o.Token = login.Username, login.Password.Reveal(), login.Token.Reveal()
+	if login.Key == nil {
+		return
+	}
+	if o.SignatureCB = login.Key.Sign; login.JWT != "" {
+		o.UserJWT = func() (string, error) { return login.JWT.Reveal(), nil }
+	} else {
+		o.Nkey, _ = login.Key.PublicKey() // every seed has one
+	}
+}
+
+func (c *Conn) broken(err error) { c.end(explain(fmt.Errorf("the connection to NATS: %w", err))) }
+
+// Close ends the connection without waiting. Requests in progress fail.
+func (c *Conn) Close() {
+	c.end(explain(errClosed))
+	c.socket.close() // first, because the client flushes, and holds its lock while a write blocks
+	c.nc.Close()
+}
+
+// MaxPayload returns how many bytes the headers and the body of a message may have together.
+func (c *Conn) MaxPayload() int { return int(c.nc.MaxPayload()) }
+
+// Version returns the version of the server.
+func (c *Conn) Version() string { return c.nc.ConnectedServerVersion() }
+
+// InCluster reports whether the server is one of several.
+func (c *Conn) InCluster() bool { return c.nc.ConnectedClusterName() != "" }
+
+// socket is the client's dialer. It keeps the last connection, to close it under the client.
+type socket struct {
+	ctx     context.Context // of Connect
+	dial    func(ctx context.Context, network, addr string) (net.Conn, error)
+	failure error // the client hides a refused connection
+
+	mu   sync.Mutex
+	conn net.Conn
+}
+
+// Dial implements nats.CustomDialer.
+func (s *socket) Dial(network, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, connectTimeout)
+	defer cancel()
+	dial := s.dial
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
+	conn, err := dial(ctx, network, addr)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.conn, s.failure = conn, err
+	return conn, err
+}
+
+func (s *socket) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != nil {
+		_ = s.conn.Close() // the client closes it once more
+	}
+}

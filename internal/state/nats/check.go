@@ -1,0 +1,45 @@
+package nats
+
+import (
+	"context"
+
+	natsbroker "github.com/walferry/walferry/internal/broker/nats"
+	"github.com/walferry/walferry/internal/finding"
+)
+
+// Check implements state.Store.
+func (s Store) Check(ctx context.Context, _ string, broker finding.Broker) (found finding.Store) {
+	const why = "walferry confirms nothing to Postgres until it has stored a checkpoint, and the dead letters before it"
+	if !broker.Answered {
+		found.Unreadable = broker.Name
+		return found
+	}
+	letters := Letters{Store: s}
+	err := s.with(ctx, func(c *natsbroker.Conn) error {
+		if err := checkVersion(c.Version()); err != nil {
+			return err
+		}
+		for _, kept := range []struct{ place, stream, subjects string }{
+			{s.Place(), s.bucket(), "$KV." + s.Broker.CheckpointBucket + ".>"},
+			{letters.Place(), letters.stream(), letters.root() + ">"},
+		} {
+			info, err := c.Info(ctx, kept.stream)
+			if err != nil {
+				return err
+			}
+			if info == nil {
+				found.Add(finding.Note, kept.place, "does not exist yet", why, "walferry init")
+			} else if err := checkKeeps(kept.place, &info.Config, kept.subjects); err != nil {
+				found.Fail(kept.place, why, err)
+			} else if found.OK(kept.place, "is on disk, and deletes nothing by itself"); info.Config.Replicas < 3 && c.InCluster() {
+				c.CheckCopies(&found.List, kept.place, info)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		found.Fail("state", why, err)
+		found.Unreadable = s.Place()
+	}
+	return found
+}

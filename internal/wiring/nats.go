@@ -1,0 +1,17 @@
+package wiring
+
+import (
+	natsbroker "github.com/walferry/walferry/internal/broker/nats"
+	"github.com/walferry/walferry/internal/config"
+)
+
+func (o Options) nats() natsbroker.Broker {
+	b := natsbroker.Broker{NATS: o.Sink.NATS, Database: o.CheckpointKey(), Topics: UsedTopics(o), MaxRecords: o.Limits().Records, Log: o.Log, Dial: o.Dial}
+	routes := o.RouteConfig().Sources
+	for i, r := range o.Database.Sources() {
+		if r.Format == config.CloudEventsBinary || r.Format == config.CloudEventsStructured {
+			b.CloudEvents = append(b.CloudEvents, routes[i].Patterns()...)
+		}
+	}
+	return b
+}
