@@ -144,6 +144,10 @@ soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats t
 poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
 	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration
 
+.PHONY: control
+control: servers ## Reload 50 times and pause 20 times under load, and find events among 1,000,000
+	$(in_memory); $(GO) test -count=1 -v -timeout 0 -run 'UnderLoad|TestFindReadsLittle' ./test/oncall -reloads 50 -pauses 20 -events 1000000
+
 .PHONY: memory
 memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
 	cd test/integration && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)

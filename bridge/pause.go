@@ -1,13 +1,13 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
 
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // A pause is a value beside the checkpoint. Each instance follows it, and has no session while it lasts, so Postgres never waits for a paused
@@ -52,16 +52,20 @@ func (b *Bridge) followPause(ctx context.Context) error {
 		return nil
 	}
 	b.awaitNotes(ctx, func(values state.Values) bool {
-		p := state.PauseOf(values, b.options.CheckpointKey())
-		b.mu.Lock()
-		b.status.Pause = p
-		b.mu.Unlock()
-		if b.pause.set(p) && p == nil {
+		if p := b.seePause(values); b.pause.set(p) && p == nil {
 			b.log.Info().Msg("the pause has ended")
 		}
 		return false
 	})
 	return nil
+}
+
+// seePause returns the pause among values, or nil, and shows it in the status.
+func (b *Bridge) seePause(values state.Values) *Pause {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.status.Pause = state.PauseOf(values, b.options.CheckpointKey())
+	return b.status.Pause
 }
 
 // unlessPaused runs one session, and drains it when a pause begins. During a pause it waits instead, or fails if Options.Until is set.
@@ -73,9 +77,9 @@ func (b *Bridge) unlessPaused(stop context.Context, session func(stop context.Co
 	if err = p.Err(); err == nil {
 		confirmed, err = session(unchanged)
 	}
-	if err != nil && slices.Contains([]Class{Lost, Gap}, classify(err).class) { // or else `run --recover` would publish during a pause
-		if stored, _ := wiring.ReadPause(stop, b.options.Options); stored != nil {
-			err = stored.Err()
+	if err != nil && b.state != nil && slices.Contains([]Class{Lost, Gap}, classify(err).class) { // or else `run --recover` would publish during a pause
+		if values, readErr := b.state.Read(stop); readErr == nil {
+			err = cmp.Or(b.seePause(values).Err(), err)
 		}
 	}
 	switch {

@@ -31,7 +31,7 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.acquire(ctx); err != nil {
 		return err
 	}
-	if err := state.PauseOf(s.store.Values(), key).Err(); err != nil {
+	if err := s.seePause(s.store.Values()).Err(); err != nil {
 		return err
 	}
 	s.restoreEnds(s.store.Values())

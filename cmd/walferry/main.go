@@ -68,7 +68,7 @@ func execute(args []string) int {
 	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
 		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
-	root.AddCommand(pauseCommand(), resumeCommand())
+	root.AddCommand(pauseCommand(), resumeCommand(), findCommand(), tailCommand())
 	root.AddCommand(poisonCommand())
 	parseAsInFiles(root)
 	defer traceCommands(root)()

@@ -104,7 +104,7 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 			names = append(names, byID(where, id))
 		}
 	}
-	value := binary.BigEndian.AppendUint32([]byte{byte(stateOf(l))}, l.XID)
+	value := binary.BigEndian.AppendUint32([]byte{byte(StateOf(l))}, l.XID)
 	for _, name := range names {
 		if err := b.letters.Add(name[:], value); err != nil {
 			return err

@@ -132,7 +132,8 @@ func count(ctx context.Context, o wiring.Options, recall func(context.Context, w
 	return c, err
 }
 
-func stateOf(l *state.Letter) State {
+// StateOf returns the state of the event of a dead letter.
+func StateOf(l *state.Letter) State {
 	switch {
 	case l.Outcome == state.Published:
 		return Delivered

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/ops/tail"
+	"github.com/walferry/walferry/internal/quote"
+)
+
+func tailCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "tail",
+		Short: "Show events as they are published",
+		Long: "Print a line for each new event, with its payload, until Ctrl-C. Consumers lose nothing: tail has no group and no queue.\n\n" +
+			"If the broker cannot be read back, tail shows what is committed in Postgres instead, delivered or not. That takes a\n" +
+			"temporary replication slot.",
+		Example: "  walferry tail\n  walferry tail --topic 'outbox.event.order*' --key 42\n  walferry tail --since 10m --count 100 --json",
+		Args:    noArgs,
+	}
+	path, name := configFlag(cmd), databaseFlag(cmd)
+	var o tail.Options
+	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
+	key := cmd.Flags().String("key", "", "only events with this `key`")
+	since := cmd.Flags().String("since", "", "begin at this `time`, such as 10m or 2026-01-31T12:00:00Z")
+	count := cmd.Flags().Uint32("count", 0, "end after this `number` of events")
+	asJSON := cmd.Flags().Bool("json", false, "print a line of JSON for each event")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
+			return &usageError{err}
+		}
+		if cmd.Flags().Changed("key") {
+			o.Key = []byte(*key)
+		}
+		cfg, db, err := chosenOne(*path, *name, needsNothing)
+		if err != nil {
+			return err
+		}
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		o.Options, o.Count = options(cfg, db), int(*count)
+		o.Say = func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }
+		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e) }
+		if *asJSON {
+			o.Show = func(e *tail.Event) error { return jsonEncoder(cmd.OutOrStdout()).Encode(e) }
+		}
+		return bridge.Explain(db.Name, tail.Run(ctx, o))
+	}
+	return cmd
+}
+
+// printEvent prints an event as one line.
+func printEvent(w io.Writer, e *tail.Event) error {
+	place := e.Topic
+	if e.Offset != nil {
+		place += fmt.Sprintf("/%d@%d", *e.Partition, *e.Offset)
+	}
+	bytes := func(text *string, raw []byte, none string) string {
+		switch {
+		case text != nil:
+			return *text
+		case raw != nil:
+			return string(raw)
+		}
+		return none
+	}
+	_, err := io.WriteString(w, quote.Sprintf("%s %s id=%s key=%s %s\n",
+		e.Time.Format("15:04:05.000Z"), place, e.ID, bytes(e.Key, e.KeyBase64, "(none)"), bytes(e.Value, e.ValueBase64, "(tombstone)")))
+	return err
+}

@@ -1,0 +1,197 @@
+// Package find says what has become of the event with an id: `walferry find`. It asks the outbox tables, the dead letters, the recorded
+// ranges of delivery and the broker. It needs no bridge and changes nothing. What it cannot ask becomes a note, not an error.
+package find
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// Options say what to find.
+type Options struct {
+	wiring.Options
+	ID string
+	// Topics, Key and Since narrow the search where no row tells them. Each may be empty.
+	Topics []string
+	Key    []byte
+	Since  time.Time
+	// All reads every record, and so also finds duplicates.
+	All     bool
+	Timeout time.Duration // for each server
+}
+
+// maxEvents limits the rows and dead letters of a Report.
+const maxEvents = 20
+
+type run struct {
+	Options
+	report Report
+	values state.Values       // nil if there is no store, or it cannot be read
+	halt   *bridge.PoisonNote // nil unless the bridge has halted
+	blind  bool               // an outbox table could not be read
+}
+
+// Run finds an event. It fails only if ctx ends.
+func Run(ctx context.Context, o Options) (*Report, error) {
+	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}}
+	r.try(ctx, "the checkpoint cannot be read", r.readState)
+	r.blind = !r.try(ctx, "the outbox tables cannot be read", r.readRows) || r.blind
+	if r.values != nil || wiring.State(o.Options) == nil {
+		r.try(ctx, "the dead letters cannot be read", r.readLetters)
+	}
+	if len(r.report.Events) == 0 {
+		r.report.Events = []*Event{{}}
+	}
+	for _, e := range r.report.Events {
+		var found outcome
+		if r.haltedAt(e) {
+			e.state = delivery.Waiting
+		} else if !e.state.Withheld() {
+			found = r.look(ctx, e)
+		}
+		r.judge(e, found)
+		e.State = e.state.String()
+	}
+	return &r.report, context.Cause(ctx)
+}
+
+// try runs a step within the timeout. If it fails, that becomes a note.
+func (r *run) try(ctx context.Context, failure string, step func(context.Context) error) (ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	err := step(ctx)
+	if err != nil {
+		r.note(failure, err)
+	}
+	return err == nil
+}
+
+func (r *run) note(failure string, err error) {
+	text := failure + ": " + err.Error()
+	if e, ok := errors.AsType[*hint.Error](err); ok && e.Hint != "" {
+		text += " (hint: " + e.Hint + ")"
+	}
+	if !slices.Contains(r.report.Notes, text) {
+		r.report.Notes = append(r.report.Notes, text)
+	}
+}
+
+func (r *run) readState(ctx context.Context) error {
+	store := wiring.State(r.Options.Options)
+	if store == nil {
+		return nil
+	}
+	values, err := store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	r.values, r.Options.Options = values, wiring.Remember(r.Options.Options, values)
+	p, err := bridge.ReadPoison(ctx, r.Options.Options)
+	if err == nil {
+		r.halt = p.Note
+	}
+	return err
+}
+
+// readLetters adds each dead letter with the id to the event of its row, or as an event of its own.
+func (r *run) readLetters(ctx context.Context) error {
+	letters := wiring.Letters(r.Options.Options)
+	if letters == nil {
+		return nil
+	}
+	opener, hash := delivery.NewOpener(r.Options.Options), state.Hash([]byte(r.ID))
+	return letters.Scan(ctx, func(l *state.Letter) error {
+		if l.IDHash != hash && (l.IDHash != "" || !sameID(l.ID, r.ID)) {
+			return nil
+		}
+		where, e := opener.Where(l), &Event{state: delivery.StateOf(l)}
+		if i := slices.IndexFunc(r.report.Events, func(e *Event) bool { return e.Table == where && e.Letter == nil }); i >= 0 {
+			e, r.report.Events[i].state = r.report.Events[i], cmp.Or(r.report.Events[i].state, e.state)
+		} else if !r.add(e) {
+			return nil
+		}
+		e.Letter = &Letter{l.Position.String(), where, string(l.Kind), l.Reason, l.Time.UTC(), string(l.Outcome)}
+		return nil
+	})
+}
+
+// add adds an event to the report, unless that is full.
+func (r *run) add(e *Event) bool {
+	if len(r.report.Events) == maxEvents {
+		r.note("the id is not unique", fmt.Errorf("only %d of its events are shown", maxEvents))
+		return false
+	}
+	r.report.Events = append(r.report.Events, e)
+	return true
+}
+
+func (r *run) haltedAt(e *Event) bool {
+	return r.halt != nil && e.Letter == nil && sameID(r.halt.ID, r.ID) && (e.Table == "" || e.Table == r.halt.Where)
+}
+
+// look searches the broker for the records of e.
+func (r *run) look(ctx context.Context, e *Event) (found outcome) {
+	b := wiring.Broker(r.Options.Options)
+	if _, ok := b.(broker.Readable); !ok {
+		return outcome{why: b.Traits().Name + " cannot be read back"}
+	}
+	s := newSearch(r, e)
+	if err := s.find(ctx); err != nil {
+		r.note(b.Traits().Name+" cannot be read", err)
+		return outcome{why: "the broker could not be read"}
+	}
+	return s.outcome()
+}
+
+// judge weighs what the search has found against the recorded state.
+func (r *run) judge(e *Event, found outcome) {
+	switch {
+	case len(e.Records) > 0:
+		e.state = delivery.Delivered
+	case e.state == delivery.Parked:
+		e.Reason = "it waits behind a dead letter of its key: `walferry dlq list` shows that one"
+	case e.state == delivery.DeadLetter:
+		e.Reason = "`walferry dlq retry` publishes it once the cause is corrected"
+	case e.state.Withheld():
+	case e.state == delivery.Waiting:
+		e.Reason = r.whyWaiting(e)
+	case e.state == delivery.Delivered && found.absent:
+		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry reconcile` looks for lost records"
+	case e.state == delivery.Delivered:
+		e.Reason = "the broker has acknowledged it, but its place is unknown: " + found.why
+	case e.Table != "":
+		e.Reason = "its row is in the table, but walferry has no record of passing it, and " + found.why
+	case r.blind:
+		e.Reason = "its row could not be looked for, and " + found.why
+	default:
+		e.Reason = "no outbox table has a committed row with this id, and " + found.why
+	}
+}
+
+func (r *run) whyWaiting(e *Event) string {
+	pause := state.PauseOf(r.values, r.CheckpointKey())
+	switch {
+	case r.haltedAt(e):
+		return "the bridge has halted at this event, " + r.halt.Position + ": " + r.halt.Reason + "; `walferry dlq show` says how it can continue"
+	case r.halt != nil:
+		return "the bridge has halted before event " + r.halt.Position + ": `walferry dlq show` says why"
+	case pause != nil:
+		return "the bridge is " + pause.String() + ": " + state.ResumeHint
+	}
+	return "no checkpoint covers it yet: `walferry status` says what the bridge does"
+}
+
+// sameID reports whether two texts are the same id. A UUID may be in either case.
+func sameID(a, b string) bool { return a == b || len(a) == uuidLength && uuid.MatchString(a) && strings.EqualFold(a, b) }

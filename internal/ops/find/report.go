@@ -1,0 +1,61 @@
+package find
+
+import (
+	"time"
+
+	"github.com/walferry/walferry/internal/delivery"
+)
+
+// Report is what one database knows of an id.
+type Report struct {
+	Database string `json:"database"`
+	ID       string `json:"id"`
+	// Events has one entry for each event with the id: two tables may count their ids alike. If none was found, it has one that is unknown.
+	Events []*Event `json:"events"`
+	Read   int64    `json:"records_read"`
+	// Notes say what could not be looked at, and why.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// Known reports whether the state of any event is known.
+func (r *Report) Known() bool {
+	for _, e := range r.Events {
+		if e.state != delivery.Unknown {
+			return true
+		}
+	}
+	return false
+}
+
+// Event is what has become of one event.
+type Event struct {
+	State   string   `json:"state"` // see delivery.State
+	Reason  string   `json:"reason,omitempty"`
+	Table   string   `json:"table,omitempty"` // only if its row is there
+	Topic   string   `json:"topic,omitempty"`
+	Key     *string  `json:"key,omitempty"`
+	Letter  *Letter  `json:"dead_letter,omitempty"`
+	Records []Record `json:"records,omitempty"`
+
+	state delivery.State
+	row   *row // nil if there is none, or it can never be published
+}
+
+// Letter is the dead letter of an event.
+type Letter struct {
+	Position string    `json:"position"`
+	Where    string    `json:"where"`
+	Kind     string    `json:"kind"`
+	Reason   string    `json:"reason"`
+	Time     time.Time `json:"time"`
+	Outcome  string    `json:"outcome,omitempty"` // empty while it is open
+}
+
+// Record is where a broker has an event.
+type Record struct {
+	Topic     string    `json:"topic"`
+	Partition int32     `json:"partition"`
+	Offset    int64     `json:"offset"`
+	Time      time.Time `json:"time"` // as the broker has it
+	Position  string    `json:"position,omitempty"`
+}

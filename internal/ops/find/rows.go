@@ -1,0 +1,140 @@
+package find
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// row is what an outbox row tells of its record.
+type row struct {
+	partition int32
+	key       []byte
+	named     delivery.Digest
+	identity  delivery.Digest // zero if named is enough
+	time      time.Time       // the record's, if it is known
+	notBefore time.Time       // its transaction had not committed then; may be zero
+}
+
+// readRows adds an event for each row with the id.
+func (r *run) readRows(ctx context.Context) error {
+	o := r.Options.Options
+	book := r.openBook(ctx)
+	if book != nil {
+		defer book.Close()
+	}
+	snapshot, err := wiring.OpenTables(ctx, &o)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close(ctx)
+	var queries []table.Query
+	for _, q := range wiring.Queries(o) {
+		q, possible, err := snapshot.WithID(ctx, q, r.ID)
+		switch {
+		case errors.Is(err, table.ErrForbidden):
+			r.blind = true
+			r.note("a table cannot be read", err)
+		case err != nil:
+			return err
+		case possible:
+			queries = append(queries, q)
+		}
+	}
+	namer, index := delivery.NewNamer(o), checkpoint.Index(r.values, o.CheckpointKey())
+	router := route.New(wiring.PublishingRows(o).Route)
+	return ops.ReadMessages(ctx, snapshot, router, queries, func(t *table.Row, m *route.Message, _ *table.RowError) (err error) {
+		e := &Event{Table: t.Table()}
+		if !r.add(e) {
+			return nil
+		}
+		if t.Event.ID != nil {
+			r.ID = string(t.Event.ID) // as Postgres spells it
+		}
+		if m != nil {
+			e.Topic, e.row = m.Topic, &row{partition: m.Partition, named: delivery.Named(m), time: m.Time, notBefore: endedAfter(index, t.XID)}
+			if m.Key != nil {
+				e.Key, e.row.key = new(string(m.Key)), append([]byte{}, m.Key...)
+			}
+			if !t.HasUUID() && !m.Claimed {
+				e.row.identity = namer.Identity(m)
+			}
+		}
+		if book != nil {
+			e.state, err = book.Row(t)
+		}
+		return err
+	})
+}
+
+// catchUp is how long find waits for a running bridge if the broker cannot tell what it has. Checkpoints alone lag.
+const catchUp = 3 * time.Second
+
+// openBook returns the recorded states, or nil if they cannot be read.
+func (r *run) openBook(ctx context.Context) *delivery.Book {
+	o := r.Options.Options
+	if r.values == nil {
+		return nil
+	}
+	streak := delivery.Load(o, r.values)
+	if _, readable := wiring.Broker(o).(broker.Readable); !readable && r.halt == nil && state.PauseOf(r.values, o.CheckpointKey()) == nil {
+		_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // if the bridge does not get there, the checkpoint tells
+			now, _, err := wiring.Source(o).Verify(ctx, conn)
+			if err == nil {
+				err = wiring.Source(o).Await(ctx, conn, now, source.Wait{Command: "find", Timeout: catchUp})
+			}
+			if err != nil {
+				return err
+			}
+			_, values, err := wiring.Source(o).Verify(ctx, conn) // somebody other than the bridge may have advanced the slot
+			if err == nil {
+				streak = delivery.Load(o, values)
+				streak.Reach(now.Snapshot)
+			}
+			return err
+		})
+	}
+	book, err := delivery.Open(ctx, o, streak)
+	if err != nil {
+		r.note("it cannot be read what the bridge has passed", err)
+	}
+	return book
+}
+
+// endedAfter returns the time of the last checkpoint at which a transaction had not ended, or zero if none tells.
+func endedAfter(index []checkpoint.Entry, xid uint64) (at time.Time) {
+	for _, e := range index {
+		if _, next, ok := table.SnapshotLimits(e.Snapshot); ok && next <= xid {
+			at = e.Time
+		}
+	}
+	return at
+}
+
+const uuidLength = 36
+
+var uuid = regexp.MustCompile(`(?i)\b([0-9a-f]{8})-([0-9a-f]{4})-([0-9a-f])[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}\b`)
+
+// timeOf returns the time in a UUIDv7, in Unix milliseconds, and 0 for any other id. A format may have put the id in quotes.
+func timeOf(id []byte) int64 {
+	m := uuid.FindSubmatch(id)
+	if m == nil || m[3][0] != '7' {
+		return 0
+	}
+	ms, _ := strconv.ParseInt(string(m[1])+string(m[2]), 16, 64) // it has twelve hex digits
+	return ms
+}

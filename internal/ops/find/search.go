@@ -1,0 +1,281 @@
+package find
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+const (
+	// window is how many records are read at a place where the event is expected.
+	window = 2000
+	// budget limits the windows of all partitions together if no key chooses one, but each gets leastWindow.
+	budget, leastWindow = 16_000, 100
+	// clockSlack is how far the clock that made an id may be ahead of the one that dates its record.
+	clockSlack = 5 * time.Minute
+)
+
+// search looks for the records of one event, the cheapest way first:
+//  1. in the partition of its key, a window of records from its time on;
+//  2. if its id is a UUIDv7, at the offset where other ids have that time, because a large transaction or a backlog comes between the two times;
+//  3. a window in each other partition, because the topic may have had fewer;
+//  4. if the event should be there, the rest of its partition.
+type search struct {
+	*run
+	event  *Event
+	reader broker.Reader
+	namer  *delivery.Namer
+	ends   broker.Offsets
+	starts broker.Offsets
+	since  time.Time // zero if nothing tells
+	idTime int64     // see timeOf
+
+	partial bool // records that may be the event's were not read
+	expired bool // records of its time are deleted
+	thinned bool // its topic may have lost it to compaction
+}
+
+// outcome is what a search that has found nothing can say.
+type outcome struct {
+	absent bool // the broker would still have the record
+	why    string
+}
+
+func newSearch(r *run, e *Event) *search {
+	s := &search{run: r, event: e, namer: delivery.NewNamer(r.Options.Options), since: r.Since, idTime: timeOf([]byte(r.ID))}
+	switch {
+	case r.All, !r.Since.IsZero():
+	case e.row != nil && !e.row.time.IsZero():
+		s.since = e.row.time
+	case s.idTime != 0:
+		s.since = time.UnixMilli(s.idTime)
+	case e.row != nil && !e.row.notBefore.IsZero():
+		s.since = e.row.notBefore.Add(-time.Minute) // a checkpoint is written after its snapshot
+	}
+	return s
+}
+
+func (s *search) outcome() outcome {
+	switch {
+	case s.expired:
+		return outcome{why: "the broker has deleted the records of that time"}
+	case s.partial:
+		return outcome{why: "it is not among the records that were read; --all reads every one"}
+	case s.thinned:
+		return outcome{why: "its topic does not have it, but may be compacted"}
+	}
+	return outcome{absent: true, why: "the broker has no record of it"}
+}
+
+func (s *search) found() bool { return len(s.event.Records) > 0 && !s.All }
+
+func (s *search) find(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if s.reader, err = wiring.NewReader(ctx, s.Options.Options, broker.Patience{Timeout: s.Timeout}); err != nil {
+		return err
+	}
+	defer s.reader.Close()
+	likely, others, err := s.partitions(ctx)
+	if err != nil {
+		return err
+	}
+	if s.All {
+		return s.scan(ctx, append(likely, others...), s.since)
+	}
+	unread, err := s.glance(ctx, likely, true)
+	if err == nil && !s.found() {
+		_, err = s.glance(ctx, others, false)
+	}
+	if err != nil || s.found() {
+		return err
+	}
+	known := s.event.state
+	if s.Since.IsZero() && (s.event.row == nil || s.expired || known == delivery.Waiting && s.idTime != 0) {
+		s.partial = len(unread) > 0
+		return nil
+	}
+	from := s.since
+	if s.Since.IsZero() && !from.IsZero() {
+		from = from.Add(-clockSlack)
+	}
+	if err := s.scan(ctx, likely, from); err != nil || s.found() || known != delivery.Delivered || !s.Since.IsZero() {
+		s.partial = !s.Since.IsZero() || len(others) > 0 || !from.IsZero()
+		return err
+	}
+	return s.scan(ctx, append(likely, others...), time.Time{}) // before it is called missing
+}
+
+// partitions returns the partitions that may have the event: those that its key chooses, and the others.
+func (s *search) partitions(ctx context.Context) (likely, others []broker.Partition, err error) {
+	patterns, key, chosen := s.Topics, s.Key, int32(route.AnyPartition)
+	if r := s.event.row; r != nil {
+		patterns, key, chosen = []string{s.event.Topic}, r.key, r.partition
+	}
+	if s.ends, err = wiring.EventEnds(ctx, s.Options.Options, s.reader, patterns); err != nil || len(s.ends) == 0 {
+		return nil, nil, err
+	}
+	counts := map[string]int{}
+	for p := range s.ends {
+		counts[p.Topic]++
+	}
+	if s.starts, err = s.reader.Starts(ctx, slices.Collect(maps.Keys(counts))); err != nil {
+		return nil, nil, err
+	}
+	if s.event.row != nil {
+		t, err := s.reader.Describe(ctx, s.event.Topic)
+		if s.thinned = t.Compacted; err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, p := range slices.SortedFunc(maps.Keys(s.ends), func(a, b broker.Partition) int {
+		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Number, b.Number))
+	}) {
+		if chosen == p.Number || chosen == route.AnyPartition && (key == nil || s.reader.Partition(key, counts[p.Topic]) == p.Number) {
+			likely = append(likely, p)
+		} else {
+			others = append(others, p)
+		}
+	}
+	return likely, others, nil
+}
+
+// glance reads a window of each partition, and returns those that have more. If the event is likely there, it also goes by the times of ids.
+func (s *search) glance(ctx context.Context, partitions []broker.Partition, likely bool) (unread []broker.Partition, err error) {
+	size := max(leastWindow, min(window, budget/max(1, len(partitions))))
+	reached := map[broker.Partition]mark{}
+	for _, p := range partitions {
+		seen, err := s.read(ctx, p, s.since, 0, size)
+		if err != nil || s.found() {
+			return nil, err
+		}
+		if likely && s.starts[p] > 0 && (s.starts[p] >= s.ends[p] || seen.n > 0 && seen.first.offset <= s.starts[p]) {
+			s.expired = true // nothing older is left
+		}
+		if !seen.complete {
+			unread, reached[p] = append(unread, p), seen.last
+		}
+	}
+	for _, p := range unread {
+		if likely && s.idTime != 0 && len(unread)*size <= budget {
+			if err := s.home(ctx, p, reached[p], size); err != nil || s.found() {
+				return nil, err
+			}
+		}
+	}
+	return unread, nil
+}
+
+// mark is a record's offset, and the time in its id.
+type mark struct{ offset, idTime int64 }
+
+// home looks between low and the end of a partition for the place where ids have the event's time. It guesses first, and then halves.
+func (s *search) home(ctx context.Context, p broker.Partition, low mark, size int) error {
+	const guesses, steps = 4, 24
+	if low.idTime == 0 || low.idTime > s.idTime {
+		return nil
+	}
+	seen, err := s.read(ctx, p, time.Time{}, s.ends[p]-leastWindow, leastWindow)
+	high := seen.first
+	for step := 0; step < steps && err == nil && !s.found() && high.idTime >= s.idTime && high.offset > low.offset+1; step++ {
+		share := 0.5
+		if step < guesses && high.idTime > low.idTime {
+			share = float64(s.idTime-low.idTime) / float64(high.idTime-low.idTime)
+		}
+		at := max(low.offset+1, low.offset+int64(share*float64(high.offset-low.offset))-int64(size/2))
+		if seen, err = s.read(ctx, p, time.Time{}, at, 1); seen.first.idTime >= s.idTime && at > low.offset+1 {
+			high = seen.first
+			continue
+		}
+		if err == nil && !s.found() {
+			seen, err = s.read(ctx, p, time.Time{}, at, size)
+		}
+		if low = seen.last; low.idTime == 0 || low.idTime > s.idTime {
+			break
+		}
+	}
+	return err
+}
+
+// scan reads partitions from a time to their ends.
+func (s *search) scan(ctx context.Context, partitions []broker.Partition, since time.Time) error {
+	for _, p := range partitions {
+		s.expired = s.expired || s.All && s.starts[p] > 0
+		if _, err := s.read(ctx, p, since, 0, math.MaxInt); err != nil || s.found() {
+			return err
+		}
+	}
+	return nil
+}
+
+// stretch is what one read has seen.
+type stretch struct {
+	first, last mark
+	n           int
+	complete    bool // it has reached the end of the partition
+}
+
+var errEnough = errors.New("enough records are read")
+
+// read reads at most limit records of a partition, none before since or offset. It stops at the event.
+func (s *search) read(ctx context.Context, p broker.Partition, since time.Time, offset int64, limit int) (seen stretch, err error) {
+	from := broker.Offsets{p: max(0, offset)}
+	for other := range s.ends {
+		if other.Topic == p.Topic && other != p {
+			from[other] = math.MaxInt64
+		}
+	}
+	err = s.reader.Read(ctx, broker.Range{Topics: []string{p.Topic}, Since: since, From: from}, func(k *broker.Stored) error {
+		s.report.Read++
+		if seen.n++; seen.n == 1 || seen.n == limit {
+			seen.last = mark{k.Offset, timeOf(k.ID())}
+			seen.first = cmp.Or(seen.first, seen.last)
+		}
+		if s.matches(k) {
+			s.keep(k)
+		}
+		if seen.n == limit || s.found() {
+			return errEnough
+		}
+		return nil
+	})
+	if seen.complete = err == nil; err != nil && !errors.Is(err, errEnough) {
+		return seen, fmt.Errorf("after %d records: %w", s.report.Read, err)
+	}
+	return seen, nil
+}
+
+func (s *search) matches(k *broker.Stored) bool {
+	m, r := &k.Message, s.event.row
+	switch {
+	case !s.namer.Ours(m):
+		return false
+	case r == nil:
+		return sameID(strings.Trim(string(m.ID()), `"`), strings.Trim(s.ID, `"`))
+	}
+	return delivery.Named(m) == r.named && (r.identity == delivery.Digest{} || s.namer.Identity(m) == r.identity)
+}
+
+func (s *search) keep(k *broker.Stored) {
+	e, record := s.event, Record{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Time: k.Time.UTC()}
+	if at, ok := k.Position(s.RouteConfig().PositionHeader); ok {
+		record.Position = at.String()
+	}
+	if e.Topic == "" {
+		if e.Topic = k.Topic; k.Key != nil {
+			e.Key = new(string(k.Key))
+		}
+	}
+	e.Records = append(e.Records, record)
+}

@@ -1,0 +1,148 @@
+// Package tail follows events as they come: `walferry tail`. It reads the broker as no consumer does: without a group, a queue or an
+// acknowledgement. If the broker cannot be read back, it follows the source instead, because a queue of its own would make events that nobody
+// else takes count as delivered.
+package tail
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// Options say what to follow.
+type Options struct {
+	wiring.Options
+	Topics   []string  // patterns; none: all that the database publishes to
+	Key      []byte    // nil: any
+	Since    time.Time // zero: from now on
+	Count    int       // end after so many events; 0: never
+	Show     func(*Event) error
+	Say      func(string)
+}
+
+// Event is an event as it is shown. A key or value that is not UTF-8 is in the field for base64. The names are those of sink.file.
+type Event struct {
+	Time        time.Time         `json:"time"`
+	Topic       string            `json:"topic"`
+	Partition   *int32            `json:"partition,omitempty"` // only from a broker, as is Offset
+	Offset      *int64            `json:"offset,omitempty"`
+	ID          string            `json:"id"`
+	Key         *string           `json:"key,omitempty"`
+	KeyBase64   []byte            `json:"key_base64,omitempty"`
+	Headers     map[string]string `json:"headers"`
+	Value       *string           `json:"value"` // nil for a tombstone
+	ValueBase64 []byte            `json:"value_base64,omitempty"`
+}
+
+const (
+	// lookEvery is how often an idle broker is asked for new records.
+	lookEvery = 500 * time.Millisecond
+	patience  = 30 * time.Second
+)
+
+var errEnough = errors.New("enough events are shown")
+
+type run struct {
+	Options
+	shown int
+}
+
+// Run shows events until ctx ends, or there were Count.
+func Run(ctx context.Context, o Options) error {
+	r := &run{Options: o}
+	follow := r.followSource
+	if _, ok := wiring.Broker(o.Options).(broker.Readable); ok {
+		follow = r.followBroker
+	}
+	if err := follow(ctx); ctx.Err() == nil && !errors.Is(err, errEnough) {
+		return err
+	}
+	return nil
+}
+
+func (r *run) followBroker(ctx context.Context) error {
+	reader, err := wiring.NewReader(ctx, r.Options.Options, broker.Patience{Timeout: patience, Say: r.Say})
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	next, since := broker.Offsets{}, r.Since
+	for first, tick := true, time.Tick(lookEvery); ; first = false {
+		ends, err := wiring.EventEnds(ctx, r.Options.Options, reader, r.Topics)
+		if err != nil {
+			return err
+		}
+		if first {
+			if since.IsZero() {
+				next = ends
+			}
+			r.Say("following " + wiring.Broker(r.Options.Options).Traits().Name)
+		}
+		if err := r.catchUp(ctx, reader, next, ends, since); err != nil {
+			return err
+		}
+		since = time.Time{}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick:
+		}
+	}
+}
+
+// catchUp shows the records from next on, and moves next to ends, or beyond.
+func (r *run) catchUp(ctx context.Context, reader broker.Reader, next, ends broker.Offsets, since time.Time) error {
+	var topics []string
+	for p, end := range ends {
+		if end > next[p] && !slices.Contains(topics, p.Topic) {
+			topics = append(topics, p.Topic)
+		}
+	}
+	if topics == nil {
+		return nil
+	}
+	err := reader.Read(ctx, broker.Range{Topics: topics, Since: since, From: next}, func(k *broker.Stored) error {
+		ends[k.Place()] = max(ends[k.Place()], k.Offset+1)
+		return r.show(&k.Message, &k.Partition, &k.Offset)
+	})
+	for p, end := range ends {
+		next[p] = max(next[p], end)
+	}
+	return err
+}
+
+// show shows a message if it is an event that is wanted.
+func (r *run) show(m *route.Message, partition *int32, offset *int64) error {
+	id, isEvent := m.Header(event.HeaderID)
+	if !isEvent || r.Key != nil && (m.Key == nil || !bytes.Equal(m.Key, r.Key)) || len(r.Topics) > 0 && !route.Allows(r.Topics, m.Topic) {
+		return nil
+	}
+	e := &Event{Time: m.Time.UTC(), Topic: m.Topic, Partition: partition, Offset: offset, ID: string(id), Headers: map[string]string{}}
+	e.Key, e.KeyBase64 = text(m.Key)
+	e.Value, e.ValueBase64 = text(m.Value)
+	for _, h := range m.Headers {
+		e.Headers[h.Key] = string(h.Value)
+	}
+	if err := r.Show(e); err != nil {
+		return err
+	}
+	if r.shown++; r.shown == r.Count {
+		return errEnough
+	}
+	return nil
+}
+
+func text(b []byte) (*string, []byte) {
+	if b == nil || !utf8.Valid(b) {
+		return nil, b
+	}
+	return new(string(b)), nil
+}

@@ -1,0 +1,20 @@
+package wiring
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/walferry/walferry/internal/broker"
+)
+
+// EventEnds is broker.Reader.Ends without walferry's own topics. If there are no patterns, those of the database's events are used.
+func EventEnds(ctx context.Context, o Options, r broker.Reader, patterns []string) (broker.Offsets, error) {
+	if len(patterns) == 0 {
+		patterns = TopicPatterns(o)
+	}
+	ends, err := r.Ends(ctx, patterns)
+	own := o.RouteConfig().Reserved
+	maps.DeleteFunc(ends, func(p broker.Partition, _ int64) bool { return slices.Contains(own, p.Topic) })
+	return ends, err
+}

@@ -1,0 +1,114 @@
+package oncall
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/walferry/walferry/internal/ops/find"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var events = flag.Int("events", 60_000, "how many events TestFindReadsLittle searches")
+
+// find runs the command, which must report this state, and each of the parts.
+func (d *desk) find(state string, args string, parts ...string) (report find.Report) {
+	d.T.Helper()
+	code := 0
+	if state == "unknown" {
+		code = 1
+	}
+	var reports []find.Report
+	text := d.Do(code, "find --json "+args, parts...)
+	d.Check(json.Unmarshal([]byte(text), &reports))
+	if got := reports[0].Events[0].State; got != state {
+		d.T.Fatalf("find %s: got %s, want %s", args, text, state)
+	}
+	return reports[0]
+}
+
+const neverWritten = "0199c2b0-7c2e-7000-8000-000000000001"
+
+func TestFindTellsEachState(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("on_poison_kind: {too_large: dead_letter}, park_keys: true")
+		delivered := d.write("order", "\x1b[2Ja", `"`+planted+`"`)
+		d.find("waiting", delivered, "no checkpoint covers it")
+		dead := d.write("order", "b", `"`+strings.Repeat("x", 1<<20)+`"`)
+		parked := d.write("order", "b", "2")
+		p := d.Run()
+		d.CaughtUp()
+		if d.name == "file" {
+			d.find("delivered", delivered, "cannot be read back")
+		}
+		halted := d.write("no topic", "c", "3")
+		behind := d.write("order", "d", "4")
+		p.AwaitState("failed")
+
+		d.find("open dead letter", dead, "too_large")
+		d.find("parked", parked)
+		d.find("waiting", halted, "has halted at this event")
+		d.find("waiting", behind, "has halted before")
+		d.find("unknown", neverWritten, "no outbox table has a committed row")
+		d.find("unknown", "1'or'1'='1", "no outbox table has a committed row")
+		if d.name == "file" {
+			return
+		}
+		want := d.records()[0]
+		d.Do(0, "find "+strings.ToUpper(delivered), ": delivered", "in table public.outbox", `\x1b[2Ja`,
+			fmt.Sprintf("topic %s, partition %d, offset %d, time %s", want.Topic, want.Partition, want.Offset, want.Timestamp.UTC().Format("2006-01-02T15:04:05.000Z")))
+
+		d.Exec("CREATE ROLE " + d.Name + " LOGIN REPLICATION")
+		d.configure(strings.Replace(d.entry("", ""), d.DSN, d.DSNOf(d.Name), 1))
+		d.find("delivered", delivered, "GRANT SELECT")
+		d.find("unknown", behind, "its row could not be looked for", "GRANT SELECT")
+
+		d.configure(d.entry("", ""))
+		var expired kadm.Offsets
+		expired.AddOffset(want.Topic, want.Partition, want.Offset+1, -1)
+		_, err := kadm.NewClient(d.client()).DeleteRecords(d.T.Context(), expired)
+		d.Check(err)
+		d.Exec("DELETE FROM outbox")
+		d.find("unknown", delivered, "has deleted the records of that time")
+		d.find("open dead letter", dead)
+	}, onKafka, inFile)
+}
+
+func TestFindReadsLittle(t *testing.T) {
+	t.Parallel()
+	for name, transaction := range map[string]int{"small transactions": 100, "one transaction": *events} {
+		t.Run(name, func(t *testing.T) {
+			d := newDesk(site.New(t), onKafka)
+			d.partitions = 1 // so the key does not help
+			d.setUp("")
+			p := d.Run()
+			d.Exec(fmt.Sprintf(`DO $$ BEGIN SET synchronous_commit = off; FOR i IN 0..%d BY %d LOOP
+				INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', n %% 1000, 'placed', to_json(n) FROM generate_series(i, i + %[2]d - 1) n;
+				COMMIT; END LOOP; END $$`, *events-1, transaction))
+			d.CaughtUp()
+			p.Stop()
+			most := int64(0)
+			for _, n := range []int{0, *events / 7, *events / 2, *events - 500} {
+				id := d.Query("SELECT id FROM outbox WHERE payload::text = $1", fmt.Sprint(n))
+				for range 2 { // with its row, and without
+					r := d.find("delivered", id)
+					if most = max(most, r.Read); r.Events[0].Records[0].Offset != int64(n) {
+						t.Errorf("got %+v, want offset %d", r.Events[0].Records, n)
+					}
+					d.Exec("DELETE FROM outbox WHERE id = $1", id)
+				}
+			}
+			most = max(most, d.find("unknown", neverWritten, "--all").Read)
+			if t.Logf("of %d records, find has read at most %d", *events, most); most > int64(max(*events/20, 12_000)) {
+				t.Errorf("that is too many")
+			}
+			if got := d.find("unknown", "--all "+neverWritten, "the broker has no record of it").Read; got != int64(*events) {
+				t.Errorf("--all has read %d records, want %d", got, *events)
+			}
+		})
+	}
+}

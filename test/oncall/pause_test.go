@@ -1,0 +1,96 @@
+package oncall
+
+import (
+	"flag"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var pauses = flag.Int("pauses", 2, "how often TestPausesUnderLoad pauses")
+
+func TestPausesUnderLoad(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		one, other := d.Run(), d.Run()
+		load := d.Load(site.InsertOutbox, 300)
+		for range *pauses {
+			d.awaitMore(one, other)
+			d.Do(0, "pause", "paused: no walferry publishes")
+			before := len(d.payloads())
+			one.AwaitState("paused")
+			other.AwaitState("paused")
+			d.AwaitQuery("true", "SELECT count(*) > $1::int + 50 FROM outbox", before)
+			if got := len(d.payloads()); got != before {
+				d.T.Fatalf("got %d events during a pause", got-before)
+			}
+			d.Do(0, "resume", "resumed")
+		}
+		d.proveOnce(load)
+		one.Stop()
+		other.Stop()
+	}, onKafka, exactlyOnce, inFile)
+}
+
+func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
+	t.Parallel()
+	pg := site.Postgres(t, servers.PostgresOptions{})
+	d := newDesk(site.On(t, pg), onKafka)
+	d.configure(d.entry("", "on_poison: dead_letter, park_keys: true"))
+	d.Do(1, "pause", "walferry init")
+	d.Do(0, "init")
+	d.Do(0, "resume", "is not paused")
+	d.Start("pause", "--reason", "new\x1b[2J <b>brokers").Exit(0, "paused")
+	d.Do(0, "pause", "paused")
+	d.Do(0, "status", `(new\x1b[2J <b>brokers)`)
+	id := d.write("order", "a", "1")
+
+	p := d.Run()
+	if status := p.AwaitState("paused"); status["ready"] != true || status["sessions"] != 0.0 {
+		t.Errorf("got %v, want it ready, and without a session", status)
+	}
+	if _, page := p.Get("/"); !strings.Contains(page, "Paused") || !strings.Contains(page, "&lt;b&gt;brokers") {
+		t.Errorf("the page does not show the pause as text:\n%s", page)
+	}
+	if got := metric(p, `walferry_state{database="`+d.Name+`",state="paused"}`); got != "1" {
+		t.Errorf("got the metric %q, want 1", got)
+	}
+	for _, line := range []string{"reconcile", "prune --keep 1h", "dlq retry", "run --until-lsn FF/0"} {
+		d.Do(1, line, "the bridge is paused since", "walferry resume")
+	}
+	d.Do(0, "find "+id, "waiting", "the bridge is paused")
+
+	d.Check(pg.Restart(t.Context())) // a walsender would make it wait
+	p.AwaitState("paused")
+	if got := len(d.payloads()); got != 0 || strings.Contains(d.Said(), "\x1b[2J") {
+		t.Errorf("got %d events during the pause, or a control character", got)
+	}
+	d.Do(0, "resume")
+	d.awaitEvents(1)
+	p.Stop()
+}
+
+func TestALostSlotIsNotRecoveredDuringAPause(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		d.Do(0, "pause")
+		d.Exec("SELECT pg_drop_replication_slot($1)", d.Name)
+		d.write("order", "a", "1")
+		p := d.Run("--recover")
+		p.AwaitState("paused")
+		if got := len(d.payloads()); got != 0 {
+			d.T.Errorf("got %d events during the pause", got)
+		}
+		d.Do(0, "resume --wait 1ms")
+		d.awaitEvents(1)
+	}, onKafka)
+}
+
+func TestAPauseNeedsAStore(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.configure(d.entry("", ""))
+		d.Do(78, "pause", "store: postgres")
+	}, variant{name: "file", database: onKafka.database, rest: "sink: {file: events.json}"})
+}
