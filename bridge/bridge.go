@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/retryafter"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
@@ -56,6 +57,9 @@ type Bridge struct {
 
 	sources   []*config.Routing // indexed by decode.Event.Source
 	letterLog zerolog.Logger    // logs dead letters, rate-limited to letterLines a minute
+
+	watcher *guard.Watcher
+	latest  atomic.Pointer[holder] // nil before the first session
 
 	metrics                   *Metrics
 	skipped, nonTransactional prometheus.Counter // this and the following metrics are already labeled with the database
@@ -137,6 +141,7 @@ func New(o Options) *Bridge {
 		status: Status{Database: db.Name, Slot: db.Slot, State: Starting, Since: time.Now()},
 	}
 	b.sources = db.Sources()
+	b.watcher = guard.NewWatcher(wiring.Guarded(o.Options), b.own, o.Log)
 	b.letterLog = o.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute})
 	o.Metrics.add(b)
 	return b
@@ -156,7 +161,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.reached = reached
-	defer wal.Background(stop, func(error) {}, b.countLetters, b.followPause)()
+	defer wal.Background(stop, func(error) {}, b.countLetters, b.followPause, b.Guard)()
 	for wait := backoffFirst; ; wait = min(2*wait, backoffLast) {
 		began := time.Now()
 		confirmed, err := b.unlessPaused(stop, b.session)
@@ -234,6 +239,7 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 		return false, err
 	}
 	defer s.stream.Close(ctx)
+	defer s.holdSlot()()
 	defer func() {
 		if s.store != nil {
 			s.store.Close()
@@ -315,7 +321,7 @@ func (s *session) open(ctx context.Context) error {
 	s.lastCheck = time.Now()
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.options.ConnectSQL, Interval: watchInterval, Grace: s.db.ShutdownGrace,
-		Report: s.updateSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.matched,
+		Report: s.reportSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.matched,
 	}
 	return nil
 }

@@ -2,14 +2,10 @@ package bridge
 
 import (
 	"context"
-	"sync"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
@@ -34,11 +30,6 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	}
 	defer cancel()
 	b.log.Info().Str("position", n.Position).Msg("halted; the bridge continues without a restart " + next)
-	looking, stop := context.WithCancel(ctx)
-	var look sync.WaitGroup
-	look.Go(func() { b.showSlot(looking) })
-	defer look.Wait()
-	defer stop()
 	if b.awaitNotes(waiting, func(values map[string][]byte) bool { return b.decided(values, n) }) {
 		b.log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
 	}
@@ -55,33 +46,6 @@ func (b *Bridge) awaitNotes(ctx context.Context, done func(values map[string][]b
 		b.log.Debug().Err(err).Msg("decisions cannot be read")
 	}
 	return false
-}
-
-// showSlot polls how much WAL the slot retains, and updates status and metrics, until ctx ends. A halted bridge has no session to do this, and
-// Postgres' disk may be filling up.
-func (b *Bridge) showSlot(ctx context.Context) {
-	for ctx.Err() == nil {
-		_ = b.options.WithSQL(ctx, func(conn *pgx.Conn) error { // on error, the slot's lag is reported as unknown
-			for {
-				slot, err := replication.ReadSlot(ctx, conn, b.db.Slot)
-				if err != nil {
-					return err
-				}
-				b.setWAL(slot.WALStatus, slot.RestartLag(), slot.ConfirmedLag())
-				if pause(ctx, watchInterval); ctx.Err() != nil {
-					return nil
-				}
-			}
-		})
-		b.setWAL("", 0, 0)
-		pause(ctx, watchInterval)
-	}
-}
-
-func (b *Bridge) setWAL(status string, restartLag, confirmedLag int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.status.WALStatus, b.status.RestartLag, b.status.ConfirmedLag = status, restartLag, confirmedLag
 }
 
 // decided reports whether values, read from the checkpoint topic, contain a new operator decision or a checkpoint past the poison event n.

@@ -162,6 +162,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 				set(walStatusGauge, oneIf(s.WALStatus == status), status)
 			}
 		}
+		collectGuard(&s, set)
 		if u := s.Undelivered; u != nil {
 			set(openLettersGauge, float64(u.DeadLetters))
 			set(parkedKeysGauge, float64(u.ParkedKeys))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -68,6 +69,12 @@ type Status struct {
 	ConfirmedLag   int64     `json:"confirmed_lag_bytes"`
 	// Pause is not nil while a pause is stored. The state may be another, such as that of a halted bridge.
 	Pause *Pause `json:"pause,omitempty"`
+	// Progress says whether events move, also if another instance publishes them. It is nil while nothing watches.
+	Progress *guard.Progress `json:"progress,omitempty"`
+	// Room is nil if the slot has no limit, or cannot be read.
+	Room *guard.Room `json:"room,omitempty"`
+	// HeldBackBy is the open transaction that makes the slot keep WAL, or nil.
+	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
 	Undelivered *Undelivered `json:"undelivered,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
@@ -80,6 +87,8 @@ type Status struct {
 	checkpointed time.Time        // when Checkpoint was written
 	oldest       int64            // commit time (Unix microseconds) of the oldest unacknowledged event, 0 if none
 	waits        string           // human-readable explanation of WaitsFor
+
+	stored replication.Progress // of Checkpoint
 }
 
 // stalledAfter is how long events may be in flight without progress before the bridge reports that it is not ready.
@@ -141,6 +150,7 @@ func (b *Bridge) Status() Status {
 			s.Reason += ": " + s.LastError
 		}
 	}
+	s.addGuard(b.watcher.Report())
 	return s
 }
 
@@ -155,9 +165,9 @@ func (b *Bridge) enterLocked(state State) {
 		return
 	}
 	b.status.State, b.status.Since, b.status.Hint = state, time.Now(), ""
-	if state != Streaming && state != Draining { // lag and slot state are unknown without a session, so clear them
+	if state != Streaming && state != Draining { // these are unknown without a session
 		b.status.Inflight, b.status.oldest = 0, 0
-		b.status.WaitsFor, b.status.WALStatus, b.status.RestartLag, b.status.ConfirmedLag = "", "", 0, 0
+		b.status.WaitsFor = ""
 		b.status.Retention, b.status.UncheckedSince, b.status.Synchronous = nil, time.Time{}, false
 	}
 	if state == Streaming {
@@ -213,7 +223,7 @@ func (s *session) checkpointed(c *checkpoint.Checkpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.remember(c)
-	s.status.Checkpoint, s.status.checkpointed = c.Pos.String(), c.Time
+	s.status.Checkpoint, s.status.checkpointed, s.status.stored = c.Pos.String(), c.Time, c.Progress()
 }
 
 // finished is called when all events of a transaction are acknowledged.
@@ -247,7 +257,6 @@ func (s *session) updateSlot(slot *replication.Slot) {
 		s.log.Warn().Msg(SynchronousStandby)
 	}
 	s.status.WaitsFor, s.status.waits, s.status.Synchronous = waitsFor, reason, slot.Synchronous
-	s.status.WALStatus, s.status.RestartLag, s.status.ConfirmedLag = slot.WALStatus, slot.RestartLag(), slot.ConfirmedLag()
 }
 
 // checksOverdue is how long the checks of slot and publication may fail before a warning.
@@ -311,5 +320,5 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 	}
 	b.status.LastError, b.status.LastErrorAt = err.Error(), now
 	b.enterLocked(state)
-	b.status.Hint = v.hint
+	b.status.Hint = b.cure(v.hint, err)
 }

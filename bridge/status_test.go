@@ -281,7 +281,7 @@ func TestStatusAsJSON(t *testing.T) {
 		r.start()
 		c := r.commit(outboxRow(0))
 		sleep(10 * time.Second)
-		s := checkFields(t, r.bridge, append([]string{"wal_status", "last_event", "last_progress"}, always...), Status{
+		s := checkFields(t, r.bridge, append([]string{"wal_status", "progress", "last_event", "last_progress"}, always...), Status{
 			Database: "shop", Slot: "walferry", State: Streaming, Role: "leader", Ready: true,
 			Sessions: 1, Events: 1, ConfirmedLSN: c.EndLSN.String(), WALStatus: "reserved",
 		})
@@ -367,7 +367,7 @@ func checkFields(t *testing.T, b *Bridge, fields []string, want Status) Status {
 	}
 	still := s
 	still.Since, still.LastProgress, still.LastEvent, still.LastErrorAt = time.Time{}, time.Time{}, time.Time{}, time.Time{}
-	still.LastError, still.Reason, still.Hint = "", "", ""
+	still.LastError, still.Reason, still.Hint, still.Progress = "", "", "", nil
 	if still != want {
 		t.Errorf("got  %+v\nwant %+v", still, want)
 	}

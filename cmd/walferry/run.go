@@ -103,6 +103,7 @@ func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
 	err = d.Run(ctx)
 	end()
 	follower.Wait()
+	d.ShowLoss(ctx)
 	if err != nil {
 		if terminal && !o.Recover {
 			return &loggedError{err}

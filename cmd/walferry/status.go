@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -21,8 +22,9 @@ func statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show slots, lag and running bridges",
 		Long: "Show the state of each slot in Postgres, and of each bridge in the process that answers at admin.listen.\n" +
-			"Fail if a slot cannot be read or is lost, or if a bridge has halted. If no walferry answers, that is shown but does\n" +
-			"not fail, because it may run on another host. `walferry healthcheck` fails then.",
+			"Fail if a slot cannot be read, is lost or keeps 80 % of its limit, if a bridge has halted, or if events are stalled.\n" +
+			"If no walferry answers, that is shown but does not fail, because it may run on another host. `walferry healthcheck`\n" +
+			"fails then.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",
 		Args:    noArgs,
 	}
@@ -46,6 +48,9 @@ func statusCommand() *cobra.Command {
 		if err == nil && bad > 0 && (!*ignoreHalt || slices.ContainsFunc(reports, status.Report.SlotUnusable)) {
 			err = fmt.Errorf("%d of %d databases have halted, or their slots are lost or cannot be read", bad, len(reports))
 		}
+		if err == nil && !*ignoreHalt && slices.ContainsFunc(reports, status.Report.Alarming) {
+			err = errors.New("events are stalled, or a slot is close to its limit")
+		}
 		return err
 	}
 	return cmd
@@ -63,12 +68,13 @@ func printReports(out io.Writer, reports []status.Report) error {
 			printf(w, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
 			printf(w, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
 		}
+		printGuard(w, r)
 		if b := r.Bridge; b != nil {
 			printf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
-			if b.Reason != "" {
+			if b.Reason != "" && (r.Progress == nil || b.Reason != r.Progress.Reason) {
 				printf(w, "  reason\t%s\n", b.Reason)
 			}
-			if b.Hint != "" {
+			if b.Hint != "" && (r.Progress == nil || b.Hint != r.Progress.Cure) {
 				printf(w, "  next\t%s\n", b.Hint)
 			}
 			behind := "unknown how far behind"
@@ -101,6 +107,29 @@ func printReports(out io.Writer, reports []status.Report) error {
 		}
 	}
 	return w.Flush()
+}
+
+// printGuard prints whether events move, and what endangers the slot.
+func printGuard(w io.Writer, r status.Report) {
+	if p := r.Progress; p != nil {
+		verdict := string(p.Verdict)
+		if p.Side != "" {
+			verdict += " by " + string(p.Side)
+		}
+		printf(w, "  progress\t%s\t%s\n", verdict, p.Reason)
+		if p.Cure != "" {
+			printf(w, "  next\t%s\n", p.Cure)
+		}
+	}
+	if r.Room != nil {
+		printf(w, "  room\t%s\n", r.Room)
+	}
+	if t := r.HeldBackBy; t != nil {
+		printf(w, "  held back by\t%s\n  next\t%s\n", t, t.Cure())
+	}
+	if r.Room.Tight() {
+		printf(w, "  next\t%s\n", r.Room.Cure())
+	}
 }
 
 func ago(t time.Time) string {

@@ -40,6 +40,7 @@ type Daemon struct {
 	reloads    reloadMetrics
 	ended      chan struct{} // signals that a bridge has ended
 	closeAdmin func()
+	scrapes    scrapes
 
 	mu      sync.Mutex // only Run changes members, so it reads them without
 	members []*member  // in the order of the configuration
@@ -54,7 +55,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}
-	d.closeAdmin, err = serveAdmin(ctx, cfg.Admin.Listen, o.Version, d.Statuses, registry, o.Bridge.Log)
+	d.closeAdmin, err = d.serveAdmin(ctx, cfg.Admin.Listen, o.Version, d.Statuses, registry, o.Bridge.Log)
 	if o.Bridge.Until != 0 && errors.Is(err, syscall.EADDRINUSE) { // it may run beside a bridge with the same configuration
 		o.Bridge.Log.Info().Str("admin", cfg.Admin.Listen).Msg("the address is in use, so this run has no admin server")
 		d.closeAdmin, err = func() {}, nil
@@ -103,7 +104,7 @@ func (d *Daemon) Run(ctx context.Context) error {
 }
 
 // serveAdmin starts the admin server, if it is configured. The returned function stops it.
-func serveAdmin(ctx context.Context, addr, version string, statuses func() []bridge.Status, metrics prometheus.Gatherer, log zerolog.Logger) (func(), error) {
+func (d *Daemon) serveAdmin(ctx context.Context, addr, version string, statuses func() []bridge.Status, metrics prometheus.Gatherer, log zerolog.Logger) (func(), error) {
 	if addr == "" {
 		return func() {}, nil
 	}
@@ -112,7 +113,7 @@ func serveAdmin(ctx context.Context, addr, version string, statuses func() []bri
 		return nil, fmt.Errorf("admin.listen: %w (is another walferry running? choose another address, or \"\" for none)", err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	server := &http.Server{Handler: admin.Handler(ctx, statuses, metrics, version), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Handler: d.scrapes.noted(admin.Handler(ctx, statuses, metrics, version)), ReadHeaderTimeout: 5 * time.Second}
 	go func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			log.Error().Err(err).Msg("the admin server ended")

@@ -45,10 +45,14 @@ func (d *Daemon) start(ctx context.Context, m *member) {
 	go func() {
 		defer m.stop()
 		m.err = d.runBridge(ctx, m)
+		failed := m.err != nil
 		close(m.ended)
 		select {
 		case d.ended <- struct{}{}:
 		default:
+		}
+		if failed { // its WAL grows while the other databases continue
+			_ = m.bridge.Guard(ctx) // it never fails
 		}
 	}()
 }

@@ -173,6 +173,7 @@ func (d *Daemon) fallBack(ctx context.Context) (started bool) {
 			continue
 		}
 		d.o.Bridge.Log.Error().Str("database", m.db.Name).Err(m.err).Msg("the bridge cannot start with the new configuration, and goes back to the earlier one")
+		m.stop() // its guard
 		next[i] = d.newMember(m.fallback.cfg, m.fallback.db, false)
 		next[i].bridge.Succeed(m.bridge)
 		d.start(ctx, next[i])

@@ -119,6 +119,7 @@ func (p *postgres) checkSlot(ctx context.Context) error {
 		return nil
 	}
 	p.judgeSlot(slot)
+	p.checkProgress(ctx, slot)
 	if p.readable {
 		return p.checkCheckpoint(ctx, slot, c)
 	}

@@ -127,7 +127,7 @@ type recovery struct {
 // are read, which also aborts their open Kafka transactions.
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	defer r.close(ctx)
-	err := ops.Steps(ctx, r.inspect, r.plan, r.checkKeptSlot, r.announce, r.fence, r.openSnapshot, r.checkFormer, r.publishMissing)
+	err := ops.Steps(ctx, r.inspect, r.plan, r.checkKeptSlot, r.announce, r.nameOpenTransactions, r.fence, r.openSnapshot, r.checkFormer, r.publishMissing)
 	if err == nil && !r.DryRun {
 		err = r.finish(ctx)
 	}

@@ -27,6 +27,7 @@ type Report struct {
 	// Undelivered is nil if the dead letters cannot be counted.
 	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
 	Errors      []string            `json:"errors,omitempty"`
+	Guard
 }
 
 // Slot is the state of the slot in Postgres.
@@ -79,6 +80,7 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 		}
 		reports = append(reports, r)
 	}
+	judgeAll(ctx, cfg, reports)
 	countLetters(ctx, cfg, reports)
 	return reports, bad
 }

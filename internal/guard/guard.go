@@ -1,0 +1,129 @@
+// Package guard watches a replication slot from outside of any session: whether its WAL is confirmed, how much room is left before Postgres
+// gives it up, and which transaction holds it back. [Judge] is a pure function of samples; a [Watcher] takes them.
+//
+// Traps:
+//   - A walsender that hangs keeps its slot active, and shows the wait event that it had last. Only movement is evidence.
+//   - confirmed_flush_lsn stands still inside of a large transaction, while the checkpoint moves. Before its first event, nothing moves.
+//   - WAL without events may stay unconfirmed for 30 s: see checkpoint.Keeper. And flushed WAL may end inside of a record for 15 s.
+//   - Every role sees pid, application and transaction ID of each session, but the start of its transaction only with pg_read_all_stats.
+package guard
+
+import (
+	"time"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/replication"
+)
+
+// Verdict says whether events move.
+type Verdict string
+
+// The verdicts.
+const (
+	Flowing  Verdict = "flowing"  // nothing waits, or what waits moves
+	Decoding Verdict = "decoding" // nothing moves, and a large transaction explains it
+	Paused   Verdict = "paused"   // nothing moves, as a person has asked
+	Stalled  Verdict = "stalled"
+	Unknown  Verdict = "unknown"
+)
+
+// Verdicts lists all verdicts.
+func Verdicts() []Verdict { return []Verdict{Flowing, Decoding, Paused, Stalled, Unknown} }
+
+// Side is who stalls.
+type Side string
+
+// The sides.
+const (
+	Walsender    Side = "walsender"      // of this instance's session
+	OldWalsender Side = "old_walsender"  // of a session of this instance that has ended
+	Other        Side = "other_instance" // or its walsender
+	Standby      Side = "standby_server" // of synchronized_standby_slots
+	Broker       Side = "broker"
+	Store        Side = "store"
+	Bridge       Side = "bridge" // it has halted, or its sessions fail
+)
+
+// Sides lists all sides.
+func Sides() []Side { return []Side{Walsender, OldWalsender, Other, Standby, Broker, Store, Bridge} }
+
+// Progress is the judgement of whether events move.
+type Progress struct {
+	Verdict Verdict `json:"verdict"`
+	Side    Side    `json:"side,omitempty"`  // if stalled
+	Seconds float64 `json:"waiting_seconds"` // for how long something has waited, and nothing has moved
+	Reason  string  `json:"reason,omitempty"`
+	Cure    string  `json:"cure,omitempty"`
+}
+
+// Is reports whether p, which may be nil, has the verdict.
+func (p *Progress) Is(v Verdict) bool { return p != nil && p.Verdict == v }
+
+// Report is all that the guard says about a slot.
+type Report struct {
+	Progress     Progress
+	Room         *Room        // nil without a limit
+	HeldBackBy   *Transaction // nil if no transaction holds the slot back
+	WALStatus    string       // "" if the slot cannot be read
+	RestartLag   int64
+	ConfirmedLag int64
+}
+
+// Own is what an instance knows of itself.
+type Own struct {
+	Walsender string // pid of the walsender of its last session
+	Session   bool   // that session still runs
+	Waits     Side   // Broker or Store, if that session waits for one of them
+	// Delivered is the LSN up to which the broker has the events. It may not be confirmed yet.
+	Delivered event.LSN
+	// Stored is the progress of the last checkpoint of that session, or without checkpoints that of the broker.
+	Stored         replication.Progress
+	Halted, Paused bool
+}
+
+// Sample is one look at a slot.
+type Sample struct {
+	At   time.Time
+	Slot replication.Slot
+	Own  Own
+	// Stored is the progress of the slot's holder, as Own.Stored. It is zero if it was not asked for.
+	Stored replication.Progress
+	// Blind is true if Stored was asked for in vain.
+	Blind bool
+	// Oldest is the oldest open transaction of the server. It is nil if there is none, or if it was not asked for.
+	Oldest *Transaction
+}
+
+func (s *Sample) waits() bool { return !replication.Reached(s.Slot.ConfirmedFlush, s.Slot.ServerLSN) }
+
+// ours reports whether the slot's holder is, or was, the walsender of this instance.
+func (s *Sample) ours() bool { return s.Slot.Active && s.Slot.ActivePID == s.Own.Walsender }
+
+// Patience returns how long WAL may wait in a healthy bridge that writes a checkpoint each interval.
+func Patience(interval time.Duration) time.Duration {
+	return max(interval, 30*time.Second) + 10*time.Second
+}
+
+// Judge judges samples, oldest first. There must be one at least.
+func Judge(samples []Sample, patience time.Duration) Report {
+	slot := &samples[len(samples)-1].Slot
+	return Report{
+		Progress: progress(samples, patience), Room: room(samples), HeldBackBy: heldBackBy(samples),
+		WALStatus: slot.WALStatus, RestartLag: slot.RestartLag(), ConfirmedLag: slot.ConfirmedLag(),
+	}
+}
+
+// memory is how far back samples count, except for the beginning of a stall.
+const memory = 5 * time.Minute
+
+// forget drops the samples that Judge does not need any more.
+func forget(samples []Sample) []Sample {
+	first, now := stillSince(samples), samples[len(samples)-1].At
+	kept := samples[:0]
+	for i, s := range samples {
+		if i == first || now.Sub(s.At) <= memory {
+			kept = append(kept, s)
+		}
+	}
+	return kept
+}

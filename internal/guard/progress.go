@@ -1,0 +1,111 @@
+package guard
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/walferry/walferry/replication"
+)
+
+// slowestDecoding is how many bytes of WAL a walsender that works gets through in a second, at least. No transaction is larger than the WAL
+// that its slot keeps, so that limits for how long one can explain silence.
+const slowestDecoding = 1 << 20
+
+// stillSince returns the index of the first sample since which WAL has waited and nothing has moved. If no WAL waits, it is the last.
+func stillSince(samples []Sample) int {
+	i := len(samples) - 1
+	last := &samples[i]
+	stored := last.Stored
+	for ; i > 0; i-- {
+		before := &samples[i-1]
+		if !before.waits() || before.Own.Paused || before.Slot.ConfirmedFlush != last.Slot.ConfirmedFlush {
+			break
+		}
+		if before.Stored != (replication.Progress{}) {
+			if stored != (replication.Progress{}) && stored != before.Stored {
+				break
+			}
+			stored = before.Stored
+		}
+	}
+	return i
+}
+
+func progress(samples []Sample, patience time.Duration) Progress {
+	last, first := &samples[len(samples)-1], stillSince(samples)
+	switch {
+	case last.Own.Paused:
+		return Progress{Verdict: Paused}
+	case !last.waits():
+		return Progress{Verdict: Flowing}
+	}
+	waited := last.At.Sub(samples[first].At)
+	if waited < patience {
+		if first == 0 && (!last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
+			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "WAL waits, and none has been seen to move yet"}
+		}
+		return Progress{Verdict: Flowing, Seconds: waited.Seconds()}
+	}
+	recent := samples[slices.IndexFunc(samples, func(s Sample) bool { return last.At.Sub(s.At) < patience }):]
+	p := blame(recent)
+	large := waited.Seconds() < float64(samples[first].Slot.RestartLag())/slowestDecoding
+	if large && mayDecode(p.Side, recent) {
+		p = Progress{
+			Verdict: Decoding, Reason: fmt.Sprintf("the walsender, pid %s, seems to work on a large transaction", last.Slot.ActivePID),
+			Cure: "wait. If that process uses no CPU, it hangs: " + terminate(last.Slot.ActivePID),
+		}
+	}
+	p.Seconds = waited.Seconds()
+	p.Reason = fmt.Sprintf("%s of WAL wait, and nothing was confirmed for %s: %s", size(last.Slot.ConfirmedLag()), waited.Round(time.Second), p.Reason)
+	return p
+}
+
+// mayDecode reports whether the recent samples look like a large transaction.
+func mayDecode(side Side, recent []Sample) bool {
+	busy := slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.Busy })
+	return side == Walsender && busy || side == Other && (busy || recent[len(recent)-1].Blind)
+}
+
+// blame names who stalls.
+func blame(recent []Sample) Progress {
+	last := &recent[len(recent)-1]
+	pid := last.Slot.ActivePID
+	stalled := func(side Side, reason, cure string) Progress {
+		return Progress{Verdict: Stalled, Side: side, Reason: reason, Cure: cure}
+	}
+	// Sessions come and go while a broker or a store is away, so what counts is the last that was seen.
+	var waits Side
+	for _, s := range recent {
+		if s.Own.Session {
+			waits = s.Own.Waits
+		}
+	}
+	foreign := last.Slot.Active && !last.ours()
+	switch {
+	case last.Own.Halted:
+		return stalled(Bridge, "the bridge has halted", "")
+	case waits == Broker && !foreign:
+		return stalled(Broker, "the broker does not acknowledge", "repair the broker, or the network to it; walferry then continues by itself")
+	case waits == Store && !foreign:
+		return stalled(Store, "the store does not take the checkpoint", "repair the server that keeps the checkpoints; walferry then continues by itself")
+	case !last.Slot.Active || slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.ActivePID != pid }):
+		return stalled(Bridge, "no session has kept the slot for that long", "correct the cause of the last error in the log; walferry then continues by itself")
+	case last.Slot.WaitsForStandby:
+		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", "start the standby, or take its slot out of that setting")
+	case foreign:
+		return stalled(Other, "another process holds the slot and does not move it ("+last.Slot.Holder+")",
+			"if that process waits for the broker, repair the broker. If it or its walsender hangs, free the slot: "+terminate(pid))
+	case !last.Own.Session:
+		return stalled(OldWalsender, "the walsender of this instance's own last session, pid "+pid+", hangs and still holds the slot", terminate(pid))
+	}
+	return stalled(Walsender, "the walsender, pid "+pid+", sends nothing", terminate(pid))
+}
+
+func terminate(pid string) string {
+	return fmt.Sprintf("`SELECT pg_terminate_backend(%s)`; if the process is stopped, also `kill -CONT %[1]s` on the host of Postgres. No event is lost", pid)
+}
+
+func size(bytes int64) string { return humanize.IBytes(uint64(max(0, bytes))) }

@@ -1,0 +1,200 @@
+package guard
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/replication"
+)
+
+// Target is the slot that is watched.
+type Target struct {
+	Slot    string
+	Connect func(context.Context) (*pgx.Conn, error)
+	// Checkpoint reads the slot's checkpoint. It returns nil if there is none.
+	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
+	Patience   time.Duration
+}
+
+// Watcher samples a slot, whatever its bridge does. It has a connection only while no session offers what it needs.
+type Watcher struct {
+	target  Target
+	own     func() Own
+	offered chan *replication.Slot
+	report  atomic.Pointer[Report]
+
+	running sync.Mutex // Run holds it, and uses the rest
+	journal journal
+	conn    *pgx.Conn
+	used    time.Time // when conn was last used
+	asked   time.Time // when the oldest transaction was last asked for
+	samples []Sample
+}
+
+const (
+	lookEvery      = 5 * time.Second
+	lateAfter      = 7 * time.Second // a session offers a sample every 5 s
+	queryTimeout   = 5 * time.Second
+	connectTimeout = 20 * time.Second // for all hosts of a DSN
+	// askStoreAfter is how long WAL waits for another instance before its checkpoint is read.
+	askStoreAfter = 15 * time.Second
+)
+
+// NewWatcher returns a Watcher that logs what changes.
+func NewWatcher(t Target, own func() Own, log zerolog.Logger) *Watcher {
+	return &Watcher{target: t, own: own, offered: make(chan *replication.Slot, 1), journal: journal{log: log}}
+}
+
+// Report returns the latest judgement, which the caller must not change. It is nil unless Run runs.
+func (w *Watcher) Report() *Report { return w.report.Load() }
+
+// Offer hands over a slot that a session has just read. It does not block.
+func (w *Watcher) Offer(slot *replication.Slot) {
+	select {
+	case w.offered <- slot:
+	default:
+	}
+}
+
+// Run watches until ctx ends. It returns nil.
+func (w *Watcher) Run(ctx context.Context) error {
+	w.running.Lock()
+	defer w.running.Unlock()
+	w.report.Store(unknown("the slot has not been read yet"))
+	defer w.report.Store(nil)
+	defer w.disconnect(ctx)
+	w.samples = nil
+	due := time.NewTimer(time.Second) // by then, a session has usually made its offer
+	defer due.Stop()
+	for {
+		var slot *replication.Slot
+		select {
+		case <-ctx.Done():
+			return nil
+		case slot = <-w.offered:
+			due.Reset(lateAfter)
+		case <-due.C:
+			due.Reset(lookEvery)
+		}
+		report := w.look(ctx, slot)
+		if ctx.Err() != nil {
+			return nil
+		}
+		w.report.Store(report)
+		w.journal.note(report, time.Now())
+		if time.Since(w.used) > lookEvery {
+			w.disconnect(ctx)
+		}
+	}
+}
+
+func unknown(reason string) *Report {
+	return &Report{Progress: Progress{Verdict: Unknown, Reason: reason}}
+}
+
+// look takes a sample, and judges. If slot is nil, it reads it.
+func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
+	if slot == nil {
+		err := w.query(ctx, func(ctx context.Context) (err error) {
+			slot, err = replication.ReadSlot(ctx, w.conn, w.target.Slot)
+			return err
+		})
+		if err != nil {
+			w.samples = nil // another server may answer next
+			return unknown("the slot cannot be read: " + strings.Join(strings.Fields(err.Error()), " "))
+		}
+	}
+	w.samples = append(w.samples, Sample{At: time.Now(), Slot: *slot, Own: w.own()})
+	s := &w.samples[len(w.samples)-1]
+	s.Slot.Snapshot = "" // it may be large
+	switch {
+	case s.Own.Session:
+		s.Stored = s.Own.Stored
+	case s.Slot.Active && !s.ours() && s.At.Sub(w.samples[stillSince(w.samples)].At) >= askStoreAfter:
+		if c := w.target.checkpoint(ctx); c != nil {
+			s.Stored = c.Progress()
+		} else {
+			s.Blind = true
+		}
+	}
+	if suspectsTransaction(w.samples) {
+		s.Oldest = w.oldest(ctx)
+	}
+	w.samples = forget(w.samples)
+	return new(Judge(w.samples, w.target.Patience))
+}
+
+// checkpoint returns the checkpoint, or nil if there is none to be had.
+func (t Target) checkpoint(ctx context.Context) *checkpoint.Checkpoint {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	c, err := t.Checkpoint(ctx)
+	if err != nil {
+		return nil
+	}
+	return c
+}
+
+// oldest returns the oldest open transaction for the last sample, or nil.
+func (w *Watcher) oldest(ctx context.Context) *Transaction {
+	var before *Transaction
+	if n := len(w.samples); n > 1 {
+		before = w.samples[n-2].Oldest
+	}
+	since := time.Since(w.asked)
+	if since < lookEvery/2 { // with a short wal_sender_timeout, a session offers more often
+		return before
+	}
+	w.asked = time.Now()
+	var open []Transaction
+	err := w.query(ctx, func(ctx context.Context) (err error) {
+		open, err = OpenTransactions(ctx, w.conn, 1)
+		return err
+	})
+	if len(open) == 0 {
+		if err != nil {
+			w.journal.log.Debug().Err(err).Msg("the transaction that holds the slot back cannot be named")
+		}
+		return nil
+	}
+	t := &open[0]
+	if t.Grant != "" && before != nil && before.XID == t.XID {
+		t.Seconds = before.Seconds + since.Seconds()
+	}
+	return t
+}
+
+// query calls do with w.conn open.
+func (w *Watcher) query(ctx context.Context, do func(context.Context) error) (err error) {
+	if w.conn == nil {
+		connecting, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		if w.conn, err = w.target.Connect(connecting); err != nil {
+			return err
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if err = do(limited); err != nil {
+		w.disconnect(ctx)
+	}
+	w.used = time.Now()
+	return err
+}
+
+func (w *Watcher) disconnect(ctx context.Context) {
+	if w.conn == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = w.conn.Close(ctx) // it has only read
+	w.conn = nil
+}

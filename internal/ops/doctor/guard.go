@@ -1,0 +1,57 @@
+package doctor
+
+import (
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/ops/status"
+	"github.com/walferry/walferry/replication"
+)
+
+// checkProgress reports a slot that does not move, and the transaction that holds it back.
+func (p *postgres) checkProgress(ctx context.Context, slot *replication.Slot) {
+	var running *bridge.Status
+	all, _ := status.Running(p.Config.Admin.Listen) // it may run on another host
+	if i := slices.IndexFunc(all, func(s bridge.Status) bool { return s.Database == p.wiring.Database.Name }); i >= 0 {
+		running = &all[i]
+	}
+	g, err := status.Judge(ctx, p.wiring, p.conn, slot, running)
+	if err != nil {
+		p.fail("catalog", "not everything could be checked", err)
+	}
+	const name, why = "progress", "no event is published meanwhile, and Postgres keeps their WAL"
+	switch v := g.Progress; {
+	case v.Is(guard.Stalled) && v.Cure == "":
+		p.add(Failure, name, v.Reason, why, running.Hint)
+	case v.Is(guard.Stalled):
+		p.add(Failure, name, v.Reason, why, withSQL(v.Cure)...)
+	case v.Is(guard.Decoding):
+		p.add(Note, name, v.Reason, why, v.Cure)
+	case v.Is(guard.Unknown):
+		p.add(Note, name, "unknown: "+v.Reason, "events may be waiting")
+	}
+	if t := g.HeldBackBy; t != nil {
+		severity := Note
+		if g.Room.Tight() || slot.RestartLag() > p.settings.maxWAL {
+			severity = Warning
+		}
+		cure := []string{t.Cure()}
+		if t.PID != 0 {
+			cure = []string{"let it end, or:", t.End() + "; -- rolls it back"}
+		}
+		p.add(severity, "held back by", t.String(), "Postgres keeps all WAL since it began", cure...)
+	}
+}
+
+var quotedStatement = regexp.MustCompile("`(SELECT [^`]*)`")
+
+// withSQL returns a cure, followed by its statement as a step of its own.
+func withSQL(cure string) []string {
+	if m := quotedStatement.FindStringSubmatch(cure); m != nil {
+		return []string{cure, m[1] + ";"}
+	}
+	return []string{cure}
+}

@@ -1,0 +1,67 @@
+package status
+
+import (
+	"context"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+)
+
+// Guard is what the guard says of a slot.
+type Guard struct {
+	Progress   *guard.Progress    `json:"progress,omitempty"` // nil if nobody reads the slot, and no walferry answers
+	Room       *guard.Room        `json:"room,omitempty"`
+	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
+}
+
+// Alarming reports whether events are stalled, or the slot will soon be lost.
+func (g Guard) Alarming() bool { return g.Progress.Is(guard.Stalled) || g.Room.Critical() }
+
+// Judge returns what a running bridge, which may be nil, has seen of its slot. What that does not know, it finds out itself.
+func Judge(ctx context.Context, o wiring.Options, conn *pgx.Conn, slot *replication.Slot, running *bridge.Status) (g Guard, err error) {
+	if running != nil && running.Slot == slot.Name {
+		g = Guard{running.Progress, running.Room, running.HeldBackBy}
+	}
+	if slot.Active && (g.Progress == nil || g.Progress.Is(guard.Unknown)) {
+		g.Progress = new(wiring.Guarded(o).Observe(ctx, conn, slot))
+	}
+	watched := g
+	if g.Room = guard.RoomOf(slot); g.Room != nil && watched.Room != nil && watched.Room.Left > 0 {
+		g.Room.Seconds = watched.Room.Seconds * float64(g.Room.Left) / float64(watched.Room.Left)
+	}
+	if g.HeldBackBy, err = guard.HeldBackBy(ctx, conn, slot); g.HeldBackBy != nil && watched.HeldBackBy != nil && watched.HeldBackBy.XID == g.HeldBackBy.XID {
+		g.HeldBackBy.Seconds = max(g.HeldBackBy.Seconds, watched.HeldBackBy.Seconds)
+	}
+	return g, err
+}
+
+// judgeAll sets Guard in each report with a usable slot. It judges all at once, because each may take seconds.
+func judgeAll(ctx context.Context, cfg *config.Config, reports []Report) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for i, db := range cfg.Databases {
+		r, o := &reports[i], wiring.New(cfg, db, zerolog.Nop())
+		if r.Slot == nil || r.SlotUnusable() {
+			continue
+		}
+		wg.Go(func() {
+			err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+				slot, err := replication.ReadSlot(ctx, conn, db.Slot)
+				if err == nil {
+					r.Guard, err = Judge(ctx, o, conn, slot, r.Bridge)
+				}
+				return err
+			})
+			if err != nil {
+				r.Errors = append(r.Errors, err.Error())
+			}
+		})
+	}
+}
