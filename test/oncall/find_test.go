@@ -31,6 +31,17 @@ func (d *desk) find(state string, args string, parts ...string) (report find.Rep
 	return reports[0]
 }
 
+// awaitFound waits until find calls an event delivered. Without a record, a transaction of another test may hold the proof back.
+func (d *desk) awaitFound(id string) {
+	d.T.Helper()
+	site.Await(d.T, "a delivered event", func() error {
+		if said := d.Do(0, "find "+id); !strings.Contains(said, ": delivered") {
+			return fmt.Errorf("got %s", said)
+		}
+		return nil
+	})
+}
+
 const neverWritten = "0199c2b0-7c2e-7000-8000-000000000001"
 
 func TestFindTellsEachState(t *testing.T) {
@@ -43,6 +54,7 @@ func TestFindTellsEachState(t *testing.T) {
 		p := d.Run()
 		d.CaughtUp()
 		if d.name == "file" {
+			d.awaitFound(delivered)
 			d.find("delivered", delivered, "cannot be read back")
 		}
 		halted := d.write("no topic", "c", "3")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -109,9 +110,6 @@ func (r *reader) start(ctx context.Context, info *jetstream.StreamInfo) (start u
 	return start, err
 }
 
-// Ends returns nothing, because only compacted topics need it.
-func (*reader) Ends(context.Context, []string) (broker.Offsets, error) { return broker.Offsets{}, nil }
-
 func (r *reader) Read(ctx context.Context, what broker.Range, visit func(*broker.Stored) error) error {
 	var s broker.Stored
 	var done, total int64
@@ -123,8 +121,13 @@ func (r *reader) Read(ctx context.Context, what broker.Range, visit func(*broker
 		if len(topics) == 1 {
 			span.Filter = topics[0]
 		}
+		least := int64(math.MaxInt64)
 		for _, topic := range topics {
 			cloudEvents[topic] = r.cloudEvents != nil && route.Allows(r.cloudEvents, topic)
+			least = min(least, what.From[broker.Partition{Topic: topic}])
+		}
+		if span.From = max(span.From, uint64(least)); span.From > span.To {
+			return nil
 		}
 		done, total = total, total+int64(span.To-span.From+1)
 		return r.Scan(ctx, info, span, func(m *Message) error {
