@@ -67,6 +67,7 @@ func (r *rabbitServer) with(do func(ch *amqp.Channel, ready int)) {
 
 func (r *rabbitServer) listen() {
 	r.with(func(ch *amqp.Channel, _ int) { r.Check(ch.QueueBind("all", "#", "walferry", false, nil)) })
+	r.Check(r.rabbit.Settle(r.T.Context()))
 }
 
 // received takes one message at a time, so that none returns to the queue in another place.

@@ -32,17 +32,17 @@ debian() {
 	mkdir -p rabbitmq/bin
 	cd rabbitmq
 	# shellcheck disable=SC2046 # one word for each package
-	apt-get download -qq rabbitmq-server $(apt-cache depends rabbitmq-server | grep -oE 'erlang-[a-z0-9-]+' | grep -v -e -hipe | sort -u) ||
+	apt-get download -qq rabbitmq-server erlang-asn1 $(apt-cache depends rabbitmq-server | grep -oE 'erlang-[a-z0-9-]+' | grep -v -e -hipe | sort -u) ||
 		fail 'the packages of RabbitMQ cannot be downloaded: run apt-get update'
 	for package in *.deb; do
 		dpkg-deb --extract "$package" .
 		rm "$package"
 	done
+	rm -rf lib # only units of systemd
 	ln -s usr/lib lib
 	# erl has the place of its installation written into it.
 	sed -i "s|ROOTDIR=\"*/usr/lib/erlang\"*|ROOTDIR='$PWD/usr/lib/erlang'|" lib/erlang/bin/erl
 	ln -s ../lib/erlang/bin/erl bin
-	ln -s "$PWD"/lib/erlang/erts-*/bin/epmd bin
 	cd ..
 }
 

@@ -191,6 +191,12 @@ func (r *Rabbit) Alarm(ctx context.Context, raised bool) error {
 	return r.Eval(ctx, "ok = vm_memory_monitor:set_vm_memory_high_watermark(0.6)")
 }
 
+// Settle makes the quorum queues that exist survive a kill. The server writes their names to disk with a delay, and a queue that is
+// killed before then loses its messages and never answers again.
+func (r *Rabbit) Settle(ctx context.Context) error {
+	return r.Eval(ctx, "[dets:sync(Table) || Table <- dets:all()]")
+}
+
 // PID returns the process id of the server that was started last.
 func (r *Rabbit) PID() int { return r.process.cmd.Process.Pid }
 
