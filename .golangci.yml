@@ -2,6 +2,9 @@
 # would catch, a real defect; style without consequence is left to the formatters.
 version: "2"
 
+run:
+  build-tags: [rabbitmq]
+
 linters:
   default: none
   enable:
@@ -98,6 +101,7 @@ linters:
           files:
             - ${base-path}/examples/lock/**
             - ${base-path}/examples/orm/**
+            - ${base-path}/examples/rabbitmq/**
             - ${base-path}/examples/service/**
             - "!$test"
           deny:

@@ -37,7 +37,7 @@ unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE 
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
-MODULES := bench consume consume/telemetry examples/lock examples/orm examples/service examples/shop inbox inbox/redisinbox outbox test/compat test/services
+MODULES := bench consume consume/telemetry examples/lock examples/orm examples/rabbitmq examples/service examples/shop inbox inbox/redisinbox outbox test/compat test/services
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -80,8 +80,9 @@ test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds
 .PHONY: vet
 vet: ## Run go vet
 	$(GO) vet ./...
+	$(GO) vet -tags rabbitmq ./internal/testkit/servers ./test/...
 	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration
-	for module in $(MODULES); do (cd $$module && $(GO) vet -tags redis,speed ./...) || exit 1; done
+	for module in $(MODULES); do (cd $$module && $(GO) vet -tags rabbitmq,redis,speed ./...) || exit 1; done
 
 .PHONY: lint
 lint: $(GOLANGCI_LINT) ## Run golangci-lint, formatting included
@@ -110,6 +111,14 @@ redis: ## Test inbox/redisinbox and examples/lock on a real Redis (needs redis-s
 traces: servers build $(GOLANGCI_LINT) ## Test the traces with the OpenTelemetry Collector's receiver, and lint that test (COST=1: measure their CPU time instead)
 	$(in_memory); cd test/traces && WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(GO) test -count=1 $(if $(COST),-tags speed -v -run TestCost) .
 	cd test/traces && $(CURDIR)/$(GOLANGCI_LINT) run --build-tags speed ./...
+
+.PHONY: rabbitmq
+rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
+	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
+	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
+	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 
 # The seed of a panic is in its traceback, by a label of the goroutine.
 simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m -run TestSimulation

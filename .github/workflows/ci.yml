@@ -67,6 +67,24 @@ jobs:
           key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
       - run: make integration snippets traces
 
+  rabbitmq:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: '1.26'
+      - uses: actions/setup-java@b6effb05e454b25005698d916606bdc6ffcbf961 # v5.7.0
+        with:
+          distribution: temurin
+          java-version: '17'
+      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+        with:
+          path: .cache/servers
+          key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
+      - run: sudo apt-get update && make rabbitmq
+
   compat:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

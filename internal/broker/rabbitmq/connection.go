@@ -59,7 +59,7 @@ func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
 		return nil, &failure{sink.Fatal, "check the virtual host at the end of sink.rabbitmq.url, and give the user permissions in it: " +
 			"`rabbitmqctl set_permissions`", at(reason(err))}
 	}
-	return nil, &failure{sink.Retry, "if this goes on, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err))}
+	return nil, &failure{sink.Retry, "if this lasts, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err))}
 }
 
 func dial(ctx context.Context, login config.RabbitLogin) (*connection, error) {
