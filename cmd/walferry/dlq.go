@@ -79,6 +79,9 @@ func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 	}
 	printf(w, "  reason  %s\n", n.Reason)
 	command := func(name string) string {
+		if path == fromEnvironment {
+			return quote.Command("walferry dlq %s --database %s %s", name, database, n.Position)
+		}
 		return quote.Command("walferry dlq %s --config %s --database %s %s", name, path, database, n.Position)
 	}
 	if n.XID != 0 {

@@ -1,4 +1,5 @@
-// Package oncall tests what a person on call does: pause, reload, find and tail, with the binary and real servers.
+// Package oncall tests what a person on call sees and does: status, doctor and the page; pause, reload, find and tail. With the tag prometheus it
+// also tests alerts, runbooks and the dashboard.
 package oncall
 
 import (

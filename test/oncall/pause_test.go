@@ -60,6 +60,7 @@ func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	for _, line := range []string{"reconcile", "prune --keep 1h", "dlq retry", "run --until-lsn FF/0"} {
 		d.Do(1, line, "the bridge is paused since", "walferry resume")
 	}
+	d.Do(1, "doctor", "paused since", "walferry resume")
 	d.Do(0, "find "+id, "waiting", "the bridge is paused")
 
 	d.Check(pg.Restart(t.Context())) // a walsender would make it wait

@@ -131,7 +131,9 @@ func TestTheEnvironmentSuffices(t *testing.T) {
 		p.AwaitOutput("it came from the environment")
 		d.write("order", "a", "1")
 		d.awaitEvents(1)
-		d.Bare("status", "--admin-listen", address).Exit(0, "streaming")
-		p.Stop()
+		d.write("no topic", "a", "2")
+		p.AwaitState("failed")
+		d.Bare("dlq", "show").Exit(0, "walferry dlq add --database "+d.Name)
+		d.Bare("status", "--admin-listen", address).Exit(1, "failed")
 	}, onKafka)
 }

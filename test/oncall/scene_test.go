@@ -1,10 +1,8 @@
-// Package oncall tests what a person on call sees: status, doctor and the page, and with the tag prometheus also alerts, runbooks and the dashboard.
 package oncall
 
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,8 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
-
-func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 
 // limit is max_slot_wal_keep_size in MiB. 57 MiB are 89 % of it.
 const limit = 64

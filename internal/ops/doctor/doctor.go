@@ -81,6 +81,7 @@ func Run(ctx context.Context, o Options) []Check {
 		p := &postgres{Options: o, wiring: wiring.New(o.Config, db, zerolog.Nop()), broker: k, report: report{on: "database " + db.Name}}
 		p.run(ctx)
 		p.checkSchemas(ctx)
+		p.checkPause(ctx)
 		for _, c := range p.checks {
 			for i := range c.Cure {
 				c.Cure[i].Text = o.complete(c.Cure[i].Text, db)
