@@ -87,7 +87,8 @@ type Bridge struct {
 	confirmed    atomic.Uint64 // the last LSN that we have confirmed to Postgres
 	lastCommit   atomic.Int64  // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 
-	pause pauseView
+	pause   pauseView
+	polling polling
 
 	mu     sync.Mutex // guards the following
 	status Status
@@ -131,14 +132,16 @@ func New(o Options) *Bridge {
 		o.Metrics = NewMetrics(prometheus.NewRegistry(), "", "")
 	}
 	db := o.Database
-	o.Log = o.Log.With().Str("database", db.Name).Str("slot", db.Slot).Logger()
+	if o.Log = o.Log.With().Str("database", db.Name).Logger(); !db.Polls() {
+		o.Log = o.Log.With().Str("slot", db.Slot).Logger()
+	}
 	topics := kafkasink.NewTopics()
 	o.Options = wiring.Remember(wiring.Audited(o.Shared(), topics), nil)
 	o.RetainEvery = cmp.Or(o.RetainEvery, RetainEvery)
 	b := &Bridge{
 		options: o, db: db, log: o.Log, decode: wiring.Decoding(o.Options, true), topics: topics, judged: map[string]bool{},
 		state: wiring.State(o.Options), letters: wiring.Letters(o.Options), acceptsGap: o.AcceptGap,
-		status: Status{Database: db.Name, Slot: db.Slot, State: Starting, Since: time.Now()},
+		status: Status{Database: db.Name, Slot: db.Slot, Polls: db.Polls(), State: Starting, Since: time.Now()},
 	}
 	b.sources = db.Sources()
 	b.watcher = guard.NewWatcher(wiring.Guarded(o.Options), b.own, o.Log)
@@ -208,6 +211,9 @@ func (b *Bridge) classify(err error) classification {
 	if b.streamed && v.class == Fatal && badSecret(err) {
 		v.class = Retry
 	}
+	if b.db.Polls() && sqlState("08P01")(err) { // PgBouncer's code for all of its errors, such as a lost server
+		v = classification{Retry, ""}
+	}
 	return v
 }
 
@@ -221,6 +227,9 @@ func pause(ctx context.Context, d time.Duration) {
 
 // session runs one replication session. It reports whether the session advanced the slot's confirmed LSN.
 func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
+	if b.db.Polls() {
+		return b.poll(stop)
+	}
 	ctx, fail := context.WithCancelCause(context.WithoutCancel(stop))
 	defer fail(nil)
 	stop, renew := context.WithCancel(stop)

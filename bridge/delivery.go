@@ -30,7 +30,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.resume(ctx); err != nil {
 		return err
 	}
-	if err := s.loadPoison(ctx); err != nil {
+	if err := s.loadPoison(ctx, s.stream.Server.SystemID); err != nil {
 		return err
 	}
 	if s.txn() != nil {

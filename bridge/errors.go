@@ -23,6 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/schema"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -65,6 +66,9 @@ func classify(err error) classification {
 	}
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		return classification{Fatal, e.Hint}
+	}
+	if e, ok := errors.AsType[*poll.GapError](err); ok {
+		return classification{Gap, e.Hint}
 	}
 	if e, ok := errors.AsType[*replication.RightsError](err); ok {
 		return classification{Fatal, e.Grants}
@@ -140,6 +144,7 @@ var rules = []struct {
 		"then `walferry reconcile` says whether older rows are missing, and `--repair` publishes them"},
 	{of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry reconcile` says whether older rows are missing"},
+	{is(poll.ErrLost, poll.ErrChanged), Retry, ""},
 	{is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
 	{is(checkpoint.ErrUnanswered), Retry, ""},
 	{of[*config.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},

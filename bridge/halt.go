@@ -29,6 +29,8 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 		next = "within a minute after the brokers, or the schema registry, accept the event"
 	}
 	defer cancel()
+	waiting, end := b.untilCorrected(waiting, n)
+	defer end()
 	b.log.Info().Str("position", n.Position).Msg("halted; the bridge continues without a restart " + next)
 	if b.awaitNotes(waiting, func(values map[string][]byte) bool { return b.decided(values, n) }) {
 		b.log.Info().Str("position", n.Position).Msg("a person has decided on the event: the bridge continues")
@@ -52,7 +54,9 @@ func (b *Bridge) awaitNotes(ctx context.Context, done func(values map[string][]b
 func (b *Bridge) decided(values map[string][]byte, n *PoisonNote) bool {
 	key := b.options.CheckpointKey()
 	c, err := checkpoint.Parse(values[key])
-	if err != nil {
+	if b.db.Polls() {
+		c = &checkpoint.Checkpoint{} // as wiring.ReadProgress
+	} else if err != nil {
 		return false
 	}
 	p, _ := poisoned(values, key, c.SystemID, c.Progress())

@@ -73,7 +73,7 @@ func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
 	if wiring.State(o) == nil {
 		return nil, errNeedsCheckpoints
 	}
-	c, values, err := o.ReadCheckpoints(ctx)
+	c, values, err := wiring.ReadProgress(ctx, o)
 	if err != nil || c == nil {
 		return &Poisoned{}, err
 	}
@@ -91,6 +91,8 @@ func readHalt(ctx context.Context, o wiring.Options, at event.Position) (*Poison
 	switch c := p.checkpoint; {
 	case c == nil:
 		return nil, o.NoCheckpoint()
+	case at.IsRowName() != o.Database.Polls():
+		return nil, hint.Errorf("`walferry dlq show` names the event", "the bridge has not halted before event %s", at)
 	case c.SystemID != at.SystemID:
 		return nil, hint.Errorf("choose the database with --database", "%s is a position of another cluster: this one has the system identifier %s", at, c.SystemID)
 	case c.Progress().Covers(at.CommitLSN, at.Index):
@@ -168,7 +170,7 @@ func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
 
 // loadPoison reads the notes about unpublishable events from the checkpoint store and deletes obsolete ones. It also loads the parked keys.
 // Call it after session.resume.
-func (s *session) loadPoison(ctx context.Context) (err error) {
+func (s *session) loadPoison(ctx context.Context, systemID string) (err error) {
 	if s.store == nil {
 		return nil
 	}
@@ -176,7 +178,7 @@ func (s *session) loadPoison(ctx context.Context) (err error) {
 		return err
 	}
 	if s.db.ParksKeys() {
-		passed := func(l *state.Letter) bool { return delivery.Passed(l, s.stream.Server.SystemID, s.resumed) }
+		passed := func(l *state.Letter) bool { return delivery.Passed(l, systemID, s.resumed) }
 		census, err := delivery.Count(ctx, s.options.Options, passed)
 		if err != nil {
 			return err
@@ -185,12 +187,12 @@ func (s *session) loadPoison(ctx context.Context) (err error) {
 	}
 	s.suspects = s.topics.TakeSuspects()
 	var passed map[string][]byte
-	s.poison, passed = poisoned(s.store.Values(), s.options.CheckpointKey(), s.stream.Server.SystemID, s.resumed)
+	s.poison, passed = poisoned(s.store.Values(), s.options.CheckpointKey(), systemID, s.resumed)
 	s.decisions = s.poison.Decided
 	if len(s.poison.Unreadable) > 0 {
 		s.log.Warn().Strs("keys", s.poison.Unreadable).Msg("these values in " + s.state.Place() + " cannot be read: they stay there, and have no effect")
 	}
-	if len(s.poison.Decided) > 0 || slices.ContainsFunc(s.sources, (*config.Routing).MakesDeadLetters) {
+	if s.stream != nil && (len(s.poison.Decided) > 0 || slices.ContainsFunc(s.sources, (*config.Routing).MakesDeadLetters)) {
 		s.stream.OnLargeMessage(s.keepLarge)
 	}
 	if len(passed) == 0 {
@@ -237,7 +239,7 @@ var errDecided = errors.New("the brokers refuse an event that is to become a dea
 // errDecided if the brokers rejected an event that is to be dead-lettered, and otherwise err.
 func (s *session) notePoison(ctx context.Context, err error) error {
 	n := s.poisonOf(err)
-	if n == nil || s.keeper.Load() == nil {
+	if n == nil || s.keeper.Load() == nil && (!s.db.Polls() || s.store == nil) {
 		return err
 	}
 	e, ok := errors.AsType[sink.EventError](err)

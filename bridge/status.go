@@ -42,6 +42,7 @@ func (s State) Halted() bool { return s == Failed || s == SlotLost || s == InGap
 type Status struct {
 	Database string    `json:"database"`
 	Slot     string    `json:"slot"`
+	Polls    bool      `json:"polls,omitempty"` // the source is poll: there is no slot, and no LSN
 	State    State     `json:"state"`
 	Role     string    `json:"role"` // "leader" (holds the slot), "standby" (waits for the slot) or "none"
 	Since    time.Time `json:"since"`
@@ -61,7 +62,7 @@ type Status struct {
 	LastError      string    `json:"last_error,omitempty"`
 	LastErrorAt    time.Time `json:"last_error_at,omitzero"`
 	Holder         string    `json:"holder,omitempty"`         // the client that holds the slot while this instance is on standby
-	WaitsFor       string    `json:"waits_for,omitempty"`      // what is holding up Postgres' stream: "standby" or "walsender"
+	WaitsFor       string    `json:"waits_for,omitempty"`      // what is holding up Postgres' stream: "standby" or "walsender"; with polling, "postgres"
 	UncheckedSince time.Time `json:"unchecked_since,omitzero"` // last successful check of slot and publication; zero unless overdue
 	Lost           string    `json:"lost,omitempty"`           // describes Kafka's latest loss of acknowledged events since startup
 	WALStatus      string    `json:"wal_status,omitempty"`
@@ -179,12 +180,19 @@ func (b *Bridge) enterLocked(state State) {
 
 // tick updates status and metrics. Feedback calls it ten times a second.
 func (s *session) tick(confirmed event.LSN) {
-	inflight := s.inflight.Pending()
 	s.confirmed.Store(uint64(confirmed))
-	acknowledged, now := s.acknowledged.Load()+s.letterParts.Load(), time.Now()
 	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
-	oldest := cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))
+	checked := s.report(s.inflight.Pending(), cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))) == Streaming // before that, a gap may still be found
+	if until := s.options.Until; until != 0 && replication.Reached(confirmed, until) && checked {
+		s.reached()
+	}
+}
+
+// report updates the status with the events in flight, and returns its state.
+func (s *session) report(inflight, oldest int64) State {
+	acknowledged, now := s.acknowledged.Load()+s.letterParts.Load(), time.Now()
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	if acknowledged != s.lastAcknowledged {
 		s.status.LastEvent = now
 	}
@@ -193,11 +201,7 @@ func (s *session) tick(confirmed event.LSN) {
 	}
 	s.status.Inflight, s.status.oldest = inflight, oldest
 	s.explainStall(inflight > 0 && time.Since(s.status.LastProgress) > stallExplainedAfter)
-	checked := s.status.State == Streaming // before that, a gap may still be found
-	s.mu.Unlock()
-	if until := s.options.Until; until != 0 && replication.Reached(confirmed, until) && checked {
-		s.reached()
-	}
+	return s.status.State
 }
 
 // stallExplainedAfter is how long Kafka may acknowledge nothing before we look for the reason.
@@ -288,7 +292,11 @@ func (b *Bridge) waitForSlot(holder string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.status.State != OnStandby || b.status.Holder != holder {
-		b.log.Info().Str("role", "standby").Str("holder", holder).Msg("the slot is active elsewhere, waiting for it")
+		what := "the slot is active elsewhere, waiting for it"
+		if b.db.Polls() {
+			what = "another instance has the lease, waiting for it"
+		}
+		b.log.Info().Str("role", "standby").Str("holder", holder).Msg(what)
 	}
 	b.status.Holder = holder
 	b.enterLocked(OnStandby)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -83,6 +84,11 @@ func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 			return quote.Command("walferry dlq %s --database %s %s", name, database, n.Position)
 		}
 		return quote.Command("walferry dlq %s --config %s --database %s %s", name, path, database, n.Position)
+	}
+	if at, _ := event.ParsePosition(n.Position); at.IsRowName() { // the note was parsed before
+		printf(w, "  next    correct the row or delete it, and walferry continues. If the configuration or a topic is wrong, correct it and\n"+
+			"          restart walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", command("add"))
+		return
 	}
 	if n.XID != 0 {
 		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in\n"+
@@ -169,6 +175,9 @@ func dlqSkipCommand() *cobra.Command {
 	}
 	report := reportFlag(cmd)
 	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error {
+		if db.Polls() {
+			return &usageError{errors.New("dlq skip is for transactions in the WAL: with source: poll, correct the row or delete it, or use `walferry dlq add`")}
+		}
 		err := recovering(cfg, db, *report, cmd.OutOrStdout(), func(o recovery.Options) (*recovery.Report, error) {
 			return recovery.Skip(ctx, o, at)
 		})

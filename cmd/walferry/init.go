@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,7 +34,9 @@ func initCommand() *cobra.Command {
 			"  - Or a migration, which runs what --print prints. Then `walferry init` creates the slot.\n" +
 			"  - Or one role that owns the tables and has REPLICATION, such as a superuser on a test server.\n\n" +
 			"A new slot sends only rows that are written after it was created. If a table has rows already, choose --backfill,\n" +
-			"which publishes them first, or --no-backfill. In a terminal, walferry asks.",
+			"which publishes them first, or --no-backfill. In a terminal, walferry asks.\n\n" +
+			"With source: poll there is no publication and no slot. init creates the tables, and the schema walferry_poll for the\n" +
+			"progress. All rows that are not marked as sent will be published.",
 		Example: "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
 			"  walferry init --print > outbox.sql   # for a migration; then: walferry init\n" +
 			"  walferry init --backfill             # publish also the rows that the tables already have\n" +
@@ -73,6 +76,13 @@ func initCommand() *cobra.Command {
 			if o.Admin, err = admin(databases); err != nil {
 				return err
 			}
+			if db.Polls() {
+				if err := initPolled(cmd, o, *noBackfill, *where, *timeout); err != nil {
+					return err
+				}
+				ready++
+				continue
+			}
 			older := *backfill
 			if !*backfill && !*noBackfill && !*acceptGap && needsState(o) == nil {
 				if older, err = askForBackfill(cmd, o, *timeout); err != nil {
@@ -86,12 +96,31 @@ func initCommand() *cobra.Command {
 				printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
 			}
 		}
-		printf(cmd.OutOrStdout(), "\nFrom now on Postgres keeps its WAL until walferry has published it. `walferry drop%[1]s` ends that. Next:\n\n  walferry run%[1]s\n\n"+
-			"If walferry is running already, restart it. A service with a role of its own needs GRANT INSERT on the outbox table.\n",
-			sameConfig(cmd))
+		printNextSteps(cmd, databases)
 		return nil
 	}
 	return cmd
+}
+
+func printNextSteps(cmd *cobra.Command, databases []config.Database) {
+	if printf(cmd.OutOrStdout(), "\n"); slices.ContainsFunc(databases, func(db config.Database) bool { return !db.Polls() }) {
+		printf(cmd.OutOrStdout(), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
+	}
+	printf(cmd.OutOrStdout(), "Next:\n\n  walferry run%s\n\n"+
+		"If walferry is running already, restart it. A service with a role of its own needs GRANT INSERT on the outbox table.\n", sameConfig(cmd))
+}
+
+// initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
+func initPolled(cmd *cobra.Command, o wiring.Options, noBackfill bool, where string, timeout time.Duration) error {
+	switch {
+	case where != "":
+		return &usageError{errors.New("--where does not work with source: poll: outbox.progress says which rows are published")}
+	case noBackfill && slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }):
+		return &usageError{errors.New("--no-backfill does not work with rows that are marked or deleted: mark or delete those that are not to be published")}
+	}
+	ctx, stop := within(cmd, timeout)
+	defer stop()
+	return setup.Poll(ctx, o, noBackfill, func(what string) { printf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
 }
 
 func checkBackfillFlags(cmd *cobra.Command, backfill, noBackfill bool, where string) error {
@@ -112,6 +141,9 @@ func noteSlotsAfterFailure(cmd *cobra.Command, databases []config.Database, read
 		return
 	}
 	for _, db := range databases[:ready] {
+		if db.Polls() {
+			continue
+		}
 		printf(cmd.ErrOrStderr(), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s%[3]s` removes it\n", db.Name, db.Slot, sameConfig(cmd))
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"runtime/debug"
@@ -54,6 +55,9 @@ func runCommand() *cobra.Command {
 				return &usageError{err}
 			}
 			o.Until = end.CommitLSN
+			if cfg.Databases[0].Polls() {
+				return &usageError{errors.New("--until-lsn needs the WAL, and the source is poll: `walferry status` says how many rows wait")}
+			}
 			if len(cfg.Databases) != 1 {
 				return &usageError{fmt.Errorf("--until-lsn needs one database, the configuration has %d", len(cfg.Databases))}
 			}

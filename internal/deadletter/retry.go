@@ -69,7 +69,7 @@ type retry struct {
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
 func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, error) {
-	c, values, err := o.ReadCheckpoints(ctx)
+	c, values, err := wiring.ReadProgress(ctx, o)
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
@@ -190,7 +190,7 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	case err != nil:
 		return err
 	case s == delivery.Delivered:
-		if l.KeyHash == "" || !l.Position.InWAL() || !r.o.Database.ParksKeys() {
+		if l.KeyHash == "" || !l.Position.InWAL() && !l.Position.IsRowName() || !r.o.Database.ParksKeys() {
 			r.closing.Late++
 		}
 		return r.close(ctx, l, state.Published, &r.closing.Published)

@@ -85,7 +85,7 @@ func (o *Opener) Keys(l *state.Letter) iter.Seq[Key] {
 // Passed reports whether the bridge has moved past l for good. If not, Postgres sends the event again, and maybe earlier ones of its key.
 func Passed(l *state.Letter, systemID string, progress replication.Progress) bool {
 	at := l.Position
-	return at.SystemID != systemID || at.CommitLSN < progress.Flushed || progress.Covers(at.CommitLSN, at.Index)
+	return at.IsRowName() || at.SystemID != systemID || at.CommitLSN < progress.Flushed || progress.Covers(at.CommitLSN, at.Index)
 }
 
 // Census is what the open dead letters of a database amount to.

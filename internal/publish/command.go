@@ -134,9 +134,15 @@ func (c *Command) unlessWithheld(ctx context.Context, it *Item) (delivery.State,
 	return c.Publish(ctx, it)
 }
 
-// save gives the dead letter of a row the form that the bridge's have. It keeps only the configured columns: others may not be published.
 func (c *Command) save(l *state.Letter) bool {
-	row := c.out.row
+	SaveRow(l, c.out.row)
+	l.Position = c.next
+	c.next.Index++
+	return true
+}
+
+// SaveRow gives the dead letter of a row the form of those from the WAL. It keeps only the configured columns: others may not be published.
+func SaveRow(l *state.Letter, row *table.Row) {
 	layout := row.Event.Layout
 	var values []pgoutput.Value
 	for i, column := range layout.Columns {
@@ -149,9 +155,7 @@ func (c *Command) save(l *state.Letter) bool {
 		}
 		l.Columns, l.Types, values = append(l.Columns, column.Name), append(l.Types, layout.Types[i]), append(values, value)
 	}
-	l.Position, l.Where, l.WAL = c.next, row.Table(), pgoutput.AppendInsert(nil, row.TableOID, values)
-	c.next.Index++
-	return true
+	l.Where, l.WAL = row.Table(), pgoutput.AppendInsert(nil, row.TableOID, values)
 }
 
 // LettersKey follows the checkpoint's key. Its value changes when a command has made dead letters, so that the bridge reads the parked keys again.

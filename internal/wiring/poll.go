@@ -1,6 +1,22 @@
 package wiring
 
-import "github.com/walferry/walferry/internal/source/poll"
+import (
+	"context"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// ReadProgress is Options.ReadCheckpoints for what works with dead letters and decisions. Polling has no checkpoint, so it gets the zero one, which
+// covers no event.
+func ReadProgress(ctx context.Context, o Options) (*checkpoint.Checkpoint, state.Values, error) {
+	c, values, err := o.ReadCheckpoints(ctx)
+	if o.Database.Polls() {
+		c = &checkpoint.Checkpoint{}
+	}
+	return c, values, err
+}
 
 // Polling returns the database of o, which must have source: poll. It connects to nothing.
 func Polling(o Options) *poll.Database {

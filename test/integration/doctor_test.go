@@ -134,7 +134,7 @@ func (p *patient) follow(step doctor.Step) {
 	switch step.In {
 	case doctor.Psql:
 		p.exec(step.Text)
-		if strings.HasSuffix(step.Text, "then restart Postgres") {
+		if strings.Contains(step.Text, "then restart Postgres") {
 			p.restart()
 		}
 	case doctor.Shell:

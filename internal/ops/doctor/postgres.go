@@ -58,7 +58,7 @@ func (p *postgres) run(ctx context.Context) {
 	defer cancel()
 	var err error
 	if p.cfg, err = p.wiring.ConnConfig(); err == nil {
-		p.conn, err = replication.ConnectSQL(ctx, p.cfg)
+		p.conn, err = p.wiring.ConnectSQL(ctx)
 	}
 	if err != nil {
 		p.fail("connection", "walferry cannot read events without a connection", err, "start the server, or correct the address in dsn")
@@ -68,6 +68,10 @@ func (p *postgres) run(ctx context.Context) {
 		return
 	}
 	defer func() { _ = p.conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
+	if p.wiring.Database.Polls() {
+		p.checkPolling(ctx)
+		return
+	}
 	server, problems, err := replication.InspectServer(ctx, p.conn)
 	if err == nil && !errors.Is(errors.Join(problems...), replication.ErrInRecovery) { // the remaining checks cannot run on a standby
 		err = p.readSettings(ctx)

@@ -38,6 +38,9 @@ func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]strin
 	d := &dropping{setup: setup{Options: o, did: say}}
 	defer d.close(ctx)
 	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findCheckpoints}
+	if o.Database.Polls() {
+		steps = []func(context.Context) error{d.connect, d.findProgress, d.findCheckpoints}
+	}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}

@@ -86,6 +86,10 @@ func SQL(databases []config.Database) (string, error) {
 		if names := conn.User + conn.Database + conn.Host; quote.Text(names) != names { // a line break would end a comment of the script
 			return "", errors.New("database " + db.Name + ": the DSN has a control character in its user, database or host")
 		}
+		if db.Polls() {
+			b.WriteString(polledSQL(db, conn, len(databases) > 1))
+			continue
+		}
 		tables, published := wiring.Options{Database: db}.Tables()
 		if err := script.Execute(&b, struct {
 			config.Database

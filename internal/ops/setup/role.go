@@ -22,9 +22,9 @@ import (
 func (s *setup) connect(ctx context.Context) error {
 	err := s.connectOwner(ctx)
 	if err == nil {
-		s.server, err = replication.ReadServer(ctx, s.owner)
+		s.server, err = s.readServer(ctx, s.owner)
 	}
-	if err != nil {
+	if err != nil || s.Database.Polls() { // a pooler would keep the lock, so polling takes it in each transaction
 		return err
 	}
 	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
@@ -42,14 +42,14 @@ func (s *setup) connectOwner(ctx context.Context) error {
 	}
 	s.role = replication.QuoteIdentifier(own.User)
 	if s.Admin == nil {
-		if s.conn, err = replication.ConnectSQL(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
+		if s.conn, err = s.dial(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
 			err = &hint.Error{Reason: err.Error(), Hint: "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"}
 		}
 		s.owner = s.conn
 	} else {
 		admin := s.Admin.Copy()
 		admin.Database = own.Database
-		if s.owner, err = replication.ConnectSQL(ctx, admin); err != nil {
+		if s.owner, err = s.dial(ctx, admin); err != nil {
 			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
 		}
 	}
@@ -85,7 +85,7 @@ func (s *setup) ensureRole(ctx context.Context) error {
 	for _, right := range []struct{ missing, grant, did string }{
 		{"not exists(select from pg_catalog.pg_roles where rolname = $1)", create, "created role " + s.role},
 		{
-			`not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
+			fmt.Sprint(!s.Database.Polls()) + ` and not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
 				select from pg_catalog.pg_auth_members m join pg_catalog.pg_roles g on g.oid = roleid where member = r.oid and g.rolname = 'rds_replication')))`,
 			replication.GrantSQL(ctx, s.owner, own.User), "gave role " + s.role + " the right to replicate",
 		},
@@ -123,7 +123,7 @@ func (s *setup) connectOwn(ctx context.Context) (err error) {
 	if s.conn, err = s.ConnectSQL(ctx); err != nil {
 		return err
 	}
-	server, err := replication.ReadServer(ctx, s.conn)
+	server, err := s.readServer(ctx, s.conn)
 	if err == nil && !server.Same(&s.server) {
 		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.Database.Name)
 	}

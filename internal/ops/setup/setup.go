@@ -41,6 +41,9 @@ type setup struct {
 // same checks as a bridge, and calls did with one line per action. If it fails, run it again. If a checkpoint exists but its slot is
 // gone, Run creates a new slot only if o.AcceptGap is set.
 func Run(ctx context.Context, o wiring.Options, did func(string)) error {
+	if o.Database.Polls() {
+		return Poll(ctx, o, false, did)
+	}
 	return (&setup{Options: o, did: did}).run(ctx)
 }
 

@@ -78,13 +78,17 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	// EXPLAIN checks rights and values, and runs no trigger.
-	sql := reading + "explain select t.xmin from " + t.from() + " where " + t.Pending(Place{}) + " order by " + column(t.order())
+	sql := reading + "set local lock_timeout = '10s'; explain select t.xmin from " + t.from() + " where " + t.Pending(Place{}) + " order by " + column(t.order())
 	if t.deletes() {
 		sql += " for update; explain delete from " + t.from()
 	} else if t.Progress.Marks() {
 		sql += " for no key update; explain update " + t.from() + " set " + t.set()
 	}
-	_, err := run(ctx, conn, sql)
+	if !t.Progress.Marks() {
+		sql += "; select exists (select from " + t.from() + " where " + column(t.Progress.Column) + " >= pg_snapshot_xmax(pg_current_snapshot()))"
+	}
+	rows, err := run(ctx, conn, sql)
+	t.future = err == nil && isTrue(rows[0][0])
 	if state := sqlState(err); state == "22P02" || state == "22001" || state == "22003" {
 		return hint.Errorf("correct progress.pending and progress.sent", "column %s of table %s has type %s: %v",
 			t.Progress.Column, t.SQLName(), t.Columns[t.Progress.Column].Type, err)

@@ -142,13 +142,15 @@ func (t *Table) markSQL(rows []rowID) string {
 	if t.deletes() {
 		lock, change, pending = "update", "delete from "+t.from()+" using", "false"
 	}
-	return fmt.Sprintf(`set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
+	// lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
+	return fmt.Sprintf(`set local lock_timeout = '500ms';
+		set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
 		with given as materialized (select * from %s with ordinality as g(writer, place, file, n)),
 		locked as materialized (select g.* from given g join %s on %s for %s of t skip locked),
 		marked as (%s locked g where %[3]s returning g.n, %[6]s as pending)
 		select n, true from marked where pending union all
 		select n, false from (select * from given where n not in (select n from marked) offset 0) g join %[2]s on %[3]s order by 1`,
-		unnest(rows), t.from(), same, lock, change, pending)
+		unnest(rows, "xid"), t.from(), same, lock, change, pending)
 }
 
 // finish stores all that is acknowledged, and releases the lease.

@@ -46,7 +46,7 @@ func (d *Database) Seize(ctx context.Context, conn *pgx.Conn, holder string) (*L
 
 // take makes an epoch that is at least the time, so that none is used again after a restore.
 func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition string) (*Lease, error) {
-	rows, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = 0; with taken as (
+	rows, err := run(ctx, conn, writing+fmt.Sprintf(`with taken as (
 			update walferry_poll.pollers set epoch = greatest(epoch + 1, extract(epoch from now()) * 1000000), holder = %s, expires = %s
 			where name = %s and version = %d and %s returning *),
 		noted as (insert into walferry_poll.running select name, epoch, pg_postmaster_start_time() from taken
@@ -129,6 +129,23 @@ func (l *Lease) write(ctx context.Context, conn *pgx.Conn, sql string) error {
 // Renew extends the lease. Like each write, it fails with ErrLost if the lease has ended.
 func (l *Lease) Renew(ctx context.Context, conn *pgx.Conn) error {
 	return l.write(ctx, conn, l.update("expires = "+l.db.expires()))
+}
+
+// Keep renews the lease on a connection of its own, until ctx ends. It may run beside the other methods.
+func (l *Lease) Keep(ctx context.Context) error {
+	conn, err := l.db.Connect(ctx)
+	if err == nil {
+		defer closeConn(ctx, conn)
+	}
+	for err == nil && sleep(ctx, l.db.Lease/renewals, nil) == nil {
+		renewing, cancel := context.WithTimeout(ctx, writeTimeout)
+		err = l.Renew(renewing, conn)
+		cancel()
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
 }
 
 // Save stores l.Progress, and extends the lease.

@@ -59,10 +59,8 @@ var (
 	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(map[string]string{
 		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
 	})
-	// lock_timeout is below the default of deadlock_timeout, so that we give way to a service.
-	writing = "set transaction isolation level read committed;" + replication.LocalSettings(map[string]string{
-		"row_security": "off", "jit": "off", "lock_timeout": "500ms",
-	}) + "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true);"
+	writing = "set transaction isolation level read committed;" + replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}) +
+		"select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true);"
 )
 
 // run sends statements as one message, which makes them one transaction, and returns the rows of the last.

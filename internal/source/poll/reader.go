@@ -134,7 +134,7 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 	const head = "t.xmin, t.ctid, pg_relation_filenode(t.tableoid)"
 	rest := " from " + c.from() + " where " + c.unmarked("t.")
 	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
-		rest += " and (" + head + ") not in (select * from " + unnest(flying) + ")"
+		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in (select * from " + unnest(flying, "text") + ")" // xid has no order
 	}
 	return r.fetch(ctx, c, b, "", head, rest+c.orderBy())
 }
@@ -151,15 +151,15 @@ func (t *Table) orderBy() string {
 	return order + ", t.cmin::text::bigint, t.ctid"
 }
 
-// unnest returns an SQL function call whose rows are the first columns of rows that are marked.
-func unnest(rows []rowID) string {
+// unnest returns an SQL function call whose rows are the first columns of rows that are marked. xmin gets the given type.
+func unnest(rows []rowID, xmin string) string {
 	var xmins, places, files []byte
 	for _, r := range rows {
 		xmins, files = strconv.AppendUint(append(xmins, ','), uint64(r.xmin), 10), strconv.AppendUint(append(files, ','), uint64(r.file), 10)
 		places = strconv.AppendInt(append(places, `,"(`...), r.place>>16, 10)
 		places = append(strconv.AppendInt(append(places, ','), r.place&0xffff, 10), `)"`...)
 	}
-	return fmt.Sprintf("unnest('{%s}'::xid[], '{%s}'::tid[], '{%s}'::oid[])", xmins[1:], places[1:], files[1:])
+	return fmt.Sprintf("unnest('{%s}'::%s[], '{%s}'::tid[], '{%s}'::oid[])", xmins[1:], xmin, places[1:], files[1:])
 }
 
 // readWindow reads the next rows of the open window, or of a new one.
@@ -232,6 +232,7 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 		result := results.ResultReader()
 		fields := result.FieldDescriptions()
 		if len(fields) == 0 || fields[0].Name != "xmin" {
+			_, _ = result.Close() // results.Close returns the error
 			continue
 		}
 		guarded = true

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 
@@ -69,7 +70,21 @@ func (d *Database) Check(r *Record, values state.Values) error {
 }
 
 func (t *Table) moved(p Place) bool {
-	return !t.Progress.Marks() && p.SystemID != "" && (p.SystemID != t.SystemID || p.OID != t.OID)
+	return !t.Progress.Marks() && (t.future || p.SystemID != "" && (p.SystemID != t.SystemID || p.OID != t.OID))
+}
+
+// Begin is Check and Claim. If accept is true, it calls Accept after a gap, and returns that gap.
+func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, accept bool) (accepted *GapError, err error) {
+	if gap, ok := errors.AsType[*GapError](l.db.Check(&l.Record, values)); ok {
+		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the witness may be that of a successor
+			return nil, cmp.Or(err, error(gap))
+		}
+		if err := l.Accept(ctx, conn, values); err != nil {
+			return nil, err
+		}
+		accepted = gap
+	}
+	return accepted, l.Claim(ctx, conn)
 }
 
 // acceptedWrites is how far Accept advances Record.Writes, so that no process of the lost history can write a higher witness.

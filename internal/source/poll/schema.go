@@ -45,7 +45,8 @@ func (d *Database) Register(ctx context.Context, conn *pgx.Conn) (created bool, 
 
 // Remove deletes the database's Record, which stops its pollers. If that was the last, and the role owns the schema, it drops the schema.
 func (d *Database) Remove(ctx context.Context, conn *pgx.Conn) error {
-	_, err := run(ctx, conn, writing+fmt.Sprintf(`delete from walferry_poll.pollers where name = %s; delete from walferry_poll.running where name = %[1]s;
+	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '5s';
+		delete from walferry_poll.pollers where name = %s; delete from walferry_poll.running where name = %[1]s;
 		do $$ begin
 			lock walferry_poll.pollers;
 			if not exists (select from walferry_poll.pollers) then
@@ -106,4 +107,11 @@ func (t *Table) Rights() []string {
 func (t *Table) GrantSQL(role string) string {
 	return fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT %s ON %s TO %[2]s;",
 		replication.QuoteIdentifier(t.Query.Table.Schema), replication.QuoteIdentifier(role), strings.Join(t.Rights(), ", "), t.SQLName())
+}
+
+// CheckRights fails unless the role of conn may take the lease. It changes nothing.
+func (d *Database) CheckRights(ctx context.Context, conn *pgx.Conn) error {
+	_, err := run(ctx, conn, `explain update walferry_poll.pollers set epoch = epoch;
+		explain insert into walferry_poll.running select * from walferry_poll.running on conflict (name) do update set epoch = 0`)
+	return d.explain(conn, err)
 }

@@ -16,6 +16,8 @@ type Table struct {
 	Query    table.Query // for all of its rows
 	Progress config.Progress
 	Catalog  // Database.Inspect fills it in
+
+	future bool // a row has a transaction ID that this cluster has not reached
 }
 
 // Name returns schema.table, as the configuration has it.

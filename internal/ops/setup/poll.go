@@ -1,0 +1,254 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+)
+
+// pollSetup sets up a database with source: poll. Its connections may pass a pooler.
+type pollSetup struct {
+	*setup
+	db        *poll.Database
+	skipOlder bool
+}
+
+// Poll is Run for source: poll. It creates the tables of the outbox and of the progress. If skipOlder is true, the present rows of a table
+// whose progress is kept by snapshot count as delivered, unless it was polled before.
+func Poll(ctx context.Context, o wiring.Options, skipOlder bool, did func(string)) (err error) {
+	s := &pollSetup{&setup{Options: o, did: did}, wiring.Polling(o), skipOlder}
+	defer func() { err = s.failure(ctx, err) }()
+	defer s.close(ctx)
+	return ops.Steps(ctx, s.connect, s.ensureRole, s.reachBroker, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.begin, s.noteSuperuser)
+}
+
+// dial opens a connection for setup.
+func (s *setup) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
+	if s.Database.Polls() {
+		return replication.ConnectPooled(ctx, cfg)
+	}
+	return replication.ConnectSQL(ctx, cfg)
+}
+
+// readServer fails unless the server allows the database's source.
+func (s *setup) readServer(ctx context.Context, conn *pgx.Conn) (replication.Server, error) {
+	if s.Database.Polls() {
+		return poll.ReadServer(ctx, conn)
+	}
+	return replication.ReadServer(ctx, conn)
+}
+
+func (s *pollSetup) ensureSchema(ctx context.Context) error {
+	if r, err := s.db.Read(ctx, s.owner); err == nil && r.Switched != "" {
+		return r.Ended()
+	}
+	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
+		return err
+	}
+	sql := poll.SchemaSQL
+	if s.Admin != nil {
+		sql += poll.GrantSQL(s.conn.Config().User)
+	}
+	if _, err := s.owner.Exec(ctx, sql); err != nil {
+		return s.explain(fmt.Errorf("create schema walferry_poll: %w", err), "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
+	}
+	created, err := s.db.Register(ctx, s.conn)
+	if created {
+		s.did("created the progress of polling in schema walferry_poll")
+	}
+	return err
+}
+
+func (s *pollSetup) ensurePolledTables(ctx context.Context) error {
+	for i := range s.db.Tables {
+		if err := s.ensurePolledTable(ctx, &s.db.Tables[i], s.Database.Outbox[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox config.Outbox) error {
+	name := t.SQLName()
+	run := func(did, sql, right string) error {
+		if _, err := s.owner.Exec(ctx, "select pg_advisory_xact_lock(hashtextextended('walferry init', 0)); set local lock_timeout = '10s';"+sql); err != nil {
+			return s.explain(fmt.Errorf("set up table %s: %w", name, err), right)
+		}
+		s.did(did)
+		_, err := t.Describe(ctx, s.owner)
+		return err
+	}
+	exists, err := t.Describe(ctx, s.owner)
+	if exists {
+		s.did("table " + name + " exists")
+	} else if err = cmp.Or(err, s.checkNewTable(ctx, wiring.Published(t.Query.Table))); err == nil {
+		schema := replication.QuoteIdentifier(t.Query.Table.Schema)
+		err = run("created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
+	}
+	if err == nil {
+		err = t.Fits()
+	}
+	const asOwner = "run what `walferry init --print` prints, as the owner of the table"
+	if err == nil && !t.Progress.Marks() && !t.Stamped {
+		err = run("created the trigger that keeps "+t.Progress.Column+" of table "+name+" true", t.StampSQL(), asOwner)
+	}
+	if err == nil && s.db.Notify != "" && !exists {
+		err = run("created the trigger that notifies channel "+s.db.Notify, t.NotifySQL(s.db.Notify), asOwner)
+	}
+	if err == nil && s.Admin != nil {
+		err = run("role "+s.role+" has "+strings.Join(t.Rights(), ", ")+" on table "+name, t.GrantSQL(s.conn.Config().User), asOwner)
+	}
+	if err == nil {
+		err = t.Inspect(ctx, s.conn)
+	}
+	if err == nil {
+		for _, f := range s.db.Advise(ctx, s.conn, t) {
+			s.did(fmt.Sprintf("warning: %s: %s (hint: %s)", f.Found, f.Why, strings.Join(f.Cure, " ")))
+		}
+	}
+	return err
+}
+
+// begin checks the progress as a bridge does. It leaves a running bridge alone, unless there is a gap to accept.
+func (s *pollSetup) begin(ctx context.Context) (err error) {
+	var values state.Values
+	if s.db.Store != nil {
+		if values, err = s.db.Store.Read(ctx); err != nil {
+			return err
+		}
+	}
+	r, err := s.db.Read(ctx, s.conn)
+	if err != nil {
+		return err
+	}
+	take := s.db.Acquire
+	if err := s.db.Check(&r, values); err != nil {
+		if !s.AcceptGap {
+			return err
+		}
+		take = s.db.Seize
+	}
+	lease, err := take(ctx, s.conn, "walferry init")
+	if errors.Is(err, poll.ErrHeld) && s.skipOlder {
+		return hint.Errorf("stop it first", "--no-backfill has no effect while %s polls", r.Holder)
+	}
+	if err != nil {
+		if errors.Is(err, poll.ErrHeld) {
+			return nil
+		}
+		return err
+	}
+	defer func() { _ = lease.Release(ctx, s.conn) }() // else it expires
+	if s.skipOlder {
+		if err := lease.SkipOlder(ctx, s.conn); err != nil {
+			return err
+		}
+	}
+	accepted, err := lease.Begin(ctx, s.owner, values, s.AcceptGap)
+	if accepted != nil && err == nil {
+		s.did("a gap is accepted: " + accepted.Reason)
+	}
+	for i := 0; err == nil && i < len(s.db.Tables); i++ {
+		t := &s.db.Tables[i]
+		var n poll.Count
+		if n, err = t.Waiting(ctx, s.conn, lease.Progress[t.Name()]); n > 0 {
+			s.did(fmt.Sprintf("%s rows of table %s are not delivered: `walferry run` publishes them", n, t.SQLName()))
+		}
+	}
+	return err
+}
+
+// polledTableSQL returns a statement that creates an outbox table for polling with its indexes, unless it exists.
+func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
+	p := t.Progress
+	columns, indexes := map[string]string{}, ""
+	switch {
+	case p.By == config.BySnapshot:
+		columns[p.Column] = poll.XIDColumnSQL
+		indexes = fmt.Sprintf("CREATE UNIQUE INDEX ON %s (%s);\n", t.SQLName(), replication.QuoteIdentifier(outbox.OrderColumn))
+	case p.By == config.ByBoolean:
+		columns[p.Column] = "boolean"
+	case p.By == config.ByTimestamp:
+		columns[p.Column] = "timestamptz"
+	case len(p.Pending) > 0:
+		columns[p.Column] = "text DEFAULT " + replication.QuoteLiteral(p.Pending[0])
+	default:
+		columns[p.Column] = "text"
+	}
+	create := strings.TrimSuffix(tableSQL(t.Query.Table, outbox, version), "\n)")
+	for _, name := range []string{p.Column, p.SentAt} {
+		if name != "" {
+			create += ",\n  " + replication.QuoteIdentifier(name) + " " + cmp.Or(columns[name], "timestamptz")
+		}
+	}
+	return do(fmt.Sprintf("IF to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;", replication.QuoteLiteral(t.SQLName()), create, indexes, t.IndexSQL("")))
+}
+
+// do returns a DO statement with that body.
+func do(body string) string {
+	tag := "$walferry$"
+	for strings.Contains(body, tag) {
+		tag = "$_" + tag[1:]
+	}
+	return "DO " + tag + " BEGIN\n" + body + "\nEND " + tag + ";\n"
+}
+
+// polledSQL is the part of SQL for a database with source: poll.
+func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
+	role, database := replication.QuoteIdentifier(conn.User), replication.QuoteIdentifier(conn.Database)
+	sql := fmt.Sprintf("-- Database %s: run this in database %s on %s, as the owner of the outbox tables, who may create roles and schemas.\n"+
+		"-- It may run again, and in the transaction of a migration tool. Then run `walferry init`.\n", db.Name, database, conn.Host)
+	if several {
+		sql += `\connect ` + database + "\n"
+	}
+	sql += "\n-- The role of walferry. Its password belongs in no migration. Set it in psql, which sends only a hash:  \\password " + role + "\n" +
+		do(fmt.Sprintf("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s LOGIN; END IF;", replication.QuoteLiteral(conn.User), role)) +
+		"GRANT CONNECT ON DATABASE " + database + " TO " + role + ";\n"
+	if db.AWSIAM {
+		sql += "GRANT rds_iam TO " + role + ";\n"
+	}
+	sql += "\n-- The lease and the progress of polling.\n" + poll.SchemaSQL + poll.GrantSQL(conn.User) + "\n"
+	for i, q := range wiring.Queries(wiring.Options{Database: db}) {
+		t := &poll.Table{Query: q, Progress: db.Outbox[i].Progress}
+		sql += "\n" + polledTableSQL(t, db.Outbox[i], 140000)
+		if !t.Progress.Marks() {
+			sql += t.StampSQL() + "\n"
+		}
+		if db.Poll.Notify != "" {
+			sql += t.NotifySQL(db.Poll.Notify) + "\n"
+		}
+		sql += t.GrantSQL(conn.User) + "\n"
+	}
+	return sql + "\n"
+}
+
+// findProgress schedules the progress of polling for removal.
+func (d *dropping) findProgress(ctx context.Context) error {
+	db := wiring.Polling(d.Options)
+	r, err := db.Read(ctx, d.owner)
+	switch {
+	case errors.Is(err, poll.ErrNotSetUp):
+		return nil
+	case r.Switched != "": // the stored values may be those of the slot
+		return r.Ended()
+	case r.Held:
+		return hint.Errorf("stop `walferry run` first, every instance of it. After a kill, wait for poll.lease", "%s polls", r.Holder)
+	case err != nil && r.Version == 0:
+		return err
+	}
+	remove := func(ctx context.Context) error { return db.Remove(ctx, d.owner) }
+	d.removals = append(d.removals, removal{"the progress of polling in schema walferry_poll", "a later walferry publishes all rows that are not marked or deleted", remove, true})
+	return nil
+}
