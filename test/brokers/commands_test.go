@@ -166,3 +166,25 @@ func TestWhatABrokerCannotDoIsRefused(t *testing.T) {
 		s.Do(exitConfig, "config validate", "cannot commit events and checkpoints together", "has no such topic")
 	})
 }
+
+func TestAChangeOfTheBrokerKeepsTheSlot(t *testing.T) {
+	onEachBroker(t, false, func(s *scene) {
+		s.Configure("databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: p, outbox: [{table: outbox}]}]\nsink: {file: events}")
+		s.Do(0, "init")
+		bridge := s.Run()
+		s.write("a1")
+		s.CaughtUp()
+		bridge.Stop()
+		s.write("a2")
+
+		s.configure("", "")
+		s.Do(1, "init", "--adopt-slot")
+		bridge = s.Run("--adopt-slot")
+		bridge.AwaitOutput("streaming")
+		s.Do(0, "init")
+		s.listen()
+		s.mustHave(orders, "a2")
+		s.Do(0, "replay --from-table --in-place")
+		s.mustHave(orders, "a2 a1 a2")
+	})
+}
