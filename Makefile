@@ -52,8 +52,9 @@ build: ## Build the static binaries bin/walferry and bin/walferry-demo
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/ ./cmd/walferry ./cmd/walferry-demo
 
 .PHONY: demo
-demo: build ## Run the demo: Postgres to Kafka on this machine (EVENTS=n sets how many events)
-	bin/walferry-demo $(if $(EVENTS),--events $(EVENTS))
+demo: build ## Run the demo on this machine (SINK=nats|rabbitmq: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
+	$(if $(filter rabbitmq,$(SINK)),sh test/servers/rabbitmq.sh)
+	bin/walferry-demo $(EVENTS:%=--events %) $(SINK:%=--sink %) $(SOURCE:%=--source %)
 
 # Without STYLE, the Temporal style runs if its server is installed.
 shop_temporal = $(if $(STYLE),$(filter temporal,$(STYLE)),$(shell command -v temporal))

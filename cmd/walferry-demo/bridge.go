@@ -12,8 +12,9 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// bridgeConfig is what somebody would write into walferry.yaml.
-const bridgeConfig = `
+// The parts of what somebody would write into walferry.yaml: a source, and a broker.
+const (
+	walConfig = `
 databases:
   - name: demo
     dsn: ${DSN}
@@ -28,19 +29,44 @@ databases:
       prefix: ${PREFIX}
       topic: ${TOPICS}.{aggregatetype}
       headers: {type: type}
+`
+	pollConfig = `
+databases:
+  - name: ${SLOT}
+    dsn: ${DSN}
+    source: poll
+    outbox:
+      - table: ${SCHEMA}.outbox
+        topic: ${TOPICS}.{aggregatetype}
+        headers: {type: type}
+`
+	kafkaConfig = `
 kafka:
   brokers: ${BROKERS}
 checkpoint:
   topic: ${TOPICS}-checkpoints
 `
+	otherConfig = `
+sink:
+  %s:
+    url: ${URL}
+`
+)
 
 func (p *place) config() (*config.Config, error) {
 	values := map[string]string{
-		"DSN": p.dsn, "SLOT": p.slot, "PUBLICATION": p.publication, "SCHEMA": p.schema,
+		"DSN": p.dsn, "SLOT": p.slot, "PUBLICATION": p.publication, "SCHEMA": p.schema, "URL": p.url,
 		"TOPICS": p.topics, "PREFIX": p.prefix, "BROKERS": strings.Join(p.brokers, ","),
 		"RETAIN": fmt.Sprint(1+p.events/250_000, "GiB"), // the replay needs the WAL of the whole run
 	}
-	return config.Parse("the demo's configuration", []byte(bridgeConfig), func(name string) (string, bool) {
+	source, broker := walConfig, kafkaConfig
+	if p.polls() {
+		source = pollConfig
+	}
+	if p.url != "" {
+		broker = fmt.Sprintf(otherConfig, p.sink)
+	}
+	return config.Parse("the demo's configuration", []byte(source+broker), func(name string) (string, bool) {
 		value, ok := values[name]
 		return value, ok
 	})

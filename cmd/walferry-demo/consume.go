@@ -3,54 +3,60 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/demo"
 )
 
 func consumeCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "consume",
-		Short:   "Print the records of topics, from the first one on, until stopped",
-		Example: "  walferry-demo consume --kafka 127.0.0.1:9092 --topics '^outbox\\.event\\.order$'",
-		Args:    noArgs,
+		Use:   "consume",
+		Short: "Print the records of topics, from the first one on, until stopped",
+		Long: "Print the records of topics, from the first one on, until stopped.\n\n" +
+			"With --nats it reads the stream that takes outbox.event.>. With --rabbitmq it binds a durable\n" +
+			"queue to outbox.event.# at the exchange walferry, and takes the messages out of it.",
+		Example: "  walferry-demo consume --kafka 127.0.0.1:9092 --topics '^outbox\\.event\\.order$'\n" +
+			"  walferry-demo consume --nats nats://127.0.0.1:4222",
+		Args: noArgs,
 	}
-	brokers := cmd.Flags().StringSlice("kafka", nil, "seed brokers, `host:port,...`")
-	topics := cmd.Flags().String("topics", `^outbox\.event\.`, "`regex` of topic names; topics may be created later")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if len(*brokers) == 0 {
-			return &usageError{errors.New("--kafka is required")}
+	brokers := cmd.Flags().StringSlice(kafka, nil, "seed brokers, `host:port,...`")
+	natsURL := cmd.Flags().String(nats, "", "`URL` of a NATS server")
+	rabbitURL := cmd.Flags().String(rabbitMQ, "", "`URL` of a RabbitMQ server")
+	topics := cmd.Flags().String("topics", `^outbox\.event\.`, "with --kafka: `regex` of topic names; topics may be created later")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		ctx := cmd.Context()
+		var reader demo.Reader
+		switch {
+		case min(len(*brokers), 1)+min(len(*natsURL), 1)+min(len(*rabbitURL), 1) != 1:
+			return &usageError{errors.New("one of --kafka, --nats and --rabbitmq is required")}
+		case len(*brokers) > 0:
+			reader, err = demo.ReadKafkaTopics(*brokers, *topics)
+		case cmd.Flags().Changed("topics"):
+			return &usageError{errors.New("--topics needs --kafka")}
+		case *natsURL != "":
+			reader, err = demo.ReadNATS(ctx, *natsURL, "outbox.event.>")
+		default:
+			reader, err = demo.ReadRabbitMQ(*rabbitURL, "outbox.event.#")
 		}
-		return stopped(cmd.Context(), consume(cmd.Context(), *brokers, *topics))
+		if err == nil {
+			err = consume(ctx, reader)
+		}
+		return stopped(ctx, err)
 	}
 	return cmd
 }
 
-func consume(ctx context.Context, brokers []string, topics string) error {
-	client, err := kgo.NewClient(
-		kgo.SeedBrokers(brokers...),
-		kgo.ClientID("walferry-demo-consumer"),
-		kgo.ConsumeRegex(),
-		kgo.ConsumeTopics(topics),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.MetadataMaxAge(2*time.Second), // how soon a new topic is found
-		kgo.MetadataMinAge(time.Second),
-		kgo.FetchMaxWait(500*time.Millisecond),
-	)
-	if err != nil {
-		return fmt.Errorf("consume: %w", err)
-	}
-	defer client.Close()
+func consume(ctx context.Context, reader demo.Reader) error {
+	defer reader.Close()
 	scr := newScreen()
-	for ctx.Err() == nil {
-		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("consume: %w", err)
+	for {
+		records, err := reader.Read(ctx)
+		for _, r := range records {
+			scr.say("%s", r)
 		}
-		fetches.EachRecord(func(r *kgo.Record) { scr.say("%s", recordLine(r)) })
+		if err != nil {
+			return err
+		}
 	}
-	return nil
 }

@@ -61,17 +61,20 @@ func rootCommand() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "walferry-demo",
-		Short: "Carries events from Postgres to Kafka with walferry, and proves that none was lost",
+		Short: "Carries events from Postgres to a broker with walferry, and proves that none was lost",
 		Long: "An order service changes orders and writes an event in each transaction; walferry\n" +
 			"publishes the events; a consumer reads them back; and what arrived is compared with what\n" +
 			"was committed. The exit code is 0 only if every committed event arrived, once, in the\n" +
 			"order of its key, and nothing that was rolled back did.\n\n" +
 			"Without --postgres a real Postgres is fetched, once, and started; without --kafka an\n" +
-			"in-process broker that speaks Kafka's protocol stands in for Kafka.\n\n" +
+			"in-process broker that speaks Kafka's protocol stands in for Kafka. With --sink, a real\n" +
+			"NATS server is built, once, and started, or the installed RabbitMQ is started.\n\n" +
 			"On servers given with --postgres and --kafka everything has a name of its own for the\n" +
 			"run, beginning with walferry_demo_, and is removed at the end. The role needs the\n" +
-			"rights to create a schema, a publication and a slot, and wal_level must be logical.",
+			"rights to create a schema, a publication and a slot, and wal_level must be logical.\n" +
+			"With --source poll, the right to create a schema is enough.",
 		Example: "  walferry-demo --events 20000\n" +
+			"  walferry-demo --sink nats --source poll\n" +
 			"  walferry-demo --postgres postgres://postgres@db/shop --kafka kafka-1:9092,kafka-2:9092",
 		Args:          noArgs,
 		SilenceUsage:  true,
@@ -81,6 +84,8 @@ func rootCommand() *cobra.Command {
 	cmd.Flags().Float64Var(&o.rate, "rate", 0, "events per second; 0: as fast as possible")
 	cmd.Flags().StringVar(&o.dsn, "postgres", "", "connection string (`DSN`) of a running Postgres")
 	cmd.Flags().StringSliceVar(&o.brokers, "kafka", nil, "seed brokers of a running Kafka, `host:port,...`")
+	cmd.Flags().StringVar(&o.sink, "sink", kafka, "`broker` that gets the events: kafka, nats or rabbitmq")
+	cmd.Flags().StringVar(&o.source, "source", "wal", "read the `wal`, or poll the table")
 	cmd.Flags().BoolVar(&o.keep, "keep", false, "keep what the run has made, and say where")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

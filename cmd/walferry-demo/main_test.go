@@ -97,7 +97,12 @@ func TestUsageErrors(t *testing.T) {
 		{"produce"},
 		{"produce", "--postgres", "host=h", "--rate", "-1"},
 		{"produce", "--postgres", "mysql://u:s3cret@h/db?a=b"},
+		{"--sink", "pulsar"},
+		{"--source", "trigger"},
+		{"--sink", "nats", "--kafka", "127.0.0.1:1"},
 		{"consume"},
+		{"consume", "--kafka", "127.0.0.1:1", "--nats", "nats://u:s3cret@127.0.0.1:1"},
+		{"consume", "--rabbitmq", "amqp://u:s3cret@127.0.0.1:1", "--topics", "a"},
 		{"consume", "extra", "--kafka", "h:1"},
 	} {
 		root := rootCommand()

@@ -27,7 +27,13 @@ func (p *place) startPostgres(ctx context.Context, say func(string, ...any)) err
 			}
 		}
 	}
+	settings := map[string]string{}
+	if p.polls() {
+		settings["wal_level"] = "replica"
+		say("postgres  with wal_level = replica: it has no logical replication")
+	}
 	server, err := servers.Postgres(ctx, "18", servers.PostgresOptions{
+		Settings: settings,
 		Fsync:    true,
 		Password: rand.Text(), // the port is open to everybody on this machine
 		Fetch:    func(ctx context.Context, dir string) error { return download.Postgres(ctx, dir, say) },

@@ -22,16 +22,28 @@ func (r *run) savePosition(ctx context.Context, o wiring.Options) error {
 	return err
 }
 
-// replay publishes the events since the saved position again, and compares what arrives with what was committed.
+// replay publishes the events again, and compares what arrives with what was committed. It reads the WAL from the saved position, or with
+// polling the table.
 func (r *run) replay(ctx context.Context, o wiring.Options) error {
-	report, err := replay.Run(ctx, replay.Options{
-		Options: o, Request: replay.Request{FromName: savedName}, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {},
-	})
-	if err != nil {
+	topic := replayPrefix + r.topic()
+	if err := r.bindQueue(ctx, topic); err != nil {
 		return err
 	}
-	r.screen.say("replay    from the saved position %s (%s) to topic %s", savedName, report.Range.From, replayPrefix+r.topic())
-	consumer, err := demo.NewConsumer(r.brokers, replayPrefix+r.topic())
+	options := replay.Options{Options: o, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {}}
+	if r.polls() {
+		if _, err := replay.FromTable(ctx, options); err != nil {
+			return err
+		}
+		r.screen.say("replay    from the table to topic %s", topic)
+	} else {
+		options.Request.FromName = savedName
+		report, err := replay.Run(ctx, options)
+		if err != nil {
+			return err
+		}
+		r.screen.say("replay    from the saved position %s (%s) to topic %s", savedName, report.Range.From, topic)
+	}
+	consumer, err := r.consumer(ctx, topic)
 	if err != nil {
 		return err
 	}

@@ -2,22 +2,9 @@ package main
 
 import (
 	"context"
-	"fmt"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/demo"
 )
-
-// recordLine shows a record.
-func recordLine(r *kgo.Record) string {
-	value := string(r.Value)
-	if r.Value == nil {
-		value = "(tombstone)"
-	}
-	return fmt.Sprintf("%s[%d]@%d key=%s id=%s walferry-position=%s %s",
-		r.Topic, r.Partition, r.Offset, r.Key, demo.Header(r, "id"), demo.Header(r, "walferry-position"), value)
-}
 
 // report shows the first events of every kind that must not be.
 func (r *run) report(p demo.Proof) {
@@ -45,12 +32,16 @@ func (r *run) report(p demo.Proof) {
 
 // sayKept says where to find what --keep has kept.
 func (p *place) sayKept(say func(string, ...any)) {
-	say("kept      tables %s.orders and %[1]s.outbox, publication %s, slots %s and %[3]s_retain", p.schema, p.publication, p.slot)
+	if p.polls() {
+		say("kept      tables %s.orders and %[1]s.outbox, and the progress %s in schema walferry_poll", p.schema, p.slot)
+	} else {
+		say("kept      tables %s.orders and %[1]s.outbox, publication %s, slots %s and %[3]s_retain", p.schema, p.publication, p.slot)
+	}
 	if p.server != nil {
 		say("          in the server that this starts again: %s", p.restart)
 		say("          its connection string is in %s", p.dsnFile)
 	}
-	if p.cluster == nil {
+	if p.sink == kafka && p.cluster == nil {
 		say("          and in Kafka topic %s", p.topic())
 	}
 }
@@ -62,6 +53,10 @@ func (r *run) explain(ctx context.Context) {
 	}
 	status := r.bridge.Status()
 	r.screen.say("look at   bridge: %s, %d events in flight, confirmed up to %s %s", status.State, status.Inflight, status.ConfirmedLSN, status.LastError)
+	if r.server == nil && r.polls() {
+		r.screen.say("look at   Postgres: its log, and table walferry_poll.pollers (run with --keep)")
+		return
+	}
 	if r.server == nil {
 		r.screen.say("look at   Postgres: its log, and slot %s in pg_replication_slots (run with --keep)", r.slot)
 		return

@@ -19,16 +19,20 @@ import (
 	"github.com/walferry/walferry/internal/demo"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // options are the flags of the demo.
 type options struct {
-	events  int
-	rate    float64  // events per second; 0: as fast as possible
-	dsn     string   // of the user's Postgres; empty: one of the demo's own
-	brokers []string // of the user's Kafka; empty: one in this process
-	keep    bool
+	events       int
+	rate         float64  // events per second; 0: as fast as possible
+	dsn          string   // of the user's Postgres; empty: one of the demo's own
+	brokers      []string // of the user's Kafka; empty: one in this process
+	keep         bool
+	sink, source string
 }
+
+func (o *options) polls() bool { return o.source == config.SourcePoll }
 
 func (o *options) check() (err error) {
 	if o.events < 1 || o.rate < 0 {
@@ -42,7 +46,7 @@ func (o *options) check() (err error) {
 			return fmt.Errorf("--kafka must be host:port,...: %w", err)
 		}
 	}
-	return nil
+	return o.checkChoices()
 }
 
 // postgresFlag returns the value of --postgres in a form of libpq. Its errors have no part of that value, which can hold the password.
@@ -67,7 +71,7 @@ func runDemo(ctx context.Context, o options) error {
 	scr := newScreen()
 	// A reader of our output that goes away, such as head, must not keep us from cleaning up.
 	signal.Ignore(syscall.SIGPIPE)
-	scr.say("walferry-demo: %d events from Postgres to Kafka", o.events)
+	scr.say("walferry-demo: %d events from Postgres to %s", o.events, brokerName(o.sink))
 	p, err := newPlace(ctx, o, scr.say)
 	var proof demo.Proof
 	if err == nil {
@@ -118,15 +122,11 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if err := r.furnish(ctx, r.shop, r.screen.say); err != nil {
 		return demo.Proof{}, err
 	}
-	did := func(what string) { r.screen.say("bridge    %s", what) }
-	if err := setup.Run(ctx, bridgeOptions(cfg, r.screen).Options, did); err != nil {
-		return demo.Proof{}, err
-	}
-	if err := r.savePosition(ctx, bridgeOptions(cfg, r.screen).Options); err != nil {
+	if err := r.setUp(ctx, bridgeOptions(cfg, r.screen).Options); err != nil {
 		return demo.Proof{}, err
 	}
 	r.bridge = bridge.New(bridgeOptions(cfg, r.screen))
-	consumer, err := demo.NewConsumer(r.brokers, r.topic())
+	consumer, err := r.consumer(ctx, r.topic())
 	if err != nil {
 		return demo.Proof{}, err
 	}
@@ -154,9 +154,21 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	return proof, r.replay(ctx, bridgeOptions(cfg, r.screen).Options)
 }
 
+// setUp does what `walferry init` does, and saves the position for the replay.
+func (r *run) setUp(ctx context.Context, o wiring.Options) error {
+	did := func(what string) { r.screen.say("bridge    %s", what) }
+	if r.polls() {
+		return setup.Poll(ctx, o, false, did)
+	}
+	if err := setup.Run(ctx, o, did); err != nil {
+		return err
+	}
+	return r.savePosition(ctx, o)
+}
+
 // carry runs order service, bridge and consumer until every event is committed, and the
 // bridge says that it has delivered them.
-func (r *run) carry(ctx context.Context, consumer *demo.Consumer) error {
+func (r *run) carry(ctx context.Context, consumer demo.Consumer) error {
 	group, ctx := errgroup.WithContext(ctx)
 	stop, done := context.WithCancel(ctx) // ends what has no end of its own
 	defer done()
@@ -172,6 +184,10 @@ func (r *run) carry(ctx context.Context, consumer *demo.Consumer) error {
 		tally, err := load.Run(ctx)
 		if err != nil {
 			return err
+		}
+		if r.polls() {
+			r.screen.say("service   committed %d transactions, and rolled %d back on purpose", tally.Committed, tally.RolledBack)
+			return r.awaitDelivered(ctx)
 		}
 		if err := r.awaitConfirmed(ctx); err != nil {
 			return err
@@ -191,7 +207,7 @@ func (r *run) arrived(a demo.Arrival) {
 	r.lag.Store(int64(lag))
 	r.lags = append(r.lags, lag)
 	if r.shown < samples {
-		r.screen.say("consumer  %s", recordLine(a.Record))
+		r.screen.say("consumer  %s", a.Record)
 	}
 	if r.shown++; r.shown == samples && r.events > samples {
 		r.screen.say("consumer  ... and so on")
@@ -206,6 +222,27 @@ func (r *run) progress() string {
 
 // stallLimit is how long the demo waits while nothing moves.
 const stallLimit = time.Minute
+
+// awaitDelivered waits until the consumer has as many events as were committed, or gets no more. The proof then names what is missing.
+func (r *run) awaitDelivered(ctx context.Context) error {
+	poll := time.NewTicker(20 * time.Millisecond)
+	defer poll.Stop()
+	for moved, was := time.Now(), 0; time.Since(moved) < stallLimit; {
+		committed, delivered := r.ledger.Counts()
+		if delivered >= committed {
+			break
+		}
+		if delivered != was {
+			moved, was = time.Now(), delivered
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-poll.C:
+		}
+	}
+	return nil
+}
 
 // awaitConfirmed waits until Postgres has the bridge's word, confirmed_flush_lsn, that
 // everything is delivered that is committed now.

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -23,7 +24,8 @@ import (
 type place struct {
 	options                // with dsn and brokers filled in
 	server  *servers.PG    // nil: the user's
-	cluster *kfake.Cluster // nil: the user's
+	cluster *kfake.Cluster // nil: the user's, or another broker
+	url     string         // of NATS or RabbitMQ
 	restart string         // the command that starts the server again, if it is kept
 	dsnFile string         // where its connection string is then
 
@@ -54,18 +56,14 @@ func newPlace(ctx context.Context, o options, say func(string, ...any)) (*place,
 			return p, err
 		}
 	}
+	if o.polls() {
+		p.prefix = ""
+	}
 	if len(o.brokers) == 0 {
 		p.topics = "outbox.event"
-		var err error
-		if p.cluster, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
-			return p, fmt.Errorf("start an in-process Kafka: %w", err)
-		}
-		p.later(func(context.Context) error { p.cluster.Close(); return nil })
-		p.brokers = p.cluster.ListenAddrs()
-		say("kafka     in this process, on %s", strings.Join(p.brokers, ","))
-	} else {
-		say("kafka     the one given; topic %s", p.topic())
+		return p, p.startBroker(ctx, say)
 	}
+	say("kafka     the one given; topic %s", p.topic())
 	return p, nil
 }
 
@@ -82,11 +80,15 @@ func (p *place) furnish(ctx context.Context, shop demo.Shop, say func(string, ..
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // every statement is committed by itself
 	if p.server == nil {
-		say("postgres  the one given; slot, publication and schema %s", p.slot)
-		if p.keep {
-			say("          they are kept: two slots hold WAL back until you drop them")
+		if p.polls() {
+			say("postgres  the one given; schema %s, and progress of that name in schema walferry_poll", p.schema)
 		} else {
+			say("postgres  the one given; slot, publication and schema %s", p.slot)
+		}
+		if !p.keep {
 			p.later(p.clearPostgres)
+		} else if !p.polls() {
+			say("          they are kept: two slots hold WAL back until you drop them")
 		}
 		if _, err := conn.Exec(ctx, `CREATE SCHEMA `+pgx.Identifier{p.schema}.Sanitize()); err != nil {
 			return fmt.Errorf("create schema %s: %w", p.schema, err)
@@ -94,6 +96,9 @@ func (p *place) furnish(ctx context.Context, shop demo.Shop, say func(string, ..
 	}
 	if err := shop.CreateTable(ctx, conn); err != nil {
 		return err
+	}
+	if p.sink != kafka { // the bridge's setup makes the stream, and a consumer its queue
+		return nil
 	}
 	return p.createTopic(ctx)
 }
@@ -135,7 +140,10 @@ func (p *place) clearPostgres(ctx context.Context) error {
 	conn, err := pgx.Connect(ctx, p.dsn)
 	if err == nil {
 		defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // every statement is committed by itself
-		err = p.dropSlot(ctx, conn)
+		err = p.dropProgress(ctx, conn)
+	}
+	if err != nil && p.polls() {
+		return fmt.Errorf("schema %s and its progress in schema walferry_poll are left behind, remove them: %w", p.schema, err)
 	}
 	if err != nil {
 		return fmt.Errorf("slots %s and %[1]s_retain, publication %s and schema %s are left behind, drop them: %w", p.slot, p.publication, p.schema, err)
@@ -150,8 +158,14 @@ func (p *place) clearPostgres(ctx context.Context) error {
 	return nil
 }
 
-// dropSlot waits for the walsender to leave the slot.
-func (p *place) dropSlot(ctx context.Context, conn *pgx.Conn) error {
+// dropProgress removes the progress of polling, or the slots. It waits for the walsender to leave those.
+func (p *place) dropProgress(ctx context.Context, conn *pgx.Conn) error {
+	if p.polls() {
+		if err := (&poll.Database{Name: p.slot}).Remove(ctx, conn); !errors.Is(err, poll.ErrNotSetUp) {
+			return err
+		}
+		return nil
+	}
 	retry := time.NewTicker(100 * time.Millisecond)
 	defer retry.Stop()
 	for {

@@ -49,13 +49,14 @@ func TestConsumerReadsToTheEnd(t *testing.T) {
 			if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
-			want.Committed([]Event{{ID: Header(r, "id"), Order: string(r.Key), Version: int64(version)}})
+			want.Committed([]Event{{ID: header(r, "id"), Order: string(r.Key), Version: int64(version)}})
 		}
 	}
-	consumer, err := NewConsumer(seeds, topic)
+	reader, err := ReadKafka(seeds, topic)
 	if err != nil {
 		t.Fatal(err)
 	}
+	consumer := Consumer{reader}
 	defer consumer.Close()
 	if err := consumer.ReadToEnd(t.Context(), func(a Arrival) { want.Delivered(a.Event) }); err != nil {
 		t.Fatal(err)
@@ -81,10 +82,11 @@ func TestConsumerAndTransactions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	consumer, err := NewConsumer(seeds, topic)
+	reader, err := ReadKafka(seeds, topic)
 	if err != nil {
 		t.Fatal(err)
 	}
+	consumer := Consumer{reader}
 	defer consumer.Close()
 	var got []Event
 	if err := consumer.ReadToEnd(t.Context(), func(a Arrival) { got = append(got, a.Event) }); err != nil {
@@ -111,10 +113,11 @@ func TestConsumerRefusesWhatTheShopDoesNotWrite(t *testing.T) {
 			if err := producer(t, seeds).ProduceSync(t.Context(), c.record).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
-			consumer, err := NewConsumer(seeds, topic)
+			reader, err := ReadKafka(seeds, topic)
 			if err != nil {
 				t.Fatal(err)
 			}
+			consumer := Consumer{reader}
 			defer consumer.Close()
 			err = consumer.ReadToEnd(t.Context(), func(a Arrival) { t.Errorf("arrived: %v", a.Event) })
 			if err == nil || !strings.Contains(err.Error(), c.want) {

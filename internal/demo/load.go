@@ -33,7 +33,7 @@ type Tally struct {
 
 // Run works until Events are committed, or ctx is done: then it returns ctx's error.
 func (l Load) Run(ctx context.Context) (Tally, error) {
-	s := &schedule{start: time.Now(), orders: l.Orders, left: l.Events, endless: l.Events == 0, rate: l.Rate}
+	s := &schedule{start: time.Now(), orders: l.Orders, left: l.Events, endless: l.Events == 0, rate: l.Rate, rowsOnly: l.Shop.Prefix == ""}
 	writers, ctx := errgroup.WithContext(ctx)
 	for range l.Writers {
 		writers.Go(func() error { return l.write(ctx, s) })
@@ -80,10 +80,11 @@ func wait(ctx context.Context, d time.Duration) error {
 
 // schedule deals the work out to the writers.
 type schedule struct {
-	start   time.Time
-	orders  int
-	endless bool
-	rate    float64
+	start    time.Time
+	orders   int
+	endless  bool
+	rate     float64
+	rowsOnly bool
 
 	mu           sync.Mutex // guards the following
 	left         int        // events to be committed
@@ -105,7 +106,7 @@ func (s *schedule) next() (w Work, due time.Time, ok bool) {
 	s.transactions++
 	w = Work{
 		Order:   fmt.Sprintf("order-%04d", 1+rand.IntN(s.orders)),
-		Changes: 1, Message: n%10 == 3, Savepoint: n%23 == 10, Rollback: n%17 == 4,
+		Changes: 1, Message: n%10 == 3 && !s.rowsOnly, Savepoint: n%23 == 10, Rollback: n%17 == 4,
 	}
 	if n%8 == 5 {
 		w.Changes = 3

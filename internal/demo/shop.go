@@ -20,7 +20,7 @@ const AggregateType = "order"
 // written in one transaction.
 type Shop struct {
 	Schema string // of its tables orders and outbox
-	Prefix string // of the logical messages that are events
+	Prefix string // of the logical messages that are events; "": Load writes none
 }
 
 // Event is what identifies an event of a Shop: two events are the same one if all of it is

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+
+	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// The values of --sink.
+const kafka, nats, rabbitMQ = "kafka", "nats", "rabbitmq"
+
+// brokerName returns the name of a value of --sink in a sentence, or "" if there is no such broker.
+func brokerName(sink string) string {
+	return map[string]string{kafka: "Kafka", nats: "NATS JetStream", rabbitMQ: "RabbitMQ"}[sink]
+}
+
+// startBroker starts a broker of the demo's own. Its data is never kept.
+func (p *place) startBroker(ctx context.Context, say func(string, ...any)) (err error) {
+	switch p.sink {
+	case nats:
+		server, err := servers.NATS(ctx, servers.NATSOptions{Say: func(format string, args ...any) { say("nats      "+format, args...) }})
+		if err != nil {
+			return err
+		}
+		p.later(func(context.Context) error { return server.Close() })
+		p.url = server.URL()
+		say("nats      version %s runs with JetStream, on %s", strings.TrimPrefix(servers.NATSVersion, "v"), server.Nodes[0].Addr())
+	case rabbitMQ:
+		say("rabbitmq  starting")
+		server, err := servers.RabbitMQ(ctx, servers.RabbitOptions{})
+		if err != nil {
+			return err
+		}
+		p.later(func(context.Context) error { return server.Close() })
+		p.url = server.URL()
+		say("rabbitmq  runs, on %s", server.Addr())
+	default:
+		if p.cluster, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
+			return fmt.Errorf("start an in-process Kafka: %w", err)
+		}
+		p.later(func(context.Context) error { p.cluster.Close(); return nil })
+		p.brokers = p.cluster.ListenAddrs()
+		say("kafka     in this process, on %s", strings.Join(p.brokers, ","))
+	}
+	return nil
+}
+
+// consumer returns a consumer of a topic, which the caller must close. With RabbitMQ it binds the topic's queue.
+func (p *place) consumer(ctx context.Context, topic string) (c demo.Consumer, err error) {
+	switch p.sink {
+	case nats:
+		c.Reader, err = demo.ReadNATS(ctx, p.url, topic)
+	case rabbitMQ:
+		c.Reader, err = demo.ReadRabbitMQ(p.url, topic)
+	default:
+		c.Reader, err = demo.ReadKafka(p.brokers, topic)
+	}
+	return c, err
+}
+
+// bindQueue gives a topic the queue that RabbitMQ needs to take its events. Other brokers need nothing.
+func (p *place) bindQueue(ctx context.Context, topic string) error {
+	if p.sink != rabbitMQ {
+		return nil
+	}
+	c, err := p.consumer(ctx, topic)
+	if err == nil {
+		c.Close()
+	}
+	return err
+}
+
+func (o *options) checkChoices() error {
+	switch {
+	case brokerName(o.sink) == "":
+		return errors.New("--sink must be kafka, nats or rabbitmq")
+	case o.sink != kafka && len(o.brokers) > 0:
+		return errors.New("--kafka needs --sink kafka: the demo starts the other brokers itself")
+	case o.source != "wal" && !o.polls():
+		return errors.New("--source must be wal or poll")
+	}
+	return nil
+}
