@@ -47,6 +47,8 @@ const (
 	rabbitPath = "sink.rabbitmq"
 	// MaxShortString is the size in bytes that AMQP allows for names, and for properties such as the message ID.
 	MaxShortString = 255
+	// RabbitKeyHeader has the key of an event, if there is one. RabbitTombstoneHeader is "true" if an empty body stands for no value.
+	RabbitKeyHeader, RabbitTombstoneHeader = "walferry-key", "walferry-tombstone"
 )
 
 // IsSet reports whether events go to RabbitMQ.
@@ -57,8 +59,10 @@ func (r RabbitMQ) ExchangeOf(topic string) string {
 	return strings.ReplaceAll(r.Exchange, "{topic}", topic)
 }
 
-// IsRabbitHeader reports whether RabbitMQ acts on a header with that name, and wants a list as its value.
-func IsRabbitHeader(name string) bool { return name == "CC" || name == "BCC" || name == "x-death" }
+// IsRabbitHeader reports whether no event may have a header with that name: RabbitMQ acts on it and wants a list as its value, or the sink sets it.
+func IsRabbitHeader(name string) bool {
+	return slices.Contains([]string{"CC", "BCC", "x-death", RabbitKeyHeader, RabbitTombstoneHeader}, name)
+}
 
 // Load returns the login. It reads the files on every call.
 func (r RabbitMQ) Load() (login RabbitLogin, err error) {
@@ -131,7 +135,7 @@ func (d *document) rabbitMQ(c *Config) {
 
 func (d *document) rabbitHeader(path, name string) {
 	if IsRabbitHeader(name) || len(name) > MaxShortString {
-		d.errorf(path, "must have another name with %s: RabbitMQ acts on the headers CC, BCC and x-death, and allows %d bytes", rabbitPath, MaxShortString)
+		d.errorf(path, "must have another name with %s: this one has a meaning of its own there, or more than %d bytes", rabbitPath, MaxShortString)
 	}
 }
 

@@ -57,6 +57,7 @@ func TestRabbitErrors(t *testing.T) {
 		{withRabbit(url+", confirm_timeout: 0s", ""), "must be from 1s to 10m"},
 		{withRabbit(url, "columns: {partition: p}"), "RabbitMQ has no partitions"},
 		{withRabbit(url, "headers: {CC: c}"), "headers.CC must have another name"},
+		{withRabbit(url, "headers: {walferry-key: c}"), "headers.walferry-key must have another name"},
 		{withRabbit(url, "") + "delivery: exactly_once\n", "RabbitMQ cannot commit events and checkpoints together"},
 		{withRabbit(url, "") + "kafka: {compression: zstd}\n", "where it has no effect"},
 	} {

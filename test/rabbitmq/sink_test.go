@@ -62,9 +62,9 @@ func (d destination) Stored(_ *testing.T, topic string) (stored []route.Message)
 		m := route.Message{Topic: delivery.RoutingKey, Value: append([]byte{}, delivery.Body...)}
 		for name, value := range delivery.Headers {
 			switch name {
-			case rabbitmq.HeaderKey:
+			case config.RabbitKeyHeader:
 				m.Key = []byte(value.(string))
-			case rabbitmq.HeaderTombstone:
+			case config.RabbitTombstoneHeader:
 				m.Value = nil
 			case "x-delivery-count":
 			default:
@@ -151,7 +151,7 @@ func TestAReturnCountsForItsOwnMessage(t *testing.T) {
 	flush(t, s)
 	keys := map[any]bool{}
 	for _, d := range v.await("q", n) {
-		keys[d.Headers[rabbitmq.HeaderKey]] = true
+		keys[d.Headers[config.RabbitKeyHeader]] = true
 	}
 	if len(keys) != n {
 		t.Errorf("got %d different events, want %d", len(keys), n)
@@ -205,7 +205,7 @@ func TestValuesOfHeaders(t *testing.T) {
 		Headers: []decode.Header{{Key: "text", Value: []byte("ä")}, {Key: "bytes", Value: []byte{0xc3}}, {Key: "null"}, {Key: "content-type", Value: []byte("a/b")}},
 	}))
 	got := d.await("q", 1)[0]
-	want := amqp.Table{"id": "1", rabbitmq.HeaderKey: []byte{0xff}, "text": "ä", "bytes": []byte{0xc3}, "null": nil}
+	want := amqp.Table{"id": "1", config.RabbitKeyHeader: []byte{0xff}, "text": "ä", "bytes": []byte{0xc3}, "null": nil}
 	if !reflect.DeepEqual(got.Headers, want) || got.ContentType != "a/b" || !got.Timestamp.IsZero() {
 		t.Errorf("got %+v, want the headers %v, the content type a/b, and no time", got, want)
 	}

@@ -13,12 +13,6 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// The headers for what an AMQP message has no place for.
-const (
-	HeaderKey       = "walferry-key"       // absent if the event has no key
-	HeaderTombstone = "walferry-tombstone" // "true" if the empty body stands for no value
-)
-
 const (
 	appID, headerContentType = "walferry", "content-type"
 	// The formats name the attributes of a CloudEvent as for Kafka. The binding for AMQP has another prefix.
@@ -112,7 +106,7 @@ func adaptHeaders(m *route.Message) error {
 		switch {
 		case !isShort(h.Key):
 			return route.Reject(route.Format, "the name of a header has more than %d bytes or is not UTF-8, which AMQP forbids", config.MaxShortString)
-		case config.IsRabbitHeader(h.Key), h.Key == HeaderKey, h.Key == HeaderTombstone:
+		case config.IsRabbitHeader(h.Key):
 			return route.Reject(route.Format, "it has a header %s, which has a meaning of its own with RabbitMQ", h.Key)
 		case repeated && !bytes.Equal(earlier, h.Value):
 			return route.Reject(route.Format, "it has two headers with one name, which AMQP forbids")
@@ -121,10 +115,10 @@ func adaptHeaders(m *route.Message) error {
 		}
 	}
 	if m.Headers = kept.Headers; m.Key != nil {
-		m.Add(HeaderKey, m.Key)
+		m.Add(config.RabbitKeyHeader, m.Key)
 	}
 	if m.Value == nil {
-		m.Add(HeaderTombstone, []byte("true"))
+		m.Add(config.RabbitTombstoneHeader, []byte("true"))
 	}
 	return nil
 }
