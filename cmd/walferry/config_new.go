@@ -25,6 +25,7 @@ func configNewCommand() *cobra.Command {
 		Example: "  walferry config new --dsn postgres://walferry:secret@127.0.0.1/shop --brokers 127.0.0.1:9092\n" +
 			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --table public.events\n" +
 			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
+			"  walferry config new --dsn postgres://walferry@db/shop --source poll --table outbox_events\n" +
 			"  walferry config new --config -       # to standard output",
 		Args: noArgs,
 	}
@@ -35,10 +36,14 @@ func configNewCommand() *cobra.Command {
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
 	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats or rabbitmq")
 	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats or rabbitmq")
+	source := sourceFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		file := starter.New(*dsn, *brokers, *table, *topic)
 		if err := file.ChooseSink(*sink, *url, *brokers != ""); err != nil {
 			return &usageError{err}
+		}
+		if err := source(file); err != nil {
+			return err
 		}
 		cfg, err := parseNew(*path, file)
 		if err != nil {

@@ -44,6 +44,7 @@ type fitting struct {
 	unused    []column
 	framework framework
 	sample    func(column string) []string
+	values    func(column string) (values, error)
 	notes     []Line
 }
 
@@ -65,6 +66,7 @@ func (f *File) Fit(ctx context.Context, o wiring.Options) (lines []Line, err err
 			return err
 		}
 		fit := &fitting{File: f, table: t, unused: columns, sample: func(column string) []string { return sample(ctx, conn, t, column) }}
+		fit.values = func(column string) (values, error) { return readValues(ctx, conn, t, column) }
 		lines, err = fit.run(relay)
 		return err
 	})
@@ -113,8 +115,12 @@ func (f *fitting) run(relay string) ([]Line, error) {
 	if c := find(all, timeNames); slices.Contains([]string{"timestamptz", "timestamp", "date"}, c.Kind) {
 		f.timeColumn = c.Name
 	}
-	if relay != "" {
-		f.say("note", "%s", relay)
+	if f.Polls {
+		if err := f.chooseProgress(all, f.values); err != nil {
+			return nil, err
+		}
+	} else if relay != "" {
+		f.say("note", "%s. With --source poll, walferry marks the rows as the relay does", relay)
 	}
 	return f.report(), nil
 }

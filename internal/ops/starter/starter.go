@@ -15,6 +15,8 @@ import (
 // File is what varies in a new configuration. Its texts may refer to environment variables.
 type File struct {
 	Name, DSN, Brokers, Table, Topic string
+	Polls                            bool            // source: poll
+	Progress                         config.Progress // what the user has said of it; Fit adds the rest
 
 	sink, url               string // "" for Kafka
 	columns                 config.Columns
@@ -57,7 +59,11 @@ func (f *File) YAML() string {
 	b.WriteString("# walferry.example.yaml has every key, with its default and what it does.\ndatabases:\n")
 	line(2, "- name", f.Name)
 	line(4, "dsn", f.DSN)
-	b.WriteString("    slot: walferry\n    publication: walferry\n    outbox:\n")
+	source, retain := "    slot: walferry\n    publication: walferry\n", "    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n"
+	if f.Polls {
+		source, retain = "    source: poll\n", ""
+	}
+	b.WriteString(source + "    outbox:\n")
 	line(6, "- table", f.Table)
 	heading := "        columns:\n"
 	for role, standard := range decode.DefaultColumns() {
@@ -76,7 +82,7 @@ func (f *File) YAML() string {
 	}
 	line(8, "order_column", literal(f.orderColumn))
 	line(8, "time_column", f.timeColumn)
-	b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n")
+	b.WriteString(f.progressYAML() + retain)
 	if f.sink == "" {
 		b.WriteString("kafka:\n")
 		line(2, "brokers", f.Brokers)
