@@ -145,6 +145,7 @@ var rules = []struct {
 	{of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry reconcile` says whether older rows are missing"},
 	{is(poll.ErrLost, poll.ErrChanged), Retry, ""},
+	{is(poll.ErrHeld), Standby, ""},
 	{is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
 	{is(checkpoint.ErrUnanswered), Retry, ""},
 	{of[*config.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},

@@ -25,6 +25,8 @@ type Querier interface {
 //
 // It relies on the tables and prefixes that `walferry init` has noted in the publication's comment. If a slot has no such note, a table
 // counts as read if it is published. For a prefix, see [ErrPrefixUnknown].
+//
+// A table that walferry polls needs no publication and no slot. Polling finds no logical messages.
 func (w *Writer) Check(ctx context.Context, db Querier) error {
 	return w.findings(func(query string, args ...any) row { return db.QueryRow(ctx, query, args...) })
 }
@@ -42,7 +44,7 @@ const readers = `SELECT CASE WHEN current_setting('effective_wal_level', true) I
 	CASE WHEN $4::text = '' THEN EXISTS (SELECT FROM pg_catalog.pg_publication WHERE $1::text IN ('', pubname))
 		ELSE EXISTS (SELECT FROM pg_catalog.pg_publication_tables t JOIN pg_catalog.pg_publication USING (pubname)
 			WHERE pubinsert AND to_jsonb(t)->>'rowfilter' IS NULL AND schemaname = $3::text AND tablename = $4::text AND $1::text IN ('', pubname)) END,
-	count(slot_name), count(slot_name) FILTER (WHERE wal_status = 'lost')
+	count(slot_name), count(slot_name) FILTER (WHERE wal_status = 'lost'), ` + hasPollers + `
 	FROM pg_catalog.pg_replication_slots WHERE ` + candidate
 
 // candidate selects the slots that walferry may read from, given Config.Slot as $2. One that ends in _retain only keeps WAL for replays.
@@ -58,10 +60,15 @@ func (w *Writer) findings(query func(query string, args ...any) row) error {
 		found = append(found, fmt.Errorf("outbox: events cannot be written: %w%s", err, w.remedy(err)))
 	}
 	var level string
-	var published bool
+	var published, polls bool
 	var slots, lost int
-	if err := query(readers, w.cfg.Publication, w.cfg.Slot, w.schema, w.table).Scan(&level, &published, &slots, &lost); err != nil {
+	if err := query(readers, w.cfg.Publication, w.cfg.Slot, w.schema, w.table).Scan(&level, &published, &slots, &lost, &polls); err != nil {
 		return errors.Join(append(found, fmt.Errorf("outbox: check who reads the events: %w", err))...)
+	}
+	if polls {
+		if decided, err := w.checkPolling(query, slots); decided {
+			return errors.Join(append(found, err)...)
+		}
 	}
 	add := func(format string, args ...any) {
 		found = append(found, fmt.Errorf("outbox: nobody reads the events: "+format, args...))

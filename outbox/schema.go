@@ -8,7 +8,8 @@ import (
 )
 
 // Schema returns the statement that creates the table, for a migration. It is the table that `walferry init` creates. Afterwards,
-// `walferry init` publishes it and creates the slot. With logical messages there is no table, and Schema returns "".
+// `walferry init` publishes it and creates the slot. With logical messages there is no table, and Schema returns "". Polling needs
+// more: `walferry init --print` prints its table.
 //
 // The default of id is for rows that are written by hand. It makes a UUIDv7, as uuidv7() does on Postgres 18 and later.
 func (w *Writer) Schema() string {

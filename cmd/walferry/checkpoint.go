@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -138,13 +141,27 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// forDatabases adds --config and --database to cmd, and makes cmd call do for each selected database. arg is the command's
+// forDatabases adds --config and --database to cmd, and makes cmd call do for each selected database that is not polled. arg is the command's
 // positional argument, if it has one.
 func forDatabases(cmd *cobra.Command, do func(ctx context.Context, o wiring.Options, w io.Writer, arg string) error) {
 	path, database := configFlag(cmd), databaseFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return eachDatabase(cmd, *path, *database, func(ctx context.Context, o wiring.Options, w io.Writer) error {
+		var refused error
+		done := false
+		err := eachDatabase(cmd, *path, *database, func(ctx context.Context, o wiring.Options, w io.Writer) error {
+			if err := needsWAL(o.Database, noCheckpoints); err != nil {
+				refused = errors.Join(refused, err)
+				return nil
+			}
+			done = true
 			return do(ctx, o, w, strings.Join(args, ""))
 		})
+		if !done {
+			return cmp.Or(err, refused)
+		}
+		if refused != nil {
+			printRaw(cmd.ErrOrStderr(), "left out: "+quote.Error(refused)+"\n")
+		}
+		return err
 	}
 }

@@ -69,7 +69,7 @@ func execute(args []string) int {
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
 		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
 	root.AddCommand(pauseCommand(), resumeCommand(), findCommand(), tailCommand())
-	root.AddCommand(poisonCommand())
+	root.AddCommand(switchCommand(), poisonCommand())
 	parseAsInFiles(root)
 	defer traceCommands(root)()
 	root.SetArgs(args)

@@ -2,8 +2,10 @@ package main
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -48,3 +50,16 @@ func needsTopics(o wiring.Options) error {
 	}
 	return nil
 }
+
+// needsWAL refuses a database with source: poll. instead says what polling has in the place of the command.
+func needsWAL(db config.Database, instead string) error {
+	if !db.Polls() {
+		return nil
+	}
+	return &configError{fmt.Errorf("database %s: this needs the WAL, but the configuration has source: poll (hint: %s)", db.Name, instead)}
+}
+
+const (
+	replayRows    = "`walferry replay --from-table` replays the rows that the tables still hold, all or with --from-time"
+	noCheckpoints = "polling has no checkpoints. `walferry status` shows its progress, and " + replayRows
+)

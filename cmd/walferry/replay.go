@@ -73,6 +73,9 @@ func replayCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if err := needsWAL(db, replayRows); err != nil && (!f.table || f.Request.FromName != "" || f.fromLSN != "") {
+			return err
+		}
 		progress := newProgress(db.Name)
 		defer progress.end()
 		f.Options.Options = progress.options(cfg, db)

@@ -43,6 +43,9 @@ func shadowCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if err := needsWAL(db, "shadow reads a copy of Debezium's slot: name that slot in the configuration"); err != nil {
+			return err
+		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.Options = options(cfg, db)

@@ -27,11 +27,22 @@ type Book struct {
 	letters *spill.Table
 	// shapes has, by schema.table, which of the configured columns its dead letters have: a byte for each, 1 or 0. A column may be newer than a letter.
 	shapes map[string][][]byte
+
+	lettersExpired bool
 }
 
 // Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
 // nil, Open does that.
 func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err error) {
+	if streak == nil && o.Database.Polls() {
+		err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+			streak, _ = LoadPolled(ctx, o, conn) // then it proves nothing
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
 	if streak == nil {
 		var values state.Values
 		if store := wiring.State(o); store != nil {
@@ -58,7 +69,8 @@ func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err e
 
 // trust finds out for which tables the streak holds. It holds for none if dead letters have expired: their rows would look delivered.
 func (b *Book) trust(ctx context.Context, o wiring.Options) error {
-	if expired, err := state.Expired(ctx, wiring.Letters(o)); err != nil || expired != b.streak.Expired {
+	expired, err := state.Expired(ctx, wiring.Letters(o))
+	if b.lettersExpired = expired != b.streak.Expired; err != nil || b.lettersExpired || o.Database.Polls() {
 		return err
 	}
 	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
@@ -135,6 +147,9 @@ func byContent(table, id string, shape []byte, ev *decode.Event) Digest {
 func (b *Book) Row(row *table.Row) (State, error) {
 	name := row.Table()
 	streamed := b.streamed(name, row.TableOID, row.XID)
+	if row.Class != 0 {
+		streamed = b.ByClass(name, row.Class, row.XID)
+	}
 	if b.Omission.has(row, b.streak.SystemID) {
 		streamed = LeftOut
 	}

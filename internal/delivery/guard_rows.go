@@ -56,7 +56,7 @@ func (g *Guard) readRows(ctx context.Context) (err error) {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	queries, router, m, rank := wiring.Queries(o), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
+	queries, router, m, rank := book.Classify(wiring.Queries(o)), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
 	g.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
 	updated, err := whyUpdated(ctx, snapshot, queries)
 	if err != nil {

@@ -28,6 +28,7 @@ type Omission struct {
 	SystemID string     `json:"system_id"`
 	Rows     int64      `json:"rows"`
 	Settled  bool       `json:"settled,omitempty"` // a person has said that the rows may be deleted
+	Polled   bool       `json:"polled,omitempty"`  // they are the rows that polling has left alone
 	Tables   []*omitted `json:"tables"`
 
 	ended uint64 // all transactions below it had ended when the rows were read
@@ -134,6 +135,10 @@ func (m *Omission) has(row *table.Row, systemID string) bool {
 func (m *Omission) CheckSettled() error {
 	if m == nil || m.Settled {
 		return nil
+	}
+	if m.Polled {
+		return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first insert copies of them",
+			"some rows were neither pending nor sent when polling ended, and nothing proves that they were delivered")
 	}
 	return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`",
 		"`walferry init --backfill --where` has left out %d rows, and nothing proves that they were delivered", m.Rows)

@@ -63,6 +63,18 @@ func (r *record) apply(value []byte) {
 	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
 		return
 	}
+	r.settle(&s)
+}
+
+// Except adds a Settlement for the writer of the checkpoint, which stores it as a part of the streak.
+func (s *Streak) Except(by *Settlement) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.settle(by)
+	s.encoded, s.changed = nil, true
+}
+
+func (r *record) settle(s *Settlement) {
 	r.Expired = s.Expired
 	for name, owed := range s.Owed {
 		if t := r.Tables[name]; t != nil {

@@ -53,7 +53,8 @@ type streamed struct {
 type Streak struct {
 	key      string
 	index    []checkpoint.Entry
-	omission []byte // see Omission
+	omission []byte            // see Omission
+	classes  map[string]string // see Book.Class; nil unless the database is polled
 
 	mu sync.Mutex
 	record

@@ -10,6 +10,8 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // SavedCheckpoint returns the checkpoint that was saved under name. values holds the contents of the checkpoint topic by record key, and
@@ -40,9 +42,29 @@ const (
 // Lock takes an advisory lock so that only one recovery or repair at a time publishes outbox rows for the slot. Postgres releases the
 // lock when the connection ends. That takes a moment if the holder was killed, so Lock retries briefly.
 func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
+	return lock(ctx, conn, "pg_try_advisory_lock", slot)
+}
+
+// LockApart is Lock on a new connection, which the caller closes and uses for nothing else. A pooler keeps a lock only for a transaction, so with
+// polling one stays open.
+func LockApart(ctx context.Context, o wiring.Options) (*pgx.Conn, error) {
+	conn, err := o.ConnectSQL(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !o.Database.Polls() {
+		return conn, Lock(ctx, conn, o.Database.Slot)
+	}
+	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+replication.LocalSettings(nil)); err != nil {
+		return conn, err
+	}
+	return conn, lock(ctx, conn, "pg_try_advisory_xact_lock", o.Database.StateName())
+}
+
+func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
 	for began := time.Now(); ; {
 		var mine bool
-		err := conn.QueryRow(ctx, `/* walferry:lock */ select pg_try_advisory_lock(hashtextextended('walferry recover ' || $1, 0))`, slot).Scan(&mine)
+		err := conn.QueryRow(ctx, `/* walferry:lock */ select `+function+`(hashtextextended('walferry recover ' || $1, 0))`, slot).Scan(&mine)
 		switch {
 		case err != nil:
 			return fmt.Errorf("lock slot %q against other recoveries and repairs: %w", slot, err)

@@ -25,6 +25,7 @@ type Query struct {
 	OrderColumn string // the column to sort the rows by, or "" for none
 	Since       uint64 // selects only rows whose xmin, extended to 64 bits, is at least this transaction ID; 0 selects all rows
 	Where       string // an SQL condition on the rows that Snapshot.CheckWhere has accepted; "" selects all
+	Class       string // an SQL expression for Row.Class; "" if there is none
 	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction
 	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.
@@ -54,6 +55,7 @@ type Row struct {
 	TableOID uint32       // OID of the table or partition that stores the row
 	CTID     string       // the row's physical location in its table or partition
 	Tuple    uint64       // CTID as one number
+	Class    byte         // the first character of the value of Query.Class
 	Unsent   bool         // Postgres cannot send the row, so Event has no values
 }
 
@@ -137,6 +139,7 @@ const (
 	committed
 	tableOID
 	ctid
+	class
 	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
 )
 
@@ -153,6 +156,9 @@ func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 	*r = Row{
 		XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn,
 		Event: decode.Event{XID: uint32(x), Source: q.Source, Layout: q.layout, Headers: r.Event.Headers[:0]},
+	}
+	if len(values[class]) > 0 {
+		r.Class = values[class][0]
 	}
 	if r.Unsent {
 		return nil, nil

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -71,7 +72,7 @@ func (s *Snapshot) selectSQL(q Query, values bool) string {
 
 // selected returns the result columns for q. The table's own columns are among them only if values is true.
 func (s *Snapshot) selected(q Query, values bool) []string {
-	columns := []string{strconv.Itoa(q.number), fullXID("t.xmin"), "null::bigint", "t.tableoid", "t.ctid"}
+	columns := []string{strconv.Itoa(q.number), fullXID("t.xmin"), "null::bigint", "t.tableoid", "t.ctid", cmp.Or(q.Class, "null::text")}
 	if s.CommitTimes {
 		columns[committed] = commitMicros
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
@@ -11,10 +13,12 @@ import (
 	"github.com/walferry/walferry/internal/broker/rabbitmq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 	natsstate "github.com/walferry/walferry/internal/state/nats"
 	pgstate "github.com/walferry/walferry/internal/state/postgres"
+	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -64,7 +68,20 @@ func Letters(o Options) state.Letters {
 }
 
 // Source returns where the bridge gets its events.
-func Source(o Options) source.Source { return o.slot() }
+func Source(o Options) source.Source {
+	if o.Database.Polls() {
+		return Polling(o)
+	}
+	return o.slot()
+}
+
+// ReadServer reads the server's identity and settings, and fails unless they allow the source.
+func ReadServer(ctx context.Context, o Options, conn *pgx.Conn) (replication.Server, error) {
+	if o.Database.Polls() {
+		return poll.ReadServer(ctx, conn)
+	}
+	return replication.ReadServer(ctx, conn)
+}
 
 // NewReader returns a reader of the broker's topics, or nil if the broker cannot be read back.
 func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader, error) {

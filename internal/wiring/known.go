@@ -89,7 +89,7 @@ func RecallNow(ctx context.Context, o Options) (Options, error) {
 		return o, err
 	}
 	return o, o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		server, err := replication.ReadServer(ctx, conn)
+		server, err := ReadServer(ctx, o, conn)
 		if err == nil {
 			_, err = Memory(o).Survey(ctx, conn, server.SystemID)
 		}

@@ -43,7 +43,7 @@ func (r *run) readRows(ctx context.Context) error {
 	}
 	defer snapshot.Close(ctx)
 	var queries []table.Query
-	for _, q := range wiring.Queries(o) {
+	for _, q := range book.Classify(wiring.Queries(o)) {
 		q, possible, err := snapshot.WithID(ctx, q, r.ID)
 		switch {
 		case errors.Is(err, table.ErrForbidden):
@@ -107,6 +107,9 @@ func (r *run) openBook(ctx context.Context) *delivery.Book {
 			}
 			return err
 		})
+	}
+	if o.Database.Polls() {
+		streak = nil // Open reads the progress
 	}
 	book, err := delivery.Open(ctx, o, streak)
 	if err != nil {

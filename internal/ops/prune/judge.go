@@ -32,10 +32,11 @@ type row struct {
 	ctid  string
 	key   []byte
 	state delivery.State
+	class []byte // see table.Row.Class; empty unless the table is polled
 }
 
 // kept counts the old rows that stay, by the reason.
-type kept struct{ letters, unknown, evidence int64 }
+type kept struct{ letters, unknown, evidence, unsent int64 }
 
 // eachRow visits the rows of a FROM clause.
 func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) error) error {
@@ -51,11 +52,15 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 		xid      int64
 		id       []byte
 	)
-	rows, _ := t.conn.Query(ctx, fmt.Sprintf(`/* walferry:rows */ select ctid::text, tableoid, %s, %s, %s %s`, // ForEachRow returns the error
-		table.FullXID("xmin", next), text(decode.RoleID, t.judge.Open > 0), text(decode.RoleAggregateID, t.judge.held != nil), from))
-	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &relation, &xid, &id, &r.key}, func() (err error) {
+	rows, _ := t.conn.Query(ctx, fmt.Sprintf(`/* walferry:rows */ select ctid::text, tableoid, %s, %s, %s, %s %s`, // ForEachRow returns the error
+		table.FullXID("xmin", next), text(decode.RoleID, t.judge.Open > 0), text(decode.RoleAggregateID, t.judge.held != nil),
+		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"), from))
+	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &relation, &xid, &id, &r.key, &r.class}, func() (err error) {
 		if r.state, err = t.judge.Glance(t.outbox.Table, relation, uint64(xid), id); err != nil {
 			return err
+		}
+		if len(r.class) > 0 && !r.state.Open() {
+			r.state = t.judge.polledState(t.outbox.Table, r.class[0], uint64(xid))
 		}
 		return visit(&r)
 	})
@@ -67,6 +72,8 @@ func (j *judge) keeps(r *row, counts *kept) (bool, error) {
 	switch {
 	case r.state.Open():
 		counts.letters++
+	case r.state == delivery.Waiting && len(r.class) > 0:
+		counts.unsent++
 	case !r.state.Settled():
 		counts.unknown++
 	case j.held == nil:
@@ -100,11 +107,13 @@ func (j *judge) holdKeys(ctx context.Context, o wiring.Options, tables []*pruned
 	}
 	j.held = spill.NewTable(hashBytes, hashBytes)
 	for _, t := range tables {
-		err := t.eachRow(ctx, "from "+t.name, func(r *row) error {
-			if r.state != delivery.Unknown {
-				return nil
-			}
-			return j.held.Add(hashOf(r.key))
+		err := t.transact(ctx, func(pgx.Tx) error {
+			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
+				if r.state != delivery.Unknown {
+					return nil
+				}
+				return j.held.Add(hashOf(r.key))
+			})
 		})
 		if err != nil {
 			return t.explain(err)
@@ -143,6 +152,9 @@ func (j *judge) close() {
 func (k kept) summary(o wiring.Options) (text string) {
 	if k.letters > 0 {
 		text += fmt.Sprintf("; kept %d old rows of open dead letters: `walferry dlq retry` settles them", k.letters)
+	}
+	if k.unsent > 0 {
+		text += fmt.Sprintf("; kept %d old rows that polling has not sent", k.unsent)
 	}
 	if k.evidence > 0 {
 		text += fmt.Sprintf("; kept %d old rows until the other events of their keys are settled, because a topic is compacted", k.evidence)

@@ -40,7 +40,7 @@ func Run(ctx context.Context, o Options) error {
 		return nil
 	}
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		server, err := replication.ReadServer(ctx, conn)
+		server, err := wiring.ReadServer(ctx, o.Options, conn)
 		if err != nil {
 			return err
 		}
@@ -86,6 +86,9 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 
 // awaitBridge resolves the patterns of o, takes a snapshot, and waits until the bridge has passed all that it sees.
 func (o *Options) awaitBridge(ctx context.Context, conn *pgx.Conn, command string) (snapshot string, _ *delivery.Streak, _ error) {
+	if o.Database.Polls() {
+		return o.readProgress(ctx, conn, command)
+	}
 	if err := o.Resolve(ctx, conn); err != nil {
 		return "", nil, err
 	}
@@ -138,13 +141,16 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 		cfg = o.Admin.Copy()
 		cfg.Database = server.Database
 	}
-	// Before a partition is dropped, we must see all of its rows: none hidden by a policy, and none by an older snapshot.
-	conn, err := replication.ConnectToRead(ctx, cfg, map[string]string{"row_security": "off", "default_transaction_isolation": "read committed"})
+	connect := replication.ConnectSQL
+	if o.Database.Polls() {
+		connect = replication.ConnectPooled
+	}
+	conn, err := connect(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close(ctx) }() // everything is committed
-	reached, err := replication.ReadServer(ctx, conn)
+	reached, err := wiring.ReadServer(ctx, o.Options, conn)
 	if err != nil {
 		return err
 	}
@@ -152,7 +158,7 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 		return hint.Errorf("make sure that all DSNs lead to the primary, and run it again", "the tables and the slot were reached on different servers")
 	}
 	var now time.Time
-	if err := conn.QueryRow(ctx, `/* walferry:now */ select now(), set_config('lock_timeout', '10s', false)`).Scan(&now, nil); err != nil {
+	if err := conn.QueryRow(ctx, `/* walferry:now */ select now()`).Scan(&now); err != nil {
 		return fmt.Errorf("read the server's clock: %w", err)
 	}
 	var tables []*pruned

@@ -72,14 +72,22 @@ type leaf struct {
 	Expired      bool // its range can only hold old rows
 }
 
-func (t *pruned) prune(ctx context.Context) error {
+func (t *pruned) leaves(ctx context.Context) ([]leaf, error) {
 	rows, _ := t.conn.Query(ctx, `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
 			pg_relation_size(c.oid) / current_setting('block_size')::int,
 			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (`+t.expired+`) is true else false end
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$') as bound
 		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by 1`, t.name, t.column)
-	leaves, err := pgx.CollectRows(rows, pgx.RowToStructByPos[leaf])
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[leaf])
+}
+
+func (t *pruned) prune(ctx context.Context) error {
+	var leaves []leaf
+	err := t.transact(ctx, func(pgx.Tx) (err error) {
+		leaves, err = t.leaves(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -126,17 +134,17 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 		if err := t.conn.QueryRow(ctx, sql).Scan(&removable); err != nil || !removable {
 			return err
 		}
-		return t.eachRow(ctx, "from only "+l.Name, func(r *row) error {
+		return t.eachRow(ctx, "from only "+l.Name+" as t", func(r *row) error {
 			keep, err := t.judge.keeps(r, &kept{})
 			removable = removable && !keep
 			return err
 		})
 	}
 	if t.dryRun {
-		err = check()
+		err = t.transact(ctx, func(pgx.Tx) error { return check() })
 		return removable && err == nil, err
 	}
-	err = pgx.BeginFunc(ctx, t.conn, func(tx pgx.Tx) error {
+	err = t.transact(ctx, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, shortWait+"lock table "+lock); err != nil {
 			return err
 		}
@@ -153,7 +161,7 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 	for page := int64(0); page < l.Pages; page += stepPages {
 		var deleted int64
-		err := pgx.BeginFunc(ctx, t.conn, func(pgx.Tx) (err error) {
+		err := t.transact(ctx, func(pgx.Tx) (err error) {
 			deleted, err = t.step(ctx, l, page)
 			return err
 		})
@@ -166,7 +174,7 @@ func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 }
 
 func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted int64, err error) {
-	pages := fmt.Sprintf("from only %s where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
+	pages := fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
 	passed := " and " + t.old + " and " + t.confirmed
 	var undated, unconfirmed int64
 	err = t.conn.QueryRow(ctx, fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`,

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
@@ -19,6 +20,7 @@ type account struct {
 	streak   *delivery.Streak
 	book     *delivery.Book
 	guard    *delivery.Guard
+	polled   bool // the tables are polled, or were
 	unbroken bool // the bridge itself has passed all rows of the snapshot
 
 	// found has the rows that are owed, and left those of them that a repair does not publish.
@@ -40,6 +42,15 @@ func (w *run) openBook(ctx context.Context) (err error) {
 	if w.streak, w.unbroken = delivery.Load(o, values), doubt == nil; w.unbroken {
 		w.streak.Reach(w.snapshot.XIDs)
 	}
+	if o.Database.Polls() {
+		if w.streak, err = delivery.LoadPolled(ctx, o, w.conn); err != nil {
+			return err
+		}
+	}
+	w.polled = o.Database.Polls() || values[o.CheckpointKey()+poll.WitnessKey] != nil
+	for i := range w.comparison.sources {
+		w.comparison.sources[i].polled = w.polled
+	}
 	expired, err := state.Expired(ctx, wiring.Letters(o))
 	if err != nil {
 		return err
@@ -47,6 +58,7 @@ func (w *run) openBook(ctx context.Context) (err error) {
 	if w.book, err = delivery.Open(ctx, o, w.streak); err != nil {
 		return err
 	}
+	w.book.Classify(w.queries)
 	w.guard = &delivery.Guard{Options: o, Book: w.book}
 	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs, expired), delivery.NewSettlement(o, w.snapshot.XIDs, expired)
 	w.comparison.owed = func(r *row, missing bool) {

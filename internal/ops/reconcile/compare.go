@@ -46,6 +46,7 @@ type comparison struct {
 type ordering struct {
 	slack   uint64 // commit times within this many microseconds do not prove an order; 0 if rows are not ordered by commit time
 	undated bool   // xmin does not tell when the table's rows were inserted, because of updates or wraparound
+	polled  bool   // a row that commits late is published after rows with a higher rank, and its record has no position to prove that right
 	parks   bool   // park_keys promises that a retry keeps the order
 }
 
@@ -172,7 +173,7 @@ func (c *comparison) judgeSuspects(step func() error) error {
 			return nil
 		}
 		switch before, late, known := orders.check(&s, source); {
-		case !known, before >= 0 && !certain: // order unknown: nothing to order by, or an earlier record of this event may have expired
+		case !known, before >= 0 && (!certain || source.polled && !s.positioned): // order unknown: nothing to order by, or an earlier record of this event may have expired
 			t.counts.OrderUnknown++
 		case before >= 0:
 			return c.defect(&defect{

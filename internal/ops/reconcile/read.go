@@ -63,6 +63,8 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	_, next, _ := table.SnapshotLimits(w.snapshot.XIDs)
 	const so = "so their age is unknown. If anything has expired from a topic, none of its rows is called missing"
 	switch {
+	case w.polled && (updates > 0 || w.o.Database.Outbox[source].Progress.Marks()): // a mark is an update
+		s.undated = true
 	case updates > 0:
 		s.undated = true
 		w.hints = append(w.hints, fmt.Sprintf("rows of table %s were updated (%d times, says pg_stat_all_tables.n_tup_upd), %s. Do not update rows of an outbox. "+

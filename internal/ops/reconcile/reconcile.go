@@ -62,7 +62,8 @@ type run struct {
 	began   time.Time
 	queries []table.Query
 	rows    []TableResult // the row count and ordering of each outbox table
-	conn    *pgx.Conn     // during a repair, holds the advisory lock that excludes other repairs and recoveries
+	conn    *pgx.Conn
+	lock    *pgx.Conn // during a repair, holds the advisory lock that excludes other repairs and recoveries
 	server  replication.Server
 
 	snapshot     *table.Snapshot
@@ -122,23 +123,24 @@ func (w *run) run(ctx context.Context) (err error) {
 
 // open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.
 func (w *run) open(ctx context.Context) (err error) {
-	cfg, err := w.o.ConnConfig()
-	if err != nil {
+	if w.conn, err = w.o.ConnectSQL(ctx); err != nil {
 		return err
 	}
-	if w.conn, err = replication.ConnectSQL(ctx, cfg); err != nil {
-		return err
-	}
-	if w.server, err = replication.ReadServer(ctx, w.conn); err == nil && w.o.Repair {
-		err = ops.Lock(ctx, w.conn, w.o.Database.Slot)
+	if w.server, err = wiring.ReadServer(ctx, w.o.Options, w.conn); err == nil && w.o.Repair {
+		w.lock, err = ops.LockApart(ctx, w.o.Options)
 	}
 	if err != nil {
 		return err
 	}
-	if w.snapshot, err = table.Open(ctx, cfg, ""); err != nil {
+	resolved := w.o.Options // w.queries must stay those of w.o
+	if w.snapshot, err = wiring.OpenTables(ctx, &resolved); err != nil {
 		return err
 	}
-	of, err := w.snapshot.Server(ctx)
+	var of replication.Server
+	err = w.snapshot.With(func(conn *pgx.Conn) (err error) {
+		of, err = wiring.ReadServer(ctx, w.o.Options, conn)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -171,8 +173,10 @@ func (w *run) close(ctx context.Context) error {
 	if w.reader != nil {
 		w.reader.Close()
 	}
-	if w.conn != nil {
-		_ = w.conn.Close(context.WithoutCancel(ctx)) // no data was written on this connection
+	for _, conn := range []*pgx.Conn{w.conn, w.lock} {
+		if conn != nil {
+			_ = conn.Close(context.WithoutCancel(ctx)) // no data was written on this connection
+		}
 	}
 	return w.comparison.Close()
 }

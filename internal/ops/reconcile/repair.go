@@ -15,7 +15,7 @@ func (w *run) repairs() bool { return w.o.Repair && w.refused == nil }
 
 // newRepair opens the sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent topic now exists.
 func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command, error) {
-	if err := w.conn.Ping(ctx); err != nil {
+	if err := w.lock.Ping(ctx); err != nil {
 		return nil, fmt.Errorf("the connection that has the lock: %w", err)
 	}
 	if err := w.checkAbsent(ctx); err != nil {

@@ -178,7 +178,11 @@ func (w *run) advice(c *Counts) (hints []string) {
 	}
 	say(c.Blocked, "%d rows cannot be published, and are no dead letters: correct the configuration, or delete them. With on_poison: dead_letter, --repair moves them", c.Blocked)
 	say(c.Discarded, "%d rows were discarded as dead letters", c.Discarded)
-	say(c.LeftOut, "%d rows were left out by `walferry init --backfill --where`, and --repair does not publish them", c.LeftOut)
+	if w.polled {
+		say(c.LeftOut, "%d rows were left alone by polling, because an earlier relay had marked them, or their status is not a pending one. --repair does not publish them", c.LeftOut)
+	} else {
+		say(c.LeftOut, "%d rows were left out by `walferry init --backfill --where`, and --repair does not publish them", c.LeftOut)
+	}
 	say(c.Superseded, "%d rows are superseded: their topic is compacted, and a later event of their key was delivered", c.Superseded)
 	say(c.Recorded, "%d rows have no record to compare, but walferry has recorded their delivery", c.Recorded)
 	say(c.OrderUnknown, "the order of %d records cannot be checked: they have no position, or earlier copies may have expired", c.OrderUnknown)

@@ -79,9 +79,10 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (rows ro
 func (r *run) timedSince(ctx context.Context, since time.Time) bool {
 	all, earlier := true, false // all rows have a commit time; one has an earlier one
 	err := r.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if _, err := conn.Exec(ctx, "set lock_timeout = '1s'"); err != nil {
+		if _, err := conn.Exec(ctx, "begin; set local lock_timeout = '1s'"); err != nil {
 			return err
 		}
+		defer func() { _, _ = conn.Exec(ctx, "rollback") }() // or else a pooler closes its session
 		tables, _ := r.Tables()
 		for i := 0; i < len(tables) && !earlier; i++ {
 			err := conn.QueryRow(ctx, `/* walferry:timed */ select $1 and count(at) = count(*), min(at) < $2 is true

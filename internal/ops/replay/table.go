@@ -44,7 +44,7 @@ func (r *run) fromTable(ctx context.Context) error {
 }
 
 func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange) error {
-	queries, total, read := wiring.Queries(r.Options.Options), int64(0), int64(0)
+	queries, total, read := r.book.Classify(wiring.Queries(r.Options.Options)), int64(0), int64(0)
 	for i := range queries {
 		q := &queries[i]
 		q.Since = rows.since

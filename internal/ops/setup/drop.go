@@ -37,7 +37,7 @@ type dropping struct {
 func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]string) (bool, error), say func(string)) error {
 	d := &dropping{setup: setup{Options: o, did: say}}
 	defer d.close(ctx)
-	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findCheckpoints}
+	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findCheckpoints, d.findBorder}
 	if o.Database.Polls() {
 		steps = []func(context.Context) error{d.connect, d.findProgress, d.findCheckpoints}
 	}

@@ -42,17 +42,13 @@ func (s *setup) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 	return replication.ConnectSQL(ctx, cfg)
 }
 
-// readServer fails unless the server allows the database's source.
-func (s *setup) readServer(ctx context.Context, conn *pgx.Conn) (replication.Server, error) {
-	if s.Database.Polls() {
-		return poll.ReadServer(ctx, conn)
-	}
-	return replication.ReadServer(ctx, conn)
-}
-
 func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	if r, err := s.db.Read(ctx, s.owner); err == nil && r.Switched != "" {
 		return r.Ended()
+	} else if errors.Is(err, poll.ErrNotSetUp) {
+		if err := checkNoSlot(ctx, s.Options, s.owner); err != nil {
+			return err
+		}
 	}
 	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -22,7 +23,7 @@ import (
 func (s *setup) connect(ctx context.Context) error {
 	err := s.connectOwner(ctx)
 	if err == nil {
-		s.server, err = s.readServer(ctx, s.owner)
+		s.server, err = wiring.ReadServer(ctx, s.Options, s.owner)
 	}
 	if err != nil || s.Database.Polls() { // a pooler would keep the lock, so polling takes it in each transaction
 		return err
@@ -123,7 +124,7 @@ func (s *setup) connectOwn(ctx context.Context) (err error) {
 	if s.conn, err = s.ConnectSQL(ctx); err != nil {
 		return err
 	}
-	server, err := s.readServer(ctx, s.conn)
+	server, err := wiring.ReadServer(ctx, s.Options, s.conn)
 	if err == nil && !server.Same(&s.server) {
 		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.Database.Name)
 	}

@@ -20,7 +20,7 @@ import (
 func OlderRows(ctx context.Context, o wiring.Options) (found []string, advice string, err error) {
 	s := &setup{Options: o}
 	defer s.close(ctx)
-	if err = ops.Steps(ctx, s.connect, s.look); err == nil && s.slot == nil {
+	if err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled); err == nil && s.slot == nil {
 		_, tables := s.Tables()
 		found, err = s.withRows(ctx, tables)
 	}

@@ -60,7 +60,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	if err := ops.Steps(ctx, s.connect, s.look, s.checkSources, s.ensureRole, s.checkStream, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
+	if err := ops.Steps(ctx, s.connect, s.look, s.checkNotPolled, s.checkSources, s.ensureRole, s.checkStream, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
 		return err
 	}
 	s.unfinished = s.unfinished || s.slot == nil

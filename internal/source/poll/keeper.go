@@ -27,6 +27,10 @@ type keeper struct {
 	written time.Time // when the last successful write began
 	dirty   bool      // rows were acknowledged since
 	final   bool
+
+	endReads  func() // stops the poller in order
+	heeded    time.Time
+	handsOver bool
 }
 
 // run writes until ctx ends. A write in progress ends only with finishing, or its outcome would be unknown.
@@ -74,7 +78,7 @@ func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err er
 	if k.final && !k.dirty && !left {
 		k.caughtUp.Store(true)
 	}
-	return min(wait, k.period()-time.Since(k.written)), nil
+	return min(wait, k.period()-time.Since(k.written)), k.heed(ctx)
 }
 
 // period returns the time between two writes that mark no row.
@@ -108,6 +112,9 @@ func (k *keeper) mark(ctx context.Context, table int) error {
 	t, rows := &k.db.Tables[table], k.queue.toMark(table)
 	if len(rows) == 0 {
 		return nil
+	}
+	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
+		return err
 	}
 	result, err := k.write(ctx, t.markSQL(rows))
 	var left []rowID

@@ -91,7 +91,7 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 
 	var readers, keepers, witnesses sync.WaitGroup
 	var readErr, keepErr error
-	k, r := &keeper{Poller: p, conn: conn}, &reader{Poller: p, cursors: newCursors(p.db, p.lease.Progress)}
+	k, r := &keeper{Poller: p, conn: conn, endReads: endReads}, &reader{Poller: p, cursors: newCursors(p.db, p.lease.Progress)}
 	readers.Go(func() {
 		defer close(p.batches)
 		if r.conn, readErr = p.db.Connect(reads); readErr == nil {
@@ -126,7 +126,9 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 		_ = p.lease.Release(finishing, conn) // else it expires
 	}
 	endWitness()
-	witnesses.Wait()
+	if witnesses.Wait(); k.handsOver && stop.Err() == nil {
+		keepErr = cmp.Or(keepErr, ErrHeld)
+	}
 	return cmp.Or(err, keepErr)
 }
 

@@ -28,6 +28,7 @@ type Progress map[string]Place
 
 // Place says how far polling has come in a table. With the zero Place, no row is delivered.
 type Place struct {
+	Polled bool `json:"polled,omitempty"` // the last configuration has the table
 	Marked bool `json:"marked,omitempty"` // the rows hold the progress; the other fields are for progress by snapshot
 
 	// SystemID and OID identify the table whose transaction IDs the snapshots are about.
@@ -40,6 +41,10 @@ type Place struct {
 	After int64  `json:"after,omitempty"`
 	// High is the highest value of the order column in a delivered row.
 	High int64 `json:"high,omitempty"`
+	// Skipped is the highest value of the order column in a row that Lease.SkipOlder has passed.
+	Skipped int64 `json:"skipped,omitempty"`
+
+	FirstMark FirstMark `json:"first_mark,omitzero"` // only if the rows hold the progress
 }
 
 var snapshotForm = regexp.MustCompile(`^([1-9]\d*:[1-9]\d*:(\d+(,\d+)*)?)?$`)

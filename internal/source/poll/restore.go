@@ -125,8 +125,8 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 		select set_config('walferry.before', pg_current_snapshot()::text, true);
 		update %s set %s = case when %s then pg_current_xact_id() else '1' end where %[4]s or not %s;`,
 		t.SQLName(), t.from(), replication.QuoteIdentifier(t.Progress.Column), pending, t.visible(before+"::pg_snapshot"))+
-		l.update(fmt.Sprintf("progress = progress || jsonb_build_object(%s, jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'high', %s))",
-			literal(t.Name()), literal(t.SystemID), t.OID, before, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
+		l.update(fmt.Sprintf("progress = progress || jsonb_build_object(%s, jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
+			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
 	if sqlState(err) == insufficientPrivilege {
 		return hint.Errorf("`walferry init --accept-gap --admin-dsn …`", "the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())
 	}
@@ -143,13 +143,13 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 	progress := maps.Clone(l.Progress)
 	for name, p := range progress {
-		p.Marked = false
+		p.Polled, p.Marked = false, false
 		progress[name] = p
 	}
 	for i := range l.db.Tables {
 		t := &l.db.Tables[i]
 		p := progress[t.Name()]
-		if p.Marked = t.Progress.Marks(); !p.Marked {
+		if p.Polled, p.Marked = true, t.Progress.Marks(); !p.Marked {
 			p.SystemID, p.OID = t.SystemID, t.OID
 		} else if rows, err := run(ctx, conn, fmt.Sprintf("select name from walferry_poll.pollers where name <> %s and switched is null and progress -> %s ? 'marked'",
 			literal(l.db.Name), literal(t.Name()))); err != nil || len(rows) > 0 {
@@ -181,6 +181,7 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn) error {
 		if err != nil {
 			return t.explain(conn, err)
 		}
+		p.Skipped = p.High
 		l.Progress[t.Name()] = p
 	}
 	return nil

@@ -27,6 +27,11 @@ const SchemaSQL = `DO $walferry$ BEGIN
       writes bigint NOT NULL DEFAULT 0, progress jsonb NOT NULL DEFAULT '{}', switched text
     );
     CREATE UNLOGGED TABLE walferry_poll.running (name text PRIMARY KEY, epoch bigint NOT NULL, server_started timestamptz NOT NULL);
+    -- Writer.Check of the Go package outbox reads this, with the role of a service.
+    CREATE VIEW walferry_poll.tables AS SELECT key AS outbox, switched IS NOT NULL AS switched
+      FROM walferry_poll.pollers, pg_catalog.jsonb_each(progress) WHERE value @> '{"polled": true}';
+    GRANT USAGE ON SCHEMA walferry_poll TO PUBLIC;
+    GRANT SELECT ON walferry_poll.tables TO PUBLIC;
   END IF;
 END $walferry$;
 `
@@ -50,6 +55,7 @@ func (d *Database) Remove(ctx context.Context, conn *pgx.Conn) error {
 		do $$ begin
 			lock walferry_poll.pollers;
 			if not exists (select from walferry_poll.pollers) then
+				drop view walferry_poll.tables;
 				drop table walferry_poll.pollers, walferry_poll.running;
 				drop schema walferry_poll;
 			end if;

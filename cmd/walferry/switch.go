@@ -1,0 +1,92 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/ops/switchover"
+	"github.com/walferry/walferry/internal/quote"
+)
+
+func switchCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "switch-to-wal",
+		Short: "Go from polling to a replication slot, while services write",
+		Long: "Take a database with source: poll to the WAL. No event is lost or repeated, and events of a key keep their order.\n\n" +
+			"The command creates the publication, lets a running walferry stop in order, creates the slot, and publishes the rows\n" +
+			"that are pending where the slot begins. Polling then ends for good. It prints what to change in the configuration.\n" +
+			"Events wait until you start `walferry run` with that. From then on rows are neither marked nor deleted.\n\n" +
+			"It needs wal_level = logical, and a dsn without a pooler. With --admin-dsn, that role creates the publication, and\n" +
+			"gives walferry's role REPLICATION. If the command is killed, run it again: that may repeat events, but loses none.",
+		Example: "  walferry switch-to-wal --dry-run\n  walferry switch-to-wal --admin-dsn postgres://postgres@127.0.0.1/",
+		Args:    noArgs,
+	}
+	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
+	var o switchover.Options
+	cmd.Flags().StringVar(&o.Publication, "publication", "walferry", "`name` of the publication; it is created if it does not exist")
+	cmd.Flags().BoolVar(&o.WithoutFailover, "slot-without-failover", false, "create the slot as the option slot_without_failover does, for Patroni")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server and the pending rows, and print the next steps")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "wait for pollers and for open transactions for this `duration` at most; then polling continues")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		switch p := o.Publication; {
+		case p == "" || len(p) > 63 || quote.Text(p) != p:
+			return &usageError{errors.New("--publication must be a name of 1 to 63 bytes without control characters")}
+		case o.Timeout <= 0:
+			return &usageError{errors.New("--timeout must be positive")}
+		}
+		cfg, db, err := chosenOne(*path, *name, needsNothing)
+		if err != nil {
+			return err
+		}
+		if !db.Polls() {
+			return &configError{fmt.Errorf("database %s has no source: poll (hint: if you have just removed that, put it back: this command says when to change the file)", db.Name)}
+		}
+		o.Options = options(cfg, db)
+		if o.Admin, err = admin([]config.Database{db}); err != nil {
+			return err
+		}
+		out := cmd.OutOrStdout()
+		if cfg.Sink.File == "-" {
+			out = cmd.ErrOrStderr()
+		}
+		o.Say = func(line string) { printf(out, "%s: %s\n", db.Name, line) }
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		border, err := switchover.Run(ctx, o)
+		if err == nil {
+			printChanges(out, &o, border, sameConfig(cmd))
+		}
+		return err
+	}
+	return cmd
+}
+
+// printChanges says what the configuration needs after the switch. flag is the result of sameConfig.
+func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border, flag string) {
+	when := "Now"
+	if o.DryRun {
+		when = "After the switch,"
+	}
+	printf(w, "\n%s change database %s in the configuration. Replace `source: poll` by:\n\n    slot: %s\n    publication: %s\n", when, o.Database.Name, b.Slot, strconv.Quote(b.Publication))
+	if o.WithoutFailover {
+		printf(w, "    slot_without_failover: true\n")
+	}
+	printf(w, "\nRemove `poll` and each `progress`, if it has them.\n")
+	for _, t := range o.Database.Outbox {
+		if !t.Progress.Marks() && t.OrderColumn == config.SnapshotOrder {
+			printf(w, "Give table %s `order_column: %s`, unless it has that.\n", t.Table, t.OrderColumn)
+		}
+	}
+	printf(w, "Then start `walferry run%s`. Until then events wait, and Postgres keeps its WAL.\n\n", flag)
+	printf(w, "With the WAL, rows are no longer marked or deleted: `walferry prune` deletes old ones.\n")
+	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
+		printf(w, "Each INSERT is published, whatever its status, and no UPDATE is. New rows look pending for ever, so start no other relay.\n")
+	}
+}

@@ -1,0 +1,44 @@
+package prune
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+)
+
+// readProgress is awaitBridge for polling. Each row says whether it is delivered, so prune needs no running bridge.
+func (o *Options) readProgress(ctx context.Context, conn *pgx.Conn, command string) (snapshot string, _ *delivery.Streak, _ error) {
+	polled := wiring.Source(o.Options)
+	now, _, err := polled.Verify(ctx, conn)
+	if err == nil && command == "settle" {
+		err = polled.Await(ctx, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say})
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	streak, err := delivery.LoadPolled(ctx, o.Options, conn)
+	return now.Snapshot, streak, err
+}
+
+// polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, whoever has sent it.
+// One with any other status stays.
+func (j *judge) polledState(table string, class byte, xid uint64) delivery.State {
+	if class == poll.ClassOther {
+		return delivery.Waiting
+	}
+	return j.ByClass(table, class, xid)
+}
+
+// transact runs do in a transaction. It brings its own settings, because with polling the connection may pass a pooler.
+//
+// Before a partition is dropped, we must see all of its rows: none hidden by a policy, and none by an older snapshot.
+func (t *pruned) transact(ctx context.Context, do func(pgx.Tx) error) error {
+	begin := "begin isolation level read committed; " + replication.LocalSettings(map[string]string{"row_security": "off", "lock_timeout": "10s"})
+	return pgx.BeginTxFunc(ctx, t.conn, pgx.TxOptions{BeginQuery: begin}, do)
+}

@@ -1,0 +1,99 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
+)
+
+// BeforeSlot is Run up to the slot, for a database that is polled so far.
+func BeforeSlot(ctx context.Context, o wiring.Options, did func(string)) error {
+	s := &setup{Options: o, did: did}
+	defer s.close(ctx)
+	return ops.Steps(ctx, s.connect, s.ensureRole, s.prepareState, s.ensureTables)
+}
+
+// readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
+func (s *setup) readPolling(ctx context.Context) (*poll.Record, error) {
+	exists, err := s.ask(ctx, "the progress of polling", `/* walferry:exists */ select exists(select from pg_catalog.pg_tables
+		where schemaname = 'walferry_poll' and tablename = 'pollers')`)
+	if !exists {
+		return nil, err
+	}
+	r, err := (&poll.Database{Name: s.Database.Name}).Read(ctx, s.owner)
+	if errors.Is(err, poll.ErrNotSetUp) {
+		return nil, nil
+	}
+	return &r, err
+}
+
+// switchedSlot returns the name of the slot that `walferry switch-to-wal` makes.
+func (s *setup) switchedSlot() string {
+	return (&config.Database{Name: s.Database.Name, Source: config.SourcePoll}).StateName()
+}
+
+// findBorder schedules what is left of polling for removal, with the slot that has taken its place.
+func (d *dropping) findBorder(ctx context.Context) error {
+	if d.Database.Slot != d.switchedSlot() {
+		return nil
+	}
+	r, err := d.readPolling(ctx)
+	if err == nil && r != nil && r.Switched != "" {
+		remove := func(ctx context.Context) error { return (&poll.Database{Name: d.Database.Name}).Remove(ctx, d.owner) }
+		d.removals = append(d.removals, removal{"the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove, false})
+	}
+	return err
+}
+
+// checkNotPolled fails if a new slot would take the place of polling: it does not send the rows that are pending.
+func (s *setup) checkNotPolled(ctx context.Context) error {
+	if s.slot != nil && !s.needsCheckpoint {
+		return nil
+	}
+	switch r, err := s.readPolling(ctx); {
+	case err != nil, r == nil:
+		return err
+	case r.Switched == "":
+		return hint.Errorf("put source: poll back, and run `walferry switch-to-wal`, which says what to change. To give those rows up, run `walferry drop` with source: poll",
+			"the database is polled under this name, and a new slot would not send the rows that are not delivered yet")
+	case s.Database.Slot != s.switchedSlot():
+		return hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
+	case !s.AcceptGap:
+		return hint.Errorf("put source: poll back, and run `walferry switch-to-wal` again. To give up the rows since then: --accept-gap",
+			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
+	}
+	return nil
+}
+
+// checkNoSlot fails if polling would begin for a table that a slot of walferry reads. The slot may have events that no row shows, and has marked no row.
+func checkNoSlot(ctx context.Context, o wiring.Options, conn *pgx.Conn) error {
+	var tables []string
+	for _, t := range o.Database.Outbox {
+		tables = append(tables, t.Table)
+	}
+	var slot, table string
+	err := conn.QueryRow(ctx, `/* walferry:readers */ select slot_name::text, schemaname || '.' || tablename
+		from pg_catalog.pg_replication_slots, pg_catalog.pg_publication p join pg_catalog.pg_publication_tables using (pubname)
+		where database = current_database() and schemaname || '.' || tablename = any($1::text[])
+			and strpos(obj_description(p.oid, 'pg_publication'), format('slot %s reads tables: ', slot_name)) > 0 limit 1`, tables).Scan(&slot, &table)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows), err == nil && o.AcceptGap:
+		return nil
+	case err != nil:
+		return fmt.Errorf("look for slots that read the outbox tables: %w", err)
+	}
+	schema, name, _ := strings.Cut(table, ".")
+	return hint.Errorf("stop the writers, let walferry catch up with its former configuration, and run `walferry drop` with that: see docs/polling.md. "+
+		"If the slot is to stay, for another walferry: --accept-gap",
+		"slot %q reads table %s: polling would not know what it has sent, nor what it still has", slot, replication.Table{Schema: schema, Name: name})
+}

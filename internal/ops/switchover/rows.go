@@ -1,0 +1,130 @@
+package switchover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/route"
+)
+
+// account is what is known of the rows before the border. After it nothing looks at a row's status, so the exceptions are stored.
+type account struct {
+	book     *delivery.Book
+	pending  int64
+	expired  int64
+	omission *delivery.Omission   // the rows that polling has left alone
+	owed     *delivery.Settlement // the rows that are not known to be delivered
+}
+
+func (s *switchover) openBook(ctx context.Context) (err error) {
+	if s.account.expired, err = state.Expired(ctx, wiring.Letters(s.wal)); err == nil {
+		s.account.book, err = delivery.Open(ctx, s.Options.Options, delivery.Polled(s.db, &s.record, s.values))
+	}
+	return err
+}
+
+// pending returns the queries for the rows that are not delivered.
+func (s *switchover) pending() []table.Query {
+	return s.account.book.Classify(s.db.Queries(s.record.Progress))
+}
+
+// screen counts the pending rows, and fails if a bridge would halt at one. So nothing is published whose delivery is not stored afterwards.
+func (s *switchover) screen(ctx context.Context) error {
+	return ops.ReadMessages(ctx, s.snapshot, route.New(s.RouteConfig()), s.pending(), func(row *table.Row, _ *route.Message, broken *table.RowError) error {
+		if s.account.pending++; broken == nil || publish.Diverts(&s.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
+			return nil
+		}
+		if known, err := s.account.book.Row(row); err != nil || known.Withheld() {
+			return err
+		}
+		return hint.Errorf("correct the row, or let `walferry run` halt there and decide with `walferry dlq show`. Then run this command again", "%v", broken)
+	})
+}
+
+// readExceptions finds the rows of the snapshot that are neither pending nor known to be delivered by walferry.
+func (s *switchover) readExceptions(ctx context.Context) error {
+	if err := ops.Steps(ctx, s.openBook, s.screen); err != nil || s.db.Store == nil {
+		return err
+	}
+	a, total := &s.account, int64(0)
+	queries := a.book.Classify(wiring.Queries(s.wal))
+	for i := range queries {
+		q := &queries[i]
+		q.Where = fmt.Sprintf("%s in ('%c', '%c')", q.Class, poll.ClassEarlier, poll.ClassOther)
+		n, err := s.snapshot.Count(ctx, *q)
+		if err != nil {
+			return err
+		}
+		total, q.Where = total+n, fmt.Sprintf("%s not in ('%c', '%c')", q.Class, poll.ClassPending, poll.ClassDelivered)
+		if a.book.Doubts(s.db.Tables[i].Name()) {
+			q.Where = fmt.Sprintf("%s <> '%c'", q.Class, poll.ClassPending)
+		}
+	}
+	a.omission, a.owed = delivery.NewOmission(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
+	a.omission.Polled, a.omission.Settled = true, true
+	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
+		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
+		case delivery.LeftOut:
+			a.omission.Add(row)
+			a.omission.Settled = a.omission.Settled && row.Class == poll.ClassEarlier
+		case delivery.Unknown:
+			a.owed.Owe(row.Table(), row.XID)
+		}
+		return nil
+	})
+}
+
+// publish publishes the pending rows in the order of polling, and waits for their acknowledgements.
+func (s *switchover) publish(ctx context.Context) error {
+	if s.account.pending == 0 {
+		return nil
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	o, book := s.Options.Options, s.account.book
+	book.Keys.Passed()
+	out, err := publish.Start(ctx, publish.Options{
+		Options: o, Rules: publish.Rules{Parked: book.Keys}, Server: s.server, Book: book,
+		Open: publish.To(wiring.Broker(o), wiring.PublishingRows(o)), Fail: fail, Timeout: publish.Timeout,
+	})
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	err = s.snapshot.ReadAll(ctx, s.pending(), func(row *table.Row, broken *table.RowError) error {
+		if _, err := out.Row(ctx, row, broken); err != nil {
+			return err
+		}
+		return context.Cause(ctx)
+	})
+	if err == nil {
+		err = out.Finish(ctx)
+	}
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	s.tell("published the last %d rows of polling", out.Counts[delivery.Delivered])
+	for _, line := range out.Counts.Lines() {
+		s.Say(line)
+	}
+	return nil
+}
+
+// pass stores the delivery of the pending rows, so that neither a poller nor a second run publishes them again.
+func (s *switchover) pass(ctx context.Context) error {
+	unmarked, err := s.lease.Pass(ctx, s.conn, s.snapshot)
+	if unmarked > 0 {
+		s.tell("note: %d delivered rows were not marked, because they are locked or a trigger prevents it", unmarked)
+	}
+	s.snapshot.Close(ctx)
+	return err
+}

@@ -1,0 +1,62 @@
+package poll
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/table"
+)
+
+// The results of Table.Class.
+const (
+	ClassPending   = 'p'
+	ClassDelivered = 'd' // or made a dead letter
+	ClassSkipped   = 's' // it may be one of those that Lease.SkipOlder has passed
+	ClassEarlier   = 'e' // it was marked before walferry marked any row, so by another relay
+	ClassOther     = 'o' // its status is neither pending nor sent
+)
+
+const nextXID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+
+// xmin is the transaction that has written the present version of a row, with its epoch.
+func xmin() string { return table.FullXID("t.xmin", "(select "+nextXID+")") }
+
+// Class returns an SQL expression that says what p and the row with the alias t tell of its delivery. Call Describe first.
+func (t *Table) Class(p Place) string {
+	doubt, class := "false", ClassEarlier
+	switch {
+	case !t.Progress.Marks() && p.Skipped != 0:
+		doubt, class = fmt.Sprintf("%s <= %d", column(t.order()), p.Skipped), ClassSkipped
+	case !t.Progress.Marks():
+	case p.FirstMark.Table == t.identity():
+		doubt = fmt.Sprintf("%s < %d", xmin(), p.FirstMark.XID)
+	default:
+		doubt = "true"
+	}
+	return fmt.Sprintf("case when %s then '%c' when (%s) is not true then '%c' when %s then '%c' else '%c' end",
+		t.Pending(p), ClassPending, t.Delivered(p), ClassOther, doubt, class, ClassDelivered)
+}
+
+// FirstMark tells the marks of walferry from those of the relay before it, whose records cannot be matched with rows.
+type FirstMark struct {
+	XID   uint64 `json:"xid"`   // no mark of walferry has a lower one
+	Table string `json:"table"` // cluster and OID: a copy of the table has other transaction IDs
+}
+
+func (t *Table) identity() string { return fmt.Sprintf("%s/%d", t.SystemID, t.OID) }
+
+// noteFirstMark adds the FirstMark of a table to l.Progress, unless it is there. Call it before rows are marked.
+func (l *Lease) noteFirstMark(ctx context.Context, conn *pgx.Conn, t *Table) error {
+	p := l.Progress[t.Name()]
+	if p.FirstMark.Table == t.identity() {
+		return nil
+	}
+	rows, err := run(ctx, conn, "select "+nextXID)
+	if err == nil {
+		p.FirstMark = FirstMark{uint64(digits(rows[0][0])), t.identity()}
+		l.Progress[t.Name()] = p
+	}
+	return err
+}
