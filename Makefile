@@ -150,6 +150,10 @@ soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats t
 	$(GO) test -c -tags faults -o bin/faults.test ./test/integration
 	cd test/integration && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' ../../bin/faults.test -test.run '^TestSoak$$' -test.timeout 0
 
+.PHONY: poll-switches
+poll-switches: servers ## Switch from polling to the WAL 20 times under load, and 20 times with kills
+	$(GO) test -count=1 -v -timeout 30m -run 'TestSwitchUnderLoad|TestSwitchWithKills' ./test/polling -switches 20
+
 .PHONY: poison
 poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
 	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration
