@@ -9,5 +9,5 @@ type Audited interface {
 // Loss says which acknowledged events a broker no longer has.
 type Loss struct {
 	What   string // for people
-	Events uint64 // at most so many
+	Events uint64 // an estimate
 }

@@ -169,13 +169,12 @@ func (s *targets) review(ctx context.Context, names []string) error {
 // look reads a stream, and has the audit compare it with what it has acknowledged. The caller holds s.asking.
 func (s *targets) look(ctx context.Context, name string) (*target, error) {
 	end := s.audit.end(name)
-	acknowledged := end.last.Load()
-	info, err := s.conn.Info(ctx, name)
+	info, err := s.audit.inspect(ctx, s.conn, end)
 	if err != nil {
 		return nil, err
 	}
 	var t *target
-	if s.audit.compare(end, acknowledged, info); info != nil {
+	if info != nil {
 		t = &target{StreamInfo: info, end: end, usualAnswer: `{"stream":"` + name + `","seq":`}
 		if info.Config.Retention == jetstream.InterestPolicy {
 			if t.wanted, err = s.conn.wanted(ctx, name); err != nil {

@@ -1,0 +1,199 @@
+package nats
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nkeys"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+const secret = "s3cr3t-of-the-test"
+
+func file(t *testing.T, content string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	must(t, os.WriteFile(path, []byte(content), 0o600))
+	return path
+}
+
+// logins checks that walferry publishes with each of the good keys of sink.nats, and says the text with each of the bad ones.
+func (w *world) logins(good []string, bad map[string]string, secrets ...string) {
+	w.t.Helper()
+	s := site.New(w.t)
+	for i, keys := range good {
+		w.configure(s, keys, "", "")
+		s.Do(0, "init")
+		bridge := s.Run()
+		insert(s, i, i)
+		w.awaitMessages(i + 1)
+		s.Do(0, "doctor")
+		bridge.Stop()
+	}
+	for keys, text := range bad {
+		w.configure(s, keys, "", "")
+		s.Do(1, "doctor", text)
+		s.Do(1, "run", text)
+	}
+	for _, secret := range append(secrets, secret) {
+		if strings.Contains(s.Said(), secret) {
+			w.t.Errorf("walferry has printed %s", secret)
+		}
+	}
+}
+
+type key struct {
+	nkeys.KeyPair
+	public, seed string
+}
+
+func newKey(t *testing.T, prefix nkeys.PrefixByte) key {
+	t.Helper()
+	pair, err := nkeys.CreatePair(prefix)
+	must(t, err)
+	public, err := pair.PublicKey()
+	seed, seedErr := pair.Seed()
+	must(t, errors.Join(err, seedErr))
+	return key{pair, public, string(seed)}
+}
+
+const refused = "check the login in sink.nats"
+
+func TestPasswordAndNKey(t *testing.T) {
+	t.Parallel()
+	user, stranger := newKey(t, nkeys.PrefixByteUser), newKey(t, nkeys.PrefixByteUser)
+	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("authorization {users: [{user: u, password: %q}, {nkey: %s}]}", secret, user.public)}, nats.UserInfo("u", secret))
+	url := func(password string) string { return "url: 'nats://u:" + password + "@" + w.Nodes[0].Addr() + "'" }
+	w.logins(
+		[]string{url(secret), "username: u, password_file: " + file(t, secret+"\n"), "nkey_file: " + file(t, user.seed+"\r\n")},
+		map[string]string{"": refused, url(secret + "x"): refused, "nkey_file: " + file(t, stranger.seed): refused},
+		user.seed, stranger.seed)
+}
+
+func TestTokenFileIsReadAgain(t *testing.T) {
+	t.Parallel()
+	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("authorization {token: %q}", secret)}, nats.Token(secret))
+	path := file(t, secret)
+	s := w.site("token_file: "+path, "", "")
+	s.Do(0, "init")
+	bridge := s.Run()
+	bridge.AwaitState("streaming")
+	must(t, os.WriteFile(path, []byte(secret+"-next"), 0o600))
+	must(t, w.Kill())
+	must(t, w.Start(t.Context()))
+	bridge.AwaitOutput("Authorization Violation")
+	must(t, os.WriteFile(path, []byte(secret), 0o600))
+	insert(s, 1, 1)
+	if w.awaitMessages(1); strings.Contains(s.Said(), secret) {
+		t.Error("walferry has printed the token")
+	}
+}
+
+// sign returns a JWT of NATS about subject.
+func (k key) sign(t *testing.T, subject key, claims map[string]any) string {
+	t.Helper()
+	claims["version"] = 2
+	body, err := json.Marshal(map[string]any{"iat": time.Now().Unix() - 60, "iss": k.public, "sub": subject.public, "name": claims["type"], "nats": claims})
+	must(t, err)
+	encode := base64.RawURLEncoding.EncodeToString
+	signed := encode([]byte(`{"typ":"JWT","alg":"ed25519-nkey"}`)) + "." + encode(body)
+	signature, err := k.Sign([]byte(signed))
+	must(t, err)
+	return signed + "." + encode(signature)
+}
+
+func TestCredentialsFile(t *testing.T) {
+	t.Parallel()
+	operator, system, account := newKey(t, nkeys.PrefixByteOperator), newKey(t, nkeys.PrefixByteAccount), newKey(t, nkeys.PrefixByteAccount)
+	limits := map[string]int{"subs": -1, "data": -1, "payload": -1, "conn": -1, "disk_storage": -1, "streams": -1, "consumer": -1, "mem_storage": -1}
+	conf := fmt.Sprintf("operator: %q\nsystem_account: %s\nresolver: MEMORY\nresolver_preload {%[2]s: %q, %s: %q}",
+		operator.sign(t, operator, map[string]any{"type": "operator"}), system.public, operator.sign(t, system, map[string]any{"type": "account"}),
+		account.public, operator.sign(t, account, map[string]any{"type": "account", "limits": limits}))
+	user := newKey(t, nkeys.PrefixByteUser)
+	credentials := func(issuer key) string {
+		return file(t, fmt.Sprintf("-----BEGIN NATS USER JWT-----\n%s\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n%s\n------END USER NKEY SEED------\n",
+			issuer.sign(t, user, map[string]any{"type": "user", "subs": -1, "data": -1, "payload": -1}), user.seed))
+	}
+	good := credentials(account)
+	own(t, servers.NATSOptions{Config: conf}, nats.UserCredentials(good)).logins([]string{"credentials_file: " + good},
+		map[string]string{"credentials_file: " + credentials(newKey(t, nkeys.PrefixByteAccount)): refused}, user.seed, "eyJ")
+}
+
+// certificate returns the files of a certificate for 127.0.0.1 that is its own CA, and of its key.
+func certificate(t *testing.T) (certFile, keyFile string) {
+	t.Helper()
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	c := &x509.Certificate{NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{{127, 0, 0, 1}}}
+	c.Subject.CommonName = rand.Text()
+	signed, err := x509.CreateCertificate(rand.Reader, c, c, &private.PublicKey, private)
+	encoded, keyErr := x509.MarshalPKCS8PrivateKey(private)
+	must(t, errors.Join(err, keyErr))
+	return file(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: signed}))), file(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encoded})))
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	serverCert, serverKey := certificate(t)
+	clientCert, clientKey := certificate(t)
+	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("tls {cert_file: %q, key_file: %q, ca_file: %q, verify: true, timeout: 60}", serverCert, serverKey, clientCert)},
+		nats.RootCAs(serverCert), nats.ClientCert(clientCert, clientKey))
+	client := ", cert_file: " + clientCert + ", key_file: " + clientKey + "}"
+	w.logins([]string{"tls: {enabled: true, ca_file: " + serverCert + client}, map[string]string{
+		"tls: {enabled: true, ca_file: " + clientCert + client:                     "check sink.nats.tls.ca_file",
+		"tls: {enabled: true, server_name: other, ca_file: " + serverCert + client: "check sink.nats.tls.ca_file",
+		"url: 'tls://" + shared(t).Nodes[0].Addr() + "'":                           "turn TLS on in the server",
+	})
+	// With TLS 1.3 the server's refusal races with its closing of the connection, so the text varies.
+	w.site("tls: {enabled: true, ca_file: "+serverCert+"}", "", "").Do(1, "doctor", "connect to NATS")
+}
+
+func TestDocumentedRights(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/nats.md")
+	must(t, err)
+	rights := string(regexp.MustCompile(`(?s)permissions: \{\n.*?\n\}`).Find(page))
+	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("authorization {users: [{user: admin, password: a}, {user: u, password: %q, %s}]}", secret, rights)},
+		nats.UserInfo("admin", "a"))
+	s := site.New(t)
+	configure := func(topic string) {
+		s.Configure(`databases: [{name: shop, dsn: '$DSN', slot: $NAME, publication: $NAME, outbox: [{table: outbox, on_poison: dead_letter, topic: '` + topic + `'}]}]
+checkpoint: {interval: 100ms}
+sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
+	}
+	configure("outbox.event.{aggregatetype}")
+	s.Do(0, "init")
+	bridge := s.Run()
+	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('a..b', 'k', 'placed', '0')")
+	insert(s, 1, 20)
+	s.CaughtUp()
+	s.Do(0, "dlq list", "no NATS subject")
+	s.Do(0, "doctor")
+	s.Start("reconcile").Wait()
+	s.Do(0, "replay --from-table")
+	bridge.Stop()
+	if strings.Contains(s.Said(), "ermission") {
+		t.Fatal("a right is missing")
+	}
+	configure("forbidden")
+	s.Do(0, "init", "added forbidden")
+	insert(s, 21, 21)
+	s.Do(1, "run", `Permissions Violation for Publish to \"forbidden\"`, "docs/nats.md")
+}
