@@ -100,6 +100,7 @@ linters:
           list-mode: lax
           files:
             - ${base-path}/examples/lock/**
+            - ${base-path}/examples/nats/**
             - ${base-path}/examples/orm/**
             - ${base-path}/examples/rabbitmq/**
             - ${base-path}/examples/service/**

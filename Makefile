@@ -37,7 +37,7 @@ unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE 
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
-MODULES := bench consume consume/telemetry examples/lock examples/orm examples/rabbitmq examples/service examples/shop inbox inbox/redisinbox outbox test/compat test/services
+MODULES := bench consume consume/telemetry examples/lock examples/nats examples/orm examples/rabbitmq examples/service examples/shop inbox inbox/redisinbox outbox test/compat test/services
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -227,7 +227,7 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 .PHONY: integration
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
 	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
-	$(in_memory); for tests in orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
+	$(in_memory); for tests in nats orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
 
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)

@@ -30,6 +30,14 @@ func (s *session) ends() map[string][]byte {
 	return s.topics.Ends()
 }
 
+// awaitAudit ends a session whose sink has lost its broker. A broker that returns may have lost events, and an idle session would not find out.
+func (s *session) awaitAudit(ctx context.Context) error {
+	if a, ok := s.sink.(broker.Audited); ok {
+		return a.Await(ctx)
+	}
+	return nil
+}
+
 // reportLost withdraws all proof of delivery, because it is not known which events are lost, and says so.
 func (s *session) reportLost(ctx context.Context, l broker.Loss) {
 	const what, hint = " has lost events that it had acknowledged", "`walferry reconcile --repair` publishes what the outbox tables still hold of them"

@@ -143,7 +143,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	}
 	s.streamed = true
 	defer s.keepCheckpoints(ctx)()
-	defer s.background(ctx, s.retain, s.watchTopics, s.awaitRetry)()
+	defer s.background(ctx, s.retain, s.watchTopics, s.awaitAudit, s.awaitRetry)()
 	s.enter(Streaming)
 	s.log.Info().Stringer("confirmed_lsn", s.stream.Start).Str("system_id", s.stream.Server.SystemID).
 		Int("server_version", s.stream.Server.Version).Msg("streaming")

@@ -51,7 +51,7 @@ func TestLostTailIsReportedAndRepaired(t *testing.T) {
 		t.Errorf("/status has %s", lost)
 	}
 	s.Start("prune", "--keep", "1ms").Wait()
-	if rows := s.Query("SELECT count(*) FROM outbox WHERE payload::int > 2"); rows != "3" {
+	if rows := s.Query("SELECT count(*) FROM outbox WHERE payload::text::int > 2"); rows != "3" {
 		t.Fatalf("prune has left %s of the 3 rows whose events are lost", rows)
 	}
 	counts(s, 0, "--repair", map[string]int{"repaired": 3})

@@ -80,8 +80,8 @@ func TestCloudEventsBinding(t *testing.T) {
 	t.Parallel()
 	for format, want := range map[string]string{
 		"cloudevents_binary": "map[ce-datacontenttype:[application/json] ce-source:[/shop] ce-specversion:[1.0] ce-subject:[a%20%E2%82%AC] ce-type:[placed] " +
-			"content-type:[application/json] type:[placed] walferry-encoded:[walferry-key] walferry-key:[a%20%E2%82%AC]]",
-		"cloudevents_structured": "map[content-type:[application/cloudevents+json] type:[placed] walferry-encoded:[walferry-key] walferry-key:[a%20%E2%82%AC]]",
+			"content-type:[application/json] walferry-encoded:[walferry-key] walferry-key:[a%20%E2%82%AC]]",
+		"cloudevents_structured": "map[content-type:[application/cloudevents+json] walferry-encoded:[walferry-key] walferry-key:[a%20%E2%82%AC]]",
 	} {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/sink"
 )
 
 func padded(ev *decode.Event, size int) *decode.Event {
@@ -41,7 +43,7 @@ func TestMessageThatIsStoredLate(t *testing.T) {
 	b.Dial = between.dial
 	held := between.catch(&between.up, "id: id-1")
 	s := open(t, b, w.config()).send(order("a", 1), order("a", 2)).flush()
-	(<-held)()
+	receive(t, held)()
 	s.send(order("a", 3)).flush()
 	w.holds("a1 a2 a3")
 }
@@ -107,27 +109,20 @@ func TestOrderWhileTheLeaderMoves(t *testing.T) {
 	}
 }
 
-func TestFrozenServer(t *testing.T) {
+func TestFrozenServerIsGivenUp(t *testing.T) {
 	t.Parallel()
 	w := own(t, servers.NATSOptions{})
 	w.stream(nil)
-	between, b := new(wire), w.broker()
-	b.Dial = between.dial
-	s := open(t, b, w.config()).send(order("a", 1)).flush()
+	s := open(t, w.broker(), w.config()).send(order("a", 1)).flush()
 	must(t, w.Nodes[0].Freeze())
-	tries := make(chan struct{}, 100)
-	between.set(func() {
-		between.up = func(frame []byte, _ func()) bool {
-			if strings.Contains(string(frame), "id: id-2") {
-				tries <- struct{}{}
-			}
-			return true
-		}
-	})
-	s.send(order("a", 2), order("a", 3))
-	<-tries
-	<-tries
+	ctx, cancel := context.WithTimeout(t.Context(), site.Patience)
+	defer cancel()
+	err := s.send(order("a", 2), order("a", 3)).Flush(ctx)
+	if class, _, _ := w.broker().Classify(err); class != sink.Retry {
+		t.Fatalf("got %v of the class %q, want a retry", err, class)
+	}
+	s.Close()
 	must(t, w.Nodes[0].Thaw())
-	s.flush()
+	open(t, w.broker(), w.config()).send(order("a", 2), order("a", 3)).flush()
 	w.holds("a1 a2 a3")
 }

@@ -59,8 +59,8 @@ func TestCrashBetweenTheKeysOfOneWrite(t *testing.T) {
 		must(t, err)
 		second.Close()
 		answer := between.catch(&between.down, `{"`)
-		(<-late)() // it is fenced
-		<-answer
+		receive(t, late)() // it is fenced
+		receive(t, answer)
 		got, err := store.Read(t.Context())
 		if must(t, err); !maps.EqualFunc(got, want, bytes.Equal) || !maps.EqualFunc(second.Values(), want, bytes.Equal) {
 			t.Errorf("after %d keys: got %q, then %q, want %q", written, second.Values(), got, want)

@@ -43,7 +43,7 @@ func TestInterestRetentionNeedsAConsumer(t *testing.T) {
 		t.Fatalf("the stream has %d messages, want 1", len(got))
 	}
 
-	review := <-between.catch(&between.up, "STREAM.INFO") // so that the next event is sent before the sink has looked again
+	review := receive(t, between.catch(&between.up, "STREAM.INFO")) // so that the next event is sent before the sink has looked again
 	must(t, stream.DeleteConsumer(t.Context(), "all"))
 	s.send(order("a", 2)).flush()
 	review()

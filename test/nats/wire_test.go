@@ -8,6 +8,10 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // wire is between walferry and a real server, and can hold back or drop the frames of the protocol.
@@ -94,4 +98,14 @@ func (w *wire) catch(direction *func([]byte, func()) bool, text string) chan fun
 		}
 	})
 	return held
+}
+
+func receive(t *testing.T, held chan func()) (send func()) {
+	t.Helper()
+	select {
+	case send = <-held:
+	case <-time.After(site.Patience):
+		t.Fatal("the frame has not come")
+	}
+	return send
 }

@@ -146,7 +146,7 @@ func (l *link) verify(m *message, sequence uint64) {
 	first, err := l.get(l.alive, t.Config.Name, query{Sequence: sequence})
 	switch {
 	case err != nil:
-		l.out.Abort(err)
+		l.end(err)
 	case first == nil && t.Config.Retention != jetstream.LimitsPolicy, first != nil && first.Header.Get(jetstream.MsgIDHeader) == *id:
 		l.audit.stored(t.end, 0, sequence, *id)
 		l.out.Ack(m, int64(sequence))

@@ -37,7 +37,7 @@ type end struct {
 }
 
 // audit finds acknowledged events that a stream has lost. A server syncs its files only every two minutes by default, and a stream
-// can be deleted while the checkpoint lives on. It implements broker.Audited.
+// can be deleted while the checkpoint lives on.
 type audit struct {
 	lost func(broker.Loss)
 

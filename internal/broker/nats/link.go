@@ -66,10 +66,20 @@ type link struct {
 	doubts  chan doubt
 }
 
-// audited is the sink.
+// audited is the sink. It implements broker.Audited.
 type audited struct {
 	*window.Sink[flight]
 	*audit
+	alive context.Context
+}
+
+func (s audited) Await(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-s.alive.Done():
+		return context.Cause(s.alive)
+	}
 }
 
 // Open implements broker.Broker.
@@ -106,7 +116,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 	for range verifiers {
 		l.goroutines.Go(l.settleDoubts)
 	}
-	return audited{l.out, l.audit}, nil
+	return audited{l.out, l.audit, l.alive}, nil
 }
 
 // Prepare implements window.Link.

@@ -231,7 +231,7 @@ func (l *link) watch() {
 		case <-time.After(reviewEvery):
 		}
 		if err := l.targets.review(l.alive, nil); err != nil {
-			l.out.Abort(err)
+			l.end(err)
 		}
 	}
 }

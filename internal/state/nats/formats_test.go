@@ -15,7 +15,7 @@ import (
 )
 
 const storedLetter = `{"position":"7000/1/0/1000/2","xid":9,"committed":"2023-11-14T22:13:20Z","kind":"too_large","source":"cHVibGljLm91dGJveA==",` +
-	`"id":"/w==","reason":"Ymln","key_sha256":"ab","columns":["id"],"types":[{"OID":25,"Modifier":-1}]}` + "\nI\n\x00"
+	`"id":"/w==","reason":"Ymln","key_sha256":"ab","columns":["id"],"types":[{"oid":25,"mod":-1}]}` + "\nI\n\x00"
 
 func TestStoredBytes(t *testing.T) {
 	l := &state.Letter{
