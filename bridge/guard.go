@@ -13,19 +13,24 @@ import (
 )
 
 // Guard watches the slot for Status and the metrics until ctx ends, and returns nil. Run does that itself: call it after Run has failed.
-func (b *Bridge) Guard(ctx context.Context) error {
-	if b.db.Polls() {
-		return nil
-	}
-	return b.watcher.Run(ctx)
-}
+func (b *Bridge) Guard(ctx context.Context) error { return b.watcher.Run(ctx) }
 
 // own tells the guard what only this instance knows.
 func (b *Bridge) own() guard.Own {
 	b.mu.Lock()
-	state, stored := b.status.State, b.status.stored
+	status := b.status
 	b.mu.Unlock()
-	o := guard.Own{Halted: state.Halted(), Paused: state == Paused, Stored: stored}
+	state := status.State
+	o := guard.Own{Halted: state.Halted(), Paused: state == Paused, Stored: status.stored}
+	if b.db.Polls() {
+		if o.Session = state == Streaming || state == Draining; status.WaitsFor != "" {
+			o.Waits, o.Why = guard.Postgres, status.waits
+		} else if status.Inflight > 0 {
+			o.Waits = guard.Broker
+		}
+		o.Standby = state == OnStandby
+		return o
+	}
 	s := b.latest.Load()
 	if s == nil {
 		return o

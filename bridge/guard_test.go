@@ -36,7 +36,7 @@ func TestTheGuardNamesABrokerThatDoesNotAnswer(t *testing.T) {
 		sleep(time.Minute)
 		r.mustJudge(guard.Flowing, "")
 		r.finishAfter(0)
-		if log := r.log.String(); strings.Count(log, "stalled: ") != 1 || strings.Count(log, "WAL is confirmed again") != 1 {
+		if log := r.log.String(); strings.Count(log, "stalled: ") != 1 || strings.Count(log, "events move again") != 1 {
 			t.Errorf("want the stall and its end once each:\n%s", log)
 		}
 	})

@@ -21,7 +21,7 @@ func Handler(ctx context.Context, statuses func() []bridge.Status, metrics prome
 	past := new(histories)
 	go watch(ctx, statuses, past)
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", servePage(statuses, past, version, time.Now))
+	mux.HandleFunc("GET /{$}", servePage(statuses, past, metrics, version, time.Now))
 	mux.Handle("GET /page.css", http.FileServerFS(files))
 	mux.Handle("GET /page.js", http.FileServerFS(files))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))

@@ -18,7 +18,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/guard"
 )
 
 var chromium = flag.String("chromium", "chromium", "the browser")
@@ -44,11 +47,11 @@ func anHour(now time.Time) ([]bridge.Status, *histories) {
 	began, halted := now.Add(-70*time.Minute), now.Add(-12*time.Minute)
 	shop := bridge.Status{
 		Database: "shop", State: bridge.Streaming, Role: "leader", Ready: true,
-		WALStatus: "reserved", RestartLag: 18 << 20, LastEvent: now.Add(-time.Second),
+		WALStatus: "reserved", RestartLag: 18 << 20, LastEvent: now.Add(-time.Second), Undelivered: &bridge.Undelivered{},
 	}
 	billing := bridge.Status{
 		Database: "billing", State: bridge.Streaming, Role: "leader", Ready: true, Behind: 0.1,
-		WALStatus: "reserved", RestartLag: 212 << 20,
+		WALStatus: "reserved", RestartLag: 12 << 20, Undelivered: &bridge.Undelivered{},
 	}
 	all := new(histories)
 	past, backlog := []*history{all.of("shop"), all.of("billing")}, int64(0)
@@ -67,6 +70,8 @@ func anHour(now time.Time) ([]bridge.Status, *histories) {
 			shop.Events += written + backlog
 			backlog = 0
 		}
+		shop.RestartLag = 18<<20 + backlog<<10
+		shop.Room = room(shop.RestartLag)
 		past[0].add(shop, at)
 		if at.Before(halted) {
 			billing.Events += int64(60 + 30*math.Cos(t/7))
@@ -74,11 +79,19 @@ func anHour(now time.Time) ([]bridge.Status, *histories) {
 		} else {
 			billing.State, billing.Role, billing.Ready, billing.Behind, billing.DeadLetters = bridge.Failed, "none", false, 0, 2
 			billing.Reason = `failed: event 7720430598066908237/1/0/7C2B5E40/1 cannot be published: "outbox.event.customer order" is no legal topic name`
-			billing.Hint = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
+			billing.Hint = "`walferry dlq add --database billing 7720430598066908237/1/0/7C2B5E40/1` makes the event with id \"4711\" a dead letter; " +
+				"until then nothing after it is published"
+			billing.RestartLag, billing.ConfirmedLag = billing.RestartLag+290<<10, billing.ConfirmedLag+290<<10
 		}
+		billing.Room = room(billing.RestartLag)
 		past[1].add(billing, at)
 	}
 	return []bridge.Status{shop, billing}, all
+}
+
+func room(kept int64) *guard.Room {
+	const limit = 512 << 20
+	return &guard.Room{Limit: limit, Left: limit - kept, Used: float64(kept) / limit}
 }
 
 // TestThePageInABrowser writes the screenshots of the documentation.
@@ -90,6 +103,12 @@ func TestThePageInABrowser(t *testing.T) {
 		bridges[0].Inflight = inflight.Add(1)
 		return slices.Clone(bridges)
 	}
+	registry := prometheus.NewRegistry()
+	published := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "walferry_events_published_total"}, []string{"database", "topic"})
+	registry.MustRegister(published)
+	published.WithLabelValues("shop", "outbox.event.order").Add(float64(bridges[0].Events * 4 / 5))
+	published.WithLabelValues("shop", "outbox.event.customer").Add(float64(bridges[0].Events / 5))
+	published.WithLabelValues("billing", "outbox.event.invoice").Add(float64(bridges[1].Events))
 	mux := http.NewServeMux()
 	mux.Handle("GET /page.css", http.FileServerFS(files))
 	mux.Handle("GET /page.js", http.FileServerFS(files))
@@ -100,7 +119,7 @@ func TestThePageInABrowser(t *testing.T) {
 	mux.HandleFunc("GET /phone", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, phone) })
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
 		answer := httptest.NewRecorder()
-		servePage(statuses, past, "0.1.0", func() time.Time { return now })(answer, r)
+		servePage(statuses, past, registry, "0.1.0", func() time.Time { return now })(answer, r)
 		policy := answer.Header().Get("Content-Security-Policy")
 		w.Header().Set("Content-Security-Policy", strings.Replace(policy, "frame-ancestors 'none'", "frame-ancestors 'self'", 1))
 		fmt.Fprint(w, strings.Replace(answer.Body.String(), `<link rel="icon"`, `<script src="probe.js"></script><link rel="icon"`, 1))
@@ -109,8 +128,8 @@ func TestThePageInABrowser(t *testing.T) {
 	defer server.Close()
 
 	for _, look := range []struct{ image, path, size, flag string }{
-		{"../../docs/images/status.png", "/", "1200,1190", "--blink-settings=preferredColorScheme=1"},
-		{"../../docs/images/status-dark.png", "/", "1200,1190", "--blink-settings=preferredColorScheme=0"},
+		{"../../docs/images/status.png", "/", "1200,1380", "--blink-settings=preferredColorScheme=1"},
+		{"../../docs/images/status-dark.png", "/", "1200,1380", "--blink-settings=preferredColorScheme=0"},
 		{filepath.Join(t.TempDir(), "phone.png"), "/phone", "500,1900", "--blink-settings=preferredColorScheme=1"},
 	} {
 		t.Run(filepath.Base(look.image), func(t *testing.T) {

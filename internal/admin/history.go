@@ -26,8 +26,9 @@ type history struct {
 // minute holds one minute's statistics, shown as one bar in each chart.
 type minute struct {
 	Start  time.Time
-	Events int64   // number of events that Kafka acknowledged in this minute
+	Events int64   // number of events that the broker acknowledged in this minute
 	Behind float64 // maximum lag in this minute, in seconds
+	WAL    int64   // the most bytes that the slot has kept in this minute
 	Bad    bool    // the bridge was unhealthy at some point in this minute
 }
 
@@ -76,6 +77,7 @@ func (h *history) add(s bridge.Status, now time.Time) {
 	m := &h.minutes[len(h.minutes)-1]
 	m.Events += published
 	m.Behind = max(m.Behind, s.Behind)
+	m.WAL = max(m.WAL, s.RestartLag)
 	m.Bad = m.Bad || mood == "bad"
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/walferry/walferry/bridge"
 )
@@ -32,7 +33,9 @@ type card struct {
 	bridge.Status
 	Mood, Words  string // severity ("good", "busy" or "bad") and a short description of the state
 	Why          string
+	Findings     []string
 	ToDo         []string
+	Topics       []topic
 	LastEventAgo string
 	Charts       []chart
 	Changes      []change
@@ -44,6 +47,10 @@ type chart struct {
 	Now         string
 	Peak        float64
 	Bars        []bar
+	Note        string // if not "", it is shown instead of Peak
+	Limit       *line
+
+	top float64 // the value of a bar of full height
 }
 
 // bar is one minute in a chart. Its position and height are in SVG units.
@@ -59,12 +66,14 @@ const (
 )
 
 // servePage returns the handler for the status page. The page is read-only, loads no external resources, and cannot be embedded in a frame.
-func servePage(statuses func() []bridge.Status, past *histories, version string, clock func() time.Time) http.HandlerFunc {
+func servePage(statuses func() []bridge.Status, past *histories, metrics prometheus.Gatherer, version string, clock func() time.Time) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		var cards []card
 		var bad []string // names of the databases whose bridge is unhealthy
+		topics := topicsOf(metrics)
 		for _, s := range statuses() {
 			c := newCard(s, past.of(s.Database), clock())
+			c.Topics = topics[s.Database]
 			if cards = append(cards, c); c.Mood == "bad" {
 				bad = append(bad, s.Database)
 			}
@@ -84,7 +93,7 @@ func servePage(statuses func() []bridge.Status, past *histories, version string,
 func newCard(s bridge.Status, h *history, now time.Time) card {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := card{Status: s, Why: why(s), ToDo: toDo(s), LastEventAgo: ago(s.LastEvent, now), Changes: slices.Clone(h.changes)}
+	c := card{Status: s, Why: why(s), Findings: findings(s), ToDo: toDo(s), LastEventAgo: ago(s.LastEvent, now), Changes: slices.Clone(h.changes)}
 	if len(c.Changes) > 0 {
 		c.Changes[0].Reason = "" // c.Why already shows the reason for the current state
 	}
@@ -105,8 +114,11 @@ func newCard(s bridge.Status, h *history, now time.Time) card {
 		return float64(m.Events) / over.Seconds()
 	}
 	c.Charts = []chart{
-		newChart("Events a second", "events/s", short(h.rate()), h.minutes, now, rate),
-		newChart("Seconds behind", "s behind", behind, h.minutes, now, func(m minute) float64 { return m.Behind }),
+		newChart("Events a second", "events/s", short(h.rate()), 0, h.minutes, now, rate),
+		newChart("Seconds behind", "s behind", behind, 0, h.minutes, now, func(m minute) float64 { return m.Behind }),
+	}
+	if hasSlot(s, h.minutes) {
+		c.Charts = append(c.Charts, walChart(s, h.minutes, now))
 	}
 	return c
 }
@@ -114,8 +126,8 @@ func newCard(s bridge.Status, h *history, now time.Time) card {
 // laggingFrom is the lag, in seconds, at which the status page starts to show a bridge as lagging.
 const laggingFrom = 10
 
-// words returns a short description of a bridge's state. mood is "good", "busy" or "bad", and selects the color and icon on the status page.
-func words(s bridge.Status) (mood, text string) {
+// stateWords is words without what the guard sees.
+func stateWords(s bridge.Status) (mood, text string) {
 	switch s.State {
 	case bridge.Starting:
 		return "busy", "Starting"
@@ -136,11 +148,13 @@ func words(s bridge.Status) (mood, text string) {
 	case bridge.Failed:
 		return "bad", "Halted until somebody acts"
 	}
-	if !s.Ready {
+	switch {
+	case !s.Ready:
 		return "bad", "Not delivering"
-	}
-	if s.Reason != "" {
-		return "busy", "Waiting for Kafka"
+	case s.State == bridge.Blocked:
+		return "busy", "The broker does not take an event"
+	case s.Reason != "":
+		return "busy", "Waiting for the broker"
 	}
 	return "good", "Publishing"
 }
@@ -158,7 +172,8 @@ func toDo(s bridge.Status) (todo []string) {
 	if s.Lost != "" {
 		todo = append(todo, s.Lost)
 	}
-	switch mood, _ := words(s); {
+	todo = append(todo, cures(s)...)
+	switch mood, _ := stateWords(s); {
 	case s.State.Halted() && s.State != bridge.SlotLost, s.State == bridge.Paused:
 		todo = append(todo, "Until then Postgres keeps the WAL for this slot: watch the free space of its disk.")
 	case !s.State.Halted() && mood == "bad":
@@ -167,16 +182,16 @@ func toDo(s bridge.Status) (todo []string) {
 	return todo
 }
 
-func newChart(title, unit, present string, past []minute, now time.Time, value func(minute) float64) chart {
+func newChart(title, unit, present string, limit float64, past []minute, now time.Time, value func(minute) float64) chart {
 	c := chart{Title: title, Unit: unit, Now: present}
 	for _, m := range past {
 		c.Peak = max(c.Peak, value(m))
 	}
-	top := max(1, c.Peak)
+	c.top = max(1, c.Peak, limit)
 	for _, m := range past {
 		ago := int(now.Truncate(time.Minute).Sub(m.Start) / time.Minute)
 		if v := value(m); ago < minutes && (v > 0 || m.Bad) {
-			height := v / top * chartHeight
+			height := v / c.top * chartHeight
 			b := bar{
 				X: float64((minutes - 1 - ago) * barWidth), Y: chartHeight - height, Height: height, Bad: m.Bad,
 				Label: m.Start.UTC().Format("15:04") + " UTC: " + short(v) + " " + unit,

@@ -1,5 +1,6 @@
 // Package guard watches a replication slot from outside of any session: whether its WAL is confirmed, how much room is left before Postgres
-// gives it up, and which transaction holds it back. [Judge] is a pure function of samples; a [Watcher] takes them.
+// gives it up, and which transaction holds it back. If tables are polled, their waiting rows take the place of WAL.
+// [Judge] is a pure function of samples; a [Watcher] takes them.
 //
 // Traps:
 //   - A walsender that hangs keeps its slot active, and shows the wait event that it had last. Only movement is evidence.
@@ -39,13 +40,16 @@ const (
 	OldWalsender Side = "old_walsender"  // of a session of this instance that has ended
 	Other        Side = "other_instance" // or its walsender
 	Standby      Side = "standby_server" // of synchronized_standby_slots
+	Postgres     Side = "postgres"       // it holds polling up
 	Broker       Side = "broker"
 	Store        Side = "store"
 	Bridge       Side = "bridge" // it has halted, or its sessions fail
 )
 
 // Sides lists all sides.
-func Sides() []Side { return []Side{Walsender, OldWalsender, Other, Standby, Broker, Store, Bridge} }
+func Sides() []Side {
+	return []Side{Walsender, OldWalsender, Other, Standby, Postgres, Broker, Store, Bridge}
+}
 
 // Progress is the judgement of whether events move.
 type Progress struct {
@@ -67,24 +71,29 @@ type Report struct {
 	WALStatus    string       // "" if the slot cannot be read
 	RestartLag   int64
 	ConfirmedLag int64
+
+	blind bool // there is no sample
 }
 
 // Own is what an instance knows of itself.
 type Own struct {
 	Walsender string // pid of the walsender of its last session
 	Session   bool   // that session still runs
-	Waits     Side   // Broker or Store, if that session waits for one of them
+	Waits     Side   // Broker, Store or Postgres, if that session waits for one of them
+	Why       string // if it waits for Postgres
 	// Delivered is the LSN up to which the broker has the events. It may not be confirmed yet.
 	Delivered event.LSN
 	// Stored is the progress of the last checkpoint of that session, or without checkpoints that of the broker.
 	Stored         replication.Progress
 	Halted, Paused bool
+	Standby        bool // it waits for the lease of polling
 }
 
 // Sample is one look at a slot.
 type Sample struct {
 	At   time.Time
 	Slot replication.Slot
+	Rows *Rows // instead of Slot, if the tables are polled
 	Own  Own
 	// Stored is the progress of the slot's holder, as Own.Stored. It is zero if it was not asked for.
 	Stored replication.Progress
@@ -94,7 +103,20 @@ type Sample struct {
 	Oldest *Transaction
 }
 
-func (s *Sample) waits() bool { return !replication.Reached(s.Slot.ConfirmedFlush, s.Slot.ServerLSN) }
+func (s *Sample) waits() bool {
+	if s.Rows != nil {
+		return s.Rows.Wait
+	}
+	return !replication.Reached(s.Slot.ConfirmedFlush, s.Slot.ServerLSN)
+}
+
+// place changes when something is confirmed.
+func (s *Sample) place() uint64 {
+	if s.Rows != nil {
+		return uint64(s.Rows.Writes)
+	}
+	return uint64(s.Slot.ConfirmedFlush)
+}
 
 // ours reports whether the slot's holder is, or was, the walsender of this instance.
 func (s *Sample) ours() bool { return s.Slot.Active && s.Slot.ActivePID == s.Own.Walsender }

@@ -31,7 +31,7 @@ func (s *subject) update(cause string, now time.Time) (warn, over bool) {
 }
 
 func (j *journal) note(r *Report, now time.Time) {
-	if r.WALStatus == "" { // the session logs why Postgres cannot be reached
+	if r.blind { // the session logs why Postgres cannot be reached
 		return
 	}
 	p, side := r.Progress, r.Progress.Side
@@ -41,7 +41,7 @@ func (j *journal) note(r *Report, now time.Time) {
 	if warn, over := j.stall.update(string(side), now); warn {
 		j.log.Warn().Str("side", string(side)).Str("hint", p.Cure).Msg("stalled: " + p.Reason)
 	} else if over && p.Verdict == Flowing {
-		j.log.Info().Msg("WAL is confirmed again")
+		j.log.Info().Msg("events move again")
 	}
 
 	level := ""

@@ -207,9 +207,23 @@ func TestTheLogSaysEachChangeOnce(t *testing.T) {
 	}) {
 		j.note(&r, time.Unix(int64(5*i), 0))
 	}
-	for text, want := range map[string]int{"of its limit": 3, "room again": 1, "held back by": 2, "stalled: ": 1, "confirmed again": 1} {
+	for text, want := range map[string]int{"of its limit": 3, "room again": 1, "held back by": 2, "stalled: ": 1, "move again": 1} {
 		if got := strings.Count(log.String(), text); got != want {
 			t.Errorf("%d lines with %q, want %d:\n%s", got, text, want, &log)
+		}
+	}
+}
+
+func TestRowsThatWait(t *testing.T) {
+	for want, own := range map[Side]Own{
+		Broker: {Session: true, Waits: Broker}, Postgres: {Session: true, Waits: Postgres}, Other: {Standby: true}, Bridge: {Halted: true},
+	} {
+		for i, r := range watch(900, func(second int, s *Sample) { // idle, busy, and then nothing moves
+			s.Slot, s.Own, s.Rows = replication.Slot{}, own, &Rows{Wait: second >= 100, Writes: int64(min(max(second, 100), 200)), Holder: "another"}
+		}) {
+			if p := r.Progress; 5*i < 240 && p.Verdict != Flowing || 5*i >= 240 && p.Side != want || r.Room != nil || r.WALStatus != "" {
+				t.Fatalf("after %d s: got %+v, want side %s from 240 s on, and no slot", 5*i, r, want)
+			}
 		}
 	}
 }

@@ -21,7 +21,7 @@ func stillSince(samples []Sample) int {
 	stored := last.Stored
 	for ; i > 0; i-- {
 		before := &samples[i-1]
-		if !before.waits() || before.Own.Paused || before.Slot.ConfirmedFlush != last.Slot.ConfirmedFlush {
+		if !before.waits() || before.Own.Paused || before.place() != last.place() {
 			break
 		}
 		if before.Stored != (replication.Progress{}) {
@@ -44,10 +44,13 @@ func progress(samples []Sample, patience time.Duration) Progress {
 	}
 	waited := last.At.Sub(samples[first].At)
 	if waited < patience {
-		if first == 0 && (!last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
-			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "WAL waits, and none has been seen to move yet"}
+		if first == 0 && (last.Rows != nil || !last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
+			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "something waits, and nothing has been seen to move yet"}
 		}
 		return Progress{Verdict: Flowing, Seconds: waited.Seconds()}
+	}
+	if last.Rows != nil {
+		return rowsStalled(last, waited)
 	}
 	recent := samples[slices.IndexFunc(samples, func(s Sample) bool { return last.At.Sub(s.At) < patience }):]
 	p := blame(recent)
@@ -69,6 +72,11 @@ func mayDecode(side Side, recent []Sample) bool {
 	return side == Walsender && busy || side == Other && (busy || recent[len(recent)-1].Blind)
 }
 
+const (
+	repairBroker = "repair the broker, or the network to it; walferry then continues by itself"
+	readLog      = "correct the cause of the last error in the log; walferry then continues by itself"
+)
+
 // blame names who stalls.
 func blame(recent []Sample) Progress {
 	last := &recent[len(recent)-1]
@@ -88,11 +96,11 @@ func blame(recent []Sample) Progress {
 	case last.Own.Halted:
 		return stalled(Bridge, "the bridge has halted", "")
 	case waits == Broker && !foreign:
-		return stalled(Broker, "the broker does not acknowledge", "repair the broker, or the network to it; walferry then continues by itself")
+		return stalled(Broker, "the broker does not acknowledge", repairBroker)
 	case waits == Store && !foreign:
 		return stalled(Store, "the store does not take the checkpoint", "repair the server that keeps the checkpoints; walferry then continues by itself")
 	case !last.Slot.Active || slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.ActivePID != pid }):
-		return stalled(Bridge, "no session has kept the slot for that long", "correct the cause of the last error in the log; walferry then continues by itself")
+		return stalled(Bridge, "no session has kept the slot for that long", readLog)
 	case last.Slot.WaitsForStandby:
 		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", "start the standby, or take its slot out of that setting")
 	case foreign:

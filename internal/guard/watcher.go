@@ -20,7 +20,9 @@ type Target struct {
 	Connect func(context.Context) (*pgx.Conn, error)
 	// Checkpoint reads the slot's checkpoint. It returns nil if there is none.
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
-	Patience   time.Duration
+	// Rows, if not nil, looks at the polled tables. There is no slot then.
+	Rows     func(context.Context, *pgx.Conn) (*Rows, error)
+	Patience time.Duration
 }
 
 // Watcher samples a slot, whatever its bridge does. It has a connection only while no session offers what it needs.
@@ -67,7 +69,7 @@ func (w *Watcher) Offer(slot *replication.Slot) {
 func (w *Watcher) Run(ctx context.Context) error {
 	w.running.Lock()
 	defer w.running.Unlock()
-	w.report.Store(unknown("the slot has not been read yet"))
+	w.report.Store(unknown("Postgres has not been asked yet"))
 	defer w.report.Store(nil)
 	defer w.disconnect(ctx)
 	w.samples = nil
@@ -96,22 +98,32 @@ func (w *Watcher) Run(ctx context.Context) error {
 }
 
 func unknown(reason string) *Report {
-	return &Report{Progress: Progress{Verdict: Unknown, Reason: reason}}
+	return &Report{Progress: Progress{Verdict: Unknown, Reason: reason}, blind: true}
 }
 
 // look takes a sample, and judges. If slot is nil, it reads it.
 func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
+	var rows *Rows
 	if slot == nil {
+		what := "the slot"
 		err := w.query(ctx, func(ctx context.Context) (err error) {
-			slot, err = replication.ReadSlot(ctx, w.conn, w.target.Slot)
+			if w.target.Rows == nil {
+				slot, err = replication.ReadSlot(ctx, w.conn, w.target.Slot)
+			} else {
+				slot = &replication.Slot{}
+				rows, err = w.target.Rows(ctx, w.conn)
+			}
 			return err
 		})
+		if w.target.Rows != nil {
+			what = "the polled tables"
+		}
 		if err != nil {
 			w.samples = nil // another server may answer next
-			return unknown("the slot cannot be read: " + strings.Join(strings.Fields(err.Error()), " "))
+			return unknown(what + " cannot be read: " + strings.Join(strings.Fields(err.Error()), " "))
 		}
 	}
-	w.samples = append(w.samples, Sample{At: time.Now(), Slot: *slot, Own: w.own()})
+	w.samples = append(w.samples, Sample{At: time.Now(), Slot: *slot, Rows: rows, Own: w.own()})
 	s := &w.samples[len(w.samples)-1]
 	s.Slot.Snapshot = "" // it may be large
 	switch {

@@ -1,8 +1,27 @@
 package wiring
 
-import "github.com/walferry/walferry/internal/guard"
+import (
+	"context"
 
-// Guarded returns what the guard needs to watch the database's slot.
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/guard"
+)
+
+// Guarded returns what the guard needs to watch the database's slot, or its polled tables.
 func Guarded(o Options) guard.Target {
-	return guard.Target{Slot: o.Database.Slot, Connect: o.ConnectSQL, Checkpoint: o.ReadCheckpoint, Patience: guard.Patience(o.Checkpoint.Interval)}
+	if !o.Database.Polls() {
+		return guard.Target{Slot: o.Database.Slot, Connect: o.ConnectSQL, Checkpoint: o.ReadCheckpoint, Patience: guard.Patience(o.Checkpoint.Interval)}
+	}
+	db := Polling(o)
+	return guard.Target{
+		Connect: db.Connect, Patience: guard.Patience(max(db.Interval, db.Lease) + o.Checkpoint.Interval),
+		Rows: func(ctx context.Context, conn *pgx.Conn) (*guard.Rows, error) {
+			r, waits, err := db.Backlog(ctx, conn)
+			if !r.Held {
+				r.Holder = ""
+			}
+			return &guard.Rows{Wait: waits, Writes: r.Writes, Holder: r.Holder}, err
+		},
+	}
 }

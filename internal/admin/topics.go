@@ -1,0 +1,47 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// topic is a row of the page's table of topics.
+type topic struct {
+	Name   string
+	Events int64 // since the start of the process
+}
+
+// topicsShown is how many topics of a database get a row of their own.
+const topicsShown = 10
+
+// topicsOf returns the busiest topics of each database. It takes them from the metrics, so the bridge counts events only once.
+func topicsOf(metrics prometheus.Gatherer) map[string][]topic {
+	families, _ := metrics.Gather() // after an error, it returns what it has
+	all := map[string][]topic{}
+	for _, family := range families {
+		if family.GetName() != "walferry_events_published_total" {
+			continue
+		}
+		for _, m := range family.GetMetric() {
+			labels := map[string]string{}
+			for _, l := range m.GetLabel() {
+				labels[l.GetName()] = l.GetValue()
+			}
+			all[labels["database"]] = append(all[labels["database"]], topic{labels["topic"], int64(m.GetCounter().GetValue())})
+		}
+	}
+	for database, topics := range all {
+		slices.SortFunc(topics, func(a, b topic) int { return cmp.Or(cmp.Compare(b.Events, a.Events), cmp.Compare(a.Name, b.Name)) })
+		if len(topics) > topicsShown+1 {
+			rest := topic{Name: fmt.Sprintf("%d more topics", len(topics)-topicsShown)}
+			for _, t := range topics[topicsShown:] {
+				rest.Events += t.Events
+			}
+			all[database] = append(topics[:topicsShown], rest)
+		}
+	}
+	return all
+}
