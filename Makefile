@@ -83,6 +83,7 @@ vet: ## Run go vet
 	$(GO) vet ./...
 	$(GO) vet -tags rabbitmq ./internal/testkit/servers ./test/...
 	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration
+	$(GO) vet -tags prometheus,browser ./test/oncall
 	for module in $(MODULES); do (cd $$module && $(GO) vet -tags rabbitmq,redis,speed ./...) || exit 1; done
 
 .PHONY: lint
@@ -100,8 +101,20 @@ unit: ## Run the unit tests and every fuzz seed, under the race detector
 	for module in $(filter-out examples/% test/compat test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 .PHONY: page
-page: ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
-	$(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+page: servers ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
+	$(GO) test -count=1 -tags browser -run Browser ./internal/admin ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+
+.PHONY: prometheus
+prometheus: ## Install Prometheus for alerts and drills into .cache, once (needs apt-get)
+	sh test/servers/prometheus.sh
+
+.PHONY: alerts
+alerts: servers prometheus ## Test the alert rules, their runbooks and the dashboard's queries, with a real Prometheus
+	$(in_memory); $(GO) test -count=1 -tags prometheus -parallel 4 -run 'AlertRules|Runbooks|Dashboard' ./test/oncall
+
+.PHONY: drills
+drills: servers prometheus ## Cause stalls and losses on real servers, and measure when alerts fire; about 12 minutes (HEALTHY=2m: shorter)
+	$(in_memory); $(GO) test -count=1 -tags prometheus -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis (needs redis-server)

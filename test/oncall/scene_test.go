@@ -24,7 +24,8 @@ const secret = "s3cret-on-call"
 // shop in the configuration, as with staging and production.
 type scene struct {
 	*site.Site
-	pg *servers.PG
+	pg    *servers.PG
+	polls bool
 }
 
 // options are what a scene may have beside the defaults.
@@ -33,7 +34,8 @@ type options struct {
 	brokers  []string
 	database string // more keys of the database
 	table    string // more keys of the table
-	more     string // more sections
+
+	stateInPostgres, polls bool
 }
 
 // limited starts a server whose slots have a limit. Its WAL has small segments, so that little has to be written.
@@ -53,13 +55,20 @@ func newScene(t *testing.T, o options) *scene {
 	if o.brokers == nil {
 		o.brokers = site.Kafka(t)
 	}
-	s := &scene{site.On(t, o.pg), o.pg}
+	s := &scene{site.On(t, o.pg), o.pg, o.polls}
+	source, state := "slot: $NAME, publication: p", "checkpoint: {topic: $NAME.checkpoints}"
+	letters := ", dead_letter_topic: $NAME.dead"
+	if o.polls {
+		source = "source: poll"
+	}
+	if o.stateInPostgres {
+		state, letters = "state: {store: postgres}", ""
+	}
 	s.Configure(fmt.Sprintf(`
 databases:
-  - {name: shop, dsn: '%s', password: %s, slot: $NAME, publication: p, outbox: [{table: outbox, topic: '$NAME.{aggregatetype}', %s}], %s}
-kafka: {brokers: [%s], dead_letter_topic: $NAME.dead}
-checkpoint: {topic: $NAME.checkpoints}
-%s`, s.DSNOf(s.Name), secret, o.table, o.database, strings.Join(o.brokers, ", "), o.more))
+  - {name: shop, dsn: '%s', password: %s, %s, outbox: [{table: outbox, topic: '$NAME.{aggregatetype}', %s}], %s}
+kafka: {brokers: [%s]%s}
+%s`, s.DSNOf(s.Name), secret, source, o.table, o.database, strings.Join(o.brokers, ", "), letters, state))
 	s.Do(0, "init --admin-dsn "+s.DSN)
 	s.Exec("CREATE TABLE other (n int); GRANT SELECT ON outbox TO " + s.Name)
 	t.Cleanup(func() {
@@ -75,8 +84,9 @@ func (s *scene) lead() *site.Process {
 	s.T.Helper()
 	p := s.Run()
 	p.AwaitState("streaming")
-	s.write("order")
-	s.CaughtUp()
+	if s.write("order"); !s.polls {
+		s.CaughtUp()
+	}
 	return p
 }
 

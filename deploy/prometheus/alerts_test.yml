@@ -1,0 +1,337 @@
+# Tests of alerts.yml: promtool test rules alerts_test.yml, or `make alerts`. Each shows when its alert does not fire yet, and when it does.
+# The job staging has a database of the same name, and is healthy.
+rule_files: [alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: nothing is scraped
+    interval: 15s
+    input_series:
+      - {series: 'up{job="node",instance="a"}', values: 1x20}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryDown",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryDown",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+
+  - name: a deployment has never started
+    interval: 15s
+    input_series:
+      - {series: 'up{job="walferry",instance="a"}', values: 0x20}
+      - {series: 'up{job="walferry-staging",instance="a"}', values: 0x20}
+      - {series: 'up{job="walferry-staging",instance="b"}', values: 1x20}
+      - {series: 'walferry_build_info{job="walferry-staging",instance="b"}', values: 1x20}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryDown",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryDown",alertstate="firing"})', exp_samples: [{labels: '{job="walferry"}', value: 1}]}
+
+  - name: the processes of a database end
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 1x8 stale}
+      - {series: 'walferry_state{job="staging",instance="a",database="shop",state="streaming"}', values: 1x400}
+    promql_expr_test:
+      - {eval_time: 2m, expr: 'count by (job) (ALERTS{alertname="WalferryDatabaseGone",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m30s, expr: 'count by (job) (ALERTS{alertname="WalferryDatabaseGone",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 90m, expr: 'count by (job) (ALERTS{alertname="WalferryDatabaseGone",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: one instance replaces another
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 1x8 stale}
+      - {series: 'walferry_state{job="prod",instance="b",database="shop",state="streaming"}', values: _x10 1x30}
+    promql_expr_test:
+      - {eval_time: 3m30s, expr: 'count by (job) (ALERTS{alertname="WalferryDatabaseGone",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 8m, expr: 'count by (job) (ALERTS{alertname="WalferryDatabaseGone",alertstate="firing"})', exp_samples: []}
+
+  - name: a standby ends
+    interval: 15s
+    input_series:
+      - {series: 'up{job="prod",instance="a"}', values: 1x4 0x60}
+      - {series: 'walferry_build_info{job="prod",instance="a"}', values: 1x4 stale}
+      - {series: 'up{job="node",instance="a"}', values: 0x60}
+    promql_expr_test:
+      - {eval_time: 10m, expr: 'count by (job) (ALERTS{alertname="WalferryInstanceDown",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 12m, expr: 'count by (job) (ALERTS{alertname="WalferryInstanceDown",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a halt pages at once
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="failed"}', values: 0x4 1x8 0x4}
+      - {series: 'walferry_state{job="staging",instance="a",database="shop",state="failed"}', values: 0x16}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryHalted",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryHalted",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 4m, expr: 'count by (job) (ALERTS{alertname="WalferryHalted",alertstate="firing"})', exp_samples: []}
+
+  - name: a stall names its sides
+    interval: 15s
+    input_series:
+      - {series: 'walferry_stalled{job="prod",instance="a",database="shop",side="old_walsender"}', values: 0x4 1x20}
+      - {series: 'walferry_stalled{job="prod",instance="b",database="shop",side="other_instance"}', values: 0x4 1x20}
+      - {series: 'walferry_stalled{job="prod",instance="a",database="shop",side="broker"}', values: 0x24}
+      - {series: 'walferry_stalled{job="staging",instance="a",database="shop",side="broker"}', values: 0x24}
+    promql_expr_test:
+      - {eval_time: 1m30s, expr: 'count by (job) (ALERTS{alertname="WalferryStalled",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2m, expr: 'count by (job) (ALERTS{alertname="WalferryStalled",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: WalferryStalled
+        exp_alerts:
+          - exp_labels: {severity: page, job: prod, database: shop}
+            exp_annotations:
+              summary: "shop: events wait, and nothing moves"
+              description: "The side that stalls: old_walsender other_instance."
+              runbook: "`walferry status` names the side that stalls, and the cure. Nothing is lost meanwhile."
+              runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrystalled
+
+  - name: a halt does not page twice
+    interval: 15s
+    input_series:
+      - {series: 'walferry_stalled{job="prod",instance="a",database="shop",side="bridge"}', values: 1x20}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="failed"}', values: 1x20}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (job) (ALERTS{alertname="WalferryStalled",alertstate="firing"})', exp_samples: []}
+
+  - name: the broker does not take an event
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="blocked"}', values: 0x4 1x20}
+    promql_expr_test:
+      - {eval_time: 2m, expr: 'count by (job) (ALERTS{alertname="WalferryBlocked",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2m30s, expr: 'count by (job) (ALERTS{alertname="WalferryBlocked",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: no instance can see
+    interval: 15s
+    input_series:
+      - {series: 'walferry_progress{job="prod",instance="a",database="shop",verdict="unknown"}', values: 1x60}
+      - {series: 'walferry_progress{job="prod",instance="b",database="shop",verdict="unknown"}', values: 0x20 1x40}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (job) (ALERTS{alertname="WalferryBlind",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (job) (ALERTS{alertname="WalferryBlind",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: only staging streams
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 0x40}
+      - {series: 'walferry_state{job="staging",instance="a",database="shop",state="streaming"}', values: 1x400}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (job) (ALERTS{alertname="WalferryNotReady",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m, expr: 'count by (job) (ALERTS{alertname="WalferryNotReady",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a pause and a standby are no outage
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 0x40}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="paused"}', values: 1x40}
+      - {series: 'walferry_state{job="staging",instance="a",database="shop",state="streaming"}', values: 1x400}
+      - {series: 'walferry_state{job="staging",instance="b",database="shop",state="streaming"}', values: 0x40}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (job) (ALERTS{alertname="WalferryNotReady",alertstate="firing"})', exp_samples: []}
+
+  - name: a pause is forgotten
+    interval: 1m
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="paused"}', values: 1x70}
+    promql_expr_test:
+      - {eval_time: 59m, expr: 'count by (job) (ALERTS{alertname="WalferryPaused",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 61m, expr: 'count by (job) (ALERTS{alertname="WalferryPaused",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the slot is at 89 %
+    interval: 15s
+    input_series:
+      - {series: 'walferry_slot_limit_bytes{job="prod",instance="a",database="shop"}', values: 512x20}
+      - {series: 'walferry_slot_room_bytes{job="prod",instance="a",database="shop"}', values: 200x4 57x8}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotFilling",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotFilling",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the slot fills fast
+    interval: 15s
+    input_series:
+      - {series: 'walferry_slot_limit_bytes{job="prod",instance="a",database="shop"}', values: 512x20}
+      - {series: 'walferry_slot_room_bytes{job="prod",instance="a",database="shop"}', values: 400x4 200x8}
+      - {series: 'walferry_slot_room_seconds{job="prod",instance="a",database="shop"}', values: 600x12}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotFilling",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotFilling",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the slot is unreserved
+    interval: 15s
+    input_series:
+      - {series: 'walferry_slot_wal_status{job="prod",instance="a",database="shop",status="unreserved"}', values: 0x4 1x8}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotFilling",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotFilling",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a transaction takes half of the room
+    interval: 15s
+    input_series:
+      - {series: 'walferry_slot_limit_bytes{job="prod",instance="a",database="shop"}', values: 512x20}
+      - {series: 'walferry_slot_room_bytes{job="prod",instance="a",database="shop"}', values: 400x4 200x8}
+      - {series: 'walferry_slot_held_back_seconds{job="prod",instance="a",database="shop"}', values: 60+15x12}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotHeldBack",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotHeldBack",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a transaction lasts an hour, without a limit
+    interval: 15s
+    input_series:
+      - {series: 'walferry_slot_held_back_seconds{job="prod",instance="a",database="shop"}', values: 3500+15x12}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotHeldBack",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotHeldBack",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: events are late
+    interval: 1m
+    input_series:
+      - {series: 'walferry_seconds_behind{job="prod",instance="a",database="shop"}', values: 0+60x20}
+    promql_expr_test:
+      - {eval_time: 10m, expr: 'count by (job) (ALERTS{alertname="WalferryLagging",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 12m, expr: 'count by (job) (ALERTS{alertname="WalferryLagging",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: WAL is not confirmed, and staging is paused
+    interval: 1m
+    input_series:
+      - {series: 'walferry_slot_confirmed_lag_bytes{job="prod",instance="a",database="shop"}', values: 1e8x20}
+      - {series: 'walferry_slot_confirmed_lag_bytes{job="prod",instance="b",database="shop"}', values: 1e8x20}
+      - {series: 'walferry_slot_confirmed_lag_bytes{job="staging",instance="a",database="shop"}', values: 1e8x20}
+      - {series: 'walferry_state{job="staging",instance="a",database="shop",state="paused"}', values: 1x20}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (job) (ALERTS{alertname="WalferryNotDelivering",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (job) (ALERTS{alertname="WalferryNotDelivering",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the slot for replays is lost
+    interval: 1m
+    input_series:
+      - {series: 'walferry_retention_slot_up{job="prod",instance="a",database="shop"}', values: 0x20}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (job) (ALERTS{alertname="WalferryRetention",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (job) (ALERTS{alertname="WalferryRetention",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a standby server is down
+    interval: 1m
+    input_series:
+      - {series: 'walferry_waits_for_standby{job="prod",instance="a",database="shop"}', values: 1x5}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryWaitsForStandby",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryWaitsForStandby",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: walferry is taken for a standby
+    interval: 1m
+    input_series:
+      - {series: 'walferry_synchronous_standby{job="prod",instance="a",database="shop"}', values: 1x5}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySynchronousStandby",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferrySynchronousStandby",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: only staging gets acknowledgements
+    interval: 1m
+    input_series:
+      - {series: 'walferry_inflight_events{job="prod",instance="a",database="shop"}', values: 3x10}
+      - {series: 'walferry_events_published_total{job="prod",instance="a",database="shop"}', values: 9x10}
+      - {series: 'walferry_inflight_events{job="staging",instance="a",database="shop"}', values: 3x10}
+      - {series: 'walferry_events_published_total{job="staging",instance="a",database="shop"}', values: 0+9x10}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (job) (ALERTS{alertname="WalferryStuck",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 7m, expr: 'count by (job) (ALERTS{alertname="WalferryStuck",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the slot keeps much WAL
+    interval: 1m
+    input_series:
+      - {series: 'walferry_slot_restart_lag_bytes{job="prod",instance="a",database="shop"}', values: 2e10x20}
+      - {series: 'walferry_slot_restart_lag_bytes{job="prod",instance="b",database="shop"}', values: 2e10x20}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotKeepsWAL",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotKeepsWAL",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the slot keeps more than max_wal_size
+    interval: 1m
+    input_series:
+      - {series: 'walferry_slot_wal_status{job="prod",instance="a",database="shop",status="extended"}', values: 1x10}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotAtRisk",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotAtRisk",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a lost slot is scraped once, and recovered after an hour
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="slot_lost"}', values: 0x4 1 stale}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 1x4 0 stale}
+      - {series: 'walferry_state{job="prod",instance="b",database="shop",state="streaming"}', values: _x240 1x40 stale}
+      - {series: 'walferry_state{job="staging",instance="a",database="shop",state="streaming"}', values: 1x400}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 55m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 61m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 80m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+
+  - name: a gap
+    interval: 15s
+    input_series:
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="gap"}', values: 0x4 1 stale}
+      - {series: 'walferry_state{job="prod",instance="a",database="shop",state="streaming"}', values: 1x4 0 stale}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 20m, expr: 'count by (job) (ALERTS{alertname="WalferrySlotLost",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a dead letter is open
+    interval: 15s
+    input_series:
+      - {series: 'walferry_dead_letters_open{job="prod",instance="a",database="shop"}', values: 0x4 1x4 0x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: []}
+
+  - name: dead letters before the first scrape
+    interval: 15s
+    input_series:
+      - {series: 'walferry_dead_letters_total{job="prod",instance="a",database="shop"}', values: _x4 3x60}
+    promql_expr_test:
+      - {eval_time: 30s, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: []}
+
+  - name: the publication cannot be checked
+    interval: 1m
+    input_series:
+      - {series: 'walferry_checks_overdue{job="prod",instance="a",database="shop"}', values: 1x10}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (job) (ALERTS{alertname="WalferryChecksOverdue",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m, expr: 'count by (job) (ALERTS{alertname="WalferryChecksOverdue",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: the broker loses records
+    interval: 15s
+    input_series:
+      - {series: 'walferry_lost_offsets_total{job="prod",instance="a",database="shop"}', values: 0x4 7x8}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryKafkaLostEvents",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryKafkaLostEvents",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: sessions fail again and again
+    interval: 1m
+    input_series:
+      - {series: 'walferry_session_restarts_total{job="prod",instance="a",database="shop",class="retry"}', values: 0+1x20}
+    promql_expr_test:
+      - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryRestarts",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (job) (ALERTS{alertname="WalferryRestarts",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: events are slow, but not in staging
+    interval: 1m
+    input_series:
+      - {series: 'walferry_commit_to_ack_seconds_bucket{job="prod",instance="a",database="shop",le="4"}', values: 0x20}
+      - {series: 'walferry_commit_to_ack_seconds_bucket{job="prod",instance="a",database="shop",le="8"}', values: 0+9x20}
+      - {series: 'walferry_commit_to_ack_seconds_bucket{job="prod",instance="a",database="shop",le="+Inf"}', values: 0+9x20}
+      - {series: 'walferry_commit_to_ack_seconds_bucket{job="staging",instance="a",database="shop",le="4"}', values: 0+9000x20}
+      - {series: 'walferry_commit_to_ack_seconds_bucket{job="staging",instance="a",database="shop",le="8"}', values: 0+9000x20}
+      - {series: 'walferry_commit_to_ack_seconds_bucket{job="staging",instance="a",database="shop",le="+Inf"}', values: 0+9000x20}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (job) (ALERTS{alertname="WalferrySlowToPublish",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 13m, expr: 'count by (job) (ALERTS{alertname="WalferrySlowToPublish",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+
+  - name: a reload is refused
+    interval: 1m
+    input_series:
+      - {series: 'walferry_config_last_reload_successful{job="prod",instance="a"}', values: 1 0x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: 'count by (job) (ALERTS{alertname="WalferryReloadFailed",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 7m, expr: 'count by (job) (ALERTS{alertname="WalferryReloadFailed",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}

@@ -1,0 +1,320 @@
+//go:build prometheus
+
+package oncall
+
+import (
+	"flag"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var healthyFor = flag.Duration("healthy", 10*time.Minute, "for how long the healthy deployments of the drills must raise no alert")
+
+// What the drills promise, from the moment of the fault.
+const (
+	namedWithin = time.Minute
+	firesWithin = 3 * time.Minute
+)
+
+// drill is a deployment that is a job of a Prometheus.
+type drill struct {
+	*scene
+	monitor *servers.Monitor
+	job     string
+	began   time.Time // when the fault began
+}
+
+// TestDrills runs all deployments at once, with one Prometheus.
+func TestDrills(t *testing.T) {
+	m := monitor(t, 15*time.Second)
+	var all sync.WaitGroup
+	defer all.Wait()
+	for name, run := range map[string]func(*testing.T, func(options) *drill){
+		"bad-row": badRow, "dead-letter": deadLetter, "frozen-broker": frozenBroker, "frozen-walsender": frozenWalsender, "filling-slot": fillingSlot,
+		"killed": killed, "polling": stalledPolling,
+		"idle": idle, "busy": busy, "large-transaction": largeTransaction,
+	} {
+		all.Go(func() { // t.Parallel would run only as many as there are cores
+			t.Run(name, func(t *testing.T) {
+				jobs := 0
+				run(t, func(o options) *drill {
+					jobs++
+					return &drill{scene: newScene(t, o), monitor: m, job: fmt.Sprintf("walferry-%s-%d", name, jobs)}
+				})
+			})
+		})
+	}
+}
+
+// start starts so many instances, of which the first leads, and waits until Prometheus has scraped each.
+func (d *drill) start(instances int) (all []*site.Process) {
+	d.T.Helper()
+	all = append(all, d.lead())
+	for len(all) < instances {
+		all = append(all, d.Run())
+		all[len(all)-1].AwaitState("standby")
+	}
+	for _, p := range all {
+		d.Check(d.monitor.Scrape(d.job, p.Admin))
+	}
+	site.Await(d.T, "the first scrapes", func() error {
+		if up, err := d.monitor.Query(d.T.Context(), fmt.Sprintf("up{job=%q} == 1", d.job)); len(up) != instances {
+			return fmt.Errorf("got %v, %v", up, err) //nolint:errorlint // err may be nil
+		}
+		return nil
+	})
+	d.began = time.Now()
+	return all
+}
+
+// took logs the time since the fault, which must be within the limit.
+func (d *drill) took(what string, limit time.Duration) {
+	d.T.Helper()
+	took := time.Since(d.began).Round(time.Second)
+	if d.T.Logf("%s after %s", what, took); took > limit {
+		d.T.Errorf("that is later than %s", limit)
+	}
+}
+
+// names waits until the page of p has all parts.
+func (d *drill) names(p *site.Process, what string, parts ...string) {
+	d.T.Helper()
+	awaitText(d.T, p, "/", parts...)
+	d.took("the page names "+what, namedWithin)
+}
+
+// firing returns the descriptions of the deployment's firing alerts, by name.
+func (d *drill) firing() map[string]string {
+	d.T.Helper()
+	alerts, err := d.monitor.Alerts(d.T.Context())
+	d.Check(err)
+	found := map[string]string{}
+	for _, a := range alerts {
+		if text := a.Annotations["summary"] + ". " + a.Annotations["description"]; a.Labels["job"] == d.job && a.State == "firing" {
+			if found[a.Labels["alertname"]] = text; strings.Contains(text, "error expanding") {
+				d.T.Errorf("%s: %s", a.Labels["alertname"], text)
+			}
+		}
+	}
+	return found
+}
+
+// fires waits until an alert fires.
+func (d *drill) fires(alert string, limit time.Duration) {
+	d.T.Helper()
+	for ; d.firing()[alert] == ""; <-time.After(time.Second) {
+		if time.Since(d.began) > firesWithin {
+			d.T.Fatalf("%s does not fire, only %v", alert, d.firing())
+		}
+	}
+	d.took(fmt.Sprintf("%s fires (%s)", alert, d.firing()[alert]), limit)
+}
+
+// ends waits until an alert does not fire any more.
+func (d *drill) ends(alert string) {
+	d.T.Helper()
+	site.Await(d.T, "the end of "+alert, func() error {
+		if text := d.firing()[alert]; text != "" {
+			return fmt.Errorf("it says %s", text)
+		}
+		return nil
+	})
+}
+
+func badRow(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	p := d.start(2)[0]
+	d.write("order item")
+	d.names(p, "the bad row", "Halted until somebody acts", "<code>walferry dlq add --database shop ", "the event with id")
+	d.fires("WalferryHalted", time.Minute)
+	d.follow("WalferryHalted", p, position(t, p))
+	d.ends("WalferryHalted")
+}
+
+func deadLetter(_ *testing.T, deploy func(options) *drill) {
+	d := deploy(options{table: "on_poison: dead_letter"})
+	p := d.start(1)[0]
+	d.write("order item")
+	d.names(p, "the dead letter", "1 open", "walferry dlq retry")
+	d.fires("WalferryDeadLetters", firesWithin)
+}
+
+func frozenBroker(t *testing.T, deploy func(options) *drill) {
+	kafka, err := servers.Kafka(t.Context(), servers.KafkaOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = kafka.Close() })
+	d := deploy(options{brokers: []string{kafka.Addr()}})
+	all := d.start(2)
+	thaw := d.freeze(kafka.PID())
+	d.write("order")
+	d.names(all[0], "the broker", "Not delivering", "the broker does not acknowledge")
+	d.names(all[1], "the stall, on the standby", "Stalled: nobody publishes")
+	d.fires("WalferryStalled", firesWithin)
+	d.ask(all[0], 1, "status", "stalled by broker")
+	thaw()
+	d.ends("WalferryStalled")
+	d.Do(0, "reconcile")
+}
+
+func frozenWalsender(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	all := d.start(2)
+	pid := d.walsender()
+	d.freeze(pid)
+	d.write("order")
+	cure := fmt.Sprintf("SELECT pg_terminate_backend(%d)", pid)
+	d.names(all[0], "the walsender", `class="bad"`, "sends nothing", cure)
+	d.names(all[1], "the stall, on the standby", `class="bad"`, cure)
+	d.Do(1, "status", "stalled by", cure) // as on a host without walferry
+	d.Do(1, "doctor", cure+";")
+	d.fires("WalferryStalled", firesWithin)
+
+	all[0].AwaitState("standby") // its session has given up
+	all[0].AwaitOutput(`"side":"old_walsender"`)
+	for i, side := range []guard.Side{guard.OldWalsender, guard.Other} {
+		d.ask(all[i], 1, "status", "stalled by "+string(side), cure)
+		d.ask(all[i], 1, "doctor", cure+";")
+		ready, _ := all[i].Get("/readyz")
+		if alive, _ := all[i].Get("/healthz"); ready != 503 || alive != 200 {
+			t.Errorf("instance %d: /readyz is %d and /healthz %d, want 503 and 200", i, ready, alive)
+		}
+	}
+	d.follow("WalferryStalled", all[0], fmt.Sprint("PID=", pid))
+	d.ends("WalferryStalled")
+	d.Do(0, "reconcile")
+}
+
+func fillingSlot(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	p := d.start(1)[0]
+	_, pid := d.begin()
+	d.fill(57)
+	d.names(p, "the slot at 89 %", "The slot is close to its limit", "89 % of the limit")
+	d.names(p, "the transaction", "the transaction of pid "+pid, "report", "open for")
+	d.fires("WalferrySlotFilling", firesWithin)
+	d.fires("WalferrySlotHeldBack", firesWithin)
+	if got := d.Query("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", d.Name); got != "reserved" {
+		t.Errorf("the alerts came when wal_status was %s", got)
+	}
+
+	d.began = time.Now()
+	d.lose()
+	p.AwaitOutput(`"class":"slot_lost"`)
+	d.took("the log names the lost slot", namedWithin)
+	p.Exit(66)
+	d.took("the process has ended with 66", firesWithin)
+	d.fires("WalferrySlotLost", firesWithin)
+	d.fires("WalferryDatabaseGone", firesWithin)
+	if d.firing()["WalferrySlotLost"] == "" {
+		t.Error("WalferrySlotLost has ended with its process")
+	}
+	d.Exec("SELECT pg_terminate_backend(" + pid + ")")
+	d.follow("WalferrySlotLost", p)
+	d.start(1)
+	d.ends("WalferrySlotLost")
+	d.Do(0, "reconcile")
+}
+
+func killed(_ *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	d.start(1)[0].Kill()
+	d.fires("WalferryDatabaseGone", firesWithin)
+	d.fires("WalferryDown", firesWithin)
+}
+
+func stalledPolling(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{polls: true})
+	all := d.start(2)
+	d.Load(site.InsertOutbox, 20)
+	d.staysHealthy(time.Minute, all)
+	d.began = time.Now()
+	_, err := d.Connect().Exec(t.Context(), "BEGIN; SELECT FROM walferry_poll.pollers FOR UPDATE") // no progress can be stored
+	d.Check(err)
+	for _, p := range all {
+		d.names(p, "the rows that wait", `class="bad"`)
+	}
+	d.fires("WalferryStalled", firesWithin)
+	if _, metrics := all[0].Get("/metrics"); strings.Contains(metrics, "\nwalferry_slot_") {
+		t.Error("polling has metrics of a slot")
+	}
+}
+
+// staysHealthy fails if an alert fires or an instance sees a stall. It returns how often it has seen each verdict.
+func (d *drill) staysHealthy(duration time.Duration, all []*site.Process) map[guard.Verdict]int {
+	d.T.Helper()
+	seen := map[guard.Verdict]int{}
+	for end := time.Now().Add(duration); time.Now().Before(end); <-time.After(3 * time.Second) {
+		if firing := d.firing(); len(firing) > 0 {
+			d.T.Fatalf("false alarm: %v", firing)
+		}
+		for _, p := range all {
+			s := statusOf(p)
+			if s.Progress == nil || s.Progress.Is(guard.Stalled) {
+				d.T.Fatalf("false alarm: %+v, %+v", s, s.Progress)
+			}
+			seen[s.Progress.Verdict]++
+		}
+	}
+	if d.T.Logf("%s: no alert in %s; verdicts %v", d.job, duration, seen); seen[guard.Flowing] == 0 {
+		d.T.Error("no instance has seen events move")
+	}
+	return seen
+}
+
+func idle(_ *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	d.staysHealthy(*healthyFor, d.start(2))
+}
+
+// busy has a database under load, and beside it one without events, whose checkpoints make WAL themselves.
+func busy(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	quiet := deploy(options{pg: d.pg, stateInPostgres: true})
+	d.Load(site.InsertOutbox, 40)
+	all, others := d.start(2), quiet.start(2)
+	var both sync.WaitGroup
+	defer both.Wait()
+	both.Go(func() {
+		t.Run("another database", func(t *testing.T) {
+			quiet.T = t
+			quiet.staysHealthy(*healthyFor, others)
+		})
+	})
+	d.staysHealthy(*healthyFor, all)
+}
+
+// largeTransaction stretches the decoding of a transaction without events, by stopping the walsender in the middle of it.
+func largeTransaction(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{pg: site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"shared_buffers": "16MB"}})})
+	all := d.start(2)
+	conn, _ := d.begin()
+	_, err := conn.Exec(t.Context(), "INSERT INTO other SELECT generate_series(1, 2000000)")
+	d.Check(err)
+	d.CaughtUp()
+	pid := d.walsender()
+	thaw := d.freeze(pid)
+	_, err = conn.Exec(t.Context(), "COMMIT")
+	d.Check(err)
+	for waits := "WalSender"; strings.HasPrefix(waits, "WalSender"); {
+		thaw()
+		<-time.After(5 * time.Millisecond)
+		d.freeze(pid)
+		d.Check(conn.QueryRow(t.Context(), "SELECT coalesce(wait_event, '') FROM pg_stat_activity WHERE pid = $1", pid).Scan(&waits))
+	}
+	d.write("order")
+	if seen := d.staysHealthy(58*time.Second, all); seen[guard.Decoding] == 0 {
+		t.Error("no instance has seen the transaction")
+	}
+	thaw()
+	d.CaughtUp()
+	d.staysHealthy(time.Minute, all)
+}
