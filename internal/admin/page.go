@@ -174,6 +174,7 @@ func toDo(s bridge.Status) (todo []string) {
 	}
 	todo = append(todo, cures(s)...)
 	switch mood, _ := stateWords(s); {
+	case s.Polls && (s.State.Halted() || s.State == bridge.Paused): // its rows just wait
 	case s.State.Halted() && s.State != bridge.SlotLost, s.State == bridge.Paused:
 		todo = append(todo, "Until then Postgres keeps the WAL for this slot: watch the free space of its disk.")
 	case !s.State.Halted() && mood == "bad":

@@ -243,6 +243,8 @@ func stalledPolling(t *testing.T, deploy func(options) *drill) {
 		d.names(p, "the rows that wait", `class="bad"`)
 	}
 	d.fires("WalferryStalled", firesWithin)
+	d.ask(all[1], 1, "status", "stalled by", "rows wait")
+	d.ask(all[1], 1, "doctor", "none was delivered for")
 	if _, metrics := all[0].Get("/metrics"); strings.Contains(metrics, "\nwalferry_slot_") {
 		t.Error("polling has metrics of a slot")
 	}

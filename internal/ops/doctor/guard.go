@@ -11,20 +11,20 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// checkProgress reports a slot that does not move, and the transaction that holds it back.
-func (p *postgres) checkProgress(ctx context.Context, slot *replication.Slot) {
-	var running *bridge.Status
-	all, _ := status.Running(p.Config.Admin.Listen) // it may run on another host
+// running returns the status of the database's bridge, or nil if none answers: it may run on another host.
+func (p *postgres) running() *bridge.Status {
+	all, _ := status.Running(p.Config.Admin.Listen)
 	if i := slices.IndexFunc(all, func(s bridge.Status) bool { return s.Database == p.wiring.Database.Name }); i >= 0 {
-		running = &all[i]
+		return &all[i]
 	}
-	g, err := status.Judge(ctx, p.wiring, p.conn, slot, running)
-	if err != nil {
-		p.fail("catalog", "not everything could be checked", err)
-	}
-	const name, why = "progress", "no event is published meanwhile, and Postgres keeps their WAL"
-	switch v := g.Progress; {
-	case v.Is(guard.Stalled) && v.Cure == "":
+	return nil
+}
+
+// reportProgress reports a verdict, which may be nil, unless events move.
+func (p *postgres) reportProgress(v *guard.Progress, running *bridge.Status) {
+	const name, why = "progress", "no event is published meanwhile"
+	switch {
+	case v.Is(guard.Stalled) && v.Cure == "": // only a bridge knows that it has halted
 		p.add(Failure, name, v.Reason, why, running.Hint)
 	case v.Is(guard.Stalled):
 		p.add(Failure, name, v.Reason, why, withSQL(v.Cure)...)
@@ -33,6 +33,23 @@ func (p *postgres) checkProgress(ctx context.Context, slot *replication.Slot) {
 	case v.Is(guard.Unknown):
 		p.add(Note, name, "unknown: "+v.Reason, "events may be waiting")
 	}
+}
+
+// checkRowProgress reports polled rows that a running walferry does not see move.
+func (p *postgres) checkRowProgress() {
+	if running := p.running(); running != nil {
+		p.reportProgress(running.Progress, running)
+	}
+}
+
+// checkProgress reports a slot that does not move, and the transaction that holds it back.
+func (p *postgres) checkProgress(ctx context.Context, slot *replication.Slot) {
+	running := p.running()
+	g, err := status.Judge(ctx, p.wiring, p.conn, slot, running)
+	if err != nil {
+		p.fail("catalog", "not everything could be checked", err)
+	}
+	p.reportProgress(g.Progress, running)
 	if t := g.HeldBackBy; t != nil {
 		severity := Note
 		if g.Room.Tight() || slot.RestartLag() > p.settings.maxWAL {

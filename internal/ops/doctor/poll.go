@@ -81,6 +81,7 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 			p.ok("progress", "no row of %s waits; no instance polls", t.SQLName())
 		}
 	}
+	p.checkRowProgress()
 	if !p.readable {
 		return nil
 	}

@@ -48,9 +48,6 @@ func judgeAll(ctx context.Context, cfg *config.Config, reports []Report) {
 	defer wg.Wait()
 	for i, db := range cfg.Databases {
 		r, o := &reports[i], wiring.New(cfg, db, zerolog.Nop())
-		if r.Bridge != nil && db.Polls() {
-			r.Progress = r.Bridge.Progress
-		}
 		if r.Slot == nil || r.SlotUnusable() {
 			continue
 		}
