@@ -65,7 +65,7 @@ jobs:
         with:
           path: .cache/servers
           key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
-      - run: make integration snippets traces
+      - run: make integration snippets traces alerts
 
   rabbitmq:
     runs-on: ubuntu-24.04

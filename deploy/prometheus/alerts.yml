@@ -145,7 +145,7 @@ groups:
           )
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.database }}: a transaction has been open for {{ $value | humanizeDuration }}, and holds the slot back"
+          summary: "{{ $labels.database }}: a transaction has been open for at least {{ $value | humanizeDuration }}, and holds the slot back"
           description: Events are published, but Postgres keeps all WAL since the beginning of that transaction.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryslotheldback
           runbook: >-
