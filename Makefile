@@ -242,6 +242,14 @@ integration: servers build ## Run the tests against real Postgres and Kafka serv
 	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
 	$(in_memory); for tests in nats orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
 
+.PHONY: poll-kills
+poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way to keep the progress of polling
+	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestKillsLoseNothing -every-way -kills 30 -postgres-kills 5
+
+.PHONY: poll-pooler
+poll-pooler: servers ## Test polling through PgBouncer in transaction mode (needs make neighbours)
+	$(TEST) -count=1 -tags pooler ./test/polling -run TestThroughPgBouncer
+
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
 	$(in_memory); cd test/compat && CGO_ENABLED=0 $(GO) test -trimpath -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .

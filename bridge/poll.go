@@ -221,18 +221,6 @@ func (s *pollSession) follow(ctx context.Context) error {
 	return nil
 }
 
-// reportWait makes the bridge not ready while Postgres holds the poller up.
-func (s *pollSession) reportWait(reason string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if reason != "" && s.status.WaitsFor == "" {
-		s.log.Warn().Msg(reason)
-	}
-	if s.status.WaitsFor, s.status.waits = "", reason; reason != "" {
-		s.status.WaitsFor = "postgres"
-	}
-}
-
 // untilCorrected returns a context that also ends when somebody updates or deletes the polled row that n is about.
 func (b *Bridge) untilCorrected(ctx context.Context, n *PoisonNote) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -88,6 +88,7 @@ type Status struct {
 	checkpointed time.Time        // when Checkpoint was written
 	oldest       int64            // commit time (Unix microseconds) of the oldest unacknowledged event, 0 if none
 	waits        string           // human-readable explanation of WaitsFor
+	waitsSince   time.Time        // only with polling
 
 	stored replication.Progress // of Checkpoint
 }
@@ -151,7 +152,9 @@ func (b *Bridge) Status() Status {
 			s.Reason += ": " + s.LastError
 		}
 	}
-	s.addGuard(b.watcher.Report())
+	if s.addGuard(b.watcher.Report()); s.Polls {
+		s.judgePolling()
+	}
 	return s
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,6 +68,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 			}
 			printf(w, "  confirmed_flush_lsn\t%s\t%s behind\n", s.ConfirmedFlushLSN, humanize.IBytes(uint64(s.ConfirmedLagBytes)))
 			printf(w, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
+		}
+		if p := r.Polling; p != nil {
+			printf(w, "  polling\t%s rows wait\tlease: %s\n", p.Waiting, cmp.Or(p.Holder, "free"))
 		}
 		printGuard(w, r)
 		if b := r.Bridge; b != nil {

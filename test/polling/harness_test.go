@@ -220,3 +220,10 @@ func awaitReason(t *testing.T, p *site.Process, text string) {
 		return nil
 	})
 }
+
+func isReady(p *site.Process) error {
+	if s := p.Status(); s["ready"] != true {
+		return fmt.Errorf("got %v", s)
+	}
+	return nil
+}

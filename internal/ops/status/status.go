@@ -22,7 +22,8 @@ import (
 type Report struct {
 	Database string         `json:"database"`
 	Slot     *Slot          `json:"slot,omitempty"`
-	Bridge   *bridge.Status `json:"bridge,omitempty"` // as reported by the admin server of a running walferry
+	Polling  *Polling       `json:"polling,omitempty"` // instead of Slot, with source: poll
+	Bridge   *bridge.Status `json:"bridge,omitempty"`  // as reported by the admin server of a running walferry
 	Pause    *bridge.Pause  `json:"pause,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
 	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
@@ -44,8 +45,11 @@ type Slot struct {
 	SafeWALSizeBytes   int64  `json:"safe_wal_size_bytes"` // -1: no limit
 }
 
-// SlotUnusable reports whether the slot is lost or cannot be read.
+// SlotUnusable reports whether the slot is lost or cannot be read. With polling, that is the progress.
 func (r Report) SlotUnusable() bool {
+	if r.Polling != nil {
+		return false
+	}
 	return r.Slot == nil || r.Slot.WALStatus == "lost" || r.Slot.InvalidationReason != ""
 }
 
@@ -54,27 +58,27 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 	running, runningErr := Running(cfg.Admin.Listen)
 	for _, db := range cfg.Databases {
 		o := wiring.New(cfg, db, log)
-		slot, err := readSlot(ctx, o)
-		r := Report{Database: db.Name, Slot: slot}
+		r := Report{Database: db.Name}
+		for i := range running {
+			if running[i].Database == db.Name {
+				r.Bridge = &running[i]
+			}
+		}
+		r.Pause = pauseOf(ctx, o, r.Bridge)
+		held, err := r.readSource(ctx, o)
 		if err != nil {
 			r.Errors = append(r.Errors, err.Error())
 		}
 		if runningErr != nil {
 			r.Errors = append(r.Errors, "no running walferry answers: "+runningErr.Error())
 		}
-		for i := range running {
-			if running[i].Database == db.Name {
-				r.Bridge = &running[i]
-			}
-		}
 		halted := r.Bridge != nil && r.Bridge.State.Halted()
-		if err == nil && r.Bridge == nil && !slot.Active {
+		if err == nil && r.Bridge == nil && !held {
 			if problem := haltedBefore(ctx, o); problem != "" {
 				halted = true
 				r.Errors = append(r.Errors, problem)
 			}
 		}
-		r.Pause = pauseOf(ctx, o, r.Bridge)
 		if halted || r.SlotUnusable() {
 			bad++
 		}
@@ -132,6 +136,16 @@ func Running(listen string) (statuses []bridge.Status, err error) {
 		err = json.Unmarshal(body, &statuses)
 	}
 	return statuses, err
+}
+
+// readSource sets Slot or Polling, and reports whether an instance holds the source.
+func (r *Report) readSource(ctx context.Context, o wiring.Options) (held bool, err error) {
+	if o.Database.Polls() {
+		err = r.judgePolling(ctx, o)
+		return err == nil && r.Polling.Holder != "", err
+	}
+	r.Slot, err = readSlot(ctx, o)
+	return err == nil && r.Slot.Active, err
 }
 
 func readSlot(ctx context.Context, o wiring.Options) (report *Slot, err error) {

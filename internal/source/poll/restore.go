@@ -73,25 +73,28 @@ func (t *Table) moved(p Place) bool {
 	return !t.Progress.Marks() && (t.future || p.SystemID != "" && (p.SystemID != t.SystemID || p.OID != t.OID))
 }
 
-// Begin is Check and Claim. If accept is true, it calls Accept after a gap, and returns that gap.
+// Begin is Check and Claim. If accept is true, it mends a gap, so that Check passes, and returns that gap.
 func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, accept bool) (accepted *GapError, err error) {
 	if gap, ok := errors.AsType[*GapError](l.db.Check(&l.Record, values)); ok {
 		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the witness may be that of a successor
 			return nil, cmp.Or(err, error(gap))
 		}
-		if err := l.Accept(ctx, conn, values); err != nil {
+		if err := l.accept(ctx, conn, values); err != nil {
 			return nil, err
 		}
 		accepted = gap
 	}
-	return accepted, l.Claim(ctx, conn)
+	if err := l.Claim(ctx, conn); err != nil || accepted == nil && l.db.witness(values).Record != "" {
+		return accepted, err
+	}
+	return accepted, l.testify(ctx)
 }
 
-// acceptedWrites is how far Accept advances Record.Writes, so that no process of the lost history can write a higher witness.
+// acceptedWrites is how far accept advances Record.Writes, so that no process of the lost history can write a higher witness.
 const acceptedWrites = 1 << 32
 
-// Accept makes the progress that of this database, so that Check passes. For a table that has moved, conn needs UPDATE on it.
-func (l *Lease) Accept(ctx context.Context, conn *pgx.Conn, values state.Values) error {
+// accept makes the progress that of this database. For a table that has moved, conn needs UPDATE on it.
+func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values) error {
 	d := l.db
 	for i := range d.Tables {
 		if t := &d.Tables[i]; t.moved(l.Progress[t.Name()]) {
@@ -101,8 +104,14 @@ func (l *Lease) Accept(ctx context.Context, conn *pgx.Conn, values state.Values)
 		}
 	}
 	l.Writes = max(l.Writes, d.witness(values).Writes) + acceptedWrites
-	if err := l.Save(ctx, conn); err != nil || d.Store == nil {
-		return err
+	return l.Save(ctx, conn)
+}
+
+// testify writes the witness, if there is a Store.
+func (l *Lease) testify(ctx context.Context) error {
+	d := l.db
+	if d.Store == nil {
+		return nil
 	}
 	notes, err := d.Store.Notes()
 	if err != nil {

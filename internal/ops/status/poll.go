@@ -1,0 +1,94 @@
+package status
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// Polling is the state of a database with source: poll, in Postgres.
+type Polling struct {
+	Holder  string     `json:"holder,omitempty"` // the instance that has the lease
+	Waiting poll.Count `json:"waiting_rows"`     // up to poll.MaxCount for each table
+	writes  int64
+}
+
+func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polling, error) {
+	r, err := db.Read(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.Ended(); err != nil {
+		return nil, err
+	}
+	p := &Polling{writes: r.Writes}
+	if r.Held {
+		p.Holder = r.Holder
+	}
+	if err := db.Inspect(ctx, conn); err != nil {
+		return nil, err
+	}
+	if err := db.Check(&r, nil); err != nil {
+		return nil, err
+	}
+	for i := range db.Tables {
+		n, err := db.Tables[i].Waiting(ctx, conn, r.Progress[db.Tables[i].Name()])
+		if p.Waiting += n; err != nil {
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+// observed is how long rows must wait for another instance, while its progress stands still, to count as stalled.
+const observed = 5 * time.Second
+
+// judgePolling sets Polling and Progress. Call it when Bridge and Pause are set.
+func (r *Report) judgePolling(ctx context.Context, o wiring.Options) error {
+	db := wiring.Polling(o)
+	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+		if r.Polling, err = readPolling(ctx, conn, db); err != nil {
+			return err
+		}
+		switch first := r.Polling; {
+		case r.Pause != nil:
+			r.Progress = &guard.Progress{Verdict: guard.Paused}
+		case r.Bridge != nil && r.Bridge.Progress != nil && !r.Bridge.Progress.Is(guard.Unknown):
+			r.Progress = r.Bridge.Progress
+		case first.Holder == "" && first.Waiting > 0:
+			r.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "rows wait, and no instance polls", Cure: "`walferry run`"}
+		case first.Holder == "":
+		case first.Waiting == 0:
+			r.Progress = &guard.Progress{Verdict: guard.Flowing}
+		default:
+			r.Progress = observe(ctx, conn, db, first, db.Interval+min(o.Checkpoint.Interval, db.Lease))
+		}
+		return nil
+	})
+}
+
+// observe waits for another instance to store progress, which takes up to usual.
+func observe(ctx context.Context, conn *pgx.Conn, db *poll.Database, first *Polling, usual time.Duration) *guard.Progress {
+	for end, tick := time.Now().Add(observed), time.Tick(100*time.Millisecond); time.Now().Before(end); <-tick {
+		now, err := db.Read(ctx, conn)
+		if err != nil {
+			return &guard.Progress{Verdict: guard.Unknown, Reason: err.Error()}
+		}
+		if now.Writes != first.writes {
+			return &guard.Progress{Verdict: guard.Flowing}
+		}
+	}
+	p := &guard.Progress{
+		Verdict: guard.Stalled, Side: guard.Other, Seconds: observed.Seconds(),
+		Reason: "rows wait, and " + first.Holder + " has stored no progress for " + observed.String(), Cure: "the log and the status page of that instance say why",
+	}
+	if usual > observed/2 {
+		p.Verdict, p.Side = guard.Unknown, ""
+	}
+	return p
+}
