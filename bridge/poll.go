@@ -144,10 +144,15 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	if s.atLeastOnce.sink = s.session.sink; s.letters != nil {
 		s.writer = s.letters.Writer()
 	}
-	decided := func(cause error) bool { n := s.poisonOf(cause); return n != nil && s.covered(n, time.Time{}) }
 	save := func(l *state.Letter) bool { publish.SaveRow(l, s.row); return true }
-	s.publisher = publish.New(s.options.Options, s.session, publish.Rules{Parked: s.parked, Save: save, Decided: decided})
+	s.publisher = publish.New(s.options.Options, s.session, publish.Rules{Parked: s.parked, Save: save, Decided: s.isDecided})
 	return nil
+}
+
+// isDecided implements publish.Rules.Decided. A row has no commit time, so a decision for many covers those that waited when the session began.
+func (s *pollSession) isDecided(cause error) bool {
+	n := s.poisonOf(cause)
+	return n != nil && s.covered(n, time.Time{}) && !s.poller.Status().CaughtUp
 }
 
 func (s *pollSession) close() {
@@ -204,7 +209,8 @@ func (s *pollSession) follow(ctx context.Context) error {
 	for at := range s.poison.Decided {
 		passed[s.options.CheckpointKey()+deadKey+at.String()] = nil
 	}
-	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
+	for last := false; !last; pause(ctx, 100*time.Millisecond) {
+		last = ctx.Err() != nil
 		now, oldest := s.poller.Status(), int64(0)
 		if !now.Oldest.IsZero() {
 			oldest = now.Oldest.UnixMicro()

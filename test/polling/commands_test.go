@@ -31,7 +31,7 @@ func TestRoleWithoutReplicationOnAServerWithoutLogicalWAL(t *testing.T) {
 	w.AwaitQuery("0", "SELECT count(*) FROM queue")
 	w.Do(0, "status --admin-listen "+p.Admin, "flowing")
 	w.Do(0, "status", "flowing")
-	w.Do(0, "healthcheck --admin-listen "+p.Admin)
+	w.Do(0, "healthcheck --url http://"+p.Admin+"/readyz")
 	w.Do(0, "doctor", "has the lease", "goes unnoticed")
 	_, metrics := p.Get("/metrics")
 	_, page := p.Get("/")
@@ -108,7 +108,7 @@ func TestPollReadsNoOldRows(t *testing.T) {
 		} else {
 			w.Exec("UPDATE outbox SET status = 'sent'")
 			w.Do(0, "init")
-			w.Do(0, "doctor", "dead rows", "VACUUM")
+			w.Do(1, "doctor", "dead rows", "VACUUM")
 			w.Exec("VACUUM outbox")
 			w.session("BEGIN; SELECT pg_current_xact_id()")
 		}
@@ -139,7 +139,7 @@ func TestDoctorNamesTheMissingIndex(t *testing.T) {
 			t.Fatal(said)
 		}
 		w.Exec("DROP INDEX " + map[bool]string{true: "outbox_xid_idx", false: "outbox_seq_idx"}[way == bySnapshot])
-		_, cure, _ := strings.Cut(w.Do(0, "doctor", "no index"), "CREATE INDEX")
+		_, cure, _ := strings.Cut(w.Do(1, "doctor", "no index"), "CREATE INDEX")
 		cure, _, _ = strings.Cut(cure, ";")
 		w.Exec("CREATE INDEX" + cure)
 		if said := w.Do(0, "doctor"); strings.Contains(said, "CREATE INDEX") {

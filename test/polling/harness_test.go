@@ -16,8 +16,11 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -113,6 +116,37 @@ func toKafka(s *site.Site) *world {
 		mu.Lock()
 		defer mu.Unlock()
 		return slices.Clone(all)
+	}
+	return w
+}
+
+// toJetStream publishes to a stream on a server of its own.
+func toJetStream(s *site.Site) *world {
+	server, err := servers.NATS(s.T.Context(), servers.NATSOptions{})
+	s.Check(err)
+	s.T.Cleanup(func() { _ = server.Close() })
+	conn, err := nats.Connect(server.URL())
+	s.Check(err)
+	s.T.Cleanup(conn.Close)
+	js, err := jetstream.New(conn)
+	s.Check(err)
+	stream, err := js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "events", Subjects: []string{s.Name}})
+	s.Check(err)
+	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", sink: "sink: {nats: {url: '" + server.URL() + "', stream: {name: events}}}\ncheckpoint: {interval: 100ms}"}
+	var all []record
+	w.received = func() []record {
+		for {
+			m, err := stream.GetMsg(s.T.Context(), uint64(len(all)+1))
+			if errors.Is(err, jetstream.ErrMsgNotFound) {
+				return all
+			}
+			s.Check(err)
+			got := record{Value: string(m.Data), Headers: map[string]string{}}
+			for name := range m.Header {
+				got.Headers[name] = m.Header.Get(name)
+			}
+			all = append(all, got)
+		}
 	}
 	return w
 }

@@ -33,7 +33,7 @@ func TestTablesAsPeopleHaveThem(t *testing.T) {
 	w.expect("2 5 6 7 9 10 11 12")
 	w.AwaitQuery("done,done,failed,done 1,1,1 4", `SELECT concat_ws(' ', (SELECT string_agg(status::text, ',' ORDER BY id) FROM outbox_events),
 		(SELECT string_agg(status::text, ',') FROM local_message), (SELECT count(*) FROM parts WHERE sent))`)
-	w.Do(0, "doctor", `2 rows of table "public"."outbox_events" are neither pending nor sent`)
+	w.Do(1, "doctor", `2 rows of table "public"."outbox_events" are neither pending nor sent`)
 }
 
 // A service holds the row while it is published, and then changes it. That version was not published, so it must not be marked.

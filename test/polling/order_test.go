@@ -103,3 +103,21 @@ func TestLoadArrivesOnceAndInOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestOldestPostgres(t *testing.T) {
+	t.Parallel()
+	pg, err := servers.Postgres(t.Context(), servers.PostgresVersions()[0], servers.PostgresOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = pg.Close() })
+	for _, way := range []way{bySnapshot, byStatus, ways[4]} {
+		w := toFile(site.On(t, pg))
+		w.poll += ", batch: 4, notify: events"
+		w.setUp(way.keys).run()
+		load := w.Load(site.InsertOutbox, 400)
+		w.awaitCount(100)
+		load.Prove(w.payloads)
+		w.Do(0, "doctor")
+	}
+}

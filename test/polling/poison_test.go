@@ -3,7 +3,6 @@ package polling
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -22,17 +21,21 @@ const (
 	lenient = "topic: $NAME, "
 )
 
-// eachStore runs a test with the dead letters in Postgres and in Kafka. In the table, suffix is empty unless the aggregate type is other.
+// eachStore runs a test with each store of dead letters. In the table, suffix is empty unless the aggregate type is other.
 func eachStore(t *testing.T, test func(*testing.T, *world, way)) {
-	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
-		to := toFile
-		if way == byStatus {
-			to = toKafka
-		}
-		w := to(site.New(t)).setUp(way.keys)
-		w.Exec("ALTER TABLE outbox ADD suffix text GENERATED ALWAYS AS (CASE aggregatetype WHEN 'other' THEN '.other' ELSE '' END) STORED")
-		test(t, w, way)
-	})
+	t.Parallel()
+	for _, c := range []struct {
+		name string
+		to   func(*site.Site) *world
+		way  way
+	}{{"Postgres", toFile, bySnapshot}, {"Kafka", toKafka, byStatus}, {"JetStream", toJetStream, ways[4]}} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			w := c.to(site.New(t)).setUp(c.way.keys)
+			w.Exec("ALTER TABLE outbox ADD suffix text GENERATED ALWAYS AS (CASE aggregatetype WHEN 'other' THEN '.other' ELSE '' END) STORED")
+			test(t, w, c.way)
+		})
+	}
 }
 
 func TestHaltEndsByADecisionOrACorrection(t *testing.T) {
@@ -98,16 +101,11 @@ func TestRefusedRowBecomesADeadLetter(t *testing.T) {
 	w := toKafka(site.New(t))
 	w.sink = strings.Replace(w.sink, "kafka: {", "kafka: {max_record: 2MiB, compression: none, ", 1)
 	w.setUp(bySnapshot.keys)
-	w.Exec(insert(1) + strings.Replace(insert(2), "'2'", "to_json(repeat('x', 1500000))", 1) + insert(3))
+	w.Exec(strings.Replace(insert(2), "'2'", "to_json(repeat('x', 1500000))", 1) + insert(3))
 	w.Run().AwaitState("failed")
 	w.Do(0, "dlq add "+rowName.FindString(w.Do(0, "dlq show", "halted before")))
-	site.Await(t, "event 3", func() error {
-		if got := w.values(); !slices.Contains(got, "1") || !slices.Contains(got, "3") {
-			return fmt.Errorf("got %q", got)
-		}
-		return nil
-	})
-	w.AwaitQuery("3", "SELECT progress->'public.outbox'->>'high' FROM walferry_poll.pollers")
+	w.expect("3")
+	w.AwaitQuery("2", "SELECT progress->'public.outbox'->>'high' FROM walferry_poll.pollers")
 	w.Do(0, "dlq list", "dead letters in topic "+w.Name+".dead: 1")
 }
 

@@ -33,7 +33,7 @@ func TestThroughPgBouncer(t *testing.T) {
 
 		w.Exec(strings.Replace(insert(0), "'0'", "to_json(repeat('x', 2000000))", 1))
 		w.AwaitQuery("1", "SELECT count(*) FROM walferry_state.dead_letters")
-		w.Do(0, "doctor", "connection pooler")
+		w.Do(1, "doctor", "connection pooler")
 		w.Do(0, "status")
 		w.Do(0, "dlq retry --discard "+rowName.FindString(w.Do(0, "dlq list")), "1 discarded")
 		p.Stop()

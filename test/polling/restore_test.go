@@ -19,7 +19,7 @@ func TestLostCommitsAreNoticed(t *testing.T) {
 	w.expect("1")
 	p.Stop()
 	w.Exec(insert(2))
-	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{})
+	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{Slot: "standby"})
 	w.Check(err)
 	t.Cleanup(func() { _ = standby.Close() })
 	w.dsn = standby.DSN(w.Name)

@@ -3,9 +3,12 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
@@ -43,9 +46,19 @@ func (p *postgres) checkPolling(ctx context.Context) {
 			_ = conn.Close(ctx) // it only listened
 		}
 	}
-	if err := cmp.Or(p.checkStore(ctx), p.checkPolled(ctx, db, fit)); err != nil {
+	if db.Store != nil {
+		store := db.Store.Check(ctx, p.server.SystemID, p.broker)
+		p.readable = store.Unreadable == ""
+		p.take(slices.DeleteFunc(store.List, func(f finding.Finding) bool { return f.Name == "restore" && p.besideRows() })) // it is about a slot
+	}
+	if err := p.checkPolled(ctx, db, fit); err != nil {
 		p.fail("progress", "walferry does not start", err)
 	}
+}
+
+// besideRows reports whether the state is kept in the database of the events.
+func (p *postgres) besideRows() bool {
+	return p.wiring.State.Store == config.StorePostgres && !p.wiring.State.Elsewhere()
 }
 
 // checkPolled checks the progress, and what is not delivered. fit says that all tables can be polled.
@@ -63,7 +76,7 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 	if err := cmp.Or(db.CheckRights(ctx, p.conn), db.Check(&r, values)); err != nil {
 		return err
 	}
-	if db.Store == nil || p.wiring.State.Store == "postgres" && !p.wiring.State.Elsewhere() {
+	if db.Store == nil || p.besideRows() {
 		p.add(Note, "restore", "nothing outside this database knows how far polling has come",
 			"a restore from a physical backup, or a failover that loses commits, goes unnoticed. Consumers may then have events that the database has not",
 			"keep the state on another server, with state.dsn")

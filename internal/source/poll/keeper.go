@@ -92,7 +92,7 @@ func (k *keeper) period() time.Duration {
 // write stores the progress, renews the lease and runs sql, in one transaction.
 func (k *keeper) write(ctx context.Context, sql string) ([][][]byte, error) {
 	began, writes := time.Now(), k.lease.Writes
-	if k.dirty || sql != "" {
+	if k.dirty {
 		writes++
 	}
 	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
@@ -156,7 +156,7 @@ func (t *Table) markSQL(rows []rowID) string {
 		locked as materialized (select g.* from given g join %s on %s for %s of t skip locked),
 		marked as (%s locked g where %[3]s returning g.n, %[6]s as pending)
 		select n, true from marked where pending union all
-		select n, false from (select * from given where n not in (select n from marked) offset 0) g join %[2]s on %[3]s order by 1`,
+		select g.n, false from (select * from given where n not in (select n from marked) offset 0) g join %[2]s on %[3]s order by 1`,
 		unnest(rows, "xid"), t.from(), same, lock, change, pending)
 }
 

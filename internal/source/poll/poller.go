@@ -113,10 +113,10 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	}
 	endReads()
 	readers.Wait()
-	if ctx.Err() == nil {
-		err = cmp.Or(err, out.Drain(ctx, err))
+	if err = cmp.Or(context.Cause(ctx), err); ctx.Err() == nil {
+		drained := out.Drain(ctx, err)
+		err = cmp.Or(err, context.Cause(ctx), drained)
 	}
-	err = cmp.Or(context.Cause(ctx), err)
 	defer time.AfterFunc(finishTimeout, giveUp).Stop()
 	endKeeper()
 	keepers.Wait()

@@ -41,6 +41,7 @@ type cursor struct {
 
 	// With progress by snapshot:
 	place      Place
+	resumed    bool  // the open window is that of an earlier session
 	rows, last int64 // of the open window: how many rows it has, and its highest value of the order column; 0 rows if none is open
 }
 
@@ -94,10 +95,10 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	}
 	r.locked[c.index].end()
 	if c.due, c.since = began, b.since; !more {
-		c.due, c.since, c.ended = began.Add(r.db.Interval), time.Time{}, true
+		c.due = began.Add(r.db.Interval)
 	}
-	if b.closes { // the next window has only newer rows
-		c.since, c.ended = time.Time{}, true
+	if !more || b.closes { // all rows that follow are newer
+		c.since, c.ended, c.resumed = time.Time{}, !c.resumed, false
 	}
 	b.acked = make([]atomic.Bool, len(b.rows))
 	b.open.Store(int64(len(b.rows)))
@@ -189,7 +190,7 @@ func (r *reader) readWindow(ctx context.Context, c *cursor, b *batch) (more bool
 	if more && p.After < c.last {
 		return true, nil
 	}
-	b.closes, more = true, c.rows >= int64(r.db.Batch)
+	b.closes, more = true, c.resumed || c.rows >= int64(r.db.Batch)
 	p.Done, p.Next, p.After, c.rows = p.Next, "", 0, 0
 	return more, nil
 }
@@ -301,7 +302,8 @@ func (p *Poller) recycle(b *batch) {
 // newCursors starts with small batches, because the size of the rows is not known.
 func newCursors(d *Database, progress Progress) (cursors []cursor) {
 	for i, t := range d.Tables {
-		cursors = append(cursors, cursor{Table: t, index: i, limit: min(16, d.Batch), inspected: time.Now(), place: progress[t.Name()]})
+		p := progress[t.Name()]
+		cursors = append(cursors, cursor{Table: t, index: i, limit: min(16, d.Batch), inspected: time.Now(), place: p, resumed: p.Next != ""})
 	}
 	return cursors
 }
