@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  build-tags: [rabbitmq]
+  build-tags: [rabbitmq, pooler]
 
 linters:
   default: none

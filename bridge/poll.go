@@ -117,7 +117,7 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	}
 	var values state.Values
 	if s.state != nil {
-		if s.store, err = s.state.Acquire(opening, db.Tables[0].SystemID); err != nil {
+		if s.store, err = s.state.Acquire(opening, lease.ID); err != nil { // unlike a slot, a name is not unique in its cluster
 			return err
 		}
 		values = s.store.Values()

@@ -47,6 +47,7 @@ const (
 type retry struct {
 	o       wiring.Options
 	from    *checkpoint.Checkpoint
+	owner   string // retries with different owners do not fence each other
 	opener  *delivery.Opener
 	guard   *delivery.Guard
 	types   catalog
@@ -75,6 +76,9 @@ func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, err
 	}
 	o = wiring.Remember(o, values)
 	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
+	if r.owner = c.SystemID; o.Database.Polls() {
+		r.owner = wiring.Polling(o).Witnessed(values)
+	}
 	r.guard = &delivery.Guard{Options: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
 	for {
 		err := r.attempt(ctx)
@@ -125,7 +129,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	defer r.guard.Close()
 	cfg, queue := wiring.Publishing(r.o), wiring.Letters(r.o)
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
-	if r.letters, err = queue.Retry(ctx, r.from.SystemID, cfg); err != nil {
+	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
 		return err
 	}
 	defer r.letters.Close(ctx)

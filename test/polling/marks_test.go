@@ -88,6 +88,7 @@ func TestRecordsAreThoseOfTheWAL(t *testing.T) {
 	p := w.run()
 	want := w.awaitCount(1)[0]
 	p.Stop()
+	w.Do(0, "drop --yes")
 	w.setUp(keys + ", progress: {by: boolean}").run()
 	delete(want.Headers, "walferry-position")
 	if got := w.awaitCount(2)[1]; !reflect.DeepEqual(got, want) {

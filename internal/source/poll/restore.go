@@ -38,6 +38,11 @@ func (d *Database) witness(values state.Values) (w witness) {
 	return w
 }
 
+// Witnessed returns the ID of the Record that the values of the Store are about.
+func (d *Database) Witnessed(values state.Values) string {
+	return cmp.Or(d.witness(values).Record, "unknown")
+}
+
 func (d *Database) testify(ctx context.Context, notes state.Notes, record string, writes int64) error {
 	value, _ := json.Marshal(witness{1, record, writes}) // marshaling strings and numbers cannot fail
 	return notes.Put(ctx, d.Key+WitnessKey, value)
