@@ -6,6 +6,8 @@
 # counts them. The passwords are for this demo only, every port is bound to the
 # loopback, and the data lives as long as the containers: the slot in Postgres
 # and the records in Kafka belong together, so both go with `docker compose down`.
+#
+# The profiles observe, nats and rabbitmq add to this: see docs/quick-start.md.
 name: walferry
 
 x-walferry: &walferry
@@ -13,8 +15,6 @@ x-walferry: &walferry
     context: .
     dockerfile: deploy/Dockerfile
     target: walferry
-  volumes:
-    - ./deploy/compose/walferry.yaml:/etc/walferry/walferry.yaml:ro
   read_only: true
   tmpfs: ["/tmp:mode=1777"] # for `walferry recover`
   cap_drop: [ALL]
@@ -80,6 +80,8 @@ services:
   init:
     <<: *walferry
     command: [init, --config, /etc/walferry/walferry.yaml]
+    volumes:
+      - ./deploy/compose/walferry.yaml:/etc/walferry/walferry.yaml:ro
     environment:
       WALFERRY_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
     depends_on:
@@ -91,8 +93,11 @@ services:
   walferry:
     <<: *walferry
     command: [run, --config, /etc/walferry/walferry.yaml]
+    volumes:
+      - ./deploy/compose/walferry.yaml:/etc/walferry/walferry.yaml:ro
     environment:
       WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+      OTEL_EXPORTER_OTLP_ENDPOINT: # from the shell, for the profile observe
     ports:
       - 127.0.0.1:9400:9400
     healthcheck:
@@ -126,3 +131,139 @@ services:
     depends_on:
       kafka:
         condition: service_healthy
+
+  # Profile nats: a second walferry, with a slot of its own, publishes the same outbox to JetStream.
+  nats:
+    image: nats:2.15.3-alpine
+    profiles: [nats]
+    command: [--jetstream, --store_dir, /data, --http_port, "8222"]
+    ports:
+      - 127.0.0.1:4222:4222
+      - 127.0.0.1:8222:8222
+    healthcheck:
+      test: [CMD, wget, -q, --spider, "http://127.0.0.1:8222/healthz"]
+      interval: 2s
+      timeout: 5s
+      retries: 30
+
+  init-nats:
+    <<: *walferry
+    profiles: [nats]
+    command: [init, --config, /etc/walferry/walferry.yaml, --no-backfill]
+    volumes:
+      - ./deploy/compose/nats.yaml:/etc/walferry/walferry.yaml:ro
+    environment:
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+    depends_on:
+      init:
+        condition: service_completed_successfully
+      nats:
+        condition: service_healthy
+
+  walferry-nats:
+    <<: *walferry
+    profiles: [nats]
+    command: [run, --config, /etc/walferry/walferry.yaml]
+    volumes:
+      - ./deploy/compose/nats.yaml:/etc/walferry/walferry.yaml:ro
+    environment:
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+    ports:
+      - 127.0.0.1:9401:9400
+    restart: unless-stopped
+    stop_grace_period: 30s
+    depends_on:
+      init-nats:
+        condition: service_completed_successfully
+
+  # Profile rabbitmq: likewise. Its definitions have a user, and a queue that takes every event.
+  rabbitmq:
+    image: rabbitmq:4.2.5-management
+    profiles: [rabbitmq]
+    user: rabbitmq # or the health check could create the Erlang cookie as root
+    volumes:
+      - ./deploy/compose/rabbitmq.conf:/etc/rabbitmq/conf.d/20-walferry.conf:ro
+      - ./deploy/compose/rabbitmq.json:/etc/rabbitmq/definitions.json:ro
+    ports:
+      - 127.0.0.1:5672:5672
+      - 127.0.0.1:15672:15672
+    healthcheck:
+      test: [CMD, rabbitmq-diagnostics, -q, check_port_listener, "5672"]
+      interval: 5s
+      timeout: 10s
+      retries: 30
+
+  init-rabbitmq:
+    <<: *walferry
+    profiles: [rabbitmq]
+    command: [init, --config, /etc/walferry/walferry.yaml, --no-backfill]
+    volumes:
+      - ./deploy/compose/rabbitmq.yaml:/etc/walferry/walferry.yaml:ro
+    environment:
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+    depends_on:
+      init:
+        condition: service_completed_successfully
+      rabbitmq:
+        condition: service_healthy
+
+  walferry-rabbitmq:
+    <<: *walferry
+    profiles: [rabbitmq]
+    command: [run, --config, /etc/walferry/walferry.yaml]
+    volumes:
+      - ./deploy/compose/rabbitmq.yaml:/etc/walferry/walferry.yaml:ro
+    environment:
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+    ports:
+      - 127.0.0.1:9402:9400
+    restart: unless-stopped
+    stop_grace_period: 30s
+    depends_on:
+      init-rabbitmq:
+        condition: service_completed_successfully
+
+  # Profile observe: alerts, the dashboard and traces of the walferry that publishes to Kafka.
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    profiles: [observe]
+    volumes:
+      - ./deploy/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./deploy/prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
+    ports:
+      - 127.0.0.1:9090:9090
+
+  grafana:
+    image: grafana/grafana:12.1.1
+    profiles: [observe]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/walferry.json
+    volumes:
+      - ./deploy/compose/grafana-sources.yml:/etc/grafana/provisioning/datasources/walferry.yml:ro
+      - ./deploy/grafana/walferry.json:/etc/grafana/dashboards/walferry.json:ro
+    ports:
+      - 127.0.0.1:3000:3000
+
+  jaeger:
+    image: jaegertracing/jaeger:2.10.0
+    profiles: [observe]
+    environment:
+      JAEGER_LISTEN_HOST: 0.0.0.0
+    ports:
+      - 127.0.0.1:16686:16686
+
+  # The shop has no traces of its own, so the outbox gives each new row one.
+  demo-traces:
+    image: postgres:18.6
+    profiles: [observe]
+    command:
+      - psql
+      - postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+      - --command
+      - ALTER TABLE outbox ALTER tracecontext SET DEFAULT 'traceparent=00-' || md5(random()::text) || '-' || left(md5(random()::text), 16) || '-01'
+    depends_on:
+      init:
+        condition: service_completed_successfully

@@ -28,7 +28,8 @@ type composeFile struct {
 }
 
 type composeService struct {
-	Image           string
+	Image, User     string
+	Profiles        []string
 	Build           *struct{ Context, Dockerfile, Target string }
 	Command         []string
 	Environment     map[string]*string // nil: taken from the shell that starts it
@@ -80,9 +81,19 @@ func compose(t *testing.T) map[string]composeService {
 }
 
 func TestComposeHasItsServices(t *testing.T) {
-	want := []string{"demo-consumer", "demo-service", "init", "kafka", "postgres", "walferry"}
-	if got := slices.Sorted(maps.Keys(compose(t))); !slices.Equal(got, want) {
-		t.Errorf("services: got %v, want %v", got, want)
+	want := map[string][]string{
+		"":         {"demo-consumer", "demo-service", "init", "kafka", "postgres", "walferry"},
+		"nats":     {"init-nats", "nats", "walferry-nats"},
+		"rabbitmq": {"init-rabbitmq", "rabbitmq", "walferry-rabbitmq"},
+		"observe":  {"demo-traces", "grafana", "jaeger", "prometheus"},
+	}
+	services, got := compose(t), map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(services)) {
+		profile := strings.Join(services[name].Profiles, ",")
+		got[profile] = append(got[profile], name)
+	}
+	if !maps.EqualFunc(got, want, slices.Equal) {
+		t.Errorf("services by profile: got %v, want %v", got, want)
 	}
 }
 
@@ -100,6 +111,7 @@ func TestComposeServersAreTheTestedOnes(t *testing.T) {
 	services, pom := compose(t), filepath.Join(root, "test", "servers", "pom.xml")
 	for name, want := range map[string]string{
 		"postgres": "postgres:" + find(t, pom, `<version>(18\.\d+)\.\d+</version>`)[0],
+		"nats":     "nats:" + find(t, filepath.Join(root, "internal/testkit/servers/nats_binary.go"), `NATSVersion = "v(.*)"`)[0] + "-alpine",
 		"kafka":    "apache/kafka:" + find(t, pom, `<kafka.version>([0-9.]+)</kafka.version>`)[0],
 	} {
 		if got := services[name].Image; got != want {
@@ -183,7 +195,7 @@ func TestComposePublishesOnLoopbackOnly(t *testing.T) {
 
 func TestComposeConfigLoads(t *testing.T) {
 	services := compose(t)
-	for _, name := range []string{"init", "walferry"} {
+	for _, name := range []string{"init", "walferry", "init-nats", "walferry-nats", "init-rabbitmq", "walferry-rabbitmq"} {
 		service := services[name]
 		env := func(key string) (string, bool) {
 			value := service.Environment[key]

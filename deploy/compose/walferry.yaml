@@ -8,6 +8,7 @@ databases:
     outbox:
       - table: public.outbox
         headers: {eventType: type}
+        columns: {tracecontext: tracecontext}
 
 kafka:
   brokers: kafka:9092
