@@ -81,7 +81,7 @@ test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds
 .PHONY: vet
 vet: ## Run go vet
 	$(GO) vet ./...
-	$(GO) vet -tags rabbitmq,pooler ./internal/testkit/servers ./test/...
+	$(GO) vet -tags helm,rabbitmq,pooler ./internal/testkit/servers ./test/...
 	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration
 	$(GO) vet -tags prometheus,browser ./test/oncall
 	for module in $(MODULES); do (cd $$module && $(GO) vet -tags rabbitmq,redis,speed ./...) || exit 1; done
@@ -133,6 +133,12 @@ rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on 
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
+
+.PHONY: helm
+helm: servers build ## Install the Helm chart into a real API server; check the Compose file and the systemd unit (needs micromamba and systemd-analyze)
+	GO='$(GO)' sh test/servers/helm.sh
+	sh test/servers/rabbitmq.sh
+	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(GO) test -tags helm -count=1 ./test/helm
 
 # The seed of a panic is in its traceback, by a label of the goroutine.
 simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m -run TestSimulation

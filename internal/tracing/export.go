@@ -133,7 +133,8 @@ func (e *exporter) report(last bool) {
 	}
 	line := e.log.Load().Warn().Str("collector", e.settings.endpoint.Host).Int64("dropped_spans", e.dropped.Swap(0))
 	if e.reason != nil {
-		line.Err(e.reason).Str("hint", "OTEL_EXPORTER_OTLP_ENDPOINT must be the collector's port for OTLP over HTTP, usually 4318; check OTEL_EXPORTER_OTLP_HEADERS too").
+		line.Err(e.reason).
+			Str("hint", "OTEL_EXPORTER_OTLP_ENDPOINT must be the collector's port for OTLP over HTTP, usually 4318; check OTEL_EXPORTER_OTLP_HEADERS too").
 			Msg("the collector does not take spans; events are not affected")
 	} else {
 		line.Str("hint", "sample fewer traces, or raise OTEL_BSP_MAX_QUEUE_SIZE").Msg("the collector is too slow for the spans; events are not affected")

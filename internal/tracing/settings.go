@@ -112,7 +112,8 @@ func (e *environment) endpoint(name string) *url.URL {
 
 // sampler returns the sampler for spans that have a parent, as all of ours do. So each sampler that is based on the parent follows the writer.
 func (e *environment) sampler() sampler {
-	switch e.oneOf("OTEL_TRACES_SAMPLER", "parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio", "always_on", "always_off", "traceidratio") {
+	switch e.oneOf("OTEL_TRACES_SAMPLER", "parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio",
+		"always_on", "always_off", "traceidratio") {
 	case "always_on":
 		return share(1)
 	case "always_off":

@@ -1,0 +1,103 @@
+# The content of walferry.yaml; required. The chart sets admin.listen, and refuses passwords here. See ../example.yaml.
+config: {}
+
+# Secrets that exist in the namespace. Each key is a file in all pods: /run/secrets/NAME/KEY.
+secrets: []
+
+# As in a container, for all pods: for ${NAME} in config, and for OTEL_* (docs/traces.md).
+env: []
+envFrom: []
+
+# There is no published image yet: docs/install.md shows how to build one.
+image:
+  repository: walferry
+  tag: "" # the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# One instance publishes, and the others stand by.
+replicas: 2
+
+# More flags of `walferry run`, such as --recover.
+args: []
+
+# Longer than drain_timeout.
+terminationGracePeriodSeconds: 30
+
+# The admin port has no login: docs/security.md.
+adminPort: 9400
+
+resources:
+  requests: {cpu: 100m, memory: 64Mi}
+  limits: {memory: 256Mi}
+
+# With more than one replica, a drain of nodes leaves one running.
+disruptionBudget:
+  enabled: true
+
+# `walferry init` runs before each install and upgrade. If it fails, nothing is changed in the cluster.
+init:
+  enabled: true
+  # More flags for the install only: --backfill or --no-backfill, if the table has rows.
+  installArgs: []
+  # {name: SECRET, key: KEY} of an administrator's DSN, to create role, table and publication. Only this job gets it.
+  adminDSN: {}
+  # A backfill may need more. Give helm a --timeout to match.
+  activeDeadlineSeconds: 240
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# `walferry prune` deletes old rows that are delivered.
+prune:
+  enabled: false
+  schedule: "17 3 * * *"
+  keep: 7d
+  args: []
+  # As in init, if walferry's role may not delete.
+  adminDSN: {}
+  activeDeadlineSeconds: 21600
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# `walferry reconcile` compares tables and topics. Its job fails if they do not agree.
+reconcile:
+  enabled: false
+  schedule: "17 2 * * *"
+  args: []
+  activeDeadlineSeconds: 21600
+  resources:
+    requests: {cpu: 100m, memory: 384Mi}
+    limits: {memory: 512Mi}
+
+# These two need the Prometheus Operator. Its selectors may ask for labels.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+# The alerts cover every walferry that a Prometheus scrapes: enable them in one release only.
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# A service account that exists, for a login by AWS IAM. walferry does not use Kubernetes' API.
+serviceAccountName: ""
+
+# On OpenShift, set the three IDs to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  seccompProfile: {type: RuntimeDefault}
+
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+
+# Of the instances. By default they prefer different nodes.
+affinity: {}

@@ -1,0 +1,164 @@
+//go:build helm
+
+package helm_test
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/goccy/go-yaml"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// values are given after the example's.
+const values = `
+config:
+  databases:
+    - {name: $NAME, dsn_file: /run/secrets/walferry/dsn, slot: $NAME, publication: $NAME, outbox: [{table: public.outbox, topic: $NAME}]}
+  kafka: {brokers: "${BROKERS}", max_record: 1000000, dead_letter_topic: $NAME.dead}
+  checkpoint: {topic: $NAME.checkpoints}
+env: [{name: BROKERS, value: "$KAFKA"}]
+init: {installArgs: [--no-backfill]}
+podLabels: {team: shop, app.kubernetes.io/component: mine}
+tolerations: [{key: spot, operator: Exists}]
+`
+
+type selecting struct {
+	Spec struct {
+		Replicas int
+		Selector struct{ MatchLabels map[string]string }
+		Template template
+	}
+}
+
+func selects(selector, labels map[string]string) bool {
+	both := maps.Clone(labels)
+	maps.Copy(both, selector)
+	return len(selector) > 0 && maps.Equal(both, labels)
+}
+
+func TestInstallUpgradeUninstall(t *testing.T) {
+	c := newCluster(t)
+	c.create(core+"secrets", fmt.Sprintf("{metadata: {name: walferry}, stringData: {dsn: %q}}", c.DSNOf(c.Name)))
+	c.create(core+"secrets", fmt.Sprintf("{metadata: {name: walferry-admin}, stringData: {dsn: %q}}", c.DSN))
+	file := filepath.Join(c.Dir, "values.yaml")
+	c.Check(os.WriteFile(file, []byte(strings.NewReplacer("$NAME", c.Name, "$KAFKA", strings.Join(site.Kafka(t), ",")).Replace(values)), 0o600))
+	if said := c.helm("install", "-f", example, "-f", file); !strings.Contains(said, "created role") {
+		t.Errorf("init: got %s, want it to create the role, as the administrator", said)
+	}
+	for _, path := range []string{batch + "cronjobs", batch + "jobs", watch + "servicemonitors", watch + "prometheusrules"} {
+		if got := get[struct{ Items []any }](c, path).Items; len(got) > 0 {
+			t.Errorf("%s: got %v, want none by default", path, got)
+		}
+	}
+
+	deployment := get[selecting](c, apps+"deployments/shop-walferry").Spec
+	pod := deployment.Template
+	if deployment.Replicas != 2 || strings.Contains(string(pod.Spec), "walferry-admin") {
+		t.Errorf("got %d replicas of %s, want two without the administrator's DSN", deployment.Replicas, pod.Spec)
+	}
+	c.run(pod, "config", "validate").Exit(0, "is valid")
+	first := c.run(pod)
+	first.AwaitState("streaming")
+	second := c.run(pod)
+	second.AwaitState("standby")
+	probes := c.spec(pod).Containers[0]
+	for _, p := range []*site.Process{first, second} {
+		for _, path := range []string{probes.LivenessProbe.HTTPGet.Path, probes.ReadinessProbe.HTTPGet.Path} {
+			site.Await(t, "the probe "+path, func() error {
+				if code, body := p.Get(path); code != http.StatusOK || path == "" {
+					return fmt.Errorf("got %d: %s", code, body)
+				}
+				return nil
+			})
+		}
+	}
+	c.Exec(site.InsertOutbox, "1", "{}")
+	c.CaughtUp()
+
+	c.helm("upgrade", "-f", example, "-f", file, "--set", "config.log.level=debug,serviceMonitor.enabled=true,prometheusRule.enabled=true",
+		"--set", "reconcile.enabled=true,prune.enabled=true,prune.keep=1ms,prune.adminDSN.name=walferry-admin,prune.adminDSN.key=dsn")
+	if next := get[selecting](c, apps+"deployments/shop-walferry").Spec.Template; maps.Equal(next.Metadata.Annotations, pod.Metadata.Annotations) {
+		t.Error("a new configuration would not replace the pods")
+	}
+	budget := get[selecting](c, "/apis/policy/v1/namespaces/shop/poddisruptionbudgets/shop-walferry").Spec.Selector.MatchLabels
+	service := get[struct {
+		Metadata struct{ Labels map[string]string }
+		Spec     struct{ Selector map[string]string }
+	}](c, core+"services/shop-walferry")
+	monitor := get[selecting](c, watch+"servicemonitors/shop-walferry").Spec.Selector.MatchLabels
+	if !selects(budget, pod.Metadata.Labels) || !selects(service.Spec.Selector, pod.Metadata.Labels) || !selects(monitor, service.Metadata.Labels) {
+		t.Errorf("got the selectors %v, %v and %v, which miss their objects", budget, service.Spec.Selector, monitor)
+	}
+	c.Exec("GRANT SELECT ON outbox TO " + c.Name)
+	for _, command := range []string{"reconcile", "prune"} {
+		pod := get[struct{ Spec struct{ JobTemplate job } }](c, batch+"cronjobs/shop-walferry-"+command).Spec.JobTemplate.Spec.Template
+		if c.run(pod).Exit(0); selects(budget, pod.Metadata.Labels) || selects(service.Spec.Selector, pod.Metadata.Labels) {
+			t.Errorf("the pod of %s counts as an instance", command)
+		}
+	}
+	if got := c.Query("SELECT count(*) FROM outbox"); got != "0" {
+		t.Errorf("got %s rows after prune, want 0", got)
+	}
+	var rules any
+	c.Check(yaml.Unmarshal([]byte(read(t, "../../deploy/prometheus/alerts.yml")), &rules))
+	if got := get[struct{ Spec any }](c, watch+"prometheusrules/shop-walferry").Spec; !reflect.DeepEqual(got, rules) {
+		t.Errorf("got the rules %v, want those of alerts.yml", got)
+	}
+
+	if output, err := tool(t, "helm", "uninstall", "shop", "--namespace=shop", "--kubeconfig="+c.api.Kubeconfig).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	for _, path := range []string{apps + "deployments", batch + "cronjobs", batch + "jobs", core + "configmaps", core + "services"} {
+		if got := get[struct{ Items []any }](c, path).Items; len(got) > 0 {
+			t.Errorf("%s: got %v after the uninstall, want none", path, got)
+		}
+	}
+}
+
+func TestLint(t *testing.T) {
+	if output, err := tool(t, "helm", "lint", "--strict", chart, "-f", example).CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, output)
+	}
+}
+
+func TestValues(t *testing.T) {
+	const refused, accepted = "would be in a ConfigMap", ""
+	for values, want := range map[string]string{
+		`replica: 3`:                          "replica",
+		`prune: {enabled: "yes"}`:             "/prune/enabled",
+		`init: {adminDSN: {key: null}}`:       "/init/adminDSN",
+		`config: {databases: []}`:             "/config/databases",
+		`config: {admin: {listen: ":9500"}}`:  "adminPort",
+		`config: {admin: null}`:               accepted,
+		`config: {x: "postgres://a:pw@db/a"}`: refused,
+		`config: {x: "host=db password=pw"}`:  refused,
+		`config: {x: {password: pw}}`:         refused,
+		`config: {x: {password: "${PW}"}}`:    accepted,
+		`config: {x: {password: ""}}`:         accepted,
+		`config: {x: "postgres://a:${PW}@db:5432/a", y: "nats://a:4222,nats://b@c:4222", password_file: /a}`: accepted,
+	} {
+		cmd := tool(t, "helm", "template", "shop", chart, "-f", example, "-f", "-")
+		cmd.Stdin = strings.NewReader(values)
+		if output, err := cmd.CombinedOutput(); (err == nil) != (want == accepted) || !strings.Contains(string(output), want) {
+			t.Errorf("%s: got %v and %.500s, want %q", values, err, output, want)
+		}
+	}
+}
+
+func TestNamesFitWithALongRelease(t *testing.T) {
+	output, err := tool(t, "helm", "template", strings.Repeat("a", 53), chart, "-f", example, "--set", "reconcile.enabled=true").Output()
+	names := regexp.MustCompile(`(?m)^  name: .*$`).FindAllString(string(output), -1)
+	if err != nil || len(names) == 0 || slices.ContainsFunc(names, func(line string) bool { return len(line) > len("  name: ")+52 }) {
+		t.Errorf("got %q and %v, want names of at most 52 characters", names, err)
+	}
+}
