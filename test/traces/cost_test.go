@@ -13,7 +13,7 @@ import (
 
 // TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in alternating rounds. It is for docs/traces.md.
 func TestCost(t *testing.T) {
-	const rows, rounds = 100_000, 7
+	const rows, rounds = 100_000, 11
 	addr := servers.HeldAddr(t)
 	c, s := collect(t, addr, nil), shop(t, addr, plain)
 	s.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey")
@@ -36,9 +36,12 @@ func TestCost(t *testing.T) {
 	for range rounds {
 		off, on = append(off, (drain(rows, "true")-start)/rows), append(on, (drain(rows, "false")-start)/rows)
 	}
-	slices.Sort(off)
-	slices.Sort(on)
-	t.Logf("CPU per event without traces %v, with 1 %% %v; the medians differ by %.2f x", off, on, float64(on[rounds/2])/float64(off[rounds/2]))
+	ratios := make([]float64, rounds)
+	for i := range ratios {
+		ratios[i] = float64(on[i]) / float64(off[i])
+	}
+	slices.Sort(ratios)
+	t.Logf("CPU per event without traces %v, with 1 %% %v; ratios %.2f, median %.2f", off, on, ratios, ratios[rounds/2])
 	if c.received() == "" {
 		t.Error("no span has arrived")
 	}

@@ -238,3 +238,31 @@ func TestTLS(t *testing.T) {
 	s.Run()
 	c.await("run", 2, 2)
 }
+
+func TestOtherSourcesAndDestinations(t *testing.T) {
+	t.Parallel()
+	const table = "outbox: [{table: outbox, topic: $NAME.order, headers: {traceparent: trace}}]"
+	check := func(t *testing.T, system string, spans int, configuration string) {
+		addr := servers.HeldAddr(t)
+		c, s := collect(t, addr, nil), shop(t, addr, table)
+		s.Configure(configuration)
+		s.Do(0, "init")
+		s.Run().AwaitState("streaming")
+		insert(s, 1, "order", traceparent(1))
+		has(t, c.await("run", 1, spans)[spans-1].attributes, map[string]any{"messaging.system": system, "messaging.destination.name": s.Name + ".order", "error.type": nil})
+	}
+	const slot = "databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: $NAME, " + table + "}]\n"
+	kafka := "kafka: {brokers: '" + strings.Join(site.Kafka(t), ",") + "', dead_letter_topic: $NAME.dead}\ncheckpoint: {topic: $NAME.checkpoints}\n"
+	t.Run("exactly once", func(t *testing.T) { check(t, "kafka", 2, slot+kafka+"delivery: exactly_once") })
+	t.Run("polling", func(t *testing.T) {
+		check(t, "kafka", 1, "databases: [{name: $NAME, dsn: '$DSN', source: poll, "+strings.Replace(table, "headers:", "progress: {by: delete}, headers:", 1)+"}]\n"+kafka)
+	})
+	t.Run("NATS", func(t *testing.T) {
+		nats, err := servers.NATS(t.Context(), servers.NATSOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = nats.Close() })
+		check(t, "nats", 2, slot+"sink: {nats: {url: '"+nats.URL()+"'}}")
+	})
+}
