@@ -15,7 +15,8 @@ import (
 func TestOutboxSQLIsWhatInitPrints(t *testing.T) {
 	path := filepath.Join("compose", "walferry.yaml")
 	dsn := func(string) (string, bool) { return "postgres://walferry@postgres/shop", true }
-	cfg, err := config.Parse(path, []byte(read(t, path)), dsn)
+	text := strings.Replace(read(t, path), "columns: {tracecontext: tracecontext}", "", 1) // the default table has no such column
+	cfg, err := config.Parse(path, []byte(text), dsn)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ databases:
     outbox:
       - table: public.outbox
         headers: {eventType: type}
-        columns: {tracecontext: tracecontext}
+        columns: {tracecontext: tracecontext} # for the profile observe
 
 kafka:
   brokers: kafka:9092
