@@ -122,7 +122,7 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 		}
 		values = s.store.Values()
 	}
-	if err := state.PauseOf(values, db.Key).Err(); err != nil {
+	if err := s.seePause(values).Err(); err != nil {
 		return err
 	}
 	accepted, err := lease.Begin(opening, conn, values, s.acceptsGap)

@@ -18,6 +18,8 @@ type Patience struct {
 	Timeout time.Duration // limits each wait for records
 	// Say, if not nil, is told when another writer's open transaction holds up the Reader, which then waits without a limit.
 	Say func(string)
+	// Samples says that most reads end after few records, so that the Reader should fetch little at a time.
+	Samples bool
 }
 
 // Reader reads the committed records of topics. It is not safe for concurrent use.

@@ -20,6 +20,7 @@ const (
 	// fetchBytes, partitionBytes and fetches limit the Kafka client's memory: it buffers fetched records, decompressed, until they are consumed.
 	fetchBytes     = 4 << 20
 	partitionBytes = 512 << 10
+	sampleBytes    = 64 << 10
 	fetches        = 2
 	// tail is how long a Reader waits without receiving records before it rechecks the partitions' offsets. If a compacted partition has no open
 	// transaction, it counts as fully read after a second wait of this length.
@@ -77,6 +78,8 @@ type ReaderOptions struct {
 	// Waits is an optional callback, called once for each partition that an open Kafka transaction blocks, with the transaction's first offset. If
 	// Waits is set, the Reader waits for such transactions without a timeout.
 	Waits func(topic string, partition int32, offset int64)
+	// Samples makes fetches small, for reads that end early. A fetch still has at least one batch.
+	Samples bool
 }
 
 // Reader reads the committed records of Kafka topics up to their current end offsets. It is not safe for concurrent use.
@@ -91,9 +94,13 @@ type Reader struct {
 
 // NewReader returns a Reader that reaches the brokers with opts. Its client is closed by Close, or when ctx ends.
 func NewReader(ctx context.Context, opts []kgo.Opt, o ReaderOptions) (*Reader, error) {
+	perPartition := int32(partitionBytes)
+	if o.Samples {
+		perPartition = sampleBytes
+	}
 	client, err := NewClient(ctx, slices.Concat(opts, []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), // a partition's last offset may be a transaction marker
-		kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(partitionBytes), kgo.MaxConcurrentFetches(fetches),
+		kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(perPartition), kgo.MaxConcurrentFetches(fetches),
 		kgo.FetchMaxWait(500 * time.Millisecond), // short, because brokers do not complete a waiting fetch when a transaction ends
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 	})...)

@@ -35,6 +35,8 @@ var (
 	onKafka     = variant{name: "kafka", database: "slot: $NAME, publication: p", rest: kafkaKeys}
 	exactlyOnce = variant{name: "exactly once", database: onKafka.database, rest: kafkaKeys + "\ndelivery: exactly_once"}
 	inFile      = variant{name: "file", database: onKafka.database, rest: "sink: {file: events.json}\nstate: {store: postgres}\ncheckpoint: {interval: 200ms}"}
+	polled      = variant{name: "polled", database: "source: poll", rest: kafkaKeys}
+	marked      = variant{name: "marked, in a file", database: "source: poll", table: "progress: {by: status}", rest: inFile.rest}
 )
 
 // desk is a Site with a variant.

@@ -124,3 +124,29 @@ func TestFindReadsLittle(t *testing.T) {
 		})
 	}
 }
+
+func TestFindWithPolling(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("on_poison_kind: {too_large: dead_letter}")
+		d.Do(0, "pause")
+		dead := d.write("order", "b", `"`+strings.Repeat("x", 1<<20)+`"`)
+		id := d.write("order", "a", "1")
+		p := d.Run()
+		p.AwaitState("paused")
+		d.find("waiting", id, "is paused")
+		if d.variant == polled {
+			d.Do(1, "reconcile", "is paused")
+		}
+		d.Do(0, "resume")
+		d.awaitFound(id)
+		halted := d.write("no topic", "c", "3")
+		p.AwaitState("failed")
+		d.find("waiting", halted, "has halted at this event")
+		d.find("open dead letter", dead, "too_large")
+		if d.variant == marked {
+			d.Do(1, "tail", "source: poll has no stream")
+		} else if r := d.find("delivered", id); len(r.Events[0].Records) != 1 {
+			d.T.Errorf("got %+v, want its record", r.Events[0])
+		}
+	}, polled, marked)
+}

@@ -31,7 +31,7 @@ func TestPausesUnderLoad(t *testing.T) {
 		d.proveOnce(load)
 		one.Stop()
 		other.Stop()
-	}, onKafka, exactlyOnce, inFile)
+	}, onKafka, exactlyOnce, inFile, polled, marked)
 }
 
 func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {

@@ -29,7 +29,7 @@ func TestReloadsUnderLoad(t *testing.T) {
 			d.T.Errorf("got %v sessions after %d changes", got, *reloads)
 		}
 		p.Stop()
-	}, onKafka, exactlyOnce, inFile)
+	}, onKafka, exactlyOnce, inFile, polled, marked)
 }
 
 func (d *desk) walsender() string {

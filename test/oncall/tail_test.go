@@ -39,11 +39,11 @@ func TestTailShowsNewEvents(t *testing.T) {
 			d.T.Errorf("got %s, want four lines", all.Stdout())
 		}
 		d.awaitEvents(4)
-		d.AwaitQuery("1", "SELECT count(*) FROM pg_replication_slots WHERE database = $1", d.Name)
+		d.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots WHERE database = $1 AND temporary", d.Name)
 		if d.name == "file" {
 			d.Do(1, "tail --since 1h", "cannot be read back")
 		} else {
 			d.Do(0, "tail --since 1h --key a --count 1 --topic "+d.topic(), "key=a 0")
 		}
-	}, onKafka, exactlyOnce, inFile)
+	}, onKafka, inFile, polled)
 }

@@ -26,7 +26,7 @@ func (b Broker) NewReader(ctx context.Context, p broker.Patience) (broker.Reader
 	if err != nil {
 		return nil, err
 	}
-	o := kafka.ReaderOptions{Timeout: p.Timeout}
+	o := kafka.ReaderOptions{Timeout: p.Timeout, Samples: p.Samples}
 	if p.Say != nil {
 		o.Waits = func(topic string, partition int32, offset int64) {
 			p.Say(fmt.Sprintf("waiting for an open transaction in partition %d of topic %s, from offset %d on. "+

@@ -87,7 +87,7 @@ const catchUp = 3 * time.Second
 // openBook returns the recorded states, or nil if they cannot be read.
 func (r *run) openBook(ctx context.Context) *delivery.Book {
 	o := r.Options.Options
-	if r.values == nil {
+	if r.values == nil && (wiring.State(o) != nil || !o.Database.Polls()) {
 		return nil
 	}
 	streak := delivery.Load(o, r.values)

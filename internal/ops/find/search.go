@@ -83,7 +83,7 @@ func (s *search) found() bool { return len(s.event.Records) > 0 && !s.All }
 func (s *search) find(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if s.reader, err = wiring.NewReader(ctx, s.Options.Options, broker.Patience{Timeout: s.Timeout}); err != nil {
+	if s.reader, err = wiring.NewReader(ctx, s.Options.Options, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
 		return err
 	}
 	defer s.reader.Close()
@@ -180,32 +180,43 @@ func (s *search) glance(ctx context.Context, partitions []broker.Partition, like
 // mark is a record's offset, and the time in its id.
 type mark struct{ offset, idTime int64 }
 
-// home looks between low and the end of a partition for the place where ids have the event's time. It guesses first, and then halves.
+// home looks between low and the end of a partition for the place where ids have the event's time. Each look costs a fetch, so it follows the
+// line through the last two looks, and halves only where that fails.
 func (s *search) home(ctx context.Context, p broker.Partition, low mark, size int) error {
-	const guesses, steps = 4, 24
+	const guesses, steps = 10, 30
 	if low.idTime == 0 || low.idTime > s.idTime {
 		return nil
 	}
 	seen, err := s.read(ctx, p, time.Time{}, s.ends[p]-leastWindow, leastWindow)
 	high := seen.first
+	a, b := low, high
 	for step := 0; step < steps && err == nil && !s.found() && high.idTime >= s.idTime && high.offset > low.offset+1; step++ {
-		share := 0.5
-		if step < guesses && high.idTime > low.idTime {
-			share = float64(s.idTime-low.idTime) / float64(high.idTime-low.idTime)
+		at, ok := between(a, b, s.idTime)
+		if !ok || at < low.offset || at > high.offset {
+			at, ok = between(low, high, s.idTime)
 		}
-		at := max(low.offset+1, low.offset+int64(share*float64(high.offset-low.offset))-int64(size/2))
-		if seen, err = s.read(ctx, p, time.Time{}, at, 1); seen.first.idTime >= s.idTime && at > low.offset+1 {
-			high = seen.first
-			continue
+		if !ok || step >= guesses {
+			at = (low.offset + high.offset) / 2
 		}
-		if err == nil && !s.found() {
-			seen, err = s.read(ctx, p, time.Time{}, at, size)
-		}
-		if low = seen.last; low.idTime == 0 || low.idTime > s.idTime {
-			break
+		at = max(low.offset+1, at-int64(size/2))
+		switch seen, err = s.read(ctx, p, time.Time{}, at, size); {
+		case seen.first.idTime >= s.idTime && at > low.offset+1:
+			high, a, b = seen.first, b, seen.first
+		case seen.last.idTime != 0 && seen.last.idTime <= s.idTime:
+			low, a, b = seen.last, b, seen.last
+		default: // it has read past that time
+			return err
 		}
 	}
 	return err
+}
+
+// between returns the offset at which the line through two marks has a time.
+func between(a, b mark, idTime int64) (offset int64, ok bool) {
+	if a.idTime == b.idTime {
+		return 0, false
+	}
+	return a.offset + int64(float64(b.offset-a.offset)*float64(idTime-a.idTime)/float64(b.idTime-a.idTime)), true
 }
 
 // scan reads partitions from a time to their ends.

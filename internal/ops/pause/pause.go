@@ -41,11 +41,18 @@ func End(ctx context.Context, o wiring.Options) (bool, error) {
 	return true, state.Put(ctx, wiring.State(o), o.CheckpointKey()+state.PauseKey, nil)
 }
 
-// read returns the stored values. If there are none, no bridge would ever look there: the configuration is not that of the bridge.
+// read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.
 func read(ctx context.Context, o wiring.Options) (state.Values, error) {
 	store := wiring.State(o)
 	values, err := store.Read(ctx)
-	if err == nil && len(values) == 0 {
+	switch {
+	case err != nil || len(values) > 0:
+	case o.Database.Polls(): // it stores nothing there before its first session
+		err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+			_, err := wiring.Source(o).Holder(ctx, conn)
+			return err
+		})
+	default:
 		err = hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", store.Place(), o.CheckpointKey())
 	}
 	return values, err
