@@ -24,6 +24,8 @@ import (
 type polling struct {
 	holder string       // names this bridge in the lease
 	last   *poll.Poller // of the last session
+
+	ends map[string][]byte // of the last broker.Audited sink
 }
 
 // pollSession is a session with source: poll. It is its own mode, and the poller's output. Of session, it uses all that is not about the slot.
@@ -60,7 +62,7 @@ func (b *Bridge) poll(stop context.Context) (published bool, err error) {
 	b.enter(Streaming)
 	b.log.Info().Str("holder", b.polling.holder).Stringer("interval", db.Interval).Msg("polling")
 	defer context.AfterFunc(stop, func() { s.drainWithin(ctx) })()
-	end := s.background(ctx, s.follow, s.watchTopics, s.awaitRetry)
+	end := s.background(ctx, s.follow, s.watchTopics, s.awaitAudit, s.keepEnds, s.awaitRetry)
 	err = s.poller.Run(ctx, stop, conn, s)
 	end()
 	if n := s.poller.Status().Unacknowledged; errors.Is(err, errDrainTimeout) {
@@ -138,7 +140,7 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 		return err
 	}
 	s.parked.Passed()
-	if s.session.sink, err = wiring.Broker(s.options.Options).Open(opening, s.sinkConfig()); err != nil {
+	if s.session.sink, err = wiring.Broker(s.options.Options).Open(opening, s.auditedConfig(opening)); err != nil {
 		return err
 	}
 	if s.atLeastOnce.sink = s.session.sink; s.letters != nil {

@@ -143,3 +143,20 @@ func TestRecoverSendsOnlyWhatIsNotStored(t *testing.T) {
 	s.Do(0, "recover")
 	w.awaitMessages(22)
 }
+
+func TestLossesWhilePolling(t *testing.T) {
+	t.Parallel()
+	w, s := own(t, servers.NATSOptions{}), site.New(t)
+	s.Configure(`databases: [{name: shop, dsn: '$DSN', source: poll, outbox: [{table: outbox, topic: '` + w.name + `.{aggregatetype}'}]}]
+sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
+	s.Do(0, "init")
+	restore, bridge := w.backUp(), s.Run()
+	insert(s, 1, 2)
+	w.awaitMessages(2)
+	bridge.Stop()
+	restore()
+	bridge = s.Run()
+	bridge.AwaitOutput("has lost the sequences 1 to 2")
+	counts(s, 0, "--repair", map[string]int{"repaired": 2})
+	w.holds("1 2")
+}
