@@ -298,6 +298,7 @@ linters:
             - $gostd
             - github.com/goccy/go-yaml
             - github.com/jackc/pgx/v5
+            - github.com/nats-io/nkeys # the seed of a login
             - github.com/walferry/walferry$ # the example configuration
             - github.com/walferry/walferry/decode # the roles of columns
             - github.com/walferry/walferry/internal/awsiam # the password of a login to RDS
@@ -351,6 +352,21 @@ linters:
             - pkg: github.com/twmb/franz-go
               desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
             - pkg: github.com/walferry/walferry/internal/kafka
+              desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
+        # The same for NATS. The configuration reads its keys.
+        nats-client:
+          list-mode: lax
+          files:
+            - ${base-path}/bridge/**
+            - ${base-path}/cmd/walferry/**
+            - ${base-path}/internal/**
+            - "!$test"
+            - "!${base-path}/internal/broker/nats/**"
+            - "!${base-path}/internal/state/nats/**"
+            - "!${base-path}/internal/demo/**"
+            - "!${base-path}/internal/testkit/**"
+          deny:
+            - pkg: github.com/nats-io/nats.go
               desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
         # What tests need must not end up in the binary.
         no-test-tools-in-the-binary:

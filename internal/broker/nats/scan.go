@@ -78,8 +78,12 @@ func (s *scan) consume(ctx context.Context) error {
 	name := s.stream + "." + cfg.Name
 	once, cancel := context.WithTimeout(ctx, firstTry)
 	defer cancel()
-	if s.exchange(once, apiMessage("CONSUMER.CREATE."+name, map[string]any{"stream_name": s.stream, "config": cfg}), new(struct{})) != nil {
+	var created jetstream.ConsumerInfo
+	if s.exchange(once, apiMessage("CONSUMER.CREATE."+name, map[string]any{"stream_name": s.stream, "config": cfg}), &created) != nil {
 		return nil // the leader is asked next, and a lasting error shows there
+	}
+	if !s.Since.IsZero() {
+		s.From = max(s.From, created.Delivered.Stream+1) // even if no message follows
 	}
 	sub, err := s.nc.SubscribeSync(s.nc.NewInbox())
 	if err != nil {
