@@ -31,9 +31,12 @@ endif
 
 GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 
+# The packages under test that run the binary against real servers, besides test/integration.
+SUBJECTS := brokers|nats|oncall|polling|rights
+
 # A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
 # package that does not load stops it.
-unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim|sequences$$)|/internal/testkit/servers$$')
+unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim|sequences$$|$(SUBJECTS))|/internal/testkit/servers$$')
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
@@ -246,6 +249,7 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 .PHONY: integration
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
 	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
+	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(TEST) -timeout 30m -count=1 -parallel 4 $(addprefix ./test/,$(subst |, ,$(SUBJECTS)))
 	$(in_memory); for tests in nats orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
 
 .PHONY: poll-kills

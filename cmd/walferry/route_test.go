@@ -15,9 +15,13 @@ import (
 var eventExample = regexp.MustCompile("```yaml\n(?:# (--.*)\n|# kafka: {(.*)}\n)?([^`]*)```\n\n```json\n([^`]*)```\n\n```text\n([^`]*)```")
 
 func TestTheExamplesOfEvents(t *testing.T) {
-	page, err := os.ReadFile("../../docs/events.md")
-	if err != nil {
-		t.Fatal(err)
+	var page []byte
+	for _, name := range []string{"events.md", "dead-letters.md"} {
+		text, err := os.ReadFile("../../docs/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page = append(page, text...)
 	}
 	examples := eventExample.FindAllStringSubmatch(string(page), -1)
 	if want := strings.Count(string(page), "```yaml"); len(examples) != want {
