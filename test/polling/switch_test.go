@@ -200,7 +200,7 @@ func TestEditingTheSourceLosesNothing(t *testing.T) {
 	w.expect("1 2")
 }
 
-// The usual way: a role without rights behind a pooler, on a server that gets logical WAL later.
+// The usual way: a role without rights, on a server that gets logical WAL later.
 func TestSwitchSaysWhatTheServerLacks(t *testing.T) {
 	t.Parallel()
 	const password = "planted-4711"
@@ -215,7 +215,11 @@ func TestSwitchSaysWhatTheServerLacks(t *testing.T) {
 	w.Do(1, "switch-to-wal", "wal_level")
 
 	w.Exec("ALTER SYSTEM SET wal_level = logical")
+	w.Exec("ALTER SYSTEM SET max_replication_slots = 2")
 	w.Check(pg.Restart(t.Context()))
+	w.Exec("SELECT pg_create_physical_replication_slot('standby')")
+	w.Do(1, "switch-to-wal", "needs room for two slots")
+	w.Exec("SELECT pg_drop_replication_slot('standby')")
 	w.Do(1, "switch-to-wal --dry-run", "REPLICATION")
 	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, "the right to replicate")
 	w.Exec(insert(2))

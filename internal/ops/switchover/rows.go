@@ -71,6 +71,9 @@ func (s *switchover) readExceptions(ctx context.Context) error {
 	}
 	a.omission, a.owed = delivery.NewOmission(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
 	a.omission.Polled, a.omission.Settled = true, true
+	if !a.omission.ByContent() {
+		s.tell("note: the %d rows that polling has left alone are known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
+	}
 	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
 		case delivery.LeftOut:

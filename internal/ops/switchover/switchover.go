@@ -85,7 +85,7 @@ func (s *switchover) run(ctx context.Context) (*Border, error) {
 	if border, err := s.finished(ctx); border != nil || err != nil {
 		return border, err
 	}
-	if err := ops.Steps(ctx, s.inspect, s.check); err != nil {
+	if err := ops.Steps(ctx, s.inspect, s.check, s.checkRoom); err != nil {
 		return nil, err
 	}
 	if s.DryRun {
@@ -142,6 +142,18 @@ func (s *switchover) check(context.Context) error {
 		return hint.Errorf("`walferry resume`", "the database is paused, and the switch would publish its pending rows")
 	}
 	return s.db.Check(&s.record, s.values)
+}
+
+// checkRoom fails unless the temporary slot and its copy both fit. The copy is made after the fence, where a failure stops all events.
+// The temporary slot of a run that was just killed does not count.
+func (s *switchover) checkRoom(ctx context.Context) error {
+	var spare int
+	err := s.conn.QueryRow(ctx, `/* walferry:spare */ select current_setting('max_replication_slots')::int - count(*)
+		from pg_catalog.pg_replication_slots where not temporary`).Scan(&spare)
+	if err == nil && spare < 2 {
+		err = hint.Errorf("drop a slot that nobody needs, or raise max_replication_slots and restart Postgres", "the switch needs room for two slots, and the server has room for %d", spare)
+	}
+	return err
 }
 
 // prepare does all that can be done while the pollers run.
