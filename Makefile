@@ -258,7 +258,7 @@ poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way
 
 .PHONY: poll-pooler
 poll-pooler: servers ## Test polling through PgBouncer in transaction mode (needs make neighbours)
-	$(TEST) -count=1 -tags pooler ./test/polling -run TestThroughPgBouncer
+	$(TEST) -count=1 -tags pooler ./test/polling -run ThroughPgBouncer
 
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)

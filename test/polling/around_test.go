@@ -49,7 +49,7 @@ func TestCommandsWithoutLogicalWAL(t *testing.T) {
 }
 
 func commandsWork(w *world, way way) {
-	w.setUp(way.keys+", on_poison: dead_letter").edit(`kafka: \{`, "kafka: {max_record: 1KiB, ")
+	w.setUp("on_poison: dead_letter, "+way.keys).edit(`kafka: \{`, "kafka: {max_record: 1KiB, ")
 	w.Exec(insert(1, 2))
 	w.Do(1, "reconcile --timeout 300ms", "nobody polls it")
 	poller := w.run()

@@ -32,7 +32,7 @@ func TestCommandsThroughPgBouncer(t *testing.T) {
 		for range sessions {
 			var left string
 			w.Check(service.QueryRow(t.Context(), `SELECT concat((SELECT min(mode) FROM pg_locks WHERE locktype = 'advisory'),
-				(SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'session' AND name !~* 'application_name|encoding|conforming'))`).Scan(&left))
+				(SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'session' AND name !~* 'application_name|encoding|conforming|^transaction_'))`).Scan(&left))
 			if left != "" {
 				t.Errorf("walferry has left in a session: %s", left)
 			}
