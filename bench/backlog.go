@@ -60,6 +60,7 @@ type wal struct {
 	until   string // LSN that every contestant must reach
 	sample  string // file of payloads like its own
 	conn    *pgx.Conn
+	holder  *pgx.Conn // has the open transaction; may be nil
 }
 
 // schema is what every database of a backlog has. The payload is that of an order, of about 245 bytes as text; filler
@@ -143,6 +144,12 @@ func (w *wal) write(ctx context.Context, s spec) error {
 	if err == nil {
 		err = w.exec(ctx, "SET synchronous_commit = off; SET plan_cache_mode = force_generic_plan")
 	}
+	if err == nil && s.polled {
+		err = w.exec(ctx, snapshotColumns)
+	}
+	if err == nil && s.held {
+		w.holder, err = holdTransaction(ctx, w.dsn())
+	}
 	if err != nil {
 		return err
 	}
@@ -171,6 +178,11 @@ func (w *wal) write(ctx context.Context, s spec) error {
 	}
 	if err := w.writeSample(ctx, s.filler); err != nil {
 		return err
+	}
+	if s.polled {
+		if err := w.exec(ctx, "ANALYZE outbox"); err != nil { // as autovacuum would
+			return err
+		}
 	}
 	return w.exec(ctx, "CHECKPOINT") // now, and not while something is measured
 }
@@ -218,5 +230,8 @@ func (w *wal) dropSlot(ctx context.Context, slot string) error {
 
 // close stops the server and removes its files.
 func (w *wal) close(ctx context.Context) error {
+	if w.holder != nil {
+		_ = w.holder.Close(context.WithoutCancel(ctx)) // its transaction is of no use
+	}
 	return errors.Join(w.conn.Close(context.WithoutCancel(ctx)), w.pg.Close())
 }

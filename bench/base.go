@@ -31,6 +31,20 @@ func (h *harness) buildBase(ctx context.Context, commit string) error {
 	return err
 }
 
+// buildProfiled builds the working tree's walferry so that it can write CPU profiles, and measures that instead. dir gets both.
+func (bed *testbed) buildProfiled(ctx context.Context, dir string) (err error) {
+	if bed.profiles, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+	bed.walferry = filepath.Join(bed.profiles, "walferry")
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-tags", "profile", "-o", bed.walferry, "./cmd/walferry")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("--profile: go build: %w: %s", err, output)
+	}
+	return nil
+}
+
 // binary returns the path of the walferry build that a contestant runs.
 func (bed *testbed) binary(contestant string) string {
 	if contestant == baseBuild {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,26 +15,32 @@ import (
 
 // run is one contestant's turn at one backlog. Its id names what it gets for itself: a slot and a topic.
 type run struct {
-	name  string // of the contestant
-	id    string
-	wal   *wal
-	round int // from 1
+	name   string // of the contestant
+	id     string
+	wal    *wal
+	round  int // from 1
+	events int64
+	out    outlet
 }
 
 // contestant is a way to drain a backlog.
 type contestant struct {
-	reads         bool // from a slot
-	publishes     bool // to a topic
-	transactional bool // so that a topic's offsets do not count its records
+	reads         bool   // from a slot
+	publishes     bool   // to a topic
+	transactional bool   // so that a topic's offsets do not count its records
+	to            string // the broker; "": Kafka
+	table         string // if not empty, it reads a table of its own, which this statement creates: see copyTable
+	share         int64  // if not 0, that table has only one of so many events
+	peer          bool   // it is Debezium Server
 	command       func(context.Context, *harness, run) (*exec.Cmd, error)
 	// finished, if not nil, returns when the work is done, for one that does not end by itself. first is when the
 	// first record was seen in the topic.
-	finished func(ctx context.Context, h *harness, r run, first func()) error
+	finished func(ctx context.Context, r run, first func()) error
 }
 
 // contestants returns all of them, by name.
 func contestants() map[string]contestant {
-	return map[string]contestant{
+	all := map[string]contestant{
 		recvlogical:  {reads: true, command: recvlogicalCommand},
 		plainReader:  {reads: true, command: readerCommand()},
 		coalescer:    {reads: true, command: readerCommand("--pace")},
@@ -43,8 +50,16 @@ func contestants() map[string]contestant {
 		walferry:     {reads: true, publishes: true, command: walferryCommand("")},
 		baseBuild:    {reads: true, publishes: true, command: walferryCommand("")},
 		exactlyOnce:  {reads: true, publishes: true, transactional: true, command: walferryCommand(deliverOnce)},
-		debezium:     {reads: true, publishes: true, command: debeziumCommand, finished: awaitRecords},
+		debezium:     {reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords},
 	}
+	for _, to := range []string{natsName, rabbitMQ} {
+		all[to] = contestant{to: to, reads: true, publishes: true, command: walferryCommand("")}
+		all[to+bareClient] = contestant{to: to, publishes: true, command: produceCommand}
+		all[to+byDebezium] = contestant{to: to, reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords}
+		all[to+whileAway] = contestant{to: to, reads: true, publishes: true, command: endlessCommand, finished: awaitAfterOutage}
+	}
+	maps.Copy(all, pollers())
+	return all
 }
 
 // tools are the programs that others have written.
@@ -96,8 +111,8 @@ func readerCommand(more ...string) func(context.Context, *harness, run) (*exec.C
 	}
 }
 
-func produceCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
-	return again(ctx, "produce", "--broker", h.bed.kafka.Addr(), "--topic", r.id, "--sample", r.wal.sample,
+func produceCommand(ctx context.Context, _ *harness, r run) (*exec.Cmd, error) {
+	return again(ctx, "produce", "--broker", r.out.addr(), "--topic", r.id, "--sample", r.wal.sample,
 		"--events", strconv.FormatInt(r.wal.Events, 10))
 }
 
@@ -116,13 +131,44 @@ const deliverOnce = "delivery: exactly_once\n"
 // walferryCommand returns the command with more configuration.
 func walferryCommand(more string) func(context.Context, *harness, run) (*exec.Cmd, error) {
 	return func(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
-		path := filepath.Join(h.bed.dir, r.id+".yaml")
-		config := walferryConfig(h.bed.kafka.Addr(), bridged{dsn: r.wal.dsn(), slot: r.id, topic: r.id})
-		if err := os.WriteFile(path, []byte(config+more), 0o600); err != nil {
+		return h.runCommand(ctx, r, r.walConfig()+more, "--until-lsn", r.wal.until, "--adopt-slot")
+	}
+}
+
+// endlessCommand is walferry that does not stop at the end of the backlog.
+func endlessCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
+	return h.runCommand(ctx, r, r.walConfig(), "--adopt-slot")
+}
+
+func (r run) walConfig() string {
+	return walferryConfig(r.out.walferryKeys(), bridged{dsn: r.wal.dsn(), slot: r.id, topic: r.id})
+}
+
+// runCommand returns `walferry run` with a configuration. Unless that reads a slot and publishes to Kafka, it runs `walferry init` first.
+func (h *harness) runCommand(ctx context.Context, r run, config string, args ...string) (*exec.Cmd, error) {
+	path := filepath.Join(h.bed.dir, r.id+".yaml")
+	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
+		return nil, err
+	}
+	if c := h.contestants[r.name]; !c.reads || c.to != "" {
+		if err := h.bed.initialize(ctx, path); err != nil {
 			return nil, err
 		}
-		return exec.CommandContext(ctx, h.bed.binary(r.name), "run", "--config", path, "--until-lsn", r.wal.until, "--adopt-slot"), nil
 	}
+	cmd := exec.CommandContext(ctx, h.bed.binary(r.name), append([]string{"run", "--config", path}, args...)...)
+	if h.bed.profiles != "" && r.round > 0 {
+		name := fmt.Sprintf("%s-%s-%d.pprof", r.wal.Name, r.name, r.round)
+		cmd.Env = append(os.Environ(), "WALFERRY_CPU_PROFILE="+filepath.Join(h.bed.profiles, name))
+	}
+	return cmd, nil
+}
+
+// initialize runs `walferry init`.
+func (bed *testbed) initialize(ctx context.Context, config string, args ...string) error {
+	if output, err := exec.CommandContext(ctx, bed.walferry, append([]string{"init", "--config", config}, args...)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("walferry init: %w\n%s", err, output)
+	}
+	return nil
 }
 
 // bridged is the database in walferry's configuration.
@@ -130,7 +176,7 @@ type bridged struct{ dsn, slot, topic string }
 
 // walferryConfig returns a configuration with walferry's defaults, including what costs something: checkpoints, position
 // header, metrics. Only the HTTP listener is off. The base build gets it too: it has only settings that old builds know.
-func walferryConfig(broker string, d bridged) string {
+func walferryConfig(brokerKeys string, d bridged) string {
 	return fmt.Sprintf(`databases:
   - name: bench
     dsn: %q
@@ -138,9 +184,8 @@ func walferryConfig(broker string, d bridged) string {
     publication: %s
     outbox: [{table: public.outbox, topic: %q}]
     messages: {prefix: %s, topic: %q}
-kafka: {brokers: [%q], tls: {enabled: false}}
 admin: {listen: ""}
-`, d.dsn, d.slot, publication, d.topic, messagePrefix, d.topic, broker)
+`, d.dsn, d.slot, publication, d.topic, messagePrefix, d.topic) + brokerKeys
 }
 
 // errNoContestant is a contestant that this machine does not have.
@@ -152,7 +197,7 @@ func (t *tools) available(name string) error {
 	case name == recvlogical && t.recvlogical == "":
 		return fmt.Errorf("pg_recvlogical: %w: it is not installed. It is in Debian's and Ubuntu's package postgresql-client; "+
 			"set PG_RECVLOGICAL if it is not on PATH", errNoContestant)
-	case name == debezium && t.debezium == nil:
+	case contestants()[name].peer && t.debezium == nil:
 		return fmt.Errorf("debezium: %w: see above", errNoContestant)
 	}
 	return nil

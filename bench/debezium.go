@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"time"
 )
 
 // debeziumVersion is that of the peer, Debezium Server.
@@ -83,7 +82,8 @@ func javaMajor(output string) int {
 
 func debeziumCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
 	dir := filepath.Join(h.bed.dir, r.id)
-	return h.tools.debezium.command(ctx, dir, debeziumProperties(r.wal.pg.Port(), h.bed.kafka.Addr(), r.id, filepath.Join(dir, "offsets")))
+	properties := debeziumProperties(r.wal.pg.Port(), r.id, filepath.Join(dir, "offsets")) + r.out.debeziumKeys(r.id) // of two equal keys, the later counts
+	return h.tools.debezium.command(ctx, dir, properties)
 }
 
 // command returns the command that runs the server in dir, with these properties.
@@ -108,8 +108,8 @@ func (d *debeziumServer) command(ctx context.Context, dir, properties string) (*
 }
 
 // debeziumProperties are those of a Debezium Server that publishes what walferry does, with large batches, and with
-// strings where JSON would have to be built.
-func debeziumProperties(port int, broker, id, offsets string) string {
+// strings where JSON would have to be built. Those of the sink are missing.
+func debeziumProperties(port int, id, offsets string) string {
 	return fmt.Sprintf(`debezium.source.connector.class=io.debezium.connector.postgresql.PostgresConnector
 debezium.source.database.hostname=127.0.0.1
 debezium.source.database.port=%d
@@ -138,35 +138,7 @@ debezium.transforms.outbox.route.topic.replacement=%s
 debezium.format.key=simplestring
 debezium.format.value=simplestring
 debezium.format.header.schemas.enable=false
-debezium.sink.type=kafka
-debezium.sink.kafka.producer.bootstrap.servers=%s
-debezium.sink.kafka.producer.key.serializer=org.apache.kafka.common.serialization.StringSerializer
-debezium.sink.kafka.producer.value.serializer=org.apache.kafka.common.serialization.StringSerializer
-debezium.sink.kafka.producer.acks=all
-debezium.sink.kafka.producer.compression.type=lz4
-debezium.sink.kafka.producer.linger.ms=5
-debezium.sink.kafka.producer.batch.size=1000000
-debezium.sink.kafka.producer.buffer.memory=134217728
 quarkus.http.port=0
 quarkus.log.level=WARN
-`, port, id, publication, offsets, id, broker)
-}
-
-// awaitRecords returns when the topic has all events of the backlog.
-func awaitRecords(ctx context.Context, h *harness, r run, first func()) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Minute, errors.New("that takes longer than ten minutes"))
-	defer cancel()
-	var seen int64
-	err := poll(ctx, 50*time.Millisecond, func() (bool, error) {
-		records, err := countRecords(ctx, h.client, r.id)
-		if records > 0 && seen == 0 {
-			first()
-		}
-		seen = records
-		return records >= r.wal.Events, err
-	})
-	if err != nil {
-		return fmt.Errorf("topic %s has %d records of %d: %w", r.id, seen, r.wal.Events, err)
-	}
-	return nil
+`, port, id, publication, offsets, id)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,19 +11,27 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/twmb/franz-go/pkg/kadm"
 )
 
 // drain gives one contestant its turn. What lost or duplicated an event is an error, not a number.
 func (h *harness) drain(ctx context.Context, w *wal, name string, round int) (_ Drain, err error) {
 	c := h.contestants[name]
 	h.runs++
-	r := run{name: name, id: fmt.Sprintf("bench_%d_%s_%s", h.runs, w.Name, name), wal: w, round: round}
+	r := run{name: name, id: fmt.Sprintf("bench_%d_%s_%s", h.runs, w.Name, name), wal: w, round: round, events: w.Events / cmp.Or(c.share, 1)}
+	if r.out, err = h.outlet(ctx, c.to); err != nil {
+		return Drain{}, err
+	}
 	if c.publishes {
-		if err := h.createTopic(ctx, r.id); err != nil {
+		if err := r.out.create(ctx, r.id); err != nil {
 			return Drain{}, err
 		}
-		defer func() { err = errors.Join(err, h.deleteTopic(ctx, r.id)) }()
+		defer func() { err = errors.Join(err, r.out.remove(context.WithoutCancel(ctx), r.id)) }()
+	}
+	if c.table != "" {
+		if err := w.copyTable(ctx, r, c.table); err != nil {
+			return Drain{}, err
+		}
+		defer func() { err = errors.Join(err, w.exec(context.WithoutCancel(ctx), "DROP TABLE "+r.table())) }()
 	}
 	if c.reads {
 		if err := w.copySlot(ctx, r.id); err != nil {
@@ -34,13 +43,12 @@ func (h *harness) drain(ctx context.Context, w *wal, name string, round int) (_ 
 	if err != nil || !c.publishes {
 		return d, err
 	}
-	count := countRecords
+	records, err := r.out.count(ctx, r.id)
 	if c.transactional {
-		count = countCommitted
+		records, err = countCommitted(ctx, h.client, r.id)
 	}
-	records, err := count(ctx, h.client, r.id)
-	if err == nil && records != w.Events {
-		err = fmt.Errorf("topic %s has %d records, want %d", r.id, records, w.Events)
+	if err == nil && records != r.events {
+		err = fmt.Errorf("topic %s has %d records, want %d", r.id, records, r.events)
 	}
 	return d, err
 }
@@ -55,12 +63,12 @@ func (h *harness) timed(ctx context.Context, c contestant, r run) (Drain, error)
 	if err != nil {
 		return Drain{}, err
 	}
-	d := Drain{Backlog: r.wal.Name, Contestant: r.name, Round: r.round, Events: r.wal.Events, Load: load1()}
+	d := Drain{Backlog: r.wal.Name, Contestant: r.name, Round: r.round, Events: r.events, Load: load1()}
 	var walsender sampledWalsender
 	if c.reads {
 		walsender.start(ctx, r.wal.conn, r.id)
 	}
-	before, err := h.cpu()
+	before, err := cpuSoFar(r.out)
 	if err != nil {
 		return Drain{}, err
 	}
@@ -69,12 +77,12 @@ func (h *harness) timed(ctx context.Context, c contestant, r run) (Drain, error)
 	start := time.Now()
 	if c.finished != nil {
 		done = func(ctx context.Context) error {
-			return c.finished(ctx, h, r, func() { first.Store(int64(time.Since(start))) })
+			return c.finished(ctx, r, func() { first.Store(int64(time.Since(start))) })
 		}
 	}
 	used, err := measure(ctx, cmd, done)
 	sender := walsender.stop()
-	after, cpuErr := h.cpu()
+	after, cpuErr := cpuSoFar(r.out)
 	if err := errors.Join(explain(err), cpuErr); err != nil {
 		return Drain{}, err
 	}
@@ -89,8 +97,8 @@ func (h *harness) timed(ctx context.Context, c contestant, r run) (Drain, error)
 // cpuSeconds is CPU time so far.
 type cpuSeconds struct{ broker, machine float64 }
 
-func (h *harness) cpu() (cpuSeconds, error) {
-	broker, err := processCPU(h.bed.kafka.PID())
+func cpuSoFar(out outlet) (cpuSeconds, error) {
+	broker, err := processCPU(out.PID())
 	if err != nil {
 		return cpuSeconds{}, err
 	}
@@ -157,24 +165,4 @@ func activePID(ctx context.Context, conn *pgx.Conn, slot string) int {
 		return 0
 	}
 	return pid
-}
-
-// createTopic returns when the topic can be written to.
-func (h *harness) createTopic(ctx context.Context, topic string) error {
-	if _, err := kadm.NewClient(h.client).CreateTopic(ctx, partitions, 1, nil, topic); err != nil {
-		return fmt.Errorf("create topic %s: %w", topic, err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	var last error
-	err := poll(ctx, 20*time.Millisecond, func() (bool, error) {
-		_, last = countRecords(ctx, h.client, topic)
-		return last == nil, nil
-	})
-	return errors.Join(err, last)
-}
-
-func (h *harness) deleteTopic(ctx context.Context, topic string) error {
-	_, err := kadm.NewClient(h.client).DeleteTopic(context.WithoutCancel(ctx), topic)
-	return err
 }

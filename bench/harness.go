@@ -16,7 +16,8 @@ type harness struct {
 	bed         *testbed
 	tools       tools
 	contestants map[string]contestant
-	client      *kgo.Client // for topics and offsets
+	client      *kgo.Client       // for topics and offsets
+	outlets     map[string]outlet // the other brokers that run
 	results     *Results
 	out         io.Writer
 	began       time.Time
@@ -29,7 +30,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	h := &harness{contestants: contestants(), out: out, began: time.Now()}
+	h := &harness{contestants: contestants(), outlets: map[string]outlet{}, out: out, began: time.Now()}
 	h.results = &Results{Commit: commitOf(ctx), Time: h.began.UTC(), Quick: o.quick}
 	h.findTools(ctx, o)
 	h.say("starting Kafka")
@@ -48,6 +49,11 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 	if o.base != "" {
 		h.say("building %s", o.base)
 		if err := h.buildBase(ctx, o.base); err != nil {
+			return err
+		}
+	}
+	if o.profile != "" {
+		if err := h.bed.buildProfiled(ctx, o.profile); err != nil {
 			return err
 		}
 	}
@@ -85,6 +91,12 @@ func (h *harness) measureAll(ctx context.Context, experiments []experiment, o op
 			return err
 		})
 	}
+	if slices.Contains(o.only, latencyPoll) {
+		h.attempt(ctx, latencyPoll, func() error { return h.measurePollLatency(ctx, o) })
+	}
+	if slices.Contains(o.only, pollCost) {
+		h.attempt(ctx, pollCost, func() error { return h.measurePollCosts(ctx, o) })
+	}
 	return context.Cause(ctx)
 }
 
@@ -120,7 +132,10 @@ func (h *harness) runExperiment(ctx context.Context, e experiment, warmups int) 
 		h.results.Backlogs = append(h.results.Backlogs, w.Backlog)
 		h.say("backlog %s: %d events, payloads of %d bytes, %d MB of WAL", w.Name, w.Events, w.Payload, w.WALBytes/1e6)
 	}
-	publishers := slices.DeleteFunc(e.turns(1), func(t turn) bool { return !h.contestants[t.contestant].publishes || t.contestant == debezium })
+	publishers := slices.DeleteFunc(e.turns(1), func(t turn) bool {
+		c := h.contestants[t.contestant]
+		return !c.publishes || c.peer || c.to != "" || c.share != 0
+	})
 	for i := 0; i < warmups && len(publishers) > 0; i++ {
 		t := publishers[i%len(publishers)]
 		h.attempt(ctx, "warm-up of "+t.String(), func() error { _, err := h.drain(ctx, wals[t.backlog], t.contestant, 0); return err })
@@ -191,7 +206,7 @@ func (h *harness) say(format string, args ...any) {
 
 // describeDrain is a line about a run.
 func describeDrain(d Drain) string {
-	line := fmt.Sprintf("%-9s round %d  %-14s %6.2f s", d.Backlog, d.Round, d.Contestant, d.Seconds)
+	line := fmt.Sprintf("%-9s round %d  %-17s %6.2f s", d.Backlog, d.Round, d.Contestant, d.Seconds)
 	if d.Events > 0 {
 		line += fmt.Sprintf("  %8s events/s  %5.2f µs CPU/event", thousands(d.rate()), d.cpuPerEvent())
 	} else {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -31,7 +30,7 @@ type latencySite struct {
 	drain    *latencyDrain // what is drained during the blocks that say so
 }
 
-// newLatencySite creates the database on the server and sets it up. The caller must close it.
+// newLatencySite creates the database on the server and sets it up. The one named latencyPoll is polled. The caller must close it.
 func newLatencySite(ctx context.Context, bed *testbed, pg *servers.PG, database string) (_ *latencySite, err error) {
 	s := &latencySite{bed: bed, database: database, dsn: pg.DSN(database)}
 	if s.client, err = kgo.NewClient(s.kafka()); err != nil {
@@ -51,8 +50,14 @@ func newLatencySite(ctx context.Context, bed *testbed, pg *servers.PG, database 
 	if s.once, err = s.writeConfig(database, topicOf("{aggregatetype}"), deliverOnce); err != nil {
 		return nil, err
 	}
-	if output, err := exec.CommandContext(ctx, bed.walferry, "init", "--config", s.config).CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("walferry init: %w\n%s", err, output)
+	if database == latencyPoll {
+		config := pollConfig(kafkaKeys(bed.kafka.Addr()), polled{database, s.dsn, "outbox", topicOf("{aggregatetype}"), bySnapshot})
+		if err := os.WriteFile(s.config, []byte(config), 0o600); err != nil {
+			return nil, err
+		}
+	}
+	if err := bed.initialize(ctx, s.config); err != nil {
+		return nil, err
 	}
 	return s, execute(ctx, s.dsn,
 		"CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, customer text NOT NULL, total bigint NOT NULL)",
@@ -70,7 +75,7 @@ func (s *latencySite) writeConfig(slot, topic, more string) (string, error) {
 	if more != "" {
 		path = filepath.Join(s.bed.dir, slot+"-more.yaml")
 	}
-	return path, os.WriteFile(path, []byte(walferryConfig(s.bed.kafka.Addr(), bridged{dsn: s.dsn, slot: slot, topic: topic})+more), 0o600)
+	return path, os.WriteFile(path, []byte(walferryConfig(kafkaKeys(s.bed.kafka.Addr()), bridged{dsn: s.dsn, slot: slot, topic: topic})+more), 0o600)
 }
 
 // execute runs statements on a connection of their own.

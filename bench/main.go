@@ -1,5 +1,5 @@
 // Command bench measures walferry beside others on the same WAL: how fast a backlog is drained, what
-// that costs, and how late an event is. It starts a Postgres and a Kafka of its own.
+// that costs, and how late an event is. It starts servers of its own.
 //
 // Usage: make bench BENCH='flags'.
 package main
@@ -18,11 +18,11 @@ import (
 
 // options are what the flags say.
 type options struct {
-	quick, peers, latency, growth bool
-	rounds                        int
-	events                        int64
-	only, contestants             []string
-	out, walferry, base, cache    string
+	quick, peers, latency, growth       bool
+	rounds                              int
+	events                              int64
+	only, contestants                   []string
+	out, walferry, base, cache, profile string
 }
 
 func main() {
@@ -43,6 +43,8 @@ func command(ctx context.Context, args []string) error {
 			return read(ctx, args[1:])
 		case "produce":
 			return produce(ctx, args[1:])
+		case "relay":
+			return relay(ctx, args[1:])
 		}
 	}
 	o, err := parseFlags(args, os.Stderr)
@@ -66,11 +68,13 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.BoolVar(&o.growth, "growth", false, "measure what grows: up to 10,000,000 events, 5 GB of unrelated WAL (by default unless --quick)")
 	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every experiment; 0: as many as each needs")
 	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick")
-	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000")
+	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000; and, measured only if named: "+
+		"nats, rabbitmq, poll, held, status, pollcost, latencypoll")
 	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas")
 	flags.StringVar(&o.out, "out", "bench/results", "directory for the results")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "binary to measure")
 	flags.StringVar(&o.base, "base", "", "commit whose walferry to build and measure as well, as contestant \"base\"")
+	flags.StringVar(&o.profile, "profile", "", "`directory` for a CPU profile of each drain by walferry, which is built anew for that")
 	flags.StringVar(&o.cache, "cache", ".cache/bench", "directory for what is fetched")
 	if err := flags.Parse(args); err != nil {
 		return o, err

@@ -20,6 +20,9 @@ type spec struct {
 	fills       []fill
 	payload     string // type of the payload column; "": json
 	filler      int    // bytes to add to a payload
+	polled      bool   // the table has the columns for polling by snapshot
+	held        bool   // a transaction that has written stays open from before the first event
+	onRequest   bool   // measured only if --only names it
 	contestants []string
 }
 
@@ -35,6 +38,11 @@ const (
 	exactlyOnce  = "exactly_once" // walferry with delivery: exactly_once
 	debezium     = "debezium"
 	baseBuild    = "base" // walferry as of the commit of --base
+
+	// After the name of a broker other than Kafka, which alone means walferry:
+	bareClient = "_client"   // only publishes
+	byDebezium = "_debezium" // Debezium Server
+	whileAway  = "_away"     // walferry, with the broker frozen for a while
 )
 
 // The forms are backlogs that hold the same events, written in different ways.
@@ -53,18 +61,27 @@ func formNames() []string {
 	return []string{jsonbForm, jsonForm, messageForm, compactForm, batchedForm, controlForm}
 }
 
+// mix returns the transactions of a backlog. Half of the events have a transaction each, and half are in transactions of 100.
+func mix(kind string, events int64) []fill {
+	return []fill{{kind, events / 2, 1}, {kind, events / 200, 100}}
+}
+
+// otherBroker returns the experiment that compares a broker with Kafka.
+func otherBroker(name string, events int64) experiment {
+	names := []string{walferry, name, name + bareClient, name + byDebezium, name + whileAway}
+	return experiment{4, []spec{{name: name, fills: mix("rows", events), onRequest: true, contestants: names}}}
+}
+
 // forms returns the backlogs of the main experiment. By default the base build gets no compact messages: it may be too old to read them.
 func forms(events int64) []spec {
-	// Half of the events have a transaction each, and half are in transactions of 100.
-	mix := func(kind string) []fill { return []fill{{kind, events / 2, 1}, {kind, events / 200, 100}} }
 	both, today := []string{recvlogical, baseBuild, walferry}, []string{walferry, recvlogical}
 	return []spec{
-		{name: jsonbForm, fills: mix("rows"), payload: "jsonb", contestants: both},
-		{name: jsonForm, fills: mix("rows"), contestants: []string{walferry, exactlyOnce, coalescer, producer, recvlogical, debezium}},
-		{name: messageForm, fills: mix("messages"), contestants: both},
-		{name: compactForm, fills: mix("compact"), contestants: today},
+		{name: jsonbForm, fills: mix("rows", events), payload: "jsonb", contestants: both},
+		{name: jsonForm, fills: mix("rows", events), contestants: []string{walferry, exactlyOnce, coalescer, producer, recvlogical, debezium}},
+		{name: messageForm, fills: mix("messages", events), contestants: both},
+		{name: compactForm, fills: mix("compact", events), contestants: today},
 		{name: batchedForm, fills: []fill{{"batched", events / 10, 10}}, contestants: today},
-		{name: controlForm, fills: []fill{{"rows", events / 10, 10}}, payload: "jsonb", contestants: both},
+		{name: controlForm, fills: []fill{{"rows", events / 10, 10}}, payload: "jsonb", onRequest: true, contestants: both},
 	}
 }
 
@@ -92,6 +109,8 @@ func plan(o options) ([]experiment, error) {
 			single("10m", fill{"rows", 1_000_000, 10}, 0, 2),
 			single("unrelated", fill{"business", 44_000, 100}, 992, 3)) // 5 GB of WAL
 	}
+	all = append(all,
+		otherBroker(natsName, cmp.Or(o.events, 200_000)), otherBroker(rabbitMQ, cmp.Or(o.events, 100_000)), polling(cmp.Or(o.events, 200_000)))
 	if err := o.check(all); err != nil {
 		return nil, err
 	}
@@ -108,14 +127,14 @@ func plan(o options) ([]experiment, error) {
 func (o options) choose(backlogs []spec) (chosen []spec) {
 	for _, s := range backlogs {
 		implied := len(o.only) == 0 || slices.Contains(o.only, allForms) && slices.Contains(formNames(), s.name)
-		if !slices.Contains(o.only, s.name) && (!implied || s.name == controlForm) {
+		if !slices.Contains(o.only, s.name) && (!implied || s.onRequest) {
 			continue
 		}
 		if len(o.contestants) > 0 {
 			s.contestants = o.contestants
 		}
 		s.contestants = slices.DeleteFunc(slices.Clone(s.contestants), func(name string) bool {
-			return name == baseBuild && o.base == "" || name == debezium && (!o.peers || s.fills[0].kind != "rows")
+			return name == baseBuild && o.base == "" || contestants()[name].peer && (!o.peers || s.fills[0].kind != "rows")
 		})
 		if len(s.contestants) > 0 {
 			chosen = append(chosen, s)
@@ -129,7 +148,7 @@ func (o options) check(all []experiment) error {
 	if o.events < 0 || o.events%200 != 0 {
 		return fmt.Errorf("--events %d: must be a positive multiple of 200", o.events)
 	}
-	known := []string{latencyExperiment, latencyPair, allForms}
+	known := []string{latencyExperiment, latencyPair, allForms, latencyPoll, pollCost}
 	for _, e := range all {
 		for _, s := range e.backlogs {
 			known = append(known, s.name)

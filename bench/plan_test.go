@@ -24,6 +24,8 @@ func TestPlan(t *testing.T) {
 		"--only compact --base a":                                         "8 [walferry on compact pg_recvlogical on compact]",
 		"--only 1m --base a":                                              "4 [walferry on 1m base on 1m]",
 		"--only 1m":                                                       "4 [walferry on 1m]",
+		"--only nats":                                                     "4 [walferry on nats nats on nats nats_client on nats nats_away on nats]",
+		"--only poll,held":                                                "4 [wal on poll snapshot on poll snapshot on held]",
 		"--only rowz":                                                     "",
 		"--contestants wal":                                               "",
 		"--contestants base":                                              "",

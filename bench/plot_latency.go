@@ -28,7 +28,7 @@ type latencyLine struct {
 func latencyLines(latencies []Latency) []latencyLine {
 	var lines []latencyLine
 	for _, l := range summarizeLatencies(latencies) {
-		if l.contestant == exactlyOnce {
+		if l.contestant == exactlyOnce || l.contestant == bySnapshot {
 			continue // only the table has it
 		}
 		line := latencyLine{latencyCase: l.latencyCase, contestant: l.contestant}

@@ -19,12 +19,17 @@ import (
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
+const (
+	fullWindow = 4096           // messages that a bare client of NATS or RabbitMQ leaves unanswered
+	keyHeader  = "walferry-key" // where their messages have the key
+)
+
 // produce is the subcommand "produce": records like those of a backlog into a topic, with the client of walferry's sink
 // (sink/kafka/client.go) and nothing else, as eager as that client can be: nothing lingers, and as many requests are on their way
 // as it likes. What it reaches is the limit on the way out.
 func produce(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("produce", flag.ExitOnError)
-	broker := flags.String("broker", "", "seed broker")
+	broker := flags.String("broker", "", "seed broker of Kafka, or URL of NATS or RabbitMQ")
 	topic := flags.String("topic", "", "topic")
 	sample := flags.String("sample", "", "file of payloads, see writeSample")
 	events := flags.Int64("events", 0, "records to produce")
@@ -36,6 +41,12 @@ func produce(ctx context.Context, args []string) error {
 	payloads, err := parseSample(content)
 	if err != nil {
 		return fmt.Errorf("%s: %w", *sample, err)
+	}
+	switch scheme, _, _ := strings.Cut(*broker, "://"); scheme {
+	case "nats":
+		return produceToNATS(ctx, *broker, *topic, payloads, *events)
+	case "amqp":
+		return produceToRabbit(ctx, *broker, *topic, payloads, *events)
 	}
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(*broker),

@@ -25,6 +25,15 @@ func comparisons(backlogs []Backlog) (pairs [][2]turn) {
 			}
 		}
 	}
+	for _, to := range []string{natsName, rabbitMQ} {
+		for _, other := range []string{to + bareClient, walferry, to + byDebezium} {
+			add(turn{to, to}, turn{to, other})
+		}
+	}
+	add(turn{pollBacklog, bySnapshot}, turn{pollBacklog, byWAL})
+	add(turn{heldBacklog, bySnapshot}, turn{pollBacklog, bySnapshot})
+	add(turn{statusBacklog, byStatus}, turn{statusBacklog, usualLoop})
+	add(turn{statusBacklog, byStatus}, turn{statusBacklog, watermillForwarder})
 	return pairs
 }
 

@@ -5,16 +5,17 @@ import "time"
 // Results is what one run of the harness measured. It is written to bench/results as JSON,
 // beside the table and the plot that are made of it.
 type Results struct {
-	Commit    string    `json:"commit"`         // of the working tree, "-dirty" behind it if there were changes
-	Base      string    `json:"base,omitempty"` // commit of the contestant "base"
-	Time      time.Time `json:"time"`
-	Machine   Machine   `json:"machine"`
-	Quick     bool      `json:"quick"`
-	Backlogs  []Backlog `json:"backlogs"`
-	Drains    []Drain   `json:"drains"` // in the order in which they ran
-	Latencies []Latency `json:"latencies"`
-	Notes     []string  `json:"notes,omitempty"`    // what was not measured, and why; what spoils the rest
-	Failures  []string  `json:"failures,omitempty"` // runs that went wrong: they have no numbers
+	Commit    string     `json:"commit"`         // of the working tree, "-dirty" behind it if there were changes
+	Base      string     `json:"base,omitempty"` // commit of the contestant "base"
+	Time      time.Time  `json:"time"`
+	Machine   Machine    `json:"machine"`
+	Quick     bool       `json:"quick"`
+	Backlogs  []Backlog  `json:"backlogs"`
+	Drains    []Drain    `json:"drains"` // in the order in which they ran
+	Latencies []Latency  `json:"latencies"`
+	PollCosts []PollCost `json:"poll_costs,omitempty"`
+	Notes     []string   `json:"notes,omitempty"`    // what was not measured, and why; what spoils the rest
+	Failures  []string   `json:"failures,omitempty"` // runs that went wrong: they have no numbers
 }
 
 // Machine is what the numbers were measured on. Everything shares it: Postgres, Kafka, and
@@ -63,7 +64,7 @@ type Drain struct {
 	// harness, and whatever should not have run.
 	OtherCPU float64 `json:"other_cpu_seconds"`
 	// FirstRecord is when the topic had its first record, for a contestant whose start is not to
-	// count: Debezium starts a JVM. 0 for the others.
+	// count: Debezium starts a JVM, and a relay has few events. 0 for the others.
 	FirstRecord float64 `json:"first_record_seconds,omitempty"`
 }
 

@@ -16,9 +16,11 @@ const partitions = 6
 // testbed is what everything is measured on: the broker and the binaries.
 type testbed struct {
 	kafka    *servers.Broker
-	walferry string // path of the walferry binary
-	base     string // the same of the base build, empty: there is none
-	dir      string // scratch directory
+	walferry string         // path of the walferry binary
+	base     string         // the same of the base build, empty: there is none
+	dir      string         // scratch directory
+	profiles string         // where each drain of walferry writes a CPU profile, empty: nowhere
+	others   []func() error // stop the other brokers
 }
 
 // newTestbed starts an empty Kafka broker. The caller must close it.
@@ -60,9 +62,12 @@ func kafkaOptions() servers.KafkaOptions {
 	}}
 }
 
-// close stops the broker and removes all files.
+// close stops the brokers and removes all files.
 func (bed *testbed) close() error {
 	err := os.RemoveAll(bed.dir)
+	for _, stop := range bed.others {
+		err = errors.Join(err, stop())
+	}
 	if bed.kafka != nil {
 		err = errors.Join(err, bed.kafka.Close())
 	}

@@ -41,7 +41,7 @@ func TestSwitchFromDebeziumAndBack(t *testing.T) {
 	defer func() { _ = h.bed.close() }()
 	must(h.connect())
 	defer h.client.Close()
-	must(h.createTopic(ctx, switched))
+	must(kafkaOutlet{h.bed.kafka, h.client}.create(ctx, switched))
 	w := switchedDatabase(t)
 
 	written, end := writeOrders(t, w.dsn())
