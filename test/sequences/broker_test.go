@@ -3,10 +3,13 @@ package sequences
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
+	"testing"
 
 	"github.com/walferry/walferry/test/sequences/model"
 )
@@ -48,6 +51,22 @@ func (m message) record() model.Record {
 	return r
 }
 
+// keyedByHeader returns a message of a broker that has no keys and no NULL.
+func keyedByHeader(topic string, headers map[string]string, body []byte) message {
+	return message{Topic: topic, Key: headers["walferry-key"], Headers: headers, Value: either(headers["walferry-tombstone"] == "true", nil, new(string(body)))}
+}
+
+// whenNeeded returns a function whose first call starts a server, which runs until the test ends.
+func whenNeeded[S io.Closer](t *testing.T, start func() (S, error)) func() (S, error) {
+	return sync.OnceValues(func() (S, error) {
+		server, err := start()
+		if err == nil {
+			t.Cleanup(func() { _ = server.Close() })
+		}
+		return server, err
+	})
+}
+
 // file is the file sink, with its state in Postgres.
 type file struct {
 	w      *world
@@ -65,7 +84,7 @@ func (*file) supports(o option) bool {
 }
 
 func (f *file) configure(config object) {
-	config["sink"], config["state"] = object{"file": f.path}, object{"store": "postgres"}
+	config["sink"].(object)["file"], config["state"] = f.path, object{"store": "postgres"}
 }
 
 func (f *file) read() (messages []message) {

@@ -83,6 +83,9 @@ func (w *world) makeRoom() string {
 
 // replay publishes the kept WAL again: all of it, or only what is before one of the commits.
 func (w *world) replay(pick int) {
+	if !w.options[retain] { // it has begun with polling
+		return
+	}
 	state := w.makeRoom()
 	r := w.expect(w.quietly("replay window --json"), w.exits(0, exitError)...)
 	from := regexp.MustCompile(`"from_lsn": ?"([^"]+)"`).FindStringSubmatch(r.stdout)
@@ -120,7 +123,7 @@ func (w *world) decide() {
 	}
 	var position string
 	w.await("dlq show names the event", func() bool {
-		position = regexp.MustCompile(`\d+/\d+/[0-9A-F]+/[0-9A-F]+/\d+`).FindString(w.expect(w.quietly("dlq show"), 0).stdout)
+		position = regexp.MustCompile(`\d+/\d+/[0-9A-F]+/[0-9A-F]+/\d+|row/\d+`).FindString(w.expect(w.quietly("dlq show"), 0).stdout)
 		return position != ""
 	})
 	before := w.bridge.status()

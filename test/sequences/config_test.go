@@ -3,6 +3,7 @@ package sequences
 import (
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/goccy/go-yaml"
 )
@@ -28,10 +29,16 @@ func (w *world) writeConfigWithout(left *table) {
 		}
 	}
 	database := object{"name": w.name, "dsn": w.dsn, "outbox": outbox}
+	if w.options[retain] {
+		database["retain"] = object{"max_age": "1h"}
+	}
 	w.source.configure(database)
 	config := object{
-		"databases":  []object{database},
-		"kafka":      object{"max_record": either(w.options[largeRecords], "64KiB", "1KiB")},
+		"databases": []object{database},
+		"delivery":  either(w.options[exactlyOnce], "exactly_once", "at_least_once"),
+		"sink": object{
+			"max_record": either(w.options[largeRecords], "64KiB", "1KiB"), "position_header": either(w.options[noPositions], "", "walferry-position"),
+		},
 		"checkpoint": object{"interval": "100ms"},
 		"admin":      object{"listen": w.admin},
 	}
@@ -39,6 +46,20 @@ func (w *world) writeConfigWithout(left *table) {
 	text, err := yaml.Marshal(config)
 	w.check(err)
 	w.check(os.WriteFile(w.configPath(), text, 0o600))
+}
+
+func (w *world) supports(o option) bool { return w.broker.supports(o) && w.source.supports(o) }
+
+// refuse checks that walferry does not accept an option which the broker or the source lacks. Those of the servers are no business of walferry.
+func (w *world) refuse(o option) {
+	if !slices.Contains([]option{exactlyOnce, retain, pattern, claimCheck}, o) {
+		return
+	}
+	w.options[o] = true
+	w.writeConfig()
+	w.expect(w.command("config validate"), exitConfig)
+	w.options[o] = false
+	w.writeConfig()
 }
 
 func (w *world) outboxConfig(table string) object {

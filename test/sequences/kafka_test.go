@@ -2,7 +2,6 @@ package sequences
 
 import (
 	"strconv"
-	"sync"
 	"testing"
 	"time"
 
@@ -35,15 +34,11 @@ type partition struct {
 
 // kafkaBrokers returns what gives a world its topics on one server, which starts when it is first needed.
 func kafkaBrokers(t *testing.T) func(*world) broker {
-	start := sync.OnceValues(func() (*servers.Broker, error) {
-		server, err := servers.Kafka(t.Context(), servers.KafkaOptions{Properties: map[string]string{
+	start := whenNeeded(t, func() (*servers.Broker, error) {
+		return servers.Kafka(t.Context(), servers.KafkaOptions{Properties: map[string]string{
 			"log.cleaner.backoff.ms": "200", "log.cleaner.dedupe.buffer.size": "2000000", "log.index.size.max.bytes": "65536",
 			"log.segment.delete.delay.ms": "1000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
 		}})
-		if err == nil {
-			t.Cleanup(func() { _ = server.Close() })
-		}
-		return server, err
 	})
 	return func(w *world) broker {
 		server, err := start()
@@ -84,11 +79,10 @@ func (*kafka) shared() bool         { return true }
 func (*kafka) readable() bool       { return true }
 
 func (k *kafka) configure(config object) {
-	section := config["kafka"].(object)
-	section["brokers"], section["dead_letter_topic"] = []string{k.server.Addr()}, k.w.name+".dead-letters"
-	section["position_header"] = either(k.w.options[noPositions], "", "walferry-position")
+	section := config["sink"].(object) // Kafka has these keys under its own name too
+	delete(config, "sink")
+	config["kafka"], section["brokers"], section["dead_letter_topic"] = section, []string{k.server.Addr()}, k.w.name+".dead-letters"
 	config["checkpoint"].(object)["topic"] = k.w.name + ".checkpoints"
-	config["delivery"] = either(k.w.options[exactlyOnce], "exactly_once", "at_least_once")
 }
 
 func (k *kafka) read() (messages []message) {

@@ -23,8 +23,8 @@ var (
 	seeds       = flag.Uint64("seeds", 4, "how many seeds")
 	listed      = flag.String("only", "", "run only those of the seeds that are in this list, such as 11,23")
 	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
-	brokerNames = flag.String("brokers", "kafka,kafka,file", "the brokers that a seed chooses from")
-	sourceNames = flag.String("sources", "wal", "the sources that a seed chooses from")
+	brokerNames = flag.String("brokers", "kafka,kafka,kafka,nats,nats,file", "the brokers that a seed chooses from; there is also rabbitmq, which must be installed")
+	sourceNames = flag.String("sources", "wal,wal,poll,wal,poll,wal", "the sources that a seed chooses from; poll is any of poll-snapshot, -status, -boolean, -timestamp and -delete")
 	migrates    = flag.Bool("migrations", true, "let the sequences rename, alter and replace the tables")
 	onlySteps   = flag.String("steps", "", "run only the steps with these numbers, such as 0,3,4")
 	shortenFor  = flag.Duration("shorten", 2*time.Minute, "how long the first sequence that breaks a rule is shortened")
@@ -60,8 +60,9 @@ func TestSequences(t *testing.T) {
 		}
 	}
 	close(plans)
-	brokers := map[string]func(*world) broker{"kafka": kafkaBrokers(t), "file": newFile}
-	sources := map[string]func(*world) source{"wal": newWAL}
+	brokers := map[string]func(*world) broker{"kafka": kafkaBrokers(t), "nats": natsBrokers(t), "rabbitmq": rabbitBrokers(t), "file": newFile}
+	sources := pollSources()
+	sources["wal"] = newWAL
 	all := &results{tally: map[string]int{}}
 	var group sync.WaitGroup
 	for range min(*workers, *seeds) {
@@ -78,6 +79,22 @@ func TestSequences(t *testing.T) {
 		counts = append(counts, fmt.Sprintf("%s: %d", name, all.tally[name]))
 	}
 	summary = fmt.Sprintf("%s\nsequences: %d seeds, %d violations\n", strings.Join(counts, ", "), all.seeds, all.violations)
+}
+
+// TestDefaultSeeds: those of `make test` are few, and must meet each broker and source.
+func TestDefaultSeeds(t *testing.T) {
+	defaults := func(name string) []string { return strings.Split(flag.Lookup(name).DefValue, ",") }
+	var got []string
+	for seed := range uint64(4) {
+		p := newPlan(1+seed, defaults("brokers"), defaults("sources"), true)
+		source, _, _ := strings.Cut(p.source, "-")
+		got = append(got, p.broker, source)
+	}
+	for _, want := range []string{"kafka", "nats", "file", "wal", "poll"} {
+		if !slices.Contains(got, want) {
+			t.Errorf("got %v, want %s among them", got, want)
+		}
+	}
 }
 
 // allows reports whether a list of numbers has n, or is empty.

@@ -74,16 +74,16 @@ func (w *world) replace(t *table, partitioning string) (old string) {
 		if partitioning != "" {
 			w.exec("alter table " + t.name + " attach partition " + old + " default")
 		}
-		w.source.include(t.name)
+		w.wal().include(t.name)
 	})
 	w.gap, w.disturbed = true, true
 	return old
 }
 
 func (w *world) partition(t *table, rows []row) {
-	if !t.partitioned && t.known {
+	if !t.partitioned && !t.unique && t.known {
 		w.migrate(t, rows, func() {
-			w.source.exclude(w.replace(t, "partition by range (id)"))
+			w.wal().exclude(w.replace(t, "partition by range (id)"))
 			t.partitioned = true
 		})
 	}

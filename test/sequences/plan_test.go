@@ -69,6 +69,10 @@ func oneOf[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))]
 func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	p := plan{seed: seed, broker: brokers[d.Int()%len(brokers)], source: sources[d.Int()%len(sources)], options: options{}}
+	if p.source == "poll" { // not by the dice: the seed must have the same steps if its way is named
+		ways := slices.Sorted(maps.Keys(pollSources()))
+		p.source = ways[seed%uint64(len(ways))]
+	}
 	percent := map[option]int{
 		exactlyOnce: 35, deadLetter: 80, parkKeys: 50, claimCheck: 15, onlyTopicA: 25, pattern: 65, twoTenants: 50, idsPerTenant: 35,
 		orderColumn: 50, oldTimestamps: 30, commitTimes: 30, compacted: 35, twoPartitions: 20, retain: 50, noTombstones: 15, noPositions: 15,
@@ -83,16 +87,24 @@ func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 	}
 	add("write", "run")
 	verbs, gap := d.verbs(p.options, migrates), false
-	for range 10 + d.IntN(10) {
+	length, polls, switchAt := 10+d.IntN(10), p.source != "wal", -1
+	if polls {
+		verbs, switchAt = append(verbs, slices.Repeat([]string{"commit-late"}, 3)...), d.IntN(2*length) // half of the seeds switch
+	}
+	for i := range length {
+		if i == switchAt {
+			add("switch-to-wal")
+			polls = false
+		}
 		verb := oneOf(d, verbs...)
-		for !p.prepares(verb) {
+		for !p.prepares(verb) || polls && slices.Contains(walVerbs, verb) && d.chance(75) {
 			verb = oneOf(d, verbs...)
 		}
 		if gap && d.chance(70) { // little else works until it is recovered
 			verb = oneOf(d, "write", "write", "write", "bad-row", either(p.prepares("rewrite"), "rewrite", "bad-row"),
 				"recover", "recover", "recover", "recover", "run-recover", "accept-gap")
 		}
-		gap = verb == "lose-slot" || verb == "unpublish" || verb == "partition" || gap && !strings.HasSuffix(verb, "recover") && verb != "accept-gap"
+		gap = !polls && (verb == "lose-slot" || verb == "unpublish" || verb == "partition") || gap && !strings.HasSuffix(verb, "recover") && verb != "accept-gap"
 		add(verb)
 	}
 	add("recover", "reconcile", "clean-up")
@@ -138,12 +150,12 @@ func (d dice) step(index int, verb string) step {
 		}
 	}
 	switch verb {
-	case "write", "roll-back", "kill":
+	case "write", "roll-back", "kill", "commit-late":
 		add(1+d.IntN(3), "", "", "", "", "null")
 	case "bad-row":
 		add(1, "big", "big", "big", "big", "no-key", "illegal-topic")
 		add(d.IntN(2), "")
-	case "unpublish", "add-tenant":
+	case "unpublish", "add-tenant", "switch-to-wal":
 		add(d.IntN(3), "", "", "", "", "null", "big")
 	case "configure":
 		s.option = oneOf(d, largeRecords, largeRecords, largeRecords, claimCheck, claimCheck, tenantHeader, tenantHeader,

@@ -4,43 +4,49 @@ import "cmp"
 
 // A source is the way in which walferry learns of rows.
 type source interface {
+	supports(option) bool
+	// columns returns what its tables need besides the columns of an event, each after a comma.
+	columns() string
 	// configure adds its keys to an entry of databases.
 	configure(database object)
 	// confirmed reports whether the bridge is past the last event.
 	confirmed() bool
 	// free reports whether no bridge holds the source.
 	free() bool
-	// lose destroys the place that the bridge would continue from.
-	lose()
-	// include and exclude decide whether the source has the rows that a table gets from now on.
-	include(table string)
-	exclude(table string)
 }
 
 // wal is a replication slot with its publication.
-type wal struct{ w *world }
+type wal struct {
+	w    *world
+	slot string
+}
 
-func newWAL(w *world) source { return &wal{w} }
+func newWAL(w *world) source { return &wal{w, w.name} }
+
+func (*wal) supports(option) bool { return true }
+func (*wal) columns() string      { return "" }
 
 func (s *wal) configure(database object) {
-	database["slot"], database["publication"] = s.w.name, "walferry"
-	if s.w.options[retain] {
-		database["retain"] = object{"max_age": "1h"}
-	}
+	database["slot"], database["publication"] = s.slot, "walferry"
 }
 
 func (s *wal) confirmed() bool {
 	return query[bool](s.w, "select exists (select from pg_replication_slots where slot_name = $1 and confirmed_flush_lsn >= $2::text::pg_lsn)",
-		s.w.name, cmp.Or(s.w.lastEvent, "0/0"))
+		s.slot, cmp.Or(s.w.lastEvent, "0/0"))
 }
 
 func (s *wal) free() bool {
-	return query[bool](s.w, "select not exists (select from pg_replication_slots where slot_name = $1 and active)", s.w.name)
+	return query[bool](s.w, "select not exists (select from pg_replication_slots where slot_name = $1 and active)", s.slot)
 }
 
+// wal returns the source of a step that is in walVerbs.
+func (w *world) wal() *wal { return w.source.(*wal) }
+
+// lose destroys the place that the bridge would continue from.
 func (s *wal) lose() {
-	s.w.exec("select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1", s.w.name)
+	s.w.exec("select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1", s.slot)
 }
 
+// include and exclude decide whether the slot has the rows that a table gets from now on.
 func (s *wal) include(table string) { s.w.exec("alter publication walferry add table " + table) }
 func (s *wal) exclude(table string) { s.w.exec("alter publication walferry drop table " + table) }

@@ -2,11 +2,16 @@ package sequences
 
 import (
 	"maps"
+	"slices"
 	"time"
 )
 
 func (w *world) do(s step) {
 	t := w.tables[s.pick%len(w.tables)]
+	if w.polls() && slices.Contains(walVerbs, s.verb) {
+		w.refuseWAL(s.pick)
+		return
+	}
 	write := func() { w.transaction(func() { w.insert(t, s.rows, false) }) }
 	map[string]func(){
 		"write":     write,
@@ -21,6 +26,8 @@ func (w *world) do(s step) {
 			<-time.After(time.Duration(s.pick) * time.Millisecond) // any moment is right: before the records, or before their checkpoint
 			w.kill()
 		},
+		"commit-late":   func() { w.commitLate(t, s.rows) },
+		"switch-to-wal": func() { w.switchToWAL(t, s.rows, s.pick%4 < 2) },
 		"lose-slot":     w.loseSlot,
 		"unpublish":     func() { w.unpublish(t, s.rows) },
 		"add-tenant":    func() { w.addTenant(s.rows) },
@@ -58,28 +65,36 @@ func (w *world) rest() string {
 
 func (w *world) loseSlot() {
 	w.stop()
-	w.source.lose()
+	w.wal().lose()
 	w.slotLost, w.gap, w.disturbed = true, true, true
 }
 
 // unpublish writes rows while their table is not in the publication. A running bridge may take seconds to notice.
 func (w *world) unpublish(t *table, rows []row) {
 	w.transaction(func() {
-		w.source.exclude(t.name)
+		w.wal().exclude(t.name)
 		hidden := either(t.known, &w.unnoticed, &w.unsent)
 		*hidden = append(*hidden, w.insert(t, rows, true)...)
-		w.source.include(t.name)
+		w.wal().include(t.name)
 	})
 	w.gap, w.disturbed = w.gap || t.known, true
 }
 
-// addTenant creates a table. Its first rows come too early, before it is in the publication.
+// addTenant creates a table. Its first rows come too early, before it is in the publication. Polling finds them all the same.
 func (w *world) addTenant(rows []row) {
+	if w.polls() {
+		w.reconfigure(func() {
+			w.transaction(func() { w.insert(w.createTable(), rows, false) })
+			w.writeConfig()
+			w.expect(w.command("init"), 0)
+		})
+		return
+	}
 	create := func() {
 		w.transaction(func() {
 			t := w.createTable()
 			w.unsent = append(w.unsent, w.insert(t, rows, true)...)
-			w.source.include(t.name)
+			w.wal().include(t.name)
 		})
 	}
 	if w.options[pattern] {
@@ -101,7 +116,8 @@ func (w *world) reconfigure(change func()) {
 }
 
 func (w *world) toggle(o option) {
-	if !w.broker.supports(o) {
+	if !w.supports(o) {
+		w.refuse(o)
 		return
 	}
 	w.reconfigure(func() {

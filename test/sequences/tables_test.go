@@ -15,15 +15,16 @@ type table struct {
 	name        string
 	names       []string // all that it has had; the model knows the first
 	partitioned bool
+	unique      bool // in other columns than id, so that cannot be its partition key
 	ids         int
 	known       bool // walferry has started with it, and so must notice if it leaves the publication
 }
 
 func (w *world) createTable() *table {
 	schema := fmt.Sprintf("t%d", len(w.tables))
-	t := &table{name: schema + ".outbox", names: []string{schema + ".outbox"}}
+	t := &table{name: schema + ".outbox", names: []string{schema + ".outbox"}, unique: strings.Contains(w.source.columns(), "unique")}
 	w.exec("create schema " + schema + "; create table " + t.name + ` (id bigint primary key, n bigint not null, aggregatetype text,
-		aggregateid text, type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours')`)
+		aggregateid text, type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours'` + w.source.columns() + ")")
 	if w.options[tenantHeader] {
 		w.addTenantColumn(t)
 	}
@@ -93,7 +94,7 @@ func (w *world) insertAs(e model.Event, r row) {
 func (w *world) rollBack(t *table, rows []row) {
 	w.exec("begin")
 	for i, r := range rows {
-		w.exec("insert into "+t.name+" (id, n, aggregatetype, aggregateid) values ($1, 0, $2, $3)", -i, r.topic, r.key)
+		w.exec("insert into "+t.name+" (id, n, aggregatetype, aggregateid) values ($1, $1, $2, $3)", -i, r.topic, r.key)
 	}
 	w.exec("rollback")
 }

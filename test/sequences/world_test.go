@@ -117,12 +117,17 @@ func (s *site) build(w *world, p plan) {
 	}
 	s.createDatabase(w)
 	w.broker, w.source = s.brokers[p.broker](w), s.sources[p.source](w)
-	maps.DeleteFunc(w.options, func(o option, _ bool) bool { return !w.broker.supports(o) })
+	maps.DeleteFunc(w.options, func(o option, _ bool) bool { return !w.supports(o) })
 	w.story = []string{fmt.Sprintf("  %s to %s %s", p.source, p.broker, w.options)}
-	w.model = model.Model{Compacted: w.options[compacted], ExactlyOnce: w.options[exactlyOnce], Readable: w.broker.readable()}
+	w.model.Compacted, w.model.ExactlyOnce, w.model.Readable = w.options[compacted], w.options[exactlyOnce], w.broker.readable()
 	w.createTable().known = true
 	if w.options[twoTenants] {
 		w.createTable().known = true
+	}
+	for _, o := range slices.Sorted(maps.Keys(p.options)) {
+		if p.options[o] && !w.supports(o) {
+			w.refuse(o)
+		}
 	}
 	w.writeConfig()
 	w.expect(w.command("init"), 0)

@@ -77,6 +77,7 @@ type Model struct {
 	Compacted    bool // the last record of a key replaces the others
 	ExactlyOnce  bool
 	Readable     bool // walferry can read the broker's records
+	Deletes      bool // a row is deleted as soon as it is delivered, or its dead letter has its columns
 	Reconfigured bool // rows may now make other records than they did
 	Rewritten    bool // ALTER TABLE has erased the order of some rows
 

@@ -133,7 +133,7 @@ func (m *Model) judgeState(e *Event, o Observation) {
 		m.violate(Lost, "%s is neither delivered nor a dead letter", e)
 	}
 	if !e.gone && !slices.Contains(o.Rows, e.N) {
-		if e.gone = true; !m.settled(e) {
+		if e.gone = true; !m.settled(e) && !(m.Deletes && e.open) {
 			m.violate(Pruned, "the row of %s was deleted, but never delivered (dead letter: %t)", e, e.open)
 		}
 	}

@@ -1,0 +1,68 @@
+package sequences
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// jetStream has one stream for the events of a world, and keeps walferry's state.
+type jetStream struct {
+	w      *world
+	url    string
+	stream jetstream.Stream
+	last   uint64 // the sequence of the last message read
+}
+
+// natsBrokers is like kafkaBrokers.
+func natsBrokers(t *testing.T) func(*world) broker {
+	start := whenNeeded(t, func() (*servers.NATSCluster, error) { return servers.NATS(t.Context(), servers.NATSOptions{}) })
+	return func(w *world) broker {
+		server, err := start()
+		w.check(err)
+		conn, err := nats.Connect(server.URL(), nats.Timeout(patience))
+		w.check(err)
+		w.cleanups = append(w.cleanups, conn.Close)
+		js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
+		w.check(err)
+		stream, err := js.CreateStream(w.ctx, jetstream.StreamConfig{Name: w.name, Subjects: []string{w.name + ".events.>"}, Discard: jetstream.DiscardNew})
+		w.check(err)
+		w.cleanups = append(w.cleanups, func() {
+			for _, name := range []string{w.name, w.name + "_dead_letters", "KV_" + w.name} {
+				_ = js.DeleteStream(w.ctx, name) // walferry may not have created it
+			}
+		})
+		return &jetStream{w: w, url: server.URL(), stream: stream}
+	}
+}
+
+func (*jetStream) shared() bool   { return true }
+func (*jetStream) readable() bool { return true }
+
+func (*jetStream) supports(o option) bool {
+	return o != exactlyOnce && o != compacted && o != twoPartitions
+}
+
+func (j *jetStream) configure(config object) {
+	config["sink"].(object)["nats"] = object{
+		"url": j.url, "stream": object{"name": j.w.name}, "checkpoint_bucket": j.w.name, "dead_letter_stream": j.w.name + "_dead_letters",
+	}
+}
+
+func (j *jetStream) read() (messages []message) {
+	info, err := j.stream.Info(j.w.ctx)
+	j.w.check(err)
+	for ; j.last < info.State.LastSeq; j.last++ {
+		stored, err := j.stream.GetMsg(j.w.ctx, j.last+1)
+		j.w.check(err)
+		headers := map[string]string{}
+		for name := range stored.Header {
+			headers[name] = stored.Header.Get(name)
+		}
+		messages = append(messages, keyedByHeader(stored.Subject, headers, stored.Data))
+	}
+	return messages
+}

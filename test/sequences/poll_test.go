@@ -1,0 +1,128 @@
+package sequences
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/test/sequences/model"
+)
+
+// poll is the source poll, with one way to keep its progress.
+type poll struct {
+	w           *world
+	by          string
+	definitions string // of columns
+	pending     string // the condition for a row of t that is not delivered
+}
+
+// pollSources returns the source poll-WAY for each way.
+func pollSources() map[string]func(*world) source {
+	sources := map[string]func(*world) source{}
+	for _, way := range []poll{
+		{
+			by: "snapshot", definitions: ", xid xid8 not null default pg_current_xact_id(), seq bigserial unique, unique (n)",
+			pending: "pg_visible_in_snapshot(xid, (select (progress -> t.tableoid::regclass::text ->> 'done')::pg_snapshot from walferry_poll.pollers)) is not true",
+		},
+		{by: "status", definitions: ", status text not null default 'pending'", pending: "status = 'pending'"},
+		{by: "boolean", definitions: ", sent boolean", pending: "sent is not true"},
+		{by: "timestamp", definitions: ", sent_at timestamptz", pending: "sent_at is null"},
+		{by: "delete", pending: "true"},
+	} {
+		sources["poll-"+way.by] = func(w *world) source {
+			s := way
+			s.w, w.model.Deletes = w, s.by == "delete"
+			return &s
+		}
+	}
+	return sources
+}
+
+func (s *poll) columns() string { return s.definitions }
+
+func (s *poll) supports(o option) bool {
+	return o != exactlyOnce && o != retain && o != pattern && (o != claimCheck || s.by != "delete")
+}
+
+func (s *poll) configure(database object) {
+	database["source"], database["poll"] = "poll", object{"lease": "1s"}
+	for _, outbox := range database["outbox"].([]object) {
+		if outbox["progress"] = (object{"by": s.by}); s.by != "snapshot" {
+			outbox["order_column"] = "n" // else it is the id, which the step rewrite uses again
+		}
+	}
+}
+
+func (s *poll) confirmed() bool {
+	return !slices.ContainsFunc(s.w.tables, func(t *table) bool {
+		return query[bool](s.w, "select exists (select from "+t.name+" t where "+s.pending+")")
+	})
+}
+
+func (s *poll) free() bool {
+	return query[bool](s.w, "select not exists (select from walferry_poll.pollers where expires > clock_timestamp())")
+}
+
+func (w *world) polls() bool {
+	_, ok := w.source.(*poll)
+	return ok
+}
+
+// walVerbs need a slot or a publication. While a world polls, they check instead that the commands of the WAL are refused.
+var walVerbs = []string{"lose-slot", "unpublish", "partition", "replace-table", "forget-table", "replay"}
+
+func (w *world) refuseWAL(pick int) {
+	w.expect(w.command([]string{"recover", "replay window", "checkpoint list"}[pick%3]), exitConfig)
+}
+
+// commitLate writes a row first, and commits it after later rows are delivered. It has a key of its own, as the lock of an aggregate would see to.
+func (w *world) commitLate(t *table, rows []row) {
+	w.run()
+	late, err := pgx.Connect(w.ctx, w.dsn)
+	w.check(err)
+	defer late.Close(w.ctx)
+	n := w.model.Next() + len(rows)
+	e := model.Event{N: n, Table: t.names[0], ID: strconv.Itoa(-1000 - n), Topic: "a", Key: "late", Value: new("late")}
+	tx, err := late.Begin(w.ctx)
+	w.check(err)
+	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, 'a', 'late', 'late')", e.ID, n)
+	w.check(err)
+	w.transaction(func() { w.insert(t, rows, false) })
+	w.settle()
+	w.transaction(func() {
+		w.check(tx.Commit(w.ctx))
+		w.model.Commit(e)
+		w.tell("%d=a/late", n)
+	})
+}
+
+// switchToWAL leaves rows pending, and switches. The poller is stopped first, or has to give way.
+func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
+	if !w.polls() {
+		return
+	}
+	if w.rest(); stopFirst {
+		w.stop()
+	}
+	w.transaction(func() { w.insert(t, rows, false) })
+	r := w.expect(w.command("switch-to-wal"), 0, either(w.mayHalt(), exitError, 0))
+	if r.exit != 0 { // a row needs a decision first, and polling goes on
+		w.settle()
+		return
+	}
+	if w.bridge != nil {
+		w.reap(exitError)
+	}
+	// The command has delivered all rows that it has found.
+	w.observe(model.Observation{Output: r.output, CaughtUp: true})
+	slot := regexp.MustCompile(`slot: (\w+)`).FindStringSubmatch(r.stdout)
+	if slot == nil {
+		w.abort(stuck, "switch-to-wal names no slot\n%s", r.output)
+	}
+	w.expect(w.command("run"), exitError) // a poller that nobody has told
+	w.source = &wal{w, slot[1]}
+	w.writeConfig()
+	w.run()
+}
