@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -84,10 +85,10 @@ func (w *world) commitLate(t *table, rows []row) {
 	w.check(err)
 	defer late.Close(w.ctx)
 	n := w.model.Next() + len(rows)
-	e := model.Event{N: n, Table: t.names[0], ID: strconv.Itoa(-1000 - n), Topic: "a", Key: "late", Value: new("late")}
+	e := model.Event{N: n, Table: t.names[0], ID: strconv.Itoa(-1000 - n), Topic: "a", Key: fmt.Sprint("late", n), Value: new("late")}
 	tx, err := late.Begin(w.ctx)
 	w.check(err)
-	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, 'a', 'late', 'late')", e.ID, n)
+	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, 'a', $3, 'late')", e.ID, n, e.Key)
 	w.check(err)
 	w.transaction(func() { w.insert(t, rows, false) })
 	w.settle()

@@ -63,6 +63,9 @@ func (w *world) insert(t *table, rows []row, hidden bool) (events []int) {
 		if t.ids++; w.options[idsPerTenant] {
 			id = t.ids
 		}
+		if w.polls() { // polling promises no order between tables
+			r.key += "@" + t.names[0]
+		}
 		w.insertAs(model.Event{Table: t.names[0], ID: strconv.Itoa(id), Hidden: hidden}, r)
 	}
 	return events
@@ -110,7 +113,7 @@ func (w *world) rewrite() {
 	w.transaction(func() {
 		w.exec("delete from "+w.table(old.Table).name+" where id = $1", old.ID)
 		w.model.Delete(old.N)
-		w.insertAs(model.Event{Table: old.Table, ID: old.ID}, row{topic: "a", key: cmp.Or(old.Key, "k")})
+		w.insertAs(model.Event{Table: old.Table, ID: old.ID}, row{topic: "a", key: cmp.Or(old.Key, either(w.polls(), "k@"+old.Table, "k"))})
 	})
 }
 
