@@ -123,6 +123,7 @@ debezium.source.slot.name=%s
 debezium.source.publication.name=%s
 debezium.source.publication.autocreate.mode=disabled
 debezium.source.table.include.list=public.outbox
+debezium.source.message.prefix.exclude.list=bench
 debezium.source.snapshot.mode=no_data
 debezium.source.tombstones.on.delete=false
 debezium.source.max.batch.size=16384
