@@ -56,7 +56,7 @@ func TestAFrozenWalsenderInABrowser(t *testing.T) {
 	pid := s.walsender()
 	s.freeze(pid)
 	s.write("order")
-	awaitText(t, leader, "/status", `"side":"old_walsender"`)
+	awaitText(t, leader, "/status", `"side":"old_walsender"`, `"state":"standby"`)
 	cure := fmt.Sprintf("<code>SELECT pg_terminate_backend(%d)</code>", pid)
 	browse(t, leader, "own-walsender", "Stalled: nobody publishes", "own last session", cure)
 	browse(t, standby, "standby", "Stalled: nobody publishes", "another process holds the slot", cure)

@@ -87,3 +87,20 @@ func TestALostSlotIsScrapedBeforeTheProcessEnds(t *testing.T) {
 	}
 	p.Exit(66)
 }
+
+func TestAfterAFastShutdownProgressIsUnknown(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, options{})
+	all := []*site.Process{s.lead(), s.Run()}
+	all[1].AwaitState("standby")
+	await := func(parts ...string) {
+		for _, p := range all {
+			awaitText(t, p, "/status", parts...)
+		}
+	}
+	await(`"verdict":"flowing"`)
+	s.Check(s.pg.Stop("fast"))
+	await(`"verdict":"unknown"`, "the slot cannot be read")
+	s.Check(s.pg.Start(t.Context()))
+	await(`"verdict":"flowing"`)
+}
