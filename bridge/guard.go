@@ -78,6 +78,9 @@ func (s *Status) addGuard(r *guard.Report) {
 	}
 	s.Progress, s.Room, s.HeldBackBy = &r.Progress, r.Room, r.HeldBackBy
 	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
+	if s.State.Halted() && !s.Progress.Is(guard.Stalled) { // that needs no patience
+		s.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Seconds: r.Progress.Seconds, Reason: "the bridge has halted"}
+	}
 	if !s.Progress.Is(guard.Stalled) {
 		return
 	}

@@ -88,7 +88,6 @@ type Status struct {
 	checkpointed time.Time        // when Checkpoint was written
 	oldest       int64            // commit time (Unix microseconds) of the oldest unacknowledged event, 0 if none
 	waits        string           // human-readable explanation of WaitsFor
-	waitsSince   time.Time        // only with polling
 
 	stored replication.Progress // of Checkpoint
 }
@@ -152,9 +151,7 @@ func (b *Bridge) Status() Status {
 			s.Reason += ": " + s.LastError
 		}
 	}
-	if s.addGuard(b.watcher.Report()); s.Polls {
-		s.judgePolling()
-	}
+	s.addGuard(b.watcher.Report())
 	return s
 }
 

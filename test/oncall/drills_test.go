@@ -235,12 +235,14 @@ func stalledPolling(t *testing.T, deploy func(options) *drill) {
 	d := deploy(options{polls: true})
 	all := d.start(2)
 	d.Load(site.InsertOutbox, 20)
-	d.staysHealthy(time.Minute, all)
+	if seen := d.staysHealthy(time.Minute, all); seen[guard.Unknown] > seen[guard.Flowing]/4 {
+		t.Error("an instance does not see the rows move")
+	}
 	d.began = time.Now()
 	_, err := d.Connect().Exec(t.Context(), "BEGIN; SELECT FROM walferry_poll.pollers FOR UPDATE") // no progress can be stored
 	d.Check(err)
 	for _, p := range all {
-		d.names(p, "the rows that wait", `class="bad"`)
+		d.names(p, "the rows that wait", `class="bad"`, "rows wait, and none was delivered")
 	}
 	d.fires("WalferryStalled", firesWithin)
 	d.ask(all[1], 1, "status", "stalled by", "rows wait")

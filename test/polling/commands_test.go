@@ -33,9 +33,15 @@ func TestRoleWithoutReplicationOnAServerWithoutLogicalWAL(t *testing.T) {
 	w.Do(0, "status", "flowing")
 	w.Do(0, "healthcheck --url http://"+p.Admin+"/readyz")
 	w.Do(0, "doctor", "has the lease", "goes unnoticed")
-	_, metrics := p.Get("/metrics")
+	var metrics string
+	site.Await(t, "the guard's verdict", func() error {
+		if _, metrics = p.Get("/metrics"); !strings.Contains(metrics, `walferry_progress{database="shop",verdict="flowing"} 1`) {
+			return fmt.Errorf("got the metrics\n%s", metrics)
+		}
+		return nil
+	})
 	_, page := p.Get("/")
-	if !strings.Contains(metrics, `walferry_progress{database="shop",verdict="flowing"} 1`) || strings.Contains(metrics, "walferry_slot_") || strings.Contains(page, "WAL kept") {
+	if strings.Contains(metrics, "walferry_slot_") || strings.Contains(page, "WAL kept") {
 		t.Errorf("got the metrics\n%s\nand the page\n%s", metrics, page)
 	}
 	w.Do(0, "pause")
