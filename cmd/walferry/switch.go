@@ -87,6 +87,6 @@ func printChanges(w io.Writer, o *switchover.Options, b *switchover.Border, flag
 	printf(w, "Then start `walferry run%s`. Until then events wait, and Postgres keeps its WAL.\n\n", flag)
 	printf(w, "With the WAL, rows are no longer marked or deleted: `walferry prune` deletes old ones.\n")
 	if slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return t.Progress.Marks() }) {
-		printf(w, "Each INSERT is published, whatever its status, and no UPDATE is. New rows look pending for ever, so start no other relay.\n")
+		printf(w, "Each INSERT is published, whatever its status, and no UPDATE is. New rows always look pending, so start no other relay.\n")
 	}
 }
