@@ -69,7 +69,7 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 	case s.Database.Slot != s.switchedSlot():
 		return hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
 	case !s.AcceptGap:
-		return hint.Errorf("put source: poll back, and run `walferry switch-to-wal` again. To give up the rows since then: --accept-gap",
+		return hint.Errorf("put source: poll back, and run `walferry switch-to-wal` again: it publishes the rows since then",
 			"`walferry switch-to-wal` has ended polling, and its slot does not exist")
 	}
 	return nil
@@ -94,6 +94,6 @@ func checkNoSlot(ctx context.Context, o wiring.Options, conn *pgx.Conn) error {
 	}
 	schema, name, _ := strings.Cut(table, ".")
 	return hint.Errorf("stop the writers, let walferry catch up with its former configuration, and run `walferry drop` with that: see docs/polling.md. "+
-		"If the slot is to stay, for another walferry: --accept-gap",
+		"If another walferry keeps reading that slot, nothing is missing: add --accept-gap",
 		"slot %q reads table %s: polling would not know what it has sent, nor what it still has", slot, replication.Table{Schema: schema, Name: name})
 }
