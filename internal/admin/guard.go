@@ -34,7 +34,7 @@ func words(s bridge.Status) (mood, text string) {
 
 // findings returns what the guard sees, and the state's own reason does not say.
 func findings(s bridge.Status) (lines []string) {
-	if p := s.Progress; p != nil && p.Reason != "" && p.Reason != s.Reason && p.Side != guard.Bridge {
+	if p := s.Progress; p != nil && p.Reason != "" && p.Reason != s.Reason && !s.State.Halted() {
 		lines = append(lines, p.Reason)
 	}
 	if s.Room.Tight() {
