@@ -118,24 +118,43 @@ func TestPollReadsNoOldRows(t *testing.T) {
 			w.Exec("VACUUM outbox")
 			w.session("BEGIN; SELECT pg_current_xact_id()")
 		}
-		read := func() (n int) {
-			w.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name = 'walferry'", w.Name) // each reports at its end
-			w.Check(json.Unmarshal([]byte(w.Query(`SELECT seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid)
-				FROM pg_stat_user_tables t WHERE relname = 'outbox'`)), &n))
-			return n
-		}
-		before, p := read(), w.run()
+		before, p := w.read(indexEntries), w.run()
 		for n := range 20 {
 			w.Exec(insert(n))
 			w.awaitCount(n + 1)
 		}
 		p.Stop()
-		if got := read() - before; got > old/10 {
+		if got := w.read(indexEntries) - before; got > old/10 {
 			t.Errorf("20 polls with an event have read %d rows and index entries", got)
-		} else {
-			t.Logf("read %d", got)
 		}
 	})
+}
+
+// The statistics know of no pending row, and of no new transaction.
+func TestBacklogIsNotSortedForEachBatch(t *testing.T) {
+	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
+		const rows = 10_000
+		w := toFile(site.New(t))
+		w.poll += ", batch: 100"
+		w.setUp(way.keys).Exec(fmt.Sprintf(`ALTER TABLE outbox SET (autovacuum_enabled = off);
+			INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'a', 'k', 't', '0' FROM generate_series(1, %d)`, rows))
+		p := w.run()
+		w.awaitCount(rows)
+		p.Stop()
+		if got := w.read(liveRows); got > 15*rows {
+			t.Errorf("a backlog of %d rows has cost %d rows", rows, got)
+		}
+	})
+}
+
+// Index entries may be dead ones, which the open transactions of other tests keep.
+const liveRows, indexEntries = "idx_tup_fetch", "(SELECT sum(idx_tup_read) FROM pg_stat_user_indexes i WHERE i.relid = t.relid)"
+
+// read returns how many rows of the outbox Postgres has scanned, plus what it has read through indexes. No walferry may run.
+func (w *world) read(indexed string) (n int) {
+	w.AwaitQuery("0", "SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND application_name = 'walferry'", w.Name) // each reports at its end
+	w.Check(json.Unmarshal([]byte(w.Query("SELECT seq_tup_read + "+indexed+" FROM pg_stat_user_tables t WHERE relname = 'outbox'")), &n))
+	return n
 }
 
 func TestDoctorNamesTheMissingIndex(t *testing.T) {

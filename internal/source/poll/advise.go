@@ -66,7 +66,7 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 		if t.Kind == "p" { // Postgres refuses it for a partitioned table
 			how = ""
 		}
-		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered", "each poll reads the whole table", t.IndexSQL(how))
+		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered", "each poll reads the whole table, or sorts all rows that wait", t.IndexSQL(how))
 	}
 	if !t.Ordered() {
 		found.Add(finding.Warning, "order", "table "+name+" has no order_column, and its id is not a number",
@@ -83,18 +83,27 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 // indexed asks the planner whether it can find the pending rows without reading others, and sort them without reading all.
 func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	plan := func(rest string) (string, error) {
-		rows, err := run(ctx, conn, reading+"set local enable_sort = off; explain (format yaml) select t.xmin from "+t.from()+rest)
+		rows, err := run(ctx, conn, reading+alongIndex+"explain (format yaml) select t.xmin from "+t.from()+rest)
 		if err != nil {
 			return "", err
 		}
 		return string(rows[0][0]), nil
 	}
-	found, err := plan(" where " + t.Pending(Place{Done: "9223372036854775807:9223372036854775807:"}))
-	if err != nil || strings.Contains(found, " Filter: ") {
+	const filter = " Filter: "
+	if !t.Progress.Marks() { // Fits has found the index of the order column
+		found, err := plan(" where " + column(t.Progress.Column) + " = '1'")
+		return !strings.Contains(found, filter), err
+	}
+	where := " where " + t.unmarked("t.")
+	sorted, err := plan(where + " order by " + column(t.order()) + " limit 1")
+	if err != nil || strings.Contains(sorted, `Node Type: "Sort"`) {
 		return false, err
 	}
-	sorted, err := plan(" where " + t.Pending(Place{}) + " order by " + column(t.order()) + " limit 1")
-	return !strings.Contains(sorted, `Node Type: "Sort"`), err
+	if !strings.Contains(sorted, filter) || !t.Columns[t.order()].Partial {
+		return !strings.Contains(sorted, filter), nil
+	}
+	found, err := plan(where) // while most rows are pending, the planner may prefer an index of all rows
+	return !strings.Contains(found, filter), err
 }
 
 // bloated is the number of dead rows from which on Diagnose warns, if they are also a fifth of the table.

@@ -52,7 +52,7 @@ type values struct {
 }
 
 // batchBytes ends a batch early. Three of them exist at a time, and each may have one more row.
-const batchBytes = 2 << 20
+const batchBytes = 512 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

@@ -36,6 +36,7 @@ type Column struct {
 	Category string // typcategory
 	NotNull  bool
 	Unique   bool // by an index of its own, for all rows
+	Partial  bool // it is the first column of a partial index
 }
 
 const catalogSQL = `select json_build_object('SystemID', (select system_identifier::text from pg_control_system()), 'OID', c.oid::bigint, 'Kind', relkind,
@@ -45,7 +46,8 @@ const catalogSQL = `select json_build_object('SystemID', (select system_identifi
 	'Stamped', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')),
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
 	'Columns', (select json_object_agg(attname, json_build_object('Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
-			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null)))
+			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),
+			'Partial', exists (select from pg_index where indrelid = c.oid and indisvalid and indkey[0] = attnum and indpred is not null)))
 		from pg_attribute join pg_type y on y.oid = atttypid where attrelid = c.oid and attnum > 0 and not attisdropped))
 	from pg_class c join pg_namespace s on s.oid = relnamespace where nspname = %s and relname = %s`
 

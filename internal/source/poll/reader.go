@@ -22,6 +22,9 @@ const (
 	readTimeout  = 10 * time.Minute // the first query of a large backlog may read all of it
 )
 
+// alongIndex makes a query read an index in its order. Statistics know of no backlog, so Postgres would sort all of it for each batch.
+const alongIndex = "set local enable_sort = off; set local enable_bitmapscan = off;"
+
 // reader queries the tables in turn, while earlier rows are published and marked.
 type reader struct {
 	*Poller
@@ -37,6 +40,7 @@ type cursor struct {
 	due       time.Time
 	inspected time.Time
 	since     time.Time // zero unless more rows are known to wait
+	walks     bool      // an index has the pending rows in their order
 	ended     bool      // a query has found the end of the table
 
 	// With progress by snapshot:
@@ -122,7 +126,11 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 		if err := c.refresh(ctx, r.conn); err != nil || c.OID != before {
 			return false, cmp.Or(err, ErrChanged)
 		}
-		c.inspected = time.Now()
+		if c.inspected = time.Now(); c.Progress.Marks() {
+			if c.walks, err = c.indexed(ctx, r.conn); err != nil {
+				return false, err
+			}
+		}
 	}
 	if c.Progress.Marks() {
 		return r.readUnmarked(ctx, c, b)
@@ -137,7 +145,11 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
 		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in (select * from " + unnest(flying, "text") + ")" // xid has no order
 	}
-	return r.fetch(ctx, c, b, "", head, rest+c.orderBy())
+	plan := ""
+	if c.walks {
+		plan = alongIndex
+	}
+	return r.fetch(ctx, c, b, plan, head, rest+c.orderBy())
 }
 
 // orderBy sorts rows that are marked. A time is the same for the rows of one transaction, so ties are broken.
@@ -177,7 +189,7 @@ func (r *reader) readWindow(ctx context.Context, c *cursor, b *batch) (more bool
 		// order column.
 		plan, where := "", c.window(p.Done, literal(p.Next)+"::pg_snapshot")+fmt.Sprintf(" and %s + 0::bigint > %d order by %[1]s + 0::bigint", order, p.After)
 		if c.rows > int64(r.db.Batch) {
-			plan = "set local enable_sort = off; set local enable_bitmapscan = off;"
+			plan = alongIndex
 			where = fmt.Sprintf("%s and (%s) is true and %s > %d and %[3]s <= %[5]d order by %[3]s", c.visible(literal(p.Next)), c.unseen(p.Done), order, p.After, c.last)
 		}
 		if more, err = r.fetch(ctx, c, b, plan, "t.xmin, "+order, " from "+c.from()+" where "+where); err != nil {
@@ -290,7 +302,7 @@ func (p *Poller) spare() *values {
 }
 
 func (p *Poller) recycle(b *batch) {
-	if cap(b.values.data) <= 2*batchBytes {
+	if cap(b.values.data) <= 4*batchBytes {
 		select {
 		case p.used <- b.values:
 		default:
@@ -303,7 +315,7 @@ func (p *Poller) recycle(b *batch) {
 func newCursors(d *Database, progress Progress) (cursors []cursor) {
 	for i, t := range d.Tables {
 		p := progress[t.Name()]
-		cursors = append(cursors, cursor{Table: t, index: i, limit: min(16, d.Batch), inspected: time.Now(), place: p, resumed: p.Next != ""})
+		cursors = append(cursors, cursor{Table: t, index: i, limit: min(16, d.Batch), place: p, resumed: p.Next != ""})
 	}
 	return cursors
 }
