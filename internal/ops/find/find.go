@@ -194,4 +194,6 @@ func (r *run) whyWaiting(e *Event) string {
 }
 
 // sameID reports whether two texts are the same id. A UUID may be in either case.
-func sameID(a, b string) bool { return a == b || len(a) == uuidLength && uuid.MatchString(a) && strings.EqualFold(a, b) }
+func sameID(a, b string) bool {
+	return a == b || len(a) == uuidLength && uuid.MatchString(a) && strings.EqualFold(a, b)
+}

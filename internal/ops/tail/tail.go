@@ -20,12 +20,12 @@ import (
 // Options say what to follow.
 type Options struct {
 	wiring.Options
-	Topics   []string  // patterns; none: all that the database publishes to
-	Key      []byte    // nil: any
-	Since    time.Time // zero: from now on
-	Count    int       // end after so many events; 0: never
-	Show     func(*Event) error
-	Say      func(string)
+	Topics []string  // patterns; none: all that the database publishes to
+	Key    []byte    // nil: any
+	Since  time.Time // zero: from now on
+	Count  int       // end after so many events; 0: never
+	Show   func(*Event) error
+	Say    func(string)
 }
 
 // Event is an event as it is shown. A key or value that is not UTF-8 is in the field for base64. The names are those of sink.file.
