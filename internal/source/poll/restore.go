@@ -57,13 +57,13 @@ func (d *Database) Check(r *Record, values state.Values) error {
 		if t := &d.Tables[i]; t.moved(r.Progress[t.Name()]) {
 			return &GapError{
 				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
-				Hint: ifCopy + "`walferry init --accept-gap` keeps what is delivered and publishes the rest. It needs UPDATE on the table, or --admin-dsn. " +
-					"Rows that were not copied are lost",
+				Hint: ifCopy + "polling needs no `walferry recover`: `walferry init --accept-gap` keeps what is delivered and publishes the rest. " +
+					"It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
 			}
 		}
 	}
-	const accept = ifCopy + "`walferry run --accept-gap` publishes all rows that this server has as not delivered. Consumers may have events " +
-		"that it has lost, and may see their ids again"
+	const accept = ifCopy + "polling needs no `walferry recover`: `walferry run --accept-gap` publishes all rows that this server has as not delivered. " +
+		"Consumers may have events that it has lost, and may see their ids again"
 	switch w := d.witness(values); {
 	case w.Record == "":
 	case w.Record != r.ID:
@@ -142,7 +142,7 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 		l.update(fmt.Sprintf("progress = progress || jsonb_build_object(%s, jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
 			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
 	if sqlState(err) == insufficientPrivilege {
-		return hint.Errorf("`walferry init --accept-gap --admin-dsn …`", "the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())
+		return hint.Errorf("run `walferry init` with the same flags and --admin-dsn", "the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())
 	}
 	if err != nil {
 		return t.explain(conn, err)
