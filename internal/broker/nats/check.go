@@ -119,7 +119,7 @@ func checkKeeping(found *finding.List, info *jetstream.StreamInfo) {
 	cfg := &info.Config
 	name := "stream " + cfg.Name
 	if cfg.Storage == jetstream.MemoryStorage {
-		found.Add(finding.Warning, name, "is kept in memory", "it loses all events when its servers stop", "create it anew with file storage")
+		found.Add(finding.Warning, name, "is kept in memory", "it loses all events when its servers stop", "create it again with file storage")
 	}
 	if cfg.Discard == jetstream.DiscardOld && (cfg.MaxBytes > 0 || cfg.MaxMsgs > 0) {
 		found.Add(finding.Warning, name, "has discard: old", "when it is full, it deletes events that nobody has read", "set discard to new: then the bridge waits instead")
@@ -146,6 +146,6 @@ func (c *Conn) CheckCopies(found *finding.List, name string, info *jetstream.Str
 			why+"If that machine fails, it may lose acknowledged messages", sync+", or use a cluster of three")
 	}
 	if info.Config.PersistMode == jetstream.AsyncPersistMode {
-		found.Add(finding.Warning, name, "has persist_mode: async", "it loses acknowledged messages even if only the server's process ends", "create it anew without that")
+		found.Add(finding.Warning, name, "has persist_mode: async", "it loses acknowledged messages even if only the server's process ends", "create it again without that")
 	}
 }

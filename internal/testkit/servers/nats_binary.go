@@ -31,7 +31,7 @@ func NATSBinary(ctx context.Context, say func(string, ...any)) (string, error) {
 		install := exec.Command("go", "install", "-trimpath", "-ldflags", "-s -w", "github.com/nats-io/nats-server/v2@"+NATSVersion)
 		install.Env = append(os.Environ(), "GOBIN="+dir, "GOFLAGS=", "CGO_ENABLED=0")
 		if output, err := runCommand(ctx, install, nil); err != nil {
-			buildErr = fmt.Errorf("build nats-server %s (it needs go on PATH, and the network or GOPROXY): %w\n%s", NATSVersion, err, output)
+			buildErr = fmt.Errorf("build nats-server %s (it needs the go command, and the network or GOPROXY): %w\n%s", NATSVersion, err, output)
 		}
 		return buildErr
 	}
