@@ -20,6 +20,9 @@ import (
 func (s *session) resume(ctx context.Context) error {
 	memory := wiring.Memory(s.options.Options)
 	if s.state == nil {
+		if err := s.checkNotPolled(ctx); err != nil {
+			return err
+		}
 		memory.Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
 		return s.checkSources(nil)
 	}
@@ -90,6 +93,9 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	if value == nil {
 		if !s.options.AdoptSlot {
 			return r, false, s.options.NoCheckpoint()
+		}
+		if err := s.checkNotPolled(ctx); err != nil {
+			return r, false, err
 		}
 		s.log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
 		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil

@@ -185,6 +185,7 @@ func (r *rig) answerSQL() {
 	row("follow", "public.outbox", 16400, true, 1000)
 	r.table(true, false, "")
 	r.pg.Handle("names", func(string) walsender.Result { return walsender.Result{} })
+	r.pg.Handle("polled", func(string) walsender.Result { return walsender.Result{} })
 	r.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
 	r.slot("reserved", "")
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -30,6 +31,17 @@ func (s *session) checkNames(ctx context.Context, conn *pgx.Conn) error {
 		s.log.Warn().Strs("patterns", unmatched).Msg("no table matches these patterns of outbox, so nothing is published for them until there is one")
 	}
 	return err
+}
+
+// checkNotPolled is for a slot without a checkpoint. It fails if the slot would take the place of polling, whose pending rows it does not have.
+func (s *session) checkNotPolled(ctx context.Context) error {
+	return s.options.WithSQL(ctx, func(conn *pgx.Conn) error {
+		r, err := poll.Find(ctx, conn, s.db.Name)
+		if err == nil && r != nil && r.Switched == "" {
+			return poll.ErrStillPolled
+		}
+		return err
+	})
 }
 
 // explainMissingTable returns err, or what has become of the table that err says is missing.

@@ -184,6 +184,11 @@ func TestEditingTheSourceLosesNothing(t *testing.T) {
 	}
 	w.Do(1, "run", "does not exist")
 	w.Do(78, "switch-to-wal", "put it back")
+	w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES")
+	w.Exec("SELECT pg_create_logical_replication_slot('walferry_shop', 'pgoutput')")
+	w.Do(1, "run --adopt-slot", "a new slot would not send the rows")
+	w.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = 'walferry_shop'")
+	w.Exec("SELECT pg_drop_replication_slot('walferry_shop'); DROP PUBLICATION walferry")
 
 	w.configure(byStatus.keys).Do(0, "switch-to-wal")
 	w.toWAL()

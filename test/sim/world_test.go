@@ -179,6 +179,7 @@ func (w *world) answerSQL() {
 		return []any{outbox.ID, "r", "p", walsender.JSON(`["id","aggregatetype","aggregateid","type","payload","created_at"]`), walsender.JSON(""), "16410/700", false, false, false}
 	})
 	w.pg.Handle("names", func(string) walsender.Result { return walsender.Result{} })
+	w.pg.Handle("polled", func(string) walsender.Result { return walsender.Result{} })
 	w.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
 	row("slot", func() []any {
 		at := w.pg.Confirmed()

@@ -25,16 +25,7 @@ func BeforeSlot(ctx context.Context, o wiring.Options, did func(string)) error {
 
 // readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
 func (s *setup) readPolling(ctx context.Context) (*poll.Record, error) {
-	exists, err := s.ask(ctx, "the progress of polling", `/* walferry:exists */ select exists(select from pg_catalog.pg_tables
-		where schemaname = 'walferry_poll' and tablename = 'pollers')`)
-	if !exists {
-		return nil, err
-	}
-	r, err := (&poll.Database{Name: s.Database.Name}).Read(ctx, s.owner)
-	if errors.Is(err, poll.ErrNotSetUp) {
-		return nil, nil
-	}
-	return &r, err
+	return poll.Find(ctx, s.owner, s.Database.Name)
 }
 
 // switchedSlot returns the name of the slot that `walferry switch-to-wal` makes.
@@ -64,8 +55,7 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 	case err != nil, r == nil:
 		return err
 	case r.Switched == "":
-		return hint.Errorf("put source: poll back, and run `walferry switch-to-wal`, which says what to change. To give those rows up, run `walferry drop` with source: poll",
-			"the database is polled under this name, and a new slot would not send the rows that are not delivered yet")
+		return poll.ErrStillPolled
 	case s.Database.Slot != s.switchedSlot():
 		return hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
 	case !s.AcceptGap:

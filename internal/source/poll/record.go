@@ -3,6 +3,7 @@ package poll
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 
@@ -60,6 +61,25 @@ func (d *Database) Read(ctx context.Context, conn *pgx.Conn) (Record, error) {
 		return Record{}, d.notSetUp()
 	}
 	return parseRecord(rows[0].Rows[0][0])
+}
+
+// Find returns the record of a name, or nil if the database is not polled under it.
+func Find(ctx context.Context, conn *pgx.Conn, name string) (*Record, error) {
+	rows, err := run(ctx, conn, "/* walferry:polled */ select 1 from pg_catalog.pg_tables where schemaname = 'walferry_poll' and tablename = 'pollers'")
+	if len(rows) == 0 {
+		return nil, err
+	}
+	r, err := (&Database{Name: name}).Read(ctx, conn)
+	if errors.Is(err, ErrNotSetUp) {
+		return nil, nil
+	}
+	return &r, err
+}
+
+// ErrStillPolled refuses a slot that would take the place of polling without a switch.
+var ErrStillPolled = &hint.Error{
+	Reason: "the database is polled under this name, and a new slot would not send the rows that are not delivered yet",
+	Hint:   "put source: poll back, and run `walferry switch-to-wal`, which says what to change. To give those rows up, run `walferry drop` with source: poll",
 }
 
 func parseRecord(text []byte) (r Record, err error) {
