@@ -12,7 +12,9 @@ import (
 func TestPauseReloadFindAndTail(t *testing.T) {
 	onEachBroker(t, false, func(s *scene) {
 		const topic = "outbox.event.order"
-		idOf := func(text string) string { return s.Query("SELECT id FROM outbox WHERE payload::text = $1", `"`+text+`"`) }
+		idOf := func(text string) string {
+			return s.Query("SELECT id FROM outbox WHERE payload::text = $1", `"`+text+`"`)
+		}
 		s.setUp("", "")
 		bridge := s.Run()
 		s.write("a1")
