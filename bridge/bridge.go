@@ -21,7 +21,9 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/retryafter"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
@@ -241,6 +243,9 @@ func (b *Bridge) session(stop context.Context) (confirmed bool, err error) {
 	if err := s.open(opening); err != nil {
 		if errors.Is(err, replication.ErrNoSlot) {
 			err = cmp.Or(b.missingSlot(opening), err)
+		}
+		if (errors.Is(err, replication.ErrNoSlot) || of[*hint.Error](err)) && errors.Is(s.checkNotPolled(opening), poll.ErrStillPolled) {
+			err = poll.ErrStillPolled // that is why slot or publication is missing
 		}
 		if classify(err).class == Standby {
 			err = cmp.Or(b.standBy(opening), err)

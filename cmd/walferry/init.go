@@ -60,13 +60,7 @@ func initCommand() *cobra.Command {
 			return err
 		}
 		if *onlyPrint {
-			sql, err := setup.SQL(databases)
-			tables, stateErr := setup.StateSQL(cfg, databases)
-			if err := cmp.Or(err, stateErr); err != nil {
-				return &configError{err}
-			}
-			printRaw(cmd.OutOrStdout(), sql+tables)
-			return nil
+			return printSQL(cmd, cfg, databases)
 		}
 		ready := 0
 		defer func() { noteSlotsAfterFailure(cmd, databases, ready) }()
@@ -100,6 +94,16 @@ func initCommand() *cobra.Command {
 		return nil
 	}
 	return cmd
+}
+
+func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Database) error {
+	sql, err := setup.SQL(databases)
+	tables, stateErr := setup.StateSQL(cfg, databases)
+	if err := cmp.Or(err, stateErr); err != nil {
+		return &configError{err}
+	}
+	printRaw(cmd.OutOrStdout(), sql+tables)
+	return nil
 }
 
 func printNextSteps(cmd *cobra.Command, databases []config.Database) {

@@ -167,21 +167,24 @@ func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progr
 	report, err := replayed(ctx, f.Options)
 	progress.end()
 	if err == nil || report.Events > 0 {
-		f.summarize(messages, report)
+		f.summarize(messages, report, err == nil)
 	}
 	return err
 }
 
-func (f *replayFlags) summarize(w io.Writer, r *replay.Report) {
-	verb := "replayed"
-	if f.DryRun {
+func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
+	verb, doubt := "replayed", ""
+	switch {
+	case f.DryRun:
 		verb = "would replay"
+	case !complete:
+		verb, doubt = "sent", ", of which the last may not have arrived"
 	}
 	what := english.Plural(int(r.Events), "row", "")
 	if !f.table {
 		what = english.Plural(int(r.Events), "event", "") + " of " + english.Plural(int(r.Transactions), "transaction", "")
 	}
-	printf(w, "%s: %s %s\n", f.Database.Name, verb, what)
+	printf(w, "%s: %s %s%s\n", f.Database.Name, verb, what, doubt)
 	for _, topic := range slices.Sorted(maps.Keys(r.Topics)) {
 		printf(w, "  %d to %s\n", r.Topics[topic], topic)
 	}

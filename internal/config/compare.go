@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"strings"
@@ -8,6 +9,9 @@ import (
 
 // Changed returns the YAML keys in which two values of this package's struct types differ. It does not look into lists and mappings, and names no value.
 func Changed[T any](a, b T) []string { return changed(reflect.ValueOf(a), reflect.ValueOf(b), "") }
+
+// derivedFrom has the keys from which parsing derives fields that have none.
+var derivedFrom = map[string]string{"Patterns": "outbox", "PrefixGiven": "messages"}
 
 func changed(a, b reflect.Value, prefix string) (keys []string) {
 	for i := range a.NumField() {
@@ -17,8 +21,8 @@ func changed(a, b reflect.Value, prefix string) (keys []string) {
 		case !f.IsExported(), same(a.Field(i), b.Field(i)):
 		case f.Anonymous && key == "":
 			keys = append(keys, changed(a.Field(i), b.Field(i), prefix)...)
-		case key == "": // parsing derives it from other keys
-			keys = append(keys, prefix+strings.ToLower(f.Name))
+		case key == "":
+			keys = append(keys, prefix+cmp.Or(derivedFrom[f.Name], strings.ToLower(f.Name)))
 		case f.Type.Kind() == reflect.Struct:
 			keys = append(keys, changed(a.Field(i), b.Field(i), prefix+key+".")...)
 		default:

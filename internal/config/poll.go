@@ -86,7 +86,9 @@ func (d *document) source(path string, c *Config, db *Database) {
 		d.polling(path, c, db)
 		return
 	}
-	if db.Slot == "" {
+	if _, polls := d.nodes[path+".poll"]; polls && db.Slot == "" {
+		d.errorf(path+".slot", "is required, unless you add source: poll")
+	} else if db.Slot == "" {
 		d.errorf(path+".slot", "is required")
 	}
 	if db.Publication == "" {

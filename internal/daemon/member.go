@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/bridge"
@@ -86,5 +87,12 @@ func (m *member) changes(cfg *config.Config, db config.Database) []string {
 		c.Databases, c.Admin, c.Log = nil, config.Admin{}, config.Log{}
 		return c
 	}
-	return append(config.Changed(m.db, db), config.Changed(shared(*m.cfg), shared(*cfg))...)
+	keys := config.Changed(m.db, db)
+	for _, key := range config.Changed(shared(*m.cfg), shared(*cfg)) {
+		if rest, ok := strings.CutPrefix(key, "kafka."); ok && !cfg.Sink.IsKafka() && !m.cfg.Sink.IsKafka() { // it can only be a key that sink has too
+			key = "sink." + rest
+		}
+		keys = append(keys, key)
+	}
+	return keys
 }

@@ -182,7 +182,7 @@ func TestEditingTheSourceLosesNothing(t *testing.T) {
 	for _, command := range []string{"init", "init --no-backfill", "init --backfill", "init --accept-gap"} {
 		w.Do(1, command, "a new slot would not send the rows", "switch-to-wal")
 	}
-	w.Do(1, "run", "does not exist")
+	w.Do(1, "run", "switch-to-wal")
 	w.Do(78, "switch-to-wal", "put it back")
 	w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES")
 	w.Exec("SELECT pg_create_logical_replication_slot('walferry_shop', 'pgoutput')")

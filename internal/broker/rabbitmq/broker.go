@@ -42,6 +42,9 @@ type Broker struct {
 
 // Open implements broker.Broker.
 func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) {
+	if cfg.Route.TopicPrefix != "" { // a replay makes no dead letters, and its routing keys are new
+		b.Config.OnUnroutable = "wait"
+	}
 	c, err := connect(ctx, b.Config)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 
 // Check implements state.Store.
 func (s Store) Check(ctx context.Context, _ string, broker finding.Broker) (found finding.Store) {
-	const why = "walferry confirms nothing to Postgres until it has stored a checkpoint, and the dead letters before it"
+	const why = "walferry cannot move on until it has stored its progress and its dead letters"
 	if !broker.Answered {
 		found.Unreadable = broker.Name
 		return found

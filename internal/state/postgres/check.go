@@ -9,7 +9,7 @@ import (
 
 // Check implements state.Store.
 func (s Store) Check(ctx context.Context, systemID string, _ finding.Broker) (found finding.Store) {
-	const name, why = "state", "walferry confirms nothing to Postgres until it has written a checkpoint"
+	const name, why = "state", "walferry cannot move on until it has stored its progress and its dead letters"
 	l := s.link()
 	defer l.Close()
 	var beside, readOnly, synced bool
