@@ -96,7 +96,7 @@ func produceToRabbit(ctx context.Context, url, topic string, payloads [][]byte, 
 	if err := channel.Confirm(false); err != nil {
 		return err
 	}
-	var window [fullWindow]*amqp.DeferredConfirmation
+	window := make([]*amqp.DeferredConfirmation, fullWindow)
 	var r kgo.Record
 	for i := range events + fullWindow {
 		oldest := &window[i%fullWindow]
