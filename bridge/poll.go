@@ -11,12 +11,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -134,6 +136,9 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	if err != nil {
 		return err
 	}
+	if err := s.rememberTables(opening, db, values); err != nil {
+		return err
+	}
 	s.acceptsGap, s.poller = false, poll.NewPoller(lease, values)
 	s.poller.SaveEvery, s.poller.Log = s.options.Checkpoint.Interval, s.log
 	if err := s.loadPoison(opening, ""); err != nil { // names have no system identifier
@@ -149,6 +154,23 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	save := func(l *state.Letter) bool { publish.SaveRow(l, s.row); return true }
 	s.publisher = publish.New(s.options.Options, s.session, publish.Rules{Parked: s.parked, Save: save, Decided: s.isDecided})
 	return nil
+}
+
+// rememberTables stores the names of the tables and their columns, so that a dead letter still belongs to its row after a rename.
+func (s *pollSession) rememberTables(ctx context.Context, db *poll.Database, values state.Values) error {
+	if s.store == nil {
+		return nil
+	}
+	memory, names := wiring.Memory(s.options.Options), map[uint32]string{}
+	for i := range db.Tables {
+		names[db.Tables[i].OID] = db.Tables[i].Name()
+	}
+	memory.Load(values)
+	// A polled row has no LSN, so it is before the lowest one, at which the former configuration ends.
+	if memory.Use(db.Tables[0].SystemID, 1, &replication.Publication{Names: names}); !memory.Changed() {
+		return nil
+	}
+	return s.store.Write(ctx, memory.Beside(func(*checkpoint.Checkpoint) state.Values { return state.Values{} })(nil))
 }
 
 // isDecided implements publish.Rules.Decided. A row has no commit time, so a decision for many covers those that waited when the session began.

@@ -140,6 +140,9 @@ func (d *document) polling(path string, c *Config, db *Database) {
 		if strings.Contains(t.Table, "*") {
 			d.errorf(at+".table", "must have no * with source: poll: each table costs a query in each poll, so list the tables")
 		}
+		if len(t.FormerColumns) > 0 {
+			d.errorf(at+".former_columns", "must be left out with source: poll: a query finds each row under the present names of its columns")
+		}
 		d.progress(at+".progress", t)
 	}
 }

@@ -70,7 +70,6 @@ func (w *world) outboxConfig(table string) object {
 		"time_column":    "at",
 		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
 		"columns":        object{"payload": w.payload, "timestamp": either(o[oldTimestamps], "at", "")},
-		"former_columns": either(w.former != "", object{w.payload: w.former}, object{}),
 		"allowed_topics": either(o[onlyTopicA], []string{w.name + ".events.a"}, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
 		"order_column":   either(o[orderColumn], "n", ""),

@@ -31,16 +31,16 @@ func (w *world) renameTable(t *table, rows []row) {
 	})
 }
 
-// renameColumn needs a run with the former name: see the page. Polling remembers none, so its dead letters need former_columns, which has one.
+// renameColumn needs a run with the former name: see the page.
 func (w *world) renameColumn(t *table, rows []row) {
-	if !w.remembered() || w.former != "" && len(w.letters) > 0 {
+	if !w.remembered() {
 		return
 	}
 	w.migrate(t, rows, func() {
 		for _, t := range w.tables {
 			w.exec("alter table " + t.name + " rename " + w.payload + " to " + w.payload + "x")
 		}
-		w.former, w.payload = either(w.polls(), w.payload, ""), w.payload+"x"
+		w.payload += "x"
 	})
 }
 

@@ -74,7 +74,6 @@ type world struct {
 
 	tables    []*table
 	payload   string   // the name of that column
-	former    string   // its last name, if the configuration needs it
 	commits   []string // the LSN after each
 	lastEvent string   // the LSN after the last commit that gave the source an event
 	bridge    *process // nil if none was started, or it has ended

@@ -51,8 +51,9 @@ func (d *Database) testify(ctx context.Context, notes state.Notes, record string
 const ifCopy = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
 
 // Check fails with a *GapError if the database was restored or moved. values are those of the Store: read them before r, or hold the lease.
-// Call Inspect first.
+// Call Inspect first. In r, a table that was renamed gets its new name.
 func (d *Database) Check(r *Record, values state.Values) error {
+	d.followRenames(r.Progress)
 	for i := range d.Tables {
 		if t := &d.Tables[i]; t.moved(r.Progress[t.Name()]) {
 			return &GapError{
@@ -72,6 +73,20 @@ func (d *Database) Check(r *Record, values state.Values) error {
 		return &GapError{"the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover", accept}
 	}
 	return nil
+}
+
+// followRenames gives a table the snapshot that it had under another name. Without it, all of its rows would be published again.
+func (d *Database) followRenames(progress Progress) {
+	before := maps.Clone(progress)
+	for was, p := range before {
+		for i := range d.Tables {
+			t := &d.Tables[i]
+			if _, known := before[t.Name()]; !known && p.SystemID != "" && p.SystemID == t.SystemID && p.OID == t.OID {
+				progress[t.Name()] = p
+				delete(progress, was)
+			}
+		}
+	}
 }
 
 func (t *Table) moved(p Place) bool {
