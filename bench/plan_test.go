@@ -27,7 +27,7 @@ func TestPlan(t *testing.T) {
 		"--only nats":                                                     "4 [walferry on nats nats on nats nats_client on nats nats_away on nats]",
 		"--only poll,held":                                                "4 [wal on poll snapshot on poll snapshot on held]",
 		"--only rowz":                                                     "",
-		"--contestants wal":                                               "",
+		"--contestants wall":                                              "",
 		"--contestants base":                                              "",
 		"--events 250":                                                    "",
 	} {
