@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  build-tags: [rabbitmq, pooler]
+  build-tags: [helm, pooler, prometheus, rabbitmq]
 
 linters:
   default: none

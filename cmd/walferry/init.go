@@ -22,6 +22,11 @@ import (
 	"github.com/walferry/walferry/internal/wiring"
 )
 
+const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
+	"  walferry init --print > outbox.sql   # for a migration; then: walferry init\n" +
+	"  walferry init --backfill             # publish also the rows that the tables already have\n" +
+	"  walferry init --backfill --where \"status = 'pending'\"   # only those that a polling relay has not sent"
+
 func initCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
@@ -37,11 +42,8 @@ func initCommand() *cobra.Command {
 			"which publishes them first, or --no-backfill. In a terminal, walferry asks.\n\n" +
 			"With source: poll there is no publication and no slot. init creates the tables, and the schema walferry_poll for the\n" +
 			"progress. All rows that are not marked as sent will be published.",
-		Example: "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
-			"  walferry init --print > outbox.sql   # for a migration; then: walferry init\n" +
-			"  walferry init --backfill             # publish also the rows that the tables already have\n" +
-			"  walferry init --backfill --where \"status = 'pending'\"   # only those that a polling relay has not sent",
-		Args: noArgs,
+		Example: initExample,
+		Args:    noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")

@@ -47,8 +47,10 @@ const (
 	rabbitPath = "sink.rabbitmq"
 	// MaxShortString is the size in bytes that AMQP allows for names, and for properties such as the message ID.
 	MaxShortString = 255
-	// RabbitKeyHeader has the key of an event, if there is one. RabbitTombstoneHeader is "true" if an empty body stands for no value.
-	RabbitKeyHeader, RabbitTombstoneHeader = "walferry-key", "walferry-tombstone"
+	// RabbitKeyHeader has the key of an event, if there is one.
+	RabbitKeyHeader = "walferry-key"
+	// RabbitTombstoneHeader is "true" if an empty body stands for no value.
+	RabbitTombstoneHeader = "walferry-tombstone"
 )
 
 // IsSet reports whether events go to RabbitMQ.

@@ -32,8 +32,12 @@ func TestWhatAConsumerGets(t *testing.T) {
 	w.stream(func(c *jetstream.StreamConfig) { c.AllowRollup = true })
 	odd := order("müller ", 2)
 	odd.Payload, odd.Headers = nil, []decode.Header{
-		{Key: "Nats-Rollup", Value: []byte("all")}, {Key: "Status", Value: []byte("404")}, {Key: "a:b", Value: []byte("50%")},
-		{Key: "note", Value: []byte("a b")}, {Key: "note", Value: []byte("c\r\nd")}, {Key: "plain", Value: []byte("50% of it")},
+		{Key: "Nats-Rollup", Value: []byte("all")},
+		{Key: "Status", Value: []byte("404")},
+		{Key: "a:b", Value: []byte("50%")},
+		{Key: "note", Value: []byte("a b")},
+		{Key: "note", Value: []byte("c\r\nd")},
+		{Key: "plain", Value: []byte("50% of it")},
 	}
 	open(t, w.broker(), w.config()).send(order("a", 1)).flush().send(odd).flush()
 	want := []nats.Header{{"id": {"id-1"}, "walferry-key": {"a"}}, {
