@@ -137,6 +137,11 @@ rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on 
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 
+.PHONY: broker-kills
+broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with JetStream and with RabbitMQ
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 30m -v -run TestKills ./test/brokers -bridge-kills 30 -broker-kills 10
+
 .PHONY: helm
 helm: servers build ## Install the Helm chart into a real API server; check the Compose file and the systemd unit (needs micromamba and systemd-analyze)
 	GO='$(GO)' sh test/servers/helm.sh
