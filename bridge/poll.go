@@ -6,7 +6,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -27,7 +29,8 @@ type polling struct {
 	holder string       // names this bridge in the lease
 	last   *poll.Poller // of the last session
 
-	ends map[string][]byte // of the last broker.Audited sink
+	ends   map[string][]byte // of the last sink
+	doubts atomic.Bool       // the broker has lost events, and Postgres does not know yet
 }
 
 // pollSession is a session with source: poll. It is its own mode, and the poller's output. Of session, it uses all that is not about the slot.
@@ -119,12 +122,12 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	if err := db.Inspect(opening, conn); err != nil {
 		return err
 	}
-	var values state.Values
+	values := state.Values{}
 	if s.state != nil {
 		if s.store, err = s.state.Acquire(opening, lease.ID); err != nil { // unlike a slot, a name is not unique in its cluster
 			return err
 		}
-		values = s.store.Values()
+		maps.Copy(values, s.store.Values())
 	}
 	if err := s.seePause(values).Err(); err != nil {
 		return err

@@ -33,6 +33,9 @@ func (s *session) followTables(ctx context.Context, fresh bool) error {
 
 // doubtSince withdraws the proof of delivery for all that was committed from an LSN on, because the brokers have lost some of it.
 func (s *session) doubtSince(ctx context.Context, lsn event.LSN) error {
+	if s.db.Polls() {
+		return s.doubtPolled(ctx)
+	}
 	streak := s.streak.Load()
 	if streak == nil {
 		return nil

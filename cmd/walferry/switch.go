@@ -33,7 +33,7 @@ func switchCommand() *cobra.Command {
 	cmd.Flags().StringVar(&o.Publication, "publication", "walferry", "`name` of the publication; it is created if it does not exist")
 	cmd.Flags().BoolVar(&o.WithoutFailover, "slot-without-failover", false, "create the slot as the option slot_without_failover does, for Patroni")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server and the pending rows, and print the next steps")
-	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "wait for pollers and for open transactions for this `duration` at most; then polling continues")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "wait for pollers, open transactions and the broker for this `duration` at most; then polling continues")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch p := o.Publication; {
 		case p == "" || len(p) > 63 || quote.Text(p) != p:

@@ -29,6 +29,7 @@ type Book struct {
 	shapes map[string][][]byte
 
 	lettersExpired bool
+	strays         bool // an open letter is of no polled table. That may have another name now, so Glance takes it for one of each
 }
 
 // Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
@@ -116,6 +117,9 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 			names = append(names, byID(where, id))
 		}
 	}
+	if _, polled := b.streak.classes[where]; b.streak.classes != nil && !polled && l.Outcome == state.Open {
+		names, b.strays = append(names, byID("", id)), true
+	}
 	value := binary.BigEndian.AppendUint32([]byte{byte(StateOf(l))}, l.XID)
 	for _, name := range names {
 		if err := b.letters.Add(name[:], value); err != nil {
@@ -173,6 +177,11 @@ func (b *Book) Event(ev *decode.Event) (State, error) {
 // Glance returns the state of a row by its id and xmin, without its content. Any open dead letter with the id counts as the row's, and a closed one does
 // not count. So a row that Glance calls settled is settled.
 func (b *Book) Glance(table string, relation uint32, xid uint64, id []byte) (State, error) {
+	if b.strays {
+		if s, err := b.find(byID("", state.Hash(id))); err != nil || s != Unknown {
+			return s, err
+		}
+	}
 	if b.shapes[table] != nil {
 		if s, err := b.find(byID(table, state.Hash(id))); err != nil || s != Unknown {
 			return s, err

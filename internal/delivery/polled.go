@@ -19,10 +19,16 @@ func Polled(d *poll.Database, r *poll.Record, values state.Values) *Streak {
 	s := &Streak{key: d.Key, classes: map[string]string{}, record: record{Version: version, Tables: map[string]*streamed{}}}
 	for i := range d.Tables {
 		t := &d.Tables[i]
-		s.ID, s.SystemID = r.ID+"/"+t.SystemID, t.SystemID
+		s.ID, s.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
 		s.classes[t.Name()], s.Tables[t.Name()] = t.Class(r.Progress[t.Name()]), &streamed{OID: t.OID, XIDs: ranges{0}}
 	}
-	s.apply(values[d.Key+settledKey])
+	settled := s.apply(values[d.Key+settledKey])
+	for _, t := range s.Tables {
+		// A table that the Settlement lacks may have had another name then.
+		if t.Checked == 0 && (r.Doubt != "" || settled.owesOthers(s.Tables)) {
+			t.XIDs = nil
+		}
+	}
 	return s
 }
 

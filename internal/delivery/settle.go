@@ -57,13 +57,27 @@ func (s *Settlement) Save(ctx context.Context, o wiring.Options, streak *Streak)
 	return state.Put(ctx, store, o.CheckpointKey()+settledKey, value)
 }
 
-// apply adds a stored Settlement to the record.
-func (r *record) apply(value []byte) {
+// apply adds a stored Settlement to the record, and returns it if it counts.
+func (r *record) apply(value []byte) *Settlement {
 	var s Settlement
 	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
-		return
+		return nil
 	}
 	r.settle(&s)
+	return &s
+}
+
+// owesOthers reports whether rows are not accounted for in a table that is not among these. s may be nil.
+func (s *Settlement) owesOthers(tables map[string]*streamed) bool {
+	if s == nil {
+		return false
+	}
+	for name, owed := range s.Owed {
+		if tables[name] == nil && len(owed) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Except adds a Settlement for the writer of the checkpoint, which stores it as a part of the streak.

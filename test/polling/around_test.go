@@ -15,7 +15,12 @@ import (
 // pruneUntil prunes until the table has these payloads. While another test has a transaction open, recent rows stay.
 func (w *world) pruneUntil(want string) {
 	w.T.Helper()
-	const left = "SELECT string_agg(left(payload::text, 2), ' ' ORDER BY seq) FROM outbox"
+	w.pruneTable("outbox", want)
+}
+
+func (w *world) pruneTable(table, want string) {
+	w.T.Helper()
+	left := "SELECT string_agg(left(payload::text, 2), ' ' ORDER BY seq) FROM " + table
 	site.Await(w.T, "prune", func() error {
 		if out := w.Do(0, "prune --keep 1ms"); strings.Contains(out, "until the next run") {
 			return os.ErrExist

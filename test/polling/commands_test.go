@@ -87,7 +87,7 @@ func TestOlderRowsCanBeLeftOut(t *testing.T) {
 	w.Exec(w.configure(bySnapshot.keys).Do(0, "init --print") + insert(1))
 	w.Do(0, "init --no-backfill")
 	w.Exec(insert(2))
-	w.Do(0, "init --no-backfill")
+	w.Do(0, "init --no-backfill", "has no effect")
 	w.run()
 	w.expect("2")
 }

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -141,6 +143,15 @@ func TestSwitchKeepsWhatIsKnownOfOlderRows(t *testing.T) {
 	bridge.Stop()
 	w.Do(0, "drop --yes", "dropped the end of polling")
 	w.setUp(byStatus.keys)
+}
+
+func TestSwitchWaitsForTheBrokerOnlyUntilItsTimeout(t *testing.T) {
+	t.Parallel()
+	w := toJetStream(apart(t)).setUp(bySnapshot.keys)
+	w.remakeStream(jetstream.StreamConfig{MaxMsgs: 1, Discard: jetstream.DiscardNew})
+	w.Exec(insert(1, 2))
+	w.Do(1, "switch-to-wal --timeout 5s", "polling continues")
+	w.AwaitQuery("0", "SELECT count(*) FROM pg_replication_slots")
 }
 
 func TestSwitchThatFailsLeavesPollingRunning(t *testing.T) {

@@ -65,7 +65,7 @@ func (p *postgres) besideRows() bool {
 func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool) (err error) {
 	var values state.Values
 	if p.readable {
-		if values, err = db.Store.Read(ctx); err != nil {
+		if values, err = db.Values(ctx); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 	if err = cmp.Or(err, r.Ended()); err != nil || !fit {
 		return err
 	}
-	if err := cmp.Or(db.CheckRights(ctx, p.conn), db.Check(&r, values)); err != nil {
+	if err := cmp.Or(db.CheckRights(ctx, p.conn), db.Check(ctx, p.conn, &r, values)); err != nil {
 		return err
 	}
 	if db.Store == nil || p.besideRows() {

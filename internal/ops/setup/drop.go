@@ -28,6 +28,7 @@ type removal struct {
 type dropping struct {
 	setup
 	removals []removal
+	tables   bool // the outbox tables go too
 	foreign  bool // the stored state may be that of another cluster
 }
 
@@ -35,7 +36,7 @@ type dropping struct {
 // fails while a bridge uses the slot. Before dropping anything, it calls agree for confirmation, with one line per object that says what
 // would be lost. It reports each action through say. If it fails halfway, run it again.
 func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]string) (bool, error), say func(string)) error {
-	d := &dropping{setup: setup{Options: o, did: say}}
+	d := &dropping{setup: setup{Options: o, did: say}, tables: tables}
 	defer d.close(ctx)
 	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findCheckpoints, d.findBorder}
 	if o.Database.Polls() {

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -47,6 +47,9 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 		return r.Ended()
 	} else if errors.Is(err, poll.ErrNotSetUp) {
 		if err := checkNoSlot(ctx, s.Options, s.owner); err != nil {
+			return err
+		}
+		if err := s.db.CheckShared(ctx, s.owner); err != nil && !errors.Is(err, poll.ErrNotSetUp) {
 			return err
 		}
 	}
@@ -118,23 +121,23 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 }
 
 // begin checks the progress as a bridge does. It leaves a running bridge alone, unless there is a gap to accept.
-func (s *pollSetup) begin(ctx context.Context) (err error) {
-	var values state.Values
-	if s.db.Store != nil {
-		if values, err = s.db.Store.Read(ctx); err != nil {
-			return err
-		}
+func (s *pollSetup) begin(ctx context.Context) error {
+	values, err := s.db.Values(ctx)
+	if err != nil {
+		return err
 	}
 	r, err := s.db.Read(ctx, s.conn)
 	if err != nil {
 		return err
 	}
 	take := s.db.Acquire
-	if err := s.db.Check(&r, values); err != nil {
-		if !s.AcceptGap {
+	if err := s.db.Check(ctx, s.conn, &r, values); err != nil {
+		if _, gap := errors.AsType[*poll.GapError](err); !gap || !s.AcceptGap && !s.skipOlder { // SkipOlder may close it
 			return err
 		}
-		take = s.db.Seize
+		if s.AcceptGap {
+			take = s.db.Seize
+		}
 	}
 	lease, err := take(ctx, s.conn, "walferry init")
 	if errors.Is(err, poll.ErrHeld) && s.skipOlder {
@@ -148,7 +151,10 @@ func (s *pollSetup) begin(ctx context.Context) (err error) {
 	}
 	defer func() { _ = lease.Release(ctx, s.conn) }() // else it expires
 	if s.skipOlder {
-		if err := lease.SkipOlder(ctx, s.conn); err != nil {
+		kept := func(t *poll.Table) {
+			s.did("note: --no-backfill has no effect on table " + t.SQLName() + ", which has progress already. To skip its pending rows, run `walferry drop` first")
+		}
+		if err := lease.SkipOlder(ctx, s.conn, kept); err != nil {
 			return err
 		}
 	}
@@ -244,7 +250,31 @@ func (d *dropping) findProgress(ctx context.Context) error {
 	case err != nil && r.Version == 0:
 		return err
 	}
+	lost := "a later walferry publishes all rows that are not marked or deleted, and takes the others for delivered"
+	switch open, err := d.openLetters(ctx, db, &r); {
+	case errors.As(err, new(*poll.GapError)) && !d.tables:
+		return err
+	case err != nil:
+		lost += ". It is not known whether some of them are open dead letters"
+	case open > 0 && !d.tables:
+		return hint.Errorf("`walferry dlq list` shows them, and `walferry dlq retry` publishes or discards them",
+			"nothing was dropped: %d dead letters are open, and a later walferry may take their rows for delivered", open)
+	case open > 0:
+		lost = fmt.Sprintf("%d dead letters are open", open)
+	}
 	remove := func(ctx context.Context) error { return db.Remove(ctx, d.owner) }
-	d.removals = append(d.removals, removal{"the progress of polling in schema walferry_poll", "a later walferry publishes all rows that are not marked or deleted", remove, true})
+	d.removals = append(d.removals, removal{"the progress of polling in schema walferry_poll", lost, remove, true})
 	return nil
+}
+
+func (d *dropping) openLetters(ctx context.Context, db *poll.Database, r *poll.Record) (int64, error) {
+	values, err := db.Values(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if gap := db.LettersGap(r, values); gap != nil {
+		return 0, gap
+	}
+	census, err := delivery.Count(ctx, d.Options, nil)
+	return census.Open, err
 }

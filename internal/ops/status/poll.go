@@ -33,7 +33,7 @@ func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polli
 	if err := db.Inspect(ctx, conn); err != nil {
 		return nil, err
 	}
-	if err := db.Check(&r, nil); err != nil {
+	if err := db.Check(ctx, conn, &r, nil); err != nil {
 		return nil, err
 	}
 	for i := range db.Tables {

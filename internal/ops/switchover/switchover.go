@@ -41,7 +41,7 @@ type Options struct {
 	// WithoutFailover is config.Database.SlotWithoutFailover, which a polled database cannot have.
 	WithoutFailover bool
 	DryRun          bool          // check and count, and change nothing
-	Timeout         time.Duration // limits each wait for pollers, locks and open transactions
+	Timeout         time.Duration // limits each wait for pollers, locks, open transactions and acknowledgements
 	Say             func(string)  // gets each line for the user
 }
 
@@ -125,10 +125,8 @@ func (s *switchover) connect(ctx context.Context) (err error) {
 }
 
 func (s *switchover) read(ctx context.Context) (err error) {
-	if s.db.Store != nil {
-		if s.values, err = s.db.Store.Read(ctx); err != nil {
-			return err
-		}
+	if s.values, err = s.db.Values(ctx); err != nil {
+		return err
 	}
 	s.record, err = s.db.Read(ctx, s.conn)
 	return err
@@ -137,11 +135,11 @@ func (s *switchover) read(ctx context.Context) (err error) {
 func (s *switchover) inspect(ctx context.Context) error { return s.db.Inspect(ctx, s.conn) }
 
 // check fails if the progress is not that of these tables, or if nothing may be published.
-func (s *switchover) check(context.Context) error {
+func (s *switchover) check(ctx context.Context) error {
 	if state.PauseOf(s.values, s.db.Key).Err() != nil {
 		return hint.Errorf("`walferry resume`", "the database is paused, and the switch would publish its pending rows")
 	}
-	return s.db.Check(&s.record, s.values)
+	return s.db.Check(ctx, s.conn, &s.record, s.values)
 }
 
 // checkRoom fails unless the temporary slot and its copy both fit. The copy is made after the fence, where a failure stops all events.

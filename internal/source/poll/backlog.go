@@ -18,6 +18,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 				return r, false, err
 			}
 		}
+		d.follow(r.Progress)
 		rows, err := run(ctx, conn, reading+"select exists (select from "+t.from()+" where "+t.Pending(r.Progress[t.Name()])+")")
 		if err != nil {
 			return r, false, t.explain(conn, err)

@@ -32,6 +32,7 @@ type Catalog struct {
 
 // Column is what Postgres says about a column.
 type Column struct {
+	Number   int    // attnum
 	Type     string // of a domain: its own name
 	Category string // typcategory
 	NotNull  bool
@@ -45,7 +46,7 @@ const catalogSQL = `select json_build_object('SystemID', (select system_identifi
 	'Subscribed', exists (select from pg_subscription_rel where srrelid = c.oid),
 	'Stamped', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')),
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
-	'Columns', (select json_object_agg(attname, json_build_object('Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
+	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
 			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),
 			'Partial', exists (select from pg_index where indrelid = c.oid and indisvalid and indkey[0] = attnum and indpred is not null)))
 		from pg_attribute join pg_type y on y.oid = atttypid where attrelid = c.oid and attnum > 0 and not attisdropped))

@@ -22,6 +22,11 @@ type Record struct {
 	Writes   int64    `json:"writes"` // grows with each write that covers events
 	Progress Progress `json:"progress"`
 	Switched string   `json:"switched"` // the note of Lease.Fence; "" unless polling has ended for good
+
+	Letters   string `json:"letters"`   // Database.Letters of the last configuration
+	Witnessed bool   `json:"witnessed"` // that had a Store, which has got a witness
+	// Doubt gets a new value when rows that count as delivered may not be. Then only a later command's settlement proves a delivery.
+	Doubt string `json:"doubt"`
 }
 
 // Progress has the Place of each table that was ever polled, by schema.table.
@@ -30,9 +35,10 @@ type Progress map[string]Place
 // Place says how far polling has come in a table. With the zero Place, no row is delivered.
 type Place struct {
 	Polled bool `json:"polled,omitempty"` // the last configuration has the table
-	Marked bool `json:"marked,omitempty"` // the rows hold the progress; the other fields are for progress by snapshot
+	Marked bool `json:"marked,omitempty"` // the rows hold the progress; Done to Skipped are for progress by snapshot
+	Way    *Way `json:"way,omitempty"`
 
-	// SystemID and OID identify the table whose transaction IDs the snapshots are about.
+	// SystemID and OID identify the table. The snapshots are about its transaction IDs.
 	SystemID string `json:"system_id,omitempty"`
 	OID      uint32 `json:"oid,omitempty"`
 	// Done is a pg_snapshot. The rows of all transactions that it sees are delivered.

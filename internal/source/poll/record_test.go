@@ -30,6 +30,15 @@ func TestStoredRecordOpens(t *testing.T) {
 	}
 }
 
+func TestStoredConfigurationOpens(t *testing.T) {
+	const stored = `{"version":1,"letters":"topic d","witnessed":true,"doubt":"x","progress":{"t":{"way":
+		{"by":"status","column":"s","number":3,"pending":["new"],"null_is_pending":true,"sent":"done","order":"id"}}}}`
+	want := Record{Version: 1, Letters: "topic d", Witnessed: true, Doubt: "x", Progress: Progress{"t": {Way: &Way{"status", "s", 3, []string{"new"}, true, "done", "id"}}}}
+	if got, err := parseRecord([]byte(stored)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
 func TestStoredWitnessOpens(t *testing.T) {
 	d := &Database{Key: "shop/walferry_shop"}
 	if got, want := d.witness(state.Values{"shop/walferry_shop/poll/1": []byte(`{"version":1,"record":"a","writes":4}`)}), (witness{1, "a", 4}); got != want {

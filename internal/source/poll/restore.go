@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -16,7 +17,11 @@ import (
 )
 
 // GapError reports that the stored progress may not be that of this database's rows.
-type GapError struct{ Reason, Hint string }
+type GapError struct {
+	Reason, Hint string
+
+	doubts bool // once it is accepted, no row is known to be delivered
+}
 
 func (e *GapError) Error() string { return e.Reason }
 
@@ -38,6 +43,17 @@ func (d *Database) witness(values state.Values) (w witness) {
 	return w
 }
 
+// Values returns those of the Store, for Check. They are never nil.
+func (d *Database) Values(ctx context.Context) (values state.Values, err error) {
+	if d.Store != nil {
+		values, err = d.Store.Read(ctx)
+	}
+	if values == nil {
+		values = state.Values{}
+	}
+	return values, err
+}
+
 // Witnessed returns the ID of the Record that the values of the Store are about.
 func (d *Database) Witnessed(values state.Values) string {
 	return cmp.Or(d.witness(values).Record, "unknown")
@@ -50,10 +66,45 @@ func (d *Database) testify(ctx context.Context, notes state.Notes, record string
 
 const ifCopy = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
 
-// Check fails with a *GapError if the database was restored or moved. values are those of the Store: read them before r, or hold the lease.
-// Call Inspect first. In r, a table that was renamed gets its new name.
-func (d *Database) Check(r *Record, values state.Values) error {
-	d.followRenames(r.Progress)
+// Check fails if r is not the progress of these tables and this configuration: with a *GapError if a person may accept that. It moves the progress of
+// renamed tables. values are those of the Store: read them before r, or hold the lease. If they are not known, they are nil. Call Inspect first.
+func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) error {
+	gaps, err := d.gaps(ctx, conn, r, values)
+	if err != nil || len(gaps) == 0 {
+		return err
+	}
+	return together(gaps)
+}
+
+func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
+	d.follow(r.Progress)
+	left, err := d.checkLeft(ctx, conn, r.Progress)
+	if err != nil {
+		return nil, err
+	}
+	gaps := []*GapError{d.restoreGap(r, values), left, d.LettersGap(r, values)}
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		gap, err := t.checkWay(ctx, conn, r.Progress[t.Name()])
+		if err = cmp.Or(err, d.checkShared(ctx, conn, t)); err != nil {
+			return nil, err
+		}
+		gaps = append(gaps, gap)
+	}
+	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
+}
+
+// together returns one error for all gaps, because one flag accepts them all.
+func together(gaps []*GapError) *GapError {
+	all := *gaps[0]
+	for _, gap := range gaps[1:] {
+		all.Reason, all.doubts = all.Reason+". Also, "+gap.Reason, all.doubts || gap.doubts
+	}
+	return &all
+}
+
+// restoreGap is not nil if the database was restored or moved.
+func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	for i := range d.Tables {
 		if t := &d.Tables[i]; t.moved(r.Progress[t.Name()]) {
 			return &GapError{
@@ -68,54 +119,50 @@ func (d *Database) Check(r *Record, values state.Values) error {
 	switch w := d.witness(values); {
 	case w.Record == "":
 	case w.Record != r.ID:
-		return &GapError{d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again", accept}
+		return &GapError{Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
 	case w.Writes > r.Writes:
-		return &GapError{"the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover", accept}
+		return &GapError{Hint: accept, Reason: "the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
 	}
 	return nil
 }
 
-// followRenames gives a table the snapshot that it had under another name. Without it, all of its rows would be published again.
-func (d *Database) followRenames(progress Progress) {
-	before := maps.Clone(progress)
-	for was, p := range before {
-		for i := range d.Tables {
-			t := &d.Tables[i]
-			if _, known := before[t.Name()]; !known && p.SystemID != "" && p.SystemID == t.SystemID && p.OID == t.OID {
-				progress[t.Name()] = p
-				delete(progress, was)
-			}
-		}
-	}
-}
-
 func (t *Table) moved(p Place) bool {
-	return !t.Progress.Marks() && (t.future || p.SystemID != "" && (p.SystemID != t.SystemID || p.OID != t.OID))
+	return !t.Progress.Marks() && (t.future || p.bySnapshot() && !t.is(p))
 }
 
 // Begin is Check and Claim. If accept is true, it mends a gap, so that Check passes, and returns that gap.
 func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, accept bool) (accepted *GapError, err error) {
-	if gap, ok := errors.AsType[*GapError](l.db.Check(&l.Record, values)); ok {
+	err = l.db.Check(ctx, conn, &l.Record, values)
+	if gap, ok := errors.AsType[*GapError](err); ok {
 		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the witness may be that of a successor
 			return nil, cmp.Or(err, error(gap))
 		}
-		if err := l.accept(ctx, conn, values); err != nil {
-			return nil, err
-		}
-		accepted = gap
+		accepted, err = gap, l.accept(ctx, conn, values, gap)
 	}
-	if err := l.Claim(ctx, conn); err != nil || accepted == nil && l.db.witness(values).Record != "" {
-		return accepted, err
+	if err == nil && (accepted != nil || l.db.witness(values).Record == "") {
+		err = l.testify(ctx)
 	}
-	return accepted, l.testify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.write(ctx, conn, l.update(fmt.Sprintf("witnessed = %t", l.db.Store != nil))); err != nil {
+		return nil, err
+	}
+	return accepted, l.Claim(ctx, conn)
 }
 
 // acceptedWrites is how far accept advances Record.Writes, so that no process of the lost history can write a higher witness.
 const acceptedWrites = 1 << 32
 
 // accept makes the progress that of this database. For a table that has moved, conn needs UPDATE on it.
-func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values) error {
-	d := l.db
+func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values, gap *GapError) error {
+	d, sql := l.db, l.saving(l.Progress, l.Writes) // restamp reads the progress again
+	if gap.doubts {
+		sql += l.update(newDoubt)
+	}
+	if err := l.write(ctx, conn, sql); err != nil {
+		return err
+	}
 	for i := range d.Tables {
 		if t := &d.Tables[i]; t.moved(l.Progress[t.Name()]) {
 			if err := l.restamp(ctx, conn, t); err != nil {
@@ -167,9 +214,9 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	return err
 }
 
-// Claim stores which tables are polled, and how. It fails if another name marks the rows of one: each would publish some of them.
-// Call Check first.
+// Claim stores which tables are polled, and how, and where the dead letters are. Call Check first.
 func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
+	l.db.follow(l.Progress)
 	progress := maps.Clone(l.Progress)
 	for name, p := range progress {
 		p.Polled, p.Marked = false, false
@@ -178,32 +225,27 @@ func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 	for i := range l.db.Tables {
 		t := &l.db.Tables[i]
 		p := progress[t.Name()]
-		if p.Polled, p.Marked = true, t.Progress.Marks(); !p.Marked {
-			p.SystemID, p.OID = t.SystemID, t.OID
-		} else if rows, err := run(ctx, conn, fmt.Sprintf("select name from walferry_poll.pollers where name <> %s and switched is null and progress -> %s ? 'marked'",
-			literal(l.db.Name), literal(t.Name()))); err != nil || len(rows) > 0 {
-			return cmp.Or(l.db.explain(conn, err), sharedError(t, rows))
+		if t.Progress.Marks() {
+			p = Place{Marked: true, FirstMark: p.FirstMark}
 		}
+		p.Polled, p.Way, p.SystemID, p.OID = true, t.way(), t.SystemID, t.OID
 		progress[t.Name()] = p
 	}
 	l.Progress = progress
-	return l.Save(ctx, conn)
+	return l.write(ctx, conn, l.saving(l.Progress, l.Writes)+l.update("letters = "+literal(l.db.Letters)))
 }
 
-func sharedError(t *Table, rows [][][]byte) error {
-	if len(rows) == 0 {
-		return nil
-	}
-	return hint.Errorf("use that name. If it is not in use any more, run `walferry drop` with its configuration",
-		"the rows of table %s are marked by a walferry with the name %s: each would publish only some of them", t.SQLName(), rows[0][0])
-}
-
-// SkipOlder makes the present rows of tables without progress count as delivered, if progress is kept by snapshot. Call Claim after it.
-func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn) error {
+// SkipOlder makes the present rows of tables without progress count as delivered, if progress is kept by snapshot. It tells kept of those with progress.
+// Call Begin after it.
+func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)) error {
+	l.db.follow(l.Progress)
 	for i := range l.db.Tables {
 		t := &l.db.Tables[i]
 		p := l.Progress[t.Name()]
-		if t.Progress.Marks() || p.SystemID != "" {
+		if p.bySnapshot() {
+			kept(t)
+		}
+		if t.Progress.Marks() || p.bySnapshot() {
 			continue
 		}
 		err := conn.QueryRow(ctx, fmt.Sprintf("select pg_current_snapshot()::text, coalesce(max(%s), 0) from %s", column(t.order()), t.from())).Scan(&p.Done, &p.High)

@@ -24,7 +24,8 @@ const SchemaSQL = `DO $walferry$ BEGIN
     CREATE TABLE walferry_poll.pollers (
       name text PRIMARY KEY, version integer NOT NULL DEFAULT 1, id uuid NOT NULL DEFAULT gen_random_uuid(),
       epoch bigint NOT NULL DEFAULT 0, holder text NOT NULL DEFAULT '', expires timestamptz NOT NULL DEFAULT now(),
-      writes bigint NOT NULL DEFAULT 0, progress jsonb NOT NULL DEFAULT '{}', switched text
+      writes bigint NOT NULL DEFAULT 0, progress jsonb NOT NULL DEFAULT '{}', switched text,
+      letters text NOT NULL DEFAULT '', witnessed boolean NOT NULL DEFAULT false, doubt text NOT NULL DEFAULT ''
     );
     CREATE UNLOGGED TABLE walferry_poll.running (name text PRIMARY KEY, epoch bigint NOT NULL, server_started timestamptz NOT NULL);
     -- Writer.Check of the Go package outbox reads this, with the role of a service.

@@ -15,10 +15,8 @@ import (
 
 // Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
 func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values state.Values, err error) {
-	if d.Store != nil {
-		if values, err = d.Store.Read(ctx); err != nil {
-			return r, nil, err
-		}
+	if values, err = d.Values(ctx); err != nil {
+		return r, nil, err
 	}
 	if r, err = d.Read(ctx, conn); err != nil {
 		return r, values, err
@@ -31,7 +29,8 @@ func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values s
 			return r, values, err
 		}
 	}
-	return r, values, d.Check(&r, values)
+	err = d.Check(ctx, conn, &r, values)
+	return r, values, err
 }
 
 // Verify implements source.Source. The moment has no LSN.
@@ -80,6 +79,7 @@ func (d *Database) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w
 
 // behind returns a table with a pending row that a snapshot may see, or nil.
 func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Progress, snapshot string) (*Table, error) {
+	d.follow(p)
 	_, next, _ := table.SnapshotLimits(snapshot)
 	for i := range d.Tables {
 		t := &d.Tables[i]
