@@ -21,7 +21,8 @@ func configNewCommand() *cobra.Command {
 		Long: "Write a short configuration file to start with. An existing file is not replaced. walferry.example.yaml has every key.\n" +
 			"The event's type is published as the header eventType. Postgres keeps 24 hours of WAL for `walferry replay`, at most 1 GiB.\n" +
 			"With --table, look at an outbox table that exists, and choose its columns by their names. This needs no right on the\n" +
-			"table. If walferry's role does not exist yet, add --admin-dsn.",
+			"table. If walferry's role does not exist yet, add --admin-dsn.\n" +
+			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC stand for flags that are not given.",
 		Example: "  walferry config new --dsn postgres://walferry:secret@127.0.0.1/shop --brokers 127.0.0.1:9092\n" +
 			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --table public.events\n" +
 			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
@@ -38,8 +39,16 @@ func configNewCommand() *cobra.Command {
 	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats or rabbitmq")
 	source := sourceFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		file := starter.New(*dsn, *brokers, *table, *topic)
-		if err := file.ChooseSink(*sink, *url, *brokers != ""); err != nil {
+		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
+		if cmd.Flags().Changed("sink") {
+			given.Sink = *sink
+		}
+		referred, err := given.Fill(os.LookupEnv)
+		if err != nil {
+			return &configError{err}
+		}
+		file := starter.New(given.DSN, given.Brokers, given.Table, given.Topic)
+		if err := file.ChooseSink(given.Sink, given.URL, given.Brokers != ""); err != nil {
 			return &usageError{err}
 		}
 		if err := source(file); err != nil {
@@ -62,6 +71,9 @@ func configNewCommand() *cobra.Command {
 		}
 		if err := writeNew(cmd, *path, file.YAML()); err != nil {
 			return err
+		}
+		for _, name := range referred {
+			printf(cmd.ErrOrStderr(), "keep %s set: the file refers to it, because it may have a password\n", name)
 		}
 		_, err = parseNew(*path, file) // an invalid configuration is still written, so that the user can complete it
 		return err

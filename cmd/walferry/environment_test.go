@@ -12,7 +12,7 @@ func TestTheEnvironmentIsUsedOnlyWithoutAFile(t *testing.T) {
 	t.Setenv("WALFERRY_DSN", "postgres://walferry:"+secret+"@127.0.0.1:1/shop")
 	walferry(t, "config", "validate").exits(exitConfig, "without WALFERRY_BROKERS")
 	t.Setenv("WALFERRY_BROKERS", "nonsense")
-	walferry(t, "config", "validate").exits(exitConfig, "the configuration from WALFERRY_DSN", "must be host:port")
+	walferry(t, "config", "validate").exits(exitConfig, "WALFERRY_BROKERS must be host:port")
 	t.Setenv("WALFERRY_BROKERS", "127.0.0.1:1")
 	walferry(t, "config", "validate").exits(0).says("the environment is valid: 1 database(s)")
 	walferry(t, "config", "validate", "-c", "walferry.yaml").exits(exitConfig, "no such file")

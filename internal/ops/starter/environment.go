@@ -1,8 +1,10 @@
 package starter
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/internal/config"
@@ -11,26 +13,23 @@ import (
 // DSNVariable is the environment variable without which there is no configuration from the environment.
 const DSNVariable = "WALFERRY_DSN"
 
+const brokersVariable = "WALFERRY_BROKERS"
+
 // sinks has the broker for the scheme of a URL in WALFERRY_BROKERS. Anything else is Kafka's.
 var sinks = map[string]string{"nats": "nats", "tls": "nats", "amqp": "rabbitmq", "amqps": "rabbitmq"}
 
 // FromEnvironment returns the configuration that `walferry config new` would write, with environment variables for its flags. So that
 // file can take its place later, with the same checkpoint.
 func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
-	ref := func(name string) string {
-		if value, _ := env(name); value != "" {
-			return "${" + name + "}"
-		}
-		return ""
-	}
-	if ref("WALFERRY_BROKERS") == "" {
+	if ref(env, brokersVariable) == "" {
 		return nil, fmt.Errorf("there is no walferry.yaml, and %s is set without WALFERRY_BROKERS (hint: set both, or write a file with `walferry config new`)", DSNVariable)
 	}
-	f := New(ref(DSNVariable), ref("WALFERRY_BROKERS"), ref("WALFERRY_TABLE"), ref("WALFERRY_TOPIC"))
-	brokers, _ := env("WALFERRY_BROKERS")
-	if scheme, _, isURL := strings.Cut(brokers, "://"); isURL {
-		f.sink, f.url = sinks[strings.ToLower(scheme)], f.Brokers
+	f := New(ref(env, DSNVariable), ref(env, brokersVariable), ref(env, "WALFERRY_TABLE"), ref(env, "WALFERRY_TOPIC"))
+	sink, err := sinkOf(env)
+	if err != nil {
+		return nil, err
 	}
+	f.sink, f.url = sink, f.Brokers
 	cfg, err := config.Parse("the environment", []byte(f.YAML()), env)
 	if problems, ok := errors.AsType[config.Errors](err); ok { // nobody has seen the lines that they name
 		err = nil
@@ -43,4 +42,59 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 	}
 	f.NameAfter(cfg.Databases[0])
 	return config.Parse("the environment", []byte(f.YAML()), env)
+}
+
+// ref returns a reference to a variable, or "" if that is empty.
+func ref(env func(string) (string, bool), name string) string {
+	if value, _ := env(name); value != "" {
+		return "${" + name + "}"
+	}
+	return ""
+}
+
+// sinkOf returns the broker in WALFERRY_BROKERS, which is "" for Kafka. Its error does not quote the value, which may have a password.
+func sinkOf(env func(string) (string, bool)) (string, error) {
+	value, _ := env(brokersVariable)
+	if scheme, _, isURL := strings.Cut(value, "://"); isURL && sinks[strings.ToLower(scheme)] != "" {
+		return sinks[strings.ToLower(scheme)], nil
+	}
+	_, err := config.Parse("the environment", []byte(New("", ref(env, brokersVariable), "", "").YAML()), env)
+	if problems, _ := errors.AsType[config.Errors](err); slices.ContainsFunc(problems, func(p *config.Error) bool { return strings.Contains(p.Message, brokersVariable) }) {
+		return "", errors.New(brokersVariable + " must be host:port of Kafka's brokers, with commas between them; or a URL: nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ")
+	}
+	return "", nil
+}
+
+// Flags are those of `walferry config new` that variables can stand for. One that was not given is empty.
+type Flags struct{ DSN, Brokers, Table, Topic, Sink, URL string }
+
+// Fill sets the flags that were not given from the variables of FromEnvironment, so that the file means the same. What may have a password is
+// not copied: Fill returns the names of the variables that the file refers to instead.
+func (f *Flags) Fill(env func(string) (string, bool)) (referred []string, _ error) {
+	fill := func(flag *string, name string, secret bool) {
+		switch value, _ := env(name); {
+		case *flag != "" || value == "":
+		case secret:
+			*flag, referred = ref(env, name), append(referred, name)
+		default:
+			*flag = literal(value)
+		}
+	}
+	fill(&f.DSN, DSNVariable, true)
+	fill(&f.Table, "WALFERRY_TABLE", false)
+	fill(&f.Topic, "WALFERRY_TOPIC", false)
+	if brokers, _ := env(brokersVariable); brokers != "" && f.Brokers == "" && f.URL == "" {
+		switch sink, err := sinkOf(env); {
+		case f.Sink != "" && !strings.EqualFold(f.Sink, cmp.Or(sink, "kafka")):
+		case err != nil:
+			return nil, err
+		case sink == "":
+			fill(&f.Brokers, brokersVariable, strings.Contains(brokers, "@"))
+		default:
+			f.Sink = sink
+			fill(&f.URL, brokersVariable, true)
+		}
+	}
+	f.Sink = cmp.Or(f.Sink, "kafka")
+	return referred, nil
 }
