@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/find"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 func findCommand() *cobra.Command {
@@ -49,6 +51,9 @@ func findCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
+		for _, db := range cfg.Databases {
+			o.Databases = append(o.Databases, options(cfg, db))
+		}
 		reports := make([]*find.Report, len(databases))
 		for i, db := range databases {
 			o.Options = options(cfg, db)
@@ -59,7 +64,7 @@ func findCommand() *cobra.Command {
 		if *asJSON {
 			err = printJSON(cmd.OutOrStdout(), reports)
 		} else {
-			printFound(cmd.OutOrStdout(), reports)
+			printFound(cmd.OutOrStdout(), reports, wiring.Broker(o.Options).Traits().Sequenced)
 		}
 		if err == nil && !slices.ContainsFunc(reports, (*find.Report).Known) {
 			err = errors.New("it is not known what has become of the event")
@@ -69,7 +74,7 @@ func findCommand() *cobra.Command {
 	return cmd
 }
 
-func printFound(w io.Writer, reports []*find.Report) {
+func printFound(w io.Writer, reports []*find.Report, sequenced bool) {
 	const milli = "2006-01-02T15:04:05.000Z07:00"
 	for _, r := range reports {
 		for _, e := range r.Events {
@@ -87,7 +92,11 @@ func printFound(w io.Writer, reports []*find.Report) {
 				printf(w, "  dead letter  %s, of %s, since %s: %s: %s\n", l.Position, l.Where, l.Time.Format(milli), l.Kind, l.Reason)
 			}
 			for _, k := range e.Records {
-				printf(w, "  record       topic %s, partition %d, offset %d, time %s\n", k.Topic, k.Partition, k.Offset, k.Time.Format(milli))
+				place := fmt.Sprintf("partition %d, offset %d", k.Partition, k.Offset)
+				if sequenced {
+					place = fmt.Sprintf("sequence %d", k.Offset)
+				}
+				printf(w, "  record       topic %s, %s, time %s\n", k.Topic, place, k.Time.Format(milli))
 			}
 			if len(e.Records) == 0 && e.Topic != "" {
 				printf(w, "  topic        %s\n", e.Topic)

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/ops/tail"
 	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 func tailCommand() *cobra.Command {
@@ -44,7 +45,8 @@ func tailCommand() *cobra.Command {
 		defer stop()
 		o.Options, o.Count = options(cfg, db), int(*count)
 		o.Say = func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }
-		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e) }
+		sequenced := wiring.Broker(o.Options).Traits().Sequenced
+		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }
 		if *asJSON {
 			o.Show = func(e *tail.Event) error { return jsonEncoder(cmd.OutOrStdout()).Encode(e) }
 		}
@@ -54,9 +56,11 @@ func tailCommand() *cobra.Command {
 }
 
 // printEvent prints an event as one line.
-func printEvent(w io.Writer, e *tail.Event) error {
+func printEvent(w io.Writer, e *tail.Event, sequenced bool) error {
 	place := e.Topic
-	if e.Offset != nil {
+	if e.Offset != nil && sequenced {
+		place += fmt.Sprintf("@%d", *e.Offset)
+	} else if e.Offset != nil {
 		place += fmt.Sprintf("/%d@%d", *e.Partition, *e.Offset)
 	}
 	bytes := func(text *string, raw []byte, none string) string {

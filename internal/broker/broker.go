@@ -24,6 +24,8 @@ type Traits struct {
 	Name string // for people, with the address
 	// OneWriter is true if only one process can publish at a time. While a bridge runs, Open fails with ErrBusy in other processes.
 	OneWriter bool
+	// Sequenced is true if topics have no partitions, and an offset is the sequence of a message in its stream.
+	Sequenced bool
 }
 
 // ErrBusy reports that another process publishes to a broker with Traits.OneWriter.

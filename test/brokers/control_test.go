@@ -43,6 +43,9 @@ func TestPauseReloadFindAndTail(t *testing.T) {
 		if s.readable {
 			place = "topic " + topic + ", partition 0, offset 4"
 		}
+		if s.name == "nats" {
+			place = "topic " + topic + ", sequence 4"
+		}
 		s.CaughtUp()
 		site.Await(s.T, "a delivered event", func() error { // a transaction of another test may hold the proof back
 			if said := s.Do(0, "find "+id); !strings.Contains(said, ": delivered") || !strings.Contains(said, place) {

@@ -23,6 +23,8 @@ import (
 type Options struct {
 	wiring.Options
 	ID string
+	// Databases has all of the configuration, because they may share a topic.
+	Databases []wiring.Options
 	// Topics, Key and Since narrow the search where no row tells them. Each may be empty.
 	Topics []string
 	Key    []byte
@@ -37,15 +39,17 @@ const maxEvents = 20
 
 type run struct {
 	Options
-	report Report
-	values state.Values       // nil if there is no store, or it cannot be read
-	halt   *bridge.PoisonNote // nil unless the bridge has halted
-	blind  bool               // an outbox table could not be read
+	report     Report
+	values     state.Values       // nil if there is no store, or it cannot be read
+	halt       *bridge.PoisonNote // nil unless the bridge has halted
+	decided    *bridge.PoisonNote // the event of a halt that `walferry dlq add` has ended
+	neighbours map[string]*run    // see neighbour
+	blind      bool               // an outbox table could not be read
 }
 
 // Run finds an event. It fails only if ctx ends.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}}
+	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}, neighbours: map[string]*run{}}
 	r.try(ctx, "the checkpoint cannot be read", r.readState)
 	r.blind = !r.try(ctx, "the outbox tables cannot be read", r.readRows) || r.blind
 	if r.values != nil || wiring.State(o.Options) == nil {
@@ -56,12 +60,12 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	}
 	for _, e := range r.report.Events {
 		var found outcome
-		if r.haltedAt(e) {
+		if r.names(r.halt, e) || r.names(r.decided, e) {
 			e.state = delivery.Waiting
 		} else if !e.state.Withheld() {
 			found = r.look(ctx, e)
 		}
-		r.judge(e, found)
+		r.judge(ctx, e, found)
 		e.State = e.state.String()
 	}
 	return &r.report, context.Cause(ctx)
@@ -79,13 +83,16 @@ func (r *run) try(ctx context.Context, failure string, step func(context.Context
 }
 
 func (r *run) note(failure string, err error) {
-	text := failure + ": " + err.Error()
-	if e, ok := errors.AsType[*hint.Error](err); ok && e.Hint != "" {
-		text += " (hint: " + e.Hint + ")"
-	}
-	if !slices.Contains(r.report.Notes, text) {
+	if text := failure + ": " + withHint(err); !slices.Contains(r.report.Notes, text) {
 		r.report.Notes = append(r.report.Notes, text)
 	}
+}
+
+func withHint(err error) string {
+	if e, ok := errors.AsType[*hint.Error](err); ok && e.Hint != "" {
+		return err.Error() + " (hint: " + e.Hint + ")"
+	}
+	return err.Error()
 }
 
 func (r *run) readState(ctx context.Context) error {
@@ -100,7 +107,7 @@ func (r *run) readState(ctx context.Context) error {
 	r.values, r.Options.Options = values, wiring.Remember(r.Options.Options, values)
 	p, err := bridge.ReadPoison(ctx, r.Options.Options)
 	if err == nil {
-		r.halt = p.Note
+		r.notePoison(p)
 	}
 	return err
 }
@@ -137,10 +144,6 @@ func (r *run) add(e *Event) bool {
 	return true
 }
 
-func (r *run) haltedAt(e *Event) bool {
-	return r.halt != nil && e.Letter == nil && sameID(r.halt.ID, r.ID) && (e.Table == "" || e.Table == r.halt.Where)
-}
-
 // look searches the broker for the records of e.
 func (r *run) look(ctx context.Context, e *Event) (found outcome) {
 	b := wiring.Broker(r.Options.Options)
@@ -156,7 +159,7 @@ func (r *run) look(ctx context.Context, e *Event) (found outcome) {
 }
 
 // judge weighs what the search has found against the recorded state.
-func (r *run) judge(e *Event, found outcome) {
+func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 	switch {
 	case len(e.Records) > 0:
 		e.state = delivery.Delivered
@@ -166,31 +169,25 @@ func (r *run) judge(e *Event, found outcome) {
 		e.Reason = "`walferry dlq retry` publishes it once the cause is corrected"
 	case e.state.Withheld():
 	case e.state == delivery.Waiting:
-		e.Reason = r.whyWaiting(e)
+		if e.Reason = r.obstacle(ctx); e.Reason != "" {
+			e.state = delivery.Unknown
+		} else {
+			e.Reason = r.whyWaiting(e)
+		}
 	case e.state == delivery.Delivered && found.absent:
 		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry reconcile` looks for lost records"
 	case e.state == delivery.Delivered:
 		e.Reason = "the broker has acknowledged it, but its place is unknown: " + found.why
 	case e.Table != "":
 		e.Reason = "its row is in the table, but walferry has no record of passing it, and " + found.why
+		if gap := cmp.Or(r.obstacle(ctx), r.acceptedGap()); gap != "" {
+			e.Reason += "; " + gap
+		}
 	case r.blind:
 		e.Reason = "its row could not be looked for, and " + found.why
 	default:
 		e.Reason = "no outbox table has a committed row with this id, and " + found.why
 	}
-}
-
-func (r *run) whyWaiting(e *Event) string {
-	pause := state.PauseOf(r.values, r.CheckpointKey())
-	switch {
-	case r.haltedAt(e):
-		return "the bridge has halted at this event, " + r.halt.Position + ": " + r.halt.Reason + "; `walferry dlq show` says how it can continue"
-	case r.halt != nil:
-		return "the bridge has halted before event " + r.halt.Position + ": `walferry dlq show` says why"
-	case pause != nil:
-		return "the bridge is " + pause.String() + ": " + state.ResumeHint
-	}
-	return "no checkpoint covers it yet: `walferry status` says what the bridge does"
 }
 
 // sameID reports whether two texts are the same id. A UUID may be in either case.

@@ -24,13 +24,16 @@ const (
 	budget, leastWindow = 16_000, 100
 	// clockSlack is how far the clock that made an id may be ahead of the one that dates its record.
 	clockSlack = 5 * time.Minute
+	// rounding is how far they differ on one clock: an id may round its time up, and a record rounds it down.
+	rounding = 2 * time.Millisecond
 )
 
 // search looks for the records of one event, the cheapest way first:
 //  1. in the partition of its key, a window of records from its time on;
 //  2. if its id is a UUIDv7, at the offset where other ids have that time, because a large transaction or a backlog comes between the two times;
-//  3. a window in each other partition, because the topic may have had fewer;
-//  4. if the event should be there, the rest of its partition.
+//  3. back from its time, in widening steps, because the clock that made the id may be ahead;
+//  4. a window in each other partition, because the topic may have had fewer;
+//  5. if the event should be there, the rest of its partition.
 type search struct {
 	*run
 	event  *Event
@@ -41,9 +44,11 @@ type search struct {
 	since  time.Time // zero if nothing tells
 	idTime int64     // see timeOf
 
-	partial bool // records that may be the event's were not read
-	expired bool // records of its time are deleted
-	thinned bool // its topic may have lost it to compaction
+	before  int64                     // Report.Read at the start
+	whole   map[broker.Partition]bool // those that were read from start to end
+	foreign string                    // another database that has written a record with the id
+	expired bool                      // records of its time are deleted
+	thinned bool                      // its topic may have lost it to compaction
 }
 
 // outcome is what a search that has found nothing can say.
@@ -54,12 +59,13 @@ type outcome struct {
 
 func newSearch(r *run, e *Event) *search {
 	s := &search{run: r, event: e, namer: delivery.NewNamer(r.Options.Options), since: r.Since, idTime: timeOf([]byte(r.ID))}
+	s.before, s.whole = r.report.Read, map[broker.Partition]bool{}
 	switch {
 	case r.All, !r.Since.IsZero():
 	case e.row != nil && !e.row.time.IsZero():
-		s.since = e.row.time
+		s.since = e.row.time.Add(-rounding)
 	case s.idTime != 0:
-		s.since = time.UnixMilli(s.idTime)
+		s.since = time.UnixMilli(s.idTime).Add(-rounding)
 	case e.row != nil && !e.row.notBefore.IsZero():
 		s.since = e.row.notBefore.Add(-time.Minute) // a checkpoint is written after its snapshot
 	}
@@ -67,15 +73,32 @@ func newSearch(r *run, e *Event) *search {
 }
 
 func (s *search) outcome() outcome {
-	switch {
+	const expired = "the broker has deleted the records of that time"
+	switch partial := len(s.whole) < len(s.ends) || s.event.row == nil && len(s.Topics) > 0; {
+	case s.foreign != "":
+		return outcome{why: "the record with this id is of a row in database " + s.foreign}
+	case partial && s.expired:
+		return outcome{why: expired + ", or " + s.whatWasRead()}
+	case partial:
+		return outcome{why: s.whatWasRead()}
 	case s.expired:
-		return outcome{why: "the broker has deleted the records of that time"}
-	case s.partial:
-		return outcome{why: "it is not among the records that were read; --all reads every one"}
+		return outcome{why: expired}
 	case s.thinned:
 		return outcome{why: "its topic does not have it, but may be compacted"}
 	}
 	return outcome{absent: true, why: "the broker has no record of it"}
+}
+
+// whatWasRead describes a search that has left records out.
+func (s *search) whatWasRead() string {
+	text, all := fmt.Sprintf("it is not among the %d record(s) that were read", s.report.Read-s.before), "--all"
+	if !s.since.IsZero() {
+		text += ", from about " + s.since.UTC().Format(time.RFC3339) + " on"
+	}
+	if !s.Since.IsZero() || len(s.Topics) > 0 {
+		all += " without --since and --topic"
+	}
+	return text + "; " + all + " reads every one"
 }
 
 func (s *search) found() bool { return len(s.event.Records) > 0 && !s.All }
@@ -94,16 +117,14 @@ func (s *search) find(ctx context.Context) (err error) {
 	if s.All {
 		return s.scan(ctx, append(likely, others...), s.since)
 	}
-	unread, err := s.glance(ctx, likely, true)
-	if err == nil && !s.found() {
-		_, err = s.glance(ctx, others, false)
+	if err = s.glance(ctx, likely, true); err == nil && !s.found() {
+		err = s.glance(ctx, others, false)
 	}
 	if err != nil || s.found() {
 		return err
 	}
 	known := s.event.state
 	if s.Since.IsZero() && (s.event.row == nil || s.expired || known == delivery.Waiting && s.idTime != 0) {
-		s.partial = len(unread) > 0
 		return nil
 	}
 	from := s.since
@@ -111,7 +132,6 @@ func (s *search) find(ctx context.Context) (err error) {
 		from = from.Add(-clockSlack)
 	}
 	if err := s.scan(ctx, likely, from); err != nil || s.found() || known != delivery.Delivered || !s.Since.IsZero() {
-		s.partial = !s.Since.IsZero() || len(others) > 0 || !from.IsZero()
 		return err
 	}
 	return s.scan(ctx, append(likely, others...), time.Time{}) // before it is called missing
@@ -151,30 +171,61 @@ func (s *search) partitions(ctx context.Context) (likely, others []broker.Partit
 	return likely, others, nil
 }
 
-// glance reads a window of each partition, and returns those that have more. If the event is likely there, it also goes by the times of ids.
-func (s *search) glance(ctx context.Context, partitions []broker.Partition, likely bool) (unread []broker.Partition, err error) {
+// glance reads a window of each partition. If the event is likely there, it also goes by the times of ids, and then back.
+func (s *search) glance(ctx context.Context, partitions []broker.Partition, likely bool) error {
 	size := max(leastWindow, min(window, budget/max(1, len(partitions))))
-	reached := map[broker.Partition]mark{}
+	var unread []broker.Partition
+	windows := map[broker.Partition]stretch{}
 	for _, p := range partitions {
 		seen, err := s.read(ctx, p, s.since, 0, size)
 		if err != nil || s.found() {
-			return nil, err
+			return err
 		}
 		if likely && s.starts[p] > 0 && (s.starts[p] >= s.ends[p] || seen.n > 0 && seen.first.offset <= s.starts[p]) {
 			s.expired = true // nothing older is left
 		}
-		if !seen.complete {
-			unread, reached[p] = append(unread, p), seen.last
+		if windows[p] = seen; !seen.complete {
+			unread = append(unread, p)
 		}
 	}
 	for _, p := range unread {
 		if likely && s.idTime != 0 && len(unread)*size <= budget {
-			if err := s.home(ctx, p, reached[p], size); err != nil || s.found() {
-				return nil, err
+			if err := s.home(ctx, p, windows[p].last, size); err != nil || s.found() {
+				return err
 			}
 		}
 	}
-	return unread, nil
+	for _, p := range partitions {
+		if likely && s.Since.IsZero() && !s.since.IsZero() {
+			if err := s.back(ctx, p, windows[p], max(leastWindow, budget/len(partitions))); err != nil || s.found() {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// back reads at most limit records before a window, the nearest first. It ends at those that are older than clockSlack explains.
+func (s *search) back(ctx context.Context, p broker.Partition, after stretch, limit int) error {
+	at := s.ends[p]
+	if after.n > 0 {
+		at = after.first.offset
+	}
+	for step := leastWindow; at > s.starts[p]; step *= 4 {
+		n := int(min(int64(step), int64(limit), at-s.starts[p]))
+		if n == 0 {
+			return nil
+		}
+		at, limit = at-int64(n), limit-n
+		seen, err := s.read(ctx, p, time.Time{}, at, n)
+		if err != nil || s.found() || at > s.starts[p] && seen.n > 0 && seen.began.Before(s.since.Add(-clockSlack)) {
+			return err
+		}
+	}
+	if after.complete {
+		s.whole[p] = true
+	}
+	return nil
 }
 
 // mark is a record's offset, and the time in its id.
@@ -233,6 +284,7 @@ func (s *search) scan(ctx context.Context, partitions []broker.Partition, since 
 // stretch is what one read has seen.
 type stretch struct {
 	first, last mark
+	began       time.Time // of the first record
 	n           int
 	complete    bool // it has reached the end of the partition
 }
@@ -251,9 +303,11 @@ func (s *search) read(ctx context.Context, p broker.Partition, since time.Time, 
 		s.report.Read++
 		if seen.n++; seen.n == 1 || seen.n == limit {
 			seen.last = mark{k.Offset, timeOf(k.ID())}
-			seen.first = cmp.Or(seen.first, seen.last)
 		}
-		if s.matches(k) {
+		if seen.n == 1 {
+			seen.first, seen.began = seen.last, k.Time
+		}
+		if s.matches(k) && !s.isForeign(ctx, k) {
 			s.keep(k)
 		}
 		if seen.n == limit || s.found() {
@@ -263,6 +317,9 @@ func (s *search) read(ctx context.Context, p broker.Partition, since time.Time, 
 	})
 	if seen.complete = err == nil; err != nil && !errors.Is(err, errEnough) {
 		return seen, fmt.Errorf("after %d records: %w", s.report.Read, err)
+	}
+	if seen.complete && (since.IsZero() && offset <= s.starts[p] || seen.n > 0 && seen.first.offset <= s.starts[p]) {
+		s.whole[p] = true
 	}
 	return seen, nil
 }
