@@ -22,6 +22,7 @@ func (b *Bridge) own() guard.Own {
 	b.mu.Unlock()
 	state := status.State
 	o := guard.Own{Halted: state.Halted(), Paused: state == Paused, Stored: status.stored}
+	o.Idle = state == Paused || state == Failed || state == Waiting || state == OnStandby
 	if b.db.Polls() {
 		if o.Session = state == Streaming || state == Draining; status.WaitsFor != "" {
 			o.Waits, o.Why = guard.Postgres, status.waits
@@ -78,6 +79,16 @@ func (s *Status) addGuard(r *guard.Report) {
 	}
 	s.Progress, s.Room, s.HeldBackBy = &r.Progress, r.Room, r.HeldBackBy
 	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
+	switch {
+	case !r.Progress.SlotLost:
+	case s.Role == "leader": // the slot has been recovered since
+		s.Progress = &guard.Progress{Verdict: guard.Unknown, Reason: "the new slot has not been looked at yet"}
+	case s.State != SlotLost && s.State != InGap: // nothing else helps before that is mended
+		s.Hint = r.Progress.Cure
+	}
+	if s.State == Paused && s.Progress.Is(guard.Flowing) { // the report is older than the pause
+		s.Progress = &guard.Progress{Verdict: guard.Paused}
+	}
 	if s.State.Halted() && !s.Progress.Is(guard.Stalled) { // that needs no patience
 		s.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Seconds: r.Progress.Seconds, Reason: "the bridge has halted"}
 	}

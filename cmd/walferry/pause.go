@@ -72,7 +72,9 @@ func resumeCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, time.Minute+*wait)
 		defer stop()
+		before := map[string]string{}
 		resumed, err := forEach(cfg, databases, func(o wiring.Options) (bool, error) {
+			before[o.Database.Name] = pause.Holder(ctx, o)
 			ended, err := pause.End(ctx, o)
 			if err == nil && !ended {
 				printf(cmd.OutOrStdout(), "%s: is not paused\n", o.Database.Name)
@@ -82,9 +84,12 @@ func resumeCommand() *cobra.Command {
 		ctx, cancel := context.WithTimeout(ctx, *wait)
 		defer cancel()
 		for _, db := range resumed {
-			if holder := pause.AwaitBridge(ctx, options(cfg, db)); holder != "" {
-				printf(cmd.OutOrStdout(), "%s: resumed: %s reads its events\n", db.Name, holder)
-			} else {
+			switch holder, taken := pause.AwaitBridge(ctx, options(cfg, db), before[db.Name]); {
+			case taken:
+				printf(cmd.OutOrStdout(), "%s: resumed: %s has taken the source of its events\n", db.Name, holder)
+			case holder != "":
+				printf(cmd.OutOrStdout(), "%s: resumed, but %s has never let go of the source, and may hang: `walferry status` says whether events move\n", db.Name, holder)
+			default:
 				printf(cmd.OutOrStdout(), "%s: resumed, but no walferry was seen to continue: `walferry status` says whether one runs\n", db.Name)
 			}
 		}

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/signal"
 	"syscall"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/daemon"
 )
 
 // hangups returns a channel that gets each SIGHUP. Until the process ends, that signal does not kill it. Signals that come during a reload cause one more.
@@ -23,9 +23,9 @@ func reloader(path string, needs need, until bool) func() (*config.Config, error
 		info, err := os.Stat(path)
 		switch {
 		case until:
-			return nil, errors.New("a run with --until-lsn keeps its configuration")
+			return nil, fmt.Errorf("%w: a run with --until-lsn keeps its configuration", daemon.ErrNoReload)
 		case path == fromEnvironment, path == fromStdin, err == nil && !info.Mode().IsRegular():
-			return nil, fmt.Errorf("it came from %s, and only a file can be read again (hint: restart walferry)", sourceName(path))
+			return nil, fmt.Errorf("%w: it came from %s, and only a file can be read again (hint: restart walferry)", daemon.ErrNoReload, sourceName(path))
 		}
 		cfg, _, err := chosen(path, "", needs)
 		return cfg, err

@@ -16,6 +16,8 @@ import (
 // What the guard sees can only make it worse.
 func words(s bridge.Status) (mood, text string) {
 	switch mood, text = stateWords(s); {
+	case s.Progress.Lost() && s.State != bridge.SlotLost:
+		return "bad", "The slot is lost"
 	case mood == "bad":
 	case s.Progress.Is(guard.Stalled):
 		return "bad", "Stalled: nobody publishes"
@@ -34,8 +36,11 @@ func words(s bridge.Status) (mood, text string) {
 
 // findings returns what the guard sees, and the state's own reason does not say.
 func findings(s bridge.Status) (lines []string) {
-	if p := s.Progress; p != nil && p.Reason != "" && p.Reason != s.Reason && !s.State.Halted() {
+	if p := s.Progress; p != nil && p.Reason != "" && p.Reason != s.Reason && (p.SlotLost || !s.State.Halted()) {
 		lines = append(lines, p.Reason)
+	}
+	if s.Pause != nil && s.Reason != s.Pause.String() {
+		lines = append(lines, s.Pause.String())
 	}
 	if s.Room.Tight() {
 		lines = append(lines, s.Room.String())
@@ -48,7 +53,7 @@ func findings(s bridge.Status) (lines []string) {
 
 // cures returns the commands for findings and dead letters.
 func cures(s bridge.Status) (lines []string) {
-	if p := s.Progress; p != nil && p.Cure != "" && s.Hint == "" {
+	if p := s.Progress; p != nil && p.Cure != "" && (s.Hint == "" || s.State == bridge.Paused && s.Hint != p.Cure) {
 		lines = append(lines, "What to do: "+p.Cure)
 	}
 	if s.HeldBackBy != nil {
@@ -76,6 +81,8 @@ func walChart(s bridge.Status, past []minute, now time.Time) chart {
 	case limit > 0:
 		c.Note = fmt.Sprintf("%.0f %% of the limit of %s", 100*s.Room.Used, humanize.IBytes(uint64(limit)))
 		c.Limit = &line{chartHeight * (1 - float64(limit)/mebibyte/c.top)}
+	case s.WALStatus == "lost":
+		c.Note = "the slot is lost"
 	case s.WALStatus != "":
 		c.Note = "no limit: watch the disk"
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/walferry/walferry/bridge"
 )
@@ -69,8 +70,9 @@ const (
 func servePage(statuses func() []bridge.Status, past *histories, metrics prometheus.Gatherer, version string, clock func() time.Time) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		var cards []card
-		var bad []string // names of the databases whose bridge is unhealthy
-		topics := topicsOf(metrics)
+		var bad []string                // names of the databases whose bridge is unhealthy
+		families, _ := metrics.Gather() // after an error, it returns what it has
+		topics := topicsOf(families)
 		for _, s := range statuses() {
 			c := newCard(s, past.of(s.Database), clock())
 			c.Topics = topics[s.Database]
@@ -79,7 +81,7 @@ func servePage(statuses func() []bridge.Status, past *histories, metrics prometh
 			}
 		}
 		var out bytes.Buffer
-		if err := page.Execute(&out, map[string]any{"Version": version, "Cards": cards, "Bad": bad}); err != nil {
+		if err := page.Execute(&out, map[string]any{"Version": version, "Cards": cards, "Bad": bad, "ReloadFailed": reloadFailed(families)}); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
@@ -88,6 +90,13 @@ func servePage(statuses func() []bridge.Status, past *histories, metrics prometh
 		w.Header().Set("Cache-Control", "no-store")
 		_, _ = w.Write(out.Bytes()) // an error means that the client has disconnected
 	}
+}
+
+// reloadFailed reports whether the last reload of the configuration has failed.
+func reloadFailed(families []*dto.MetricFamily) bool {
+	return slices.ContainsFunc(families, func(f *dto.MetricFamily) bool {
+		return f.GetName() == "walferry_config_last_reload_successful" && f.GetMetric()[0].GetGauge().GetValue() == 0
+	})
 }
 
 func newCard(s bridge.Status, h *history, now time.Time) card {
@@ -174,6 +183,7 @@ func toDo(s bridge.Status) (todo []string) {
 	}
 	todo = append(todo, cures(s)...)
 	switch mood, _ := stateWords(s); {
+	case s.Progress.Lost():
 	case s.Polls && (s.State.Halted() || s.State == bridge.Paused): // its rows just wait
 	case s.State.Halted() && s.State != bridge.SlotLost, s.State == bridge.Paused:
 		todo = append(todo, "Until then Postgres keeps the WAL for this slot: watch the free space of its disk.")

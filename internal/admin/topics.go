@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 )
 
 // topic is a row of the page's table of topics.
@@ -18,8 +18,7 @@ type topic struct {
 const topicsShown = 10
 
 // topicsOf returns the busiest topics of each database. It takes them from the metrics, so the bridge counts events only once.
-func topicsOf(metrics prometheus.Gatherer) map[string][]topic {
-	families, _ := metrics.Gather() // after an error, it returns what it has
+func topicsOf(families []*dto.MetricFamily) map[string][]topic {
 	all := map[string][]topic{}
 	for _, family := range families {
 		if family.GetName() != "walferry_events_published_total" {

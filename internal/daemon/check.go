@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -30,7 +32,12 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 		room <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-room }()
-			errs[i] = bridge.Explain(s.db.Name, check(ctx, wiring.New(cfg, s.db, d.o.Bridge.Log)))
+			o := wiring.New(cfg, s.db, d.o.Bridge.Log)
+			err := d.checkPause(ctx, o, s, steps)
+			if err == nil {
+				err = check(ctx, o)
+			}
+			errs[i] = bridge.Explain(s.db.Name, err)
 			if e, ok := errors.AsType[*bridge.Error](errs[i]); ok && d.o.Recover && (e.Class == bridge.Lost || e.Class == bridge.Gap) {
 				errs[i] = nil // the bridge recovers
 			}
@@ -38,6 +45,24 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 	}
 	wg.Wait()
 	return errors.Join(errs...)
+}
+
+// checkPause fails if the step takes the place of a paused bridge, also under another name, and would not find a pause with o.
+func (d *Daemon) checkPause(ctx context.Context, o wiring.Options, s step, steps []step) error {
+	for _, m := range d.members {
+		renamed := s.old == nil && m.db.Slot == s.db.Slot && !slices.ContainsFunc(steps, func(s step) bool { return s.old == m })
+		if m != s.old && !renamed || m.bridge.Status().Pause == nil {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+		p, err := wiring.ReadPause(ctx, o)
+		if cancel(); err != nil || p != nil {
+			return err
+		}
+		return hint.Errorf("run `walferry resume` with the earlier configuration, and reload again",
+			"database %s is paused, and the new configuration would end that, because it looks for the pause in another place", m.db.Name)
+	}
+	return nil
 }
 
 // check fails if a bridge could not start with o, as far as that shows without taking the place of the one that runs.

@@ -11,6 +11,9 @@ import (
 	"github.com/walferry/walferry/internal/config"
 )
 
+// ErrNoReload is for Options.Load to wrap if the process can never reload. That is logged, and does not count as a failed reload.
+var ErrNoReload = errors.New("the configuration cannot be reloaded")
+
 // reloadMetrics say how reloads have ended.
 type reloadMetrics struct {
 	applied, failed prometheus.Counter
@@ -47,6 +50,10 @@ func (s step) keeps() bool { return s.old != nil && s.changes == nil && s.restar
 func (d *Daemon) reload(ctx context.Context) {
 	log := d.o.Bridge.Log
 	cfg, err := d.o.Load()
+	if errors.Is(err, ErrNoReload) {
+		log.Warn().Msg(err.Error())
+		return
+	}
 	var steps []step
 	if err == nil {
 		steps = plan(d.members, cfg)

@@ -40,7 +40,7 @@ const (
 	OldWalsender Side = "old_walsender"  // of a session of this instance that has ended
 	Other        Side = "other_instance" // or its walsender
 	Standby      Side = "standby_server" // of synchronized_standby_slots
-	Postgres     Side = "postgres"       // it holds polling up
+	Postgres     Side = "postgres"       // it holds polling up, or has lost the slot
 	Broker       Side = "broker"
 	Store        Side = "store"
 	Bridge       Side = "bridge" // it has halted, or its sessions fail
@@ -58,7 +58,24 @@ type Progress struct {
 	Seconds float64 `json:"waiting_seconds"` // for how long something has waited, and nothing has moved
 	Reason  string  `json:"reason,omitempty"`
 	Cure    string  `json:"cure,omitempty"`
+	// SlotLost is true if the stall is that the slot is lost or dropped.
+	SlotLost bool `json:"slot_lost,omitempty"`
 }
+
+// Lost returns the judgement of a slot that is invalidated, or else dropped.
+func Lost(invalidated bool) Progress {
+	why := "it has a checkpoint, but does not exist any more"
+	if invalidated {
+		why = "Postgres has invalidated it, and keeps no WAL for it"
+	}
+	return Progress{
+		Verdict: Stalled, Side: Postgres, SlotLost: true, Reason: "the slot is lost: " + why,
+		Cure: "`walferry recover` publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then",
+	}
+}
+
+// Lost reports whether p, which may be nil, says that the slot is lost.
+func (p *Progress) Lost() bool { return p != nil && p.SlotLost }
 
 // Is reports whether p, which may be nil, has the verdict.
 func (p *Progress) Is(v Verdict) bool { return p != nil && p.Verdict == v }
@@ -87,6 +104,8 @@ type Own struct {
 	Stored         replication.Progress
 	Halted, Paused bool
 	Standby        bool // it waits for the lease of polling
+	// Idle is true if no session is there to tell of a lost slot, and none has told.
+	Idle bool
 }
 
 // Sample is one look at a slot.
@@ -117,6 +136,12 @@ func (s *Sample) place() uint64 {
 	}
 	return uint64(s.Slot.ConfirmedFlush)
 }
+
+// locked reports whether a polled table cannot be read for a lock.
+func (s *Sample) locked() bool { return s.Rows != nil && s.Rows.Locked != "" }
+
+// rests reports whether a pause has taken effect. It has not while a walsender holds the slot.
+func (s *Sample) rests() bool { return s.Own.Paused && !s.Slot.Active }
 
 // ours reports whether the slot's holder is, or was, the walsender of this instance.
 func (s *Sample) ours() bool { return s.Slot.Active && s.Slot.ActivePID == s.Own.Walsender }

@@ -46,6 +46,7 @@ func TestWhoStalls(t *testing.T) {
 		"a frozen walsender":         {func(int, *Sample) {}, Walsender, "pg_terminate_backend(77)"},
 		"frozen while it decodes":    {func(_ int, s *Sample) { s.Slot.Busy = true }, Walsender, "pg_terminate_backend(77)"},
 		"that of the last session":   {func(_ int, s *Sample) { s.Own.Session = false }, OldWalsender, "own last session, pid 77"},
+		"the same, during a pause":   {func(second int, s *Sample) { s.Own.Session, s.Own.Paused = false, second >= 150 && second < 300 }, OldWalsender, "pid 77"},
 		"another instance":           {func(_ int, s *Sample) { s.Own = Own{} }, Other, "pg_terminate_backend(77)"},
 		"another, without a store":   {func(_ int, s *Sample) { s.Own, s.Blind = Own{}, true }, Other, "pid 77"},
 		"the broker":                 {func(_ int, s *Sample) { s.Own.Waits = Broker }, Broker, "repair the broker"},
@@ -107,7 +108,6 @@ func TestNoFalseAlarm(t *testing.T) {
 				s.Slot.ConfirmedFlush = s.Slot.ServerLSN
 			}
 		},
-		"a pause, and the seconds after it": func(second int, s *Sample) { s.Slot.ServerLSN, s.Own.Paused = start+mib, second < 3580 },
 	} {
 		for i, r := range watch(3600, edit) {
 			if p := r.Progress; p.Verdict == Stalled || p.Verdict == Unknown && i > 7 {
@@ -223,6 +223,43 @@ func TestRowsThatWait(t *testing.T) {
 		}) {
 			if p := r.Progress; 5*i < 240 && p.Verdict != Flowing || 5*i >= 240 && p.Side != want || r.Room != nil || r.WALStatus != "" {
 				t.Fatalf("after %d s: got %+v, want side %s from 240 s on, and no slot", 5*i, r, want)
+			}
+		}
+	}
+}
+
+func TestAfterAPauseOnlyMovementIsGreen(t *testing.T) {
+	reports := watch(200, func(second int, s *Sample) {
+		s.Slot.ServerLSN, s.Own.Paused, s.Slot.Active = start+mib, second < 100, second >= 100
+		if second >= 150 {
+			s.Slot.ConfirmedFlush++
+		}
+	})
+	for second, want := range map[int]Verdict{95: Paused, 100: Unknown, 135: Unknown, 140: Stalled, 150: Flowing} {
+		if got := reports[second/5].Progress; got.Verdict != want {
+			t.Errorf("after %d s: got %+v, want %s", second, got, want)
+		}
+	}
+}
+
+func TestALostSlotComesFirst(t *testing.T) {
+	for _, own := range []Own{{Idle: true, Paused: true}, {Idle: true, Halted: true}, {Idle: true}} {
+		var log bytes.Buffer
+		r := watch(0, func(_ int, s *Sample) { s.Own, s.Slot.Active, s.Slot.WALStatus = own, false, "lost" })[0]
+		(&journal{log: zerolog.New(&log)}).note(&r, time.Now())
+		if !r.Progress.Lost() || !strings.Contains(log.String(), "the slot is lost") || !strings.Contains(log.String(), "walferry recover") {
+			t.Errorf("%+v: got %+v, and the log %s", own, r.Progress, &log)
+		}
+	}
+}
+
+func TestALockedTableStallsWhileOthersMove(t *testing.T) {
+	for _, own := range []Own{{Session: true}, {Standby: true}} {
+		for i, r := range watch(100, func(second int, s *Sample) {
+			s.Slot, s.Own, s.Rows = replication.Slot{}, own, &Rows{Wait: true, Writes: int64(second), Holder: "another", Locked: "by pid 7"}
+		}) {
+			if p := r.Progress; 5*i < 40 && p.Verdict != Unknown || 5*i >= 40 && p.Side != Postgres || !strings.Contains(p.Reason, "by pid 7") {
+				t.Fatalf("after %d s: got %+v", 5*i, p)
 			}
 		}
 	}

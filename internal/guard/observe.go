@@ -48,3 +48,38 @@ func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.S
 	samples[0].At = c.Time
 	return progress(samples, t.Patience)
 }
+
+// Unread judges a slot that nobody reads, for a command. It is stalled only if a bridge has read it before, WAL waits, and the checkpoint is old.
+func (t Target) Unread(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Progress {
+	const (
+		restart      = 20 * time.Second // on top of Patience
+		storeTimeout = 2 * time.Second
+	)
+	nobody := Progress{Verdict: Unknown, Reason: "no walferry reads the slot now", Cure: "`walferry run`"}
+	if first := (Sample{Slot: *slot}); !first.waits() {
+		return nobody
+	}
+	asking, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	c := t.checkpoint(asking)
+	if c == nil || time.Since(c.Time) < t.Patience+restart {
+		return nobody
+	}
+	if read, err := slot.WasRead(ctx, conn); err != nil || !read {
+		return nobody
+	}
+	for began := time.Now(); time.Since(began) < observeFor; { // the checkpoint of an idle bridge is old too, and it may be between two sessions
+		select {
+		case <-ctx.Done():
+		case <-time.After(250 * time.Millisecond):
+		}
+		if now, err := replication.ReadSlot(ctx, conn, t.Slot); err != nil || now.Active || now.ConfirmedFlush != slot.ConfirmedFlush {
+			return unknown("no walferry read the slot a moment ago").Progress
+		}
+	}
+	age := time.Since(c.Time)
+	return Progress{
+		Verdict: Stalled, Side: Bridge, Seconds: age.Seconds(), Cure: nobody.Cure,
+		Reason: size(slot.ConfirmedLag()) + " of WAL wait, no walferry reads the slot, and its checkpoint is " + rough(age.Seconds()) + " old",
+	}
+}

@@ -21,7 +21,8 @@ func stillSince(samples []Sample) int {
 	stored := last.Stored
 	for ; i > 0; i-- {
 		before := &samples[i-1]
-		if !before.waits() || before.Own.Paused || before.place() != last.place() {
+		moved := before.place() != last.place() && (!before.locked() || !last.locked()) // other tables say nothing of a locked one
+		if !before.waits() || before.rests() || moved {
 			break
 		}
 		if before.Stored != (replication.Progress{}) {
@@ -37,14 +38,20 @@ func stillSince(samples []Sample) int {
 func progress(samples []Sample, patience time.Duration) Progress {
 	last, first := &samples[len(samples)-1], stillSince(samples)
 	switch {
-	case last.Own.Paused:
+	case last.Own.Idle && (last.Slot.WALStatus == "lost" || last.Slot.InvalidationReason != ""):
+		return Lost(true)
+	case last.rests(), last.Own.Paused && last.At.Sub(samples[first].At) < patience:
 		return Progress{Verdict: Paused}
 	case !last.waits():
 		return Progress{Verdict: Flowing}
 	}
 	waited := last.At.Sub(samples[first].At)
 	if waited < patience {
-		if first == 0 && (last.Rows != nil || !last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
+		if last.locked() {
+			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: last.Rows.Locked}
+		}
+		unseen := first == 0 || samples[first-1].rests() && samples[first-1].place() == last.place()
+		if unseen && (last.Rows != nil || !last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
 			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "something waits, and nothing has been seen to move yet"}
 		}
 		return Progress{Verdict: Flowing, Seconds: waited.Seconds()}

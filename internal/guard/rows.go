@@ -10,6 +10,7 @@ type Rows struct {
 	Wait   bool   // some row is not delivered
 	Writes int64  // grows whenever the delivery of rows is stored
 	Holder string // of the lease; "" if it is free
+	Locked string // if not "": which table cannot be read, and who has locked it. Its rows count as waiting
 }
 
 // rowsStalled names who keeps rows waiting.
@@ -18,6 +19,8 @@ func rowsStalled(s *Sample, waited time.Duration) Progress {
 	switch {
 	case s.Own.Halted:
 		p.Side, p.Reason = Bridge, "the bridge has halted"
+	case s.locked():
+		p.Side, p.Reason, p.Cure = Postgres, s.Rows.Locked, "let that transaction end, or end it with pg_terminate_backend; walferry then continues by itself"
 	case s.Own.Standby && s.Rows.Holder != "":
 		p.Side, p.Reason, p.Cure = Other, "another process has the lease ("+s.Rows.Holder+")", "if that process waits for the broker, repair the broker. Otherwise stop it"
 	case s.Own.Waits == Broker:

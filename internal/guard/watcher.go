@@ -2,6 +2,8 @@ package guard
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -38,6 +40,8 @@ type Watcher struct {
 	used    time.Time // when conn was last used
 	asked   time.Time // when the oldest transaction was last asked for
 	samples []Sample
+	stall   *Report // the last report, if it is a stall
+	carried bool    // samples and stall are those of an earlier Watcher
 }
 
 const (
@@ -54,8 +58,19 @@ func NewWatcher(t Target, own func() Own, log zerolog.Logger) *Watcher {
 	return &Watcher{target: t, own: own, offered: make(chan *replication.Slot, 1), journal: journal{log: log}}
 }
 
-// Report returns the latest judgement, which the caller must not change. It is nil unless Run runs.
+// Report returns the latest judgement, which the caller must not change. It is nil after Run, and before it unless there is a stall.
 func (w *Watcher) Report() *Report { return w.report.Load() }
+
+// Succeed makes w hold on to a stall that an earlier Watcher has seen, until something moves. That one must have been told to end. Call it before Run.
+func (w *Watcher) Succeed(earlier *Watcher) {
+	earlier.running.Lock()
+	defer earlier.running.Unlock()
+	if earlier.stall == nil || earlier.target.Slot != w.target.Slot || (earlier.target.Rows == nil) != (w.target.Rows == nil) {
+		return
+	}
+	w.samples, w.stall, w.journal.stall, w.carried = slices.Clone(earlier.samples), earlier.stall, earlier.journal.stall, true
+	w.report.Store(w.stall)
+}
 
 // Offer hands over a slot that a session has just read. It does not block.
 func (w *Watcher) Offer(slot *replication.Slot) {
@@ -69,10 +84,13 @@ func (w *Watcher) Offer(slot *replication.Slot) {
 func (w *Watcher) Run(ctx context.Context) error {
 	w.running.Lock()
 	defer w.running.Unlock()
-	w.report.Store(unknown("Postgres has not been asked yet"))
+	if !w.carried {
+		w.samples, w.stall = nil, nil
+		w.report.Store(unknown("Postgres has not been asked yet"))
+	}
+	w.carried = false
 	defer w.report.Store(nil)
 	defer w.disconnect(ctx)
-	w.samples = nil
 	due := time.NewTimer(time.Second) // by then, a session has usually made its offer
 	defer due.Stop()
 	for {
@@ -90,6 +108,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 			return nil
 		}
 		w.report.Store(report)
+		if w.stall = nil; report.Progress.Is(Stalled) {
+			w.stall = report
+		}
 		w.journal.note(report, time.Now())
 		if time.Since(w.used) > lookEvery {
 			w.disconnect(ctx)
@@ -120,6 +141,9 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 		}
 		if err != nil {
 			w.samples = nil // another server may answer next
+			if errors.Is(err, replication.ErrNoSlot) && w.own().Idle && (w.Report().Progress.SlotLost || w.target.checkpoint(ctx) != nil) {
+				return &Report{Progress: Lost(false)}
+			}
 			return unknown(what + " cannot be read: " + strings.Join(strings.Fields(err.Error()), " "))
 		}
 	}

@@ -2,10 +2,12 @@ package wiring
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/source/poll"
 )
 
 // Guarded returns what the guard needs to watch the database's slot, or its polled tables.
@@ -20,6 +22,9 @@ func Guarded(o Options) guard.Target {
 			r, waits, err := db.Backlog(ctx, conn)
 			if !r.Held {
 				r.Holder = ""
+			}
+			if errors.Is(err, poll.ErrLocked) {
+				return &guard.Rows{Wait: true, Writes: r.Writes, Holder: r.Holder, Locked: err.Error()}, nil
 			}
 			return &guard.Rows{Wait: waits, Writes: r.Writes, Holder: r.Holder}, err
 		},

@@ -140,8 +140,9 @@ func mustHaveReport(t *testing.T, w *world, text string, running bool) {
 			OpenDeadLetters int `json:"open_dead_letters"`
 			ParkedKeys      int `json:"parked_keys"`
 		} `json:"undelivered"`
-		Bridge *bridge.Status `json:"bridge"`
-		Errors []string       `json:"errors"`
+		Progress json.RawMessage `json:"progress"`
+		Bridge   *bridge.Status  `json:"bridge"`
+		Errors   []string        `json:"errors"`
 	}
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()

@@ -129,6 +129,9 @@ func TestTheEnvironmentSuffices(t *testing.T) {
 		p.AwaitState("streaming")
 		p.Signal(syscall.SIGHUP)
 		p.AwaitOutput("it came from the environment")
+		if got := metric(p, "walferry_config_last_reload_successful"); got != "1" {
+			d.T.Errorf("got the metric %q, want 1", got)
+		}
 		d.write("order", "a", "1")
 		d.awaitEvents(1)
 		d.write("no topic", "a", "2")

@@ -42,14 +42,17 @@ func (p *postgres) checkRowProgress() {
 	}
 }
 
-// checkProgress reports a slot that does not move, and the transaction that holds it back.
+// checkProgress reports what a slot keeps, whether it moves, and the transaction that holds it back.
 func (p *postgres) checkProgress(ctx context.Context, slot *replication.Slot) {
 	running := p.running()
 	g, err := status.Judge(ctx, p.wiring, p.conn, slot, running)
 	if err != nil {
 		p.fail("catalog", "not everything could be checked", err)
 	}
-	p.reportProgress(g.Progress, running)
+	p.judgeSlot(slot, g.Progress.Is(guard.Stalled))
+	if slot.Active || running != nil || !g.Progress.Is(guard.Unknown) { // or else judgeSlot has said it
+		p.reportProgress(g.Progress, running)
+	}
 	if t := g.HeldBackBy; t != nil {
 		severity := Note
 		if g.Room.Tight() || slot.RestartLag() > p.settings.maxWAL {

@@ -118,7 +118,6 @@ func (p *postgres) checkSlot(ctx context.Context) error {
 		p.fail("slot", why, missing)
 		return nil
 	}
-	p.judgeSlot(slot)
 	p.checkProgress(ctx, slot)
 	if p.readable {
 		return p.checkCheckpoint(ctx, slot, c)
@@ -138,7 +137,7 @@ func (p *postgres) failToRecover(name, why string, err error) {
 }
 
 // judgeSlot reports how much WAL a healthy slot retains, and the Postgres settings that could invalidate the slot later.
-func (p *postgres) judgeSlot(slot *replication.Slot) {
+func (p *postgres) judgeSlot(slot *replication.Slot, stalled bool) {
 	lag := slot.RestartLag()
 	keeps := fmt.Sprintf("slot %s keeps %s of WAL", slot.Name, humanize.IBytes(uint64(lag)))
 	switch {
@@ -146,8 +145,9 @@ func (p *postgres) judgeSlot(slot *replication.Slot) {
 		p.add(Warning, "slot", keeps+", and no walferry reads it", "the WAL grows until the disk is full", "walferry run")
 	case lag > p.settings.maxWAL:
 		p.add(Warning, "slot", keeps, "the WAL grows until the disk is full", "find out what walferry waits for:", "walferry status")
+	case stalled: // reportProgress says more
 	case !slot.Active:
-		p.ok("slot", "%s; no walferry reads it now", keeps)
+		p.add(Note, "slot", keeps+"; no walferry reads it now", "it is unknown whether events wait")
 	default:
 		p.ok("slot", "%s; read by %s", keeps, slot.Holder)
 	}

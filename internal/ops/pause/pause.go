@@ -60,33 +60,47 @@ func read(ctx context.Context, o wiring.Options) (state.Values, error) {
 
 // AwaitEffect waits until no bridge publishes. Call it after Begin.
 func AwaitEffect(ctx context.Context, o wiring.Options) error {
-	switch holder, err := await(ctx, o, false); {
+	switch holder, err := await(ctx, o, func(holder string) bool { return holder == "" }); {
 	case err == nil:
 		return nil
 	case holder != "":
-		return hint.Errorf("it may still wait for the broker, or be a version that knows no pause: `walferry status` says what it does, `walferry pause` waits again",
-			"the pause is stored, but has not taken effect: %s still reads the events", holder)
+		return hint.Errorf("it may wait for the broker, it or its walsender may hang, or its version knows no pause: `walferry status` says what it does, `walferry pause` waits again",
+			"the pause is stored, but has not taken effect: %s still holds the source of the events", holder)
 	default:
 		return hint.Errorf("each walferry that reaches "+wiring.State(o).Place()+" obeys it; `walferry pause` looks again",
 			"the pause is stored, but it is not known whether it has taken effect: %v", err)
 	}
 }
 
-// AwaitBridge waits until a bridge has taken the source, and describes it. It returns "" if it has seen none before ctx ended.
-func AwaitBridge(ctx context.Context, o wiring.Options) string {
-	holder, _ := await(ctx, o, true) // the pause has ended either way
+// Holder describes who holds the source. It returns "" if nobody does, or if Postgres does not tell soon.
+func Holder(ctx context.Context, o wiring.Options) string {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	holder, _ := await(ctx, o, func(string) bool { return true }) // a pause can end without Postgres
 	return holder
 }
 
-// await waits until the source is held, or is not. It returns the last holder that it has seen.
-func await(ctx context.Context, o wiring.Options, held bool) (holder string, err error) {
+// AwaitBridge waits until a bridge has taken the source, and describes it. before is the Holder during the pause. If ctx ends first, taken
+// is false, and holder is "" or the one that has never let go.
+func AwaitBridge(ctx context.Context, o wiring.Options, before string) (holder string, taken bool) {
+	holder, err := await(ctx, o, func(holder string) bool {
+		if holder == "" {
+			before = ""
+		}
+		return holder != before
+	})
+	return holder, err == nil // the pause has ended either way
+}
+
+// await waits until done accepts the holder of the source, which is "" if it is free. It returns the last holder that it has seen.
+func await(ctx context.Context, o wiring.Options, done func(holder string) bool) (holder string, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		for tick := time.Tick(lookEvery); ; {
 			now, err := wiring.Source(o).Holder(ctx, conn)
 			if err != nil {
 				return err
 			}
-			if holder = now; (holder != "") == held {
+			if holder = now; done(holder) {
 				return nil
 			}
 			select {

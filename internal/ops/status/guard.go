@@ -2,7 +2,9 @@ package status
 
 import (
 	"context"
+	"errors"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
@@ -16,7 +18,7 @@ import (
 
 // Guard is what the guard says of a slot.
 type Guard struct {
-	Progress   *guard.Progress    `json:"progress,omitempty"` // nil if nobody reads the slot, and no walferry answers
+	Progress   *guard.Progress    `json:"progress,omitempty"`
 	Room       *guard.Room        `json:"room,omitempty"`
 	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
 }
@@ -31,6 +33,11 @@ func Judge(ctx context.Context, o wiring.Options, conn *pgx.Conn, slot *replicat
 	}
 	if slot.Active && (g.Progress == nil || g.Progress.Is(guard.Unknown)) {
 		g.Progress = new(wiring.Guarded(o).Observe(ctx, conn, slot))
+	}
+	if g.Progress == nil {
+		if g.Progress = new(wiring.Guarded(o).Unread(ctx, conn, slot)); g.Progress.Is(guard.Stalled) && pauseOf(ctx, o, nil) != nil {
+			g.Progress = &guard.Progress{Verdict: guard.Paused}
+		}
 	}
 	watched := g
 	if g.Room = guard.RoomOf(slot); g.Room != nil && watched.Room != nil && watched.Room.Left > 0 {
@@ -57,11 +64,45 @@ func judgeAll(ctx context.Context, cfg *config.Config, reports []Report) {
 				if err == nil {
 					r.Guard, err = Judge(ctx, o, conn, slot, r.Bridge)
 				}
+				if err == nil && r.Bridge == nil && !slot.Active {
+					r.judgeStopped(ctx, o, conn)
+				}
 				return err
 			})
 			if err != nil {
 				r.Errors = append(r.Errors, err.Error())
 			}
 		})
+	}
+}
+
+// judgeStopped names the gap or the pause that the next bridge would find. Without an answer in time, Progress stays.
+func (r *Report) judgeStopped(ctx context.Context, o wiring.Options, conn *pgx.Conn) {
+	if r.Pause != nil {
+		r.Progress = &guard.Progress{Verdict: guard.Paused}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	err := o.Resolve(ctx, conn)
+	if err == nil {
+		_, _, err = wiring.Source(o).Verify(ctx, conn)
+	}
+	if e, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database, err)); ok && e.Class == bridge.Gap {
+		r.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "there is a gap: " + err.Error(), Cure: e.Hint}
+	}
+}
+
+// judgeLoss names a slot that is lost or dropped, unless the running bridge has halted for that. readErr is that of reading the slot.
+func (r *Report) judgeLoss(ctx context.Context, o wiring.Options, readErr error) {
+	switch {
+	case r.Bridge != nil && (r.Bridge.State == bridge.SlotLost || r.Bridge.State == bridge.InGap):
+	case r.Slot != nil && r.SlotUnusable():
+		r.Progress = new(guard.Lost(true))
+	case errors.Is(readErr, replication.ErrNoSlot):
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if c, _ := o.ReadCheckpoint(ctx); c != nil { // or else there may never have been a slot
+			r.Progress = new(guard.Lost(false))
+		}
 	}
 }

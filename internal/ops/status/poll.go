@@ -53,6 +53,9 @@ func (r *Report) judgePolling(ctx context.Context, o wiring.Options) error {
 	db := wiring.Polling(o)
 	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
 		if r.Polling, err = readPolling(ctx, conn, db); err != nil {
+			if r.Bridge != nil {
+				r.Progress = r.Bridge.Progress
+			}
 			return err
 		}
 		switch first := r.Polling; {

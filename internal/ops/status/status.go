@@ -69,6 +69,7 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 		if err != nil {
 			r.Errors = append(r.Errors, err.Error())
 		}
+		r.judgeLoss(ctx, o, err)
 		if runningErr != nil {
 			r.Errors = append(r.Errors, "no running walferry answers: "+runningErr.Error())
 		}

@@ -46,7 +46,7 @@ func (n Count) String() string {
 func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (Count, error) {
 	rows, err := run(ctx, conn, reading+settings+fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, MaxCount))
 	if err != nil {
-		return 0, t.explain(conn, err)
+		return 0, t.explainRead(ctx, conn, err)
 	}
 	return Count(digits(rows[0][0])), nil
 }

@@ -21,7 +21,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 		d.follow(r.Progress)
 		rows, err := run(ctx, conn, reading+"select exists (select from "+t.from()+" where "+t.Pending(r.Progress[t.Name()])+")")
 		if err != nil {
-			return r, false, t.explain(conn, err)
+			return r, false, t.explainRead(ctx, conn, err)
 		}
 		if isTrue(rows[0][0]) {
 			return r, true, nil

@@ -90,7 +90,7 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	more, err := r.read(ctx, c, b)
 	r.querying.end()
 	if sqlState(err) == replication.LockNotAvailable {
-		r.locked[c.index].begin("table " + c.SQLName() + " is locked: pg_locks says by whom")
+		r.locked[c.index].begin(c.explainRead(ctx, r.conn, err).Error())
 		c.due = time.Now().Add(r.db.Interval)
 		return nil
 	}

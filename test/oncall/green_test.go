@@ -1,0 +1,60 @@
+package oncall
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+func TestAReloadDoesNotEndAPause(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		p := d.Run()
+		p.AwaitState("streaming")
+		d.Do(0, "pause")
+		p.AwaitState("paused")
+		if got := statusOf(p).Progress; got.Is(guard.Flowing) {
+			d.T.Errorf("got %+v during a pause", got)
+		}
+		d.configure(d.entry("drain_timeout: 1m", ""))
+		d.reload(p, "applied")
+		p.AwaitState("paused")
+		d.rest = strings.Replace(d.rest, "$NAME.checkpoints", `""`, 1)
+		d.configure(d.entry("", ""))
+		d.reload(p, "failed")
+		p.AwaitOutput("is paused, and the new configuration would end that")
+		awaitText(d.T, p, "/", "The last reload has failed", "Paused")
+	}, onKafka)
+}
+
+func TestStatusNamesAGapWithoutABridge(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		d.write("order", "a", "1")
+		d.Do(0, "status", "unknown", "no walferry reads the slot")
+		d.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", d.Name)
+		d.Do(1, "status", "there is a gap", "walferry recover")
+	}, onKafka)
+}
+
+func TestTheHolderOfALockIsNamed(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		p := d.Run()
+		p.AwaitState("streaming")
+		conn := d.Connect()
+		_, err := conn.Exec(d.T.Context(), "BEGIN; LOCK outbox")
+		d.Check(err)
+		for _, p := range []*site.Process{p, d.Run()} {
+			site.Await(d.T, "the pid", func() error {
+				if got := statusOf(p).Progress; got == nil || !strings.Contains(got.Reason, fmt.Sprint("is locked by pid ", conn.PgConn().PID())) {
+					return fmt.Errorf("got %+v", got)
+				}
+				return nil
+			})
+		}
+	}, polled)
+}
