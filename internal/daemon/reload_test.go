@@ -33,7 +33,7 @@ func TestAReloadStartsOnlyWhatHasChanged(t *testing.T) {
 		{"level: info", "level: debug", "[] []"},
 		{"password=a", "password=b", "[dsn] []"},
 		{"field: kind", "field: sort", "[outbox] []"},
-		{"x*.t", "y*.t", "[patterns] []"},
+		{"x*.t", "y*.t", "[outbox] []"},
 		{"slot: b", "slot: b, retain: {max_age: 1h}", "[] [retain.max_age]"},
 		{"9092", "9093", "[kafka.brokers] [kafka.brokers]"},
 	} {
