@@ -69,3 +69,9 @@ func (b *Book) ByClass(table string, class byte, xid uint64) State {
 
 // Doubts reports whether ByClass may return Unknown for a row of poll.ClassDelivered.
 func (b *Book) Doubts(table string) bool { return b.lettersExpired || !b.streak.Tables[table].whole() }
+
+// Unproven reports whether no row of a polled table is known to be delivered until a command has settled it.
+func (b *Book) Unproven(table string) bool {
+	t := b.streak.Tables[table]
+	return t == nil || t.XIDs == nil
+}

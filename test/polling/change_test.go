@@ -108,6 +108,8 @@ func TestAnotherStoreDoesNotLeaveLettersBehind(t *testing.T) {
 			}
 			w.Do(0, "init --accept-gap")
 			w.pruneUntil("1 2 3")
+			w.Exec("CREATE TABLE copy AS TABLE outbox; DROP TABLE outbox; ALTER TABLE copy RENAME TO outbox")
+			w.pruneUntil("1 2 3")
 			w.Do(0, "settle --assume-delivered")
 			w.pruneUntil("")
 		})
@@ -144,6 +146,7 @@ func TestRowsStayIfTheBrokerHasLostTheirEvents(t *testing.T) {
 
 func replaceStream(w *world, p *site.Process) *site.Process {
 	w.remakeStream(jetstream.StreamConfig{})
+	p.AwaitOutput("was deleted") // an earlier event would reveal the loss first, and this report might then follow the repair
 	return p
 }
 

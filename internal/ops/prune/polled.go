@@ -32,6 +32,9 @@ func (j *judge) polledState(table string, class byte, xid uint64) delivery.State
 	if class == poll.ClassOther {
 		return delivery.Waiting
 	}
+	if class == poll.ClassEarlier && j.Unproven(table) { // after a move, walferry's own marks look like that
+		return delivery.Unknown
+	}
 	return j.ByClass(table, class, xid)
 }
 

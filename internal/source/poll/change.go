@@ -16,6 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
+const acceptGap = "no `walferry recover` is needed: run `walferry init --accept-gap`"
+
 // Way is how a configuration has kept the progress of a table.
 type Way struct {
 	By            string   `json:"by"`
@@ -114,7 +116,7 @@ func (t *Table) checkWay(ctx context.Context, conn *pgx.Conn, p Place) (*GapErro
 	if p.Way == nil || reflect.DeepEqual(p.Way, t.way()) {
 		return nil, nil
 	}
-	const accept = "put the former outbox.progress back, or make the rows fit the new one. If that is what you want: `walferry init --accept-gap`"
+	const accept = "put the former outbox.progress back, or make the rows fit the new one. If that is what you want, " + acceptGap
 	was, changed := t.asAt(p), "the progress of table "+t.SQLName()+" was kept in another way (by "+p.Way.By+")"
 	lost, known, err := t.hasRow(ctx, conn, was.Pending(p)+" and "+t.Delivered(p))
 	switch {
@@ -164,7 +166,7 @@ func (d *Database) checkLeft(ctx context.Context, conn *pgx.Conn, progress Progr
 		} else if has || !known {
 			return &GapError{
 				Reason: "table " + t.SQLName() + " has left the configuration, and " + map[bool]string{true: "has", false: "may have"}[known] + " rows that are not delivered",
-				Hint:   "list it in outbox until no row waits. To leave its rows alone: `walferry init --accept-gap`",
+				Hint:   "list it in outbox until no row waits. To leave its rows alone, " + acceptGap,
 			}, nil
 		}
 	}
@@ -185,8 +187,8 @@ func (d *Database) LettersGap(r *Record, values state.Values) *GapError {
 	default:
 		return nil
 	}
-	return &GapError{Reason: reason, doubts: true, Hint: "with the former configuration, retry or discard the open dead letters. Then run `walferry init --accept-gap` with this one. " +
-		"`walferry prune` keeps all rows after that, until `walferry reconcile --repair` or `walferry settle --assume-delivered`"}
+	return &GapError{Reason: reason, doubts: true, Hint: "with the former configuration, retry or discard the open dead letters. With this one, " + acceptGap +
+		". `walferry prune` keeps all rows after that, until `walferry reconcile --repair` or `walferry settle --assume-delivered`"}
 }
 
 // Doubt notes that rows which count as delivered may not be. It needs no lease.
