@@ -56,6 +56,7 @@ type Publisher struct {
 	sources []*config.Routing
 	router  *route.Router // without a topic prefix; the sink has its own
 	opener  *delivery.Opener
+	halting delivery.ParkedKeys // keys of events that were left out, and that the bridge halts before; it sends the later ones in order
 	message route.Message
 	options *wiring.Options // until the first event, whose context says whether there is a tracer
 	tracer  *tracer         // nil if traces are off
@@ -66,7 +67,7 @@ func New(o wiring.Options, out Output, rules Rules) *Publisher {
 	if rules.Parked == nil {
 		rules.Parked = delivery.ParkedKeys{}
 	}
-	return &Publisher{Rules: rules, out: out, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), options: &o}
+	return &Publisher{Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), options: &o}
 }
 
 // Item is an event on its way to a Publisher.
@@ -101,6 +102,9 @@ func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) 
 	}
 	if it.Known != delivery.Delivered && p.isParked(it.Event) {
 		return delivery.Parked, &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: "an earlier event with its key is a dead letter"}
+	}
+	if it.Known == delivery.Waiting && len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, it.Event), delivery.SinceEvent(it.Event)) {
+		return delivery.Waiting, nil
 	}
 	if p.Guard != nil {
 		if older, err := p.superseded(ctx, it); older || err != nil {
@@ -177,8 +181,11 @@ func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delive
 	case KindUndecided:
 		return delivery.Unknown, err
 	}
-	if it.Known == delivery.Waiting { // the bridge will park its key
+	if it.Known == delivery.Waiting { // the bridge will park its key, or halt
 		p.hold(it.Event)
+		if p.Guard != nil && !Diverts(p.sources[it.Event.Source], KindOf(cause)) {
+			p.halting.Add(delivery.KeyOf(p.router, it.Event), delivery.Since{})
+		}
 	}
 	return delivery.NeverSent, err
 }

@@ -188,3 +188,18 @@ func TestAChangeOfTheBrokerKeepsTheSlot(t *testing.T) {
 		s.mustHave(orders, "a2 a1 a2")
 	})
 }
+
+func TestAReplayDoesNotPassAHalt(t *testing.T) {
+	onEachBroker(t, false, func(s *scene) {
+		s.setUp("order_column: id", "max_record: 1KiB")
+		s.write("a1!", "a2", "b1")
+		bridge := s.Run()
+		bridge.AwaitState("failed")
+		s.Do(0, "replay --from-table --in-place", "1 events are left to the bridge")
+		s.mustHave(orders, "b1")
+		bridge.Kill()
+		s.configure("order_column: id", "")
+		s.Run()
+		s.mustHave(orders, "b1 a1! a2 b1")
+	})
+}

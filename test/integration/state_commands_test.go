@@ -191,6 +191,6 @@ func TestFilePrunesWhatWasDelivered(t *testing.T) {
 func TestFileHasNoTopicsToRead(t *testing.T) {
 	f := newFileWorld(t, newest(t))
 	for _, line := range []string{"reconcile", "shadow", "dlq replay billing --group billing", "dlq list billing"} {
-		f.ends(line, 78, "needs Kafka")
+		f.ends(line, 78, "reads events back")
 	}
 }

@@ -126,6 +126,9 @@ func (m *Model) judgeState(e *Event, o Observation) {
 	wasOpen := e.open
 	e.open = slices.Contains(o.Letters, e.N)
 	parked := o.Parking && m.before(e, func(other *Event) bool { return other.open }) != nil
+	if o.Parking && e.delivered && !m.Readable { // a duplicate that recover cannot recognize waits for any dead letter of its key
+		parked = parked || slices.ContainsFunc(o.Letters, func(n int) bool { return n != e.N && m.events[n-1].Key == e.Key })
+	}
 	if e.open && !wasOpen && !e.Flawed && !parked {
 		m.violate(Needless, "%s became a dead letter", e)
 	}
