@@ -24,6 +24,9 @@ import (
 // maxSent limits the messages that wait for an answer. A server drops what exceeds the queue of a stream, which had 10,000 places before 2.12.
 const maxSent = 4096
 
+// maxPending limits the messages that are not acknowledged. Each takes about a kilobyte besides its bytes.
+const maxPending = 6144
+
 // message is an event on its way.
 type message = window.Message[flight]
 
@@ -106,7 +109,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		c.Close()
 		return nil, err
 	}
-	l.out = window.New(cfg, window.Limits{Pending: b.MaxRecords, Sent: maxSent, Answer: 2 * (lastTry + patience)}, l)
+	l.out = window.New(cfg, window.Limits{Pending: min(b.MaxRecords, maxPending), Sent: maxSent, Answer: 2 * (lastTry + patience)}, l)
 	if _, err := c.nc.Subscribe(l.inbox+"*", l.answered); err != nil {
 		l.out.Close()
 		return nil, explain(err)
