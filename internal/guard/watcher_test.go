@@ -31,7 +31,7 @@ func TestAStallOutlastsAReload(t *testing.T) {
 			go func() { _ = w.Run(ctx) }()
 			for range looks {
 				w.Offer(new(slot))
-				time.Sleep(lookEvery)
+				<-time.After(lookEvery)
 			}
 			if got := w.Report().Progress; got.Verdict != want {
 				t.Errorf("watcher %d: got %+v, want %s", i, got, want)
