@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
@@ -63,4 +64,15 @@ func (e *PoisonError) Error() string {
 		return fmt.Sprintf("event %s cannot be published: %s", e.Position, e.Reason)
 	}
 	return fmt.Sprintf("event %s cannot be published to topic %q: %s", e.Position, e.Topic, e.Reason)
+}
+
+// withoutKafka rewords the reasons of poison. They cannot change for everyone: a stored decision covers later events by the text of its reason.
+var withoutKafka = strings.NewReplacer("kafka.max_record", "sink.max_record", "Kafka allows", "the limit is", "Kafka's own", "reserved",
+	", checkpoint.topic or kafka.dead_letter_topic", "")
+
+func (rt *Router) word(reason string) string {
+	if rt.cfg.OtherBroker {
+		return withoutKafka.Replace(reason)
+	}
+	return reason
 }

@@ -22,6 +22,7 @@ type Config struct {
 	MaxRecord      int      // maximum total size of a message's key, value and header values, in bytes
 	Reserved       []string // topics that no event may go to
 	Database       string   // if not empty, claim checks have it in event.HeaderDatabase
+	OtherBroker    bool     // the reasons of poison do not name Kafka
 	// Gone, if not nil, reports whether the row of an event was deleted. Such an event cannot be a claim check.
 	Gone func(context.Context, *decode.Event) (bool, error)
 }
@@ -117,11 +118,11 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 	}
 	// Check the size before sending. By the time the brokers reject a record, later records of its partition may be in flight (docs/adr/0006).
 	if err == nil && size > rt.cfg.MaxRecord {
-		err = Reject(TooLarge, "the record has %d bytes, max_record allows %d", size, rt.cfg.MaxRecord)
+		err = Reject(TooLarge, "the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord)
 	}
 	if err != nil {
 		if poison, ok := errors.AsType[*PoisonError](err); ok {
-			return &PoisonError{Ref(ev, topic), poison.Kind, poison.Reason}
+			return &PoisonError{Ref(ev, topic), poison.Kind, rt.word(poison.Reason)}
 		}
 		return err
 	}

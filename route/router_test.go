@@ -148,8 +148,8 @@ func TestFillRefusesPoison(t *testing.T) {
 	}{
 		{"empty topic rest", "", func(ev *decode.Event) { ev.AggregateType = []byte("") }},
 		{"space", "name: ' ' is none of", func(ev *decode.Event) { ev.AggregateType = []byte(secret + " x") }},
-		{"long", "the limit is 249", func(ev *decode.Event) { ev.AggregateType = []byte(long) }},
-		{"record size", "max_record allows 1000", func(ev *decode.Event) { ev.Payload = []byte(strings.Repeat(secret, 200)) }},
+		{"long", "Kafka allows 249", func(ev *decode.Event) { ev.AggregateType = []byte(long) }},
+		{"record size", "kafka.max_record allows 1000", func(ev *decode.Event) { ev.Payload = []byte(strings.Repeat(secret, 200)) }},
 		{"bytea in escape form", "hex form", func(ev *decode.Event) { ev.Payload, ev.PayloadHex = []byte(secret), true }},
 		{"bytea of half a byte", "hex form", func(ev *decode.Event) { ev.Payload, ev.PayloadHex = []byte(`\x0`), true }},
 	} {

@@ -124,7 +124,7 @@ func NoTombstone(_ context.Context, m *Message, _ *decode.Event) error {
 func (rt *Router) claimCheck(ctx context.Context, m *Message, ev decode.Event) (size int, err error) {
 	if rt.cfg.Gone != nil {
 		if gone, err := rt.cfg.Gone(ctx, &ev); gone || err != nil {
-			return 0, cmp.Or(err, Reject(TooLarge, "the record is larger than max_record, and a claim check would refer to a row that is deleted"))
+			return 0, cmp.Or(err, Reject(TooLarge, "the record is larger than kafka.max_record, and a claim check would refer to a row that is deleted"))
 		}
 	}
 	ev.Payload, ev.Omitted = nil, ev.Omitted-ev.PayloadOmitted

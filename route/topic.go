@@ -116,7 +116,7 @@ func (rt *Router) Topic(ev *decode.Event) (string, error) {
 	}
 	name, reason := rt.check(source, string(b))
 	if reason != "" {
-		return "", &PoisonError{Ref(ev, ""), Unroutable, reason}
+		return "", &PoisonError{Ref(ev, ""), Unroutable, rt.word(reason)}
 	}
 	if len(cache) < maxCached && len(b) < maxCached {
 		cache[string(b)] = name
@@ -135,7 +135,7 @@ func (rt *Router) check(source *Source, name string) (topic, reason string) {
 	case illegal != "":
 		return "", "its values do not make a legal topic name: " + illegal
 	case slices.Contains(rt.cfg.Reserved, topic):
-		return "", "its topic is for walferry alone: it keeps checkpoints or dead letters there"
+		return "", "its topic is for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
 	case !Allows(source.Allowed, name):
 		return "", "its topic is not among allowed_topics"
 	}
@@ -150,9 +150,9 @@ func IllegalTopic(name string) string {
 	case name == "", name == ".", name == "..":
 		return "it is empty, . or .."
 	case len(name) > 249:
-		return fmt.Sprintf("it has %d characters, the limit is 249", len(name))
+		return fmt.Sprintf("it has %d characters, Kafka allows 249", len(name))
 	case strings.HasPrefix(name, "__"):
-		return "names that begin with __ are reserved"
+		return "names that begin with __ are Kafka's own"
 	case rest != "":
 		char, _ := utf8.DecodeRuneInString(rest)
 		return fmt.Sprintf("%q is none of a-z A-Z 0-9 . _ -", char)

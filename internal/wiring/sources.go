@@ -94,7 +94,7 @@ func (o Options) DecodeConfig() decode.Config {
 func (o Options) RouteConfig() route.Config {
 	cfg := route.Config{
 		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord), Database: o.Database.Name,
-		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic},
+		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic}, OtherBroker: !o.Sink.IsKafka() && o.Sink.File == "",
 	}
 	for _, r := range o.Database.Sources() {
 		_, source := o.source(r)

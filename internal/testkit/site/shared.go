@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -71,8 +72,13 @@ func build(ctx context.Context) (string, error) {
 		return "", err
 	}
 	AtExit(func() error { return os.RemoveAll(dir) })
-	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", dir, "github.com/walferry/walferry/cmd/walferry")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	// The test may be in another module, which does not have the binary's dependencies.
+	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/walferry/walferry").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the module of walferry: %w", err)
+	}
+	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", dir, "./cmd/walferry")
+	cmd.Dir, cmd.Env = strings.TrimSpace(string(root)), append(os.Environ(), "CGO_ENABLED=0")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build walferry: %w\n%s", err, output)
 	}
