@@ -10,16 +10,22 @@ import (
 
 // audited returns cfg with what a broker.Audited sink needs. ctx need last only while the sink is opened.
 func (s *session) audited(ctx context.Context, cfg broker.Config) broker.Config {
-	cfg.Ends, cfg.Lost = map[string][]byte{}, func(l broker.Loss) { s.reportLost(context.WithoutCancel(ctx), l) }
+	cfg.Ends, cfg.Lost = s.storedEnds(), func(l broker.Loss) { s.reportLost(context.WithoutCancel(ctx), l) }
+	return cfg
+}
+
+// storedEnds returns the ends that are stored beside the checkpoint, by name.
+func (s *session) storedEnds() map[string][]byte {
+	ends := map[string][]byte{}
 	if s.store == nil {
-		return cfg
+		return ends
 	}
 	for key, value := range s.store.Values() {
 		if name, ok := strings.CutPrefix(key, s.options.CheckpointKey()+checkpoint.EndKey); ok {
-			cfg.Ends[name] = value
+			ends[name] = value
 		}
 	}
-	return cfg
+	return ends
 }
 
 // ends implements checkpoint.Keeper.Ends.

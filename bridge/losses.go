@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -16,11 +14,9 @@ import (
 const lossCheckInterval = time.Minute
 
 // restoreEnds loads the partition end offsets that earlier processes stored with the checkpoint. They reveal whether brokers have lost events.
-func (s *session) restoreEnds(values map[string][]byte) {
-	for key, value := range values {
-		if topic, ok := strings.CutPrefix(key, s.options.CheckpointKey()+checkpoint.EndKey); ok {
-			s.topics.RestoreEnds(topic, value)
-		}
+func (s *session) restoreEnds() {
+	for topic, value := range s.storedEnds() {
+		s.topics.RestoreEnds(topic, value)
 	}
 }
 

@@ -13,9 +13,7 @@ import (
 
 // auditedConfig returns the configuration of the sink. Rows are marked before the broker's ends are stored, so those in memory come first.
 func (s *pollSession) auditedConfig(ctx context.Context) broker.Config {
-	if s.store != nil {
-		s.restoreEnds(s.store.Values())
-	}
+	s.restoreEnds()
 	cfg := s.audited(ctx, s.sinkConfig())
 	maps.Copy(cfg.Ends, s.polling.ends)
 	return cfg

@@ -37,7 +37,7 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.seePause(s.store.Values()).Err(); err != nil {
 		return err
 	}
-	s.restoreEnds(s.store.Values())
+	s.restoreEnds()
 	k := &checkpoint.Keeper{
 		Ends: s.ends, Store: s.store, Key: key, Interval: s.options.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.options.IndexKept(), Hurry: s.hurries,
