@@ -68,9 +68,6 @@ func TestW4Check(t *testing.T) {
 
 // W4, of a server that cannot decode its WAL, or has removed it.
 func TestW4CheckFindsAServerThatKeepsNoWAL(t *testing.T) {
-	if len(servers.PostgresFromEnv()) > 0 {
-		t.Skip("it needs a server of its own, with other settings")
-	}
 	pg, err := servers.Postgres(t.Context(), "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
 	if err != nil {
 		t.Fatal(err)
