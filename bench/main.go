@@ -74,7 +74,7 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.StringVar(&o.out, "out", "bench/results", "directory for the results")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "binary to measure")
 	flags.StringVar(&o.base, "base", "", "commit whose walferry to build and measure as well, as contestant \"base\"")
-	flags.StringVar(&o.profile, "profile", "", "`directory` for a CPU profile of each drain by walferry, which is built anew for that")
+	flags.StringVar(&o.profile, "profile", "", "`directory` for a CPU profile of each drain by walferry, which is built again for that")
 	flags.StringVar(&o.cache, "cache", ".cache/bench", "directory for what is fetched")
 	if err := flags.Parse(args); err != nil {
 		return o, err

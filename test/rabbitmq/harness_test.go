@@ -43,7 +43,7 @@ var (
 	})
 )
 
-// vhost is a virtual host on the shared server. Each method connects anew, so it works after a restart.
+// vhost is a virtual host on the shared server. Each method has a new connection, so it works after a restart.
 type vhost struct {
 	t      *testing.T
 	server *servers.Rabbit

@@ -109,7 +109,7 @@ func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
 	}
 	w.transaction(func() { w.insert(t, rows, false) })
 	r := w.expect(w.command("switch-to-wal"), 0, either(w.mayHalt(), exitError, 0))
-	if r.exit != 0 { // a row needs a decision first, and polling goes on
+	if r.exit != 0 { // a row needs a decision first, and polling continues
 		w.settle()
 		return
 	}

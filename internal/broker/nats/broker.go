@@ -2,7 +2,7 @@
 //
 // The traps of JetStream, and of its client:
 //   - It may refuse one message and store the next. So each key has one unanswered message: see package window.
-//   - It answers nothing while a leader moves, and the client's asynchronous publisher then waits for ever or reorders. So the sink uses
+//   - It answers nothing while a leader moves, and the client's asynchronous publisher then waits without end or reorders. So the sink uses
 //     plain requests, and sends a message again with the same id.
 //   - It acknowledges and drops a message whose id it remembers, even if it no longer has the first one. See link.identify and link.verify.
 //   - A stream with interest retention acknowledges and drops what no consumer wants. See target.refuses.

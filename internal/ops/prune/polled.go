@@ -26,7 +26,7 @@ func (o *Options) readProgress(ctx context.Context, conn *pgx.Conn, command stri
 	return now.Snapshot, streak, err
 }
 
-// polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, whoever has sent it.
+// polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, also if another relay has sent it.
 // One with any other status stays.
 func (j *judge) polledState(table string, class byte, xid uint64) delivery.State {
 	if class == poll.ClassOther {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// writeTimeout limits a write. Without its synchronous standby, a commit would wait for ever.
+	// writeTimeout limits a write. Without its synchronous standby, a commit would never end.
 	writeTimeout = 30 * time.Second
 	renewals     = 5 // in each Poll.Lease
 	markAgain    = 100 * time.Millisecond

@@ -213,7 +213,7 @@ func (n *NATSNode) Freeze() error {
 	return err
 }
 
-// Thaw lets a frozen node go on.
+// Thaw lets a frozen node continue.
 func (n *NATSNode) Thaw() error { return n.process.signal(syscall.SIGCONT) }
 
 func (n *NATSNode) close() error {
