@@ -30,7 +30,7 @@ func (e *engine) learn(w *worker) {
 	if w.reached || w.items[0].done.Load() {
 		e.returns++
 	}
-	if w.reached {
+	if w.reached && w.doubt { // a turn that began before the outage says nothing about its end
 		if e.pause.on {
 			e.pause.timer.Stop()
 		}

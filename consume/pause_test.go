@@ -205,3 +205,27 @@ func TestASprintEnds(t *testing.T) {
 		c.engine.stop([]place{orders}, ErrRevoked, 0)
 	})
 }
+
+// What a call returns that began before an outage says nothing about its end.
+func TestEarlierCallEndsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		late := make(chan struct{})
+		c := begin(t, Config{Concurrency: 2}, func(_ context.Context, r *kgo.Record) error {
+			if r.Offset == 0 {
+				<-late
+				return nil
+			}
+			calls.Add(1)
+			return Unavailable(errors.New("away"))
+		})
+		c.engine.receive(orders, records(0, 40))
+		synctest.Wait()
+		before := calls.Load()
+		close(late)
+		if synctest.Wait(); before != witnesses || calls.Load() != before {
+			t.Errorf("got %d calls, and then %d, want %d both times", before, calls.Load(), witnesses)
+		}
+		c.engine.stop([]place{orders}, ErrRevoked, 0)
+	})
+}

@@ -251,9 +251,16 @@ func (c *Consumer) release(work context.Context, client *kgo.Client, all []place
 	return err
 }
 
-// commit needs the lock committed.
+// commit needs the lock committed. If the brokers' offset.metadata.max.bytes is lower than Kafka's default, it shortens the metadata until
+// they take it: there may be no next commit.
 func (c *Consumer) commit(ctx context.Context, client *kgo.Client, all []place) error {
-	return c.store(ctx, client, c.engine.commits(all, c.limit))
+	for {
+		err := c.store(ctx, client, c.engine.commits(all, c.limit))
+		if !errors.Is(err, kerr.OffsetMetadataTooLarge) || c.limit == 0 {
+			return err
+		}
+		c.limit /= 2
+	}
 }
 
 // store needs the lock committed.
@@ -292,9 +299,6 @@ func (c *Consumer) store(ctx context.Context, client *kgo.Client, commits map[pl
 				if err == nil {
 					c.engine.committed(at, commits[at])
 					continue
-				}
-				if errors.Is(err, kerr.OffsetMetadataTooLarge) {
-					c.limit /= 2 // the brokers' offset.metadata.max.bytes is lower than Kafka's default
 				}
 				failed = fmt.Errorf("topic %s, partition %d: %w", at.topic, at.partition, err)
 			}

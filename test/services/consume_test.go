@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -377,6 +378,22 @@ func TestC12SmallMetadata(t *testing.T) {
 	})
 	eventually(t, "offset 1 is committed with metadata", func() bool { at, metadata := s.offset(); return at == 1 && metadata != "" && len(metadata) <= 100 })
 	m.stop(t)
+
+	// Without an earlier commit, the last one has to find the limit itself.
+	s = newStreamOn(t, broker.Addr(), 1)
+	s.produce(0, 1000, 1000)
+	var calls atomic.Int64
+	m = s.start(consume.Config{CommitInterval: time.Hour}, func(_ context.Context, r *kgo.Record) error {
+		if calls.Add(1); r.Offset%2 == 1 {
+			return consume.RetryAfter(time.Hour, errors.New("stuck"))
+		}
+		return nil
+	})
+	eventually(t, "each record is tried", func() bool { return calls.Load() == 1000 })
+	m.stop(t)
+	if at, metadata := s.offset(); at != 1 || metadata == "" {
+		t.Errorf("got offset %d and metadata %q, want offset 1 with metadata", at, metadata)
+	}
 }
 
 // C17: records that the group has not handled were deleted. Run ends, instead of skipping them in silence.
