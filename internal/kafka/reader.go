@@ -53,11 +53,28 @@ func Ranges(ctx context.Context, topics []string, from, to lister) (map[Partitio
 	return ranges, err
 }
 
+// electionTime is how long offsets waits for a partition to get a leader. One of a new topic has none for a moment.
+const electionTime = 5 * time.Second
+
 // offsets calls list to get an offset for each partition of topics. If the lookup fails for any partition, it returns an error.
 func offsets(ctx context.Context, topics []string, list lister) (kadm.ListedOffsets, error) {
 	if len(topics) == 0 { // given no topics, kadm would list the offsets of all topics
 		return nil, nil
 	}
+	for began := time.Now(); ; {
+		listed, err := offsetsNow(ctx, topics, list)
+		if !errors.Is(err, kerr.LeaderNotAvailable) && !errors.Is(err, kerr.NotLeaderForPartition) || time.Since(began) > electionTime {
+			return listed, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+func offsetsNow(ctx context.Context, topics []string, list lister) (kadm.ListedOffsets, error) {
 	listed, err := list(ctx, topics...)
 	listed.Each(func(o kadm.ListedOffset) {
 		if o.Err != nil {
