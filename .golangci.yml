@@ -329,6 +329,7 @@ linters:
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/daemon/**"
             - "!${base-path}/internal/ops/**"
+            - "!${base-path}/internal/testkit/world/**"
             - "!${base-path}/cmd/**"
           deny:
             - pkg: github.com/walferry/walferry/bridge
@@ -467,14 +468,14 @@ linters:
     generated: strict
     rules:
       # A test tells a story and may be long. It has no caller to take a
-      # context from where t.Context() is already over, as in t.Cleanup.
-      - path: _test\.go$
+      # context from where t.Context() is already over, as in t.Cleanup. The same holds for the harness of test/integration.
+      - path: _test\.go$|^internal/testkit/world/
         linters: [revive]
         text: ^(file-length-limit|function-length|exported|package-comments)
-      - path: _test\.go$
+      - path: _test\.go$|^internal/testkit/world/
         linters: [forbidigo]
         text: (context\.Background|fmt\.Print)
-      - path: _test\.go$
+      - path: _test\.go$|^internal/testkit/world/
         linters: [errcheck]
         text: \b(Close|Setenv|Unsetenv)\b
       # Only the commands of walferry write users' names to a terminal.

@@ -85,7 +85,7 @@ test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds
 vet: ## Run go vet
 	$(GO) vet ./...
 	$(GO) vet -tags helm,rabbitmq,pooler ./internal/testkit/servers ./test/...
-	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration
+	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration/...
 	$(GO) vet -tags prometheus,browser ./test/oncall
 	for module in $(MODULES); do (cd $$module && $(GO) vet -tags rabbitmq,redis,speed ./...) || exit 1; done
 
@@ -169,13 +169,13 @@ mutants: ## Plant known bugs one at a time; the tests must turn red for each
 .PHONY: faults
 faults: servers build $(if $(ROW),,neighbours) ## Break real servers by the fault matrix (ROW=1,20: only these rows; DELIVERY=exactly_once: only with it)
 	$(if $(ROW),,$(GO) test -count=1 ./internal/testkit/servers)
-	$(GO) test -c -tags faults -o bin/faults.test ./test/integration
-	cd test/integration && ROW='$(ROW)' DELIVERY='$(DELIVERY)' ../../bin/faults.test -test.run '^TestFaults$$' -test.timeout 180m
+	$(GO) test -c -tags faults -o bin/faults.test ./test/integration/faults
+	cd test/integration/faults && ROW='$(ROW)' DELIVERY='$(DELIVERY)' ../../../bin/faults.test -test.run '^TestFaults$$' -test.timeout 180m
 
 .PHONY: soak
 soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats the choices; DELIVERY; FAULTS=kill: only these)
-	$(GO) test -c -tags faults -o bin/faults.test ./test/integration
-	cd test/integration && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' ../../bin/faults.test -test.run '^TestSoak$$' -test.timeout 0
+	$(GO) test -c -tags faults -o bin/faults.test ./test/integration/faults
+	cd test/integration/faults && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' ../../../bin/faults.test -test.run '^TestSoak$$' -test.timeout 0
 
 .PHONY: poll-switches
 poll-switches: servers ## Switch from polling to the WAL 20 times under load, and 20 times with kills
@@ -183,7 +183,7 @@ poll-switches: servers ## Switch from polling to the WAL 20 times under load, an
 
 .PHONY: poison
 poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
-	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration
+	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration/poison
 
 .PHONY: control
 control: servers ## Reload 50 times and pause 20 times under load, and find events among 1,000,000
@@ -191,7 +191,7 @@ control: servers ## Reload 50 times and pause 20 times under load, and find even
 
 .PHONY: memory
 memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
-	cd test/integration && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)
+	cd test/integration/poison && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)
 
 .PHONY: bench
 bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=1: Debezium as well; BASE=commit: its build as well; BENCH: more flags)
@@ -212,7 +212,7 @@ switch: servers build ## Switch from a real Debezium Server to walferry and back
 
 .PHONY: interop
 interop: servers .cache/interop/registry.jar ## Read the formats with a real schema registry and real deserializers (needs Python 3.10+)
-	$(GO) test -tags interop -count=1 -v -run '^TestInterop$$' ./test/integration
+	$(GO) test -tags interop -count=1 -v -run '^TestInterop$$' ./test/integration/formats
 
 .cache/interop/registry.jar:
 	python3 -m venv $(@D)/python
@@ -236,7 +236,7 @@ fuzz: ## Fuzz each target for TIME (60s)
 
 .PHONY: captures
 captures: servers ## Write the captured streams in testdata anew, from Postgres 14 to 18
-	$(GO) test -tags capture -count=1 -run TestCapture ./test/integration
+	$(GO) test -tags capture -count=1 -run TestCapture ./test/integration/stream
 
 .PHONY: servers
 servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache, once
@@ -253,7 +253,8 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 
 .PHONY: integration
 integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
-	$(in_memory); sh test/integration.sh $(TEST) -timeout 30m -count=1
+	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(TEST) -timeout 30m -count=1 ./test/integration/...
+	$(in_memory); cd test/services && $(TEST) -count=1 ./...
 	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(TEST) -timeout 30m -count=1 -parallel 4 $(addprefix ./test/,$(subst |, ,$(SUBJECTS)))
 	$(in_memory); for tests in nats orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
 
@@ -284,7 +285,7 @@ snippets: servers ## Run the programs of docs/write-events.md and docs/consume.m
 	[ -d $(DRIVERS)/node_modules ] || npm install --silent --no-save --prefix $(DRIVERS) pg@8.23.1
 	[ -d $(DRIVERS)/java ] || mvn --quiet --batch-mode -Dmaven.repo.local=$(CURDIR)/.cache/m2 dependency:copy \
 		-Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory=$(DRIVERS)/java
-	$(GO) test -tags snippets -count=1 -run TestSnippets ./test/integration
+	$(GO) test -tags snippets -count=1 -run TestSnippets ./test/integration/stream
 
 .PHONY: cover
 cover: ## Measure the unit tests' coverage into cover.out

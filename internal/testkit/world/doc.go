@@ -1,0 +1,9 @@
+// Package world is the harness of test/integration: a database with an outbox, a slot and topics of its own, and a bridge that runs in the
+// test's process or as the binary. Package site is for tests that need only the binary.
+//
+// The servers are Postgres 14 to 18 and Apache Kafka, fetched by `make servers`, or those that WALFERRY_TEST_POSTGRES (DSNs, separated by
+// commas) and WALFERRY_TEST_KAFKA (brokers) name. Each starts when the first test needs it. A missing server is a failure.
+//
+// A package of such tests calls Main from its TestMain. Tests change roles and settings of the servers that they share, so they run one after
+// another, and each package has servers of its own. A helper belongs here once two folders need it.
+package world

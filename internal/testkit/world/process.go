@@ -1,0 +1,373 @@
+package world
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// AwaitLines polls metrics until each line is among them; one that ends in a blank may go on.
+func AwaitLines(t *testing.T, url string, want []string) {
+	t.Helper()
+	Await(t, "the metrics", func() error {
+		status, body := Get(t, url)
+		lines := strings.Split(body, "\n")
+		for _, line := range want {
+			if !slices.ContainsFunc(lines, func(l string) bool { return l == line || strings.HasSuffix(line, " ") && strings.HasPrefix(l, line) }) {
+				return fmt.Errorf("no line %q in the answer %d", line, status)
+			}
+		}
+		return nil
+	})
+}
+
+// Command is a process of the binary.
+type Command struct {
+	T      *testing.T
+	Cmd    *exec.Cmd
+	Stdout SyncBuffer
+	Stderr SyncBuffer
+	Done   chan struct{}
+}
+
+// Walferry starts the binary; it is killed at the end of the test.
+func Walferry(t *testing.T, args ...string) *Command {
+	t.Helper()
+	return Start(t, site.Binary(t), args...)
+}
+
+// Start is walferry for another binary of it.
+func Start(t *testing.T, path string, args ...string) *Command {
+	t.Helper()
+	c := &Command{T: t, Cmd: exec.Command(path, args...), Done: make(chan struct{})}
+	c.Cmd.Stdout, c.Cmd.Stderr = &c.Stdout, &c.Stderr
+	// No PG* variable of the tests' environment may change where it connects to.
+	c.Cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + t.TempDir()}
+	if err := c.Cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		defer close(c.Done)
+		_ = c.Cmd.Wait() // ProcessState has it
+	}()
+	t.Cleanup(func() {
+		_ = c.Cmd.Process.Kill()
+		<-c.Done
+		if t.Failed() {
+			t.Logf("walferry %s: %s\n%s%s", strings.Join(args, " "), c.Cmd.ProcessState, &c.Stdout, &c.Stderr)
+		}
+	})
+	return c
+}
+
+// Exit waits for the end of the process with an exit code, and returns what it wrote.
+func (c *Command) Exit(code int) (stdout, stderr string) {
+	c.T.Helper()
+	select {
+	case <-c.Done:
+	case <-time.After(Patience):
+		c.T.Fatalf("still running after %s", Patience)
+	}
+	if got := c.Cmd.ProcessState.ExitCode(); got != code {
+		c.T.Errorf("exit code %d, want %d", got, code)
+	}
+	return c.Stdout.String(), c.Stderr.String()
+}
+
+// Terminate drains the process with SIGTERM.
+func (c *Command) Terminate() {
+	c.T.Helper()
+	if err := c.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		c.T.Fatal(err)
+	}
+	c.Exit(0)
+}
+
+// PeakRSS waits for the end of the process and returns its peak resident memory in
+// bytes. The kernel's rusage would not do: it counts what the child of a fork shares
+// with the test before it becomes walferry.
+func (c *Command) PeakRSS() int64 {
+	c.T.Helper()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	deadline := time.After(2 * Patience)
+	peak := int64(0)
+	for {
+		if n := HighWater(c.Cmd.Process.Pid); n > 0 {
+			peak = n
+		}
+		select {
+		case <-c.Done:
+			return peak
+		case <-deadline:
+			c.T.Fatalf("still running after %s", 2*Patience)
+		case <-tick.C:
+		}
+	}
+}
+
+// HighWater returns VmHWM of a process in bytes, 0 when it has ended.
+func HighWater(pid int) int64 {
+	file, err := os.Open(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0
+	}
+	defer file.Close()
+	for lines := bufio.NewScanner(file); lines.Scan(); {
+		var kib int64
+		if n, _ := fmt.Sscanf(lines.Text(), "VmHWM: %d kB", &kib); n == 1 {
+			return kib << 10
+		}
+	}
+	return 0
+}
+
+// ConfigFile writes the world's configuration for the binary. The admin address is its
+// own, so that tests can run side by side.
+func (w *World) ConfigFile(admin string) string {
+	w.T.Helper()
+	db, kafka := w.Cfg.Databases[0], w.Cfg.Kafka
+	var b strings.Builder
+	fmt.Fprintf(&b, "databases:\n  - name: %s\n    dsn: %q\n    slot: %s\n    publication: %q\n    outbox:\n",
+		db.Name, string(db.DSN), db.Slot, db.Publication)
+	for _, o := range db.Outbox {
+		fmt.Fprintf(&b, "      - {table: %q, topic: %q}\n", o.Table, o.Topic)
+	}
+	if db.RetentionSlot() != "" {
+		fmt.Fprintf(&b, "    retain: {max_bytes: %s, max_age: %s}\n", db.Retain.MaxBytes, db.Retain.MaxAge)
+	}
+	fmt.Fprintf(&b, "    messages: {prefix: %q, topic: %q}\n", db.Messages[0].Prefix, db.Messages[0].Topic)
+	fmt.Fprintf(&b, "kafka: {brokers: %q, topics: {create: %t}, max_record: %s}\n",
+		strings.Join(kafka.Brokers, ","), kafka.Topics.Create, kafka.MaxRecord)
+	fmt.Fprintf(&b, "delivery: %s\ncheckpoint: {topic: %q}\nadmin: {listen: %q}\nlog: {format: json}\n", w.Cfg.Delivery, w.Cfg.Checkpoint.Topic, admin)
+	return WriteFile(w.T, b.String())
+}
+
+// WriteFile writes a configuration file.
+func WriteFile(t *testing.T, content string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "walferry.yaml")
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// FreeAddr returns an address of this machine that nobody listens on.
+func FreeAddr(t *testing.T) string { t.Helper(); return servers.FreeAddr(t) }
+
+// Get returns status and body of a URL of the admin address, 0 while nobody answers.
+func Get(t *testing.T, url string) (status int, body string) {
+	t.Helper()
+	response, err := http.Get(url)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer response.Body.Close()
+	b, err := io.ReadAll(response.Body)
+	if err != nil {
+		return 0, err.Error()
+	}
+	return response.StatusCode, string(b)
+}
+
+// AwaitAnswer polls a URL until it answers with a status, and returns the body.
+func AwaitAnswer(t *testing.T, url string, want int) string {
+	t.Helper()
+	var body string
+	Await(t, fmt.Sprintf("%s to answer %d", url, want), func() error {
+		var status int
+		if status, body = Get(t, url); status != want {
+			return fmt.Errorf("it answers %d: %s", status, body)
+		}
+		return nil
+	})
+	return body
+}
+
+// LogLines returns the JSON log lines with a message.
+func (c *Command) LogLines(message string) []map[string]any {
+	c.T.Helper()
+	var found []map[string]any
+	for line := range strings.Lines(c.Stderr.String()) {
+		var fields map[string]any
+		if json.Unmarshal([]byte(line), &fields) == nil && fields["message"] == message {
+			found = append(found, fields)
+		}
+	}
+	return found
+}
+
+// MustExit runs the binary to its end, checks its exit code and last words, and returns them.
+func MustExit(t *testing.T, code int, args []string, says ...string) (stderr string) {
+	t.Helper()
+	_, stderr = Walferry(t, args...).Exit(code)
+	for _, part := range says {
+		if !strings.Contains(stderr, part) {
+			t.Errorf("walferry %s does not say %q:\n%s", strings.Join(args, " "), part, stderr)
+		}
+	}
+	return stderr
+}
+
+// Daemon starts the binary on the world. admin is its admin address, "" for none.
+func (w *World) Daemon(admin string) *Command {
+	w.T.Helper()
+	db, kafka := w.Cfg.Databases[0], w.Cfg.Kafka
+	brokers, err := json.Marshal(kafka.Brokers)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return Walferry(w.T, "run", "--config", WriteFile(w.T, fmt.Sprintf(`
+databases:
+  - name: %s
+    dsn: %q
+    slot: %s
+    publication: %s
+    outbox: [{table: public.outbox, topic: %q}]
+    messages: {prefix: outbox, topic: %q}
+    drain_timeout: %s
+    shutdown_grace: %s
+kafka: {brokers: %s, linger: %s, max_record: %s, max_buffered: %s}
+sink: {file: %q}
+delivery: %s
+checkpoint: {topic: %q, interval: %s}
+admin: {listen: %q}
+log: {format: json}
+`, db.Name, db.DSN.Reveal(), db.Slot, db.Publication, db.Outbox[0].Topic, db.Messages[0].Topic, db.DrainTimeout, db.ShutdownGrace,
+		brokers, kafka.Linger, kafka.MaxRecord, kafka.MaxBuffered, w.Cfg.Sink.File, w.Cfg.Delivery, w.Cfg.Checkpoint.Topic, w.Cfg.Checkpoint.Interval, admin)))
+}
+
+// AwaitStreaming waits until the process has begun to read the slot.
+func (c *Command) AwaitStreaming() {
+	c.T.Helper()
+	Await(c.T, "walferry to stream", func() error {
+		if len(c.LogLines("streaming")) == 0 {
+			return fmt.Errorf("its log is\n%s", &c.Stderr)
+		}
+		return nil
+	})
+}
+
+// Kill ends the process with SIGKILL.
+func (c *Command) Kill() {
+	c.T.Helper()
+	if err := c.Cmd.Process.Kill(); err != nil {
+		c.T.Fatal(err)
+	}
+	<-c.Done
+}
+
+// KillUnderLoad kills walferry 20 times, and returns how many duplicates there are.
+func KillUnderLoad(t *testing.T, edit func(*config.Config)) int {
+	t.Helper()
+	random := NewSeed(t)
+	w := New(t, Newest(t), edit)
+	l := w.StartLoad(random)
+	for round := range 20 {
+		c := w.Daemon("")
+		if round%2 == 0 { // else also while it starts
+			c.AwaitStreaming()
+		}
+		l.More(random.IntN(150))
+		c.Kill()
+	}
+	w.Daemon("")
+	return l.Audit()
+}
+
+// TerminateUnderLoad sends SIGTERM five times, which must cause no duplicates.
+func TerminateUnderLoad(t *testing.T, edit func(*config.Config)) {
+	random := NewSeed(t)
+	w := New(t, Newest(t), edit)
+	l := w.StartLoad(random)
+	for range 5 {
+		c := w.Daemon("")
+		c.AwaitStreaming()
+		l.More(random.IntN(150))
+		began := time.Now()
+		c.Terminate()
+		took := time.Since(began)
+		t.Logf("exit 0 after %s", took.Round(time.Millisecond))
+		if took > 2*time.Second {
+			t.Errorf("a drain with a healthy Kafka took %s", took)
+		}
+	}
+	w.Daemon("")
+	if n := l.Audit(); n != 0 {
+		t.Errorf("%d duplicates over 5 drains, want 0", n)
+	}
+}
+
+// Delivered returns how many records are in the topics of a type.
+func (w *World) Delivered(kind string) int64 {
+	w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	defer client.Close()
+	ends, err := kadm.NewClient(client).ListEndOffsets(w.T.Context(), w.Prefix+"."+kind)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	var n int64
+	ends.Each(func(o kadm.ListedOffset) { n += max(0, o.Offset) }) // -1: there is no such topic yet
+	return n
+}
+
+// AwaitStatus waits until the status of a process holds a field.
+func AwaitStatus(t *testing.T, admin, field string) {
+	t.Helper()
+	Await(t, "a status with "+field, func() error {
+		if _, body := Get(t, "http://"+admin+"/status"); !strings.Contains(body, field) {
+			return fmt.Errorf("it is %s", body)
+		}
+		return nil
+	})
+}
+
+// MaxRSS is what the process may take, whatever the size of a transaction.
+const MaxRSS = 128 << 20
+
+// DrainWithBinary runs the binary up to the present end of WAL and checks its memory.
+func (w *World) DrainWithBinary(events int) {
+	w.T.Helper()
+	began := time.Now()
+	c := Walferry(w.T, "run", "--config", w.ConfigFile(""), "--until-lsn", w.WALEnd())
+	peak := c.PeakRSS()
+	c.Exit(0)
+	took := time.Since(began)
+	w.T.Logf("%d events in %s, peak RSS %d MiB", events, took.Round(time.Millisecond), peak>>20)
+	if peak == 0 || peak > MaxRSS {
+		w.T.Errorf("peak RSS is %d bytes, want at most %d", peak, MaxRSS)
+	}
+}
+
+func ReplaceInFile(t *testing.T, path, old, with string) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, []byte(strings.Replace(string(text), old, with, 1)), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,255 @@
+package world
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/ops/reconcile"
+)
+
+// IndexNow adds an entry to the index of the checkpoint, as a bridge does each minute: that of a minute in the future.
+func (w *World) IndexNow(minute int) {
+	w.T.Helper()
+	e := checkpoint.Entry{Pos: w.lsnOf("SELECT pg_current_wal_insert_lsn()::text"), Time: time.Now(), Timeline: 1}
+	e.SystemID = w.Query("SELECT system_identifier::text FROM pg_control_system()")
+	e.Snapshot = w.Query("SELECT pg_snapshot_xmin(s) || ':' || pg_snapshot_xmax(s) || ':' FROM pg_current_snapshot() s")
+	value, err := json.Marshal(&e)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	p := w.Publisher()
+	key := fmt.Sprintf("shop/%s/t/9999-01-01T00:%02dZ", w.Prefix, minute)
+	p.Append(&kgo.Record{Topic: w.Cfg.Checkpoint.Topic, Key: []byte(key), Value: value})
+	p.Flush()
+}
+
+func (w *World) lsnOf(sql string) event.LSN {
+	w.T.Helper()
+	var l event.LSN
+	if err := l.UnmarshalText([]byte(w.Query(sql))); err != nil {
+		w.T.Fatal(err)
+	}
+	return l
+}
+
+// Update runs SQL on a connection that ends, and so tells the statistics.
+func (w *World) Update(sql string) {
+	w.T.Helper()
+	conn, err := pgx.Connect(w.T.Context(), w.DSN())
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	if _, err := conn.Exec(w.T.Context(), sql); err != nil {
+		w.T.Error(err)
+	}
+	if err := conn.Close(w.T.Context()); err != nil {
+		w.T.Error(err)
+	}
+	Await(w.T, "the statistics", func() error {
+		if w.Query("SELECT sum(n_tup_upd)::text FROM pg_stat_user_tables WHERE relname LIKE 'outbox%'") == "0" {
+			return errors.New("no update is counted")
+		}
+		return nil
+	})
+}
+
+// DeadLetterTopic makes sure that the topic exists and returns its name.
+func (w *World) DeadLetterTopic() string {
+	w.T.Helper()
+	topic := w.Cfg.Kafka.DeadLetterTopic
+	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), 1, -1, nil, topic); err != nil && !strings.Contains(err.Error(), "already exists") {
+		w.T.Fatal(err)
+	}
+	return topic
+}
+
+// Agrees fails unless table and topics agree in everything and nothing is unknown.
+func (w *World) Agrees(rows int64) *reconcile.Result {
+	w.T.Helper()
+	r, report := w.Reconcile(false)
+	c := r.Total
+	if !r.Agree || len(report) != 0 || c.Rows < rows || c.Missing+c.Duplicated+c.Different+c.OutOfOrder+c.Unknown+c.OrderUnknown+c.Unpublishable != 0 {
+		w.T.Errorf("%+v\n%+v", r, report)
+	}
+	return r
+}
+
+// PublishMostOf100 writes 100 rows, each by a command of one transaction, appends the records of most of them to their topic, and returns the
+// ids of the others.
+func (w *World) PublishMostOf100() (missing []string) {
+	w.T.Helper()
+	topic := w.CreateTopic("order", 1, nil)
+	w.Exec("ALTER TABLE outbox ALTER id TYPE text")
+	w.Exec(`DO $$ BEGIN FOR n IN 0..99 LOOP
+		INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES (n, 'order', 'k', 'T', to_jsonb(n));
+	END LOOP; END $$`)
+	p := w.Publisher()
+	for n := range 100 {
+		if n%10 == 3 {
+			missing = append(missing, fmt.Sprint(n))
+			continue
+		}
+		p.Append(p.Record(topic, fmt.Sprint(n), "k", fmt.Sprint(n)))
+	}
+	p.Flush()
+	return missing
+}
+
+// Reported is a line of a report.
+type Reported struct {
+	Kind, ID, Table, Topic string
+	Partition              int32
+	Offset                 *int64
+	OtherPartition         *int32 `json:"other_partition"`
+	OtherOffset            *int64 `json:"other_offset"`
+	Repaired               bool
+}
+
+func ParseReport(t *testing.T, text io.Reader) (lines []Reported) {
+	t.Helper()
+	dec := json.NewDecoder(text)
+	for dec.More() {
+		var l Reported
+		if err := dec.Decode(&l); err != nil {
+			t.Fatal(err)
+		}
+		lines = append(lines, l)
+	}
+	return lines
+}
+
+// Reconcile compares the world's table with its topics.
+func (w *World) Reconcile(repair bool) (*reconcile.Result, []Reported) {
+	w.T.Helper()
+	var report bytes.Buffer
+	r, err := reconcile.Run(w.T.Context(), reconcile.Options{
+		Options: w.Wiring(), Repair: repair, MaxRepair: 30, Report: &report,
+		Memory: 1 << 20, Dir: w.T.TempDir(), Timeout: Patience,
+	})
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return r, ParseReport(w.T, &report)
+}
+
+// CreateTopic creates one of the world's topics.
+func (w *World) CreateTopic(name string, partitions int32, configs map[string]*string) string {
+	w.T.Helper()
+	topic := w.Prefix + "." + name
+	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), partitions, -1, configs, topic); err != nil {
+		w.T.Fatal(err)
+	}
+	return topic
+}
+
+// ConfirmAll has the slot confirm everything, as if a bridge published it, until the function that it returns is called or the
+// test ends.
+func (w *World) ConfirmAll() (stop func()) {
+	w.T.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	conn, err := pgx.Connect(ctx, w.DSN())
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	go func() {
+		defer close(done)
+		defer func() { _ = conn.Close(context.Background()) }()
+		tick := time.NewTicker(100 * time.Millisecond)
+		defer tick.Stop()
+		for {
+			// Without ctx: the server would finish a statement that is cancelled, after stop has returned.
+			if _, err := conn.Exec(context.Background(), "SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", w.Prefix); err != nil {
+				w.T.Error(err)
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick.C:
+			}
+		}
+	}()
+	stop = func() {
+		cancel()
+		<-done
+	}
+	w.T.Cleanup(stop)
+	return stop
+}
+
+// Publisher writes records as a bridge would have, for tests that want others than it would have written.
+type Publisher struct {
+	w        *World
+	client   *kgo.Client
+	position int
+}
+
+func (w *World) Publisher() *Publisher {
+	w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)), kgo.ProducerLinger(5*time.Millisecond))
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	w.T.Cleanup(client.Close)
+	return &Publisher{w: w, client: client}
+}
+
+// Record returns the record of an event with the next position.
+func (p *Publisher) Record(topic, id, key, value string, headers ...kgo.RecordHeader) *kgo.Record {
+	p.position++
+	return &kgo.Record{
+		Topic: topic, Key: []byte(key), Value: []byte(value),
+		Headers: append([]kgo.RecordHeader{
+			{Key: "id", Value: []byte(id)},
+			{Key: "walferry-position", Value: fmt.Appendf(nil, "7312345678901234567/1/0/%X/0", 16*p.position)},
+		}, headers...),
+	}
+}
+
+func (p *Publisher) Append(r *kgo.Record) {
+	p.client.Produce(context.Background(), r, func(_ *kgo.Record, err error) {
+		if err != nil {
+			p.w.T.Error(err)
+		}
+	})
+}
+
+func (p *Publisher) Flush() {
+	p.w.T.Helper()
+	if err := p.client.Flush(p.w.T.Context()); err != nil {
+		p.w.T.Fatal(err)
+	}
+}
+
+func (w *World) Reconciled() *reconcile.Result {
+	w.T.Helper()
+	r, _ := w.Reconcile(false)
+	return r
+}
+
+// Repairs publishes what is missing.
+func (w *World) Repairs(n int64) {
+	w.T.Helper()
+	r, report := w.Reconcile(true)
+	if r.Total.Repaired != n || r.Total.Missing != n {
+		w.T.Errorf("%d of %d are repaired, want %d", r.Total.Repaired, r.Total.Missing, n)
+	}
+	for _, l := range report {
+		if l.Repaired != (l.Kind == "missing") {
+			w.T.Errorf("%+v", l)
+		}
+	}
+}

@@ -1,0 +1,55 @@
+//go:build faults
+
+package faults
+
+import (
+	"context"
+	"testing"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+// upgradePostgres follows docs/moving.md with pg_upgrade, which copies slots from Postgres 17 on.
+func upgradePostgres(f *faultRun) {
+	for version, slots := range map[string]string{"15": "0", "17": "1"} {
+		f.Run(version, func(t *testing.T) {
+			checksums := []string{"--data-checksums"} // both clusters need the same
+			old := world.OwnPostgres(t, version, servers.PostgresOptions{Complete: true, InitArgs: checksums})
+			w := world.New(t, old.DSN("postgres"), world.RetainsAnHour)
+			file := w.ConfigFile(world.FreeAddr(t))
+			running := world.Walferry(t, "run", "--config", file)
+			running.AwaitStreaming()
+			want := w.Orders(50)
+
+			world.Walferry(t, "run", "--config", file, "--until-lsn", w.Query("select pg_current_wal_insert_lsn()::text")).Exit(0)
+			w.MustPublish("order", want)
+			w.Exec(recipe(w, "moving.md", "SELECT pg_drop_replication_slot("))
+			if err := old.Stop("fast"); err != nil {
+				t.Fatal(err)
+			}
+			running.Terminate()
+			upgraded, err := old.Upgrade(context.Background(), "18", servers.PostgresOptions{InitArgs: checksums})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = upgraded.Close() })
+			w.Admin = upgraded.DSN("postgres")
+			w.Cfg.Databases[0].DSN = config.Secret(w.DSN())
+			w.Reconnect()
+			if got := w.Query("SELECT count(*)::text FROM pg_replication_slots"); got != slots {
+				t.Errorf("pg_upgrade has copied %s slots, want %s", got, slots)
+			}
+
+			file = w.ConfigFile("")
+			world.Walferry(t, "run", "--config", file).Exit(67)
+			world.Walferry(t, "init", "--config", file, "--backfill", "--accept-gap").Exit(0)
+			want = world.Concat(want, w.Order("k", `"upgraded"`))
+			w.DrainAll()
+			w.MustPublish("order", want)
+			w.DoctorSays("ok retention slot", "ok checkpoint")
+			f.events += len(want)
+		})
+	}
+}

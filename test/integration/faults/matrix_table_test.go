@@ -1,0 +1,82 @@
+//go:build faults
+
+package faults
+
+import "testing"
+
+// matrix returns the rows that this suite runs, in their order.
+func matrix() []matrixRow {
+	return []matrixRow{
+		{1, "kill -9 of the bridge, 50 times under load", "C1-C4 C7 C8 C10", killBridge},
+		{2, "SIGTERM under load, 10 times", "C1-C4 C7 C10", terminateBridge},
+		{3, "SIGSTOP of the bridge, a standby takes over, SIGCONT, 10 times", "C1-C4 C7 C10 log timer", freezeLeader},
+		{4, "two bridges started together, kill -9 of the one that runs, 10 times", "C1-C4 C7 C10 log timer", twoBridges},
+		{5, "fast restarts of Postgres 14 to 18 under load, 3 of each", "C1-C4 C7 C8 C10 timer", restartPostgres},
+		{6, "crash loop of Postgres 14, 16 and 18, 10 of each", "C1-C4 C7 C8 C10", crashPostgres},
+		{7, "fast stop of Postgres 14 to 18 while Kafka is down", "timer C1-C4 C7 C10", stopPostgresWithoutKafka},
+		{8, "pg_terminate_backend of the walsender each second for 60 s", "C1-C4 C7 C9 C10", terminateWalsender},
+		{9, "primary killed, standby with the slot promoted, Postgres 17 and 18", "C1-C4 C7 C10", failOver},
+		{10, "the standby that the walsender waits for is down", "C1-C4 C7 C10 state log", loseStandby},
+		{11, "a standby that lacks WAL is promoted, Postgres 17 and 18", "C1-C4 C7 C10 log", loseWAL},
+		{12, "promotion of a standby without the slot, recover, Postgres 14-16 and 18", "exit code, no confirmation, C1", promoteWithoutSlot},
+		{13, "slot dropped and created again, or advanced, Postgres 14 to 18", "exit code, no confirmation", recreateSlot},
+		{14, "slot lost by max_slot_wal_keep_size, in use and not", "exit code, state, log", elsewhere("recovery", "TestSlotIsLost")},
+		{15, "idle_replication_slot_timeout of Postgres 18", "state", idleTimeout},
+		{16, "publication dropped and created again, Postgres 14 to 18", "exit code, no confirmation", changePublication},
+		{17, "ALTER PUBLICATION DROP TABLE, Postgres 14 to 18", "exit code, timer", dropTable},
+		{18, "network before Postgres: latency, 50 kB/s, slices, resets, black hole", "C1-C4 C7 C9 C10", networkBeforePostgres},
+		{19, "network before Kafka: the same, and cut behind Produce and EndTxn", "C1-C4 C7 C10", networkBeforeKafka},
+		{20, "kill -9 of partition leaders, rolling restart of 3 brokers", "C1-C4 C7 C9 C10", loseLeaders},
+		{21, "2 of 3 brokers down for 60 s", "C1-C4 C7 C9 C10 RSS", loseMajority},
+		{22, "all brokers down for 2 minutes", "C1-C4 C7 C9 C10 RSS", loseKafka},
+		{23, "transaction coordinator kill -9, 3 times; SIGSTOP beyond the transaction's timeout", "C1-C4 C7 C9 C10", loseCoordinator},
+		{24, "topic deleted, and deleted and created again, under load", "C1 C4 state", recreateTopic},
+		{25, "topic missing at the start", "exit code, state", missingTopic},
+		{26, "an event in the middle that only the brokers refuse: halt", "C1-C4 C7 C8 C10 exit code", messageTooLarge},
+		{27, "ACL of topics, of the transactional ID taken away and given back", "C1-C4 C7 C8 C10", loseACL},
+		{28, "checkpoint topic deleted, checkpoint corrupted", "exit code, no confirmation", loseCheckpoint},
+		{29, "every error code of Kafka on Produce, before and after the write", "C1-C4 C7 C10", everyErrorOfKafka},
+		{30, "1 GB in one transaction, 100 k transactions, COPY of 500 k; kill -9", "C1-C4 RSS", largeTransactions},
+		{31, "10 k aborted savepoints, large rollbacks, two phases", "C1 C2 C7", rollbacks},
+		{32, "adjacent commits, group commits, kill -9 after acknowledgements", "C1-C4 C7 C10", groupCommits},
+		{33, "200 kB that compress, small transactions behind them, kill -9", "C1 C4 C7", compressedPayloads},
+		{34, "DDL while it runs and in transactions", "C1 C7", func(f *faultRun) {
+			f.also("tables", "TestDDLInATransaction", "TestMappedColumnsGoAway", "TestAMappedColumnGoesAwayInATransaction",
+				"TestPartitionsComeAndGoWhileRunning", "TestATableWithRowsBecomesAPartition", "TestPartitionsThatAreGoneBeforeTheirRowsAreRead")
+			f.also("poison", "TestTableIsRenamed", "TestTableIsRenamedWhileRunning")
+			f.also("stream", "TestOnlyInsertsAreEvents")
+		}},
+		{35, "idle outbox, 2 GiB of WAL elsewhere", "slot lag, timer", idleOutbox},
+		{36, "a transaction open for 2 minutes", "metrics C1-C4 C7 C9 C10", openTransaction},
+		{37, "logical messages of every kind, restarts in between", "C1-C3 C7", messages},
+		{38, "values of every kind", "C7", values},
+		{39, "keys and topics of every kind", "state, C1", elsewhere("poison", "TestPoison")},
+		{42, "cold start 2 GiB behind", "C1 C4 C9", coldStart},
+		{43, "20 replays from saved positions while the bridge runs under load, some killed and resumed, Postgres 14 and 18", "set, order, slots", replayWhileItRuns},
+		{46, "planned switchover under load, Postgres 18", "C1-C4 C7 C10", switchOver},
+		{47, "the old primary comes back and takes writes, Postgres 18", "exit code, no confirmation", returnOfThePrimary},
+		{48, "the only broker killed in the middle of commits, the session replaced meanwhile, 12 times", "C1-C4 C7 C10", loseMarkers},
+		{49, "slot lost 20 times under load, recover, Postgres 14 and 18", "C1-C4 C7", loseSlots},
+		{50, "twenty databases in one process, idle and draining; six kinds of trouble beside one that is well", "RSS state", together(map[string]func(*testing.T){
+			"twenty": TestTwentyDatabasesInOneProcess, "trouble": TestTroubleStaysWithItsDatabase,
+		})},
+		{51, "20 sessions that Postgres ends early: the pauses between them stay short", "C1-C4 timer", together(map[string]func(*testing.T){"sessions": TestWalsenderIsTerminatedAgainAndAgain})},
+		{52, "reconcile beside load finds nothing in a healthy pair", "exit code", elsewhere("reconcile", "TestReconcileOfAHealthyPairUnderLoad")},
+		{60, "2,000 outbox tables: init, start, one is taken out of the publication, Postgres 14 and 18", "timer exit code", manyTables},
+		{61, "an outbox table is locked, and read by replay --from-table and init", "exit code", lockedTable},
+		{74, "rolling upgrades from a former version, and back, under load", "C1-C4 C7 C10", upgrade},
+		{62, "tables are added to the publication under load, Postgres 14 and 18", "C1", addTables},
+		{66, "values of 500 MB that are no events, and events as large, Postgres 14 and 18", "C1 C2 C4 C7 RSS exit code", hugeValues},
+		{71, "three brokers with Kafka's defaults: one loses its disk, with a topic of one replica on it", "C1 log", loseDisk},
+		{75, "the broker with a partition's only replica is down while the bridge runs, and while it starts", "C1 log state", loseOnlyReplica},
+		{67, "REFRESH and ALTER TABLE that take the walsender longer than its timeout, Postgres 14 and 15", "C1 state", skipRewrites},
+		{68, "a walsender hangs for good while it decodes", "C1 state", hangWalsender},
+		{72, "brokers that refuse topics: a policy, and Kafka's defaults with one broker", "exit code, hint", refuseTopics},
+		{64, "rows that Postgres cannot send: of another table, and of 600 MB", "set, order", unsendable},
+		{73, "Kafka's password changes while the bridge runs, its file later", "C1-C4 C7 C10 log", changePassword},
+		{80, "PgBouncer as dsn, state.dsn and --admin-dsn, in each of its modes", "exit code, nothing stays", throughPgBouncer},
+		{81, "Patroni with permanent slots, switchovers under load, Postgres 15 and 17", "C1-C4 C7 doctor", patroniSwitchesOver},
+		{82, "Patroni with ignore_slots: a restart, and a switchover without the slot, Postgres 15", "C1 exit code", patroniIgnoresSlots},
+		{83, "pg_upgrade from Postgres 15 and 17 to 18, with retain", "C1 C2 C4", upgradePostgres},
+	}
+}

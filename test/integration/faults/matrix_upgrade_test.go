@@ -1,0 +1,72 @@
+//go:build faults
+
+package faults
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+// former is the commit of the version that is upgraded.
+const former = "4f91ac5"
+
+// formerBinary builds that version from the repository's history.
+func formerBinary(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	path := filepath.Join(dir, "walferry")
+	build := exec.Command("sh", "-c", `git -C "$ROOT" archive --format=tar `+former+` | tar -x && go build -buildvcs=false -trimpath -o "$BINARY" ./cmd/walferry`)
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	build.Dir = t.TempDir()
+	build.Env = append(os.Environ(), "CGO_ENABLED=0", "ROOT="+root, "BINARY="+path)
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build %s, which needs a clone with its history (git fetch --unshallow): %v\n%s", former, err, output)
+	}
+	return path
+}
+
+// upgrade replaces the former version by this one and the other way round, while the next process waits as a standby: with
+// SIGTERM and with kill -9. No configuration changes and no flag is given.
+func upgrade(f *faultRun) {
+	old := formerBinary(f.T)
+	now := site.Binary(f.T)
+	w := world.Bare(f.T, world.Newest(f.T), "", nil)
+	config := w.ConfigFile("")
+	world.Start(f.T, old, "init", "--config", config).Exit(0)
+	l := f.load(w)
+
+	leader := world.Start(f.T, old, "run", "--config", config)
+	leader.AwaitStreaming()
+	for _, next := range []struct {
+		version string
+		end     func(*world.Command)
+	}{
+		{now, (*world.Command).Terminate},
+		{old, (*world.Command).Terminate},
+		{now, (*world.Command).Kill},
+		{old, (*world.Command).Kill},
+		{now, (*world.Command).Terminate},
+	} {
+		standby := world.Start(f.T, next.version, "run", "--config", config)
+		world.Await(f.T, "a standby", func() error {
+			if len(standby.LogLines(waiting)) == 0 {
+				return fmt.Errorf("its log is\n%s", &standby.Stderr)
+			}
+			return nil
+		})
+		l.More(200 + f.random.IntN(200))
+		next.end(leader)
+		standby.AwaitStreaming()
+		leader = standby
+	}
+	f.verify(l)
+}

@@ -1,0 +1,102 @@
+package outage
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+func TestBlackHoleBeforePostgres(t *testing.T) {
+	const senderTimeout = 3 * time.Second
+	w := world.New(t, world.Newest(t), func(cfg *config.Config) {
+		cfg.Databases[0].DSN += config.Secret(fmt.Sprintf("&options=-c%%20wal_sender_timeout%%3D%d", senderTimeout.Milliseconds()))
+	})
+	postgres, _ := w.ThroughProxies()
+	l := w.StartLoad(world.NewSeed(t))
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming)
+	l.More(20)
+	postgres.BlackHole()
+	began := time.Now()
+	world.Await(t, "the session to end", func() error {
+		if s := r.Bridge.Status(); !s.LastErrorAt.After(began) {
+			return fmt.Errorf("state %s after %s", s.State, time.Since(began))
+		}
+		return nil
+	})
+	took := time.Since(began)
+	postgres.Heal()
+	t.Logf("noticed after %s: %s", took.Round(time.Millisecond), r.Bridge.Status().LastError)
+	if took > 2*senderTimeout || !strings.Contains(r.Bridge.Status().LastError, "silent") {
+		t.Errorf("noticed after %s, want wal_sender_timeout (%s) or so", took, senderTimeout)
+	}
+	r.AwaitState(bridge.Streaming)
+	t.Logf("streaming again after %s", time.Since(began).Round(time.Millisecond))
+	l.Audit()
+}
+
+func TestResetsBeforePostgres(t *testing.T) {
+	random := world.NewSeed(t)
+	w := world.New(t, world.Newest(t), nil)
+	postgres, _ := w.ThroughProxies()
+	l := w.StartLoad(random)
+	r := w.Run("")
+	for round := range 10 {
+		r.AwaitState(bridge.Streaming)
+		if round%2 == 0 { // else it may be too early for any progress
+			w.AwaitCaughtUp()
+		}
+		before := r.Bridge.Status().Sessions
+		postgres.ResetAfter(random.IntN(64 << 10)) // in the middle of a message
+		world.Await(t, "another session", func() error {
+			if s := r.Bridge.Status(); s.Sessions == before {
+				return fmt.Errorf("still in session %d, state %s", before, s.State)
+			}
+			return nil
+		})
+	}
+	l.Audit()
+}
+
+func TestResetsBeforeKafka(t *testing.T) {
+	random := world.NewSeed(t)
+	w := world.New(t, world.Newest(t), nil)
+	_, kafka := w.ThroughProxies()
+	l := w.StartLoad(random)
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming)
+	for round := range 20 {
+		l.More(random.IntN(30))
+		if round%2 == 0 {
+			kafka.Reset()
+		} else {
+			kafka.ResetAfter(random.IntN(256)) // in the middle of an acknowledgement
+		}
+	}
+	duplicates := l.Audit()
+	// The producer is idempotent: only a new session, which is a new producer, sends again.
+	s := r.Bridge.Status()
+	if s.Sessions == 1 && duplicates != 0 {
+		t.Errorf("%d duplicates within one session", duplicates)
+	}
+	t.Logf("%d sessions, last error %q", s.Sessions, s.LastError)
+}
+
+func TestLatencyBeforeBothServers(t *testing.T) {
+	w := world.New(t, world.Newest(t), nil)
+	postgres, kafka := w.ThroughProxies()
+	postgres.Delay(20 * time.Millisecond)
+	kafka.Delay(20 * time.Millisecond)
+	l := w.StartLoad(world.NewSeed(t))
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming)
+	l.More(100)
+	if n := l.Audit(); n != 0 || r.Bridge.Status().Sessions != 1 {
+		t.Errorf("%d duplicates in %d sessions, want none in one", n, r.Bridge.Status().Sessions)
+	}
+}

@@ -1,0 +1,38 @@
+package outage
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+func TestAQuotaOfTheBrokersIsTold(t *testing.T) {
+	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Kafka.ClientID = "throttled" })
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming) // a session that starts writes a checkpoint, and would wait
+	quota := kadm.AlterClientQuotaEntry{
+		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: new("throttled")}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1}},
+	}
+	if _, err := w.KafkaAdmin().AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{quota}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		quota.Ops[0].Remove = true
+		_, _ = w.KafkaAdmin().AlterClientQuotas(context.Background(), []kadm.AlterClientQuotaEntry{quota}) // or a second run starts with it
+	})
+	world.Await(t, "an event that waits", func() error { // the broker answers the first request at once, and delays the next one
+		w.Order("k", "1")
+		if r.Bridge.Status().Unanswered == "" {
+			return errors.New("Kafka acknowledges")
+		}
+		return nil
+	})
+	r.MustSayWhy("quota")
+}

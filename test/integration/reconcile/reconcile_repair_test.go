@@ -1,0 +1,150 @@
+package reconcile
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+// refusesToRepair fails unless a repair says all the parts and publishes nothing.
+func refusesToRepair(w *world.World, edit func(*reconcile.Options), parts ...string) (report []world.Reported) {
+	w.T.Helper()
+	records := 0
+	count := func(*kgo.Record) { records++ }
+	w.EachRecord(count)
+	before := records
+	var text bytes.Buffer
+	o := reconcile.Options{Options: w.Wiring(), Repair: true, MaxRepair: 1000, Report: &text, Memory: 1 << 20, Timeout: world.Patience}
+	edit(&o)
+	_, err := reconcile.Run(w.T.Context(), o)
+	for _, part := range parts {
+		if err == nil || !strings.Contains(err.Error(), part) {
+			w.T.Errorf("%v, want an error with %q", err, part)
+		}
+	}
+	w.T.Log(err)
+	records = 0
+	if w.EachRecord(count); records != before {
+		w.T.Errorf("%d records were published", records-before)
+	}
+	return world.ParseReport(w.T, &text)
+}
+
+func TestReconcileDoesNotFloodATopic(t *testing.T) {
+	w, _ := published(t, nil)
+	report := refusesToRepair(w, func(o *reconcile.Options) { o.MaxRepair = 2 }, "3 rows are missing", "--max-repair 2", "check them with --report first")
+	if len(report) != 3 || slices.ContainsFunc(report, func(l world.Reported) bool { return l.Repaired }) {
+		t.Errorf("the report is %+v", report)
+	}
+	refusesToRepair(w, func(o *reconcile.Options) { o.MaxRepair, o.Report = 2, nil }, "3 rows are missing")
+	w.Repairs(3)
+}
+
+func TestReconcileRepairsOnceAtATime(t *testing.T) {
+	w, _ := published(t, nil)
+	lock := w.Another()
+	w.On(lock, "SELECT pg_advisory_lock(hashtextextended('walferry recover "+w.Prefix+"', 0))")
+	refusesToRepair(w, func(*reconcile.Options) {}, "another walferry recovers slot", "or repairs")
+	if r := w.Reconciled(); r.Total.Missing != 3 { // which changes nothing
+		t.Errorf("%+v", r)
+	}
+	w.On(lock, "SELECT pg_advisory_unlock_all()")
+	w.Repairs(3)
+	w.Repairs(0)
+}
+
+// writing is an io.Writer of a function.
+type writing func([]byte)
+
+func (f writing) Write(b []byte) (int, error) {
+	f(b)
+	return len(b), nil
+}
+
+func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
+	w, _ := published(t, nil)
+	_, kafka := w.ThroughProxies()
+	_, err := reconcile.Run(t.Context(), reconcile.Options{
+		Options: w.Wiring(), Repair: true, MaxRepair: 10, Memory: 1 << 20, Timeout: 2 * time.Second,
+		Report: writing(func([]byte) { kafka.BlackHole() }), // behind the first row that is published
+	})
+	if err == nil || !strings.Contains(err.Error(), "not acknowledged any event for 2s") {
+		t.Errorf("%v", err)
+	}
+	t.Log(err)
+	kafka.Heal()
+	if r, _ := w.Reconcile(true); !r.Agree || r.Total.Repaired < 2 {
+		t.Errorf("run again: %+v", r)
+	}
+}
+
+// Two hosts of one DSN may be two servers, in a failover.
+func TestReconcileRefusesTwoServers(t *testing.T) {
+	w := world.New(t, world.Newest(t), nil)
+	w.ConfirmAll()
+	root, err := pgx.Connect(t.Context(), world.OwnPostgres(t, "14", servers.PostgresOptions{}).DSN("postgres"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = root.Close(context.Background()) }()
+	w.On(root, "CREATE DATABASE "+w.Prefix)
+	connections := 0
+	w.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if connections++; connections == 2 {
+			addr = net.JoinHostPort(root.Config().Host, fmt.Sprint(root.Config().Port))
+		}
+		return (&net.Dialer{}).DialContext(ctx, network, addr)
+	}
+	refusesToRepair(w, func(*reconcile.Options) {}, "the tables were read from server", "but the slot from server", "run it again")
+}
+
+// Rows of one transaction are ordered by the command that wrote them, a number that whoever deletes them overwrites: the second
+// time they come in another order.
+func TestReconcileRepairsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
+	w := world.New(t, world.Newest(t), nil)
+	var want []string
+	for _, id := range w.PublishMostOf100() {
+		want = append(want, "missing "+id)
+	}
+	w.ConfirmAll()
+	var report bytes.Buffer
+	deleted := false
+	r, err := reconcile.Run(t.Context(), reconcile.Options{
+		Options: w.Wiring(), Repair: true, MaxRepair: 10, Report: &report, Memory: 1 << 20, Timeout: world.Patience,
+		Progress: func(stage string, _, _ int64) {
+			if stage == reconcile.StageTopics && !deleted {
+				deleted = true
+				w.Exec("DELETE FROM outbox WHERE id::int % 3 = 2")
+			}
+		},
+	})
+	if err != nil || r.Total.Repaired != 10 {
+		t.Fatalf("%+v: %v", r, err)
+	}
+	slices.Sort(want)
+	missed(t, found(world.ParseReport(t, &report)), want)
+	seen := map[string]int{}
+	w.EachRecord(func(k *kgo.Record) {
+		seen[world.Header(k, "id")]++
+		if got := world.Header(k, "id"); got != string(k.Value) {
+			t.Errorf("%s has the payload %s", got, k.Value)
+		}
+	})
+	for n := range 100 {
+		if seen[fmt.Sprint(n)] != 1 {
+			t.Errorf("%d was published %d times", n, seen[fmt.Sprint(n)])
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+// Every command that makes a slot honours slot_without_failover, and init applies it to slots that exist.
+func TestSlotWithoutFailover(t *testing.T) {
+	w := world.New(t, world.Newest(t), world.RetainsAnHour)
+	db := &w.Cfg.Databases[0]
+	t.Cleanup(func() { w.DropSlot(db.RetentionName()) })
+	mustHave := func(after, want string) {
+		t.Helper()
+		if got := w.Query("SELECT string_agg(failover::text, ' ') FROM pg_replication_slots WHERE database = current_database() AND NOT temporary"); got != want {
+			t.Errorf("after %s the slots have failover %s, want %s", after, got, want)
+		}
+	}
+	mustHave("init without the option", "true true")
+
+	db.SlotWithoutFailover = true
+	w.DoctorSays("slot_without_failover is set, but slot " + db.Slot + " has failover")
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming)
+	world.MustSay(t, w.SetupError(), bridge.Fatal, "cannot be turned off while it is read", "stop every walferry")
+	r.Drain()
+	w.AwaitNoWalsender()
+	want := w.Order("k", "1")
+	if did := w.Init(); !slices.Contains(did, "turned failover off for slot "+db.Slot) {
+		t.Errorf("init did %q, want it to turn failover off", did)
+	}
+	mustHave("init with the option", "false false")
+	w.DrainAll()
+	w.MustPublish("order", want)
+
+	for command, run := range map[string]func() error{
+		"recover": func() error {
+			_, err := w.Recovering(t.Context(), recovery.Run, nil)
+			return err
+		},
+		"init --backfill": func() error {
+			_, err := w.Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+			return err
+		},
+		"init": func() error {
+			w.DropSlot(db.RetentionName())
+			did, err := w.TryInit(true)
+			if said := strings.Join(did, "\n"); strings.Contains(said, "turned failover off") {
+				t.Errorf("init has made a slot with failover first:\n%s", said)
+			}
+			return err
+		},
+	} {
+		w.DropOwnSlot()
+		if err := run(); err != nil {
+			t.Fatalf("%s: %v", command, err)
+		}
+		mustHave(command, "false false")
+	}
+}
+
+func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
+	primary := world.OwnPostgres(t, "18", servers.PostgresOptions{})
+	w := world.New(t, primary.DSN("postgres"), nil)
+	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{Slot: world.PhysicalSlot, SyncSlots: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = standby.Close() })
+	w.Cfg.Databases[0].DSN = config.Secret(world.DSNOf(t, world.Hosts(standby, primary), w.Prefix))
+	host := fmt.Sprint("127.0.0.1:", standby.Port())
+	awaitReport := func(part string) {
+		t.Helper()
+		world.Await(t, "doctor to say "+part, func() error {
+			w.Exec("SELECT pg_log_standby_snapshot()")
+			w.DrainAll()
+			err := standby.SetConf(t.Context(), nil) // which makes it look at the primary's slots
+			if _, all := w.Doctor(0); !strings.Contains(all, part) {
+				return errors.New(all)
+			}
+			return err
+		})
+	}
+	awaitReport("ok standby: " + host + " has a copy of slot " + w.Prefix)
+
+	w.AwaitNoWalsender()
+	w.Cfg.Databases[0].SlotWithoutFailover = true
+	w.Init()
+	awaitReport("warning standby: " + host + " lacks slot " + w.Prefix)
+
+	if err := standby.Stop("fast"); err != nil {
+		t.Fatal(err)
+	}
+	w.DoctorSays("note standby: " + host + " is not checked")
+}

@@ -1,0 +1,83 @@
+package setup
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+const unreadableSlot = "cannot be read: it has changes from before publication"
+
+// slotFirst returns a world whose slot is there before anything else, as with Patroni's permanent slots.
+func slotFirst(t *testing.T, admin string) *world.World {
+	t.Helper()
+	w := world.Bare(t, admin, "", nil)
+	w.Exec("CREATE TABLE other (n int)")
+	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
+	return w
+}
+
+func TestInitRefusesASlotThatIsOlderThanThePublication(t *testing.T) {
+	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
+		w := slotFirst(t, admin)
+		w.Exec("INSERT INTO other VALUES (1)")
+		var err error
+		for range 2 { // the second init finds the publication, as after a migration
+			_, err = w.TryInit(false)
+			world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot)
+		}
+		if _, all := w.Doctor(0); !strings.Contains(all, "error slot and publication: ") {
+			t.Errorf("doctor says %s", all)
+		}
+		w.Exec(world.AsError(t, err).Hint)
+		w.Init()
+		want := w.Order("k", "1")
+		w.DrainAll()
+		w.MustPublish("order", want)
+	})
+}
+
+func TestInitKeepsAnOlderSlotThatCanBeRead(t *testing.T) {
+	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
+		w := slotFirst(t, admin)
+		w.Init()
+		want := w.Order("k", "1")
+		w.Init()
+		w.DrainAll()
+		w.MustPublish("order", want)
+	})
+}
+
+func TestInitWaitsForAChangeThatIsOlderThanThePublication(t *testing.T) {
+	w := slotFirst(t, world.Newest(t))
+	open, failed := w.Another(), make(chan error, 1)
+	w.On(open, "BEGIN", "INSERT INTO other VALUES (1)")
+	go func() {
+		_, err := w.TryInit(false)
+		failed <- err
+	}()
+	world.Await(t, "init to wait", func() error {
+		return w.Conn.QueryRow(t.Context(), "SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE '/* walferry:open */%'").Scan()
+	})
+	w.On(open, "COMMIT")
+	world.MustSay(t, world.AsError(t, <-failed), bridge.Fatal, unreadableSlot)
+}
+
+func TestRecoverKeepsNoSlotThatCannotBeRead(t *testing.T) {
+	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
+		w := world.New(t, admin, nil)
+		w.Exec("DROP PUBLICATION walferry")
+		want := w.Order("k", "1")
+		_, err := w.TryInit(false)
+		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "walferry recover")
+		_, err = w.Recovering(t.Context(), recovery.Run, nil)
+		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "pg_drop_replication_slot")
+		w.DropOwnSlot()
+		w.Recover()
+		w.DrainAll()
+		w.MustPublish("order", want)
+	})
+}

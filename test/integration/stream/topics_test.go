@@ -1,0 +1,158 @@
+package stream
+
+import (
+	"context"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+// topics returns the names of the world's topics.
+func topics(w *world.World) []string {
+	w.T.Helper()
+	all, err := w.KafkaAdmin().ListTopics(w.T.Context())
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return slices.DeleteFunc(all.Names(), func(name string) bool { return !strings.HasPrefix(name, w.Prefix+".") })
+}
+
+func TestTopicsThatMayNotBeCreated(t *testing.T) {
+	w := world.New(t, world.Newest(t), nil)
+	w.Cfg.Kafka.Topics.Create = false // from now on: init has created that of the checkpoints
+	want := w.Order("k", "1")
+	written := w.InsertLSN()
+	topic := w.Prefix + ".order"
+	for range 2 {
+		w.MustStop(bridge.Fatal, topic, "kafka.topics.create is false", "kafka-topics.sh --bootstrap-server", "--create --topic "+topic)
+		w.MustNotReach(written)
+	}
+	if names := topics(w); len(names) != 0 {
+		t.Fatalf("topics %q were created", names)
+	}
+	if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 3, 1, nil, topic); err != nil {
+		t.Fatal(err)
+	}
+	w.DrainAll()
+	w.MustPublish("order", want)
+}
+
+// Who deletes a topic deletes events that were delivered: the bridge must not cover it up,
+// neither the session that has written to it nor one that follows.
+func TestDeletedTopicIsNotCreatedAgain(t *testing.T) {
+	for _, session := range []string{"same session", "next session"} {
+		t.Run(session, func(t *testing.T) {
+			w := world.New(t, world.Newest(t), nil)
+			r := w.Run("")
+			r.AwaitState(bridge.Streaming)
+			w.Order("k", "1")
+			w.AwaitCaughtUp()
+			topic := w.Prefix + ".order"
+			if _, err := w.KafkaAdmin().DeleteTopic(t.Context(), topic); err != nil {
+				t.Fatal(err)
+			}
+			if session == "next session" {
+				w.Exec("SELECT pg_cancel_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1", w.Prefix)
+				w.AwaitCaughtUp()
+			}
+			want := w.Order("k", "2")
+			written := w.InsertLSN()
+			r.MustStop(bridge.Fatal, topic, "--create --topic", "find out who deleted it")
+			w.MustNotReach(written)
+			if names := topics(w); len(names) != 0 {
+				t.Errorf("topics %q were created again", names)
+			}
+			// Somebody has looked into it and starts it again.
+			w.DrainAll()
+			w.MustPublish("order", want)
+		})
+	}
+}
+
+// A bridge outlives brokers that are away for as long as it takes, and says so.
+func TestKafkaIsUnreachable(t *testing.T) {
+	gate := newGate(t, world.SharedKafka()[0])
+	w := world.New(t, world.Newest(t), nil)
+	w.Cfg.Kafka.Brokers = []string{"127.0.0.1:1", gate.Addr().String()} // nobody listens on port 1
+	want := w.Order("k", "1")
+	written := w.InsertLSN()
+	r := w.Run("")
+	r.AwaitState(bridge.Waiting)
+	s := r.Bridge.Status()
+	if s.Ready || s.Role != "none" || !strings.Contains(s.Reason, "look up topic") {
+		t.Errorf("status %+v, want not ready because of Kafka", s)
+	}
+	first := s.LastErrorAt
+	world.Await(t, "another attempt", func() error {
+		if s := r.Bridge.Status(); !s.LastErrorAt.After(first) {
+			return io.EOF
+		}
+		return nil
+	})
+	w.MustNotReach(written)
+	gate.open.Store(true)
+	r.AwaitState(bridge.Streaming)
+	w.AwaitCaughtUp()
+	if s := r.Bridge.Status(); !s.Ready || s.Role != "leader" || s.Reason != "" {
+		t.Errorf("status %+v, want ready", s)
+	}
+	r.Drain()
+	w.Cfg.Kafka.Brokers = world.SharedKafka()
+	w.MustPublish("order", want)
+}
+
+// gate is an address that hangs up on everybody until it is open, and then leads to another.
+type gate struct {
+	net.Listener
+	open atomic.Bool
+}
+
+func newGate(t *testing.T, to string) *gate {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := &gate{Listener: l}
+	ctx, cancel := context.WithCancel(context.Background())
+	t.Cleanup(func() {
+		cancel()
+		_ = l.Close()
+	})
+	go func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			if g.open.Load() {
+				go forward(ctx, conn, to)
+			} else {
+				_ = conn.Close()
+			}
+		}
+	}()
+	return g
+}
+
+// forward copies between a connection and an address until either ends.
+func forward(ctx context.Context, conn net.Conn, to string) {
+	defer conn.Close()
+	other, err := (&net.Dialer{}).DialContext(ctx, "tcp", to)
+	if err != nil {
+		return
+	}
+	defer other.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	go func() {
+		_, _ = io.Copy(other, conn)
+		_ = other.Close()
+	}()
+	_, _ = io.Copy(conn, other)
+}
