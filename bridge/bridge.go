@@ -1,5 +1,3 @@
-// Package bridge publishes the events of a Postgres replication slot to a sink. It runs one replication session after another, decides whether to
-// retry or stop after an error, and reports its state. Start with session.go.
 package bridge
 
 import (

@@ -1,6 +1,3 @@
-// Package checkpoint says what a checkpoint is and when it is written. A checkpoint is the progress of a bridge, stored outside of
-// Postgres before it is confirmed there. Postgres may forget confirmed LSNs in a crash, and cannot tell a slot from a later one of the
-// same name. The checkpoint keeps duplicates few and makes gaps visible.
 package checkpoint
 
 import (

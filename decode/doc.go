@@ -10,4 +10,9 @@
 // Every read is bounds-checked. A message that violates the protocol is a
 // *MalformedError; a row or message that violates the outbox contract is a
 // *ContractError. Neither is ever skipped.
+//
+// Its traps:
+//   - Any role can write a logical message of 1 GB. So a large message is never in memory as a whole: see Decoder.Abridge.
+//   - After a rename, older rows have only the OID in common with their table; after DROP and CREATE, only the name. So both count: see
+//     Decoder.source.
 package decode

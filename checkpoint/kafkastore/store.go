@@ -1,4 +1,3 @@
-// Package kafkastore keeps checkpoints in a compacted Kafka topic. One transactional ID per slot ensures a single writer.
 package kafkastore
 
 import (

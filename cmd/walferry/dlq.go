@@ -121,8 +121,8 @@ func dlqAddCommand() *cobra.Command {
 		Long: "Decide that the event that a bridge has halted before becomes a dead letter. POSITION is what `walferry dlq show`\n" +
 			"and the log print. The decision is stored beside the checkpoint. The bridge then publishes the event's original bytes,\n" +
 			"and what is needed to read them, as a dead letter, and continues. If the event can be published by then,\n" +
-			"it is published instead. Consumers do not get a dead letter: INSERT a correct row to make up for it. docs/operate.md\n" +
-			"shows how, and how to read dead letters.\n\n" +
+			"it is published instead. Consumers do not get a dead letter: INSERT a correct row to make up for it.\n" +
+			"docs/dead-letters.md shows how, and how to read dead letters.\n\n" +
 			"With --same-reason, the decision is also for all other events that come from the same table or prefix, are committed\n" +
 			"by now, and cannot be published for the same reason. With --until-lsn, it is for every event from POSITION on that is\n" +
 			"committed before that LSN and cannot be published. With both, both must be true.\n\n" +

@@ -3,6 +3,14 @@
 // Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed without a break, and the dead
 // letters are the exceptions. A Book puts the two together. Where the topics were read, State.Given adds that evidence. A Guard knows
 // whether a compacted topic has a newer value. See docs/adr/0013.
+//
+// Its traps:
+//   - A range could cover an event whose dead letter was not read yet, and prune would delete its row. So Open reads the ranges first.
+//   - Running transactions may have IDs above a snapshot's xmax, and rows from before their table was published. So a range opens at nextSQL.
+//   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
+//   - Compaction removes tombstones too, and a deleted key would come back. So standing compares with the rows of a key, not only with its last
+//     record.
+//   - An older standby deletes decisions that it cannot read. So a new stored value gets a new key, which ends with its version.
 package delivery
 
 // State is what has become of an event.

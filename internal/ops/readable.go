@@ -29,6 +29,9 @@ const doubtSQL = `/* walferry:doubt */ select exists(select from pg_catalog.pg_r
 
 // CheckSlotAge fails if the slot has a change from before its publication existed, at which every reader would stop. In doubt it decodes a temporary copy
 // of the slot. If patient is true, it first waits for the open transactions, which may have such a change.
+//
+// The catalog cannot tell: ALTER PUBLICATION renews xmin, and a new slot takes its catalog_xmin from other slots. Reading the slot itself would make
+// it count as read.
 func CheckSlotAge(ctx context.Context, o wiring.Options, patient bool) error {
 	cfg, err := o.ConnConfig()
 	if err != nil {

@@ -1,5 +1,3 @@
-// Package table reads the rows of outbox tables as events. These are byte for byte the same as events decoded from the WAL, but have no WAL position.
-// The package knows nothing about slots or Kafka.
 package table
 
 import (

@@ -16,6 +16,9 @@ type Limits struct {
 }
 
 // Process-wide limits, which are divided among the databases. They apply in addition to kafka.max_buffered.
+//
+// Chunks must hold a Kafka transaction, and what is held back for the next. Otherwise the session would wait for room while it has the lock that
+// the commit needs.
 const (
 	processRecords = 16 << 10
 	processChunks  = 1 << 18

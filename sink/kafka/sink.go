@@ -1,5 +1,3 @@
-// Package kafka publishes events to Kafka with acks=all, either at least once or in Kafka transactions. It also detects when the brokers
-// have lost acknowledged events.
 package kafka
 
 import (
