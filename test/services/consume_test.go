@@ -28,7 +28,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// README.md lists the traps by number. Those that need no broker are tested in the package itself.
+// README.md lists the traps. Those that need no broker are tested in the package itself.
 
 // stream is a topic, and a group that reads it.
 type stream struct {
