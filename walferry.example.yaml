@@ -7,7 +7,7 @@
 
 # One entry for each slot; required.
 databases:
-  - # Label of the metrics and the log lines, and name of the position in Kafka: keep it for the life of the slot.
+  - # Label of the metrics and the log lines, and name of the checkpoint: keep it for the life of the slot.
     # 1 to 63 of a-z, 0-9, _ and -. Required, unique.
     name: shop
 
@@ -198,7 +198,7 @@ databases:
       max_age: 0s
 
 kafka:
-  # Seed brokers, each host:port. One text with commas is a list too: brokers: ${BROKERS}. Required, or else sink.file.
+  # Seed brokers, each host:port. One text with commas is a list too: brokers: ${BROKERS}. Required, or else sink.nats, sink.rabbitmq or sink.file.
   brokers: [127.0.0.1:9092]
 
   # What the brokers' logs and quotas show.
@@ -377,7 +377,8 @@ sink:
 # Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see
 # docs/state.md.
 state:
-  # postgres: in tables of the schema walferry_state; leave checkpoint.topic out then. "": in Kafka, and a file has none.
+  # postgres: in tables of the schema walferry_state; leave checkpoint.topic out then. "": in Kafka or JetStream. RabbitMQ
+  # always has postgres, and a file has none.
   store: ""
 
   # The database of those tables, as in databases. "" is the database of the events.
@@ -389,7 +390,7 @@ state:
   aws_region: ""
 
 # at_least_once, or exactly_once: events and the checkpoint that covers them are committed in one Kafka transaction, so
-# that a consumer with isolation.level=read_committed gets each event once, a tenth of a second later. It needs
+# that a consumer with isolation.level=read_committed gets each event once, a little later. It needs
 # Kafka 4.0 or later to be sure, and checkpoints; see docs/exactly-once.md.
 delivery: at_least_once
 

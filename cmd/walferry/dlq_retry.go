@@ -17,7 +17,7 @@ func dlqRetryCommand() *cobra.Command {
 		Short: "Publish the bridge's dead letters, after their cause is corrected",
 		Long: "Publish each dead letter of a database that the configuration and the topics now allow, in the original order. The others\n" +
 			"stay, and the first reasons are printed. Records get the header walferry-replay-id: " + deadletter.ReplayID + ". If the command is\n" +
-			"interrupted, run it again: consumers that read only committed records get no event twice.\n\n" +
+			"interrupted, run it again. With dead letters in Kafka, consumers that read only committed records get no event twice.\n\n" +
 			"With park_keys, the running bridge does the work, with the configuration that it was started with. New events wait\n" +
 			"meanwhile. Without park_keys, no bridge is needed, and none is disturbed.\n\n" +
 			"--discard gives up a dead letter that can never be published. That frees the events that are parked behind it.\n" +
