@@ -95,7 +95,7 @@ func (s *Status) addGuard(r *guard.Report) {
 	if !s.Progress.Is(guard.Stalled) {
 		return
 	}
-	if s.Ready { // or else the session has a more exact reason
+	if s.Ready || s.WaitsFor == string(guard.Walsender) { // or else the session has a more exact reason
 		s.Ready, s.Reason = false, r.Progress.Reason
 	}
 	s.Hint = cmp.Or(s.Hint, r.Progress.Cure)

@@ -4,6 +4,7 @@
 //
 // Traps:
 //   - A walsender that hangs keeps its slot active, and shows the wait event that it had last. Only movement is evidence.
+//   - One that decodes a large transaction may send nothing, and move neither its LSN nor its statistics. But its wait event changes.
 //   - confirmed_flush_lsn stands still inside of a large transaction, while the checkpoint moves. Before its first event, nothing moves.
 //   - WAL without events may stay unconfirmed for 30 s: see checkpoint.Keeper. And flushed WAL may end inside of a record for 15 s.
 //   - Every role sees pid, application and transaction ID of each session, but the start of its transaction only with pg_read_all_stats.
@@ -118,6 +119,8 @@ type Sample struct {
 	Stored replication.Progress
 	// Blind is true if Stored was asked for in vain.
 	Blind bool
+	// Works is true if the walsender was busy, and a closer look has not shown that it hangs. That look is taken only when patience runs out.
+	Works bool
 	// Oldest is the oldest open transaction of the server. It is nil if there is none, or if it was not asked for.
 	Oldest *Transaction
 }

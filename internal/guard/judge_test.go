@@ -2,6 +2,7 @@ package guard
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -44,7 +45,7 @@ func TestWhoStalls(t *testing.T) {
 		says string
 	}{
 		"a frozen walsender":         {func(int, *Sample) {}, Walsender, "pg_terminate_backend(77)"},
-		"frozen while it decodes":    {func(_ int, s *Sample) { s.Slot.Busy = true }, Walsender, "pg_terminate_backend(77)"},
+		"frozen while it decodes":    {func(_ int, s *Sample) { s.Slot.RestartLSN, s.Slot.Busy = 1, true }, Walsender, "pg_terminate_backend(77)"},
 		"that of the last session":   {func(_ int, s *Sample) { s.Own.Session = false }, OldWalsender, "own last session, pid 77"},
 		"the same, during a pause":   {func(second int, s *Sample) { s.Own.Session, s.Own.Paused = false, second >= 150 && second < 300 }, OldWalsender, "pid 77"},
 		"another instance":           {func(_ int, s *Sample) { s.Own = Own{} }, Other, "pg_terminate_backend(77)"},
@@ -59,6 +60,13 @@ func TestWhoStalls(t *testing.T) {
 				s.Own.Session, s.Own.Waits, s.Slot.Active, s.Slot.ActivePID = false, "", false, ""
 			}
 		}, Broker, "repair the broker"},
+		"instances that take turns while the store is away": {func(second int, s *Sample) {
+			if s.Own.Waits, s.Slot.ActivePID = Store, fmt.Sprint(second); second%15 == 0 {
+				s.Own.Walsender = s.Slot.ActivePID
+			} else {
+				s.Own = Own{}
+			}
+		}, Store, "checkpoint"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			const from = 100
@@ -103,7 +111,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 		},
 		"a large transaction that is decoded": func(second int, s *Sample) {
-			s.Slot.RestartLSN, s.Slot.ServerLSN, s.Slot.Busy = 1, start+mib, second < 900
+			s.Slot.RestartLSN, s.Slot.ServerLSN, s.Works = 1, start+mib, second < 900
 			if second >= 900 {
 				s.Slot.ConfirmedFlush = s.Slot.ServerLSN
 			}
@@ -119,8 +127,19 @@ func TestNoFalseAlarm(t *testing.T) {
 }
 
 func TestATransactionExplainsSilenceByItsSize(t *testing.T) {
-	reports := watch(200, func(_ int, s *Sample) { s.Slot.ServerLSN, s.Slot.Busy = start+100*mib, true })
+	reports := watch(200, func(_ int, s *Sample) { s.Slot.ServerLSN, s.Works = start+100*mib, true })
 	for second, want := range map[int]Verdict{0: Unknown, 35: Unknown, 40: Decoding, 95: Decoding, 100: Stalled} {
+		if got := reports[second/5].Progress; got.Verdict != want {
+			t.Errorf("after %d s: got %+v, want %s", second, got, want)
+		}
+	}
+}
+
+func TestAWalsenderThatStopsDecodingIsNamed(t *testing.T) {
+	reports := watch(200, func(second int, s *Sample) {
+		s.Slot.ServerLSN, s.Slot.Busy, s.Works = start+900*mib, true, second <= 100
+	})
+	for second, want := range map[int]Verdict{100: Decoding, 135: Decoding, 140: Stalled, 200: Stalled} {
 		if got := reports[second/5].Progress; got.Verdict != want {
 			t.Errorf("after %d s: got %+v, want %s", second, got, want)
 		}

@@ -45,6 +45,10 @@ func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.S
 	if again := t.checkpoint(ctx); again != nil && again.Progress() != c.Progress() {
 		return Progress{Verdict: Flowing}
 	}
+	if last := &samples[len(samples)-1]; last.Slot.Busy {
+		yes, err := works(ctx, conn, last.Slot.ActivePID)
+		last.Works = yes || err != nil
+	}
 	samples[0].At = c.Time
 	return progress(samples, t.Patience)
 }

@@ -75,8 +75,8 @@ func progress(samples []Sample, patience time.Duration) Progress {
 
 // mayDecode reports whether the recent samples look like a large transaction.
 func mayDecode(side Side, recent []Sample) bool {
-	busy := slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.Busy })
-	return side == Walsender && busy || side == Other && (busy || recent[len(recent)-1].Blind)
+	decodes := slices.ContainsFunc(recent, func(s Sample) bool { return s.Works })
+	return side == Walsender && decodes || side == Other && (decodes || recent[len(recent)-1].Blind)
 }
 
 const (
@@ -98,7 +98,8 @@ func blame(recent []Sample) Progress {
 			waits = s.Own.Waits
 		}
 	}
-	foreign := last.Slot.Active && !last.ours()
+	kept := last.Slot.Active && !slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.ActivePID != pid })
+	foreign := kept && !last.ours() // instances whose sessions all fail take turns
 	switch {
 	case last.Own.Halted:
 		return stalled(Bridge, "the bridge has halted", "")
@@ -106,7 +107,7 @@ func blame(recent []Sample) Progress {
 		return stalled(Broker, "the broker does not acknowledge", repairBroker)
 	case waits == Store && !foreign:
 		return stalled(Store, "the store does not take the checkpoint", "repair the server that keeps the checkpoints; walferry then continues by itself")
-	case !last.Slot.Active || slices.ContainsFunc(recent, func(s Sample) bool { return s.Slot.ActivePID != pid }):
+	case !kept:
 		return stalled(Bridge, "no session has kept the slot for that long", readLog)
 	case last.Slot.WaitsForStandby:
 		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", "start the standby, or take its slot out of that setting")

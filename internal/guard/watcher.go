@@ -160,6 +160,9 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 			s.Blind = true
 		}
 	}
+	if s.Slot.Busy && s.At.Sub(w.samples[stillSince(w.samples)].At) >= w.target.Patience-lateAfter {
+		s.Works = w.works(ctx, s.Slot.ActivePID)
+	}
 	if suspectsTransaction(w.samples) {
 		s.Oldest = w.oldest(ctx)
 	}
@@ -176,6 +179,18 @@ func (t Target) checkpoint(ctx context.Context) *checkpoint.Checkpoint {
 		return nil
 	}
 	return c
+}
+
+// works reports whether a busy walsender decodes. Without an answer, it may.
+func (w *Watcher) works(ctx context.Context, pid string) (yes bool) {
+	err := w.query(ctx, func(ctx context.Context) (err error) {
+		yes, err = works(ctx, w.conn, pid)
+		return err
+	})
+	if err != nil {
+		w.journal.log.Debug().Err(err).Msg("it is unknown whether the walsender works")
+	}
+	return yes || err != nil
 }
 
 // oldest returns the oldest open transaction for the last sample, or nil.

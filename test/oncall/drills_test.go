@@ -31,16 +31,26 @@ type drill struct {
 	began   time.Time // when the fault began
 }
 
+// A script is one drill. It gets its deployments from deploy.
+type script func(t *testing.T, deploy func(options) *drill)
+
 // TestDrills runs all deployments at once, with one Prometheus.
 func TestDrills(t *testing.T) {
 	m := monitor(t, 15*time.Second)
 	var all sync.WaitGroup
 	defer all.Wait()
-	for name, run := range map[string]func(*testing.T, func(options) *drill){
-		"bad-row": badRow, "dead-letter": deadLetter, "frozen-broker": frozenBroker, "frozen-walsender": frozenWalsender, "filling-slot": fillingSlot,
-		"killed": killed, "polling": stalledPolling,
-		"idle": idle, "busy": busy, "large-transaction": largeTransaction,
-	} {
+	drills := map[string]script{
+		"dead-letter": deadLetter, "frozen-walsender": frozenWalsender, "filling-slot": fillingSlot, "killed": killed, "polling": stalledPolling,
+		"idle": idle, "busy": busy, "large-transaction-14": largeTransaction("14"), "large-transaction-18": largeTransaction("18"),
+	}
+	for name, start := range brokers {
+		drills["broker-"+name] = func(t *testing.T, deploy func(options) *drill) {
+			b := start(t)
+			badRow(b.deploy(deploy))
+			frozenBroker(b.deploy(deploy), b)
+		}
+	}
+	for name, run := range drills {
 		all.Go(func() { // t.Parallel would run only as many as there are cores
 			t.Run(name, func(t *testing.T) {
 				jobs := 0
@@ -128,14 +138,16 @@ func (d *drill) ends(alert string) {
 	})
 }
 
-func badRow(t *testing.T, deploy func(options) *drill) {
-	d := deploy(options{})
-	p := d.start(2)[0]
+func badRow(d *drill) {
+	all := d.start(2)
+	p := all[0]
 	d.write("order item")
 	d.names(p, "the bad row", "Halted until somebody acts", "<code>walferry dlq add --database shop ", "the event with id")
 	d.fires("WalferryHalted", time.Minute)
-	d.follow("WalferryHalted", p, position(t, p))
+	d.follow("WalferryHalted", p, position(d.T, p))
 	d.ends("WalferryHalted")
+	all[1].Stop()
+	p.Stop()
 }
 
 func deadLetter(_ *testing.T, deploy func(options) *drill) {
@@ -146,23 +158,31 @@ func deadLetter(_ *testing.T, deploy func(options) *drill) {
 	d.fires("WalferryDeadLetters", firesWithin)
 }
 
-func frozenBroker(t *testing.T, deploy func(options) *drill) {
-	kafka, err := servers.Kafka(t.Context(), servers.KafkaOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = kafka.Close() })
-	d := deploy(options{brokers: []string{kafka.Addr()}})
+func frozenBroker(d *drill, b broker) {
 	all := d.start(2)
-	thaw := d.freeze(kafka.PID())
+	thaw := d.freeze(b.pid)
 	d.write("order")
-	d.names(all[0], "the broker", "Not delivering", "the broker does not acknowledge")
-	d.names(all[1], "the stall, on the standby", "Stalled: nobody publishes")
+	var witness *site.Process // if sessions fail, the instances take turns
+	site.Await(d.T, "the side", func() error {
+		var got []guard.Progress
+		for _, witness = range all {
+			if p := statusOf(witness).Progress; p != nil {
+				if got = append(got, *p); p.Side == guard.Broker || p.Side == guard.Store && b.keepsState {
+					return nil
+				}
+			}
+		}
+		return fmt.Errorf("got %+v", got)
+	})
+	d.names(witness, "the broker", `class="bad"`, "of WAL wait")
+	for _, p := range all {
+		d.names(p, "the stall", `class="bad"`, "of WAL wait, and nothing was confirmed")
+	}
 	d.fires("WalferryStalled", firesWithin)
-	d.ask(all[0], 1, "status", "stalled by broker")
+	d.ask(witness, 1, "status", "stalled by ")
 	thaw()
 	d.ends("WalferryStalled")
-	d.Do(0, "reconcile")
+	b.check(d)
 }
 
 func frozenWalsender(t *testing.T, deploy func(options) *drill) {
@@ -227,8 +247,11 @@ func fillingSlot(t *testing.T, deploy func(options) *drill) {
 func killed(_ *testing.T, deploy func(options) *drill) {
 	d := deploy(options{})
 	d.start(1)[0].Kill()
+	d.write("order")
+	d.Do(0, "status", "unknown", "no walferry read")
 	d.fires("WalferryDatabaseGone", firesWithin)
 	d.fires("WalferryDown", firesWithin)
+	d.Do(1, "status", "stalled by bridge", "no walferry reads the slot, and its checkpoint is")
 }
 
 func stalledPolling(t *testing.T, deploy func(options) *drill) {
@@ -294,31 +317,4 @@ func busy(t *testing.T, deploy func(options) *drill) {
 		})
 	})
 	d.staysHealthy(*healthyFor, all)
-}
-
-// largeTransaction stretches the decoding of a transaction without events, by stopping the walsender in the middle of it.
-func largeTransaction(t *testing.T, deploy func(options) *drill) {
-	d := deploy(options{pg: site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"shared_buffers": "16MB"}})})
-	all := d.start(2)
-	conn, _ := d.begin()
-	_, err := conn.Exec(t.Context(), "INSERT INTO other SELECT generate_series(1, 2000000)")
-	d.Check(err)
-	d.CaughtUp()
-	pid := d.walsender()
-	thaw := d.freeze(pid)
-	_, err = conn.Exec(t.Context(), "COMMIT")
-	d.Check(err)
-	for waits := "WalSender"; strings.HasPrefix(waits, "WalSender"); {
-		thaw()
-		<-time.After(5 * time.Millisecond)
-		d.freeze(pid)
-		d.Check(conn.QueryRow(t.Context(), "SELECT coalesce(wait_event, '') FROM pg_stat_activity WHERE pid = $1", pid).Scan(&waits))
-	}
-	d.write("order")
-	if seen := d.staysHealthy(58*time.Second, all); seen[guard.Decoding] == 0 {
-		t.Error("no instance has seen the transaction")
-	}
-	thaw()
-	d.CaughtUp()
-	d.staysHealthy(time.Minute, all)
 }

@@ -32,6 +32,7 @@ type scene struct {
 type options struct {
 	pg       *servers.PG
 	brokers  []string
+	sink     string // the keys of another broker than Kafka
 	database string // more keys of the database
 	table    string // more keys of the table
 
@@ -52,7 +53,7 @@ func newScene(t *testing.T, o options) *scene {
 	if o.pg == nil {
 		o.pg = limited(t)
 	}
-	if o.brokers == nil {
+	if o.brokers == nil && o.sink == "" {
 		o.brokers = site.Kafka(t)
 	}
 	s := &scene{site.On(t, o.pg), o.pg, o.polls}
@@ -64,11 +65,14 @@ func newScene(t *testing.T, o options) *scene {
 	if o.stateInPostgres {
 		state, letters = "state: {store: postgres}", ""
 	}
+	rest := fmt.Sprintf("kafka: {brokers: [%s]%s}\n%s", strings.Join(o.brokers, ", "), letters, state)
+	if o.sink != "" {
+		rest = o.sink
+	}
 	s.Configure(fmt.Sprintf(`
 databases:
   - {name: shop, dsn: '%s', password: %s, %s, outbox: [{table: outbox, topic: '$NAME.{aggregatetype}', %s}], %s}
-kafka: {brokers: [%s]%s}
-%s`, s.DSNOf(s.Name), secret, source, o.table, o.database, strings.Join(o.brokers, ", "), letters, state))
+%s`, s.DSNOf(s.Name), secret, source, o.table, o.database, rest))
 	s.Do(0, "init --admin-dsn "+s.DSN)
 	s.Exec("CREATE TABLE other (n int); GRANT SELECT ON outbox TO " + s.Name)
 	t.Cleanup(func() {
