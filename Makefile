@@ -117,7 +117,8 @@ alerts: servers prometheus ## Test the alert rules, their runbooks and the dashb
 
 .PHONY: drills
 drills: servers prometheus ## Cause stalls and losses on real servers, and measure when alerts fire; about 12 minutes (HEALTHY=2m: shorter)
-	$(in_memory); $(GO) test -count=1 -tags prometheus -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(GO) test -count=1 -tags prometheus,rabbitmq -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis (needs redis-server)
@@ -186,7 +187,9 @@ poison: servers build ## Publish 200,000 events with 1 % poison under crashes, a
 	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration/poison
 
 .PHONY: control
-control: servers ## Reload 50 times and pause 20 times under load, and find events among 1,000,000
+control: servers ## Reload 50 times and pause 20 times under load, with each broker and source, and find events among 1,000,000
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(GO) test -count=1 -v -timeout 0 -tags rabbitmq -parallel 4 -run UnderLoad ./test/brokers -reloads 50 -pauses 20
 	$(in_memory); $(GO) test -count=1 -v -timeout 0 -run 'UnderLoad|TestFindReadsLittle' ./test/oncall -reloads 50 -pauses 20 -events 1000000
 
 .PHONY: memory

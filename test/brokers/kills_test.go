@@ -33,12 +33,7 @@ func TestKills(t *testing.T) {
 		publishes(s, bridge)
 		load.Stop()
 		s.CaughtUp()
-		proof := load.Prove(func() (bodies [][]byte) {
-			for _, m := range s.received() {
-				bodies = append(bodies, m.body)
-			}
-			return bodies
-		})
+		proof := load.Prove(s.bodies)
 		if s.deduplicates && len(proof.Duplicated) > 0 {
 			s.T.Errorf("got %v, want no duplicates", proof)
 		}

@@ -83,6 +83,14 @@ func (s *scene) write(texts ...string) {
 	}
 }
 
+// bodies returns those of all messages so far.
+func (s *scene) bodies() (all [][]byte) {
+	for _, m := range s.received() {
+		all = append(all, m.body)
+	}
+	return all
+}
+
 // mustHave waits until a topic has these events. Those of different keys may have any order.
 func (s *scene) mustHave(topic, want string) {
 	s.T.Helper()
