@@ -40,6 +40,28 @@ func TestStatusNamesAGapWithoutABridge(t *testing.T) {
 	}, onKafka)
 }
 
+func TestStatusNamesAStallWithoutABridge(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		p := d.Run()
+		d.write("order", "a", "1")
+		d.awaitEvents(1)
+		d.AwaitQuery("true", "SELECT total_txns > 0 FROM pg_stat_replication_slots WHERE slot_name = $1", d.Name)
+		p.Stop()
+		d.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+		d.write("order", "a", "2")
+		d.Exec(`UPDATE walferry_state.checkpoints
+			SET value = convert_to(jsonb_set(convert_from(value, 'UTF8')::jsonb, '{time}', to_jsonb(now() - interval '61 s'))::text, 'UTF8')
+			WHERE position('"system_id"' IN value) > 0`)
+		site.Await(d.T, "the stall", func() error { // status waits only briefly for the checkpoint
+			if status := d.Start("status"); status.Wait() != 1 || !strings.Contains(status.Output(), "no walferry reads the slot, and its checkpoint is") {
+				return fmt.Errorf("got %s", status.Output())
+			}
+			return nil
+		})
+	}, inFile)
+}
+
 func TestTheHolderOfALockIsNamed(t *testing.T) {
 	onEach(t, func(d *desk) {
 		d.setUp("")

@@ -2,8 +2,12 @@ package oncall
 
 import (
 	"flag"
+	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -90,6 +94,44 @@ func TestALostSlotIsNotRecoveredDuringAPause(t *testing.T) {
 		d.Do(0, "resume --wait 1ms")
 		d.awaitEvents(1)
 	}, onKafka)
+}
+
+func TestResumeSaysWhoContinues(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		d.Do(0, "pause")
+		d.Do(0, "resume --wait 100ms", "resumed, but no walferry was seen to continue")
+
+		d.Do(0, "pause")
+		p := d.Run()
+		p.AwaitState("paused")
+		d.Do(0, "resume --wait 1m", "resumed: ", "has taken the source of its events")
+		p.Stop()
+	}, inFile, marked)
+}
+
+func TestResumeNamesAHolderThatHasNeverLetGo(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		config, err := pgconn.ParseConfig(d.DSN)
+		d.Check(err)
+		config.RuntimeParams["replication"], config.RuntimeParams["wal_sender_timeout"] = "database", "0"
+		site.Await(d.T, "the holder's pid", func() error { // resume waits only briefly for Postgres
+			d.Do(0, "pause")
+			holder, err := pgconn.ConnectConfig(d.T.Context(), config)
+			d.Check(err)
+			defer holder.Close(d.T.Context())
+			d.Check(pglogrepl.StartReplication(d.T.Context(), holder, d.Name, 0, pglogrepl.StartReplicationOptions{
+				Mode: pglogrepl.LogicalReplication, PluginArgs: []string{"proto_version '1'", "publication_names 'p'"},
+			}))
+			d.AwaitQuery("true", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+			said := d.Do(0, "resume --wait 1s")
+			if !strings.Contains(said, fmt.Sprint("pid ", holder.PID())) || !strings.Contains(said, "has never let go of the source, and may hang") {
+				return fmt.Errorf("got %s", said)
+			}
+			return nil
+		})
+	}, inFile)
 }
 
 func TestAPauseNeedsAStore(t *testing.T) {
