@@ -95,7 +95,7 @@ type ReaderOptions struct {
 	// Waits is an optional callback, called once for each partition that an open Kafka transaction blocks, with the transaction's first offset. If
 	// Waits is set, the Reader waits for such transactions without a timeout.
 	Waits func(topic string, partition int32, offset int64)
-	// Samples makes fetches small, for reads that end early. A fetch still has at least one batch.
+	// Samples makes fetches small, and fetches nothing ahead, for reads that end early. A fetch still has at least one batch.
 	Samples bool
 }
 
@@ -111,13 +111,13 @@ type Reader struct {
 
 // NewReader returns a Reader that reaches the brokers with opts. Its client is closed by Close, or when ctx ends.
 func NewReader(ctx context.Context, opts []kgo.Opt, o ReaderOptions) (*Reader, error) {
-	perPartition := int32(partitionBytes)
+	perPartition, buffered := int32(partitionBytes), fetches
 	if o.Samples {
-		perPartition = sampleBytes
+		perPartition, buffered = sampleBytes, 0
 	}
 	client, err := NewClient(ctx, slices.Concat(opts, []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), // a partition's last offset may be a transaction marker
-		kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(perPartition), kgo.MaxConcurrentFetches(fetches),
+		kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(perPartition), kgo.MaxConcurrentFetches(buffered),
 		kgo.FetchMaxWait(500 * time.Millisecond), // short, because brokers do not complete a waiting fetch when a transaction ends
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 	})...)

@@ -4,12 +4,16 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"os"
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/walferry/walferry/internal/ops/find"
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -103,6 +107,9 @@ func TestFindReadsLittle(t *testing.T) {
 				COMMIT; END LOOP; END $$`, *events-1, transaction))
 			d.CaughtUp()
 			p.Stop()
+			if *events >= 1_000_000 { // fewer fit into a few batches
+				d.fetchesLittle()
+			}
 			most := int64(0)
 			for _, n := range []int{0, *events / 7, *events / 2, *events - 500} {
 				id := d.Query("SELECT id FROM outbox WHERE payload::text = $1", fmt.Sprint(n))
@@ -122,6 +129,32 @@ func TestFindReadsLittle(t *testing.T) {
 				t.Errorf("--all has read %d records, want %d", got, *events)
 			}
 		})
+	}
+}
+
+// fetchesLittle compares the bytes that find gets from the servers with those of the whole topic. A broker sends whole batches.
+func (d *desk) fetchesLittle() {
+	// Linux adds what a process has read to the count of its parent.
+	received := func(args ...string) (n int64) {
+		cmd := exec.CommandContext(d.T.Context(), "sh", append([]string{"-c", `"$@" >/dev/null; cat /proc/$$/io`, "sh", site.Binary(d.T), "find"}, args...)...)
+		cmd.Dir, cmd.Env = d.Dir, []string{"SITE_ADMIN=" + servers.HeldAddr(d.T), "PATH=" + os.Getenv("PATH")}
+		output, err := cmd.Output()
+		d.Check(err)
+		_, err = fmt.Sscanf(string(output), "rchar: %d", &n)
+		d.Check(err)
+		return n
+	}
+	var all []int64
+	for id := range strings.FieldsSeq(d.Query("SELECT string_agg(id::text, ' ') FROM outbox WHERE payload::text::int % $1 = 7", *events/50+1)) {
+		d.find("delivered", id)
+		all = append(all, received(id))
+	}
+	slices.Sort(all)
+	whole, most := received("--all", neverWritten), all[len(all)-1]
+	d.T.Logf("of %d bytes, %d searches have fetched at most %.1f %%, and %.1f %% in the median",
+		whole, len(all), 100*float64(most)/float64(whole), 100*float64(all[len(all)/2])/float64(whole))
+	if most > whole/20 {
+		d.T.Error("that is more than a twentieth")
 	}
 }
 
