@@ -40,6 +40,7 @@ func (w *world) runRecover() {
 		w.recover()
 		return
 	}
+	w.resume()
 	w.start("--recover")
 	w.slotLost, w.gap, w.disturbed = false, false, false
 	w.settle()
@@ -52,6 +53,7 @@ func (w *world) acceptGap(recoverLater bool) {
 		return
 	}
 	w.stop()
+	w.resume()
 	w.rest()
 	missed := slices.DeleteFunc(w.model.Hide(), func(n int) bool { return slices.Contains(w.unsent, n) })
 	w.unnoticed = nil

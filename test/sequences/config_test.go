@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,6 +30,9 @@ func (w *world) writeConfigWithout(left *table) {
 		}
 	}
 	database := object{"name": w.name, "dsn": w.dsn, "outbox": outbox}
+	if w.drains > 0 {
+		database["drain_timeout"] = fmt.Sprint(30+w.drains, "s")
+	}
 	if w.options[retain] {
 		database["retain"] = object{"max_age": "1h"}
 	}

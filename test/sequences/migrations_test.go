@@ -45,7 +45,7 @@ func (w *world) renameColumn(t *table, rows []row) {
 }
 
 // remembered reports whether a bridge has run with today's configuration.
-func (w *world) remembered() bool { return w.runChecked() != down }
+func (w *world) remembered() bool { return w.runChecked() != down && !w.paused }
 
 // retypeColumn rewrites the table. After that, commands may refuse to publish to a compacted topic.
 func (w *world) retypeColumn(t *table, rows []row) {

@@ -33,7 +33,7 @@ func (w *world) observe(o model.Observation) {
 	if !slices.Equal(before, w.letters) {
 		w.tell("-> dead letters %v", o.Letters)
 	}
-	o.Rows, o.Parking, w.observed = w.rows(), w.options[parkKeys], true
+	o.Rows, o.Parking, o.Paused, w.observed = w.rows(), w.options[parkKeys], w.paused, true
 	for _, v := range w.model.Observe(o) {
 		w.violate(v)
 	}

@@ -48,7 +48,7 @@ type step struct {
 	index  int // in the whole sequence of the seed
 	verb   string
 	rows   []row
-	option option // what configure turns on or off
+	option option // what configure or reload turns on or off
 	pick   int    // chooses among the tables or dead letters that exist by then
 }
 
@@ -107,13 +107,13 @@ func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 		gap = !polls && (verb == "lose-slot" || verb == "unpublish" || verb == "partition") || gap && !strings.HasSuffix(verb, "recover") && verb != "accept-gap"
 		add(verb)
 	}
-	add("recover", "reconcile", "clean-up")
+	add("recover", "resume", "reconcile", "clean-up")
 	return p
 }
 
 // prepares reports whether the steps so far may give verb something to work on.
 func (p plan) prepares(verb string) bool {
-	need := map[string]string{"retry": "bad-row", "discard": "bad-row", "dlq-add": "bad-row", "rewrite": "discard"}[verb]
+	need := map[string]string{"retry": "bad-row", "discard": "bad-row", "dlq-add": "bad-row", "rewrite": "discard", "resume": "pause"}[verb]
 	return need == "" || slices.ContainsFunc(p.steps, func(s step) bool { return s.verb == need })
 }
 
@@ -122,6 +122,7 @@ func (d dice) verbs(o options, migrates bool) []string {
 	weights := map[string]int{
 		"bad-row": 5, "roll-back": 1, "run": 2, "stop": 1, "kill": 2, "lose-slot": 3, "unpublish": 2, "configure": 4, "add-tenant": 2,
 		"replay-table": 2, "retry": 3, "discard": 4, "rewrite": 8, "reconcile": 1, "repair": 2, "prune": 2,
+		"pause": 3, "resume": 5, "reload": 4,
 	}
 	if migrates {
 		for _, verb := range migrations {
@@ -150,13 +151,16 @@ func (d dice) step(index int, verb string) step {
 		}
 	}
 	switch verb {
-	case "write", "roll-back", "kill", "commit-late":
+	case "write", "roll-back", "kill", "commit-late", "pause":
 		add(1+d.IntN(3), "", "", "", "", "null")
 	case "bad-row":
 		add(1, "big", "big", "big", "big", "no-key", "illegal-topic")
 		add(d.IntN(2), "")
 	case "unpublish", "add-tenant", "switch-to-wal":
 		add(d.IntN(3), "", "", "", "", "null", "big")
+	case "reload":
+		add(1+d.IntN(3), "", "", "", "", "null")
+		fallthrough
 	case "configure":
 		s.option = oneOf(d, largeRecords, largeRecords, largeRecords, claimCheck, claimCheck, tenantHeader, tenantHeader,
 			onlyTopicA, deadLetter, parkKeys, exactlyOnce, orderColumn)

@@ -104,6 +104,10 @@ func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
 	if !w.polls() {
 		return
 	}
+	if w.paused {
+		w.expect(w.command("switch-to-wal"), exitError)
+		w.resume()
+	}
 	if w.rest(); stopFirst {
 		w.stop()
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -96,15 +97,20 @@ func (p *process) hasEnded() bool {
 
 type status struct{ State, Since string }
 
-// status is empty while the process does not answer.
-func (p *process) status() status {
-	answer, err := (&http.Client{Timeout: 5 * time.Second}).Get("http://" + p.admin + "/status")
+// get returns a page of the admin server, which is empty while the process does not answer.
+func (p *process) get(path string) []byte {
+	answer, err := (&http.Client{Timeout: 5 * time.Second}).Get("http://" + p.admin + path)
 	if err != nil {
-		return status{}
+		return nil
 	}
 	defer answer.Body.Close()
+	page, _ := io.ReadAll(answer.Body)
+	return page
+}
+
+func (p *process) status() status {
 	var body []status
-	if json.NewDecoder(answer.Body).Decode(&body) != nil || len(body) == 0 {
+	if json.Unmarshal(p.get("/status"), &body) != nil || len(body) == 0 {
 		return status{}
 	}
 	return body[0]
@@ -134,18 +140,21 @@ func (w *world) start(args ...string) {
 const (
 	down     = "down"
 	halted   = "halted"
+	paused   = "paused"
 	caughtUp = "caught up"
 )
 
 // settle waits until nothing moves, has the model judge that, and returns the state of the bridge.
 func (w *world) settle() string {
 	state, p := down, w.bridge
-	w.await("the bridge has caught up, halted or ended", func() bool {
+	w.await("the bridge has caught up, paused, halted or ended", func() bool {
 		if p == nil || p.hasEnded() {
 			return true
 		}
 		switch s := p.status(); {
-		case s.State == "streaming" && w.source.confirmed():
+		case s.State == "paused" && w.paused:
+			state = paused
+		case s.State == "streaming" && !w.paused && w.source.confirmed():
 			state = caughtUp
 		case s.State == "failed":
 			state = halted

@@ -31,7 +31,10 @@ func (w *world) do(s step) {
 		"lose-slot":     w.loseSlot,
 		"unpublish":     func() { w.unpublish(t, s.rows) },
 		"add-tenant":    func() { w.addTenant(s.rows) },
-		"configure":     func() { w.toggle(s.option) },
+		"configure":     func() { w.toggle(s.option, w.reconfigure) },
+		"reload":        func() { w.reload(s, write) },
+		"pause":         func() { w.pause(write) },
+		"resume":        w.resume,
 		"rename-table":  func() { w.renameTable(t, s.rows) },
 		"rename-column": func() { w.renameColumn(t, s.rows) },
 		"retype-column": func() { w.retypeColumn(t, s.rows) },
@@ -115,12 +118,13 @@ func (w *world) reconfigure(change func()) {
 	}
 }
 
-func (w *world) toggle(o option) {
+// toggle turns an option on or off, and leaves it to apply to tell the bridge.
+func (w *world) toggle(o option, apply func(change func())) {
 	if !w.supports(o) {
 		w.refuse(o)
 		return
 	}
-	w.reconfigure(func() {
+	apply(func() {
 		w.options[o] = !w.options[o]
 		w.tell("%s=%t", o, w.options[o])
 		w.model.Reconfigured = true
@@ -143,6 +147,7 @@ func (w *world) compact() {
 
 // cleanUp corrects the configuration and uses each remedy. Whatever came before, that must leave nothing to wait for.
 func (w *world) cleanUp() {
+	w.resume()
 	if w.run() != caughtUp || len(w.letters)+len(w.unsent) > 0 || w.disturbed {
 		w.stop()
 		maps.Copy(w.options, options{deadLetter: true, largeRecords: true, onlyTopicA: false})

@@ -79,6 +79,8 @@ type world struct {
 	bridge    *process // nil if none was started, or it has ended
 	crashed   bool     // the last bridge was killed
 	observed  bool     // the model has seen all that the bridge has done
+	paused    bool     // `walferry pause` has succeeded
+	drains    int      // seconds that reloads have added to drain_timeout
 	slotLost  bool
 	gap       bool           // recover has work to do
 	disturbed bool           // the bridge has a reason to report a gap

@@ -64,6 +64,7 @@ type Observation struct {
 	Discard  int      // the event that the user has given up in this step, or 0
 	Output   string   // of the step's command
 	Parking  bool     // park_keys is on
+	Paused   bool     // a pause has been in effect since the last observation
 	CaughtUp bool     // the bridge runs, and has confirmed all writes
 	Replayed bool     // a replay of all rows has succeeded
 	Verdict  *Verdict

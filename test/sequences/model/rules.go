@@ -14,6 +14,7 @@ const (
 	Stale      = "stale"       // the last record of a key in a compacted topic is not the newest that was delivered
 	Parked     = "parked"      // an event overtook an open dead letter of its key, in spite of park_keys
 	Withheld   = "withheld"    // an event was published that is discarded, or stays a dead letter
+	Unpaused   = "unpaused"    // the bridge published during a pause
 	Needless   = "needless"    // a good event became a dead letter, and nothing parks it
 	Repeated   = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record
 	Dangling   = "dangling"    // an event first arrived as a reference to a row that is gone
@@ -69,6 +70,9 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 		m.violate(Withheld, "%s was published (%s), but is discarded", e, r.Path)
 	case e.open && slices.Contains(o.Letters, e.N):
 		m.violate(Withheld, "%s was published (%s), but stays a dead letter", e, r.Path)
+	}
+	if o.Paused && r.Path == Stream {
+		m.violate(Unpaused, "%s was published during a pause", e)
 	}
 	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse. A repair may not.
 	visible := slices.Contains(e.forms, r.Reference) || e.forms != nil && o.Verdict != nil

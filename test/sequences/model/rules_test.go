@@ -43,6 +43,8 @@ func TestRules(t *testing.T) {
 		{"newest missing", compacted, seen{{Records: records(Stream, 1), CaughtUp: true}}, []string{Lost}},
 		{"letter vanishes", plain, seen{letter, {}}, []string{Lost}},
 		{"letter discarded", plain, seen{letter, {Discard: 1, CaughtUp: true, Verdict: agree}, {Rows: second}}, nil},
+		{"in spite of a pause", plain, seen{{Records: records(Stream, 1), Paused: true}}, []string{Unpaused}},
+		{"recovered during a pause", plain, seen{{Records: records(Table, 1), Paused: true}}, nil},
 		{"rolled back", plain, seen{{Records: records(Stream, 0)}}, []string{Invented}},
 		{"other value", plain, seen{{Records: changed(1, func(r *Record) { r.Value = new("w") })}}, []string{Invented}},
 		{"no value", plain, seen{{Records: changed(1, func(r *Record) { r.Value = nil })}}, []string{Invented}},
