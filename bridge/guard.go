@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -45,7 +46,9 @@ func (b *Bridge) own() guard.Own {
 	}
 	switch {
 	case b.state != nil && s.keeper.Load() == nil:
-		o.Waits = guard.Store
+		if o.Waits = guard.Store; time.Since(s.began) < storeMoment {
+			o.Waits = s.failed
+		}
 	case state != Streaming && state != Draining, s.inflight.Pending() > 0:
 		o.Waits = guard.Broker
 	case o.Delivered > s.confirmable():
@@ -58,12 +61,26 @@ func (b *Bridge) own() guard.Own {
 type holder struct {
 	*session        // nil once it has ended
 	pid      string // of its walsender
+	began    time.Time
+	failed   guard.Side // Store or Broker, if the last session that has ended could not open it
 }
+
+// storeMoment is how long a healthy store may take to open. Each session begins with that, and the guard looks just then.
+const storeMoment = 2 * time.Second
 
 // holdSlot shows the session to the guard until end is called.
 func (s *session) holdSlot() (end func()) {
-	s.latest.Store(&holder{s, s.stream.PID()})
-	return func() { s.latest.Store(&holder{pid: s.stream.PID()}) }
+	s.latest.Store(&holder{s, s.stream.PID(), time.Now(), cmp.Or(s.latest.Load(), &holder{}).failed})
+	return func() {
+		ended := &holder{pid: s.stream.PID()}
+		switch {
+		case s.state != nil && s.keeper.Load() == nil:
+			ended.failed = guard.Store
+		case s.sink == nil:
+			ended.failed = guard.Broker
+		}
+		s.latest.Store(ended)
+	}
 }
 
 // reportSlot is called with the slot's state after each poll of the session.

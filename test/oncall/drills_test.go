@@ -180,6 +180,9 @@ func frozenBroker(d *drill, b broker) {
 	}
 	d.fires("WalferryStalled", firesWithin)
 	d.ask(witness, 1, "status", "stalled by ")
+	if !b.keepsState && strings.Contains(d.Said(), `"side":"store"`) {
+		d.T.Error("walferry has blamed the store, which is healthy")
+	}
 	thaw()
 	d.ends("WalferryStalled")
 	b.check(d)
