@@ -46,6 +46,7 @@ func (s *session) resume(ctx context.Context) error {
 	if s.txn() != nil {
 		s.txn().attach(k)
 	}
+	memory.Load(s.store.Values())
 	r, rewrite, err := s.resumePoint(ctx, s.store.Values()[key], found)
 	if err != nil {
 		return err
@@ -104,6 +105,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	if err != nil {
 		return r, false, err
 	}
+	wiring.Memory(s.options.Options).Align(c, s.stream.Publication)
 	if s.txn() == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
 		found.Sent = s.sent.CommitLSN
 	}

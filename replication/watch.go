@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"syscall"
 	"time"
@@ -99,7 +100,13 @@ func (w *Watch) checkPublication(ctx context.Context, slot *Slot) error {
 		return err
 	}
 	before := cmp.Or(w.known, w.Stream.Publication)
-	if changed := before.Membership.Changed(p.Membership); changed != "" {
+	was := maps.Clone(before.Membership)
+	for oid, name := range p.Names { // under a new name, a table may still match its pattern
+		if former := before.Names[oid]; former != "" && was[name] == "" {
+			was[name] = before.Membership[former]
+		}
+	}
+	if changed := was.Changed(p.Membership); changed != "" {
 		return &GapError{Slot: slot.Name, Reason: changed, From: slot.ConfirmedFlush}
 	}
 	if slices.Equal(before.Matches, p.Matches) {

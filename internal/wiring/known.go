@@ -72,6 +72,11 @@ func Remember(o Options, values state.Values) Options {
 	return o
 }
 
+// align is known.Memory.Align, by the memory among values.
+func (o Options) align(values state.Values, c *checkpoint.Checkpoint, p *replication.Publication) {
+	Remember(o, values).memory.Align(c, p)
+}
+
 // Recall is Remember for a caller that has not read the store. It does nothing if o has a memory.
 func Recall(ctx context.Context, o Options) (Options, error) {
 	store := State(o)

@@ -40,6 +40,33 @@ func TestStatusNamesAGapWithoutABridge(t *testing.T) {
 	}, onKafka)
 }
 
+func TestARenameHidesNoGap(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		d.configure(strings.Replace(d.entry("", ""), "table: outbox", "table: 'public.outbox*'", 1))
+		p := d.Run()
+		p.AwaitState("streaming")
+		d.Exec(`ALTER PUBLICATION p DROP TABLE outbox;
+			INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'a', 'placed', '1');
+			ALTER PUBLICATION p ADD TABLE outbox;
+			ALTER TABLE outbox RENAME TO outbox_new`)
+		p.AwaitOutput("public.outbox_new was taken out of the publication and put back")
+		p.Kill()
+		d.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+
+		d.configure(strings.Replace(d.entry("", ""), "table: outbox", "table: outbox_new", 1))
+		d.Do(67, "prune --keep 1h", "taken out of the publication")
+		d.Do(1, "doctor", "taken out of the publication")
+		p = d.Run()
+		p.AwaitOutput("taken out of the publication")
+		p.Kill()
+		d.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", d.Name)
+		d.Do(0, "recover")
+		d.awaitEvents(1)
+		d.Run().AwaitState("streaming")
+	}, inFile)
+}
+
 func TestStatusNamesAStallWithoutABridge(t *testing.T) {
 	onEach(t, func(d *desk) {
 		d.setUp("")

@@ -187,6 +187,9 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 	if err != nil {
 		return err
 	}
+	if o, err := wiring.Recall(ctx, p.wiring); err == nil { // checkSources reports the error
+		wiring.Memory(o).Align(c, p.publication)
+	}
 	server := checkpoint.ServerState{
 		Slot: slot.Name, SystemID: p.server.SystemID, Timelines: p.timelines,
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: p.publication.Membership,

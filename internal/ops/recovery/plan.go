@@ -40,6 +40,8 @@ func (r *recovery) plan(ctx context.Context) error {
 			return err
 		}
 	}
+	wiring.Memory(r.Options.Options).Align(c, r.publication)
+	wiring.Memory(r.Options.Options).Align(current, r.publication)
 	if r.bound, err = r.boundOf(c, checkpoint.Index(values, key)); err != nil {
 		return err
 	}

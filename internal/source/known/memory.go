@@ -183,6 +183,27 @@ func (m *Memory) See(p *replication.Publication) {
 	})
 }
 
+// Align makes checkpoint c, which may be nil, comparable with the publication p. It changes c only if a table was renamed since, and also
+// taken out of the publication and put back. By its name alone, that would pass for a new table, and for no gap.
+func (m *Memory) Align(c *checkpoint.Checkpoint, p *replication.Publication) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for oid, name := range p.Names {
+		t := m.byOID[oid]
+		if c == nil || t == nil || !t.Present || c.Membership[name] != "" {
+			continue
+		}
+		for _, former := range slices.Backward(t.Names) {
+			if row := c.Membership[former]; row != "" {
+				if row != p.Membership[name] && p.Membership[former] == "" {
+					c.Membership[name] = row
+				}
+				break
+			}
+		}
+	}
+}
+
 // note remembers a table that was a source under a name, unless it is known. The caller holds the lock.
 func (m *Memory) note(oid uint32, name string) {
 	if m.byOID[oid] == nil {

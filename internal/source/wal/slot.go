@@ -24,8 +24,9 @@ const waitEvery = 250 * time.Millisecond
 type Slot struct {
 	Config     replication.Config // without Conn
 	ConnConfig func() (*pgx.ConnConfig, error)
-	Store      state.Store                                                         // may be nil
-	Checkpoint func(context.Context) (*checkpoint.Checkpoint, state.Values, error) // fails if there is none
+	Store      state.Store                                                          // may be nil
+	Checkpoint func(context.Context) (*checkpoint.Checkpoint, state.Values, error)  // fails if there is none
+	Align      func(state.Values, *checkpoint.Checkpoint, *replication.Publication) // see known.Memory.Align
 }
 
 // Verify implements source.Source.
@@ -55,6 +56,7 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 	if err != nil {
 		return m, nil, err
 	}
+	s.Align(values, c, publication)
 	_, err = c.Resume(checkpoint.ServerState{
 		Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines,
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,
