@@ -27,7 +27,7 @@ func TestKilledRunner(t *testing.T) {
 	db, s := newRunnerDatabase(t), newStream(t, 4)
 	for i := range *kills {
 		s.produce(i*each, (i+1)*each, keys)
-		consumer, err := startConsumer(t.Context(), "TestRunnerProcess", s.name, db.dsn)
+		consumer, err := startConsumer(t.Context(), "runner", s.name, db.dsn)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func TestKilledRunner(t *testing.T) {
 		consumer.kill()
 	}
 	s.produce(*kills*each, (*kills+1)*each, keys)
-	last, err := startConsumer(t.Context(), "TestRunnerProcess", s.name, db.dsn)
+	last, err := startConsumer(t.Context(), "runner", s.name, db.dsn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestFrozenRunner(t *testing.T) {
 	const records = 20_000
 	db, s := newRunnerDatabase(t), newStream(t, 4)
 	s.produce(0, records, 40)
-	frozen, err := startConsumer(t.Context(), "TestRunnerProcess", s.name, db.dsn)
+	frozen, err := startConsumer(t.Context(), "runner", s.name, db.dsn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestFrozenRunner(t *testing.T) {
 	if err := frozen.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	next, err := startConsumer(t.Context(), "TestRunnerProcess", s.name, db.dsn)
+	next, err := startConsumer(t.Context(), "runner", s.name, db.dsn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,15 +111,11 @@ func (db *database) inOrder(records int) {
 	}
 }
 
-// TestRunnerProcess is the service that these tests start.
-func TestRunnerProcess(t *testing.T) {
-	topic := os.Getenv("CONSUME_TOPIC")
-	if topic == "" {
-		t.Skip("other tests run it")
-	}
-	pool, err := pgxpool.New(t.Context(), os.Getenv("CONSUME_DSN"))
+// runnerProcess is the service that these tests start.
+func runnerProcess(ctx context.Context, topic string) error {
+	pool, err := pgxpool.New(ctx, os.Getenv("CONSUME_DSN"))
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	var first sync.Once
 	handle := func(ctx context.Context, r *kgo.Record) error {
@@ -137,9 +133,7 @@ func TestRunnerProcess(t *testing.T) {
 	// A static member: Kafka gives its partitions to the next process at once.
 	runner, err := consume.New(cfg, handle, kgo.SeedBrokers(strings.Split(os.Getenv("CONSUME_KAFKA"), ",")...), kgo.InstanceID("consumer"))
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
-	if err := runner.Run(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	return runner.Run(ctx)
 }

@@ -57,7 +57,7 @@ func (m *meter) count(records int) {
 	}
 }
 
-func (m *meter) rate(t *testing.T) float64 {
+func (m *meter) rate(t testing.TB) float64 {
 	t.Helper()
 	select {
 	case took := <-m.end:
@@ -117,45 +117,48 @@ func (s *stream) runner(n int, handle func(ctx context.Context, r *kgo.Record) e
 	return m.rate(s.t)
 }
 
-// interleave measures base and ours in turns, and logs medians and ranges. Unless what says otherwise, they are events per second.
-func interleave(t *testing.T, what string, target float64, base, ours func() float64) {
-	t.Helper()
-	var a, b, ratios []float64
+// interleave measures base and ours in turns, reports the median of their ratios, and logs medians and ranges. Unless what says otherwise,
+// they are events per second.
+func interleave(b *testing.B, what, metric string, base, ours func() float64) {
+	b.Helper()
+	var theirs, mine, ratios []float64
 	for range rounds {
-		a, b = append(a, base()), append(b, ours())
-		ratios = append(ratios, b[len(b)-1]/a[len(a)-1])
+		theirs, mine = append(theirs, base()), append(mine, ours())
+		ratios = append(ratios, mine[len(mine)-1]/theirs[len(theirs)-1])
 	}
-	for _, all := range [][]float64{a, b, ratios} {
+	for _, all := range [][]float64{theirs, mine, ratios} {
 		slices.Sort(all)
 	}
-	t.Logf("%s: %.0f against %.0f (%.0f to %.0f): %.2f × (%.2f to %.2f), target %.2f",
-		what, b[rounds/2], a[rounds/2], a[0], a[rounds-1], ratios[rounds/2], ratios[0], ratios[rounds-1], target)
+	b.Logf("%s: %.0f against %.0f (%.0f to %.0f): %.2f × (%.2f to %.2f)",
+		what, mine[rounds/2], theirs[rounds/2], theirs[0], theirs[rounds-1], ratios[rounds/2], ratios[0], ratios[rounds-1])
+	b.ReportMetric(0, "ns/op") // says nothing here
+	b.ReportMetric(ratios[rounds/2], metric+"-ratio")
 }
 
 func tenMilliseconds() { <-time.After(10 * time.Millisecond) }
 
-func TestSpeedWithoutWork(t *testing.T) {
+func BenchmarkWithoutWork(b *testing.B) {
 	const n = 1_000_000
 	for _, keys := range []int{1000, n} {
-		s := newStream(t, 4)
+		s := newStream(b, 4)
 		s.fill(n, keys)
-		interleave(t, fmt.Sprint("no work, keys: ", keys), 0.5, func() float64 { return s.bare(n, nil) }, func() float64 {
+		interleave(b, fmt.Sprint("no work, keys: ", keys), fmt.Sprint(keys, "-keys"), func() float64 { return s.bare(n, nil) }, func() float64 {
 			return s.runner(n, func(context.Context, *kgo.Record) error { return nil })
 		})
 	}
 }
 
-func TestSpeedOfOnePartition(t *testing.T) {
-	s := newStream(t, 1)
+func BenchmarkOnePartition(b *testing.B) {
+	s := newStream(b, 1)
 	s.fill(20_000, 100)
-	interleave(t, "one partition, 100 keys, 10 ms", 90, func() float64 { return s.bare(200, tenMilliseconds) }, func() float64 {
+	interleave(b, "one partition, 100 keys, 10 ms", "rate", func() float64 { return s.bare(200, tenMilliseconds) }, func() float64 {
 		return s.runner(20_000, func(context.Context, *kgo.Record) error { tenMilliseconds(); return nil })
 	})
 }
 
-func TestSpeedWithPoisonedKeys(t *testing.T) {
+func BenchmarkWithPoisonedKeys(b *testing.B) {
 	const n = 30_000
-	s := newStream(t, 1)
+	s := newStream(b, 1)
 	s.fill(n, 1000)
 	run := func(poisoned int) float64 {
 		return s.runner(n-n/1000*poisoned, func(_ context.Context, r *kgo.Record) error {
@@ -166,15 +169,15 @@ func TestSpeedWithPoisonedKeys(t *testing.T) {
 			return nil
 		})
 	}
-	interleave(t, "1 % of the keys always fail", 0.95, func() float64 { return run(0) }, func() float64 { return run(10) })
+	interleave(b, "1 % of the keys always fail", "rate", func() float64 { return run(0) }, func() float64 { return run(10) })
 }
 
 // From Kafka to a commit in Postgres, with one INSERT for each event, and the same handlers and connections for both.
-func TestSpeedOfBatchHandlers(t *testing.T) {
+func BenchmarkBatchHandlers(b *testing.B) {
 	const n = 50_000
-	db, s := durable(t), newStream(t, 4)
+	db, s := durable(b), newStream(b, 4)
 	db.dsn += "&pool_max_conns=10"
-	pool := newInbox(t, db)
+	pool := newInbox(b, db)
 	s.events(0, n)
 	measure := func(events int, create func(consume.Config) (*consume.Consumer, error)) func() float64 {
 		return func() float64 {
@@ -185,11 +188,11 @@ func TestSpeedOfBatchHandlers(t *testing.T) {
 					m.count(1)
 				}
 			}}
-			defer s.run(create(s.config(consume.Config{Group: s.group(), Concurrency: 8, Hooks: []consume.Hooks{count}}))).stop(t)
-			return m.rate(t)
+			defer s.run(create(s.config(consume.Config{Group: s.group(), Concurrency: 8, Hooks: []consume.Hooks{count}}))).stop(b)
+			return m.rate(b)
 		}
 	}
-	interleave(t, "batch handlers and single ones, with the inbox", 5, measure(n/10, func(cfg consume.Config) (*consume.Consumer, error) {
+	interleave(b, "batch handlers and single ones, with the inbox", "rate", measure(n/10, func(cfg consume.Config) (*consume.Consumer, error) {
 		return consume.New(cfg, consume.WithInbox(box.For(pool, "billing"), s.bill), s.brokers)
 	}), measure(n, func(cfg consume.Config) (*consume.Consumer, error) {
 		return consume.NewBatch(cfg, consume.WithInboxBatch(box.ForBatch(pool, "billing"), s.billAll), s.brokers)

@@ -32,7 +32,7 @@ import (
 
 // stream is a topic, and a group that reads it.
 type stream struct {
-	t       *testing.T
+	t       testing.TB
 	name    string // of both
 	brokers kgo.Opt
 	client  *kgo.Client
@@ -43,7 +43,7 @@ type stream struct {
 	commits map[int32]int64
 }
 
-func newStream(t *testing.T, partitions int32) *stream {
+func newStream(t testing.TB, partitions int32) *stream {
 	t.Helper()
 	addrs, err := kafka()
 	if err != nil {
@@ -52,7 +52,7 @@ func newStream(t *testing.T, partitions int32) *stream {
 	return newStreamOn(t, addrs, partitions)
 }
 
-func newStreamOn(t *testing.T, addrs string, partitions int32) *stream {
+func newStreamOn(t testing.TB, addrs string, partitions int32) *stream {
 	t.Helper()
 	s := &stream{t: t, name: fmt.Sprintf("c%d", time.Now().UnixNano()), handled: map[string]int{}, last: map[string]int{}, commits: map[int32]int64{}}
 	s.brokers = kgo.SeedBrokers(strings.Split(addrs, ",")...)
@@ -139,7 +139,7 @@ func (s *stream) run(c *consume.Consumer, err error) *member {
 }
 
 // stop returns how long Run took to end.
-func (m *member) stop(t *testing.T) time.Duration {
+func (m *member) stop(t testing.TB) time.Duration {
 	t.Helper()
 	start := time.Now()
 	m.cancel()
@@ -154,7 +154,7 @@ func (m *member) stop(t *testing.T) time.Duration {
 	return time.Since(start)
 }
 
-func eventually(t *testing.T, what string, check func() bool) {
+func eventually(t testing.TB, what string, check func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); !check(); <-time.After(20 * time.Millisecond) {
 		if time.Now().After(deadline) {

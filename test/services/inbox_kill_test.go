@@ -30,7 +30,7 @@ func TestKilledConsumer(t *testing.T) {
 	killed := make(chan error, 1)
 	go func() {
 		for range kills {
-			consumer, err := startConsumer(t.Context(), "TestConsumerProcess", db.name+".order", db.dsn)
+			consumer, err := startConsumer(t.Context(), "consumer", db.name+".order", db.dsn)
 			if err != nil {
 				killed <- err
 				return
@@ -59,7 +59,7 @@ func TestKilledConsumer(t *testing.T) {
 		}
 		bridge.publish()
 	}
-	last, err := startConsumer(t.Context(), "TestConsumerProcess", db.name+".order", db.dsn)
+	last, err := startConsumer(t.Context(), "consumer", db.name+".order", db.dsn)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,14 +78,17 @@ func TestKilledConsumer(t *testing.T) {
 
 type process struct{ cmd *exec.Cmd }
 
-// startConsumer runs a test of this package as a process, and returns when it has its first events.
-func startConsumer(ctx context.Context, test, topic, dsn string) (*process, error) {
+// processes are what the binary of these tests runs instead of them, if CONSUME_AS has the name.
+var processes = map[string]func(ctx context.Context, topic string) error{"consumer": consumerProcess, "runner": runnerProcess}
+
+// startConsumer starts one of processes, and returns when it has its first events.
+func startConsumer(ctx context.Context, name, topic, dsn string) (*process, error) {
 	brokers, err := kafka()
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^"+test+"$")
-	cmd.Env = append(os.Environ(), "CONSUME_KAFKA="+brokers, "CONSUME_TOPIC="+topic, "CONSUME_DSN="+dsn)
+	cmd := exec.CommandContext(ctx, os.Args[0])
+	cmd.Env = append(os.Environ(), "CONSUME_AS="+name, "CONSUME_KAFKA="+brokers, "CONSUME_TOPIC="+topic, "CONSUME_DSN="+dsn)
 	output, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
@@ -108,27 +111,22 @@ func (p *process) kill() {
 
 const consuming = "consuming"
 
-// TestConsumerProcess is the consumer that TestKilledConsumer starts and kills.
-func TestConsumerProcess(t *testing.T) {
-	topic := os.Getenv("CONSUME_TOPIC")
-	if topic == "" {
-		t.Skip("TestKilledConsumer runs it")
-	}
-	ctx := t.Context()
+// consumerProcess is the consumer that TestKilledConsumer starts and kills.
+func consumerProcess(ctx context.Context, topic string) error {
 	pool, err := pgxpool.New(ctx, os.Getenv("CONSUME_DSN"))
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	// A static member: Kafka gives its partitions to the next process at once.
 	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(os.Getenv("CONSUME_KAFKA"), ",")...), kgo.ConsumeTopics(topic),
 		kgo.ConsumerGroup(topic), kgo.InstanceID("consumer"), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	for polls := 0; ; polls++ {
 		fetches := client.PollRecords(ctx, 100)
 		if err := fetches.Err(); err != nil {
-			t.Fatal(err)
+			return err
 		}
 		if polls == 0 {
 			fmt.Println(consuming)
@@ -137,20 +135,20 @@ func TestConsumerProcess(t *testing.T) {
 		for _, r := range fetches.Records() {
 			ids = append(ids, header(r, "id"))
 		}
-		fresh, err := handleAll(ctx, t, pool, ids, polls%2 == 1)
+		fresh, err := handleAll(ctx, pool, ids, polls%2 == 1)
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
 		if duplicates := len(ids) - fresh; duplicates > 0 {
 			if _, err := pool.Exec(ctx, "INSERT INTO duplicates VALUES ($1)", strconv.Itoa(duplicates)); err != nil {
-				t.Fatal(err)
+				return err
 			}
 		}
 		if polls%3 < 2 {
 			continue
 		}
 		if err := client.CommitRecords(ctx, fetches.Records()...); err != nil {
-			t.Fatal(err)
+			return err
 		}
 	}
 }
@@ -165,11 +163,11 @@ func header(r *kgo.Record, key string) string {
 }
 
 // handleAll handles the events in one transaction, or each in its own.
-func handleAll(ctx context.Context, t *testing.T, pool *pgxpool.Pool, ids []string, batch bool) (fresh int, err error) {
+func handleAll(ctx context.Context, pool *pgxpool.Pool, ids []string, batch bool) (fresh int, err error) {
 	if batch {
 		return box.HandleBatch(ctx, pool, "killed", ids, func(tx pgx.Tx, fresh []int) error {
 			for _, i := range fresh {
-				if err := work(t, "killed", ids[i])(tx); err != nil {
+				if err := effectOf(ctx, "killed", ids[i])(tx); err != nil {
 					return err
 				}
 			}
@@ -177,7 +175,7 @@ func handleAll(ctx context.Context, t *testing.T, pool *pgxpool.Pool, ids []stri
 		})
 	}
 	for _, id := range ids {
-		first, err := box.Handle(ctx, pool, "killed", id, work(t, "killed", id))
+		first, err := box.Handle(ctx, pool, "killed", id, effectOf(ctx, "killed", id))
 		if err != nil {
 			return fresh, err
 		}

@@ -29,7 +29,7 @@ import (
 var box inbox.Inbox
 
 // newInbox creates the inbox, and a table of effects, in which an event that is handled twice is there twice.
-func newInbox(t *testing.T, db *database) *pgxpool.Pool {
+func newInbox(t testing.TB, db *database) *pgxpool.Pool {
 	t.Helper()
 	db.exec(box.Schema())
 	db.exec(box.Schema()) // does nothing
@@ -45,9 +45,13 @@ func newInbox(t *testing.T, db *database) *pgxpool.Pool {
 const effect = "INSERT INTO effects VALUES ($1, $2)"
 
 // work is what a consumer does with an event.
-func work(t *testing.T, consumer, id string) func(pgx.Tx) error {
+func work(t testing.TB, consumer, id string) func(pgx.Tx) error {
+	return effectOf(t.Context(), consumer, id)
+}
+
+func effectOf(ctx context.Context, consumer, id string) func(pgx.Tx) error {
 	return func(tx pgx.Tx) error {
-		_, err := tx.Exec(t.Context(), effect, consumer, id)
+		_, err := tx.Exec(ctx, effect, consumer, id)
 		return err
 	}
 }

@@ -44,6 +44,13 @@ func closeAtEnd(stop func() error) {
 }
 
 func TestMain(m *testing.M) {
+	if process := processes[os.Getenv("CONSUME_AS")]; process != nil {
+		if err := process(context.Background(), os.Getenv("CONSUME_TOPIC")); err != nil {
+			fmt.Println(err)
+			os.Exit(1)
+		}
+		return
+	}
 	// Parallel tests wait most of the time, so more of them can run than there are cores.
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
@@ -97,13 +104,13 @@ func onPostgres(t *testing.T, test func(t *testing.T, db *database)) {
 
 // database is a database of its own. Its name is also the prefix of its topics, and the name of its slot.
 type database struct {
-	t         *testing.T
+	t         testing.TB
 	name, dsn string
 	conn      *pgx.Conn
 }
 
 // newDatabase creates a database with options such as ENCODING.
-func newDatabase(t *testing.T, server func() (string, error), options string) *database {
+func newDatabase(t testing.TB, server func() (string, error), options string) *database {
 	t.Helper()
 	admin, err := server()
 	if err != nil {
@@ -126,7 +133,7 @@ func newDatabase(t *testing.T, server func() (string, error), options string) *d
 }
 
 // changed returns another connection string, a URL.
-func changed(t *testing.T, dsn string, change func(*url.URL)) string {
+func changed(t testing.TB, dsn string, change func(*url.URL)) string {
 	t.Helper()
 	u, err := url.Parse(dsn)
 	if err != nil {
@@ -136,7 +143,7 @@ func changed(t *testing.T, dsn string, change func(*url.URL)) string {
 	return u.String()
 }
 
-func connect(t *testing.T, dsn string) *pgx.Conn {
+func connect(t testing.TB, dsn string) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), dsn)
 	if err != nil {

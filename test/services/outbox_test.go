@@ -28,7 +28,7 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-func newWriter(t *testing.T, cfg outbox.Config) *outbox.Writer {
+func newWriter(t testing.TB, cfg outbox.Config) *outbox.Writer {
 	t.Helper()
 	w, err := outbox.New(cfg)
 	if err != nil {
