@@ -1,5 +1,6 @@
 //go:build faults
 
+// Package faults is the fault suite and the soak: `make faults`, `make soak`. matrix_table_test.go lists the faults.
 package faults
 
 import (
@@ -9,7 +10,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -39,6 +39,7 @@ import (
 // matrixRow is one row of the matrix.
 type matrixRow struct {
 	number   int
+	name     string // group/fault
 	title    string
 	checkers string
 	run      func(*faultRun)
@@ -46,15 +47,6 @@ type matrixRow struct {
 
 // deliveries are those that the matrix is run with.
 var deliveries = []string{world.AtLeastOnce, world.ExactlyOnce}
-
-// rowsNotRun are the rows of the matrix that this suite does not run.
-var rowsNotRun = []struct{ rows, reason string }{
-	{"26 (dlq)", "nothing is moved to a dead letter but by a person"},
-	{"40", "a full disk needs a file system with a quota, and so root"},
-	{"41", "the clock of the machine belongs to root, and static binaries ignore faketime"},
-	{"44", "is TestSoak"},
-	{"45", "changes the code under test: it is not a run of this one"},
-}
 
 // lastWords is printed after all that the package testing prints.
 var lastWords string
@@ -82,38 +74,40 @@ type faultEnv struct {
 	cluster *servers.Cluster
 }
 
-// TestFaults runs the matrix with each delivery, or the rows of it that ROW names with the one that DELIVERY names.
+// TestFaults runs the matrix with each delivery, or the rows that FAULT and ROW choose with the delivery that DELIVERY names.
 func TestFaults(t *testing.T) {
-	selected, began := selectedRows(t), time.Now()
+	if os.Getenv("FAULT") == "list" {
+		fmt.Print(listOfFaults())
+		return
+	}
+	rows, err := choose(os.Getenv("FAULT") + "," + os.Getenv("ROW"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	began := time.Now()
 	env := &faultEnv{t: t}
 	passed, failed, all := 0, 0, &faultRun{}
-	for _, row := range matrix() {
-		if len(selected) > 0 && !slices.Contains(selected, row.number) {
-			continue
-		}
+	for _, row := range rows {
 		for _, delivery := range deliveries {
 			if cmp.Or(os.Getenv("DELIVERY"), delivery) != delivery {
 				continue
 			}
 			f, start := &faultRun{env: env}, time.Now()
 			verdict := "FAILED"
-			if t.Run(fmt.Sprintf("row %d %s", row.number, delivery), func(t *testing.T) { f.T = t; f.run(row.run, delivery) }) {
+			if t.Run(row.name+"/"+delivery, func(t *testing.T) { f.T = t; f.run(row.run, delivery) }) {
 				verdict = "passed"
 				passed++
 			} else {
 				failed++
 			}
 			all.events, all.duplicates, all.recoveries = all.events+f.events, all.duplicates+f.duplicates, append(all.recoveries, f.recoveries...)
-			fmt.Printf("row %2d  %-13s  %-70s %-22s %s %6.1fs  %s\n", row.number, delivery, row.title, row.checkers, verdict, time.Since(start).Seconds(), f)
+			fmt.Printf("row %2d  %-32s  %-13s  %-70s %-22s %s %6.1fs  %s\n", row.number, row.name, delivery, row.title, row.checkers, verdict, time.Since(start).Seconds(), f)
 		}
 	}
 	if passed+failed == 0 {
-		t.Fatalf("no such row: %v", selected)
+		t.Fatalf("DELIVERY is %q, want one of %v", os.Getenv("DELIVERY"), deliveries)
 	}
 	var b strings.Builder
-	for _, n := range rowsNotRun {
-		fmt.Fprintf(&b, "not run: row %s: %s\n", n.rows, n.reason)
-	}
 	fmt.Fprintf(&b, "all rows: %s\n", all)
 	fmt.Fprintf(&b, "faults: %d passed, %d failed (%s)\n", passed, failed, time.Since(began).Round(time.Second))
 	lastWords = b.String()
@@ -130,18 +124,6 @@ func (f *faultRun) run(row func(*faultRun), delivery string) {
 
 // exactlyOnce reports whether nothing may come twice.
 func (f *faultRun) exactlyOnce() bool { return world.DefaultDelivery == world.ExactlyOnce }
-
-func selectedRows(t *testing.T) []int {
-	var rows []int
-	for _, s := range strings.FieldsFunc(os.Getenv("ROW"), func(r rune) bool { return r == ',' || r == ' ' }) {
-		n, err := strconv.Atoi(s)
-		if err != nil {
-			t.Fatalf("ROW: %v", err)
-		}
-		rows = append(rows, n)
-	}
-	return rows
-}
 
 func (f *faultRun) String() string {
 	var parts []string

@@ -13,11 +13,8 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// former is the commit of the version that is upgraded.
-const former = "4f91ac5"
-
-// formerBinary builds that version from the repository's history.
-func formerBinary(t *testing.T) string {
+// formerBinary builds a release from the repository's history.
+func formerBinary(t *testing.T, former string) string {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "walferry")
@@ -34,10 +31,17 @@ func formerBinary(t *testing.T) string {
 	return path
 }
 
-// upgrade replaces the former version by this one and the other way round, while the next process waits as a standby: with
-// SIGTERM and with kill -9. No configuration changes and no flag is given.
+// upgrade starts from each release.
 func upgrade(f *faultRun) {
-	old := formerBinary(f.T)
+	for _, release := range []string{"4f91ac5", "53e50a4"} {
+		f.Logf("from %s", release)
+		upgradeFrom(f, formerBinary(f.T, release))
+	}
+}
+
+// upgradeFrom replaces the former version by this one and the other way round, while the next process waits as a standby: with
+// SIGTERM and with kill -9. No configuration changes and no flag is given.
+func upgradeFrom(f *faultRun, old string) {
 	now := site.Binary(f.T)
 	w := world.Bare(f.T, world.Newest(f.T), "", nil)
 	config := w.ConfigFile("")
@@ -69,4 +73,5 @@ func upgrade(f *faultRun) {
 		leader = standby
 	}
 	f.verify(l)
+	leader.Terminate()
 }
