@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  build-tags: [helm, pooler, prometheus, rabbitmq]
+  build-tags: [browser, capture, debezium, faults, helm, interop, memory, pooler, profile, prometheus, rabbitmq, redis, snippets, speed]
 
 linters:
   default: none
@@ -485,6 +485,9 @@ linters:
       - path: _test\.go$
         linters: [forbidigo]
         text: fmt\.Fprint
+      # These files with build tags are older than their linting: they must compile and pass vet. Do not add to the list.
+      - path: ^(bench/(equal|equal_rows|switch)|test/services/\w+_speed|test/integration/\w+/(matrix_\w+|reconcile_million|capture\w*|interop|letters_memory|snippets))_test\.go$
+        linters: [bodyclose, copyloopvar, errcheck, errorlint, forbidigo, ineffassign, misspell, nolintlint, revive, staticcheck, unconvert, unused]
       # A command owns standard output and the first context.
       - path: ^cmd/
         linters: [forbidigo]

@@ -1,5 +1,6 @@
 # `make` alone lists the targets. Nothing here needs root or Docker. The
 # integration tests run real servers, which need Java 17+ and Maven once.
+# test/targets checks that CI reaches every test. It runs the lines with `$(GO) test`, so these do nothing else.
 
 GO ?= go
 VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo dev)
@@ -16,31 +17,39 @@ ifneq ($(shell test -n "$$HOME" && test -w "$$HOME" && echo usable),usable)
 export HOME := $(CURDIR)/.cache/home
 endif
 
+# Everything is compiled with the flags of the binary, because each other set of flags compiles all dependencies again.
 # Go's own stamping runs git, also for tests, and fails where git distrusts the
-# directory's owner. The version comes from VERSION and COMMIT alone.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -buildvcs=false
+# directory's owner. The version comes from VERSION and COMMIT alone. vet is a part of lint.
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -buildvcs=false -trimpath -vet=off
+export CGO_ENABLED := 0
 LDFLAGS = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
-# The race detector needs a C compiler. Without one the tests run all the same, and say so.
-ifneq ($(shell command -v $(firstword $(shell $(GO) env CC)) 2>/dev/null),)
-# With the race detector in xz, unpacking each Postgres would take half a minute.
-TEST = env CGO_ENABLED=1 $(GO) test -race -gcflags=github.com/xi2/xz=-race=false
-else
-TEST = $(info no C compiler: testing without the race detector)env CGO_ENABLED=0 $(GO) test
-endif
+# RACE=1 adds the race detector, which needs a C compiler. With it in xz, unpacking each Postgres would take half a minute.
+TEST = $(if $(RACE),env CGO_ENABLED=1 )$(GO) test$(if $(RACE), -race -gcflags=github.com/xi2/xz=-race=false)
 
 GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 
-# The packages under test that run the binary against real servers, besides test/integration.
-SUBJECTS := brokers|nats|oncall|polling|rights
-
-# A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
-# package that does not load stops it.
-unit_packages = all=$$($(GO) list ./...) && packages=$$(echo "$$all" | grep -vE '/test/(integration|sim|sequences$$|$(SUBJECTS))|/internal/testkit/servers$$')
+# Without it, each package of tests builds the binary for itself.
+with_binary = export WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry'
 
 # The other modules of this repository. Each recipe that visits them has a shell loop that stops at the first failure.
 # examples/shop/temporal is left to `make temporal`, because its SDK takes minutes to compile.
-MODULES := bench consume consume/telemetry examples/lock examples/nats examples/orm examples/rabbitmq examples/service examples/shop inbox inbox/redisinbox outbox test/compat test/services
+MODULES := $(patsubst %/go.mod,%,$(wildcard */go.mod */*/go.mod))
+
+# Folders under test whose tests need no server.
+SERVERLESS := test/mutants test/sequences/model test/targets
+
+# A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
+# package that does not load stops it.
+unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE '/test/|/internal/testkit/servers$$') $(SERVERLESS:%=./%)"
+
+# The folders of `make integration`: each one in test and test/integration that has no other target, and the examples.
+OTHER_TARGETS := $(addprefix test/,compat helm integration/faults rabbitmq sequences sim traces)
+FOLDERS = $(filter-out $(SERVERLESS) $(OTHER_TARGETS),$(patsubst %/,%,$(sort $(dir $(wildcard test/*/*_test.go test/integration/*/*_test.go))))) \
+	$(addprefix examples/,shop/test nats orm service)
+
+# So many folders run side by side, each with servers of its own: their tests wait for much of their time.
+JOBS ?= 3
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
@@ -52,7 +61,7 @@ help: ## List the targets
 
 .PHONY: build
 build: ## Build the static binaries bin/walferry and bin/walferry-demo
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/ ./cmd/walferry ./cmd/walferry-demo
+	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/walferry ./cmd/walferry-demo
 
 .PHONY: demo
 demo: build ## Run the demo on this machine (SINK=nats|rabbitmq: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
@@ -66,31 +75,28 @@ shop_flags = $(STYLE:%=--style %) $(ORDERS:%=--orders %) $(if $(filter-out 0,$(F
 .PHONY: shop
 shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (STYLE=choreography|orchestration|tcc|temporal; ORDERS=n; FAULTS=1; REAL_KAFKA=1; SHOP: more flags)
 	@$(if $(STYLE)$(shop_temporal),,echo 'shop: the style temporal is left out, because it needs the Temporal CLI: https://docs.temporal.io/cli')
-	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && CGO_ENABLED=0 $(GO) build -trimpath -o '$(CURDIR)/bin/shop' .
+	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && $(GO) build -o '$(CURDIR)/bin/shop' .
 	@bin/shop $(shop_flags)
 
-# With the flags of `make shop`, the SDK is compiled only once.
 .PHONY: temporal
 temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)
-	cd examples/shop/temporal && export CGO_ENABLED=0 GOFLAGS="$$GOFLAGS -trimpath" && $(GO) test -count=1 . && $(CURDIR)/$(GOLANGCI_LINT) run ./...
+	cd examples/shop/temporal && $(GO) test -count=1 .
+	cd examples/shop/temporal && $(CURDIR)/$(GOLANGCI_LINT) run ./...
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test
-test: vet unit ## Run all tests, the quick ones first: vet, unit with fuzz seeds, simulation, sequences, integration
+test: unit ## Run the tests that need only Go, Java and Maven, the quick ones first: unit, simulation, sequences, integration
 	@$(MAKE) sim SEEDS=2000
 	@$(MAKE) sequences SEEDS=4
 	@$(MAKE) integration
 
 .PHONY: vet
-vet: ## Run go vet
-	$(GO) vet ./...
-	$(GO) vet -tags helm,rabbitmq,pooler ./internal/testkit/servers ./test/...
-	$(GO) vet -tags faults,capture,memory,snippets,interop ./test/integration/...
-	$(GO) vet -tags prometheus,browser ./test/oncall
-	for module in $(MODULES); do (cd $$module && $(GO) vet -tags rabbitmq,redis,speed ./...) || exit 1; done
+vet: ## Run go vet with all build tags (lint does that too)
+	tags=$$(sed -n 's/^  build-tags: \[\(.*\)\]/\1/p' .golangci.yml | tr -d ' '); \
+	for module in . $(MODULES); do (cd $$module && $(GO) vet -tags $$tags ./...) || exit 1; done
 
 .PHONY: lint
-lint: $(GOLANGCI_LINT) ## Run golangci-lint, formatting included
+lint: $(GOLANGCI_LINT) ## Run golangci-lint with all build tags, vet and formatting included
 	$(GOLANGCI_LINT) run ./...
 	for module in $(MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI_LINT) run ./...) || exit 1; done
 
@@ -99,13 +105,18 @@ fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 	$(GOLANGCI_LINT) fmt ./...
 
 .PHONY: unit
-unit: ## Run the unit tests and every fuzz seed, under the race detector
+unit: ## Run the unit tests and every fuzz seed (RACE=1: under the race detector)
 	$(unit_packages) && $(TEST) $$packages
-	for module in $(filter-out examples/% test/compat test/services,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+	for module in $(filter-out examples/% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+
+# What test/servers/debian.sh has installed comes after the machine's own programs.
+with_installed = export PATH="$$PATH:$(CURDIR)/.cache/neighbours/$(1)/start"
 
 .PHONY: page
-page: servers ## Test the status page in Chromium, and write its screenshots to docs/images (CHROMIUM=path)
-	$(GO) test -count=1 -tags browser -run Browser ./internal/admin ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+page: servers build ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
+	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
+	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images ../../docs/images)
+	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
 
 .PHONY: prometheus
 prometheus: ## Install Prometheus for alerts and drills into .cache, once (needs apt-get)
@@ -121,21 +132,20 @@ drills: servers prometheus ## Cause stalls and losses on real servers, and measu
 	$(in_memory); $(GO) test -count=1 -tags prometheus,rabbitmq -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
 
 .PHONY: redis
-redis: ## Test inbox/redisinbox and examples/lock on a real Redis (needs redis-server)
-	cd inbox/redisinbox && $(TEST) -count=1 -tags redis .
-	cd examples/lock && $(TEST) -count=1 -tags redis .
+redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
+	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
+	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
 
 .PHONY: traces
-traces: servers build $(GOLANGCI_LINT) ## Test the traces with the OpenTelemetry Collector's receiver, and lint that test (COST=1: measure their CPU time instead)
-	$(in_memory); cd test/traces && WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(GO) test -count=1 $(if $(COST),-tags speed -v -run TestCost) .
-	cd test/traces && $(CURDIR)/$(GOLANGCI_LINT) run --build-tags speed ./...
+traces: servers build ## Test the traces with the OpenTelemetry Collector's receiver (COST=1: measure their CPU time instead)
+	$(in_memory); $(with_binary); cd test/traces && $(GO) test -count=1 $(if $(COST),-tags speed -v -run TestCost) .
 
 .PHONY: rabbitmq
 rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
-	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
-	$(in_memory); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
+	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
+	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 
 .PHONY: broker-kills
@@ -147,18 +157,18 @@ broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with Je
 helm: servers build ## Install the Helm chart into a real API server; check the Compose file and the systemd unit (needs micromamba and systemd-analyze)
 	GO='$(GO)' sh test/servers/helm.sh
 	sh test/servers/rabbitmq.sh
-	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(GO) test -tags helm -count=1 ./test/helm
+	$(in_memory); $(with_binary); $(GO) test -tags helm -count=1 ./test/helm
 
 # The seed of a panic is in its traceback, by a label of the goroutine.
-simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m -run TestSimulation
+simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m
 
 .PHONY: sim
 sim: ## Simulate SEEDS (10000) runs of everything with faults, in fake time
-	$(simulate) -seeds $(SEEDS)
+	$(simulate) -run TestSimulation -seeds $(SEEDS)
 	cd consume && $(GO) test -count 1 -run TestModel -seeds $(SEEDS)
 
 .PHONY: nightly
-nightly: ## Simulate 50000 runs with seeds from the clock
+nightly: ## Simulate 50000 runs with seeds from the clock, and 25000 with frozen processes
 	$(simulate) -first 0 -seeds 50000
 	cd consume && $(GO) test -count 1 -run TestModel -first $$(date +%s) -seeds 50000
 
@@ -168,15 +178,17 @@ mutants: ## Plant known bugs one at a time; the tests must turn red for each
 
 # The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
 .PHONY: faults
-faults: servers build $(if $(ROW),,neighbours) ## Break real servers by the fault matrix (ROW=1,20: only these rows; DELIVERY=exactly_once: only with it)
-	$(if $(ROW),,$(GO) test -count=1 ./internal/testkit/servers)
-	$(GO) test -c -tags faults -o bin/faults.test ./test/integration/faults
-	cd test/integration/faults && ROW='$(ROW)' DELIVERY='$(DELIVERY)' ../../../bin/faults.test -test.run '^TestFaults$$' -test.timeout 180m
+faults: servers build $(if $(ROW)$(FAULT),,neighbours) ## Break real servers (FAULT=postgres/failover,kafka: only these; FAULT=list; ROW=1,20: by number; DELIVERY=exactly_once)
+	$(if $(ROW)$(FAULT),,$(GO) test -count=1 ./internal/testkit/servers)
+	$(with_binary); cd test/integration/faults && FAULT='$(FAULT)' ROW='$(ROW)' DELIVERY='$(DELIVERY)' $(GO) test -tags faults -timeout 300m -run '^TestFaults$$'
 
 .PHONY: soak
 soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats the choices; DELIVERY; FAULTS=kill: only these)
-	$(GO) test -c -tags faults -o bin/faults.test ./test/integration/faults
-	cd test/integration/faults && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' ../../../bin/faults.test -test.run '^TestSoak$$' -test.timeout 0
+	$(with_binary); cd test/integration/faults && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' $(GO) test -tags faults -timeout 0 -run '^TestSoak$$'
+
+.PHONY: million
+million: servers build ## Reconcile 1,000,000 rows, with and without defects, and a topic whose records expire meanwhile
+	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run 'Million|WhileRecordsExpire' ./test/integration/reconcile
 
 .PHONY: poll-switches
 poll-switches: servers ## Switch from polling to the WAL 20 times under load, and 20 times with kills
@@ -203,7 +215,11 @@ bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=
 
 .PHONY: speed
 speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Batch|WithoutWork': only these)
-	cd test/services && $(GO) test -tags speed -count=1 -v -timeout 30m -run 'TestSpeed.*($(RUN))' .
+	cd test/services && $(GO) test -tags speed -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x
+
+.PHONY: benchmarks
+benchmarks: ## Run the Go benchmarks of single packages (RUN=Decode: only these)
+	$(unit_packages) && $(GO) test -run '^$$' -bench '$(or $(RUN),.)' -benchmem $$packages
 
 .PHONY: outage
 outage: servers ## Take Postgres away from three consumers under load, for TIME (60s)
@@ -254,12 +270,11 @@ neighbours: ## Install PgBouncer, Patroni and pg_upgrade for rows 80 to 83 of fa
 in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 	if [ "$${room:-0}" -gt 12582912 ]; then export WALFERRY_TEST_DATA="$${WALFERRY_TEST_DATA-/dev/shm}"; fi
 
+# Tests change roles and settings of their servers, so folders take turns on servers that exist.
 .PHONY: integration
-integration: servers build ## Run the tests against real Postgres and Kafka servers (WALFERRY_TEST_DATA=dir: keep their data there)
-	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(TEST) -timeout 30m -count=1 ./test/integration/...
-	$(in_memory); cd test/services && $(TEST) -count=1 ./...
-	$(in_memory); WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry' $(TEST) -timeout 30m -count=1 -parallel 4 $(addprefix ./test/,$(subst |, ,$(SUBJECTS)))
-	$(in_memory); for tests in nats orm service shop/test; do (cd examples/$$tests && $(TEST) -count=1 ./...) || exit 1; done
+integration: servers build ## Run the tests against real servers (FOLDERS=test/integration/replay: only these; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)
+	$(in_memory); $(with_binary); printf '%s\n' $(FOLDERS) | \
+		xargs -P $(if $(WALFERRY_TEST_POSTGRES)$(WALFERRY_TEST_KAFKA),1,$(JOBS)) -I {} sh -c 'cd {} && $(TEST) -count=1 -timeout 30m -parallel 4 .'
 
 .PHONY: poll-kills
 poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way to keep the progress of polling
@@ -271,13 +286,12 @@ poll-pooler: servers ## Test polling through PgBouncer in transaction mode (need
 
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
-	$(in_memory); cd test/compat && CGO_ENABLED=0 $(GO) test -trimpath -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
+	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
 
 # The default of SEEDS is that of sim, and would take hours here.
 .PHONY: sequences
 sequences: servers build ## Judge SEEDS (30) random sequences of commands and options on real servers (SEQUENCES: more flags)
-	$(GO) test -c -o bin/sequences.test ./test/sequences
-	$(in_memory); cd test/sequences && ../../bin/sequences.test -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
+	$(in_memory); cd test/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
 
 # Drivers for the programs in the docs.
 DRIVERS := $(CURDIR)/.cache/drivers

@@ -1,4 +1,4 @@
-# The same make targets as .ci/run, as parallel jobs.
+# The same make targets as .ci/run, as parallel jobs. scheduled.yml has the long tests.
 name: ci
 
 on:
@@ -26,18 +26,19 @@ jobs:
         with:
           path: .cache/bin
           key: lint-${{ runner.os }}-${{ hashFiles('Makefile') }}
-      - run: make vet lint
+      - run: make lint
 
   unit:
     runs-on: ubuntu-24.04
-    timeout-minutes: 15
+    timeout-minutes: 20
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: '1.26'
       - run: make unit
-      - run: sudo apt-get update && sudo apt-get install --yes redis-server && make redis
+      - run: make unit RACE=1
+      - run: make redis
 
   simulation:
     runs-on: ubuntu-24.04
@@ -65,7 +66,8 @@ jobs:
         with:
           path: .cache/servers
           key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
-      - run: make integration snippets traces alerts
+      - run: make integration sequences SEEDS=4
+      - run: make page alerts traces
 
   rabbitmq:
     runs-on: ubuntu-24.04
@@ -104,6 +106,7 @@ jobs:
           path: .cache/servers
           key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
       - run: make compat
+      - run: make faults FAULT=postgres/failover,bridge/upgrade DELIVERY=at_least_once
 
   # The one place with a Docker engine: the images build and events flow.
   compose:

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math"
@@ -24,7 +25,10 @@ import (
 	"github.com/walferry/walferry/internal/guard"
 )
 
-var chromium = flag.String("chromium", "chromium", "the browser")
+var (
+	chromium = flag.String("chromium", "chromium", "the browser")
+	images   = flag.String("images", "", "the directory for the screenshots of the documentation")
+)
 
 // probe leaves in the document what the test wants to know.
 const probe = `
@@ -94,7 +98,7 @@ func room(kept int64) *guard.Room {
 	return &guard.Room{Limit: limit, Left: limit - kept, Used: float64(kept) / limit}
 }
 
-// TestThePageInABrowser writes the screenshots of the documentation.
+// With -images, TestThePageInABrowser writes the screenshots of the documentation.
 func TestThePageInABrowser(t *testing.T) {
 	now := time.Date(2026, 3, 4, 14, 7, 30, 0, time.UTC)
 	bridges, past := anHour(now)
@@ -127,9 +131,10 @@ func TestThePageInABrowser(t *testing.T) {
 	server := httptest.NewServer(mux)
 	defer server.Close()
 
+	dir := cmp.Or(*images, t.TempDir())
 	for _, look := range []struct{ image, path, size, flag string }{
-		{"../../docs/images/status.png", "/", "1200,1380", "--blink-settings=preferredColorScheme=1"},
-		{"../../docs/images/status-dark.png", "/", "1200,1380", "--blink-settings=preferredColorScheme=0"},
+		{filepath.Join(dir, "status.png"), "/", "1200,1380", "--blink-settings=preferredColorScheme=1"},
+		{filepath.Join(dir, "status-dark.png"), "/", "1200,1380", "--blink-settings=preferredColorScheme=0"},
 		{filepath.Join(t.TempDir(), "phone.png"), "/phone", "500,1900", "--blink-settings=preferredColorScheme=1"},
 	} {
 		t.Run(filepath.Base(look.image), func(t *testing.T) {

@@ -1,0 +1,59 @@
+# The tests that take too long for each change, once a week. test/targets checks that these and .ci/run reach every test.
+name: scheduled
+
+on:
+  schedule:
+    - cron: '17 2 * * 0'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: ${{ matrix.command }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - command: make faults DELIVERY=at_least_once
+          - command: make faults DELIVERY=exactly_once
+          - command: make soak MINUTES=20
+          - command: make soak MINUTES=20 DELIVERY=exactly_once
+          - command: make integration rabbitmq redis RACE=1 JOBS=2
+          - command: make integration WALFERRY_TEST_EVERY=1
+          - command: make nightly
+          - command: make sequences
+          - command: make mutants
+          - command: make fuzz
+          - command: make broker-kills poll-kills poll-switches
+          - command: make neighbours poll-pooler
+          - command: make poison memory million
+          - command: make control outage
+          - command: make drills
+          - command: make interop snippets
+          - command: make debezium switch
+          - command: make temporal
+            conda: temporalio-cli
+          - command: make helm
+          - command: make captures unit cover
+          - command: make speed benchmarks traces COST=1
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0 # the releases are built from the history
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: '1.26'
+      - uses: actions/setup-java@b6effb05e454b25005698d916606bdc6ffcbf961 # v5.7.0
+        with:
+          distribution: temurin
+          java-version: '21' # for Debezium
+      - name: Install micromamba, with the runner's conda
+        run: |
+          "$CONDA/bin/conda" create --quiet --yes --override-channels --channel conda-forge --prefix "$RUNNER_TEMP/tools" micromamba ${{ matrix.conda }}
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
+          sudo apt-get update
+      - run: ${{ matrix.command }}
