@@ -45,8 +45,8 @@ unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE
 
 # The folders of `make integration`: each one in test and test/integration that has no other target, and the examples.
 OTHER_TARGETS := $(addprefix test/,compat helm integration/faults rabbitmq sequences sim traces)
-FOLDERS = $(filter-out $(SERVERLESS) $(OTHER_TARGETS),$(patsubst %/,%,$(sort $(dir $(wildcard test/*/*_test.go test/integration/*/*_test.go))))) \
-	$(addprefix examples/,shop/test nats orm service)
+folders_in = $(patsubst %/,%,$(sort $(dir $(wildcard $(1)/*/*_test.go))))
+FOLDERS = $(filter-out $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test) $(call folders_in,test/integration)) $(addprefix examples/,shop/test nats orm service)
 
 # So many folders run side by side, each with servers of its own: their tests wait for much of their time.
 JOBS ?= 3
@@ -85,10 +85,10 @@ temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, o
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test
-test: unit ## Run the tests that need only Go, Java and Maven, the quick ones first: unit, simulation, sequences, integration
+test: unit ## Run the unit tests, the simulation, sequences, and the quick part of integration (needs only Go, Java and Maven)
 	@$(MAKE) sim SEEDS=2000
 	@$(MAKE) sequences SEEDS=4
-	@$(MAKE) integration
+	@$(MAKE) integration PART=quick
 
 .PHONY: vet
 vet: ## Run go vet with all build tags (lint does that too)
@@ -272,9 +272,9 @@ in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
 
 # Tests change roles and settings of their servers, so folders take turns on servers that exist.
 .PHONY: integration
-integration: servers build ## Run the tests against real servers (FOLDERS=test/integration/replay: only these; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)
+integration: servers build ## Run the tests against real servers (PART=quick|slow, see test/slow.txt; FOLDERS=test/integration/replay; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)
 	$(in_memory); $(with_binary); printf '%s\n' $(FOLDERS) | \
-		xargs -P $(if $(WALFERRY_TEST_POSTGRES)$(WALFERRY_TEST_KAFKA),1,$(JOBS)) -I {} sh -c 'cd {} && $(TEST) -count=1 -timeout 30m -parallel 4 .'
+		xargs -P $(if $(WALFERRY_TEST_POSTGRES)$(WALFERRY_TEST_KAFKA),1,$(JOBS)) -I {} sh test/folder.sh '$(PART)' {} $(TEST) -count=1 -timeout 30m -parallel 4
 
 .PHONY: poll-kills
 poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way to keep the progress of polling

@@ -10,10 +10,10 @@ import (
 
 // call is one `go test` that a target runs.
 type call struct {
-	dir        string   // absolute
-	packages   []string // relative to dir
-	tags       []string
-	run, bench string
+	dir              string   // absolute
+	packages         []string // relative to dir
+	tags             []string
+	run, skip, bench string
 }
 
 // recorder stands in for the go command: it notes each `go test` on one line, and leaves the rest to Go.
@@ -82,6 +82,9 @@ func parseCall(words []string) call {
 		case word == "-run":
 			i++
 			c.run, _, _ = strings.Cut(words[i], "/") // the rest chooses subtests
+		case word == "-skip":
+			i++
+			c.skip = words[i]
 		case word == "-bench":
 			i++
 			c.bench = words[i]

@@ -100,7 +100,7 @@ func (c call) reaches(s source, test string) bool {
 		dir := filepath.Join(c.dir, path)
 		return dir == s.dir || all && strings.HasPrefix(s.dir, dir+"/") && moduleOf(s.dir) == moduleOf(dir)
 	})
-	if !named || !s.builds(c.tags, true) {
+	if !named || !s.builds(c.tags, true) || c.skip != "" && regexp.MustCompile(c.skip).MatchString(test) {
 		return false
 	}
 	if strings.HasPrefix(test, "Benchmark") {
