@@ -27,6 +27,9 @@ func (d *Decoder) Abridge(part []byte, rest int) []byte {
 	return a.out
 }
 
+// Discard must be called instead of Decode for a message that Abridge may have shortened, and that is left out.
+func (d *Decoder) Discard() { d.content, d.omitted, d.dropped = nil, nil, 0 }
+
 // KeepCompleteIDs sets whether event ids are exempt from truncation when Abridge shortens an oversized message.
 func (d *Decoder) KeepCompleteIDs(yes bool) {
 	d.cfg.CompleteIDs = yes

@@ -169,7 +169,7 @@ func (d *Decoder) Decode(wal []byte) (*Change, error) {
 	default:
 		err = r.malformed("unknown type in protocol version 1")
 	}
-	d.content, d.omitted, d.dropped = nil, nil, 0
+	d.Discard()
 	return d.result(err)
 }
 

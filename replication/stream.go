@@ -172,10 +172,9 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 		return fmt.Errorf("slot %q has nothing before %s, and %s was asked for", s.cfg.Slot, s.Start, from)
 	}
 	s.Start = from
-	publication := "publication_names " + QuoteLiteral(QuoteIdentifier(s.cfg.Publication))
-	args := []string{"proto_version '1'", publication, "messages 'true'"}
-	if s.cfg.LocalOnly {
-		args = append(args, "origin 'none'")
+	var args []string
+	for _, option := range s.PluginOptions() {
+		args = append(args, option[0]+" "+QuoteLiteral(option[1]))
 	}
 	now := time.Now()
 	s.updated.Store(&now) // the server expects the first status update within wal_sender_timeout from here
@@ -184,6 +183,15 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 		return fmt.Errorf("start replication from slot %q: %w", s.cfg.Slot, err)
 	}
 	return nil
+}
+
+// PluginOptions returns the names and values of the options that the stream gives to pgoutput.
+func (s *Stream) PluginOptions() [][2]string {
+	options := [][2]string{{"proto_version", "1"}, {"publication_names", QuoteIdentifier(s.cfg.Publication)}, {"messages", "true"}}
+	if s.cfg.LocalOnly {
+		options = append(options, [2]string{"origin", "none"})
+	}
+	return options
 }
 
 // CheckSlotHeld fails with ErrStreamEnded if the stream no longer holds the slot.
@@ -224,6 +232,9 @@ func (s *Stream) lapsed(at time.Time) bool {
 	timeout := s.Server.SenderTimeout
 	return timeout > 0 && at.Sub(*s.updated.Load()) > timeout
 }
+
+// Lapsed reports whether the server may have given the slot to another instance by now: see ErrPaused.
+func (s *Stream) Lapsed() bool { return s.lapsed(time.Now()) }
 
 // Interrupt makes the current and every later Receive fail with ErrInterrupted
 // until Resume. Nothing is lost: after Resume, Receive continues in the middle of a message.

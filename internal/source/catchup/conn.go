@@ -1,0 +1,168 @@
+package catchup
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+const (
+	// ownTemp is the temp_file_limit that a reader gives itself if it has none. mostTemp is the most that it uses of a larger one.
+	ownTemp  = 512 << 20
+	mostTemp = 2 << 30
+	// spareSlots is how many free replication slots a catch-up leaves to others.
+	spareSlots = 2
+	// socketRead is how many bytes one read from the network may take. By itself, pgconn takes 8 KiB.
+	socketRead = 128 << 10
+	// rangeTime limits how long a reader exists, and with it its result and its snapshot. If this process freezes, Postgres ends the
+	// reader after serverPatience.
+	rangeTime      = 30 * time.Second
+	serverPatience = 40 * time.Second
+)
+
+// conn is the connection of a scout or a reader.
+type conn struct {
+	*pgx.Conn
+	temp    int64  // bytes of temporary files that a call may use
+	slot    string // its copy; "" before there is one
+	warning error  // the first that Postgres has sent
+}
+
+// connect opens a connection whose calls are bounded, and that Postgres ends if this process does not use it.
+func connect(ctx context.Context, config func() (*pgx.ConnConfig, error)) (*conn, error) {
+	cfg, err := config()
+	if err != nil {
+		return nil, err
+	}
+	c := &conn{}
+	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+		if c.slot != "" && c.warning == nil { // such as that of a skipped publication, which the stream knows how to judge
+			c.warning = replication.Redact((*pgconn.PgError)(n))
+		}
+	}
+	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		return pgproto3.NewFrontend(bufio.NewReaderSize(r, socketRead), w)
+	}
+	patience := strconv.FormatInt(serverPatience.Milliseconds(), 10)
+	c.Conn, err = replication.ConnectToRead(ctx, cfg, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
+	if err != nil {
+		return nil, err
+	}
+	if err := c.bound(ctx); err != nil {
+		c.close(ctx)
+		return nil, err
+	}
+	return c, nil
+}
+
+// bound makes sure of temp_file_limit and tcp_user_timeout.
+func (c *conn) bound(ctx context.Context) error {
+	var role string
+	var version, timeout int64
+	err := c.QueryRow(ctx, `/* walferry:bounds */ select current_user::text, current_setting('server_version_num')::int, current_setting('tcp_user_timeout')::bigint,
+		(select setting::bigint * 1024 from pg_catalog.pg_settings where name = 'temp_file_limit')`).Scan(&role, &version, &timeout, &c.temp)
+	if err != nil {
+		return fmt.Errorf("read temp_file_limit: %w", err)
+	}
+	if timeout == 0 {
+		return hint.Errorf("connect over TCP, to a Postgres on Linux", "the connection has no tcp_user_timeout, so Postgres could not end a reader that hangs")
+	}
+	if c.temp >= 0 && c.temp <= mostTemp {
+		return nil
+	}
+	limited, wanted := c.temp >= 0, int64(ownTemp)
+	if limited {
+		wanted = mostTemp
+	}
+	c.temp = wanted
+	_, err = c.Exec(ctx, fmt.Sprintf(`/* walferry:set */ set temp_file_limit = %d`, wanted>>10))
+	switch e, _ := errors.AsType[*pgconn.PgError](err); {
+	case e == nil || e.Code != "42501":
+		return err
+	case limited:
+		return nil
+	}
+	cure := fmt.Sprintf("GRANT SET ON PARAMETER temp_file_limit TO %s;", replication.QuoteIdentifier(role))
+	if version < 150000 {
+		cure = fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", replication.QuoteIdentifier(role), ownTemp>>20)
+	}
+	return hint.Errorf(cure, "role %q has no temp_file_limit, and may not set one", role)
+}
+
+// room returns how many readers the free slots allow. It fails if there is no room for one.
+func (c *conn) room(ctx context.Context) (readers int, err error) {
+	var all, used int
+	err = c.QueryRow(ctx, `/* walferry:room */ select current_setting('max_replication_slots')::int, count(*) from pg_catalog.pg_replication_slots`).Scan(&all, &used)
+	if err != nil {
+		return 0, fmt.Errorf("count the free slots: %w", err)
+	}
+	const scout = 1
+	if readers = all - used - spareSlots - scout; readers < 1 {
+		return 0, hint.Errorf(fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d; -- on standbys first; then restart Postgres", all+5),
+			"%d of %d replication slots are free, and catching up needs %d, of which it leaves %d to others", all-used, all, 1+scout+spareSlots, spareSlots)
+	}
+	return readers, nil
+}
+
+// close drops the copy, so that its place is free when close returns. If that fails, Postgres drops it as it notices the end.
+func (c *conn) close(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	if c.slot != "" && !c.IsClosed() {
+		_, _ = c.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot(slot_name) from pg_catalog.pg_replication_slots where slot_name = $1`, c.slot)
+	}
+	_ = c.Close(ctx) // nothing was written
+	select {
+	case <-c.PgConn().CleanupDone(): // a call that was interrupted has been canceled
+	case <-ctx.Done():
+	}
+}
+
+// open connects a scout, and checks all that a catch-up needs.
+func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, readers int, err error) {
+	if !advancesSafely(server) {
+		return nil, 0, hint.Errorf("install the latest minor version of Postgres "+strconv.Itoa(server.Version/10000),
+			"Postgres %d.%d can damage a slot that skips ahead", server.Version/10000, server.Version%10000)
+	}
+	if scout, err = connect(ctx, config); err != nil {
+		return nil, 0, err
+	}
+	reached, err := replication.ReadServer(ctx, scout.Conn)
+	if err == nil && !reached.Same(server) {
+		err = replication.ErrOtherServer
+	}
+	if err == nil {
+		readers, err = scout.room(ctx)
+	}
+	if err != nil {
+		scout.close(ctx)
+		return nil, 0, err
+	}
+	return scout, readers, nil
+}
+
+// advancesSafely reports whether pg_replication_slot_advance keeps catalog_xmin. The same minor versions have fixed both bugs.
+func advancesSafely(server *replication.Server) bool { return !server.SkipsAddedTables() }
+
+// Check says what a catch-up could use now. If it cannot run, the error says why, and is a *hint.Error if a person can change that.
+func (c Config) Check(ctx context.Context, server *replication.Server) (string, error) {
+	scout, readers, err := open(ctx, c.ConnConfig, server)
+	if err != nil {
+		return "", err
+	}
+	scout.close(ctx)
+	return fmt.Sprintf("from %s of backlog on: at most %s of temporary files for each of its readers (%d)",
+		humanize.IBytes(uint64(c.After)), humanize.IBytes(uint64(scout.temp)), min(readers, c.Readers)), nil
+}

@@ -1,0 +1,166 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/walferry/walferry/event"
+)
+
+const (
+	// page is a multiple of each size of WAL pages that Postgres can be built with.
+	page = 64 << 10
+	// legBytes and legTime limit a leg that may be followed by another, because the slot frees WAL only between legs.
+	legBytes = 16 // times Config.After
+	legTime  = 20 * time.Second
+)
+
+var (
+	errLegTime = errors.New("the time of the leg is over")
+	errPinned  = errors.New("restart_lsn stays behind, so each reader would read the same WAL again: " +
+		"a transaction was long or large, or temp_file_limit is small for this rate of writes")
+)
+
+// rangeError says that the WAL before an LSN is better left to the stream.
+type rangeError struct {
+	until event.LSN
+	err   error
+}
+
+func (e *rangeError) Error() string { return e.err.Error() }
+func (e *rangeError) Unwrap() error { return e.err }
+
+// leastRange returns the size of a range if little has to be read again.
+func (c Config) leastRange() int64 { return max(c.After/2, page) }
+
+// planner cuts the WAL of a leg into ranges, and starts a reader for each.
+type planner struct {
+	*Leg
+	scout *conn
+	at    place         // of the scout: the start of the next range
+	most  int64         // bytes of WAL in a range, and in a tail
+	busy  chan struct{} // has a value for each reader that exists
+}
+
+// plan returns when the leg has all of its ranges.
+func (l *Leg) plan(ctx context.Context) (err error) {
+	began, p := time.Now(), &planner{Leg: l}
+	readers := 0
+	if p.scout, readers, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
+		return err
+	}
+	defer p.scout.close(ctx)
+	p.most, p.busy = p.scout.temp/2, make(chan struct{}, min(readers, l.Readers))
+	l.readers.Store(int64(cap(p.busy)))
+	if err := p.seek(ctx); err != nil {
+		return err
+	}
+	for {
+		switch more, err := p.next(ctx); {
+		case !more || err != nil:
+			return err
+		case l.To != 0:
+		case distance(l.From, p.at.confirmed) >= legBytes*l.After:
+			return nil
+		case time.Since(began) >= legTime:
+			return errLegTime
+		}
+	}
+}
+
+// seek brings the scout to the start of the leg.
+func (p *planner) seek(ctx context.Context) (err error) {
+	if err := p.scout.copy(ctx, p.Slot); err != nil {
+		return err
+	}
+	p.at, _, err = p.scout.look(ctx)
+	switch {
+	case err != nil:
+		return err
+	case p.at.confirmed > p.From:
+		return fmt.Errorf("slot %q has moved past %s", p.Slot, p.From)
+	case p.at.confirmed < p.From && p.at.tail() <= p.most:
+		p.at, err = p.scout.skip(ctx, p.at, p.From)
+	}
+	if err == nil && p.at.tail() > p.most {
+		return &rangeError{p.From + event.LSN(p.most), errPinned}
+	}
+	return err
+}
+
+// next starts the reader of the next range. It returns false if there is none.
+func (p *planner) next(ctx context.Context) (more bool, err error) {
+	select {
+	case p.busy <- struct{}{}:
+	case <-ctx.Done():
+		return false, context.Cause(ctx)
+	}
+	end, guarded, err := p.scout.horizon(ctx, p.Slot)
+	if err != nil {
+		return false, err
+	}
+	last := end - end%page
+	if p.To != 0 && p.To <= end {
+		last = p.To // no range follows, so it need not be the start of a page
+	}
+	switch left := distance(p.at.confirmed, last); {
+	case guarded && p.at.confirmed == p.From && left < p.leastRange():
+		return false, errors.New("the standbys of synchronized_standby_slots do not have the WAL yet")
+	case left <= 0, left < p.leastRange()/8 && last != p.To:
+		return false, nil
+	}
+	reader, err := connect(ctx, p.ConnConfig)
+	if err != nil {
+		return false, err
+	}
+	if err = reader.copy(ctx, p.scout.slot); err == nil {
+		err = p.border(ctx, last)
+	}
+	if err == nil && guarded {
+		err = p.checkOverhang(ctx, end)
+	}
+	if err != nil {
+		reader.close(ctx)
+		return false, err
+	}
+	return true, p.start(ctx, reader, p.at.confirmed, func() { <-p.busy })
+}
+
+// border moves the scout to the end of the next range, which is not after last. The more was read again, the longer is the range. It ends
+// where little has to be read again, by the next reader and by the next walsender: at most half of what the leg has read.
+func (p *planner) border(ctx context.Context, last event.LSN) (err error) {
+	from := p.at
+	for _, size := range []int64{min(max(p.leastRange(), 3*from.tail()), p.most), p.most} {
+		to := from.confirmed + event.LSN(size)
+		if to += page - to%page; distance(to, last) < size/4 {
+			to = last
+		}
+		if to <= p.at.confirmed {
+			break
+		}
+		if p.at, err = p.scout.skip(ctx, p.at, to); err != nil {
+			return err
+		}
+		if to == p.To || p.at.tail() <= min(p.most, distance(p.From, to)/2) {
+			return nil
+		}
+	}
+	return &rangeError{p.at.confirmed, errPinned}
+}
+
+// checkOverhang fails if the record that crosses the scout's border ends after end. It may be a commit, which the standbys would lack.
+func (p *planner) checkOverhang(ctx context.Context, end event.LSN) error {
+	border := p.at.confirmed
+	result := p.scout.changes(ctx, border, p.Stream.PluginOptions()) // it has no rows, and moves the copy to the end of that record
+	if _, err := result.Close(); err != nil {
+		return fmt.Errorf("find the end of a WAL record: %w", err)
+	}
+	at, _, err := p.scout.look(ctx)
+	if err == nil && at.confirmed > end {
+		return &rangeError{at.confirmed, errors.New("the standbys of synchronized_standby_slots have only a part of a WAL record")}
+	}
+	p.at = at
+	return err
+}

@@ -1,0 +1,124 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/replication"
+)
+
+// Supplier takes the place of a session's stream. If a backlog waits between two transactions, it supplies the messages of a leg instead.
+// If the leg has none, the stream continues. Otherwise the stream is behind, and the session has to end: Receive fails with ErrOver.
+type Supplier struct {
+	tracker  *Tracker
+	source   Source
+	inflight *replication.Inflight
+	ctx      context.Context
+	stop     context.Context
+
+	leg      *Leg // nil while the stream is read
+	began    time.Time
+	supplied bool
+}
+
+// Supply returns the Supplier of a session, which must close it. Between transactions, stop interrupts Receive.
+func (t *Tracker) Supply(ctx, stop context.Context, s Source, inflight *replication.Inflight) *Supplier {
+	t.start(s.Stream)
+	return &Supplier{tracker: t, source: s, inflight: inflight, ctx: ctx, stop: stop}
+}
+
+// Receive is Stream.Receive.
+func (s *Supplier) Receive() (*replication.Message, error) {
+	if s.leg == nil && !s.begin() {
+		return s.source.Stream.Receive()
+	}
+	if s.leg.More() {
+		return s.leg.Next(nil)
+	}
+	var interrupt <-chan struct{}
+	if !s.inflight.InTransaction() {
+		interrupt = s.stop.Done()
+	}
+	m, err := s.leg.Next(interrupt)
+	switch {
+	case s.ctx.Err() != nil: // that has ended the leg
+		return nil, context.Cause(s.ctx)
+	case s.source.Stream.Lapsed():
+		return nil, fmt.Errorf("slot %q: %w", s.source.Slot, replication.ErrPaused)
+	case err == nil:
+		s.supplied = true
+		s.tracker.moved(s.leg, s.position())
+	case errors.Is(err, ErrOver):
+		s.end()
+		if !s.supplied {
+			return s.source.Stream.Receive()
+		}
+	}
+	return m, err
+}
+
+// position returns the LSN before which all transactions were received.
+func (s *Supplier) position() event.LSN { return s.inflight.Submitted().Flushed }
+
+// begin starts a leg if one is due.
+func (s *Supplier) begin() bool {
+	if s.inflight.InTransaction() || !s.tracker.due(s.position()) {
+		return false
+	}
+	s.source.From, s.began = s.position(), time.Now()
+	s.leg = s.tracker.Begin(s.ctx, s.source)
+	return true
+}
+
+// longestWait is the most that the stream reads between two attempts, as a multiple of Config.After.
+const longestWait = 32
+
+// end closes a leg that is over, and decides when the next may begin.
+func (s *Supplier) end() {
+	l, t := s.leg, s.tracker
+	s.Close()
+	why := l.Refusal()
+	switch {
+	case (errors.Is(l.Why, errLegTime) || errors.Is(l.Why, errSlow)) && l.waited < time.Since(s.began)/5:
+		why, t.wait = errors.New("publishing is the limit, and not Postgres"), longestWait
+	case why == nil && s.supplied:
+		t.wait = 0
+	default: // an attempt may cost Postgres a range of work
+		t.wait = min(max(1, 2*t.wait), longestWait)
+	}
+	t.notBefore = s.position() + event.LSN(t.wait*t.After)
+	if e, ok := errors.AsType[*rangeError](why); ok {
+		t.notBefore = max(t.notBefore, e.until)
+	}
+	if why != nil {
+		t.refused(s.position(), why)
+	}
+}
+
+// More is Stream.More.
+func (s *Supplier) More() bool {
+	if s.leg == nil {
+		return s.source.Stream.More() && (s.inflight.InTransaction() || !s.tracker.due(s.position()))
+	}
+	return s.leg.More()
+}
+
+// MaxReadDelay is Stream.MaxReadDelay. A leg is a backlog, in which batches may linger.
+func (s *Supplier) MaxReadDelay() time.Duration {
+	if s.leg == nil {
+		return s.source.Stream.MaxReadDelay()
+	}
+	return time.Hour
+}
+
+// Close ends the readers.
+func (s *Supplier) Close() {
+	if s.leg != nil {
+		s.leg.Close()
+		s.tracker.closed(s.leg.spilled.Load())
+		s.leg = nil
+	}
+}

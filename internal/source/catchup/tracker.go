@@ -1,0 +1,148 @@
+package catchup
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+// Status is the state of a database's catch-up.
+type Status struct {
+	Active  bool  `json:"active"`
+	Readers int   `json:"readers"`    // 0 while the stream is read, and between two legs
+	Left    int64 `json:"left_bytes"` // of WAL, if Active
+	// Seconds is the expected time until nothing is left, at the rate so far. It is 0 if the backlog does not shrink yet.
+	Seconds float64 `json:"left_seconds,omitempty"`
+	// Refused says why a backlog is streamed, and Hint how to change that.
+	Refused string `json:"refused,omitempty"`
+	Hint    string `json:"hint,omitempty"`
+	// Read and Spilled count from the start of the process: WAL that readers have read, and open transactions that they wrote to disk.
+	Read    int64 `json:"read_bytes"`
+	Spilled int64 `json:"spilled_bytes"`
+}
+
+// Runs reports whether s, which may be nil, is active.
+func (s *Status) Runs() bool { return s != nil && s.Active }
+
+// String says what happens to the backlog, or "" if there is none. s may be nil.
+func (s *Status) String() string {
+	switch {
+	case s.Runs() && s.Seconds > 0:
+		return fmt.Sprintf("catching up: %s of WAL left, about %s", humanize.IBytes(uint64(s.Left)), time.Duration(s.Seconds+1)*time.Second)
+	case s.Runs():
+		return fmt.Sprintf("catching up: %s of WAL left, the end is not known yet", humanize.IBytes(uint64(s.Left)))
+	case s != nil && s.Refused != "":
+		return "the backlog is streamed, because " + s.Refused
+	}
+	return ""
+}
+
+// Tracker follows the backlog of a database from session to session, and decides when a leg begins.
+type Tracker struct {
+	Config
+	end atomic.Uint64 // of the WAL, as last seen
+
+	// Only sessions use these, one after another.
+	server    replication.Server
+	notBefore event.LSN // where the next leg may begin
+	wait      int64     // how far that was from the end of the last leg, as a multiple of After
+
+	mu     sync.Mutex
+	status Status
+	at     event.LSN // how far the readers have come
+	since  time.Time // when the catch-up began; zero if there is none
+	first  int64     // what was left then
+}
+
+// start takes note of a new session.
+func (t *Tracker) start(stream *replication.Stream) {
+	if !t.server.Same(&stream.Server) { // its LSNs are others
+		t.server, t.notBefore = stream.Server, 0
+	}
+	t.See(stream.WALEnd, stream.Start)
+}
+
+// See takes note of the end of WAL, and of what is confirmed. Any goroutine may call it.
+func (t *Tracker) See(end, confirmed event.LSN) {
+	t.end.Store(uint64(end))
+	if distance(confirmed, end) >= t.After {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.status.Refused, t.status.Hint = "", ""
+	if t.status.Readers == 0 && !t.since.IsZero() {
+		t.Log.Info().Float64("seconds", time.Since(t.since).Round(100*time.Millisecond).Seconds()).Msg("caught up")
+		t.since = time.Time{}
+	}
+}
+
+func (t *Tracker) left(at event.LSN) int64 { return max(0, distance(at, event.LSN(t.end.Load()))) }
+
+// due reports whether a leg should begin at an LSN.
+func (t *Tracker) due(at event.LSN) bool { return at >= t.notBefore && t.left(at) >= t.After }
+
+// moved notes that a leg has supplied all before an LSN.
+func (t *Tracker) moved(l *Leg, at event.LSN) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.status.Readers == 0 {
+		t.at, t.status.Readers, t.status.Refused, t.status.Hint = l.From, int(l.readers.Load()), "", ""
+	}
+	t.status.Read += distance(t.at, at)
+	if t.at = at; t.since.IsZero() {
+		t.since, t.first = time.Now(), t.left(at)
+		t.Log.Info().Int("readers", t.status.Readers).Str("wal", humanize.IBytes(uint64(t.first))).Msg("catching up")
+	}
+}
+
+// refused notes that a leg has ended early, at an LSN.
+func (t *Tracker) refused(at event.LSN, why error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if why.Error() == t.status.Refused {
+		return
+	}
+	t.status.Refused, t.status.Hint = why.Error(), ""
+	line := t.Log.Info().Str("reason", why.Error()).Stringer("lsn", at)
+	if e, ok := errors.AsType[*hint.Error](why); ok {
+		t.status.Hint = e.Hint
+		line.Str("hint", e.Hint)
+	}
+	line.Msg("the backlog is streamed")
+}
+
+// closed notes that the readers of a leg are gone.
+func (t *Tracker) closed(spilled int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.status.Readers = 0
+	t.status.Spilled += spilled
+}
+
+// Status returns the present state; leads says whether this instance holds the slot. t may be nil, and then so is the result.
+func (t *Tracker) Status(leads bool) *Status {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.status
+	if !leads {
+		s.Refused, s.Hint = "", ""
+	}
+	if s.Active = leads && !t.since.IsZero() && s.Refused == ""; s.Active {
+		if s.Left = t.left(t.at); s.Left < t.first {
+			s.Seconds = time.Since(t.since).Seconds() * float64(s.Left) / float64(t.first-s.Left)
+		}
+	}
+	return &s
+}
