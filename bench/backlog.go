@@ -107,7 +107,7 @@ BEGIN
 				FROM events(n, per, notes);
 		ELSE -- rows of a table that is not published; in "mixed" one row of each transaction is an event
 			IF kind = 'mixed' THEN
-				INSERT INTO outbox SELECT * FROM events(i, 1, notes);
+				INSERT INTO outbox SELECT * FROM events(first / per + i, 1, notes);
 			END IF;
 			INSERT INTO business (id, customer, note)
 				SELECT n + j, 'customer-' || (n + j) % 997, repeat(md5((n + j)::text), 1 + filler / 32) FROM generate_series(1, per - (kind = 'mixed')::int) j;
@@ -153,10 +153,15 @@ func (w *wal) write(ctx context.Context, s spec) error {
 	if err != nil {
 		return err
 	}
-	for _, f := range s.fills {
-		sql := fmt.Sprintf("CALL fill('%s', %d, %d, %d, %d)", f.kind, w.Events, f.txns, f.per, s.filler)
-		if err := w.exec(ctx, sql); err != nil {
+	var rows int64
+	for i, f := range s.fills {
+		if err := w.exec(ctx, fmt.Sprintf("CALL fill('%s', %d, %d, %d, %d)", f.kind, rows, f.txns, f.per, s.filler)); err != nil {
 			return err
+		}
+		if rows += f.txns * f.per; s.restarts > 0 && (i+1)%s.restarts == 0 {
+			if err := w.exec(ctx, "SELECT pg_log_standby_snapshot()"); err != nil {
+				return err
+			}
 		}
 		w.Events += f.events()
 		w.changes += f.changes()

@@ -64,6 +64,10 @@ func (h *harness) timed(ctx context.Context, c contestant, r run) (Drain, error)
 		return Drain{}, err
 	}
 	d := Drain{Backlog: r.wal.Name, Contestant: r.name, Round: r.round, Events: r.events, Load: load1()}
+	idle, err := r.wal.usage(ctx)
+	if err != nil {
+		return Drain{}, err
+	}
 	var walsender sampledWalsender
 	if c.reads {
 		walsender.start(ctx, r.wal.conn, r.id)
@@ -83,13 +87,15 @@ func (h *harness) timed(ctx context.Context, c contestant, r run) (Drain, error)
 	used, err := measure(ctx, cmd, done)
 	sender := walsender.stop()
 	after, cpuErr := cpuSoFar(r.out)
-	if err := errors.Join(explain(err), cpuErr); err != nil {
+	postgres, postgresErr := r.wal.usage(ctx)
+	if err := errors.Join(explain(err), cpuErr, postgresErr); err != nil {
 		return Drain{}, err
 	}
 	d.Seconds, d.User, d.Sys, d.PeakRSS = used.elapsed.Seconds(), used.cpu.user, used.cpu.sys, used.peakRSS
 	d.WalsenderUser, d.WalsenderSys = sender.user, sender.sys
+	d.PostgresCPU, d.TempBytes = postgres.cpu-idle.cpu, postgres.temp-idle.temp
 	d.BrokerCPU = after.broker - before.broker
-	d.OtherCPU = max(0, after.machine-before.machine-d.BrokerCPU-used.cpu.total()-sender.total())
+	d.OtherCPU = max(0, after.machine-before.machine-d.BrokerCPU-used.cpu.total()-max(sender.total(), d.PostgresCPU))
 	d.FirstRecord = time.Duration(first.Load()).Seconds()
 	return d, nil
 }

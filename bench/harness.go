@@ -212,6 +212,6 @@ func describeDrain(d Drain) string {
 	} else {
 		line += fmt.Sprintf("  %.2f s CPU", d.User+d.Sys)
 	}
-	return line + fmt.Sprintf("  %4.0f MB  walsender %.2f+%.2f s  broker %.2f s  others %.2f s",
-		float64(d.PeakRSS)/1e6, d.WalsenderUser, d.WalsenderSys, d.BrokerCPU, d.OtherCPU)
+	return line + fmt.Sprintf("  %4.0f MB  walsender %.2f+%.2f s  Postgres %.2f s  broker %.2f s  others %.2f s",
+		float64(d.PeakRSS)/1e6, d.WalsenderUser, d.WalsenderSys, d.PostgresCPU, d.BrokerCPU, d.OtherCPU)
 }

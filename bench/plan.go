@@ -22,6 +22,7 @@ type spec struct {
 	filler      int    // bytes to add to a payload
 	polled      bool   // the table has the columns for polling by snapshot
 	held        bool   // a transaction that has written stays open from before the first event
+	restarts    int    // if not 0, a restart point follows each so many fills
 	onRequest   bool   // measured only if --only names it
 	contestants []string
 }
@@ -111,6 +112,7 @@ func plan(o options) ([]experiment, error) {
 	}
 	all = append(all,
 		otherBroker(natsName, cmp.Or(o.events, 200_000)), otherBroker(rabbitMQ, cmp.Or(o.events, 100_000)), polling(cmp.Or(o.events, 200_000)))
+	all = append(all, catchingUp(cmp.Or(o.events, 1_000_000))...)
 	if err := o.check(all); err != nil {
 		return nil, err
 	}

@@ -25,18 +25,31 @@ func processCPU(pid int) (cpuTime, error) {
 	return parseStat(stat)
 }
 
+// childrenCPU returns the seconds that the ended children of a process have used.
+func childrenCPU(pid int) (float64, error) {
+	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+	if err != nil {
+		return 0, err
+	}
+	cpu, err := parseTimes(stat, 13)
+	return cpu.total(), err
+}
+
 // ticks are how many of /proc's units of time make a second: USER_HZ, the same on every Linux that Go runs on.
 const ticks = 100
 
 // parseStat reads utime and stime out of /proc/PID/stat (proc_pid_stat(5)).
-func parseStat(stat []byte) (cpuTime, error) {
+func parseStat(stat []byte) (cpuTime, error) { return parseTimes(stat, 11) }
+
+// parseTimes reads the user time at an index after the name, and the system time that follows it.
+func parseTimes(stat []byte, at int) (cpuTime, error) {
 	// "pid (name) state …", where the name can contain spaces and parentheses.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) < 13 {
-		return cpuTime{}, fmt.Errorf("/proc/PID/stat has %d fields behind the name, want 13 or more", len(fields))
+	if len(fields) < at+2 {
+		return cpuTime{}, fmt.Errorf("/proc/PID/stat has %d fields behind the name, want %d or more", len(fields), at+2)
 	}
-	user, userErr := strconv.ParseFloat(fields[11], 64)
-	sys, sysErr := strconv.ParseFloat(fields[12], 64)
+	user, userErr := strconv.ParseFloat(fields[at], 64)
+	sys, sysErr := strconv.ParseFloat(fields[at+1], 64)
 	return cpuTime{user / ticks, sys / ticks}, errors.Join(userErr, sysErr)
 }
 

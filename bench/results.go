@@ -58,6 +58,8 @@ type Drain struct {
 	// the kernel joined its messages.
 	WalsenderUser float64 `json:"walsender_user_seconds"`
 	WalsenderSys  float64 `json:"walsender_sys_seconds"`
+	PostgresCPU   float64 `json:"postgres_cpu_seconds"` // of all sessions, the walsender too
+	TempBytes     int64   `json:"postgres_temp_bytes"`
 	BrokerCPU     float64 `json:"broker_cpu_seconds"`
 	Load          float64 `json:"load_1m"` // of the machine, just before
 	// OtherCPU is what all other processes of the machine used meanwhile: the rest of Postgres, the
