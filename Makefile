@@ -194,6 +194,10 @@ million: servers build ## Reconcile 1,000,000 rows, with and without defects, an
 poll-switches: servers ## Switch from polling to the WAL 20 times under load, and 20 times with kills
 	$(GO) test -count=1 -v -timeout 30m -run 'TestSwitchUnderLoad|TestSwitchWithKills' ./test/polling -switches 20
 
+.PHONY: catch-up-kills
+catch-up-kills: servers ## Kill walferry 50 times while it catches up, with each delivery
+	$(in_memory); $(GO) test -count=1 -v -timeout 30m -run TestKills ./test/catchup -kills 50
+
 .PHONY: poison
 poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
 	POISON_EVENTS=200000 $(GO) test -count=1 -v -run TestPoisonUnderCrashes ./test/integration/poison

@@ -182,6 +182,13 @@ databases:
     # Leaves out what came with a replication origin: the rows that a subscription writes, say. Postgres 16 and later.
     skip_replicated: false
 
+    # auto: temporary copies of the slot decode a backlog, which is faster than the stream (docs/catch-up.md). Or off.
+    catch_up: "off"
+    # How many Postgres processes may decode at once: 1 to 8.
+    catch_up_readers: 2
+    # How much WAL must wait before they do: 256KiB to 16GiB.
+    catch_up_after: 128MiB
+
     # How long a stop waits for Kafka to acknowledge what is in flight; 0s does not wait.
     drain_timeout: 10s
 

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/retryafter"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
@@ -58,6 +59,7 @@ type Bridge struct {
 	sources   []*config.Routing // indexed by decode.Event.Source
 	letterLog zerolog.Logger    // logs dead letters, rate-limited to letterLines a minute
 
+	catchUp *catchup.Tracker // nil with catch_up: off
 	watcher *guard.Watcher
 	latest  atomic.Pointer[holder] // nil before the first session
 
@@ -144,6 +146,9 @@ func New(o Options) *Bridge {
 		status: Status{Database: db.Name, Slot: db.Slot, Polls: db.Polls(), State: Starting, Since: time.Now()},
 	}
 	b.sources = db.Sources()
+	if db.CatchesUp() {
+		b.catchUp = &catchup.Tracker{Config: wiring.CatchUp(o.Options)}
+	}
 	b.watcher = guard.NewWatcher(wiring.Guarded(o.Options), b.own, o.Log)
 	b.letterLog = o.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute})
 	o.Metrics.add(b)
@@ -171,7 +176,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		if stop.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			break
 		}
-		if err == nil { // the session has drained for a pause, or for a retry of dead letters
+		if err == nil { // the session has drained for a pause, for a retry of dead letters, or after a leg of a catch-up
 			continue
 		}
 		v := b.classify(err)
@@ -309,6 +314,9 @@ func (s *session) open(ctx context.Context) error {
 	if at := s.passed; at != nil {
 		open.Start, open.Timeline = after(at), at.Timeline
 		s.passed = nil
+	}
+	if s.catchUp != nil {
+		s.catchUp.FreeWAL(ctx, sql, s.db.Slot, s.walsender)
 	}
 	if s.stream, err = replication.Open(ctx, open, sql); err != nil {
 		if classify(err).class == Standby {

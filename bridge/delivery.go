@@ -41,13 +41,13 @@ func (s *session) openDelivery(ctx context.Context) error {
 		return err
 	}
 	s.sink = opened
-	s.out = &atLeastOnce{stream: s.stream, inflight: s.inflight, sink: opened, linger: s.options.Kafka.Linger}
+	s.out = &atLeastOnce{stream: s.supply, inflight: s.inflight, sink: opened, linger: s.options.Kafka.Linger}
 	return nil
 }
 
 // atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
 type atLeastOnce struct {
-	stream   *replication.Stream
+	stream   supply
 	inflight *replication.Inflight
 	sink     sink.Sink
 	linger   time.Duration // incomplete batches are flushed early only if Stream.MaxReadDelay is 0 or shorter than this

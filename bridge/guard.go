@@ -87,6 +87,9 @@ func (s *session) holdSlot() (end func()) {
 func (s *session) reportSlot(slot *replication.Slot) {
 	s.updateSlot(slot)
 	s.watcher.Offer(slot)
+	if s.catchUp != nil {
+		s.catchUp.See(slot.ServerLSN, slot.ConfirmedFlush)
+	}
 }
 
 // addGuard adds the guard's report, which may be nil, to a status that is complete otherwise.

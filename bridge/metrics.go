@@ -163,6 +163,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 			}
 		}
 		collectGuard(&s, set)
+		collectCatchUp(s.CatchUp, set)
 		if u := s.Undelivered; u != nil {
 			set(openLettersGauge, float64(u.DeadLetters))
 			set(parkedKeysGauge, float64(u.ParkedKeys))

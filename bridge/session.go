@@ -3,6 +3,7 @@ package bridge
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -22,6 +24,7 @@ import (
 type session struct {
 	*Bridge
 	stream    *replication.Stream
+	supply    supply
 	decoder   *decode.Decoder
 	message   *replication.Message // has the event that is being published
 	publisher *publish.Publisher
@@ -133,6 +136,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	opening, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(stop, cancel)()
+	endSupply := s.openSupply(ctx, stop)
 	if err := s.openDelivery(opening); err != nil {
 		return cmp.Or(context.Cause(ctx), stop.Err(), err)
 	}
@@ -149,16 +153,21 @@ func (s *session) publish(ctx, stop context.Context) error {
 		Int("server_version", s.stream.Server.Version).Msg("streaming")
 
 	err := s.pump(ctx, stop)
+	endSupply()
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the cancellation cause is more informative than the error from pump
 	}
-	if err != nil && (!wouldRepeat(err) || s.sink.Failed() != nil) {
+	switch {
+	case errors.Is(err, catchup.ErrOver): // the next session follows at once, so the state stays
+		err = nil
+	case err != nil && (!wouldRepeat(err) || s.sink.Failed() != nil):
 		return err
+	default:
+		s.enter(Draining)
 	}
 	s.draining.Store(true)
-	s.enter(Draining)
 	if err != nil {
-		s.drainWithin(ctx) // start the drain_timeout timer; if err is nil, the stop request has already started it
+		s.drainWithin(ctx) // start the drain_timeout timer; if err is nil, a stop request starts it
 	}
 	if drained := s.out.drain(ctx); err == nil && drained != nil {
 		err = cmp.Or(context.Cause(ctx), drained)

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -76,6 +77,8 @@ type Status struct {
 	Room *guard.Room `json:"room,omitempty"`
 	// HeldBackBy is the open transaction that makes the slot keep WAL, or nil.
 	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
+	// CatchUp is nil with catch_up: off.
+	CatchUp *catchup.Status `json:"catch_up,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
 	Undelivered *Undelivered `json:"undelivered,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
@@ -151,6 +154,7 @@ func (b *Bridge) Status() Status {
 			s.Reason += ": " + s.LastError
 		}
 	}
+	s.CatchUp = b.catchUp.Status(s.Role == "leader")
 	s.addGuard(b.watcher.Report())
 	return s
 }

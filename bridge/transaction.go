@@ -57,7 +57,7 @@ func (s *session) openExactlyOnce(ctx context.Context) error {
 		s.log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
 	}
 	s.store, s.sink, s.out = store, kafka, &exactlyOnce{
-		atLeastOnce: atLeastOnce{stream: s.stream, inflight: s.inflight, sink: kafka, linger: max(s.options.Kafka.Linger, transactionLinger)},
+		atLeastOnce: atLeastOnce{stream: s.supply, inflight: s.inflight, sink: kafka, linger: max(s.options.Kafka.Linger, transactionLinger)},
 		kafka:       kafka, maxEvents: s.options.Limits().Batch,
 		lock: make(chan struct{}, 1), due: make(chan struct{}, 1), committed: make(chan struct{}, 1),
 	}

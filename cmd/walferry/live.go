@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/source/catchup"
 )
 
 // shortStop is how long a shutdown may take before walferry logs what it is waiting for.
@@ -59,7 +60,8 @@ type totals struct {
 	databases, streaming int
 	state                bridge.State // the state of the last listed database that is not streaming
 	events, inflight     int64
-	behind               float64 // the largest lag of any database, in seconds
+	behind               float64         // the largest lag of any database, in seconds
+	catchUp              *catchup.Status // the active one with the most WAL left, or nil
 }
 
 func sum(statuses []bridge.Status) (t totals) {
@@ -73,6 +75,9 @@ func sum(statuses []bridge.Status) (t totals) {
 		t.events += s.Events
 		t.inflight += s.Inflight
 		t.behind = max(t.behind, s.Behind)
+		if s.CatchUp.Runs() && (t.catchUp == nil || s.CatchUp.Left > t.catchUp.Left) {
+			t.catchUp = s.CatchUp
+		}
 	}
 	return t
 }
@@ -82,6 +87,9 @@ func (t totals) line(lastSecond int64) string {
 	line := humanize.Comma(t.events) + " events"
 	if t.streaming > 0 {
 		line += fmt.Sprintf(", %s/s, %.1f s behind, %s in flight", humanize.Comma(lastSecond), t.behind, humanize.Comma(t.inflight))
+	}
+	if t.catchUp != nil {
+		line += ", " + t.catchUp.String()
 	}
 	switch {
 	case t.databases == 1 && t.streaming == 0:

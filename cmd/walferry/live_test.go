@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/source/catchup"
 )
 
 // followed runs follow for a bridge that publishes 1,500 events a second for three minutes, is idle for three, and is stopped. It returns
@@ -86,6 +87,17 @@ func TestElsewhereThereIsALineForEachMinuteWithEvents(t *testing.T) {
 func TestTheLiveLineSaysOnlyWhatIsKnown(t *testing.T) {
 	if got, want := sum([]bridge.Status{{Events: 1234, State: bridge.Waiting}}).line(0), "1,234 events, state waiting"; got != want {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestTheLiveLineShowsTheLongestCatchUp(t *testing.T) {
+	line := sum([]bridge.Status{
+		{Role: "leader", CatchUp: &catchup.Status{Active: true, Left: 2 << 30, Seconds: 19.5}},
+		{Role: "leader", CatchUp: &catchup.Status{Active: true, Left: 1 << 20}},
+		{Role: "leader"},
+	}).line(0)
+	if want := ", catching up: 2.0 GiB of WAL left, about 20s"; !strings.HasSuffix(line, want) {
+		t.Errorf("got %q, want it to end with %q", line, want)
 	}
 }
 

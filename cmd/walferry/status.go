@@ -87,6 +87,12 @@ func printReports(out io.Writer, reports []status.Report) error {
 			}
 			printf(w, "  published\t%s events\t%s\n", humanize.Comma(b.Events), behind)
 			printf(w, "  in flight\t%d events\t%d session(s) so far\n", b.Inflight, b.Sessions)
+			if backlog := b.CatchUp.String(); backlog != "" {
+				printf(w, "  backlog\t%s\n", backlog)
+			}
+			if c := b.CatchUp; c != nil && c.Hint != "" {
+				printf(w, "  next\t%s\n", c.Hint)
+			}
 			printf(w, "  last event\t%s\n", ago(b.LastEvent))
 			if b.Synchronous {
 				printf(w, "  problem\t%s\n", bridge.SynchronousStandby)

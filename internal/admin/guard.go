@@ -42,6 +42,9 @@ func findings(s bridge.Status) (lines []string) {
 	if s.Pause != nil && s.Reason != s.Pause.String() {
 		lines = append(lines, s.Pause.String())
 	}
+	if backlog := s.CatchUp.String(); backlog != "" {
+		lines = append(lines, backlog)
+	}
 	if s.Room.Tight() {
 		lines = append(lines, s.Room.String())
 	}
@@ -61,6 +64,9 @@ func cures(s bridge.Status) (lines []string) {
 	}
 	if s.Room.Tight() {
 		lines = append(lines, "For the limit: "+s.Room.Cure())
+	}
+	if c := s.CatchUp; c != nil && c.Hint != "" {
+		lines = append(lines, "For a faster catch-up: "+c.Hint)
 	}
 	if u := s.Undelivered; u != nil && u.DeadLetters > 0 {
 		lines = append(lines, "For the dead letters: correct their cause, and run `walferry dlq retry`")

@@ -112,6 +112,8 @@ func newCard(s bridge.Status, h *history, now time.Time) card {
 		behind = short(s.Behind)
 		switch {
 		case c.Mood != "good":
+		case s.CatchUp.Runs():
+			c.Mood, c.Words = "busy", "Catching up"
 		case s.Behind >= laggingFrom:
 			c.Mood, c.Words = "busy", "Lagging by "+behind+" s"
 		case s.Inflight == 0:

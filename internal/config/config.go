@@ -78,6 +78,7 @@ type Database struct {
 	// Source is where events are found: wal, the default, or poll, which queries the tables and needs no logical replication.
 	Source string `yaml:"source" default:"wal" enum:"wal|poll"`
 	Poll   Poll   `yaml:"poll"`
+	CatchUp
 }
 
 // RetentionSlot returns the name of the slot that keeps WAL for replays, or "" if retain is not configured.

@@ -73,6 +73,7 @@ func TestMinimumHasDefaults(t *testing.T) {
 			Outbox: []Outbox{{Table: "public.outbox", Routing: routing}}, Messages: []Messages{{Routing: routing}},
 			DrainTimeout: 10 * time.Second, ShutdownGrace: 5 * time.Second,
 			Source: SourceWAL, Poll: Poll{Interval: 100 * time.Millisecond, Batch: 1000, Lease: 10 * time.Second},
+			CatchUp: CatchUp{Mode: "off", Readers: 2, After: 128 << 20},
 		}},
 		Kafka: Kafka{
 			Brokers: []string{"127.0.0.1:9092"}, ClientID: "walferry", Topics: Topics{Create: true}, Compression: "lz4", Partitioner: "murmur2", Linger: 20 * time.Millisecond, RequestTimeout: 10 * time.Second,

@@ -96,6 +96,7 @@ func (d *document) source(path string, c *Config, db *Database) {
 	}
 	d.must(consistsOf(db.Slot, lower+digits+"_") && len(db.Slot) <= maxIdentifier, path+".slot", "be 1 to 63 of a-z, 0-9 and _")
 	d.must(isIdentifier(db.Publication), path+".publication", "be a name of 1 to 63 bytes without control characters")
+	d.catchUp(path, db)
 	if db.Poll != defaults[Poll]() {
 		d.warnf(path+".poll", "has no effect without source: poll")
 	}
@@ -118,6 +119,7 @@ func (d *document) polling(path string, c *Config, db *Database) {
 		{"messages", slices.ContainsFunc(db.Messages, func(m Messages) bool { return m.Prefix != "" }), "logical messages exist only in the WAL"},
 		{"retain", db.Retain != Retain{}, "only a slot keeps WAL; `walferry replay --from-table` replays rows"},
 		{"skip_replicated", db.SkipReplicated, "only the WAL says where a row came from"},
+		{"catch_up", db.CatchUp != defaults[CatchUp](), "polling reads no WAL"},
 		{"ignore", len(db.Ignore.Tables)+len(db.Ignore.Prefixes) > 0, "polling reads only the tables of outbox"},
 	} {
 		if key.given {

@@ -41,6 +41,7 @@ func TestPollingRefuses(t *testing.T) {
 		polled("publication: p, ", "", ""):                                                 "publication must be left out",
 		polled("messages: {prefix: a}, ", "", ""):                                          "only in the WAL",
 		polled("retain: {max_bytes: 1GB}, ", "", ""):                                       "only a slot keeps WAL",
+		polled("catch_up: auto, ", "", ""):                                                 "polling reads no WAL",
 		polled("skip_replicated: true, ", "", ""):                                          "where a row came from",
 		polled("", "", "delivery: exactly_once"):                                           "delivery must be at_least_once",
 		polled("poll: {interval: 1ms}, ", "", ""):                                          "interval must be from 10ms",

@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -26,6 +27,12 @@ func (o Options) slot() wal.Slot {
 			return c, values, err
 		},
 	}
+}
+
+// CatchUp returns how the database catches up, if it does.
+func CatchUp(o Options) catchup.Config {
+	c := o.Database.CatchUp
+	return catchup.Config{ConnConfig: o.ConnConfig, Readers: c.Readers, After: int64(c.After), ReadBuffer: o.Limits().Read, Log: o.Log}
 }
 
 // CopySlot makes a temporary copy of one of the database's slots, and returns a reader of it. See wal.Slot.Copy.

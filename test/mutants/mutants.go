@@ -249,7 +249,7 @@ var mutants = []mutant{
 		repeats: "logical messages are left out in silence: apache/flink-cdc#4387",
 		edits: []edit{{
 			"replication/stream.go",
-			`, "messages 'true'"}`,
+			`, {"messages", "true"}}`,
 			"}",
 		}},
 		checker: checker{"./bridge", "TestLogicalMessagesAreAskedFor"},

@@ -90,7 +90,7 @@ func (p *postgres) run(ctx context.Context) {
 	p.checkServer(len(problems) == 0)
 	for _, check := range []func(context.Context) error{
 		p.checkReplication, p.checkStandbys, p.checkPublication, p.checkTables, p.checkRows, p.checkPayloads,
-		p.checkStore, p.checkSources, p.checkSlot, p.checkRetention, p.checkTransactions, p.checkSlotAge, p.checkFailover,
+		p.checkStore, p.checkSources, p.checkSlot, p.checkRetention, p.checkTransactions, p.checkSlotAge, p.checkFailover, p.checkCatchUp,
 	} {
 		if err := check(ctx); err != nil {
 			p.fail("catalog", "not everything could be checked", err)

@@ -127,7 +127,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	// Start streaming last, because from then on Postgres expects replies to its keepalives.
-	end, err := r.copy.Start(ctx, r.fail, r.saveRegularly)
+	end, err := r.startReading(ctx)
 	if err != nil {
 		return err
 	}

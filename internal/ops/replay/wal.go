@@ -8,8 +8,18 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
+
+// startReading starts the stream, or the readers of a catch-up. They would only wait for a replay with a rate.
+func (r *run) startReading(ctx context.Context) (end func(), err error) {
+	if !r.Database.CatchesUp() || r.Rate > 0 {
+		return r.copy.Start(ctx, r.fail, r.saveRegularly)
+	}
+	say := func(why error) { r.Say("the rest is streamed, which is slower, because " + why.Error()) }
+	return r.copy.CatchUp(ctx, wiring.CatchUp(r.Options.Options), r.span.To, say, r.fail, r.saveRegularly)
+}
 
 // pump reads the replication stream and publishes the events in the replay's LSN and time range. It returns nil at the end of that range.
 func (r *run) pump(ctx context.Context) error {

@@ -59,7 +59,8 @@ func (f *File) YAML() string {
 	b.WriteString("# walferry.example.yaml has every key, with its default and what it does.\ndatabases:\n")
 	line(2, "- name", f.Name)
 	line(4, "dsn", f.DSN)
-	source, retain := "    slot: walferry\n    publication: walferry\n", "    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n"
+	source, retain := "    slot: walferry\n    publication: walferry\n    catch_up: auto # read a backlog faster than the stream can\n",
+		"    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n"
 	if f.Polls {
 		source, retain = "    source: poll\n", ""
 	}

@@ -42,7 +42,11 @@ func (c *Copy) Seek(from event.LSN, fail func(error)) {
 
 // Start starts the stream. Until end is called, it answers keepalives, watches Postgres, and runs the functions beside. fail gets their errors.
 func (c *Copy) Start(ctx context.Context, fail func(error), beside ...func(context.Context) error) (end func(), err error) {
-	if err := c.Stream.StartAt(ctx, c.Inflight.Flushed()); err != nil {
+	return c.startAt(ctx, c.Inflight.Flushed(), fail, beside...)
+}
+
+func (c *Copy) startAt(ctx context.Context, from event.LSN, fail func(error), beside ...func(context.Context) error) (end func(), err error) {
+	if err := c.Stream.StartAt(ctx, from); err != nil {
 		return nil, err
 	}
 	// Nobody continues from the copy, so WAL can be confirmed as soon as its events are published.

@@ -1,0 +1,76 @@
+package catchup
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var kills = flag.Int("kills", 3, "how often TestKills kills walferry while it catches up")
+
+func TestKills(t *testing.T) {
+	for _, delivery := range []string{"at_least_once", "exactly_once"} {
+		t.Run(delivery, func(t *testing.T) {
+			t.Parallel()
+			brokers := site.Kafka(t)
+			l := newLab(t, "18", nil, small, fmt.Sprintf("kafka: {brokers: '%s', topics: {partitions: 1}}\ndelivery: %s\ncheckpoint: {interval: 100ms}", strings.Join(brokers, ","), delivery))
+			dice, during := rand.New(rand.NewPCG(1, 2)), 0
+			for during < *kills {
+				l.write(25)
+				p := l.Run()
+				site.Await(t, "a catch-up", func() error {
+					if output := p.Output(); !strings.Contains(output, "catching up") && !strings.Contains(output, "is streamed") {
+						return fmt.Errorf("got %s", output)
+					}
+					return nil
+				})
+				<-time.After(time.Duration(dice.IntN(200)) * time.Millisecond)
+				if p.Kill(); strings.Contains(p.Output(), "catching up") && !strings.Contains(p.Output(), "caught up") {
+					during++
+				}
+				l.AwaitQuery("0", copies)
+			}
+			l.Do(0, "run --until-lsn "+l.end())
+			repeated := l.consume(brokers)
+			t.Logf("%d kills, %d events, 0 lost, 0 out of order, %d twice", during, l.seq, repeated)
+			if repeated > 0 && delivery == "exactly_once" {
+				t.Errorf("%d events came twice", repeated)
+			}
+		})
+	}
+}
+
+// consume reads the only partition of the topic, whose first deliveries must be all events in order. It returns how many were repeated.
+func (l *lab) consume(brokers []string) (repeated int) {
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(l.Name), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	l.Check(err)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(l.T.Context(), site.Patience)
+	defer cancel()
+	for last := 0; last < l.seq; {
+		fetches := client.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			l.T.Fatalf("after event %d of %d: %v", last, l.seq, err)
+		}
+		for _, r := range fetches.Records() {
+			switch seq, _ := strconv.Atoi(string(seqPattern.FindSubmatch(r.Value)[1])); {
+			case seq <= last:
+				repeated++
+			case seq > last+1:
+				l.T.Fatalf("event %d follows %d", seq, last)
+			default:
+				last = seq
+			}
+		}
+	}
+	return repeated
+}

@@ -1,0 +1,163 @@
+package catchup
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+)
+
+// writeAcrossBorders writes what must not depend on where a range begins. A range is about 128 KiB.
+func (l *lab) writeAcrossBorders(round int) {
+	on := func(conn *pgx.Conn, sql string) {
+		l.T.Helper()
+		_, err := conn.Exec(l.T.Context(), sql)
+		l.Check(err)
+	}
+	long, aborted := l.Connect(), l.Connect()
+	l.write(4)
+	on(long, "BEGIN; "+l.insert(20, 700)+"SAVEPOINT a; INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'undone', 't', '1'; ROLLBACK TO a")
+	on(aborted, "BEGIN; INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'undone', 't', '1' FROM generate_series(1, 500)")
+	l.write(2)
+	on(aborted, "ROLLBACK")
+	l.seq++
+	on(long, fmt.Sprintf(`SELECT pg_logical_emit_message(true, 'outbox', '{"id": "m%d", "aggregatetype": "order", "aggregateid": "m", "payload": 1}');
+		SELECT pg_logical_emit_message(false, 'outbox', 'no event'); ALTER TABLE outbox ADD COLUMN c%[1]d int;`, round)+l.insert(200, 700)+"COMMIT")
+	l.write(1)
+	on(long, l.insert(1, 700_000)) // larger than the read buffer
+	on(long, fmt.Sprintf("ALTER TABLE outbox DROP COLUMN c%d", round))
+	on(long, "VACUUM pg_attribute")
+	l.Check(errors.Join(long.Close(l.T.Context()), aborted.Close(l.T.Context())))
+}
+
+func TestTheRecordsAreThoseOfTheStream(t *testing.T) {
+	for _, version := range servers.PostgresVersions() {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t, version, nil, small+", catch_up_readers: 3", toFile)
+			from := l.end()
+			for round := range 8 {
+				l.writeAcrossBorders(round)
+			}
+			l.write(4)
+			backlog, _ := strconv.ParseFloat(l.Query("SELECT pg_current_wal_lsn() - $1", from), 64)
+			p := l.Run()
+			l.CaughtUp()
+			p.AwaitOutput("caught up")
+			if read, _ := catchUpOf(p, "read_bytes").(float64); read < 0.6*backlog {
+				t.Errorf("the readers have read %.0f of %.0f bytes", read, backlog)
+			}
+			if left := l.Query(copies); left != "0" || strings.Contains(p.Output(), "session failed") {
+				t.Errorf("%s copies are left, or a session has failed", left)
+			}
+			p.Stop()
+			l.same(l.published(), l.streamed())
+		})
+	}
+}
+
+// Whatever keeps the readers from working, the stream takes over, and says why.
+func TestTheStreamTakesOver(t *testing.T) {
+	for name, test := range map[string]struct {
+		settings map[string]string
+		during   func(l *lab) // in the middle of the backlog
+		says     string
+		doctor   bool // it can tell beforehand
+	}{
+		"few free slots": {settings: map[string]string{"max_replication_slots": "5"}, says: "3 of 5 replication slots are free", doctor: true},
+		"no right": {says: "GRANT SET ON PARAMETER temp_file_limit", doctor: true, during: func(l *lab) {
+			l.Exec("CREATE ROLE bridge LOGIN REPLICATION IN ROLE pg_read_all_data, pg_write_all_data")
+			l.configure(l.DSNOf("bridge"), "$NAME", small, toFile)
+		}},
+		"a huge result": {settings: map[string]string{"temp_file_limit": "2MB"}, says: "need more than temp_file_limit, which is 2.0 MiB", during: func(l *lab) {
+			l.Exec(l.insert(20, 500_000))
+		}},
+		"a long transaction": {settings: map[string]string{"temp_file_limit": "1MB"}, says: "restart_lsn stays behind", during: func(l *lab) {
+			_, err := l.Connect().Exec(l.T.Context(), "BEGIN; INSERT INTO business VALUES (1)")
+			l.Check(err)
+		}},
+		"a large row in a transaction": {says: "larger than 2.0 MiB", during: func(l *lab) {
+			l.Exec("ALTER TABLE outbox ADD COLUMN unread text")
+			l.Exec(l.insert(500, 700) + "ALTER TABLE outbox ALTER unread SET DEFAULT repeat('x', 3000000);" + l.insert(1, 1) +
+				"ALTER TABLE outbox ALTER unread DROP DEFAULT;" + l.insert(5, 1))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t, "18", test.settings, small, toFile)
+			if l.write(10); test.during != nil {
+				test.during(l)
+			}
+			l.write(20)
+			if test.doctor {
+				l.Do(0, "doctor", test.says)
+			}
+			l.Do(0, "run --until-lsn "+l.end(), "the backlog is streamed", test.says)
+			l.AwaitQuery("0", copies)
+			l.same(l.published(), l.streamed())
+		})
+	}
+}
+
+// The bridge halts in the middle of a backlog of several legs.
+func TestTheSlotFreesWALAndStaysBeforePoison(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, "18", nil, small, toFile)
+	l.write(30)
+	firstLeg := l.end()
+	l.write(40)
+	before := l.seq
+	l.Exec("INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'k', 't', to_json(repeat('x', 1500000))")
+	poison := l.Query("SELECT pg_current_wal_insert_lsn()")
+	l.write(10)
+	p := l.Run()
+	status := p.AwaitState("failed")
+	if got := l.Query("SELECT restart_lsn > $2 AND confirmed_flush_lsn < $3 FROM pg_replication_slots WHERE slot_name = $1", l.Name, firstLeg, poison); got != "true" {
+		t.Errorf("the slot has not freed the first leg, or has passed the poison")
+	}
+	if got := strings.Count(l.published(), "\n"); got != before {
+		t.Errorf("got %d events, want the %d before the poison", got, before)
+	}
+	l.AwaitQuery("0", copies)
+	l.Do(0, regexp.MustCompile("`walferry (dlq add [^`]*)`").FindStringSubmatch(fmt.Sprint(status["hint"]))[1])
+	l.CaughtUp()
+	if got := strings.Count(l.published(), "\n"); got != l.seq {
+		t.Errorf("got %d events, want %d", got, l.seq)
+	}
+}
+
+func TestReplay(t *testing.T) {
+	t.Parallel()
+	const retain = ", retain: {max_bytes: 1GiB}"
+	l := newLab(t, "18", nil, small+retain, toFile)
+	from := l.end()
+	l.write(20)
+	middle, events := l.end(), l.seq
+	// The readers give up at the last row. The stream then repeats the others, of which one has to be shortened.
+	l.Exec("ALTER TABLE outbox ADD COLUMN unread text")
+	l.Exec(l.insert(1, 700_000) + l.insert(500, 700) + "ALTER TABLE outbox ALTER unread SET DEFAULT repeat('x', 3000000);" + l.insert(1, 1) +
+		"ALTER TABLE outbox ALTER unread DROP DEFAULT;" + l.insert(5, 1))
+	l.write(10)
+	l.Do(0, "run --until-lsn "+l.end())
+	id := regexp.MustCompile(`\d{8}_\d{6}_[0-9a-f]{6}`)
+	replay := func(keys, to string, says ...string) string {
+		l.configure("$DSN", "$NAME", keys+retain, toFile)
+		return id.ReplaceAllString(l.Do(0, "replay --to stdout --from-lsn "+from+to, says...), "ID")
+	}
+	l.same(replay(small, "", "the rest is streamed", "larger than 2.0 MiB"), replay("catch_up: off", ""))
+
+	l.seq = events
+	want := replay("catch_up: off", " --to-lsn "+middle)
+	l.Exec("ALTER SYSTEM SET log_replication_commands = on")
+	l.Exec("SELECT pg_reload_conf()")
+	if l.same(replay(small, " --to-lsn "+middle), want); strings.Contains(l.pg.Log(), "START_REPLICATION") {
+		t.Errorf("the replay has used the stream:\n%s", l.pg.Log())
+	}
+	l.AwaitQuery("0", copies)
+}
