@@ -73,29 +73,15 @@ func (s *Supplier) begin() bool {
 	return true
 }
 
-// longestWait is the most that the stream reads between two attempts, as a multiple of Config.After.
-const longestWait = 32
-
-// end closes a leg that is over, and decides when the next may begin.
+// end closes a leg that is over, and tells the tracker.
 func (s *Supplier) end() {
-	l, t := s.leg, s.tracker
+	l := s.leg
 	s.Close()
 	why := l.Refusal()
-	switch {
-	case (errors.Is(l.Why, errLegTime) || errors.Is(l.Why, errSlow)) && l.waited < time.Since(s.began)/5:
-		why, t.wait = errors.New("publishing is the limit, and not Postgres"), longestWait
-	case why == nil && s.supplied:
-		t.wait = 0
-	default: // an attempt may cost Postgres a range of work
-		t.wait = min(max(1, 2*t.wait), longestWait)
+	if (errors.Is(l.Why, errLegTime) || errors.Is(l.Why, errSlow)) && l.waited < time.Since(s.began)/5 {
+		why = errors.New("publishing is the limit, and not Postgres")
 	}
-	t.notBefore = s.position() + event.LSN(t.wait*t.After)
-	if e, ok := errors.AsType[*rangeError](why); ok {
-		t.notBefore = max(t.notBefore, e.until)
-	}
-	if why != nil {
-		t.refused(s.position(), why)
-	}
+	s.tracker.ended(s.position(), s.supplied, why)
 }
 
 // More is Stream.More.

@@ -48,24 +48,23 @@ func (s *Status) String() string {
 // Tracker follows the backlog of a database from session to session, and decides when a leg begins.
 type Tracker struct {
 	Config
-	end atomic.Uint64 // of the WAL, as last seen
-
-	// Only sessions use these, one after another.
+	end       atomic.Uint64 // of the WAL, as last seen
+	notBefore atomic.Uint64 // where the next leg may begin
 	server    replication.Server
-	notBefore event.LSN // where the next leg may begin
-	wait      int64     // how far that was from the end of the last leg, as a multiple of After
 
 	mu     sync.Mutex
 	status Status
 	at     event.LSN // how far the readers have come
 	since  time.Time // when the catch-up began; zero if there is none
 	first  int64     // what was left then
+	wait   int64     // how far notBefore was from the end of the last leg, as a multiple of After
 }
 
 // start takes note of a new session.
 func (t *Tracker) start(stream *replication.Stream) {
 	if !t.server.Same(&stream.Server) { // its LSNs are others
-		t.server, t.notBefore = stream.Server, 0
+		t.server = stream.Server
+		t.notBefore.Store(0)
 	}
 	t.See(stream.WALEnd, stream.Start)
 }
@@ -78,7 +77,8 @@ func (t *Tracker) See(end, confirmed event.LSN) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.status.Refused, t.status.Hint = "", ""
+	t.notBefore.Store(0) // the next backlog has its own causes
+	t.status.Refused, t.status.Hint, t.wait = "", "", 0
 	if t.status.Readers == 0 && !t.since.IsZero() {
 		t.Log.Info().Float64("seconds", time.Since(t.since).Round(100*time.Millisecond).Seconds()).Msg("caught up")
 		t.since = time.Time{}
@@ -88,7 +88,9 @@ func (t *Tracker) See(end, confirmed event.LSN) {
 func (t *Tracker) left(at event.LSN) int64 { return max(0, distance(at, event.LSN(t.end.Load()))) }
 
 // due reports whether a leg should begin at an LSN.
-func (t *Tracker) due(at event.LSN) bool { return at >= t.notBefore && t.left(at) >= t.After }
+func (t *Tracker) due(at event.LSN) bool {
+	return t.left(at) >= t.After && uint64(at) >= t.notBefore.Load()
+}
 
 // moved notes that a leg has supplied all before an LSN.
 func (t *Tracker) moved(l *Leg, at event.LSN) {
@@ -104,11 +106,21 @@ func (t *Tracker) moved(l *Leg, at event.LSN) {
 	}
 }
 
-// refused notes that a leg has ended early, at an LSN.
-func (t *Tracker) refused(at event.LSN, why error) {
+// longestWait is the most that the stream reads between two attempts, as a multiple of Config.After.
+const longestWait = 32
+
+// ended notes that a leg has ended at an LSN, and decides where the next may begin. why is not nil if it has ended early.
+func (t *Tracker) ended(at event.LSN, supplied bool, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if why.Error() == t.status.Refused {
+	if t.wait = min(max(1, 2*t.wait), longestWait); supplied && why == nil { // an attempt in vain may cost Postgres a range of work
+		t.wait = 0
+	}
+	next := at + event.LSN(t.wait*t.After)
+	if e, ok := errors.AsType[*rangeError](why); ok {
+		next = max(next, e.until)
+	}
+	if t.notBefore.Store(uint64(next)); why == nil || why.Error() == t.status.Refused {
 		return
 	}
 	t.status.Refused, t.status.Hint = why.Error(), ""
