@@ -58,3 +58,10 @@ func TestPollingRefuses(t *testing.T) {
 		}
 	}
 }
+
+func TestTheWarningWithoutCheckpointsNamesNoSlot(t *testing.T) {
+	got := parse(t, polled("", "", `checkpoint: {topic: ""}`)).Warnings()
+	if len(got) != 1 || !strings.Contains(got[0], "restored from a physical backup") {
+		t.Errorf("got %q", got)
+	}
+}

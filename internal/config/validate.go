@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -149,21 +150,23 @@ func (d *document) kafka(k *Kafka) {
 }
 
 func (d *document) checkpoint(c *Config) {
+	unnoticed, repeats := "if events are skipped because the slot was recreated or moved", "; a crash of Postgres repeats more events"
+	if !slices.ContainsFunc(c.Databases, func(db Database) bool { return !db.Polls() }) {
+		unnoticed, repeats = "if the database is restored from a physical backup", ""
+	}
 	switch {
 	case c.State.Store != "":
 	case c.Sink.File != "":
-		d.warnf("sink.file", "has no checkpoints: walferry does not notice if events are skipped because the slot was recreated or moved; "+
-			"a crash of Postgres repeats more events")
+		d.warnf("sink.file", "has no checkpoints: walferry does not notice %s%s", unnoticed, repeats)
 		return
 	case !c.Sink.IsKafka(): // the broker keeps them
 	case c.Checkpoint.Topic == "":
 		if c.ExactlyOnce() {
 			d.errorf("checkpoint.topic", "must not be empty with delivery: exactly_once, which commits events and checkpoints together")
 		}
-		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice if events are skipped because the slot was recreated or moved; "+
-			"state.store keeps them in Postgres")
+		d.warnf("checkpoint.topic", "is empty: without checkpoints, walferry does not notice %s; state.store keeps them in Postgres", unnoticed)
 		for i, db := range c.Databases {
-			if !db.PrefixGiven { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
+			if !db.PrefixGiven && !db.Polls() { // without checkpoints, an upgrade from a version with a default prefix cannot be detected
 				d.warnf(fmt.Sprintf("databases[%d]", i), "has no messages.prefix, so no logical message is an event. An earlier version published those with the prefix %s: "+
 					`set messages.prefix to that, or to ""`, FormerPrefix)
 			}
