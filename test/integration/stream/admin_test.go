@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -48,9 +49,14 @@ func TestAdminAddressAndStatus(t *testing.T) {
 		`walferry_slot_wal_status{database="shop",status="reserved"} 1`,
 		`walferry_state{database="shop",state="streaming"} 1`,
 		`walferry_state{database="shop",state="failed"} 0`,
-		`walferry_build_info{commit="unknown",version="dev"} 1`,
 		`go_goroutines `, `process_resident_memory_bytes `,
 	})
+	version, _ := world.Walferry(t, "version").Exit(0) // make stamps the binary, go build does not
+	_, metrics := world.Get(t, url+"/metrics")
+	info := regexp.MustCompile(`(?m)^walferry_build_info\{commit="\w+",version="([^"]+)"\} 1$`).FindStringSubmatch(metrics)
+	if info == nil || !strings.HasPrefix(version, "walferry "+info[1]) {
+		t.Errorf("got the metric %q, want one for %s", info, version)
+	}
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
 		request, err := http.NewRequestWithContext(t.Context(), method, url+"/status", http.NoBody)
 		if err != nil {
