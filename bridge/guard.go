@@ -62,7 +62,7 @@ type holder struct {
 	*session        // nil once it has ended
 	pid      string // of its walsender
 	began    time.Time
-	failed   guard.Side // Store or Broker, if the last session that has ended could not open it
+	failed   guard.Side // Store or Broker, if the last session that has ended was waiting for it
 }
 
 // storeMoment is how long a healthy store may take to open. Each session begins with that, and the guard looks just then.
@@ -76,7 +76,7 @@ func (s *session) holdSlot() (end func()) {
 		switch {
 		case s.state != nil && s.keeper.Load() == nil:
 			ended.failed = guard.Store
-		case s.sink == nil:
+		case s.sink == nil, s.inflight.Pending() > 0:
 			ended.failed = guard.Broker
 		}
 		s.latest.Store(ended)
