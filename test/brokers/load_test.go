@@ -32,7 +32,7 @@ func reloadAndPause(s *scene, source string) {
 	configure(0)
 	s.Do(0, "init")
 	s.listen()
-	load, bridge := s.Load(site.InsertOutbox, 200), s.Run()
+	load, bridge := s.Load(site.InsertOutbox, 100), s.Run()
 	for n := 1; n <= *reloads; n++ {
 		publishes(s, bridge)
 		configure(n)
