@@ -37,7 +37,7 @@ func (w *world) reload(s step, write func()) {
 	case w.disturbed || w.run() == down: // a reload checks the source first, and may find a gap
 	case s.pick%4 == 0:
 		write()
-		w.check(os.WriteFile(w.configPath(), []byte("databases: [{nmae: x}]"), 0o600))
+		w.check(os.WriteFile(w.configPath(), []byte("databases: [{no_such_key: x}]"), 0o600))
 		w.hangUp("failed")
 		w.writeConfig()
 		w.settle()

@@ -34,7 +34,7 @@ func pollSources() map[string]func(*world) source {
 	} {
 		sources["poll-"+way.by] = func(w *world) source {
 			s := way
-			s.w, w.model.Deletes = w, s.by == "delete"
+			s.w, w.model.Deletes, w.marked = w, s.by == "delete", s.by != "snapshot" && s.by != "delete"
 			return &s
 		}
 	}

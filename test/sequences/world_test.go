@@ -81,6 +81,7 @@ type world struct {
 	observed  bool     // the model has seen all that the bridge has done
 	paused    bool     // `walferry pause` has succeeded
 	drains    int      // seconds that reloads have added to drain_timeout
+	marked    bool     // polling has updated rows, so order_column stays after the switch
 	slotLost  bool
 	gap       bool           // recover has work to do
 	disturbed bool           // the bridge has a reason to report a gap
