@@ -3,13 +3,13 @@ package debezium
 import "slices"
 
 // expand returns the value of a JSON text, and the schema that Debezium derives from it. keepNulls keeps the members that are null. If
-// Debezium can derive no schema, or the value does not fit it, the schema is nil.
-func expand(b []byte, keepNulls bool) (*schema, value) {
-	v, ok := parse(b)
+// Debezium can derive no schema, or the value does not fit it, the schema is nil. Both are valid until in is reset.
+func expand(in *scratch, b []byte, keepNulls bool) (*schema, value) {
+	v, ok := parse(&in.values, b)
 	if !ok {
 		return nil, v
 	}
-	e := expansion{keepNulls: keepNulls}
+	e := expansion{scratch: in, keepNulls: keepNulls}
 	s := e.infer(&v)
 	if s == nil || e.failed || !e.fit(s, &v) {
 		return nil, v
@@ -18,7 +18,10 @@ func expand(b []byte, keepNulls bool) (*schema, value) {
 	return s, v
 }
 
-type expansion struct{ keepNulls, failed bool }
+type expansion struct {
+	*scratch
+	keepNulls, failed bool
+}
 
 // scalars are schemas that all payloads share, so they must not be changed.
 var scalars = [object + 1]*schema{text: {kind: text}, boolean: {kind: boolean}, integer: {kind: integer}, long: {kind: long}, double: {kind: double}}
@@ -32,12 +35,13 @@ func (e *expansion) infer(v *value) *schema {
 	if v.inferred = scalars[v.kind]; v.inferred != nil {
 		return v.inferred
 	}
-	s := &schema{kind: v.kind, pathName: v.kind == object}
+	s := &e.schemas.take(1)[0]
+	s.kind, s.pathName = v.kind, v.kind == object
 	if v.inferred = s; v.kind == array {
 		s.items = e.element(v.items)
 		return s
 	}
-	s.fields = make([]field, 0, len(v.items))
+	s.fields = e.fields.take(len(v.items))[:0]
 	for i := range v.items {
 		if member := &v.items[i]; e.infer(member) != nil {
 			s.add(member.name, member.inferred)

@@ -17,11 +17,11 @@ const maxDepth = 1000
 
 // parse reads the first JSON value of b, and ignores the rest. It fails if that value is invalid, too deep, or has a whole number of more
 // than 64 bits. It does not decode with encoding/json, which would lose the order of members and halves of surrogate pairs.
-func parse(b []byte) (value, bool) {
+func parse(values *arena[value], b []byte) (value, bool) {
 	if !jsonscan.Valid(b) && json.NewDecoder(bytes.NewReader(b)).Decode(new(json.RawMessage)) != nil {
 		return value{}, false
 	}
-	p := parser{rest: string(b)}
+	p := parser{rest: string(b), values: values}
 	v := p.value(0)
 	return v, !p.failed
 }
@@ -29,6 +29,7 @@ func parse(b []byte) (value, bool) {
 // parser reads JSON that is known to be valid.
 type parser struct {
 	rest   string
+	values *arena[value]
 	failed bool
 }
 
@@ -82,7 +83,7 @@ func (p *parser) value(depth int) value {
 // container reads an array or an object. Of members with the same name, the first gives the place and the last the value.
 func (p *parser) container(k kind, end byte, depth int) value {
 	var places map[string]int // nil while there are few members
-	var room [6]value
+	var room [few]value
 	items := room[:0]
 	p.failed = p.failed || depth > maxDepth
 	for p.take(1); !p.failed; {
@@ -112,7 +113,7 @@ func (p *parser) container(k kind, end byte, depth int) value {
 			places[items[n].name] = n
 		}
 	}
-	return value{kind: k, items: append([]value(nil), items...)}
+	return value{kind: k, items: append(p.values.take(len(items))[:0], items...)}
 }
 
 func (p *parser) text() string {

@@ -44,6 +44,7 @@ type step struct {
 	// These describe the current event.
 	ev      *decode.Event
 	columns []*column // nil for a logical message
+	scratch scratch
 	err     error
 }
 
@@ -73,6 +74,7 @@ func newRunID() string {
 
 func (s *step) apply(ctx context.Context, m *route.Message, ev *decode.Event) (err error) {
 	s.ev, s.columns, s.err, s.w.b, m.Headers = ev, nil, nil, s.w.b[:0], m.Headers[:0]
+	s.scratch.reset()
 	if ev.Layout.Table != "" {
 		if s.columns, err = s.describe(ctx, ev.Layout); err != nil {
 			return err
@@ -169,7 +171,7 @@ func (s *step) member(b []byte, oid uint32) (*schema, value) {
 	case oid == decode.ByteaOID:
 		k = blob
 	case oid == decode.JSONOID:
-		if of, v := expand(b, s.messageNulls); of != nil {
+		if of, v := expand(&s.scratch, b, s.messageNulls); of != nil {
 			return of, v
 		}
 	}
@@ -183,7 +185,7 @@ func (s *step) payload() []byte {
 		return nil
 	}
 	if s.Expand && v.kind == text && strings.HasPrefix(v.text, "{") {
-		if inferred, expanded := expand(s.ev.Payload, s.payloadNulls); inferred != nil {
+		if inferred, expanded := expand(&s.scratch, s.ev.Payload, s.payloadNulls); inferred != nil {
 			of, v = inferred, expanded
 		}
 	}

@@ -85,6 +85,31 @@ func TestPayloadsThatGrowAreRejectedEarly(t *testing.T) {
 	}
 }
 
+func TestAnExpandedPayloadLeavesNothingForTheNext(t *testing.T) {
+	large := `{"a":[` + strings.Repeat(`{"b":[1]},`, maxArena) + `{"c":true}]}`
+	used := newRig(t, JSONSchema, true, true)
+	for _, payload := range []string{`{"a":[{"b":null},{"b":{"c":1},"d":2}]}`, `{"x":[{"y":"z"}]}`, `{"a":[1,"x"]}`, large, `{"a":{"b":null}}`, large} {
+		fresh := newRig(t, JSONSchema, true, true)
+		if err := errors.Join(used.fill(payload), fresh.fill(payload)); err != nil || !bytes.Equal(used.m.Value, fresh.m.Value) {
+			t.Errorf("%.40s: %v\n got %.400s\nwant %.400s", payload, err, used.m.Value, fresh.m.Value)
+		}
+	}
+}
+
+func TestObjectsAndArraysOfAPayloadNeedNoAllocation(t *testing.T) {
+	r := newRig(t, JSON, true, false)
+	allocations := func(payload string) float64 {
+		return testing.AllocsPerRun(maxArena, func() {
+			if err := r.fill(payload); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	if empty, nested := allocations(`{}`), allocations(`{"a":[{"b":1},{"b":2}],"c":{"d":["e"]}}`); nested > empty {
+		t.Errorf("%v allocations, but %v for an empty object", nested, empty)
+	}
+}
+
 // keeps reports whether the JSON value got has all of want. Only members that are null or an empty array may be missing.
 func keeps(got, want any) bool {
 	switch want := want.(type) {

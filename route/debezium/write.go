@@ -170,12 +170,15 @@ func (w *writer) java(v *value) {
 // appendString appends s as a JSON string, with the escapes that JsonConverter uses.
 func appendString(b []byte, s string) []byte {
 	b = append(b, '"')
-	for i := 0; i < len(s); i++ {
-		c := s[i]
-		if c >= ' ' && c != '"' && c != '\\' && c < 0xed {
-			b = append(b, c)
-			continue
+	for i := 0; ; i++ {
+		start := i
+		for i < len(s) && s[i] >= ' ' && s[i] != '"' && s[i] != '\\' && s[i] < 0xed {
+			i++
 		}
+		if b = append(b, s[start:i]...); i == len(s) {
+			return append(b, '"')
+		}
+		c := s[i]
 		r, size := utf8.DecodeRuneInString(s[i:])
 		switch escape := strings.IndexByte(escaped, c); {
 		case escape >= 0:
@@ -191,7 +194,6 @@ func appendString(b []byte, s string) []byte {
 			b = append(b, c)
 		}
 	}
-	return append(b, '"')
 }
 
 // The characters that have a short escape in JSON, and the letters of these escapes.
