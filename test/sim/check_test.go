@@ -30,7 +30,8 @@ type lsn = event.LSN
 //	             found to be published and skips. Soon it ends. Exactly once, none of it
 //	             is ever committed
 //	ack safety   a status update confirms nothing that is not in Kafka at that moment, and
-//	             only an LSN that the server has sent
+//	             only an LSN that the server has sent, by the stream or to a reader
+//	legs         the end of a leg of a catch-up makes nothing come again
 //	no loss      at the end of a run everything is there
 type history struct {
 	world *world
@@ -329,6 +330,9 @@ func (h *history) appended(at place, b *batch, r *kmsg.Record) {
 		if h.world.profile.exactlyOnce {
 			h.world.violate("duplicates: %v got event %s at %s once more, of process %d", at, e.id, position, s.process.n)
 		}
+		if h.world.followsLeg(s, e.by) {
+			h.world.violate("duplicates: %v got event %s at %s once more, after the end of a leg", at, e.id, position)
+		}
 		h.again(e, s)
 		return
 	}
@@ -390,7 +394,7 @@ func (h *history) statusUpdate(u walsender.StatusUpdate) {
 		h.world.violate("ack: %s is confirmed, where no record begins or ends", u.Flush)
 	case h.world.profile.interval > 0 && u.Flush > s.start && (h.checkpoint == nil || u.Flush > h.checkpoint.Pos):
 		h.world.violate("checkpoint: %s is confirmed, the checkpoint is at %v", u.Flush, h.checkpoint)
-	case u.Flush > max(u.Sent, s.start):
+	case u.Flush > max(u.Sent, s.start, h.world.decodedFor(s)):
 		h.world.violate("ack: %s is confirmed, the server has sent up to %s", u.Flush, u.Sent)
 	case !h.safe(u.Flush):
 		t := h.txns[h.whole]

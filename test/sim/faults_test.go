@@ -55,12 +55,16 @@ var (
 	lateRefused      = fault{name: "batch of a former holder of the slot refused"}
 	lateEnd          = fault{name: "end of a transaction by a former holder of the slot refused"}
 	lateInit         = fault{name: "checkpoints taken over by a former holder of the slot", breaks: true}
+	leg              = fault{name: "session in which readers decoded a backlog"}
+	legEnded         = fault{name: "such a session ended by itself"}
+	legBroken        = fault{name: "such a session met a fault or a signal"}
 )
 
 var faults = []*fault{
 	&cutPostgres, &cutKafka, &lostResponse, &notLeader, &batchFailed, &batchRefused, &errorAfterAppend, &slowAcks,
 	&brokersDown, &keepalive, &crash, &wentBack, &shutdown, &partition, &terminated, &slotTaken, &sigterm, &sigkill,
 	&huge, &ballast, &equalLSNs, &lostCommit, &freeze, &takenOver, &lateTaken, &lateRefused, &lateEnd, &lateInit,
+	&leg, &legEnded, &legBroken,
 }
 
 // swarm chooses the faults of a run: few kinds of them, so that each run is unkind in its

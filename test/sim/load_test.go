@@ -36,6 +36,7 @@ type profile struct {
 	standby       bool          // a second process runs all the time
 	freezes       int           // how many times a process is frozen
 	pace          time.Duration // factor of the time between two transactions
+	catchUp       catchUp
 }
 
 const (

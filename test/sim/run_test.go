@@ -28,6 +28,9 @@ func (w *world) run() {
 // open starts the operators and waits until they have gone home.
 func (w *world) open() {
 	defer close(w.gone)
+	if late := w.profile.catchUp.late; late > 0 {
+		<-time.After(late)
+	}
 	var operators sync.WaitGroup
 	for n := range w.current {
 		operators.Go(func() { w.operate(n) })
@@ -37,7 +40,7 @@ func (w *world) open() {
 
 // storm is the load with the faults in it.
 func (w *world) storm() {
-	r := w.random(streamFaults)
+	r, padding := w.random(streamFaults), w.random(streamPadding)
 	kinds := swarm(r)
 	steps := w.profile.transactions * 2 / 3 // at least, unless nearly all commit in groups
 	strikes := map[int][]*fault{}
@@ -69,6 +72,7 @@ func (w *world) storm() {
 		if w.load.r.IntN(8) == 0 {
 			w.history.advance(w.load.r.IntN(4000))
 		}
+		w.history.pad(padding)
 		for _, f := range strikes[step] {
 			w.note("planned: " + f.name)
 			f.plan(w, r, f)

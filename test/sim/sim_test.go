@@ -2,8 +2,8 @@
 // real bridge with its real Postgres and Kafka clients, between a scripted walsender and a
 // fake Kafka, in one testing/synctest bubble whose time is fake. A seed chooses a load and
 // a swarm of faults; a fifth of the seeds have a second process that waits for the slot, and
-// takes over when the first one dies or is frozen. The promises of README are judged at every
-// step.
+// takes over when the first one dies or is frozen. A third have backlogs, which the catch-up
+// reads. The promises of README are judged at every step.
 //
 // What a seed fixes is the load, the faults, and when in fake time or at which byte they
 // strike. It does not fix the order in which goroutines run that are ready at the same time,

@@ -89,7 +89,10 @@ type stream struct {
 	start   lsn
 	began   time.Time
 
-	next *stream // that of the slot's next holder; nil: this is the latest. The world's lock guards it.
+	// The world's lock guards the following.
+	next    *stream // that of the slot's next holder; nil: this is the latest
+	decoded lsn     // how far readers of a catch-up have come in its session; 0: there were none
+	renewed bool    // its session had readers, and has ended by itself
 
 	// The lock of history guards the following.
 	confirmed lsn
@@ -108,6 +111,8 @@ const (
 	streamFaults
 	streamOperator
 	streamStandby
+	streamCatchUp
+	streamPadding
 	streamWire uint64 = 1 << 16
 )
 
@@ -127,6 +132,7 @@ func newWorld(t *testing.T, seed uint64, zombies bool, log zerolog.Logger) *worl
 		streams: map[uint32]*stream{}, nextCut: map[side]*cutAt{}, strikes: map[*fault]int{},
 	}
 	w.profile = newProfile(w.random(streamProfile), zombies)
+	w.profile.catchUp = newCatchUp(w.random(streamCatchUp))
 	w.current = make([]*process, w.profile.instances())
 	w.load = newLoad(w.random(streamLoad), w.profile, w.struck)
 	w.history = newHistory(w, walStart)
@@ -142,12 +148,12 @@ func newWorld(t *testing.T, seed uint64, zombies bool, log zerolog.Logger) *worl
 	}
 	w.pg = walsender.New(walsender.Config{
 		Slot: "walferry", Start: walStart, SystemID: "7000", Timeline: 1, SenderTimeout: w.profile.senderTimeout,
-		KeepaliveAfterCommit: w.profile.keepalives, OnStatusUpdate: w.history.statusUpdate, OnStream: w.streaming,
+		KeepaliveAfterCommit: w.profile.keepalives, OnStatusUpdate: w.history.statusUpdate, OnStream: w.streaming, Copies: w.copies(),
 	})
 	w.answerSQL()
 	w.config, err = config.Parse("sim.yaml", []byte(fmt.Sprintf(`
 databases:
-  - {name: shop, dsn: "postgres://walferry@127.0.0.1:5432/shop", slot: walferry, publication: walferry, outbox: [{table: public.outbox}], messages: {prefix: outbox}}
+  - {name: shop, dsn: "postgres://walferry@127.0.0.1:5432/shop", slot: walferry, publication: walferry, outbox: [{table: public.outbox}], messages: {prefix: outbox}, %s}
 kafka:
   brokers: %q
   compression: %s
@@ -156,7 +162,7 @@ kafka:
   max_buffered: %s
 checkpoint: %s
 delivery: %s
-`, strings.Join(w.kafka.ListenAddrs(), ","), w.profile.compression, w.profile.linger, w.profile.maxRecord, w.profile.maxBuffered, w.profile.checkpoint(), w.profile.delivery())), nil)
+`, w.profile.catchUp.keys(), strings.Join(w.kafka.ListenAddrs(), ","), w.profile.compression, w.profile.linger, w.profile.maxRecord, w.profile.maxBuffered, w.profile.checkpoint(), w.profile.delivery())), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,9 +188,12 @@ func (w *world) answerSQL() {
 	w.pg.Handle("polled", func(string) walsender.Result { return walsender.Result{} })
 	w.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
 	row("slot", func() []any {
-		at := w.pg.Confirmed()
+		restart, at := w.pg.RestartLSN(), w.pg.Confirmed()
+		if w.copies() == nil { // the load logs no restart points
+			restart = at
+		}
 		return []any{
-			"pgoutput", "logical", "shop", w.pg.ActivePID() != "", w.pg.ActivePID(), at, at, "reserved", -1, "", false, w.pg.WALEnd(), "100:100:", w.pg.WALEnd(),
+			"pgoutput", "logical", "shop", w.pg.ActivePID() != "", w.pg.ActivePID(), restart, at, "reserved", -1, "", false, w.pg.WALEnd(), "100:100:", w.pg.WALEnd(),
 			"pid 1 application somebody", false, false, "walferry/walferry", "", 0, -1, 0,
 		}
 	})
@@ -196,6 +205,9 @@ func (w *world) streaming(s walsender.Streaming) {
 	defer w.mu.Unlock()
 	for _, p := range w.processes {
 		if p.name() == s.Application {
+			if w.latest != nil {
+				w.succeeded(w.latest)
+			}
 			p.stream = &stream{process: p, start: s.Start, began: time.Now(), confirmed: s.Start, due: map[place]int{}}
 			p.breaks, p.slowed = w.breaks, w.strikes[&slowAcks]
 			w.streams[s.PID] = p.stream

@@ -189,6 +189,9 @@ func (c *Session) execute(stmt statement) Result {
 	case replication && word == "START_REPLICATION":
 		return c.startReplication(argument)
 	}
+	if result, ok := c.aboutCopies(stmt); ok {
+		return result
+	}
 	tag := tagComment.FindStringSubmatch(stmt.comment)
 	if tag == nil {
 		return failed("0A000", "SQL without a walferry tag is not scripted: %.80s", stmt.body)
@@ -263,7 +266,7 @@ func (c *Session) startReplication(arguments string) Result {
 	defer s.mu.Unlock()
 	switch {
 	case m[1] != s.config.Slot:
-		return failed("42704", "replication slot %q does not exist", m[1])
+		return noSlot(m[1])
 	case s.holder != nil:
 		return s.slotActive()
 	case options["proto_version"] != "1":

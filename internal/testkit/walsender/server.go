@@ -6,7 +6,8 @@
 // Everything runs on goroutines, channels and timers of the package, without system calls, so that a Server made inside a
 // testing/synctest bubble lives in the bubble's time. Close it before the bubble ends.
 //
-// Give pgconn an IP address as host (127.0.0.1) and set its DialFunc to Server.Dial. Queries must use the simple protocol.
+// Give pgconn an IP address as host (127.0.0.1) and set its DialFunc to Server.Dial. Queries must use the simple protocol,
+// but for the call that decodes one of the [Copies].
 package walsender
 
 import (
@@ -44,6 +45,8 @@ type Config struct {
 	OnStatusUpdate func(StatusUpdate)
 	// OnStream is called with each stream before it begins, with the server's lock held: it must not call the server.
 	OnStream func(Streaming)
+	// Copies, if not nil, makes the server answer the SQL of a catch-up.
+	Copies *Copies
 }
 
 // state is what a client that connects finds.
@@ -77,6 +80,10 @@ type Server struct {
 	updates   []StatusUpdate
 	healed    chan struct{} // closed by Heal; nil without a partition
 	stalled   []*pipeEnd    // connections in the partition, ended ones included
+
+	recordEnds    []event.LSN // of all records of the WAL
+	restartPoints []event.LSN
+	read          event.LSN // how far the WAL was both read with the slot and confirmed
 }
 
 // New returns a server that is up.
@@ -273,6 +280,7 @@ func (s *Server) Advance(to event.LSN) Result {
 		return failed("55000", "cannot advance replication slot to %s, minimum is %s", to, s.confirmed)
 	}
 	s.confirmed = min(to, s.walEnd)
+	s.read = s.confirmed
 	return Answer("")
 }
 

@@ -17,6 +17,7 @@ type Session struct {
 	pid          uint32
 	conn, client *pipeEnd
 	backend      *pgproto3.Backend // Receive belongs to serve, Send and Flush to transmit
+	call         []string          // belongs to serve: the parameters of a call by the extended protocol; nil between calls
 
 	// The server's lock guards the fields below.
 	startup map[string]string
@@ -26,6 +27,7 @@ type Session struct {
 	copied  bool    // the client has ended a stream
 	closing bool    // close when the queue is empty
 	ended   bool
+	slot    *slotCopy // nil: it has none
 }
 
 // PID is the server process id of the session.
@@ -151,7 +153,9 @@ func (c *Session) serve() {
 		case *pgproto3.Terminate:
 			return
 		default:
-			c.SendFatal("08P01", fmt.Sprintf("%T is not scripted: use QueryExecModeSimpleProtocol", msg))
+			if !c.extended(msg) {
+				c.SendFatal("08P01", fmt.Sprintf("%T is not scripted: use QueryExecModeSimpleProtocol", msg))
+			}
 		}
 	}
 }

@@ -108,7 +108,7 @@ func (s *Server) GroupCommit(txs ...Tx) []Committed {
 	for i := range txs {
 		s.xid++
 		c := Committed{Xid: s.xid, CommitTime: now, CommitLSN: s.walEnd, EndLSN: s.walEnd + commitRecord}
-		s.walEnd = c.EndLSN
+		s.walEnd, s.recordEnds = c.EndLSN, append(s.recordEnds, c.EndLSN)
 		s.wal = append(s.wal, frame(c, changes[i]))
 		committed[i] = c
 	}
@@ -154,6 +154,7 @@ func (s *Server) write(size int) (start, end event.LSN) {
 	start = s.walEnd
 	if size >= 0 {
 		s.walEnd += event.LSN(recordHeader+size+7) &^ 7
+		s.recordEnds = append(s.recordEnds, s.walEnd)
 	}
 	return start, s.walEnd
 }
