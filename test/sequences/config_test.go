@@ -36,6 +36,9 @@ func (w *world) writeConfigWithout(left *table) {
 	if w.options[retain] {
 		database["retain"] = object{"max_age": "1h"}
 	}
+	if w.options[catchUp] {
+		database["catch_up"], database["catch_up_after"] = "auto", "256KiB"
+	}
 	w.source.configure(database)
 	config := object{
 		"databases": []object{database},
@@ -56,7 +59,7 @@ func (w *world) supports(o option) bool { return w.broker.supports(o) && w.sourc
 
 // refuse checks that walferry does not accept an option which the broker or the source lacks. Those of the servers are no business of walferry.
 func (w *world) refuse(o option) {
-	if !slices.Contains([]option{exactlyOnce, retain, pattern, claimCheck}, o) {
+	if !slices.Contains([]option{exactlyOnce, retain, pattern, claimCheck, catchUp}, o) {
 		return
 	}
 	w.options[o] = true

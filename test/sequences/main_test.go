@@ -81,16 +81,16 @@ func TestSequences(t *testing.T) {
 	summary = fmt.Sprintf("%s\nsequences: %d seeds, %d violations\n", strings.Join(counts, ", "), all.seeds, all.violations)
 }
 
-// TestDefaultSeeds: those of `make test` are few, and must meet each broker and source.
+// TestDefaultSeeds: those of `make test` are few, and must meet each broker and source, and a catch-up.
 func TestDefaultSeeds(t *testing.T) {
 	defaults := func(name string) []string { return strings.Split(flag.Lookup(name).DefValue, ",") }
 	var got []string
 	for seed := range uint64(4) {
 		p := newPlan(1+seed, defaults("brokers"), defaults("sources"), true)
 		source, _, _ := strings.Cut(p.source, "-")
-		got = append(got, p.broker, source)
+		got = append(got, p.broker, source, p.steps[2].verb)
 	}
-	for _, want := range []string{"kafka", "nats", "file", "wal", "poll"} {
+	for _, want := range []string{"kafka", "nats", "file", "wal", "poll", "backlog"} {
 		if !slices.Contains(got, want) {
 			t.Errorf("got %v, want %s among them", got, want)
 		}

@@ -30,6 +30,7 @@ const (
 	retain        option = "retain"
 	noTombstones  option = "tombstones_never"
 	noPositions   option = "no_position_header"
+	catchUp       option = "catch_up"
 )
 
 type options map[option]bool
@@ -108,6 +109,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 		add(verb)
 	}
 	add("recover", "resume", "reconcile", "clean-up")
+	p.addCatchUp()
 	return p
 }
 
@@ -153,6 +155,8 @@ func (d dice) step(index int, verb string) step {
 	switch verb {
 	case "write", "roll-back", "kill", "commit-late", "pause":
 		add(1+d.IntN(3), "", "", "", "", "null")
+	case "backlog":
+		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "null")
 	case "bad-row":
 		add(1, "big", "big", "big", "big", "no-key", "illegal-topic")
 		add(d.IntN(2), "")

@@ -44,7 +44,7 @@ func pollSources() map[string]func(*world) source {
 func (s *poll) columns() string { return s.definitions }
 
 func (s *poll) supports(o option) bool {
-	return o != exactlyOnce && o != retain && o != pattern && (o != claimCheck || s.by != "delete")
+	return o != exactlyOnce && o != retain && o != pattern && o != catchUp && (o != claimCheck || s.by != "delete")
 }
 
 func (s *poll) configure(database object) {

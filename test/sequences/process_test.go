@@ -212,6 +212,7 @@ func (w *world) reap(exits ...int) {
 	p := w.bridge
 	w.await("the bridge has ended", func() bool { return p.hasEnded() && w.source.free() })
 	w.bridge = nil
+	w.tally["catch-ups"] += strings.Count(p.output(), "catching up")
 	if w.mayHalt() {
 		exits = append(exits, exitPoison)
 	}

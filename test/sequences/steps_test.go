@@ -28,6 +28,7 @@ func (w *world) do(s step) {
 		},
 		"commit-late":   func() { w.commitLate(t, s.rows) },
 		"switch-to-wal": func() { w.switchToWAL(t, s.rows, s.pick%4 < 2) },
+		"backlog":       func() { w.backlog(s) },
 		"lose-slot":     w.loseSlot,
 		"unpublish":     func() { w.unpublish(t, s.rows) },
 		"add-tenant":    func() { w.addTenant(s.rows) },

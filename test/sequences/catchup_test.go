@@ -1,0 +1,53 @@
+package sequences
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// addCatchUp gives half of the seeds the option, and backlogs for it to read. It has dice of its own, so the other steps stay as they are.
+func (p *plan) addCatchUp() {
+	d := dice{rand.New(rand.NewPCG(p.seed, 1))}
+	if p.options[catchUp] = d.chance(50); !p.options[catchUp] || p.source != "wal" {
+		return
+	}
+	p.steps = slices.Insert(p.steps, 2, d.step(0, "backlog")) // later, a gap or a pause may be in its way
+	for range 2 {
+		p.steps = slices.Insert(p.steps, 3+d.IntN(len(p.steps)-3), d.step(0, "backlog"))
+	}
+	for i := range p.steps {
+		p.steps[i].index = i
+	}
+}
+
+// backlog writes rows among other WAL while no bridge runs, and starts one. A long backlog has two legs. Some bridges are killed in it.
+func (w *world) backlog(s step) {
+	w.stop()
+	w.exec("create table if not exists padding (filler text)")
+	pad := func() { w.exec("insert into padding select repeat('x', 1000) from generate_series(1, 40)") }
+	for i := range s.rows {
+		for range either(s.pick%3 == 0, 130, 20) / len(s.rows) {
+			pad()
+			w.exec("select pg_log_standby_snapshot()") // a restart point
+		}
+		w.transaction(func() {
+			w.insert(w.tables[(s.pick+i)%len(w.tables)], s.rows[i:i+1], false)
+			pad() // so that a border may lie between a row and its commit
+		})
+	}
+	w.start()
+	p := w.bridge
+	tried := func() bool {
+		return strings.Contains(p.output(), "catching up") || strings.Contains(p.output(), "the backlog is streamed")
+	}
+	if s.pick%4 == 0 {
+		w.await("the bridge has met the backlog, or will not", func() bool {
+			return tried() || p.hasEnded() || slices.Contains([]string{"paused", "failed"}, p.status().State)
+		})
+		w.kill()
+		w.tell("(killed)")
+	} else if w.settle() == caughtUp && !tried() {
+		w.abort(harness, "the bridge has not tried to catch up\n%s", p.output())
+	}
+}
