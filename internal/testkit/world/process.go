@@ -235,6 +235,10 @@ func (w *World) Daemon(admin string) *Command {
 	if err != nil {
 		w.T.Fatal(err)
 	}
+	catchUp := ""
+	if db.CatchesUp() {
+		catchUp = fmt.Sprintf("catch_up: auto\n    catch_up_after: %s", db.CatchUp.After)
+	}
 	return Walferry(w.T, "run", "--config", WriteFile(w.T, fmt.Sprintf(`
 databases:
   - name: %s
@@ -245,13 +249,14 @@ databases:
     messages: {prefix: outbox, topic: %q}
     drain_timeout: %s
     shutdown_grace: %s
+    %s
 kafka: {brokers: %s, linger: %s, max_record: %s, max_buffered: %s}
 sink: {file: %q}
 delivery: %s
 checkpoint: {topic: %q, interval: %s}
 admin: {listen: %q}
 log: {format: json}
-`, db.Name, db.DSN.Reveal(), db.Slot, db.Publication, db.Outbox[0].Topic, db.Messages[0].Topic, db.DrainTimeout, db.ShutdownGrace,
+`, db.Name, db.DSN.Reveal(), db.Slot, db.Publication, db.Outbox[0].Topic, db.Messages[0].Topic, db.DrainTimeout, db.ShutdownGrace, catchUp,
 		brokers, kafka.Linger, kafka.MaxRecord, kafka.MaxBuffered, w.Cfg.Sink.File, w.Cfg.Delivery, w.Cfg.Checkpoint.Topic, w.Cfg.Checkpoint.Interval, admin)))
 }
 

@@ -74,6 +74,8 @@ func matrix() []matrixRow {
 		{72, "kafka/topics-refused", "brokers that refuse topics: a policy, and Kafka's defaults with one broker", "exit code, hint", refuseTopics},
 		{64, "content/unsendable", "rows that Postgres cannot send: of another table, and of 600 MB", "set, order", unsendable},
 		{73, "kafka/password", "Kafka's password changes while the bridge runs, its file later", "C1-C4 C7 C10 log", changePassword},
+		{76, "catch-up/postgres-killed", "kill -9 of Postgres in the middle of a catch-up, twice", "C1-C4 C7 C10 slots", killPostgresInCatchUp},
+		{77, "catch-up/kafka-killed", "kill -9 of the only broker in the middle of a catch-up, twice", "C1-C4 C7 C10 slots", killKafkaInCatchUp},
 		{80, "neighbours/pgbouncer", "PgBouncer as dsn, state.dsn and --admin-dsn, in each of its modes", "exit code, nothing stays", throughPgBouncer},
 		{81, "neighbours/patroni", "Patroni with permanent slots, switchovers under load, Postgres 15 and 17", "C1-C4 C7 doctor", patroniSwitchesOver},
 		{82, "neighbours/patroni-ignores-slots", "Patroni with ignore_slots: a restart, and a switchover without the slot, Postgres 15", "C1 exit code", patroniIgnoresSlots},
