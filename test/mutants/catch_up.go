@@ -1,0 +1,19 @@
+package main
+
+// ofCatchUp are the bugs to plant in what reads a backlog by copies of the slot.
+var ofCatchUp = []mutant{
+	{
+		name:    "leg-without-drain",
+		repeats: "a session ends with its leg, and does not wait for what is in flight: ours",
+		edits:   []edit{{"bridge/session.go", "so the state stays\n\t\terr = nil", "so the state stays\n\t\treturn nil"}},
+		checker: checker{"./test/sim", "TestSimulation"},
+		says:    "after the end of a leg",
+	},
+	{
+		name:    "border-as-position",
+		repeats: "the border of a range is confirmed, which may lie inside of a commit record: ours",
+		edits:   []edit{{"internal/source/catchup/reader.go", "r.end = at.confirmed", "r.end = min(at.confirmed, to)"}},
+		checker: checker{"./test/sim", "TestSimulation"},
+		says:    "where no record begins or ends",
+	},
+}
