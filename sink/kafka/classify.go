@@ -54,6 +54,8 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 func classifyCreation(e *kafka.CreateError) (sink.Class, string) {
 	create := "create it with what the brokers ask for: " + e.Topic.Command()
 	switch {
+	case strings.Contains(e.Message, "All brokers are currently fenced"): // the code is that of a wrong replication factor
+		return sink.Retry, "the brokers have lost their controller for a while"
 	case e.BrokerAway:
 		return sink.Retry, fmt.Sprintf("other topics have %d replicas, so a broker is down: start it. If it is gone for good, set kafka.topics.replication_factor", e.Topic.Replicas)
 	case errors.Is(e, kerr.InvalidPartitions) && e.Topic.Partitions == 0:
