@@ -150,6 +150,9 @@ func (w *wal) write(ctx context.Context, s spec) error {
 	if err == nil && s.held {
 		w.holder, err = holdTransaction(ctx, w.dsn())
 	}
+	if err == nil && s.held && s.restarts > 0 { // only a transaction with WAL of its own keeps restart_lsn back
+		_, err = w.holder.Exec(ctx, "INSERT INTO business VALUES (-1, '', '')")
+	}
 	if err != nil {
 		return err
 	}
