@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/replication"
 )
@@ -25,6 +26,20 @@ func (s *session) openSupply(ctx, stop context.Context) (end func()) {
 	supplier := s.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.db.Slot, Abridge: s.decoder.Abridge}, s.inflight)
 	s.supply = supplier
 	return supplier.Close
+}
+
+// followCatchUp is called after each poll of the slot. If the walsender was terminated during a leg, it holds the slot until somebody reads
+// its error, and takes no confirmation meanwhile. Then the session has to end.
+func (s *session) followCatchUp(slot *replication.Slot) {
+	if s.catchUp == nil {
+		return
+	}
+	s.catchUp.See(slot.ServerLSN, slot.ConfirmedFlush)
+	if slot.ConfirmedFlush < s.told && s.catchUp.Status(true).Readers > 0 {
+		s.log.Warn().Str("pid", slot.ActivePID).Msg("the walsender takes no confirmations: the catch-up continues with a new one")
+		s.renew()
+	}
+	s.told = event.LSN(s.confirmed.Load())
 }
 
 var (

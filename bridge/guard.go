@@ -87,9 +87,7 @@ func (s *session) holdSlot() (end func()) {
 func (s *session) reportSlot(slot *replication.Slot) {
 	s.updateSlot(slot)
 	s.watcher.Offer(slot)
-	if s.catchUp != nil {
-		s.catchUp.See(slot.ServerLSN, slot.ConfirmedFlush)
-	}
+	s.followCatchUp(slot)
 }
 
 // addGuard adds the guard's report, which may be nil, to a status that is complete otherwise.

@@ -75,6 +75,11 @@ func TestTheStreamTakesOver(t *testing.T) {
 			l.Exec("CREATE ROLE bridge LOGIN REPLICATION IN ROLE pg_read_all_data, pg_write_all_data")
 			l.configure(l.DSNOf("bridge"), "$NAME", small, toFile)
 		}},
+		"no right to decode": {says: "GRANT EXECUTE ON FUNCTION pg_logical_slot_get_binary_changes", doctor: true, during: func(l *lab) {
+			l.Exec("CREATE ROLE bridge LOGIN REPLICATION IN ROLE pg_read_all_data, pg_write_all_data")
+			l.Exec("REVOKE EXECUTE ON FUNCTION pg_logical_slot_get_binary_changes FROM public")
+			l.configure(l.DSNOf("bridge"), "$NAME", small, toFile)
+		}},
 		"a huge result": {settings: map[string]string{"temp_file_limit": "2MB"}, says: "need more than temp_file_limit, which is 2.0 MiB", during: func(l *lab) {
 			l.Exec(l.insert(20, 500_000))
 		}},
@@ -103,6 +108,16 @@ func TestTheStreamTakesOver(t *testing.T) {
 			l.same(l.published(), l.streamed())
 		})
 	}
+}
+
+func TestInitGivesItsRoleTheRight(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, "18", nil, small, toFile)
+	l.configure(l.DSNOf("bridge"), "$NAME", small, toFile)
+	l.Do(0, "init --admin-dsn "+l.DSN, "set temp_file_limit")
+	l.Do(0, "doctor", "at most 512 MiB of temporary files")
+	l.Exec("ALTER ROLE bridge CONNECTION LIMIT 5")
+	l.Do(0, "doctor", "may leave none for readers")
 }
 
 // The bridge halts in the middle of a backlog of several legs.

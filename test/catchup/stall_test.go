@@ -2,10 +2,14 @@ package catchup
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -28,7 +32,9 @@ func newStalled(t *testing.T, after string) *stalled {
 
 func (s *stalled) start() {
 	s.cmd = exec.Command(site.Binary(s.T), "run", "-c", s.Path)
-	s.cmd.Stderr = s.T.Output()
+	log, err := os.Create(filepath.Join(s.Dir, "log"))
+	s.Check(err)
+	s.cmd.Stderr = log
 	out, err := s.cmd.StdoutPipe()
 	s.Check(err)
 	s.Check(s.cmd.Start())
@@ -36,7 +42,16 @@ func (s *stalled) start() {
 	s.T.Cleanup(func() {
 		_ = s.cmd.Process.Kill() // it may have ended
 		_ = s.cmd.Wait()
+		if s.Check(log.Close()); s.T.Failed() {
+			s.T.Log(s.log())
+		}
 	})
+}
+
+func (s *stalled) log() string {
+	text, err := os.ReadFile(filepath.Join(s.Dir, "log"))
+	s.Check(err)
+	return string(text)
 }
 
 var seqPattern = regexp.MustCompile(`seq\\?" ?: ?(\d+)`)
@@ -78,6 +93,19 @@ func TestNothingStaysBehind(t *testing.T) {
 		},
 		"a reader that is terminated": func(s *stalled) {
 			s.Exec("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE temporary")
+			s.readTo(s.seq)
+		},
+		"a walsender that is terminated": func(s *stalled) {
+			const walsender = "FROM pg_stat_activity WHERE backend_type = 'walsender'"
+			s.AwaitQuery("WalSenderWriteData", "SELECT replace(wait_event, 'Walsender', 'WalSender') "+walsender)
+			s.Exec("SELECT pg_terminate_backend(pid) " + walsender)
+			s.readTo(620) // there is something to confirm
+			site.Await(s.T, "the end of the session", func() error {
+				if log := s.log(); !strings.Contains(log, "takes no confirmations") && !strings.Contains(log, "session failed") {
+					return errors.New(log)
+				}
+				return nil
+			})
 			s.readTo(s.seq)
 		},
 		"a restart of Postgres": func(s *stalled) {

@@ -28,7 +28,7 @@ func newCatchUp(r *rand.Rand) catchUp {
 		return catchUp{}
 	}
 	return catchUp{
-		readers: 1 + r.IntN(3), slots: pick(r, 5, 6, 10, 10), tempLimit: pick(r, 512<<10, 512<<20, 512<<20),
+		readers: 1 + r.IntN(3), slots: pick(r, 5, 6, 10, 10), tempLimit: pick(r, 1<<20, 512<<20, 512<<20),
 		padding: pick(r, 30<<10, 60<<10, 120<<10), restartPoints: pick(r, 1, 1, 2, 8),
 		decoding: pick(r, 0, 20*time.Millisecond, 100*time.Millisecond, 200*time.Millisecond), late: upTo(r, 1500*time.Millisecond),
 	}

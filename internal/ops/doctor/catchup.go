@@ -2,8 +2,11 @@ package doctor
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // checkCatchUp says whether a backlog could be read by copies of the slot now.
@@ -13,6 +16,11 @@ func (p *postgres) checkCatchUp(ctx context.Context) error {
 	}
 	const name = "catch-up"
 	found, err := wiring.CatchUp(p.wiring).Check(ctx, &p.server)
+	// On top of what checkServer counts, it needs a scout and its readers.
+	if need := 4*len(p.Config.Databases) + 1 + p.wiring.Database.CatchUp.Readers; err == nil && p.settings.connections >= 0 && p.settings.connections < need {
+		err = hint.Errorf(fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(p.settings.role), need),
+			"role %s may have %d connections, which may leave none for readers", p.settings.role, p.settings.connections)
+	}
 	if err != nil {
 		p.fail(name, "a backlog is streamed, which is slower; no event is lost", err)
 		p.checks[len(p.checks)-1].Status = Note

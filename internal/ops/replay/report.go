@@ -36,7 +36,7 @@ func (r *run) announce() {
 		text += ", committed at or before " + r.span.Until.Format(time.RFC3339)
 	}
 	if r.Resume != "" {
-		text += fmt.Sprintf("; it resumes at %s", r.stream.Start)
+		text += fmt.Sprintf("; it resumes at %s", r.from.Flushed)
 	}
 	r.Say(text)
 }

@@ -5,13 +5,26 @@ import (
 	"errors"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// noteCatchUp tells the user what a catch-up lacks. Without it, the bridge works all the same.
-func (s *setup) noteCatchUp(ctx context.Context) error {
+// prepareCatchUp lets the role bound its readers, if there is an administrator. It tells the user what a catch-up still lacks: without it,
+// the bridge works all the same.
+func (s *setup) prepareCatchUp(ctx context.Context) error {
 	if !s.Database.CatchesUp() {
 		return nil
+	}
+	if role := s.conn.Config().User; s.Admin != nil && s.server.Version >= 150000 {
+		missing, err := s.ask(ctx, "role "+s.role, `/* walferry:role */ select not has_parameter_privilege($1, 'temp_file_limit', 'SET')`, role)
+		if err != nil {
+			return err
+		}
+		if missing {
+			if _, err := s.owner.Exec(ctx, catchup.GrantSQL(role)); err == nil { // or else the note has the statement
+				s.did("let role " + s.role + " set temp_file_limit, to catch up")
+			}
+		}
 	}
 	_, err := wiring.CatchUp(s.Options).Check(ctx, &s.server)
 	if e, ok := errors.AsType[*hint.Error](err); ok {

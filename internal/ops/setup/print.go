@@ -35,7 +35,8 @@ DO $walferry$ BEGIN
   END IF;
 END $walferry$;
 GRANT CONNECT ON DATABASE {{$database}} TO {{$role}};{{if .AWSIAM}}
-GRANT rds_iam TO {{$role}};{{end}}
+GRANT rds_iam TO {{$role}};{{end}}{{if eq .CatchUp.Mode "auto"}}
+-- For catch_up, as a superuser, on Postgres 15 and later:  GRANT SET ON PARAMETER temp_file_limit TO {{$role}};{{end}}
 {{with .Tables}}
 -- The default of {{(index (index . 0).Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
 {{range $i, $t := .}}{{tableSQL $t (index $.Outbox $i) 140000}};

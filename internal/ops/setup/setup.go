@@ -65,9 +65,9 @@ func (s *setup) run(ctx context.Context) (err error) {
 	}
 	s.unfinished = s.unfinished || s.slot == nil
 	if s.backfill != nil {
-		return ops.Steps(ctx, s.grantSelect, s.backfill, s.endFailover, s.ensureRetention, s.noteCatchUp)
+		return ops.Steps(ctx, s.grantSelect, s.backfill, s.endFailover, s.ensureRetention, s.prepareCatchUp)
 	}
-	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.noteCatchUp, s.noteSuperuser)
+	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteSuperuser)
 }
 
 func (s *setup) prepareState(ctx context.Context) error {

@@ -20,8 +20,9 @@ import (
 
 const (
 	// ownTemp is the temp_file_limit that a reader gives itself if it has none. mostTemp is the most that it uses of a larger one.
-	ownTemp  = 512 << 20
-	mostTemp = 2 << 30
+	ownTemp   = 512 << 20
+	leastTemp = 1 << 20
+	mostTemp  = 2 << 30
 	// spareSlots is how many free replication slots a catch-up leaves to others.
 	spareSlots = 2
 	// socketRead is how many bytes one read from the network may take. By itself, pgconn takes 8 KiB.
@@ -67,17 +68,27 @@ func connect(ctx context.Context, config func() (*pgx.ConnConfig, error)) (*conn
 	return c, nil
 }
 
-// bound makes sure of temp_file_limit and tcp_user_timeout.
+// bound makes sure of temp_file_limit, tcp_user_timeout and the rights.
 func (c *conn) bound(ctx context.Context) error {
 	var role string
 	var version, timeout int64
+	var denied string
 	err := c.QueryRow(ctx, `/* walferry:bounds */ select current_user::text, current_setting('server_version_num')::int, current_setting('tcp_user_timeout')::bigint,
-		(select setting::bigint * 1024 from pg_catalog.pg_settings where name = 'temp_file_limit')`).Scan(&role, &version, &timeout, &c.temp)
+		(select setting::bigint * 1024 from pg_catalog.pg_settings where name = 'temp_file_limit'),
+		(select coalesce(string_agg(proname, ', '), '') from pg_catalog.pg_proc where pronamespace = 'pg_catalog'::regnamespace and not has_function_privilege(oid, 'EXECUTE')
+			and proname in ('pg_logical_slot_get_binary_changes', 'pg_replication_slot_advance'))`).Scan(&role, &version, &timeout, &c.temp, &denied)
 	if err != nil {
 		return fmt.Errorf("read temp_file_limit: %w", err)
 	}
 	if timeout == 0 {
 		return hint.Errorf("connect over TCP, to a Postgres on Linux", "the connection has no tcp_user_timeout, so Postgres could not end a reader that hangs")
+	}
+	if denied != "" {
+		return hint.Errorf(fmt.Sprintf("GRANT EXECUTE ON FUNCTION %s TO %s;", denied, replication.QuoteIdentifier(role)),
+			"role %q may not call %s", role, denied)
+	}
+	if c.temp >= 0 && c.temp < leastTemp {
+		return hint.Errorf(ownLimitSQL(role), "temp_file_limit is less than %s", humanize.IBytes(leastTemp))
 	}
 	if c.temp >= 0 && c.temp <= mostTemp {
 		return nil
@@ -94,11 +105,21 @@ func (c *conn) bound(ctx context.Context) error {
 	case limited:
 		return nil
 	}
-	cure := fmt.Sprintf("GRANT SET ON PARAMETER temp_file_limit TO %s;", replication.QuoteIdentifier(role))
+	cure := GrantSQL(role)
 	if version < 150000 {
-		cure = fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", replication.QuoteIdentifier(role), ownTemp>>20)
+		cure = ownLimitSQL(role)
 	}
 	return hint.Errorf(cure, "role %q has no temp_file_limit, and may not set one", role)
+}
+
+// GrantSQL returns the statement that lets a role bound its readers, on Postgres 15 and later.
+func GrantSQL(role string) string {
+	return fmt.Sprintf("GRANT SET ON PARAMETER temp_file_limit TO %s;", replication.QuoteIdentifier(role))
+}
+
+// ownLimitSQL returns the statement that bounds all sessions of a role.
+func ownLimitSQL(role string) string {
+	return fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", replication.QuoteIdentifier(role), ownTemp>>20)
 }
 
 // room returns how many readers the free slots allow. It fails if there is no room for one.

@@ -20,7 +20,7 @@ const (
 var (
 	errLegTime = errors.New("the time of the leg is over")
 	errPinned  = errors.New("restart_lsn stays behind, so each reader would read the same WAL again: " +
-		"a transaction was long or large, or temp_file_limit is small for this rate of writes")
+		"a transaction was long or large, or much was written between two restart points")
 )
 
 // rangeError says that the WAL before an LSN is better left to the stream.

@@ -78,6 +78,13 @@ func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Serve
 	return slot, slot.Check(server.Database)
 }
 
+// staysFree reports whether the slot is free a moment later too. It is free briefly between two sessions of a bridge.
+func (s Slot) staysFree(ctx context.Context, conn *pgx.Conn) bool {
+	<-time.After(100 * time.Millisecond)
+	holder, _ := s.Holder(ctx, conn) // the next look reports an error
+	return holder == ""
+}
+
 // Await implements source.Source.
 func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w source.Wait) error {
 	server, err := replication.ReadServer(ctx, conn)
@@ -96,7 +103,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 		}
 		if first == 0 {
 			first = slot.ConfirmedFlush
-			if !slot.Active && w.Say != nil {
+			if !slot.Active && w.Say != nil && s.staysFree(ctx, conn) {
 				w.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. %s waits for it up to %s. If it is running, `walferry status` says why it has halted",
 					slot.Name, w.Command, w.Timeout))
 			}

@@ -97,7 +97,7 @@ func (c *Session) aboutCopies(stmt statement) (Result, bool) {
 	defer s.mu.Unlock()
 	switch tag {
 	case "bounds":
-		return Answer("walferry", 180001, 40000, s.config.Copies.TempLimit), true
+		return Answer("walferry", 180001, 40000, s.config.Copies.TempLimit, ""), true
 	case "room":
 		return Answer(s.config.Copies.Slots, len(s.slots())), true
 	case "horizon":
