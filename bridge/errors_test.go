@@ -183,7 +183,7 @@ func TestRefusedTopics(t *testing.T) {
 		{"as the broker says", kerr.TopicAuthorizationFailed, Fatal, "grant the client WRITE"},
 		{"as the broker says", kerr.NotController, Retry, ""},
 	})
-	fenced := &kafka.CreateError{Topic: topic, Message: "All brokers are currently fenced.", Err: kerr.InvalidReplicationFactor}
+	fenced := &kafka.CreateError{Message: "All brokers are currently fenced.", Err: kerr.InvalidReplicationFactor}
 	if got := classify(fenced).class; got != Retry {
 		t.Errorf("while all brokers are fenced: got %s, want %s", got, Retry)
 	}
