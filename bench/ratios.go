@@ -18,8 +18,17 @@ func comparisons(backlogs []Backlog) (pairs [][2]turn) {
 	}
 	add(turn{compactForm, walferry}, turn{messageForm, baseBuild})
 	add(turn{batchedForm, walferry}, turn{controlForm, baseBuild})
-	for _, names := range [][2]string{{catchUp, baseBuild}, {catchUp, walferry}, {catchUp, debezium}, {catchUpOnce, baseBuild}, {oneReader, baseBuild},
-		{walferry, baseBuild}, {walferry, debezium}, {binaryReader, coalescer}, {narrowReader, coalescer}} {
+	for _, names := range [][2]string{
+		{catchUp, baseBuild},
+		{catchUp, walferry},
+		{catchUp, debezium},
+		{catchUpOnce, baseBuild},
+		{oneReader, baseBuild},
+		{walferry, baseBuild},
+		{walferry, debezium},
+		{binaryReader, coalescer},
+		{narrowReader, coalescer},
+	} {
 		for _, b := range backlogs {
 			if b.Events > 0 {
 				add(turn{b.Name, names[0]}, turn{b.Name, names[1]})
