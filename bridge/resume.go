@@ -41,6 +41,7 @@ func (s *session) resume(ctx context.Context) error {
 	k := &checkpoint.Keeper{
 		Ends: s.ends, Store: s.store, Key: key, Interval: s.options.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.options.IndexKept(), Hurry: s.hurries,
+		Waiting:            func() bool { return s.inflight.Pending() > 0 },
 		ConfiguredMessages: s.db.PrefixGiven, Membership: func() replication.Membership { return s.publication.Load().Membership },
 	}
 	if s.txn() != nil {

@@ -39,6 +39,8 @@ type Keeper struct {
 	Interval time.Duration
 	// Hurry reports whether Run should checkpoint new progress without waiting for Interval.
 	Hurry func() bool
+	// Waiting, if not nil, reports whether events wait for their acknowledgement.
+	Waiting func() bool
 	// Progress returns how far the events of the session are acknowledged.
 	Progress func() replication.Progress
 	// Written, if not nil, is called after each checkpoint.
