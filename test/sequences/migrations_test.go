@@ -71,6 +71,9 @@ func (w *world) replace(t *table, partitioning string) (old string) {
 	old = t.schema() + "." + name
 	w.transaction(func() {
 		w.exec("alter table " + t.name + " rename to " + name + "; create table " + t.name + " (like " + old + " including all) " + partitioning)
+		// The new table uses the sequences of the old one, which must not go with it.
+		w.exec(`do $$ declare s regclass; begin for s in select objid from pg_depend join pg_sequence on seqrelid = objid
+			where refobjid = '` + old + `'::regclass and deptype = 'a' loop execute format('alter sequence %s owned by none', s); end loop; end $$`)
 		if partitioning != "" {
 			w.exec("alter table " + t.name + " attach partition " + old + " default")
 		}
