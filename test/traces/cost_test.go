@@ -13,7 +13,7 @@ import (
 
 // TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in alternating rounds. It is for docs/traces.md.
 func TestCost(t *testing.T) {
-	const rows, rounds = 100_000, 11
+	const rows, rounds = 100_000, 41 // single pairs differ by half
 	addr := servers.HeldAddr(t)
 	c, s := collect(t, addr, nil), shop(t, addr, plain)
 	s.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey")
