@@ -59,7 +59,7 @@ type session struct {
 	draining         atomic.Bool      // the session receives nothing more, and waits for the last acknowledgements
 	disconnected     atomic.Bool      // the monitoring SQL connection is down: the server may be shutting down
 	slot             replication.Slot // the slot's state at the last call of updateSlot
-	told             event.LSN        // what was confirmed by then
+	told             event.LSN        // what was confirmed at the last poll of the slot
 	lastCheck        time.Time        // when slot and publication were last checked successfully
 	lastAcknowledged uint64           // value of Bridge.acknowledged at the last call of tick
 	loggedReasons    []string         // reasons for the current Kafka stall that have already been logged

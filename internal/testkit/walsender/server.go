@@ -7,7 +7,7 @@
 // testing/synctest bubble lives in the bubble's time. Close it before the bubble ends.
 //
 // Give pgconn an IP address as host (127.0.0.1) and set its DialFunc to Server.Dial. Queries must use the simple protocol,
-// but for the call that decodes one of the [Copies].
+// except for the call that decodes one of the [Copies].
 package walsender
 
 import (
