@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/pause"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -72,9 +73,9 @@ func resumeCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, time.Minute+*wait)
 		defer stop()
-		before := map[string]string{}
+		before := map[string]source.Hold{}
 		resumed, err := forEach(cfg, databases, func(o wiring.Options) (bool, error) {
-			before[o.Database.Name] = pause.Holder(ctx, o)
+			before[o.Database.Name] = pause.Hold(ctx, o)
 			ended, err := pause.End(ctx, o)
 			if err == nil && !ended {
 				printf(cmd.OutOrStdout(), "%s: is not paused\n", o.Database.Name)

@@ -18,8 +18,14 @@ type Source interface {
 	// Verify fails if the source may have passed events without the bridge. Otherwise it returns the present moment, and the stored values
 	// that it has compared the source with.
 	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
-	// Holder describes the client that holds the source, so that no other bridge can publish. It returns "" if there is none.
-	Holder(ctx context.Context, conn *pgx.Conn) (string, error)
+	// Hold says who holds the source, so that no other bridge can publish. It returns the zero Hold if nobody does.
+	Hold(ctx context.Context, conn *pgx.Conn) (Hold, error)
+}
+
+// Hold is one tenure of a source. If a client takes the source again, that is another Hold.
+type Hold struct {
+	Holder string // describes the client
+	Turn   string // tells its tenures apart
 }
 
 // Moment is a point in the life of a database.

@@ -110,6 +110,20 @@ func TestResumeSaysWhoContinues(t *testing.T) {
 	}, inFile, marked)
 }
 
+// A session that a pause interrupts while it takes the lease cannot release it. The same process takes it again.
+func TestResumeSeesThatALeaseIsTakenAgain(t *testing.T) {
+	onEach(t, func(d *desk) {
+		d.setUp("")
+		p := d.Run()
+		p.AwaitOutput(`"message":"polling"`)
+		d.Do(0, "pause")
+		p.AwaitState("paused")
+		d.Exec("UPDATE walferry_poll.pollers SET expires = now() + interval '1 hour'")
+		d.Do(0, "resume --wait 1m", "resumed: ", "has taken the source of its events")
+		p.Stop()
+	}, marked)
+}
+
 func TestResumeNamesAHolderThatHasNeverLetGo(t *testing.T) {
 	onEach(t, func(d *desk) {
 		d.setUp("")

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -49,7 +50,7 @@ func read(ctx context.Context, o wiring.Options) (state.Values, error) {
 	case err != nil || len(values) > 0:
 	case o.Database.Polls(): // it stores nothing there before its first session
 		err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
-			_, err := wiring.Source(o).Holder(ctx, conn)
+			_, err := wiring.Source(o).Hold(ctx, conn)
 			return err
 		})
 	default:
@@ -60,47 +61,42 @@ func read(ctx context.Context, o wiring.Options) (state.Values, error) {
 
 // AwaitEffect waits until no bridge publishes. Call it after Begin.
 func AwaitEffect(ctx context.Context, o wiring.Options) error {
-	switch holder, err := await(ctx, o, func(holder string) bool { return holder == "" }); {
+	switch hold, err := await(ctx, o, func(h source.Hold) bool { return h.Holder == "" }); {
 	case err == nil:
 		return nil
-	case holder != "":
+	case hold.Holder != "":
 		return hint.Errorf("it may wait for the broker, it or its walsender may hang, or its version knows no pause: `walferry status` says what it does, `walferry pause` waits again",
-			"the pause is stored, but has not taken effect: %s still holds the source of the events", holder)
+			"the pause is stored, but has not taken effect: %s still holds the source of the events", hold.Holder)
 	default:
 		return hint.Errorf("each walferry that reaches "+wiring.State(o).Place()+" obeys it; `walferry pause` looks again",
 			"the pause is stored, but it is not known whether it has taken effect: %v", err)
 	}
 }
 
-// Holder describes who holds the source. It returns "" if nobody does, or if Postgres does not tell soon.
-func Holder(ctx context.Context, o wiring.Options) string {
+// Hold says who holds the source. It returns the zero Hold if nobody does, or if Postgres does not tell soon.
+func Hold(ctx context.Context, o wiring.Options) source.Hold {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	holder, _ := await(ctx, o, func(string) bool { return true }) // a pause can end without Postgres
-	return holder
+	hold, _ := await(ctx, o, func(source.Hold) bool { return true }) // a pause can end without Postgres
+	return hold
 }
 
-// AwaitBridge waits until a bridge has taken the source, and describes it. before is the Holder during the pause. If ctx ends first, taken
+// AwaitBridge waits until a bridge has taken the source, and describes it. before is the Hold during the pause. If ctx ends first, taken
 // is false, and holder is "" or the one that has never let go.
-func AwaitBridge(ctx context.Context, o wiring.Options, before string) (holder string, taken bool) {
-	holder, err := await(ctx, o, func(holder string) bool {
-		if holder == "" {
-			before = ""
-		}
-		return holder != before
-	})
-	return holder, err == nil // the pause has ended either way
+func AwaitBridge(ctx context.Context, o wiring.Options, before source.Hold) (holder string, taken bool) {
+	hold, err := await(ctx, o, func(h source.Hold) bool { return h.Holder != "" && h != before })
+	return hold.Holder, err == nil // the pause has ended either way
 }
 
-// await waits until done accepts the holder of the source, which is "" if it is free. It returns the last holder that it has seen.
-func await(ctx context.Context, o wiring.Options, done func(holder string) bool) (holder string, err error) {
+// await waits until done accepts the hold on the source. It returns the last that it has seen.
+func await(ctx context.Context, o wiring.Options, done func(source.Hold) bool) (hold source.Hold, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		for tick := time.Tick(lookEvery); ; {
-			now, err := wiring.Source(o).Holder(ctx, conn)
+			now, err := wiring.Source(o).Hold(ctx, conn)
 			if err != nil {
 				return err
 			}
-			if holder = now; done(holder) {
+			if hold = now; done(hold) {
 				return nil
 			}
 			select {
@@ -110,5 +106,5 @@ func await(ctx context.Context, o wiring.Options, done func(holder string) bool)
 			}
 		}
 	})
-	return holder, err
+	return hold, err
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -29,8 +28,7 @@ const lostState = "WF001"
 type Lease struct {
 	Record // as it was when the lease was taken; Writes is kept up to date
 
-	db    *Database
-	epoch int64
+	db *Database
 }
 
 // Acquire takes the lease if it is free, has expired, or is that of the same holder. Otherwise it fails with ErrHeld or ErrSwitched.
@@ -51,7 +49,7 @@ func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition s
 			where name = %s and version = %d and %s returning *),
 		noted as (insert into walferry_poll.running select name, epoch, pg_postmaster_start_time() from taken
 			on conflict (name) do update set epoch = excluded.epoch, server_started = excluded.server_started)
-		select epoch, to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Name), version, condition))
+		select to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Name), version, condition))
 	if err != nil {
 		return nil, d.explain(conn, err)
 	}
@@ -60,9 +58,7 @@ func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition s
 		return nil, cmp.Or(err, r.Ended(), ErrHeld)
 	}
 	l := &Lease{db: d}
-	if l.epoch, err = strconv.ParseInt(string(rows[0][0]), 10, 64); err == nil {
-		l.Record, err = parseRecord(rows[0][1])
-	}
+	l.Record, err = parseRecord(rows[0][0])
 	return l, err
 }
 
@@ -104,7 +100,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 // held is an SQL condition: the lease is ours, and the server has run since we took it.
 func (l *Lease) held() string {
 	return fmt.Sprintf("exists (select from walferry_poll.running r where r.name = %s and r.epoch = %d and r.server_started = pg_postmaster_start_time())",
-		literal(l.db.Name), l.epoch)
+		literal(l.db.Name), l.Epoch)
 }
 
 // update returns a statement that changes the record, and aborts its transaction unless the lease is ours. Until that ends, nobody can take the lease.
@@ -112,7 +108,7 @@ func (l *Lease) update(set string) string {
 	return "do " + literal(fmt.Sprintf(`begin
 		update walferry_poll.pollers set %s where name = %s and epoch = %d and %s;
 		if not found then raise 'the lease of walferry has ended' using errcode = '%s'; end if;
-	end`, set, literal(l.db.Name), l.epoch, l.held(), lostState)) + ";"
+	end`, set, literal(l.db.Name), l.Epoch, l.held(), lostState)) + ";"
 }
 
 // saving returns the statement of Save.

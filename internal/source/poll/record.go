@@ -18,6 +18,7 @@ type Record struct {
 	Version  int      `json:"version"`
 	ID       string   `json:"id"`     // random; a record that is created again has another
 	Holder   string   `json:"holder"` // the last holder of the lease
+	Epoch    int64    `json:"epoch"`  // grows each time that the lease is taken
 	Held     bool     `json:"held"`   // its lease has not expired
 	Writes   int64    `json:"writes"` // grows with each write that covers events
 	Progress Progress `json:"progress"`

@@ -42,13 +42,13 @@ func (d *Database) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment,
 	return m, values, err
 }
 
-// Holder implements source.Source.
-func (d *Database) Holder(ctx context.Context, conn *pgx.Conn) (string, error) {
+// Hold implements source.Source.
+func (d *Database) Hold(ctx context.Context, conn *pgx.Conn) (source.Hold, error) {
 	r, err := d.Read(ctx, conn)
 	if !r.Held {
-		return "", err
+		return source.Hold{}, err
 	}
-	return r.Holder, err
+	return source.Hold{Holder: r.Holder, Turn: fmt.Sprint(r.Epoch)}, err
 }
 
 // Await implements source.Source.

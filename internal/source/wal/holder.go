@@ -7,17 +7,18 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
-// Holder implements source.Source.
-func (s Slot) Holder(ctx context.Context, conn *pgx.Conn) (string, error) {
+// Hold implements source.Source.
+func (s Slot) Hold(ctx context.Context, conn *pgx.Conn) (source.Hold, error) {
 	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
 	switch {
 	case errors.Is(err, replication.ErrNoSlot):
-		return "", nil
+		return source.Hold{}, nil
 	case err != nil || !slot.Active:
-		return "", err
+		return source.Hold{}, err
 	}
-	return cmp.Or(slot.Holder, "pid "+slot.ActivePID), nil
+	return source.Hold{Holder: cmp.Or(slot.Holder, "pid "+slot.ActivePID), Turn: slot.ActivePID}, nil
 }

@@ -81,8 +81,8 @@ func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Serve
 // staysFree reports whether the slot is free a moment later too. It is free briefly between two sessions of a bridge.
 func (s Slot) staysFree(ctx context.Context, conn *pgx.Conn) bool {
 	<-time.After(100 * time.Millisecond)
-	holder, _ := s.Holder(ctx, conn) // the next look reports an error
-	return holder == ""
+	hold, _ := s.Hold(ctx, conn) // the next look reports an error
+	return hold.Holder == ""
 }
 
 // Await implements source.Source.
