@@ -103,14 +103,14 @@ func TestTwoNamesCannotMarkOneTable(t *testing.T) {
 // written rows that are not committed.
 func TestPollReadsNoOldRows(t *testing.T) {
 	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
-		const old = 50_000
+		const old, open = 50_000, 2000
 		w := toFile(site.New(t))
 		w.Exec(w.configure(way.keys).Do(0, "init --print") + "ALTER TABLE outbox SET (autovacuum_enabled = off)")
 		many := "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) SELECT gen_random_uuid(), 'a', 'k', 't', '0' FROM generate_series(1, %d);"
 		w.Exec(fmt.Sprintf(many, old) + "ANALYZE outbox")
 		if way == bySnapshot {
 			w.Do(0, "init --no-backfill")
-			w.session("BEGIN;" + fmt.Sprintf(many, 2000))
+			w.session("BEGIN;" + fmt.Sprintf(many, open))
 		} else {
 			w.Exec("UPDATE outbox SET status = 'sent'")
 			w.Do(0, "init")
@@ -124,7 +124,8 @@ func TestPollReadsNoOldRows(t *testing.T) {
 			w.awaitCount(n + 1)
 		}
 		p.Stop()
-		if got := w.read(indexEntries) - before; got > old/10 {
+		// One window passes the ID of the open transaction. Two queries of the poller read it, and so may the looks at the backlog meanwhile.
+		if got := w.read(indexEntries) - before; got > 8*open {
 			t.Errorf("20 polls with an event have read %d rows and index entries", got)
 		}
 	})

@@ -19,7 +19,12 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 			}
 		}
 		d.follow(r.Progress)
-		rows, err := run(ctx, conn, reading+"select exists (select from "+t.from()+" where "+t.Pending(r.Progress[t.Name()])+")")
+		p := r.Progress[t.Name()]
+		waiting := t.Pending(p)
+		if !t.Progress.Marks() { // or else each look would read all that a running transaction has written
+			waiting = t.window(p.Done, "pg_current_snapshot()") + " and " + waiting + " is true"
+		}
+		rows, err := run(ctx, conn, reading+"select exists (select from "+t.from()+" where "+waiting+")")
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}
