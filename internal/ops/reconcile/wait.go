@@ -14,8 +14,11 @@ import (
 
 // waitForSlot waits until the slot's confirmed_flush_lsn reaches the LSN of the table snapshot. By then Kafka should have every visible row.
 func (w *run) waitForSlot(ctx context.Context) error {
-	return wiring.AwaitBridge(ctx, w.o.Options, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn},
-		source.Wait{Command: "reconcile", Timeout: w.o.Timeout, Say: w.o.Say, Progress: w.progress(StageWait)})
+	wait := source.Wait{Command: "reconcile", Timeout: w.o.Timeout, Say: w.o.Say}
+	if !w.o.Database.Polls() {
+		wait.Progress = w.progress(StageWait)
+	}
+	return wiring.AwaitBridge(ctx, w.o.Options, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn}, wait)
 }
 
 // snapshots extracts the Postgres snapshots from past checkpoints. It keeps only those of this cluster and timeline, because a promotion
