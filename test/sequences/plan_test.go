@@ -156,7 +156,7 @@ func (d dice) step(index int, verb string) step {
 	case "write", "roll-back", "kill", "commit-late", "pause":
 		add(1+d.IntN(3), "", "", "", "", "null")
 	case "backlog":
-		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "null")
+		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "big")
 	case "bad-row":
 		add(1, "big", "big", "big", "big", "no-key", "illegal-topic")
 		add(d.IntN(2), "")

@@ -19,8 +19,8 @@ type Event struct {
 	// Hidden says that the source never had the row, and that no bridge can know that yet. It need not arrive before [Model.Reveal].
 	Hidden bool
 
-	delivered, streamed bool   // it has any record; one from the source
-	forms               []bool // Reference of each record that is not from a replay
+	delivered, streamed bool     // it has any record; one from the source
+	forms               []string // of each record that is not from a replay: its claim check, or ""
 	open, discarded     bool
 	gone                bool // its row is deleted
 }

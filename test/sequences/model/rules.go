@@ -74,8 +74,12 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	if o.Paused && r.Path == Stream {
 		m.violate(Unpaused, "%s was published during a pause", e)
 	}
-	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse. A repair may not.
-	visible := slices.Contains(e.forms, r.Reference) || e.forms != nil && o.Verdict != nil
+	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse, or with the table's new name. A repair may not.
+	form := ""
+	if r.Reference && r.Value != nil {
+		form = *r.Value
+	}
+	visible := slices.Contains(e.forms, form) || e.forms != nil && o.Verdict != nil
 	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted {
 		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
 	}
@@ -85,7 +89,7 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	m.irregular = m.irregular || e.delivered != (r.Path == Replay)
 	e.delivered, e.streamed = true, e.streamed || r.Path == Stream
 	if r.Path != Replay {
-		e.forms = append(e.forms, r.Reference)
+		e.forms = append(e.forms, form)
 	}
 	m.last[e.key()] = e.N
 }
