@@ -66,7 +66,7 @@ func TestTheRecordsAreThoseOfTheStream(t *testing.T) {
 func TestTheStreamTakesOver(t *testing.T) {
 	for name, test := range map[string]struct {
 		settings map[string]string
-		during   func(l *lab) // in the middle of the backlog
+		during   func(l *lab) // after a third of the backlog
 		says     string
 		doctor   bool // it can tell beforehand
 	}{
@@ -86,6 +86,11 @@ func TestTheStreamTakesOver(t *testing.T) {
 		"a long transaction": {settings: map[string]string{"temp_file_limit": "1MB"}, says: "restart_lsn stays behind", during: func(l *lab) {
 			_, err := l.Connect().Exec(l.T.Context(), "BEGIN; INSERT INTO business VALUES (1)")
 			l.Check(err)
+		}},
+		"a transaction that is open throughout": {says: "has been open since the backlog began", during: func(l *lab) {
+			_, err := l.Connect().Exec(l.T.Context(), "BEGIN; INSERT INTO business VALUES (1)")
+			l.Check(err)
+			l.Exec("DO $$ BEGIN FOR i IN 1..5000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$")
 		}},
 		"a large row in a transaction": {says: "larger than 2.0 MiB", during: func(l *lab) {
 			l.Exec("ALTER TABLE outbox ADD COLUMN unread text")

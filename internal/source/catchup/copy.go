@@ -44,6 +44,17 @@ func (c *conn) look(ctx context.Context) (at place, spilled int64, err error) {
 	return at, spilled, err
 }
 
+// pinned reports whether a transaction is open that began in the first eighth of those that the copy has before it. Skipping would show
+// too that restart_lsn cannot follow, but only after a pass over the WAL.
+func (c *conn) pinned(ctx context.Context) (pinned bool, err error) {
+	err = c.QueryRow(ctx, `/* walferry:pinned */ select 8::bigint * age(pg_snapshot_xmin(pg_current_snapshot())::xid) > 7::bigint * age(catalog_xmin)
+		from pg_catalog.pg_replication_slots where slot_name = $1`, c.slot).Scan(&pinned)
+	if err != nil {
+		err = fmt.Errorf("look for an old transaction: %w", err)
+	}
+	return pinned, err
+}
+
 // skip moves the copy, which stands at from, to an LSN, and its restart_lsn as close to that as possible.
 func (c *conn) skip(ctx context.Context, from place, to event.LSN) (at place, err error) {
 	slot := replication.Slot{Name: c.slot, ConfirmedFlush: from.confirmed}

@@ -1,6 +1,7 @@
 package catchup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ const (
 
 var (
 	errLegTime = errors.New("the time of the leg is over")
+	errOpen    = errors.New("restart_lsn stays behind, because a transaction has been open since the backlog began")
 	errPinned  = errors.New("restart_lsn stays behind, so each reader would read the same WAL again: " +
 		"a transaction was long or large, or much was written between two restart points")
 )
@@ -41,18 +43,20 @@ type planner struct {
 	scout *conn
 	at    place         // of the scout: the start of the next range
 	most  int64         // bytes of WAL in a range, and in a tail
-	busy  chan struct{} // has a value for each reader that exists
+	busy  chan struct{} // has a value for each reader that has started
+	// copies has one for each reader that exists. If a slot is free for it, the next one exists already, so that its border is known in time.
+	copies chan struct{}
 }
 
 // plan returns when the leg has all of its ranges.
 func (l *Leg) plan(ctx context.Context) (err error) {
 	began, p := time.Now(), &planner{Leg: l}
-	readers := 0
-	if p.scout, readers, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
+	room := 0
+	if p.scout, room, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
 		return err
 	}
 	defer p.scout.close(ctx)
-	p.most, p.busy = p.scout.temp/2, make(chan struct{}, min(readers, l.Readers))
+	p.most, p.busy, p.copies = p.scout.temp/2, make(chan struct{}, min(room, l.Readers)), make(chan struct{}, min(room, l.Readers+1))
 	l.readers.Store(int64(cap(p.busy)))
 	if err := p.seek(ctx); err != nil {
 		return err
@@ -75,6 +79,11 @@ func (p *planner) seek(ctx context.Context) (err error) {
 	if err := p.scout.copy(ctx, p.Slot); err != nil {
 		return err
 	}
+	if p.To == 0 { // the range of a replay may have ended before
+		if pinned, err := p.scout.pinned(ctx); pinned || err != nil {
+			return cmp.Or(err, errOpen)
+		}
+	}
 	p.at, _, err = p.scout.look(ctx)
 	switch {
 	case err != nil:
@@ -90,12 +99,10 @@ func (p *planner) seek(ctx context.Context) (err error) {
 	return err
 }
 
-// next starts the reader of the next range. It returns false if there is none.
+// next starts the reader of the next range. It returns false if none follows.
 func (p *planner) next(ctx context.Context) (more bool, err error) {
-	select {
-	case p.busy <- struct{}{}:
-	case <-ctx.Done():
-		return false, context.Cause(ctx)
+	if err := take(ctx, p.copies); err != nil {
+		return false, err
 	}
 	end, guarded, err := p.scout.horizon(ctx, p.Slot)
 	if err != nil {
@@ -115,28 +122,52 @@ func (p *planner) next(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if err = reader.copy(ctx, p.scout.slot); err == nil {
+	// The last range needs no scout, unless it is the first too: whatever restart_lsn does there, the next walsender reads at most that range again.
+	to := cut(p.at, p.usualRange(), last)
+	more = to != last || guarded || p.at.confirmed == p.From && to != p.To
+	if err = reader.copy(ctx, p.scout.slot); err == nil && more {
 		err = p.border(ctx, last)
+		if err == nil && guarded {
+			err = p.checkOverhang(ctx, end)
+		}
+		to = p.at.confirmed
 	}
-	if err == nil && guarded {
-		err = p.checkOverhang(ctx, end)
+	if err == nil {
+		err = take(ctx, p.busy)
 	}
 	if err != nil {
 		reader.close(ctx)
 		return false, err
 	}
-	return true, p.start(ctx, reader, p.at.confirmed, func() { <-p.busy })
+	return more, p.start(ctx, reader, to, func() { <-p.busy; <-p.copies })
 }
 
-// border moves the scout to the end of the next range, which is not after last. The more was read again, the longer is the range. It ends
-// where little has to be read again, by the next reader and by the next walsender: at most half of what the leg has read.
+// take waits for room in a channel that counts something.
+func take(ctx context.Context, counter chan<- struct{}) error {
+	select {
+	case counter <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// usualRange returns the size of the next range. The more it has to read again, the longer it is.
+func (p *planner) usualRange() int64 { return min(max(p.leastRange(), 3*p.at.tail()), p.most) }
+
+// cut returns the end of a range of about that size, which is not after last, and leaves no small rest.
+func cut(from place, size int64, last event.LSN) event.LSN {
+	to := from.confirmed + event.LSN(size)
+	if to += page - to%page; distance(to, last) < size/4 {
+		return last
+	}
+	return to
+}
+
+// border moves the scout to the end of the next range, which is not after last. It ends where little has to be read again, by the next reader
+// and by the next walsender: at most half of what the leg has read.
 func (p *planner) border(ctx context.Context, last event.LSN) (err error) {
-	from := p.at
-	for _, size := range []int64{min(max(p.leastRange(), 3*from.tail()), p.most), p.most} {
-		to := from.confirmed + event.LSN(size)
-		if to += page - to%page; distance(to, last) < size/4 {
-			to = last
-		}
+	for _, to := range []event.LSN{cut(p.at, p.usualRange(), last), cut(p.at, p.most, last)} {
 		if to <= p.at.confirmed {
 			break
 		}

@@ -100,6 +100,8 @@ func (c *Session) aboutCopies(stmt statement) (Result, bool) {
 		return Answer("walferry", 180001, 40000, s.config.Copies.TempLimit, ""), true
 	case "room":
 		return Answer(s.config.Copies.Slots, len(s.slots())), true
+	case "pinned":
+		return Answer(false), true
 	case "horizon":
 		return Answer(s.walEnd, false), true
 	case "fork":
