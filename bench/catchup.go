@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -15,6 +14,9 @@ const (
 	catchUpOnce = "catch_up_once" // with delivery: exactly_once
 	oneReader   = "one_reader"
 )
+
+// catchesUp is the line of a database that `walferry config new` writes.
+const catchesUp = "    catch_up: auto\n"
 
 // catchingUp returns the experiments of the catch-up. A server logs a restart point every 15 s, and these backlogs are written faster than
 // an application would. So each gets one after every 100,000 rows of the dense backlog, or 150,000 of the sparse one.
@@ -35,8 +37,7 @@ func catchingUp(events int64) []experiment {
 func catchers() map[string]contestant {
 	command := func(keys, more string) func(context.Context, *harness, run) (*exec.Cmd, error) {
 		return func(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
-			config := strings.Replace(r.walConfig(), "    outbox:", "    catch_up: auto\n"+keys+"    outbox:", 1)
-			return h.runCommand(ctx, r, config+more, "--until-lsn", r.wal.until, "--adopt-slot")
+			return h.runCommand(ctx, r, r.walConfig(catchesUp, keys)+more, "--until-lsn", r.wal.until, "--adopt-slot")
 		}
 	}
 	return map[string]contestant{

@@ -141,8 +141,8 @@ func endlessCommand(ctx context.Context, h *harness, r run) (*exec.Cmd, error) {
 	return h.runCommand(ctx, r, r.walConfig(), "--adopt-slot")
 }
 
-func (r run) walConfig() string {
-	return walferryConfig(r.out.walferryKeys(), bridged{dsn: r.wal.dsn(), slot: r.id, topic: r.id})
+func (r run) walConfig(keys ...string) string {
+	return walferryConfig(r.out.walferryKeys(), bridged{r.wal.dsn(), r.id, r.id, strings.Join(keys, "")})
 }
 
 // runCommand returns `walferry run` with a configuration. Unless that reads a slot and publishes to Kafka, it runs `walferry init` first.
@@ -173,7 +173,10 @@ func (bed *testbed) initialize(ctx context.Context, config string, args ...strin
 }
 
 // bridged is the database in walferry's configuration.
-type bridged struct{ dsn, slot, topic string }
+type bridged struct {
+	dsn, slot, topic string
+	keys             string // more lines for it
+}
 
 // walferryConfig returns a configuration with walferry's defaults, including what costs something: checkpoints, position
 // header, metrics. Only the HTTP listener is off. The base build gets it too: it has only settings that old builds know.
@@ -183,10 +186,10 @@ func walferryConfig(brokerKeys string, d bridged) string {
     dsn: %q
     slot: %s
     publication: %s
-    outbox: [{table: public.outbox, topic: %q}]
+%s    outbox: [{table: public.outbox, topic: %q}]
     messages: {prefix: %s, topic: %q}
 admin: {listen: ""}
-`, d.dsn, d.slot, publication, d.topic, messagePrefix, d.topic) + brokerKeys
+`, d.dsn, d.slot, publication, d.keys, d.topic, messagePrefix, d.topic) + brokerKeys
 }
 
 // errNoContestant is a contestant that this machine does not have.

@@ -154,7 +154,7 @@ func TestSample(t *testing.T) {
 // The configuration is one that walferry accepts, without warnings.
 func TestWalferryConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "walferry.yaml")
-	text := walferryConfig(kafkaKeys("127.0.0.1:9092"), bridged{"postgres://postgres@127.0.0.1:5432/a?sslmode=disable", "slot_1", "topic.{aggregatetype}"})
+	text := walferryConfig(kafkaKeys("127.0.0.1:9092"), bridged{"postgres://postgres@127.0.0.1:5432/a?sslmode=disable", "slot_1", "topic.{aggregatetype}", catchesUp})
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -24,8 +24,11 @@ func (s *latencySite) publisher(ctx context.Context, load *latencyLoad, topic st
 		return stop, err
 	}
 	config := s.config
-	if load.block.contestant == exactlyOnce {
+	switch load.block.contestant {
+	case exactlyOnce:
 		config = s.once
+	case baseBuild:
+		config = s.base
 	}
 	bridge, err := startBridge(ctx, s.bed, load.block.contestant, config)
 	if err != nil {

@@ -26,6 +26,7 @@ type latencySite struct {
 	dsn      string
 	config   string // path of walferry's configuration
 	once     string // the same with exactly-once
+	base     string // the same without the catch-up, which the base build may not know
 	client   *kgo.Client
 	drain    *latencyDrain // what is drained during the blocks that say so
 }
@@ -44,10 +45,15 @@ func newLatencySite(ctx context.Context, bed *testbed, pg *servers.PG, database 
 	if err := execute(ctx, pg.DSN("postgres"), "CREATE DATABASE "+database); err != nil {
 		return nil, err
 	}
-	if s.config, err = s.writeConfig(database, topicOf("{aggregatetype}"), ""); err != nil {
+	d := bridged{slot: database, topic: topicOf("{aggregatetype}")}
+	if s.base, err = s.writeConfig(database+"-base", d, ""); err != nil {
 		return nil, err
 	}
-	if s.once, err = s.writeConfig(database, topicOf("{aggregatetype}"), deliverOnce); err != nil {
+	d.keys = catchesUp
+	if s.config, err = s.writeConfig(database, d, ""); err != nil {
+		return nil, err
+	}
+	if s.once, err = s.writeConfig(database+"-once", d, deliverOnce); err != nil {
 		return nil, err
 	}
 	if database == latencyPoll {
@@ -69,13 +75,11 @@ func (s *latencySite) close() { s.client.Close() }
 // kafka returns how clients in this process reach the broker.
 func (s *latencySite) kafka() kgo.Opt { return kgo.SeedBrokers(s.bed.kafka.Addr()) }
 
-// writeConfig writes the configuration of a bridge that reads the slot, and returns its path.
-func (s *latencySite) writeConfig(slot, topic, more string) (string, error) {
-	path := filepath.Join(s.bed.dir, slot+".yaml")
-	if more != "" {
-		path = filepath.Join(s.bed.dir, slot+"-more.yaml")
-	}
-	return path, os.WriteFile(path, []byte(walferryConfig(kafkaKeys(s.bed.kafka.Addr()), bridged{dsn: s.dsn, slot: slot, topic: topic})+more), 0o600)
+// writeConfig writes the configuration of a bridge for the site's database, and returns its path.
+func (s *latencySite) writeConfig(name string, d bridged, more string) (string, error) {
+	path := filepath.Join(s.bed.dir, name+".yaml")
+	d.dsn = s.dsn
+	return path, os.WriteFile(path, []byte(walferryConfig(kafkaKeys(s.bed.kafka.Addr()), d)+more), 0o600)
 }
 
 // execute runs statements on a connection of their own.
