@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in alternating rounds. It is for docs/traces.md.
+// TestCost compares the CPU time of `walferry run` for a backlog, without traces and with 1 % of them, in pairs whose order alternates. It is for docs/traces.md.
 func TestCost(t *testing.T) {
-	const rows, rounds = 100_000, 41 // single pairs differ by half
+	const rows, rounds = 400_000, 15 // a small backlog measures how the runtime starts
 	addr := servers.HeldAddr(t)
 	c, s := collect(t, addr, nil), shop(t, addr, plain)
 	s.Exec("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey")
@@ -21,6 +21,7 @@ func TestCost(t *testing.T) {
 	env := append(s.Env, "OTEL_TRACES_SAMPLER=traceidratio", "OTEL_TRACES_SAMPLER_ARG=0.01", "OTEL_BSP_SCHEDULE_DELAY=")
 	drain := func(n int, disabled string) time.Duration {
 		s.Env = append(env, "OTEL_SDK_DISABLED="+disabled)
+		s.Exec("TRUNCATE outbox")
 		s.Exec(`INSERT INTO outbox SELECT md5(n::text), 'order', n % 1000, 'Placed', to_json(lpad(n::text, 250, 'x')), '00-' || md5(n::text) || '-`+writerSpan+`-01'
 			FROM generate_series(1, $1) n`, n)
 		until := s.Query("SELECT pg_current_wal_lsn()")
@@ -33,8 +34,12 @@ func TestCost(t *testing.T) {
 	drain(1, "true") // creates the topic
 	start := drain(1, "true")
 	var off, on []time.Duration
-	for range rounds {
-		off, on = append(off, (drain(rows, "true")-start)/rows), append(on, (drain(rows, "false")-start)/rows)
+	for turn := range 2 * rounds {
+		if turn%4 == 0 || turn%4 == 3 {
+			off = append(off, (drain(rows, "true")-start)/rows)
+		} else {
+			on = append(on, (drain(rows, "false")-start)/rows)
+		}
 	}
 	ratios := make([]float64, rounds)
 	for i := range ratios {
