@@ -267,7 +267,7 @@ servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache
 	$(GO) run ./test/servers/nats
 
 .PHONY: neighbours
-neighbours: ## Install PgBouncer, Patroni and pg_upgrade for rows 80 to 83 of faults into .cache, once (needs micromamba and apt-get)
+neighbours: ## Install PgBouncer, Patroni and pg_upgrade for FAULT=neighbours into .cache, once (needs micromamba and apt-get)
 	sh test/servers/neighbours.sh
 
 # The servers of a run write 6 GB, most of it databases of a few rows: it goes to memory if there is room for twice as much.
