@@ -47,8 +47,11 @@ func eachSwitch(t *testing.T, test func(w *world, n int), mayRepeat bool) {
 	for n := range *switches {
 		way := ways[n%len(ways)]
 		t.Run(way.name, func(t *testing.T) {
-			w := []func(*site.Site) *world{toKafka, toFile}[n%2](site.On(t, pg)).setUp(way.keys)
-			load := w.Load(site.InsertOutbox, 400)
+			w := []func(*site.Site) *world{toKafka, toFile}[n%2](site.On(t, pg))
+			if !mayRepeat { // a lease that expires on a busy machine causes repeats
+				w.poll = "interval: 20ms, lease: 15s"
+			}
+			load := w.setUp(way.keys).Load(site.InsertOutbox, 400)
 			test(w, n)
 			w.toWAL()
 			bridge := w.run()
@@ -156,11 +159,12 @@ func TestSwitchWaitsForTheBrokerOnlyUntilItsTimeout(t *testing.T) {
 
 func TestSwitchThatFailsLeavesPollingRunning(t *testing.T) {
 	t.Parallel()
-	w := toFile(apart(t)).setUp(bySnapshot.keys)
-	w.edit(`sink: \{`, "sink: {max_record: 1KiB, ")
+	w := toFile(apart(t))
+	w.poll = "interval: 20ms, lease: 10s" // it must not expire before the switch is frozen
+	w.setUp(bySnapshot.keys).edit(`sink: \{`, "sink: {max_record: 1KiB, ")
 	poller := w.run()
 	open := w.session("BEGIN;" + insert(1))
-	w.Do(1, "switch-to-wal --timeout 3s", "it waits for transactions", "polling continues")
+	w.Do(1, "switch-to-wal --timeout 10s", "it waits for transactions", "polling continues")
 	w.Exec(insert(2))
 	w.expect("2")
 
@@ -183,6 +187,19 @@ func TestSwitchThatFailsLeavesPollingRunning(t *testing.T) {
 	w.Exec("UPDATE outbox SET payload = '5' WHERE type = 't'")
 	w.Do(0, "switch-to-wal", "order_column: seq")
 	w.expect("2 1 3 4 5")
+}
+
+func TestSwitchThatHasLostItsLeasePublishesNothing(t *testing.T) {
+	t.Parallel()
+	w := toFile(apart(t))
+	w.poll = "lease: 5m" // no regular renewal notices the loss
+	open := w.setUp(bySnapshot.keys).session("BEGIN;" + insert(1))
+	p := w.Start("switch-to-wal")
+	p.AwaitOutput("creating a slot")
+	w.Exec("UPDATE walferry_poll.pollers SET epoch = epoch + 1")
+	open.do("COMMIT")
+	p.Exit(1, "the lease has ended", "polling continues")
+	w.expect("")
 }
 
 func TestEditingTheSourceLosesNothing(t *testing.T) {

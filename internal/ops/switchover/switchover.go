@@ -191,10 +191,13 @@ func (s *switchover) reachBorder(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	end := wal.Background(ctx, fail, s.lease.Keep)
-	err := ops.Steps(ctx, s.limited(s.createSlot), s.openSnapshot, s.readExceptions, s.publish)
+	err := ops.Steps(ctx, s.limited(s.createSlot), s.openSnapshot, s.readExceptions, s.limited(s.renewLease), s.publish)
 	end()
 	return cmp.Or(context.Cause(ctx), err)
 }
+
+// renewLease fails if a poller has taken the lease, and so may have published the pending rows. Keep notices that only with its next renewal.
+func (s *switchover) renewLease(ctx context.Context) error { return s.lease.Renew(ctx, s.conn) }
 
 // createSlot checks the publication before and after, because the slot waits for transactions that may alter it.
 func (s *switchover) createSlot(ctx context.Context) error {
