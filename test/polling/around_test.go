@@ -1,6 +1,7 @@
 package polling
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -22,8 +23,10 @@ func (w *world) pruneTable(table, want string) {
 	w.T.Helper()
 	left := "SELECT string_agg(left(payload::text, 2), ' ' ORDER BY seq) FROM " + table
 	site.Await(w.T, "prune", func() error {
-		if out := w.Do(0, "prune --keep 1ms"); strings.Contains(out, "until the next run") {
-			return os.ErrExist
+		out := w.Do(0, "prune --keep 1ms")
+		unsent := strings.Contains(out, "polling has not sent") && w.Query(left) != want // an event arrives before its progress is stored
+		if unsent || strings.Contains(out, "until the next run") {
+			return fmt.Errorf("it has left %q, want %q: %s", w.Query(left), want, out)
 		}
 		return nil
 	})
@@ -33,11 +36,19 @@ func (w *world) pruneTable(table, want string) {
 }
 
 func (w *world) deleteTopic() {
-	client, err := kgo.NewClient(kgo.SeedBrokers(site.Kafka(w.T)...))
+	client, err := kgo.NewClient(kgo.SeedBrokers(site.Kafka(w.T)...), kgo.MetadataMinAge(100e6))
 	w.Check(err)
 	defer client.Close()
-	_, err = kadm.NewClient(client).DeleteTopic(w.T.Context(), w.Name)
+	admin := kadm.NewClient(client)
+	_, err = admin.DeleteTopic(w.T.Context(), w.Name)
 	w.Check(err)
+	site.Await(w.T, "the broker to learn it from the controller", func() error {
+		topics, err := admin.ListTopics(w.T.Context())
+		if topics.Has(w.Name) {
+			return os.ErrExist
+		}
+		return err
+	})
 }
 
 const tooLarge = "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'large', 'placed', to_json(repeat('x', 2000)));"

@@ -93,6 +93,7 @@ func TestAnotherNameDoesNotLeaveLettersBehind(t *testing.T) {
 	w.configure(parking+byStatus.keys).Do(1, "drop --yes", "2 dead letters are open")
 	p := w.run()
 	w.Do(0, "dlq retry", "2 published")
+	p.AwaitState("streaming") // a stop while the next session takes the lease leaves that to expire
 	p.Stop()
 	w.Do(0, "drop --yes")
 }

@@ -19,6 +19,7 @@ func TestRoleWithoutReplicationOnAServerWithoutLogicalWAL(t *testing.T) {
 	w.Do(1, "doctor", "wal_level is replica", "source: poll")
 
 	w.dsn = strings.Replace(w.DSNOf("relay"), "relay@", "relay:"+password+"@", 1)
+	w.poll = "interval: 20ms, lease: 30s" // status and doctor must find it held, also on a busy machine
 	w.configure(bySnapshot.keys, "table: queue, "+ways[4].keys)
 	w.Start("init", "--admin-dsn", w.DSN).Exit(0, `created role "relay"`)
 	if got := w.Query("SELECT rolreplication OR has_table_privilege(oid, 'outbox', 'UPDATE') FROM pg_roles WHERE rolname = 'relay'"); got != "false" {

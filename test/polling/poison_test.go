@@ -85,10 +85,13 @@ func TestParkedKeyKeepsItsOrder(t *testing.T) {
 		w.Exec(insert(5) + strings.Replace(insert(6), "'k'", "'free'", 1))
 		w.run()
 		w.expect("1 4 6")
-		names := rowName.FindAllString(w.Do(0, "dlq list", "aggregateid is NULL"), -1)
-		if len(names) != 4 {
-			t.Fatalf("got the dead letters %q, want 4", names)
-		}
+		var names []string
+		site.Await(t, "4 dead letters", func() error { // event 6 does not wait until the letter of 5 is stored
+			if names = rowName.FindAllString(w.Do(0, "dlq list", "aggregateid is NULL"), -1); len(names) != 4 {
+				return fmt.Errorf("got %q", names)
+			}
+			return nil
+		})
 		w.Do(0, "dlq retry --discard "+names[0]+","+names[1], "2 published, 2 discarded, 0 left")
 		w.Exec(insert(7))
 		w.expect("1 4 6 3 5 7")
