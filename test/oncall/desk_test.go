@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -63,6 +64,18 @@ func onEach(t *testing.T, test func(*desk), variants ...variant) {
 			test(newDesk(site.New(t), v))
 		})
 	}
+}
+
+// awaitAnswer is Do for what status and doctor leave out unless the store of the state answers within 2 or 3 s.
+func (d *desk) awaitAnswer(code int, command string, parts ...string) {
+	d.T.Helper()
+	site.Await(d.T, command, func() error {
+		p := d.Start(command)
+		if got := p.Wait(); got != code || slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(p.Output(), part) }) {
+			return fmt.Errorf("got exit code %d, want %d and %q:\n%s", got, code, parts, p.Output())
+		}
+		return nil
+	})
 }
 
 func (d *desk) topic() string { return d.Name + ".order" }

@@ -36,7 +36,7 @@ func TestStatusNamesAGapWithoutABridge(t *testing.T) {
 		d.write("order", "a", "1")
 		d.Do(0, "status", "unknown", "no walferry reads the slot")
 		d.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", d.Name)
-		d.Do(1, "status", "there is a gap", "walferry recover")
+		d.awaitAnswer(1, "status", "there is a gap", "walferry recover")
 	}, onKafka)
 }
 
@@ -80,12 +80,7 @@ func TestStatusNamesAStallWithoutABridge(t *testing.T) {
 		d.Exec(`UPDATE walferry_state.checkpoints
 			SET value = convert_to(jsonb_set(convert_from(value, 'UTF8')::jsonb, '{time}', to_jsonb(now() - interval '61 s'))::text, 'UTF8')
 			WHERE position('"system_id"' IN value) > 0`)
-		site.Await(d.T, "the stall", func() error { // status waits only briefly for the checkpoint
-			if status := d.Start("status"); status.Wait() != 1 || !strings.Contains(status.Output(), "no walferry reads the slot, and its checkpoint is") {
-				return fmt.Errorf("got %s", status.Output())
-			}
-			return nil
-		})
+		d.awaitAnswer(1, "status", "no walferry reads the slot, and its checkpoint is")
 	}, inFile)
 }
 

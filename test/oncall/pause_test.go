@@ -48,7 +48,7 @@ func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	d.Do(0, "resume", "is not paused")
 	d.Start("pause", "--reason", "new\x1b[2J <b>brokers").Exit(0, "paused")
 	d.Do(0, "pause", "paused")
-	d.Do(0, "status", `(new\x1b[2J <b>brokers)`)
+	d.awaitAnswer(0, "status", `(new\x1b[2J <b>brokers)`)
 	id := d.write("order", "a", "1")
 
 	p := d.Run()
@@ -64,7 +64,7 @@ func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	for _, line := range []string{"reconcile", "prune --keep 1h", "dlq retry", "run --until-lsn FF/0"} {
 		d.Do(1, line, "the bridge is paused since", "walferry resume")
 	}
-	d.Do(1, "doctor", "paused since", "walferry resume")
+	d.awaitAnswer(1, "doctor", "paused since", "walferry resume")
 	d.Do(0, "find "+id, "waiting", "the bridge is paused")
 
 	d.Check(pg.Restart(t.Context())) // a walsender would make it wait
@@ -87,7 +87,7 @@ func TestALostSlotIsNotRecoveredDuringAPause(t *testing.T) {
 		p.AwaitState("paused")
 		p.AwaitOutput("stalled: the slot is lost")
 		awaitText(d.T, p, "/", "The slot is lost", "<code>walferry recover</code>", "paused since")
-		d.Do(1, "status", "the slot is lost", "walferry recover")
+		d.awaitAnswer(1, "status", "the slot is lost", "walferry recover")
 		if got := len(d.payloads()); got != 0 {
 			d.T.Errorf("got %d events during the pause", got)
 		}

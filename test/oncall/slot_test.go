@@ -22,7 +22,7 @@ func TestAFillingSlotAndItsTransactionAreNamed(t *testing.T) {
 	s.Do(1, "status", "keeps 89 % of its limit", named, grant, "pg_terminate_backend("+pid+")", "close to its limit")
 	s.Do(0, "status --ignore-halt")
 	s.Do(1, "doctor", named, grant, "SELECT pg_terminate_backend("+pid+");")
-	p.AwaitOutput("keeps 89 % of its limit")
+	p.AwaitOutput("the slot keeps 8") // logged once from 80 % on, which the guard may see while the slot fills
 	awaitText(t, p, "/metrics", `walferry_slot_limit_bytes{database="shop"} 6.7108864e+07`, `walferry_slot_room_bytes{database="shop"} 7.`)
 	p.AwaitOutput("held back by the transaction of pid " + pid)
 	if got := statusOf(p); !got.Ready || got.HeldBackBy == nil || got.HeldBackBy.Application != "report" {
