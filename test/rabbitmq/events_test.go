@@ -58,6 +58,7 @@ func TestFormats(t *testing.T) {
 		if d := w.await("q", i+1)[i]; d.ContentType != test.contentType || !strings.Contains(string(d.Body), test.body) {
 			t.Errorf("%s: got %s of type %s, want %+v", test.format, d.Body, d.ContentType, test)
 		}
+		w.CaughtUp() // the stop waits only 1 s for the broker's confirmation
 		p.Stop()
 	}
 	d := w.got["q"][3]

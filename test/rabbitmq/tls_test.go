@@ -71,6 +71,7 @@ func TestTLS(t *testing.T) {
 		p := w.Run()
 		w.insert("order", "k", i)
 		w.await("q", i+1)
+		w.CaughtUp() // the stop waits only 1 s for the broker's confirmation
 		p.Stop()
 	}
 	for keys, want := range map[string]string{
