@@ -299,7 +299,11 @@ func TestC5C15C19OnlyFinishedWorkIsCommitted(t *testing.T) {
 	})
 	eventually(t, "99 records are handled", func() bool { n, _ := s.count(); return n == 99 })
 	status := m.Status()[0]
-	if b := status.Blocking; status.Frontier != 50 || status.Highest != 99 || status.Waiting != 1 || b == nil || b.Key != consume.KeyHash([]byte("50")) || b.Error != "stuck" {
+	eventually(t, "their handlers have returned, and the stuck one too", func() bool {
+		status = m.Status()[0]
+		return status.Frontier >= 50 && status.Highest == 99 && status.Waiting == 1 && status.Blocking != nil && status.Blocking.Error != ""
+	})
+	if b := status.Blocking; status.Frontier != 50 || b.Key != consume.KeyHash([]byte("50")) || b.Error != "stuck" {
 		t.Errorf("status %+v, blocked by %+v", status, b)
 	}
 	if took := m.stop(t); took > 5*time.Second { // C15: not the ten minutes

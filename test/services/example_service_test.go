@@ -3,7 +3,6 @@ package services
 import (
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -12,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/outbox"
 )
 
@@ -28,16 +28,15 @@ func TestExampleService(t *testing.T) {
 	order.AggregateID, order.Headers = db.name, map[string]string{"traceparent": traceparent}
 	must(t, db.write(newWriter(t, outbox.Config{Headers: []string{"traceparent"}}), order))
 	bridge.publish()
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	listen := servers.HeldAddr(t)
 	brokers, _ := kafka()
 	cmd := exec.CommandContext(t.Context(), binary)
-	cmd.Env, cmd.Stderr = []string{"KAFKA=" + brokers, "DSN=" + db.dsn, "LISTEN=" + free.Addr().String()}, os.Stderr
-	must(t, errors.Join(free.Close(), cmd.Start()))
+	cmd.Env, cmd.Stderr = []string{"KAFKA=" + brokers, "DSN=" + db.dsn, "LISTEN=" + listen}, os.Stderr
+	must(t, cmd.Start())
 	db.waitFor("SELECT (count(*) = 1)::text FROM outbox WHERE type = 'InvoiceIssued' AND traceparent = '" + traceparent + "'")
 	for path, want := range map[string]string{"/readyz": "", "/metrics": `outcome="handled"`} {
 		eventually(t, path+" answers", func() bool {
-			response, err := http.Get("http://" + free.Addr().String() + path)
+			response, err := http.Get("http://" + listen + path)
 			must(t, err)
 			defer response.Body.Close()
 			page, _ := io.ReadAll(response.Body)

@@ -271,11 +271,11 @@ func TestI15I16TheOwnerFreezes(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		owner := connect(t, db.dsn)
-		if _, err := owner.Exec(t.Context(), "SET idle_in_transaction_session_timeout = '300ms'"); err != nil {
-			t.Fatal(err)
-		}
 		fresh, err := box.Handle(t.Context(), owner, "billing", "1", func(tx pgx.Tx) error {
 			if err := work(t, "billing", "1")(tx); err != nil {
+				return err
+			}
+			if _, err := tx.Exec(t.Context(), "SET LOCAL idle_in_transaction_session_timeout = '300ms'"); err != nil { // not before the work is done
 				return err
 			}
 			handle(t, pool, "billing", "1", true) // meanwhile tx is idle

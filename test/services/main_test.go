@@ -124,10 +124,13 @@ func newDatabase(t testing.TB, server func() (string, error), options string) *d
 	db.dsn = changed(t, admin, func(u *url.URL) { u.Path = db.name })
 	db.conn = connect(t, db.dsn)
 	t.Cleanup(func() {
-		_, err := root.Exec(context.Background(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1", db.name)
-		if err != nil {
-			t.Error(err)
-		}
+		eventually(t, "the slots are dropped", func() bool { // a walsender holds its slot for a moment after its client has gone
+			_, err := root.Exec(context.Background(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1", db.name)
+			if err != nil {
+				t.Log(err)
+			}
+			return err == nil
+		})
 	})
 	return db
 }

@@ -120,7 +120,8 @@ func TestSchema(t *testing.T) {
 			t.Errorf("Schema makes %s, init makes %s", got, want)
 		}
 		const byHand = "INSERT INTO by_schema (aggregatetype, aggregateid, type) VALUES ('order', '1', 'T') RETURNING id::text"
-		if id := db.query(byHand); id[14] != '7' || id[:8] != outbox.NewID().String()[:8] {
+		before := outbox.NewID().String()
+		if id := db.query(byHand); id[14] != '7' || id[:8] < before[:8] || id[:8] > outbox.NewID().String()[:8] {
 			t.Errorf("the default ID %s is no UUIDv7 of now", id)
 		}
 	})
