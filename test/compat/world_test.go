@@ -92,7 +92,7 @@ func (w *world) catchUp(v *version, flags ...string) *process {
 // run starts a bridge with a new admin address, and waits until it is in a state.
 func (w *world) run(v *version, state string, flags ...string) *process {
 	w.Helper()
-	w.admin = servers.FreeAddr(w.T)
+	w.admin = servers.HeldAddr(w.T)
 	p := w.start(v, append([]string{"run"}, flags...)...)
 	w.awaitState(p, state)
 	return p

@@ -170,8 +170,8 @@ func WriteFile(t *testing.T, content string) string {
 	return path
 }
 
-// FreeAddr returns an address of this machine that nobody listens on.
-func FreeAddr(t *testing.T) string { t.Helper(); return servers.FreeAddr(t) }
+// FreeAddr returns an address of this machine that nobody listens on. No other test gets it until this one ends.
+func FreeAddr(t *testing.T) string { t.Helper(); return servers.HeldAddr(t) }
 
 // Get returns status and body of a URL of the admin address, 0 while nobody answers.
 func Get(t *testing.T, url string) (status int, body string) {

@@ -82,7 +82,7 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 		}
 		t.Logf("%s%s", command[1], output)
 		if strings.HasPrefix(command[1], "walferry config new") {
-			world.ReplaceInFile(t, filepath.Join(dir, "walferry.yaml"), "127.0.0.1:9400", servers.FreeAddr(t))
+			world.ReplaceInFile(t, filepath.Join(dir, "walferry.yaml"), "127.0.0.1:9400", servers.HeldAddr(t))
 		}
 	}
 	for want, got := range map[string][]byte{`{"total": 99.5}`: previous, "1 to replay.outbox.event.order": output} {
