@@ -33,13 +33,13 @@ func TestPostgresRestartsUnderLoad(t *testing.T) {
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
 			pg := world.OwnPostgres(t, version, servers.PostgresOptions{})
-			w := world.New(t, pg.DSN("postgres"), nil)
+			w := world.New(t, pg.DSN("postgres"), func(cfg *config.Config) { cfg.Databases[0].ShutdownGrace = 30 * time.Second })
 			l := w.StartLoad(world.NewSeed(t))
 			r := w.Run("")
 			for _, mode := range []string{"fast", "immediate"} {
 				r.AwaitState(bridge.Streaming)
 				l.More(100)
-				stopPostgres(t, pg, version, mode, 4*time.Second) // shutdown_grace, 5 s, is not waited out
+				stopPostgres(t, pg, version, mode, 15*time.Second) // shutdown_grace is not waited out
 				if err := pg.Start(context.Background()); err != nil {
 					t.Fatal(err)
 				}

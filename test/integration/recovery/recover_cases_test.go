@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -76,8 +77,18 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 	produce(w, w.Prefix+".order", again[0])
 	leaveOpen(w, w.TransactionalID(), missing[0])
 	w.DropOwnSlot()
-	time.AfterFunc(12*time.Second, finish)
-	r := w.Recover()
+	finishSoon := sync.OnceFunc(func() { time.AfterFunc(2*time.Second, finish) })
+	r, err := w.Recovering(t.Context(), recovery.Run, func(o *recovery.Options) {
+		say := o.Say
+		o.Say = func(line string) {
+			if say(line); strings.Contains(line, "waiting for an open transaction") {
+				finishSoon()
+			}
+		}
+	})
+	if err != nil {
+		t.Fatalf("recover: %v; it said %q", err, r.Said)
+	}
 	r.MustSend(t, missing)
 	r.MustSay(t, "waiting for an open transaction in partition 0 of topic "+w.Prefix+".order")
 	if r.Candidates < 3 || r.Candidates > 4 {

@@ -50,7 +50,7 @@ func slowReplay(w *world.World, n int, meanwhile func(id string)) *replay.State 
 // publication. Where its end or what it has reached is no part of the server's history any more it is not resumed.
 func TestReplayIsResumedWhereItWas(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
-	state := slowReplay(w, 300, func(id string) {
+	state := slowReplay(w, 3000, func(id string) { // 30 s, of which it gets one or two
 		w.Exec("CREATE TABLE other (x int)")
 		w.Exec("ALTER PUBLICATION walferry ADD TABLE other")
 		w.Exec("ALTER PUBLICATION walferry DROP TABLE other")
@@ -100,8 +100,8 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 	for _, r := range w.Replayed() {
 		seen[world.Header(r, "walferry-position")] = true
 	}
-	if again := len(w.Replayed()) - len(seen); len(seen) != 300 || again > 150 {
-		t.Errorf("%d events were replayed, want 300, and %d again", len(seen), again)
+	if again := len(w.Replayed()) - len(seen); len(seen) != 3000 || again > 150 {
+		t.Errorf("%d events were replayed, want 3000, and %d again", len(seen), again)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestReplayLetsGoOfWAL(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
 	from := w.Window().To
-	for n := range 20 {
+	for n := range 120 { // the replay would take 30 s
 		w.Order("k", fmt.Sprint(n))
 	}
 	w.DrainAll()

@@ -337,14 +337,13 @@ func TestReplayIsKilledAndResumed(t *testing.T) {
 	w.DrainAll()
 	live := w.Records()
 	file := w.ConfigFile("")
-	c := world.Walferry(t, "replay", "--config", file, "--from-lsn", from.String(), "--rate", "5000")
-	world.Await(t, "a part of it to be replayed", func() error {
-		if len(w.Window().Interrupted) == 0 || len(w.Replayed()) < 3000 {
+	c := world.Walferry(t, "replay", "--config", file, "--from-lsn", from.String(), "--rate", "1000")
+	world.Await(t, "a part of it to be replayed and kept", func() error {
+		if kept := w.Window().Interrupted; len(kept) == 0 || kept[0].OpenIndex < 3000 {
 			return errors.New("not yet")
 		}
 		return nil
 	})
-	<-time.After(1500 * time.Millisecond) // what was reached is kept once a second
 	c.Kill()
 	interrupted := w.Window().Interrupted
 	if len(interrupted) != 1 || interrupted[0].Reached < from || interrupted[0].OpenIndex == 0 {
@@ -366,7 +365,7 @@ func TestReplayIsKilledAndResumed(t *testing.T) {
 	if len(seen) != len(live) || killed >= len(live) {
 		t.Errorf("%d of %d events were replayed, %d before the kill", len(seen), len(live), killed)
 	}
-	if again := len(copies) - len(live); again > 15000 {
+	if again := len(copies) - len(live); again > 3000 {
 		t.Errorf("%d came again, more than three seconds' worth\n%s", again, stdout)
 	}
 	if left := w.Window().Interrupted; len(left) != 0 {
@@ -444,9 +443,14 @@ func TestReplayIsInterrupted(t *testing.T) {
 	from := w.Window().To
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'T', to_jsonb(n) FROM generate_series(1, 5000) n")
 	w.DrainAll()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	o := replay.Options{Options: w.Wiring(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}, Rate: 500}
+	o.Progress = func(events int64, _ float64) {
+		if events >= 1000 {
+			cancel()
+		}
+	}
 	o.Request.FromLSN = from
 	report, err := replay.Run(ctx, o)
 	if err == nil || report.Complete || report.Events == 0 || report.Events == 5000 || !strings.Contains(err.Error(), "--resume "+report.ID) {

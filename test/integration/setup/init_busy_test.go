@@ -67,7 +67,7 @@ func TestSeveralInitsAtOnce(t *testing.T) {
 	}
 	inits.Wait()
 	if err := setup.Drop(t.Context(), w.Wiring(), false, func([]string) (bool, error) { // a person does not answer
-		_, stderr := world.Walferry(t, "init", "--timeout", "1s", "--config", w.ConfigFile("")).Exit(1)
+		_, stderr := world.Walferry(t, "init", "--timeout", "10s", "--config", w.ConfigFile("")).Exit(1)
 		if !strings.Contains(stderr, "pg_locks") {
 			t.Errorf("init says %s", stderr)
 		}
