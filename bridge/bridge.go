@@ -76,6 +76,7 @@ type Bridge struct {
 	decisions  map[event.Position]*PoisonNote // the operator's dead-letter decisions, as loaded by the last session
 	requested  time.Time                      // the last request to retry dead letters that a session has seen
 	lettered   string                         // the last value of publish.LettersKey that a session has seen
+	unnoted    bool                           // the note of the last halt could not be stored
 	trustsSlot bool                           // the next session ignores the checkpoint, because it belongs to another copy of the server
 	walsender  string                         // PID of the last session's walsender, which may briefly still hold the slot
 	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid

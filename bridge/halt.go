@@ -10,14 +10,15 @@ import (
 )
 
 const (
-	// brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed.
+	// brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed,
+	// or whose note it could not store.
 	brokersRetry = time.Minute
 	// notesRetry is the delay before retrying a failed read of the operator's decisions from the checkpoint topic.
 	notesRetry = 5 * time.Second
 )
 
-// awaitDecision blocks after an unpublishable event has halted the bridge. It returns true once the operator has decided what to do, or a broker
-// rejection is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.
+// awaitDecision blocks after an unpublishable event has halted the bridge. It returns true once the operator has decided what to do, or the event
+// is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.
 func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	n := b.poisonOf(err)
 	if n == nil || !b.options.AwaitDecisions || b.state == nil {
@@ -27,6 +28,8 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	if n.kind == route.Refused || !of[*decode.ContractError](err) && !of[*route.PoisonError](err) && !of[*TransactionError](err) {
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 		next = "within a minute after the brokers, or the schema registry, accept the event"
+	} else if b.unnoted { // nobody can decide without the note, and only the holder of the source may write it
+		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 	}
 	defer cancel()
 	waiting, end := b.untilCorrected(waiting, n)

@@ -78,6 +78,32 @@ func TestAHaltedBridgeContinuesAfterADecision(t *testing.T) {
 	}
 }
 
+func TestANoteThatCannotBeStoredIsWrittenLater(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newHaltingRig(t)
+		var accepts atomic.Bool
+		r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
+			r.kafka.KeepControl()
+			if produce := request.(*kmsg.ProduceRequest); !accepts.Load() && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(noteKey)) {
+				return refusal.Of(produce, kerr.NotEnoughReplicas.Code, -1), nil, true
+			}
+			return nil, nil, false
+		})
+		r.start()
+		at := first(r.commit(walsender.Message("outbox", nil), outboxRow(0)))
+		if sleep(30 * time.Second); r.poisoned().Note != nil {
+			t.Fatal("the brokers have taken the note")
+		}
+		accepts.Store(true)
+		sleep(brokersRetry)
+		r.mustHalt(at)
+		r.decide(at)
+		if r.finishAfter(10 * time.Second); !slices.Equal(r.delivered(), ids(0, 0)) {
+			t.Errorf("delivered %v", r.delivered())
+		}
+	})
+}
+
 // A decision on a range is for what is committed before its end, and is forgotten after that.
 func TestADecisionEndsAtItsLSN(t *testing.T) {
 	bubble(t, func(t *testing.T) {

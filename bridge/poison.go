@@ -251,8 +251,9 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}
 	n.ID = n.ID[:min(len(n.ID), maxNotedID)]
-	if noteErr := writeNote(ctx, s.options.Options, noteKey, n); noteErr != nil {
-		s.log.Warn().Err(noteErr).Msg("the halt could not be noted beside the checkpoint: `walferry dlq show` does not know of it")
+	noteErr := writeNote(ctx, s.options.Options, noteKey, n)
+	if s.unnoted = noteErr != nil; s.unnoted {
+		s.log.Warn().Err(noteErr).Msg("the halt could not be noted beside the checkpoint: `walferry dlq show` does not know of it yet")
 	}
 	return err
 }
