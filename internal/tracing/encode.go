@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
 )
@@ -14,11 +15,19 @@ import (
 type message []byte
 
 func (m message) bytes(field protowire.Number, value []byte) message {
-	return protowire.AppendBytes(protowire.AppendTag(m, field, protowire.BytesType), value)
+	return append(m.open(field, len(value)), value...)
 }
 
 func (m message) text(field protowire.Number, value string) message {
-	return protowire.AppendString(protowire.AppendTag(m, field, protowire.BytesType), strings.ToValidUTF8(value, "\uFFFD"))
+	if !utf8.ValidString(value) { // which is faster
+		value = strings.ToValidUTF8(value, "\uFFFD")
+	}
+	return append(m.open(field, len(value)), value...)
+}
+
+// open appends the start of a field whose value has so many bytes.
+func (m message) open(field protowire.Number, size int) message {
+	return protowire.AppendVarint(protowire.AppendTag(m, field, protowire.BytesType), uint64(size))
 }
 
 func (m message) enum(field protowire.Number, value uint64) message {
@@ -50,22 +59,25 @@ const (
 	sampledWithRemoteParent    = 0x301
 )
 
-// encode returns an ExportTraceServiceRequest.
-func encode(s *Settings, batch []*Span) []byte {
+// encode returns an ExportTraceServiceRequest. It allocates little else, because garbage is what traces cost most.
+func (e *exporter) encode(batch []*Span) []byte {
 	var resource, span message
+	s := e.settings
 	for _, key := range slices.Sorted(maps.Keys(s.resource)) {
 		resource = resource.attribute(1, key, s.resource[key])
 	}
-	scope := make(message, 0, 768*len(batch)).bytes(1, message(nil).text(1, "github.com/walferry/walferry").text(2, s.version))
-	for _, e := range batch {
-		if !e.Committed.IsZero() {
-			span = e.appendWait(span[:0], s.command)
+	scope := e.scope[:0].bytes(1, message(nil).text(1, "github.com/walferry/walferry").text(2, s.version))
+	for _, b := range batch {
+		if !b.Committed.IsZero() {
+			span = b.appendWait(span[:0], s.command)
 			scope = scope.bytes(2, span)
 		}
-		span = e.appendSend(span[:0], s.command)
+		span = b.appendSend(span[:0], s.command)
 		scope = scope.bytes(2, span)
 	}
-	return message(nil).bytes(1, message(nil).bytes(1, resource).bytes(2, scope))
+	e.scope = scope
+	head := message(nil).bytes(1, resource).open(2, len(scope))
+	return slices.Concat(message(nil).open(1, len(head)+len(scope)), head, scope)
 }
 
 func (s *Span) appendWait(m message, command string) message {

@@ -25,6 +25,7 @@ type exporter struct {
 	*Tracer
 	client *http.Client
 	zip    *gzip.Writer
+	scope  message // of the last batch, for its memory
 	logged time.Time
 	reason error // why the collector last took no spans
 }
@@ -63,7 +64,7 @@ func (e *exporter) deliver(ctx context.Context) {
 		e.dropped.Add(spans)
 		return
 	}
-	body := e.compress(encode(e.settings, batch))
+	body := e.compress(e.encode(batch))
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		again, err := e.post(ctx, body)
 		if e.failing.Store(err != nil); err == nil {
