@@ -16,4 +16,11 @@ var ofCatchUp = []mutant{
 		checker: checker{"./test/sim", "TestSimulation"},
 		says:    "where no record begins or ends",
 	},
+	{
+		name:    "failed-range-as-empty",
+		repeats: "the range of a reader that has failed is taken for one without events: ours",
+		edits:   []edit{{"internal/source/catchup/leg.go", "if l.Why = l.result.err; l.Why != nil {", "if false {"}},
+		checker: checker{"./test/sim", "TestSimulation"},
+		says:    "events are not in Kafka",
+	},
 }

@@ -16,6 +16,7 @@ type catchUp struct {
 	padding       int           // bytes of WAL without events after a step of the load, on average
 	restartPoints int           // one of so many records of padding is followed by one
 	decoding      time.Duration // what a range takes at least. The backlog grows meanwhile, and faults strike
+	failing       int           // one of so many ranges fails; 0: none
 	late          time.Duration // when the first process starts
 }
 
@@ -31,6 +32,7 @@ func newCatchUp(r *rand.Rand) catchUp {
 		readers: 1 + r.IntN(3), slots: pick(r, 5, 6, 10, 10), tempLimit: pick(r, 1<<20, 512<<20, 512<<20),
 		padding: pick(r, 30<<10, 60<<10, 120<<10), restartPoints: pick(r, 1, 1, 2, 8),
 		decoding: pick(r, 0, 20*time.Millisecond, 100*time.Millisecond, 200*time.Millisecond), late: upTo(r, 1500*time.Millisecond),
+		failing: pick(r, 0, 0, 5),
 	}
 }
 
@@ -71,8 +73,12 @@ func (h *history) pad(r *rand.Rand) {
 }
 
 // decoded is told of each range before its reader gets it. From then on, the reader's session may confirm its end.
-func (w *world) decoded(application string, end lsn) {
+// It returns false to let the reader fail instead.
+func (w *world) decoded(application string, end lsn) bool {
 	<-time.After(w.profile.catchUp.decoding * time.Duration(1+end/border%3)) // so that readers overtake each other
+	if n := lsn(w.profile.catchUp.failing); n > 0 && end/border%n == 0 && !w.readersHealed.Load() {
+		return false
+	}
 	w.history.mu.Lock()
 	defer w.history.mu.Unlock()
 	w.history.places[end] = true
@@ -87,6 +93,7 @@ func (w *world) decoded(application string, end lsn) {
 			w.tracef("a reader of process %d has decoded up to %s", p.n, end)
 		}
 	}
+	return true
 }
 
 // decodedFor returns how far the readers of a stream's session have come.

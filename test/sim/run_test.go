@@ -89,6 +89,7 @@ func (w *world) calm() {
 	w.mu.Lock()
 	clear(w.nextCut)
 	w.lose, w.loseEnds = 0, 0
+	w.readersHealed.Store(true)
 	for _, p := range w.processes {
 		for wire := range p.live {
 			wire.mu.Lock()

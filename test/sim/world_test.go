@@ -35,6 +35,8 @@ type world struct {
 	load    *load
 	log     zerolog.Logger
 
+	readersHealed atomic.Bool // no reader of a catch-up fails any more
+
 	healing sync.WaitGroup // faults that are not over
 	over    chan struct{}  // closed when no process is to be started any more
 	gone    chan struct{}  // closed when the operators have gone home

@@ -18,8 +18,8 @@ type Copies struct {
 	Slots     int // max_replication_slots
 	TempLimit int // temp_file_limit, in bytes
 	// OnRange is called when a copy has decoded up to end, before the first row is sent. It runs on the goroutine of the session, and may
-	// let time pass. application is the client's application_name.
-	OnRange func(application string, end event.LSN)
+	// let time pass. application is the client's application_name. If it returns false, the call fails.
+	OnRange func(application string, end event.LSN) bool
 }
 
 // slotCopy is the temporary slot of a session. The server's lock guards it.
@@ -175,8 +175,8 @@ func (c *Session) extended(msg pgproto3.FrontendMessage) bool {
 		}
 	case *pgproto3.Sync:
 		result, end := c.changes(c.call[0], c.call[1], c.call[2:])
-		if on := c.server.config.Copies.OnRange; on != nil && result.Err == nil {
-			on(c.Startup()["application_name"], end)
+		if on := c.server.config.Copies.OnRange; on != nil && result.Err == nil && !on(c.Startup()["application_name"], end) {
+			result = failed("53100", "could not write to file: No space left on device")
 		}
 		c.call = nil
 		c.Send(&pgproto3.ParseComplete{}, &pgproto3.BindComplete{})
