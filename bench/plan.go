@@ -136,7 +136,7 @@ func (o options) choose(backlogs []spec) (chosen []spec) {
 			s.contestants = o.contestants
 		}
 		s.contestants = slices.DeleteFunc(slices.Clone(s.contestants), func(name string) bool {
-			return name == baseBuild && o.base == "" || contestants()[name].peer && (!o.peers || s.fills[0].kind != "rows")
+			return name == baseBuild && o.base == "" || contestants()[name].peer && (!o.peers || !slices.Contains([]string{"rows", "mixed"}, s.fills[0].kind))
 		})
 		if len(s.contestants) > 0 {
 			chosen = append(chosen, s)
