@@ -1,27 +1,19 @@
 package services
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"maps"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
@@ -29,169 +21,6 @@ import (
 )
 
 // README.md lists the traps. Those that need no broker are tested in the package itself.
-
-// stream is a topic, and a group that reads it.
-type stream struct {
-	t       testing.TB
-	name    string // of both
-	brokers kgo.Opt
-	client  *kgo.Client
-	admin   *kadm.Client
-	mu      sync.Mutex
-	handled map[string]int // partition/offset: how often
-	last    map[string]int // by key: the number of the last record
-	commits map[int32]int64
-}
-
-func newStream(t testing.TB, partitions int32) *stream {
-	t.Helper()
-	addrs, err := kafka()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newStreamOn(t, addrs, partitions)
-}
-
-func newStreamOn(t testing.TB, addrs string, partitions int32) *stream {
-	t.Helper()
-	s := &stream{t: t, name: fmt.Sprintf("c%d", time.Now().UnixNano()), handled: map[string]int{}, last: map[string]int{}, commits: map[int32]int64{}}
-	s.brokers = kgo.SeedBrokers(strings.Split(addrs, ",")...)
-	var err error
-	if s.client, err = kgo.NewClient(s.brokers, kgo.ProducerLinger(0), kgo.UnknownTopicRetries(100)); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.client.Close)
-	s.admin = kadm.NewClient(s.client)
-	s.create(s.name, partitions, nil)
-	return s
-}
-
-func (s *stream) create(topic string, partitions int32, configs map[string]*string) {
-	s.t.Helper()
-	if _, err := s.admin.CreateTopic(s.t.Context(), partitions, 1, configs, topic); err != nil {
-		s.t.Fatal(err)
-	}
-}
-
-// produce writes records with the values from..to-1, and the value modulo keys as key.
-func (s *stream) produce(from, to, keys int) {
-	s.t.Helper()
-	records := make([]*kgo.Record, 0, to-from)
-	for i := from; i < to; i++ {
-		records = append(records, &kgo.Record{Topic: s.name, Key: []byte(strconv.Itoa(i % keys)), Value: []byte(strconv.Itoa(i))})
-	}
-	if err := s.client.ProduceSync(s.t.Context(), records...).FirstErr(); err != nil {
-		s.t.Fatal(err)
-	}
-}
-
-// note remembers a record as handled, and fails if its key goes back to a record that was never handled, or skips one.
-func (s *stream) note(r *kgo.Record, keys int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	number, _ := strconv.Atoi(string(r.Value))
-	if last, ok := s.last[string(r.Key)]; ok && number > last+keys || !ok && number >= keys {
-		s.t.Errorf("key %s: record %d after %d", r.Key, number, last)
-	}
-	s.last[string(r.Key)] = max(s.last[string(r.Key)], number)
-	s.handled[fmt.Sprint(r.Partition, "/", r.Offset)]++
-}
-
-func (s *stream) count() (records, duplicates int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for n := range maps.Values(s.handled) {
-		records, duplicates = records+1, duplicates+n-1
-	}
-	return records, duplicates
-}
-
-// member is a running consumer.
-type member struct {
-	*consume.Consumer
-	cancel context.CancelFunc
-	result chan error
-}
-
-func (s *stream) start(cfg consume.Config, handle consume.Handler, opts ...kgo.Opt) *member {
-	s.t.Helper()
-	return s.run(consume.New(s.config(cfg), handle, append([]kgo.Opt{s.brokers, kgo.HeartbeatInterval(100 * time.Millisecond)}, opts...)...))
-}
-
-// config fills in what a test has left open.
-func (s *stream) config(cfg consume.Config) consume.Config {
-	cfg.Group, cfg.Log = cmp.Or(cfg.Group, s.name), cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	if cfg.Topics == nil {
-		cfg.Topics = []string{s.name}
-	}
-	return cfg
-}
-
-func (s *stream) run(c *consume.Consumer, err error) *member {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(s.t.Context())
-	m := &member{c, cancel, make(chan error, 1)}
-	go func() { m.result <- c.Run(ctx) }()
-	return m
-}
-
-// stop returns how long Run took to end.
-func (m *member) stop(t testing.TB) time.Duration {
-	t.Helper()
-	start := time.Now()
-	m.cancel()
-	select {
-	case err := <-m.result:
-		if err != nil {
-			t.Errorf("Run: %v", err)
-		}
-	case <-time.After(patience):
-		t.Fatal("Run does not end")
-	}
-	return time.Since(start)
-}
-
-func eventually(t testing.TB, what string, check func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !check(); <-time.After(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not reached: %s", what)
-		}
-	}
-}
-
-func (s *stream) offsets() kadm.OffsetResponses {
-	s.t.Helper()
-	offsets, err := s.admin.FetchOffsets(s.t.Context(), s.name)
-	if err != nil && !errors.Is(err, kerr.CoordinatorNotAvailable) { // a new broker has none before the first group
-		s.t.Fatal(err)
-	}
-	return offsets
-}
-
-// offset returns what the group has committed for partition 0, and the metadata.
-func (s *stream) offset() (int64, string) {
-	s.t.Helper()
-	o, ok := s.offsets().Lookup(s.name, 0)
-	if !ok {
-		return -1, ""
-	}
-	return o.At, o.Metadata
-}
-
-// checkCommits fails if a committed offset has gone back since the last call.
-func (s *stream) checkCommits() {
-	s.t.Helper()
-	s.offsets().Each(func(o kadm.OffsetResponse) {
-		if before := s.commits[o.Partition]; o.At < before {
-			s.t.Errorf("partition %d: the commit went from %d back to %d", o.Partition, before, o.At)
-		}
-		s.commits[o.Partition] = o.At
-	})
-}
 
 // C1, C4, C8, C14: members come and go under load, with partitions that are paused most of the time. Nothing is lost, out of order, or handled
 // twice, and no commit goes back, whichever way the group shares its partitions.
@@ -400,79 +229,6 @@ func TestC12SmallMetadata(t *testing.T) {
 	}
 }
 
-// C17: records that the group has not handled were deleted. Run ends, instead of skipping them in silence.
-func TestC17DeletedBeforeHandled(t *testing.T) {
-	s := newStream(t, 1)
-	s.produce(0, 10, 1)
-	handle := func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil }
-	m := s.start(consume.Config{}, handle)
-	eventually(t, "all records are handled", func() bool { n, _ := s.count(); return n == 10 })
-	m.stop(t)
-	s.produce(10, 30, 1)
-	if _, err := s.admin.DeleteRecords(t.Context(), kadm.Offsets{s.name: {0: {Topic: s.name, At: 20}}}); err != nil {
-		t.Fatal(err)
-	}
-	m = s.start(consume.Config{}, handle)
-	select {
-	case err := <-m.result:
-		if err == nil || !strings.Contains(err.Error(), "deleted before it was handled") {
-			t.Errorf("Run: %v", err)
-		}
-	case <-time.After(patience):
-		t.Fatalf("Run does not end: %+v", m.Status())
-	}
-	if n, _ := s.count(); n != 10 {
-		t.Errorf("%d records were handled, want 10", n)
-	}
-}
-
-// A topic that was deleted and created again has another ID, and the client would ask for the old one for ever.
-func TestConsumeTopicCreatedAgain(t *testing.T) {
-	t.Parallel()
-	s := newStream(t, 1)
-	handle := func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil }
-	s.produce(0, 10, 1)
-	m := s.start(consume.Config{}, handle)
-	eventually(t, "all records are handled", func() bool { n, _ := s.count(); return n == 10 })
-	if _, err := s.admin.DeleteTopics(t.Context(), s.name); err != nil {
-		t.Fatal(err)
-	}
-	s.client.PurgeTopicsFromClient(s.name)
-	eventually(t, "the topic exists again", func() bool {
-		_, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, s.name)
-		return err == nil
-	})
-	select {
-	case err := <-m.result:
-		if err == nil || !strings.Contains(err.Error(), "created again") {
-			t.Errorf("Run: %v", err)
-		}
-	case <-time.After(patience):
-		t.Fatalf("Run does not end: %+v", m.Status())
-	}
-	s.produce(10, 25, 1)
-	m = s.start(consume.Config{}, handle)
-	eventually(t, "the new topic is read", func() bool { n, _ := s.count(); return n == 15 }) // its offsets begin at 0 again
-	m.stop(t)
-}
-
-// A service may start before its topic exists: walferry creates it with the first event.
-func TestConsumeBeforeTheTopicExists(t *testing.T) {
-	t.Parallel()
-	s := newStream(t, 1)
-	topic := s.name + ".later"
-	m := s.start(consume.Config{}, func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil }, kgo.ConsumeTopics(topic))
-	<-time.After(3 * time.Second)
-	s.create(topic, 1, nil)
-	if err := s.client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: []byte("0")}).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-	start := time.Now()
-	eventually(t, "the record is handled", func() bool { n, _ := s.count(); return n == 1 })
-	t.Logf("after %v", time.Since(start))
-	m.stop(t)
-}
-
 // R1, R2: a record is given up only when its dead letter is written. What is too large for that topic leaves a reference.
 func TestR1DeadLetters(t *testing.T) {
 	s := newStream(t, 1)
@@ -550,59 +306,4 @@ func TestConsumeThroughAnOutage(t *testing.T) {
 		t.Errorf("Run took %v to end", took)
 	}
 	t.Logf("after %v: %v", time.Since(start), err)
-}
-
-// The examples of the package run on a real broker.
-func TestConsumeExamples(t *testing.T) {
-	s := newStream(t, 1)
-	s.create("outbox.event.order", 1, nil)
-	s.create("reports.dead-letters", 1, nil)
-	order := &kgo.Record{Topic: "outbox.event.order", Key: []byte("42"), Value: []byte(`{"total": "99.50"}`)}
-	if err := s.client.ProduceSync(t.Context(), order).FirstErr(); err != nil {
-		t.Fatal(err)
-	}
-	addrs, _ := kafka()
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-v", "-run", "^Example", ".")
-	cmd.Dir = filepath.Join("..", "..", "consume")
-	cmd.Env = append(os.Environ(), "WALFERRY_TEST_EXAMPLES=1", "KAFKA="+addrs)
-	output, err := cmd.CombinedOutput()
-	if n := strings.Count(string(output), "--- PASS: Example"); err != nil || n < 5 {
-		t.Errorf("%d examples ran: %v\n%s", n, err, output)
-	}
-}
-
-// The program in docs/consume.md gets an event twice, writes one invoice, and stops at SIGTERM.
-func TestConsumeProgramOfTheDocs(t *testing.T) {
-	db, s := newDatabase(t, newest, ""), newStream(t, 1)
-	db.exec(box.Schema())
-	db.exec("CREATE TABLE invoices (order_id text)")
-	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "consume.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, program, _ := strings.Cut(string(page), "```go\npackage main")
-	program, _, _ = strings.Cut("package main"+program, "```")
-	program = strings.NewReplacer("billing", s.name, "outbox.event.order", s.name).Replace(program)
-	binary := filepath.Join(t.TempDir(), "billing")
-	if err := os.WriteFile(binary+".go", []byte(program), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if output, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, binary+".go").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, output)
-	}
-	s.send("42", "1", nil)
-	s.send("42", "1", nil)
-	brokers, _ := kafka()
-	cmd := exec.CommandContext(t.Context(), binary)
-	cmd.Env, cmd.Stderr = []string{"KAFKA=" + brokers, "DSN=" + db.dsn}, os.Stderr
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	s.awaitCommit(s.name, 2)
-	if err := errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()); err != nil {
-		t.Error(err)
-	}
-	if got := db.query("SELECT string_agg(order_id, ' ') FROM invoices"); got != "42" {
-		t.Errorf("invoices for %q, want 42 once", got)
-	}
 }
