@@ -152,9 +152,12 @@ func (p *Process) Kill() {
 	<-p.ended
 }
 
-// Get returns the status code and the body of a page of the admin server, or 0 and the error.
-func (p *Process) Get(path string) (code int, body string) {
-	answer, err := (&http.Client{Timeout: 10 * time.Second}).Get("http://" + p.Admin + path)
+// Get is the function Get for a page of the admin server.
+func (p *Process) Get(path string) (code int, body string) { return Get("http://" + p.Admin + path) }
+
+// Get returns the status code and the body of a URL, or 0 and the error.
+func Get(url string) (code int, body string) {
+	answer, err := (&http.Client{Timeout: 10 * time.Second}).Get(url)
 	if err != nil {
 		return 0, err.Error()
 	}

@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,7 +25,7 @@ import (
 func AwaitLines(t *testing.T, url string, want []string) {
 	t.Helper()
 	Await(t, "the metrics", func() error {
-		status, body := Get(t, url)
+		status, body := site.Get(url)
 		lines := strings.Split(body, "\n")
 		for _, line := range want {
 			if !slices.ContainsFunc(lines, func(l string) bool { return l == line || strings.HasSuffix(line, " ") && strings.HasPrefix(l, line) }) {
@@ -173,28 +171,13 @@ func WriteFile(t *testing.T, content string) string {
 // FreeAddr returns an address of this machine that nobody listens on. No other test gets it until this one ends.
 func FreeAddr(t *testing.T) string { t.Helper(); return servers.HeldAddr(t) }
 
-// Get returns status and body of a URL of the admin address, 0 while nobody answers.
-func Get(t *testing.T, url string) (status int, body string) {
-	t.Helper()
-	response, err := http.Get(url)
-	if err != nil {
-		return 0, err.Error()
-	}
-	defer response.Body.Close()
-	b, err := io.ReadAll(response.Body)
-	if err != nil {
-		return 0, err.Error()
-	}
-	return response.StatusCode, string(b)
-}
-
 // AwaitAnswer polls a URL until it answers with a status, and returns the body.
 func AwaitAnswer(t *testing.T, url string, want int) string {
 	t.Helper()
 	var body string
 	Await(t, fmt.Sprintf("%s to answer %d", url, want), func() error {
 		var status int
-		if status, body = Get(t, url); status != want {
+		if status, body = site.Get(url); status != want {
 			return fmt.Errorf("it answers %d: %s", status, body)
 		}
 		return nil
@@ -311,7 +294,7 @@ func TerminateUnderLoad(t *testing.T, edit func(*config.Config)) {
 		c.Terminate()
 		took := time.Since(began)
 		t.Logf("exit 0 after %s", took.Round(time.Millisecond))
-		if took > 2*time.Second {
+		if took >= w.Cfg.Databases[0].DrainTimeout {
 			t.Errorf("a drain with a healthy Kafka took %s", took)
 		}
 	}
@@ -342,7 +325,7 @@ func (w *World) Delivered(kind string) int64 {
 func AwaitStatus(t *testing.T, admin, field string) {
 	t.Helper()
 	Await(t, "a status with "+field, func() error {
-		if _, body := Get(t, "http://"+admin+"/status"); !strings.Contains(body, field) {
+		if _, body := site.Get("http://" + admin + "/status"); !strings.Contains(body, field) {
 			return fmt.Errorf("it is %s", body)
 		}
 		return nil

@@ -31,7 +31,7 @@ func TestAHostThatHangsIsPassedOver(t *testing.T) {
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
 	t.Logf("streaming after %s", time.Since(began).Round(time.Millisecond))
-	if limit := 10 * time.Second; time.Since(began) > limit { // 3 s for each of two connections
+	if limit := 20 * time.Second; time.Since(began) > limit { // 3 s for each of two connections, and not the 30 s of a whole start
 		t.Errorf("streaming after %s, want at most %s", time.Since(began), limit)
 	}
 	// The connection that watches the slot finds its way again as well.

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -209,7 +210,7 @@ func (f *faultRun) mustNameTheStandby(w *followed) {
 	if body := world.AwaitAnswer(f.T, "http://"+w.address+"/readyz", http.StatusServiceUnavailable); !strings.Contains(body, says) {
 		f.Errorf("/readyz says %q", body)
 	}
-	if _, body := world.Get(f.T, "http://"+w.address+"/metrics"); !strings.Contains(body, `walferry_waits_for_standby{database="shop"} 1`) {
+	if _, body := site.Get("http://" + w.address + "/metrics"); !strings.Contains(body, `walferry_waits_for_standby{database="shop"} 1`) {
 		f.Error("the metric does not say it")
 	}
 	stdout, _ := world.Walferry(f.T, "status", "--config", w.ConfigFile(w.address)).Exit(0)

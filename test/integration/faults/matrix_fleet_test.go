@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -57,7 +58,7 @@ func (f fleet) daemon(admin string) *world.Command {
 func statuses(t *testing.T, addr string) map[string]bridge.Status {
 	t.Helper()
 	var all []bridge.Status
-	if code, body := world.Get(t, "http://"+addr+"/status"); code != 200 || json.Unmarshal([]byte(body), &all) != nil {
+	if code, body := site.Get("http://" + addr + "/status"); code != 200 || json.Unmarshal([]byte(body), &all) != nil {
 		t.Fatalf("/status answers %d: %s", code, body)
 	}
 	byName := map[string]bridge.Status{}

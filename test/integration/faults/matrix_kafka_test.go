@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -148,7 +149,7 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	if s.Ready || !stalls && !waits {
 		f.Errorf("status %+v, want a lag of more than %d and the reason why it is not ready", s, lag)
 	}
-	if code, body := world.Get(f.T, "http://"+admin+"/readyz"); code != http.StatusServiceUnavailable {
+	if code, body := site.Get("http://" + admin + "/readyz"); code != http.StatusServiceUnavailable {
 		f.Errorf("/readyz answers %d: %s", code, body)
 	}
 	if peak > world.MaxRSS || peak > middle+24<<20 {

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -114,7 +115,7 @@ func stopPostgresWithoutKafka(f *faultRun) {
 func (f *faultRun) statusOf(admin string) (s bridge.Status) {
 	f.Helper()
 	var all []bridge.Status
-	if code, body := world.Get(f.T, "http://"+admin+"/status"); code != http.StatusOK || json.Unmarshal([]byte(body), &all) != nil || len(all) != 1 {
+	if code, body := site.Get("http://" + admin + "/status"); code != http.StatusOK || json.Unmarshal([]byte(body), &all) != nil || len(all) != 1 {
 		return s
 	}
 	return all[0]

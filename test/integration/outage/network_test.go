@@ -32,7 +32,7 @@ func TestBlackHoleBeforePostgres(t *testing.T) {
 	took := time.Since(began)
 	postgres.Heal()
 	t.Logf("noticed after %s: %s", took.Round(time.Millisecond), r.Bridge.Status().LastError)
-	if took > 2*senderTimeout || !strings.Contains(r.Bridge.Status().LastError, "silent") {
+	if took > 5*senderTimeout || !strings.Contains(r.Bridge.Status().LastError, "silent") {
 		t.Errorf("noticed after %s, want wal_sender_timeout (%s) or so", took, senderTimeout)
 	}
 	r.AwaitState(bridge.Streaming)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -52,7 +53,7 @@ func TestAdminAddressAndStatus(t *testing.T) {
 		`go_goroutines `, `process_resident_memory_bytes `,
 	})
 	version, _ := world.Walferry(t, "version").Exit(0) // make stamps the binary, go build does not
-	_, metrics := world.Get(t, url+"/metrics")
+	_, metrics := site.Get(url + "/metrics")
 	info := regexp.MustCompile(`(?m)^walferry_build_info\{commit="\w+",version="([^"]+)"\} 1$`).FindStringSubmatch(metrics)
 	if info == nil || !strings.HasPrefix(version, "walferry "+info[1]) {
 		t.Errorf("got the metric %q, want one for %s", info, version)
@@ -71,7 +72,7 @@ func TestAdminAddressAndStatus(t *testing.T) {
 			t.Errorf("%s /status answers %s", method, response.Status)
 		}
 	}
-	if status, _ := world.Get(t, url+"/debug/pprof/"); status != http.StatusNotFound {
+	if status, _ := site.Get(url + "/debug/pprof/"); status != http.StatusNotFound {
 		t.Errorf("/debug/pprof/ answers %d", status)
 	}
 
@@ -100,7 +101,7 @@ func TestNotReadyWithoutKafka(t *testing.T) {
 	path := w.ConfigFile(addr)
 	c := world.Walferry(t, "run", "--config", path)
 	world.Await(t, "the reason", func() error {
-		if status, body := world.Get(t, "http://"+addr+"/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "shop not ready: waiting: ") || !strings.Contains(body, "127.0.0.1:1: connect: connection refused") {
+		if status, body := site.Get("http://" + addr + "/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "shop not ready: waiting: ") || !strings.Contains(body, "127.0.0.1:1: connect: connection refused") {
 			return fmt.Errorf("%d %s", status, body)
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -28,7 +29,7 @@ func TestADatabaseThatFailsLeavesTheOtherAlone(t *testing.T) {
 		&databases, strings.Join(world.SharedKafka(), ","), addr)))
 
 	world.Await(t, "one database to fail and the other to stream", func() error {
-		status, body := world.Get(t, "http://"+addr+"/readyz")
+		status, body := site.Get("http://" + addr + "/readyz")
 		ready, failed := "shop ready role=leader\n", "broken not ready: failed: publication \"walferry\" does not exist\n"
 		if status != 503 || body != ready+failed {
 			return fmt.Errorf("/readyz answers %d: %s", status, body)
@@ -40,7 +41,7 @@ func TestADatabaseThatFailsLeavesTheOtherAlone(t *testing.T) {
 	if got := len(fine.Records()); got != 1 {
 		t.Errorf("%d records of the database that is fine, want 1", got)
 	}
-	if status, body := world.Get(t, "http://"+addr+"/healthz"); status != 200 || body != "ok\n" {
+	if status, body := site.Get("http://" + addr + "/healthz"); status != 200 || body != "ok\n" {
 		t.Errorf("/healthz answers %d: %s", status, body)
 	}
 
