@@ -16,7 +16,7 @@ const (
 )
 
 func TestStoredRecordOpens(t *testing.T) {
-	want := Record{Version: 1, ID: "a", Holder: "h", Writes: 4, Progress: Progress{
+	want := Record{Version: 1, ID: "a", Holder: "h", Epoch: 3, Writes: 4, Progress: Progress{
 		"public.outbox": {SystemID: "7", OID: 16385, Done: "10:20:10,14", Next: "14:30:14", After: 5, High: 9}, "public.queue": {Marked: true},
 	}}
 	if got, err := parseRecord([]byte(storedRecord)); err != nil || !reflect.DeepEqual(got, want) {
