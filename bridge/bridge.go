@@ -171,6 +171,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	defer reached()
 	b.reached = reached
 	defer wal.Background(stop, func(error) {}, b.countLetters, b.followPause, b.Guard)()
+	var drained event.Position // b.sent after the last session that ended in order
 	for wait := backoffFirst; ; wait = min(2*wait, backoffLast) {
 		began := time.Now()
 		confirmed, err := b.unlessPaused(stop, b.session)
@@ -178,6 +179,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			break
 		}
 		if err == nil { // the session has drained for a pause, for a retry of dead letters, or after a leg of a catch-up
+			drained = b.sent
 			continue
 		}
 		v := b.classify(err)
@@ -200,7 +202,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			pause(stop, retryafter.Of(err)+wait/2+rand.N(wait)) // jitter, so that bridges that failed together do not retry together
 		}
 		if stop.Err() != nil {
-			if v.class == Retry && b.sent.CommitLSN != 0 { // duplicates are possible only if events were sent
+			if v.class == Retry && b.sent != drained { // duplicates are possible only if events were sent since
 				b.log.Warn().Err(err).Msg("stopped before draining; unconfirmed events will be sent again on the next start and may be duplicates")
 			}
 			break
