@@ -62,6 +62,15 @@ func TestTheRecordsAreThoseOfTheStream(t *testing.T) {
 	}
 }
 
+func TestDoctorDoesNotCountTheCopiesOfACatchUp(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, "18", map[string]string{"max_replication_slots": "6"}, small, toFile)
+	l.Exec("SELECT pg_copy_logical_replication_slot($1, 'walferry_catch_up_1')", l.Name)
+	l.Do(0, "doctor", "for each of its readers (1)")
+	l.Exec("SELECT pg_copy_logical_replication_slot($1, 'other')", l.Name)
+	l.Do(0, "doctor", "3 of 6 replication slots are free")
+}
+
 // Whatever keeps the readers from working, the stream takes over, and says why.
 func TestTheStreamTakesOver(t *testing.T) {
 	for name, test := range map[string]struct {

@@ -122,10 +122,11 @@ func ownLimitSQL(role string) string {
 	return fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", replication.QuoteIdentifier(role), ownTemp>>20)
 }
 
-// room returns how many readers the free slots allow. It fails if there is no room for one.
-func (c *conn) room(ctx context.Context) (readers int, err error) {
+// room returns how many readers the free slots allow. It fails if there is no room for one. With alone, the copies of catch-ups count as free.
+func (c *conn) room(ctx context.Context, alone bool) (readers int, err error) {
 	var all, used int
-	err = c.QueryRow(ctx, `/* walferry:room */ select current_setting('max_replication_slots')::int, count(*) from pg_catalog.pg_replication_slots`).Scan(&all, &used)
+	err = c.QueryRow(ctx, `/* walferry:room */ select current_setting('max_replication_slots')::int, count(*) from pg_catalog.pg_replication_slots
+		where not ($1 and starts_with(slot_name::text, 'walferry_catch_up_'))`, alone).Scan(&all, &used)
 	if err != nil {
 		return 0, fmt.Errorf("count the free slots: %w", err)
 	}
@@ -151,39 +152,40 @@ func (c *conn) close(ctx context.Context) {
 	}
 }
 
-// open connects a scout, and checks all that a catch-up needs.
-func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, readers int, err error) {
+// open connects a scout, and checks all that a catch-up needs but slots.
+func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, err error) {
 	if !advancesSafely(server) {
-		return nil, 0, hint.Errorf("install the latest minor version of Postgres "+strconv.Itoa(server.Version/10000),
+		return nil, hint.Errorf("install the latest minor version of Postgres "+strconv.Itoa(server.Version/10000),
 			"Postgres %d.%d can damage a slot that skips ahead", server.Version/10000, server.Version%10000)
 	}
 	if scout, err = connect(ctx, config); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	reached, err := replication.ReadServer(ctx, scout.Conn)
 	if err == nil && !reached.Same(server) {
 		err = replication.ErrOtherServer
 	}
-	if err == nil {
-		readers, err = scout.room(ctx)
-	}
 	if err != nil {
 		scout.close(ctx)
-		return nil, 0, err
+		return nil, err
 	}
-	return scout, readers, nil
+	return scout, nil
 }
 
 // advancesSafely reports whether pg_replication_slot_advance keeps catalog_xmin. The same minor versions have fixed both bugs.
 func advancesSafely(server *replication.Server) bool { return !server.SkipsAddedTables() }
 
-// Check says what a catch-up could use now. If it cannot run, the error says why, and is a *hint.Error if a person can change that.
+// Check says what a catch-up could use if no other ran. If it cannot run, the error says why, and is a *hint.Error if a person can change that.
 func (c Config) Check(ctx context.Context, server *replication.Server) (string, error) {
-	scout, readers, err := open(ctx, c.ConnConfig, server)
+	scout, err := open(ctx, c.ConnConfig, server)
 	if err != nil {
 		return "", err
 	}
-	scout.close(ctx)
+	defer scout.close(ctx)
+	readers, err := scout.room(ctx, true)
+	if err != nil {
+		return "", err
+	}
 	return fmt.Sprintf("from %s of backlog on: at most %s of temporary files for each of its readers (%d)",
 		humanize.IBytes(uint64(c.After)), humanize.IBytes(uint64(scout.temp)), min(readers, c.Readers)), nil
 }

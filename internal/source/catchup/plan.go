@@ -20,7 +20,7 @@ const (
 
 var (
 	errLegTime = errors.New("the time of the leg is over")
-	errOpen    = errors.New("restart_lsn stays behind, because a transaction has been open since the backlog began")
+	errOpen    = errors.New("restart_lsn stays behind: a transaction on the server has been open since the backlog began")
 	errPinned  = errors.New("restart_lsn stays behind, so each reader would read the same WAL again: " +
 		"a transaction was long or large, or much was written between two restart points")
 )
@@ -51,11 +51,14 @@ type planner struct {
 // plan returns when the leg has all of its ranges.
 func (l *Leg) plan(ctx context.Context) (err error) {
 	began, p := time.Now(), &planner{Leg: l}
-	room := 0
-	if p.scout, room, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
+	if p.scout, err = open(ctx, l.ConnConfig, &l.Stream.Server); err != nil {
 		return err
 	}
 	defer p.scout.close(ctx)
+	room, err := p.scout.room(ctx, false)
+	if err != nil {
+		return err
+	}
 	p.most, p.busy, p.copies = p.scout.temp/2, make(chan struct{}, min(room, l.Readers)), make(chan struct{}, min(room, l.Readers+1))
 	l.readers.Store(int64(cap(p.busy)))
 	if err := p.seek(ctx); err != nil {
