@@ -19,12 +19,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 			}
 		}
 		d.follow(r.Progress)
-		p := r.Progress[t.Name()]
-		waiting := t.Pending(p)
-		if !t.Progress.Marks() { // or else each look would read all that a running transaction has written
-			waiting = t.window(p.Done, "pg_current_snapshot()") + " and " + waiting + " is true"
-		}
-		rows, err := run(ctx, conn, reading+"select exists (select from "+t.from()+" where "+waiting+")")
+		rows, err := run(ctx, conn, reading+"select "+t.anyPending(r.Progress[t.Name()]))
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}
@@ -33,4 +28,16 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 		}
 	}
 	return r, false, nil
+}
+
+// anyPending returns an SQL expression that is true if a row is Pending. It does not read what a long transaction has written so far.
+// With one condition for both kinds of rows, Postgres would expect an early match, and read the whole index.
+func (t *Table) anyPending(p Place) string {
+	exists := func(condition string) string { return "exists (select from " + t.from() + " where " + condition + ")" }
+	if t.Progress.Marks() || p.Done == "" {
+		return exists(t.Pending(p))
+	}
+	xmax, running := limits(p.Done)
+	pending := " and " + t.Pending(p) + " is true" // which uses no index
+	return exists(column(t.Progress.Column)+" >= "+xmax+pending) + " or " + exists(t.endedBy(running, "pg_current_snapshot()")+pending)
 }

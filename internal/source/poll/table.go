@@ -126,8 +126,12 @@ func (t *Table) window(done, next string) string {
 		return t.visible(next)
 	}
 	xmax, running := limits(done)
-	return fmt.Sprintf(`(%[1]s >= %[2]s and %[1]s < pg_snapshot_xmax(%[4]s) or %[1]s = any(array(select x from unnest(%[3]s) x where pg_visible_in_snapshot(x, %[4]s))))
-		and %[5]s`, column(t.Progress.Column), xmax, running, next, t.visible(next))
+	return fmt.Sprintf("(%[1]s >= %[2]s and %[1]s < pg_snapshot_xmax(%[3]s) or %[4]s) and %[5]s", column(t.Progress.Column), xmax, next, t.endedBy(running, next), t.visible(next))
+}
+
+// endedBy selects the rows of those transactions in an array that a snapshot sees, by the index. Both are SQL expressions.
+func (t *Table) endedBy(running, snapshot string) string {
+	return fmt.Sprintf("%s = any(array(select x from unnest(%s) x where pg_visible_in_snapshot(x, %s)))", column(t.Progress.Column), running, snapshot)
 }
 
 // existsSQL selects a row if that version of it is still the present one.
