@@ -18,7 +18,7 @@ const natsStartLimit = 2 * time.Minute
 
 // NATSOptions are the choices for a NATS cluster. The zero value is one node with JetStream that asks for no login.
 type NATSOptions struct {
-	Nodes     int                  // 0 means 1
+	Nodes     int                  // 0 means 1. A larger cluster must ask for no login
 	Config    string               // more lines of each node's configuration file, such as max_payload, tls or authorization
 	JetStream string               // more lines of its jetstream block, such as sync_interval
 	Say       func(string, ...any) // if not nil, it is told when the server has to be built first
@@ -68,7 +68,10 @@ func NATS(ctx context.Context, opts NATSOptions) (_ *NATSCluster, err error) {
 			return nil, fmt.Errorf("configure nats node %s: %w", n.name, err)
 		}
 	}
-	return c, c.Start(ctx)
+	if err = c.Start(ctx); err == nil && len(c.Nodes) > 1 {
+		err = c.awaitPeers(ctx)
+	}
+	return c, err
 }
 
 func (c *NATSCluster) configuration(n *NATSNode, opts NATSOptions) []byte {
