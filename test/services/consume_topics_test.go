@@ -12,6 +12,19 @@ import (
 	"github.com/walferry/walferry/consume"
 )
 
+// mustFail waits for Run to end with an error that has text.
+func (m *member) mustFail(t *testing.T, text string) {
+	t.Helper()
+	select {
+	case err := <-m.result:
+		if err == nil || !strings.Contains(err.Error(), text) {
+			t.Errorf("Run: %v", err)
+		}
+	case <-time.After(patience):
+		t.Fatalf("Run does not end: %+v", m.Status())
+	}
+}
+
 // C17: records that the group has not handled were deleted. Run ends, instead of skipping them in silence.
 func TestC17DeletedBeforeHandled(t *testing.T) {
 	s := newStream(t, 1)
@@ -25,14 +38,7 @@ func TestC17DeletedBeforeHandled(t *testing.T) {
 		t.Fatal(err)
 	}
 	m = s.start(consume.Config{}, handle)
-	select {
-	case err := <-m.result:
-		if err == nil || !strings.Contains(err.Error(), "deleted before it was handled") {
-			t.Errorf("Run: %v", err)
-		}
-	case <-time.After(patience):
-		t.Fatalf("Run does not end: %+v", m.Status())
-	}
+	m.mustFail(t, "deleted before it was handled")
 	if n, _ := s.count(); n != 10 {
 		t.Errorf("%d records were handled, want 10", n)
 	}
@@ -54,14 +60,7 @@ func TestConsumeTopicCreatedAgain(t *testing.T) {
 		_, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, s.name)
 		return err == nil
 	})
-	select {
-	case err := <-m.result:
-		if err == nil || !strings.Contains(err.Error(), "created again") {
-			t.Errorf("Run: %v", err)
-		}
-	case <-time.After(patience):
-		t.Fatalf("Run does not end: %+v", m.Status())
-	}
+	m.mustFail(t, "created again")
 	s.produce(10, 25, 1)
 	m = s.start(consume.Config{}, handle)
 	eventually(t, "the new topic is read", func() bool { n, _ := s.count(); return n == 15 }) // its offsets begin at 0 again
