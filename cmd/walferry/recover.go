@@ -63,7 +63,7 @@ func reportFlag(cmd *cobra.Command) *string {
 // recovering calls run, which publishes rows from the outbox tables for a recovery or a backfill. It displays progress and prints the result to w. If
 // file is not "", it appends a line of JSON to that file for each published row.
 func recovering(cfg *config.Config, db config.Database, file string, w io.Writer, run func(recovery.Options) (*recovery.Report, error)) (err error) {
-	collectEarly()
+	collectEarly(1)
 	progress := newProgress(db.Name)
 	defer progress.end()
 	say := progress.say(w)

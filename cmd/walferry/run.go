@@ -62,7 +62,7 @@ func runCommand() *cobra.Command {
 				return &usageError{fmt.Errorf("--until-lsn needs one database, the configuration has %d", len(cfg.Databases))}
 			}
 		}
-		collectEarly()
+		collectEarly(len(cfg.Databases))
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.AwaitDecisions = *until == "" && !*exits
@@ -75,11 +75,16 @@ func runCommand() *cobra.Command {
 }
 
 // collectEarly makes the garbage collector run at 50% heap growth instead of 100%, unless GOGC is set. The heap holds mostly events in flight or sort
-// buffers, and there is little garbage.
-func collectEarly() {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(50)
+// buffers, and there is little garbage. With several databases it runs at 20%, because the clients and buffers of each one make the heap larger.
+func collectEarly(databases int) {
+	if os.Getenv("GOGC") != "" {
+		return
 	}
+	percent := 50
+	if databases > 1 {
+		percent = 20
+	}
+	debug.SetGCPercent(percent)
 }
 
 // run runs the bridges until all have ended, and shows their progress.
