@@ -159,7 +159,7 @@ func TestAStopDoesNotWaitForKafka(t *testing.T) {
 	})
 }
 
-// I11: a blocked Publish stops the reading for as long as Kafka likes; Postgres must hear from
+// A blocked Publish stops the reading for as long as Kafka likes; Postgres must hear from
 // us all the same, or it gives the session up.
 func TestPostgresKeepsASessionThatReadsNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -101,7 +101,7 @@ func (r *rig) mustEnd(class Class, text string) {
 	_ = r.finish()
 }
 
-// I3: what is confirmed to Postgres is never ahead of what a checkpoint says.
+// What is confirmed to Postgres is never ahead of what a checkpoint says.
 func TestNothingIsConfirmedBeforeItsCheckpoint(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newCheckpointedRig(t, 10*time.Second)
@@ -217,7 +217,7 @@ func TestAFrozenInstanceIsFenced(t *testing.T) {
 	})
 }
 
-// An instance that was frozen behind START_REPLICATION compares what it found then with its successor's checkpoint.
+// An instance that was frozen after START_REPLICATION compares what it found then with its successor's checkpoint.
 func TestAFrozenInstanceSeesNoGap(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newCheckpointedRig(t, time.Second)

@@ -248,7 +248,7 @@ func (r *rig) finish() error {
 	err := <-r.ended
 	r.checkUpdates()
 	if strings.Contains(r.log.String(), secretPayload) {
-		r.t.Errorf("I18: the log shows a payload:\n%s", r.log)
+		r.t.Errorf("the log shows a payload:\n%s", r.log)
 	}
 	return err
 }
@@ -269,7 +269,7 @@ func (r *rig) commit(changes ...walsender.Change) walsender.Committed {
 	return c
 }
 
-// checkUpdates judges every status update: I1, I4, I5.
+// checkUpdates judges every status update.
 func (r *rig) checkUpdates() {
 	r.t.Helper()
 	r.seen.add(r.pg.WALEnd())
@@ -279,13 +279,13 @@ func (r *rig) checkUpdates() {
 			continue
 		}
 		if u.Write != u.Flush || u.Flush != u.Apply {
-			r.t.Errorf("I5: update %d: write %s, flush %s, apply %s", i, u.Write, u.Flush, u.Apply)
+			r.t.Errorf("update %d: write %s, flush %s, apply %s", i, u.Write, u.Flush, u.Apply)
 		}
 		if u.Flush < last {
-			r.t.Errorf("I1: update %d goes back from %s to %s", i, last, u.Flush)
+			r.t.Errorf("update %d goes back from %s to %s", i, last, u.Flush)
 		}
 		if !r.seen.sent[u.Flush] {
-			r.t.Errorf("I4: update %d confirms %s, which the server never sent", i, u.Flush)
+			r.t.Errorf("update %d confirms %s, which the server never sent", i, u.Flush)
 		}
 		last = u.Flush
 	}

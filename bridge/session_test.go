@@ -49,7 +49,7 @@ func TestEventsArriveAndTheirCommitIsConfirmed(t *testing.T) {
 	})
 }
 
-// I1, I2: nothing is confirmed before Kafka has acknowledged, not even by the keepalive
+// Nothing is confirmed before Kafka has acknowledged, not even by the keepalive
 // that follows a commit at once.
 func TestNothingIsConfirmedBeforeKafkaAcknowledges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -116,7 +116,7 @@ func firstCopies(all []string) (first []string) {
 	return first
 }
 
-// I2, I7: after a failed event nothing behind it is confirmed, and everything comes again.
+// Nothing after a failed event is confirmed, and everything comes again.
 func TestAFailedBatchEndsTheSessionAndLosesNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
@@ -142,7 +142,7 @@ func TestAFailedBatchEndsTheSessionAndLosesNothing(t *testing.T) {
 	})
 }
 
-// I2: what the brokers refuse for good stops the bridge before it; nothing behind it is
+// What the brokers refuse for good stops the bridge before it; nothing after it is
 // ever confirmed.
 func TestARefusedRecordStopsTheBridge(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -203,7 +203,7 @@ func TestPoisonHaltsBehindEverythingBefore(t *testing.T) {
 	})
 }
 
-// I1: on a quiet outbox the slot follows the WAL of other tables.
+// On a quiet outbox the slot follows the WAL of other tables.
 func TestIdleSlotFollowsForeignWAL(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
@@ -222,7 +222,7 @@ func TestIdleSlotFollowsForeignWAL(t *testing.T) {
 	})
 }
 
-// I11: Postgres hears from us although Kafka is stuck and nothing is read.
+// Postgres hears from us although Kafka is stuck and nothing is read.
 func TestFeedbackIsIndependentOfKafka(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const timeout = 6 * time.Second
@@ -245,9 +245,9 @@ func TestFeedbackIsIndependentOfKafka(t *testing.T) {
 		if s := r.bridge.Status(); s.Sessions != 1 || s.Ready || !strings.Contains(s.Reason, "Kafka does not acknowledge") {
 			t.Errorf("sessions %d, ready %t: %q", s.Sessions, s.Ready, s.Reason)
 		}
-		// I12: what is in flight is bounded, whatever the backlog.
+		// What is in flight is bounded, whatever the backlog.
 		if s := r.bridge.Status(); s.Inflight > 1000 {
-			t.Errorf("I12: %d events in flight", s.Inflight)
+			t.Errorf("%d events in flight", s.Inflight)
 		}
 		release()
 		if err := r.pg.WaitConfirmed(t.Context(), last.EndLSN); err != nil {
@@ -261,7 +261,7 @@ func TestFeedbackIsIndependentOfKafka(t *testing.T) {
 
 const feedbackTick = 100 * time.Millisecond
 
-// I11: a server that asks without end, as in a shutdown, gets ten answers a second.
+// A server that asks without end, as in a shutdown, gets ten answers a second.
 func TestRepliesAreThrottled(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
@@ -281,7 +281,7 @@ func TestRepliesAreThrottled(t *testing.T) {
 	})
 }
 
-// I13: Kafka is stuck, so that we cannot confirm what Postgres waits for.
+// Kafka is stuck, so that we cannot confirm what Postgres waits for.
 func TestAShutdownOfPostgresIsNotHeldUp(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
@@ -316,7 +316,7 @@ func TestAShutdownOfPostgresIsQuickWhenAllIsWell(t *testing.T) {
 		r.start()
 		r.commit(outboxRow(0))
 		sleep(time.Second)
-		r.seen.add(r.pg.AdvanceWAL(100)) // behind the last commit: only a keepalive tells
+		r.seen.add(r.pg.AdvanceWAL(100)) // after the last commit: only a keepalive tells
 		began := time.Now()
 		r.pg.Shutdown()
 		for r.pg.Holder() != nil {
@@ -331,7 +331,7 @@ func TestAShutdownOfPostgresIsQuickWhenAllIsWell(t *testing.T) {
 	})
 }
 
-// I10: whatever we do not understand stops us; nothing behind it is confirmed.
+// Whatever we do not understand stops us; nothing after it is confirmed.
 func TestWhatIsNotUnderstoodStopsTheBridge(t *testing.T) {
 	for name, send := range map[string]func(*rig){
 		"unknown message": func(r *rig) { r.commit(walsender.Raw([]byte("Z?"))) },
@@ -500,7 +500,7 @@ func TestUntilEndsTheRun(t *testing.T) {
 	})
 }
 
-// I13, and no broker answers at all.
+// We cannot confirm what Postgres waits for, and no broker answers at all.
 func TestAShutdownOfPostgresIsNotHeldUpWhileKafkaIsUnreachable(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)

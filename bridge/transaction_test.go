@@ -46,7 +46,7 @@ func (r *rig) mustHaveOnce(n int) {
 	}
 }
 
-// What is published waits for its commit, and is confirmed to Postgres behind it.
+// What is published waits for its commit, and is confirmed to Postgres after it.
 func TestExactlyOnceIsVisibleSoon(t *testing.T) {
 	t.Run("by default", func(t *testing.T) { testVisibleSoon(t, 20*time.Millisecond) })
 	t.Run("without linger", func(t *testing.T) { testVisibleSoon(t, 0) })

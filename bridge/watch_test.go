@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
-// I10: a table that is taken out of the publication would be lost in silence.
+// A table that is taken out of the publication would be lost in silence.
 func TestAChangedPublicationStopsTheBridge(t *testing.T) {
 	for name, c := range map[string]struct {
 		published, filtered bool

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// R3, R6, R7: one function decides where a failed record goes. By default it goes nowhere, so an outage makes no dead letters.
-func TestR3Destinations(t *testing.T) {
+// One function decides where a failed record goes. By default it goes nowhere, so an outage makes no dead letters.
+func TestDestinationsOfFailures(t *testing.T) {
 	plain := errors.New("failed")
 	delays := []time.Duration{time.Second, time.Minute}
 	for i, test := range []struct {
@@ -39,8 +39,8 @@ func TestR3Destinations(t *testing.T) {
 	}
 }
 
-// R4: a record that waits for its delay holds no worker, is not committed, and is handled on time.
-func TestR4Delay(t *testing.T) {
+// A record that waits for its delay holds no worker, is not committed, and is handled on time.
+func TestRetryWaitsForItsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var handled atomic.Int64
 		c := begin(t, Config{Concurrency: 1, RetryDelays: []time.Duration{time.Hour}}, func(context.Context, *kgo.Record) error { handled.Add(1); return nil })

@@ -44,8 +44,8 @@ func (c *Consumer) committedNow() mark {
 	return c.engine.commits([]place{orders}, metadataLimit)[orders]
 }
 
-// C9: a handler of an old assignment returns after the partition has come back. The new assignment ignores that.
-func TestC9LateResult(t *testing.T) {
+// A handler of an old assignment returns after the partition has come back. The new assignment ignores that.
+func TestLateResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := begin(t, Config{}, func(context.Context, *kgo.Record) error { // ignores its context
 			<-time.After(time.Minute)
@@ -67,8 +67,8 @@ func TestC9LateResult(t *testing.T) {
 	})
 }
 
-// C10: keys that fail forever have room of their own. When it is full, the partition pauses and says why.
-func TestC10FailingKeys(t *testing.T) {
+// Keys that fail forever have room of their own. When it is full, the partition pauses and says why.
+func TestFailingKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var handled atomic.Int64
 		c := begin(t, Config{MaxRecords: 100, Concurrency: 2}, func(_ context.Context, r *kgo.Record) error {
@@ -89,8 +89,8 @@ func TestC10FailingKeys(t *testing.T) {
 	})
 }
 
-// C11: one stuck key and records of 1 MB. What is finished is freed, although it was fetched together with what is not.
-func TestC11Memory(t *testing.T) {
+// One stuck key and records of 1 MB. What is finished is freed, although it was fetched together with what is not.
+func TestMemoryWithAStuckKey(t *testing.T) {
 	stuck := make(chan struct{})
 	c := begin(t, Config{MaxBytes: 8 << 20}, func(_ context.Context, r *kgo.Record) error {
 		if string(r.Key) == "stuck" {
@@ -115,8 +115,8 @@ func TestC11Memory(t *testing.T) {
 	c.engine.stop([]place{orders}, ErrRevoked, time.Minute)
 }
 
-// C12: every second record of 50,000 is unfinished. The metadata has a limit, and says nothing wrong.
-func TestC12Metadata(t *testing.T) {
+// Every second record of 50,000 is unfinished. The metadata has a limit, and says nothing wrong.
+func TestMetadataIsBounded(t *testing.T) {
 	p := progress{offset: 1 << 40, until: 1<<40 + 50_000, epoch: 7}
 	for offset := p.offset; offset < p.until; offset += 2 {
 		p.open = append(p.open, offset)
@@ -170,8 +170,8 @@ func TestOffsetsWrittenAgain(t *testing.T) {
 	})
 }
 
-// C13: a handler that hangs is visible, and its context ends after the timeout. Only its return decides.
-func TestC13HangingHandler(t *testing.T) {
+// A handler that hangs is visible, and its context ends after the timeout. Only its return decides.
+func TestHangingHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var cause error
 		c := begin(t, Config{Timeout: time.Minute}, func(ctx context.Context, r *kgo.Record) error {
@@ -195,8 +195,8 @@ func TestC13HangingHandler(t *testing.T) {
 	})
 }
 
-// C14: more records are open than the metadata has room for. They are handled before the partition is given up, so that nothing is handled twice.
-func TestC14CloseGaps(t *testing.T) {
+// More records are open than the metadata has room for. They are handled before the partition is given up, so that nothing is handled twice.
+func TestStopClosesGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := begin(t, Config{Concurrency: 10}, func(_ context.Context, r *kgo.Record) error {
 			if r.Offset%2 == 0 {
@@ -225,8 +225,8 @@ func TestC14CloseGaps(t *testing.T) {
 	})
 }
 
-// C16: records without a key have no order, equal keys in two partitions do not wait for each other, and an empty key is a key.
-func TestC16Keys(t *testing.T) {
+// Records without a key have no order, equal keys in two partitions do not wait for each other, and an empty key is a key.
+func TestKeysThatDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Int64
 		c := begin(t, Config{}, func(context.Context, *kgo.Record) error {

@@ -387,7 +387,7 @@ func BenchmarkDecodeMessage(b *testing.B) {
 	}
 }
 
-// A bridge goes on behind an event that was moved out of the way: it is counted like any other.
+// A bridge goes on after an event that was moved out of the way: it is counted like any other.
 func TestDecodingGoesOnBehindABrokenContract(t *testing.T) {
 	d := begun(t)
 	good := row(outboxOID, "id-1", "order", "x", "42", "T", "{}")

@@ -15,7 +15,7 @@ import (
 )
 
 // FuzzDecode feeds any bytes as one message into an open transaction: the decoder must
-// never panic, never touch what lies behind its input, and, whatever it accepts, read the
+// never panic, never touch what lies after its input, and, whatever it accepts, read the
 // same from it as pglogrepl.
 func FuzzDecode(f *testing.F) {
 	for _, m := range [][]byte{
@@ -54,7 +54,7 @@ func FuzzDecode(f *testing.F) {
 		if len(input) == 0 || input[0] != 'B' {
 			d = begun(t)
 		}
-		// Behind the input lies a guard: what is read there would show in the result.
+		// After the input lies a guard: what is read there would show in the result.
 		guarded := append(bytes.Clone(input), bytes.Repeat([]byte{0xA5}, 64)...)
 		c, err := d.Decode(guarded[:len(input)])
 		if err != nil {

@@ -104,7 +104,7 @@ func TestLinksToCode(t *testing.T) {
 	}
 }
 
-// odd are phrases that readers stumbled over. "Behind" is only for lag: an LSN is before, at or after another.
+// odd are phrases that are not plain English. "Behind" is only for lag: an LSN is before, at or after another.
 var odd = regexp.MustCompile(`(?i)\b(at or behind|whoever|but for|anew|needs somebody|go(es)? on|for ever|made up)\b`)
 
 // TestPlainEnglish keeps odd phrases out of what users read: pages, options, alerts, and the texts in the code, such as help, logs and errors.

@@ -270,7 +270,7 @@ func TestInflightEmptyTransactionsTakeNoRoomBehindAStuckOne(t *testing.T) {
 	}
 }
 
-// Behind a stuck event the window fills up to its bound, and no further.
+// After a stuck event the window fills up to its bound, and no further.
 func TestInflightAddWaitsWhileTheWindowIsFull(t *testing.T) {
 	f := NewInflight(0, windowMax, Hooks{})
 	stuck := transaction(t, f, 1, 1)

@@ -74,8 +74,8 @@ func ExampleInbox_Handle() {
 	// false <nil>
 }
 
-// I12: of many handlers that get an event at the same time, one runs.
-func TestI12OneClaimWins(t *testing.T) {
+// Of many handlers that get an event at the same time, one runs.
+func TestOneClaimWins(t *testing.T) {
 	var calls atomic.Int64
 	var wg sync.WaitGroup
 	for i := range 1000 {
@@ -94,8 +94,8 @@ func TestI12OneClaimWins(t *testing.T) {
 	}
 }
 
-// I12: a handler whose claim has expired cannot change the claim of its successor.
-func TestI12AnExpiredClaim(t *testing.T) {
+// A handler whose claim has expired cannot change the claim of its successor.
+func TestAnExpiredClaim(t *testing.T) {
 	ctx, events := t.Context(), redisinbox.Inbox{Client: client}
 	old, err := redisinbox.Inbox{Client: client, Lease: 50 * time.Millisecond}.Claim(ctx, t.Name(), "1")
 	mustBe(t, "the first claim", err, nil)
@@ -111,8 +111,8 @@ func TestI12AnExpiredClaim(t *testing.T) {
 	mustBe(t, "a claim after that", err, redisinbox.ErrDuplicate)
 }
 
-// I12: a slow handler keeps its claim, and learns when another one has taken it.
-func TestI12ASlowHandler(t *testing.T) {
+// A slow handler keeps its claim, and learns when another one has taken it.
+func TestASlowHandler(t *testing.T) {
 	events := redisinbox.Inbox{Client: client, Lease: time.Second}
 	_, err := events.Handle(t.Context(), t.Name(), "1", func(ctx context.Context) error {
 		<-time.After(2 * events.Lease)
@@ -125,8 +125,8 @@ func TestI12ASlowHandler(t *testing.T) {
 	mustBe(t, "Handle", err, redisinbox.ErrLost)
 }
 
-// I2: an event that failed is not remembered, even if its context has ended.
-func TestI2AFailureReleases(t *testing.T) {
+// An event that failed is not remembered, even if its context has ended.
+func TestAFailureReleases(t *testing.T) {
 	events := redisinbox.Inbox{Client: client}
 	ctx, cancel := context.WithCancel(t.Context())
 	_, err := events.Handle(ctx, t.Name(), "1", func(ctx context.Context) error { cancel(); return ctx.Err() })

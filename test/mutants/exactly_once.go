@@ -94,7 +94,7 @@ var ofTransactions = []mutant{
 	},
 	{
 		name:    "old-socket",
-		repeats: "an instance that was frozen publishes what it finds in its socket, behind its successor: bridges that trust a connection",
+		repeats: "an instance that was frozen publishes what it finds in its socket, after its successor: bridges that trust a connection",
 		edits:   []edit{{"replication/stream.go", "return timeout > 0 && at", "return timeout < 0 && at"}},
 		checker: checker{"./replication", "TestWhatComesBehindAPauseIsNotOurs"},
 		says:    "stood still",

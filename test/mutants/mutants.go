@@ -5,7 +5,7 @@ package main
 var mutants = []mutant{
 	{
 		name:    "ack-plus-one",
-		repeats: "an LSN with something added to it skips the transaction behind: supabase/etl#731, pgjdbc/pgjdbc#801",
+		repeats: "an LSN with something added to it skips the next transaction: supabase/etl#731, pgjdbc/pgjdbc#801",
 		edits: []edit{{
 			"replication/inflight.go",
 			"after.Flushed, after.Commit, after.Index = end,",
@@ -67,7 +67,7 @@ var mutants = []mutant{
 	},
 	{
 		name:    "no-latch",
-		repeats: "events behind a failed one are published: datastax/kafka-sink#39, apache/kafka#11323",
+		repeats: "events after a failed one are published: datastax/kafka-sink#39, apache/kafka#11323",
 		edits: []edit{{
 			"sink/kafka/sink.go",
 			"if err := k.failed.Load(); err != nil {\n\t\treturn err\n\t}\n\tr := ",

@@ -67,8 +67,8 @@ func incompressible() []byte {
 
 var small = map[string]*string{"max.message.bytes": new("10000")}
 
-// R4, R5, R8, R9: a record passes the retry topics of its group, never early, and keeps its origin and its attempts over a restart.
-func TestR4RetryTopics(t *testing.T) {
+// A record passes the retry topics of its group, never early, and keeps its origin and its attempts over a restart.
+func TestRetryTopics(t *testing.T) {
 	s := newStream(t, 1)
 	cfg := consume.Config{RetryDelays: []time.Duration{300 * time.Millisecond, time.Second}, DeadLetters: s.name + ".dead", CommitInterval: 10 * time.Millisecond}
 	for _, topic := range []string{".retry.1", ".retry.2", ".dead", ".replay"} {
@@ -109,8 +109,8 @@ func TestR4RetryTopics(t *testing.T) {
 	}
 }
 
-// R2: a record that its retry topic rejects is retried in place, with its value.
-func TestR2TooLargeForTheRetryTopic(t *testing.T) {
+// A record that its retry topic rejects is retried in place, with its value.
+func TestTooLargeForTheRetryTopic(t *testing.T) {
 	s := newStream(t, 1)
 	s.create(s.name+".retry.1", 1, small)
 	s.send("k", "large", incompressible())
@@ -127,8 +127,8 @@ func TestR2TooLargeForTheRetryTopic(t *testing.T) {
 	}
 }
 
-// I11: after the bug is fixed, replayed dead letters take effect once and in the order of their key, also those that were too large.
-func TestI11ReplayDeadLetters(t *testing.T) {
+// After the bug is fixed, replayed dead letters take effect once and in the order of their key, also those that were too large.
+func TestReplayDeadLetters(t *testing.T) {
 	db, s := newDatabase(t, newest, ""), newStream(t, 1)
 	pool := newInbox(t, db)
 	db.exec("CREATE TABLE handled (place serial, event text)")

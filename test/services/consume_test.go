@@ -22,9 +22,9 @@ import (
 
 // README.md lists the traps. Those that need no broker are tested in the package itself.
 
-// C1, C4, C8, C14: members come and go under load, with partitions that are paused most of the time. Nothing is lost, out of order, or handled
+// Members come and go under load, with partitions that are paused most of the time. Nothing is lost, out of order, or handled
 // twice, and no commit goes back, whichever way the group shares its partitions.
-func TestC1C4C8MembersComeAndGo(t *testing.T) {
+func TestMembersComeAndGo(t *testing.T) {
 	for name, balancer := range map[string]kgo.Opt{
 		"cooperative": kgo.Balancers(kgo.CooperativeStickyBalancer()), "eager": kgo.Balancers(kgo.RangeBalancer()), "server": kgo.ServerSideBalancer(),
 	} {
@@ -68,8 +68,8 @@ func membersComeAndGo(t *testing.T, balancer kgo.Opt) {
 	}
 }
 
-// C2: rebalances of a group that reads nothing new leave its offset alone.
-func TestC2IdlePartition(t *testing.T) {
+// Rebalances of a group that reads nothing new leave its offset alone.
+func TestIdlePartition(t *testing.T) {
 	s := newStream(t, 1)
 	for range 20 {
 		m := s.start(consume.Config{CommitInterval: 10 * time.Millisecond}, func(context.Context, *kgo.Record) error { return nil })
@@ -81,8 +81,8 @@ func TestC2IdlePartition(t *testing.T) {
 	}
 }
 
-// C3: offsets have gaps, of aborted transactions and of the markers that end each one.
-func TestC3Gaps(t *testing.T) {
+// Offsets have gaps, of aborted transactions and of the markers that end each one.
+func TestGapsInOffsets(t *testing.T) {
 	s := newStream(t, 1)
 	producer, err := kgo.NewClient(s.brokers, kgo.TransactionalID(s.name), kgo.DefaultProduceTopic(s.name))
 	if err != nil {
@@ -115,8 +115,8 @@ func TestC3Gaps(t *testing.T) {
 	}
 }
 
-// C5, C19: one record is stuck, and the later ones are finished. The commit says so, and the next member gets only the stuck one.
-func TestC5C15C19OnlyFinishedWorkIsCommitted(t *testing.T) {
+// One record is stuck, and the later ones are finished. The commit says so, and the next member gets only the stuck one.
+func TestOnlyFinishedWorkIsCommitted(t *testing.T) {
 	s := newStream(t, 1)
 	s.produce(0, 100, 100)
 	m := s.start(consume.Config{CommitInterval: 10 * time.Millisecond}, func(_ context.Context, r *kgo.Record) error {
@@ -135,7 +135,7 @@ func TestC5C15C19OnlyFinishedWorkIsCommitted(t *testing.T) {
 	if b := status.Blocking; status.Frontier != 50 || b.Key != consume.KeyHash([]byte("50")) || b.Error != "stuck" {
 		t.Errorf("status %+v, blocked by %+v", status, b)
 	}
-	if took := m.stop(t); took > 5*time.Second { // C15: not the ten minutes
+	if took := m.stop(t); took > 5*time.Second { // not the ten minutes
 		t.Errorf("the stop took %v", took)
 	}
 	if at, metadata := s.offset(); at != 50 || metadata == "" {
@@ -152,8 +152,8 @@ func TestC5C15C19OnlyFinishedWorkIsCommitted(t *testing.T) {
 	}
 }
 
-// C6: handlers that are slower than the session timeout, and a full partition, do not cost the membership, not even while a rebalance waits.
-func TestC6SlowHandlers(t *testing.T) {
+// Handlers that are slower than the session timeout, and a full partition, do not cost the membership, not even while a rebalance waits.
+func TestSlowHandlers(t *testing.T) {
 	t.Parallel()
 	s := newStream(t, 2)
 	s.produce(0, 40, 4)
@@ -176,8 +176,8 @@ func TestC6SlowHandlers(t *testing.T) {
 	}
 }
 
-// C7: a stop ends at every step of the loop.
-func TestC7StopAtAnyTime(t *testing.T) {
+// A stop ends at every step of the loop.
+func TestStopAtAnyTime(t *testing.T) {
 	t.Parallel()
 	s := newStream(t, 2)
 	s.produce(0, 2000, 10)
@@ -193,8 +193,8 @@ func TestC7StopAtAnyTime(t *testing.T) {
 	}
 }
 
-// C12: brokers may accept less metadata than Kafka's default. Then it is shortened until they take it.
-func TestC12SmallMetadata(t *testing.T) {
+// Brokers may accept less metadata than Kafka's default. Then it is shortened until they take it.
+func TestSmallMetadata(t *testing.T) {
 	t.Parallel()
 	broker, err := servers.Kafka(t.Context(), servers.KafkaOptions{Properties: map[string]string{"offset.metadata.max.bytes": "100"}})
 	if err != nil {
@@ -229,8 +229,8 @@ func TestC12SmallMetadata(t *testing.T) {
 	}
 }
 
-// R1, R2: a record is given up only when its dead letter is written. What is too large for that topic leaves a reference.
-func TestR1DeadLetters(t *testing.T) {
+// A record is given up only when its dead letter is written. What is too large for that topic leaves a reference.
+func TestDeadLetterBeforeTheOffset(t *testing.T) {
 	s := newStream(t, 1)
 	s.produce(0, 10, 10)
 	s.send("large", "7", incompressible())
@@ -257,7 +257,7 @@ func TestR1DeadLetters(t *testing.T) {
 	for _, r := range db.records(cfg.DeadLetters) {
 		text := fmt.Sprintf("%s %d", r.Key, len(r.Value))
 		for _, h := range r.Headers {
-			if h.Key != consume.HeaderTimestamp { // TestR4RetryTopics checks it
+			if h.Key != consume.HeaderTimestamp { // TestRetryTopics checks it
 				text += fmt.Sprintf(" %s=%s", h.Key, h.Value)
 			}
 		}

@@ -25,8 +25,8 @@ func (m *member) mustFail(t *testing.T, text string) {
 	}
 }
 
-// C17: records that the group has not handled were deleted. Run ends, instead of skipping them in silence.
-func TestC17DeletedBeforeHandled(t *testing.T) {
+// Records that the group has not handled were deleted. Run ends, instead of skipping them in silence.
+func TestDeletedBeforeHandled(t *testing.T) {
 	s := newStream(t, 1)
 	s.produce(0, 10, 1)
 	handle := func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil }

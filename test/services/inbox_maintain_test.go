@@ -19,8 +19,8 @@ import (
 
 const day = 24 * time.Hour
 
-// I14: an event that fails rolls its batch back. One by one, the others take effect.
-func TestI14OneBadEvent(t *testing.T) {
+// An event that fails rolls its batch back. One by one, the others take effect.
+func TestOneBadEventInABatch(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		handle(t, pool, "billing", "3", true)
@@ -95,8 +95,8 @@ func TestBatchesInAnyOrder(t *testing.T) {
 	})
 }
 
-// I17: each consumer handles each event.
-func TestI17Consumers(t *testing.T) {
+// Each consumer handles each event.
+func TestInboxOfSeveralConsumers(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	pool := newInbox(t, db)
 	handle(t, pool, "billing", "1", true)
@@ -110,8 +110,8 @@ func TestI17Consumers(t *testing.T) {
 	}
 }
 
-// I6, I7: IDs are known for as long as Maintain is told to keep them, whatever day they are from. Later they are new.
-func TestI7Retention(t *testing.T) {
+// IDs are known for as long as Maintain is told to keep them, whatever day they are from. Later they are new.
+func TestInboxRetention(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		handle(t, pool, "billing", "old", true)
@@ -129,8 +129,8 @@ func TestI7Retention(t *testing.T) {
 	})
 }
 
-// I9: Maintain steps aside for another one, and events are handled meanwhile, also if a transaction stays open.
-func TestI9MaintainBesideHandle(t *testing.T) {
+// Maintain steps aside for another one, and events are handled meanwhile, also if a transaction stays open.
+func TestMaintainBesideHandle(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		const many = 20000
@@ -180,8 +180,8 @@ func TestI9MaintainBesideHandle(t *testing.T) {
 	})
 }
 
-// I8, I10: the table and its only index stop growing, because Postgres uses the room of removed events again.
-func TestI8I10SizeIsBounded(t *testing.T) {
+// The table and its only index stop growing, because Postgres uses the room of removed events again.
+func TestInboxSizeIsBounded(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		newInbox(t, db)
 		var sizes []string

@@ -24,8 +24,8 @@ func (db *database) addInboxPartition(name string, daysAgo time.Duration) string
 	return idAt(from.Add(time.Hour))
 }
 
-// I6: with partitions, an ID is remembered for as long as Maintain is told, from when it was handled. Its own time does not matter.
-func TestI6Partitions(t *testing.T) {
+// With partitions, an ID is remembered for as long as Maintain is told, from when it was handled. Its own time does not matter.
+func TestInboxPartitions(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		db.exec(box.PartitionedSchema())
 		pool := newInbox(t, db)
@@ -82,8 +82,8 @@ func TestI6Partitions(t *testing.T) {
 	})
 }
 
-// I9: all instances of a service maintain the partitions at the same time.
-func TestI9PartitionsOfManyInstances(t *testing.T) {
+// All instances of a service maintain the partitions at the same time.
+func TestPartitionsOfManyInstances(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		db.exec(box.PartitionedSchema())
 		pool := newInbox(t, db)

@@ -132,8 +132,8 @@ func TestHandle(t *testing.T) {
 	})
 }
 
-// I1, I13: the connection breaks at any point. The event takes effect once, and what fn did elsewhere comes again with the same ID.
-func TestI1I13BrokenAtEachStep(t *testing.T) {
+// The connection breaks at any point. The event takes effect once, and what fn did elsewhere comes again with the same ID.
+func TestBrokenAtEachStep(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		payments := 0
@@ -173,8 +173,8 @@ func TestI1I13BrokenAtEachStep(t *testing.T) {
 	})
 }
 
-// I2, I11: an event that failed is not remembered, so that it takes effect when it comes again, also from a dead letter.
-func TestI2OnlyWhatTookEffectIsRemembered(t *testing.T) {
+// An event that failed is not remembered, so that it takes effect when it comes again, also from a dead letter.
+func TestOnlyWhatTookEffectIsRemembered(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	pool := newInbox(t, db)
 	failure := errors.New("no such customer")
@@ -201,8 +201,8 @@ func TestI2OnlyWhatTookEffectIsRemembered(t *testing.T) {
 	db.once("1")
 }
 
-// I3: a duplicate is no error of Postgres, which would end the transaction.
-func TestI3ADuplicateLeavesTheTransactionWhole(t *testing.T) {
+// A duplicate is no error of Postgres, which would end the transaction.
+func TestADuplicateLeavesTheTransactionWhole(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		newInbox(t, db)
 		err := pgx.BeginFunc(t.Context(), db.conn, func(tx pgx.Tx) error {
@@ -220,9 +220,9 @@ func TestI3ADuplicateLeavesTheTransactionWhole(t *testing.T) {
 	})
 }
 
-// I4: a duplicate waits for the transaction that handles the event. Neither the end of the context nor lock_timeout makes it a duplicate or
+// A duplicate waits for the transaction that handles the event. Neither the end of the context nor lock_timeout makes it a duplicate or
 // a new event.
-func TestI4ADuplicateWaits(t *testing.T) {
+func TestADuplicateWaits(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		for _, end := range []string{"COMMIT", "ROLLBACK"} {
@@ -265,9 +265,9 @@ func TestI4ADuplicateWaits(t *testing.T) {
 	})
 }
 
-// I15, I16: a consumer freezes in its transaction. Its successor waits until Postgres ends the idle transaction, and handles the event. When the
+// A consumer freezes in its transaction. Its successor waits until Postgres ends the idle transaction, and handles the event. When the
 // first one wakes up, it cannot commit.
-func TestI15I16TheOwnerFreezes(t *testing.T) {
+func TestTheOwnerFreezes(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		pool := newInbox(t, db)
 		owner := connect(t, db.dsn)
@@ -298,8 +298,8 @@ func (db *database) waitFor(query string) {
 	}
 }
 
-// I5: at each isolation level, many consumers get the same events at the same time. Serialization failures start again.
-func TestI5Isolation(t *testing.T) {
+// At each isolation level, many consumers get the same events at the same time. Serialization failures start again.
+func TestInboxIsolation(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		newInbox(t, db)
 		db.exec("CREATE TABLE total (n int); INSERT INTO total VALUES (0)")

@@ -41,8 +41,8 @@ const (
 	noSlot      = "has no replication slot"
 )
 
-// W4: Check says why events would be written and never read. The role has no rights but those that it needs to write.
-func TestW4Check(t *testing.T) {
+// Check says why events would be written and never read. The role has no rights but those that it needs to write.
+func TestOutboxCheck(t *testing.T) {
 	onPostgres(t, func(t *testing.T, db *database) {
 		role := db.name + "_service"
 		db.exec("CREATE ROLE " + role + " LOGIN")
@@ -66,8 +66,8 @@ func TestW4Check(t *testing.T) {
 	})
 }
 
-// W4, of a server that cannot decode its WAL, or has removed it.
-func TestW4CheckFindsAServerThatKeepsNoWAL(t *testing.T) {
+// The same for a server that cannot decode its WAL, or has removed it.
+func TestCheckFindsAServerThatKeepsNoWAL(t *testing.T) {
 	pg, err := servers.Postgres(t.Context(), "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
 	if err != nil {
 		t.Fatal(err)

@@ -280,8 +280,8 @@ func TestChecksAreThoseOfWalferry(t *testing.T) {
 	}
 }
 
-// W1: an event cannot go through a pool or a connection instead of the transaction, because that does not compile.
-func TestW1OnlyInATransaction(t *testing.T) {
+// An event cannot go through a pool or a connection instead of the transaction, because that does not compile.
+func TestWriteOnlyInATransaction(t *testing.T) {
 	write, writeSQL := reflect.TypeOf((*outbox.Writer).Write).In(2), reflect.TypeOf((*outbox.Writer).WriteSQL).In(2)
 	if !reflect.TypeFor[*pgxpool.Tx]().AssignableTo(write) || !reflect.TypeFor[*sql.Tx]().AssignableTo(writeSQL) {
 		t.Error("a transaction is not accepted")
@@ -316,8 +316,8 @@ func (c *deaf) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// W2: the connection breaks at COMMIT, and the caller tries again with the same ID. The event is there once.
-func TestW2AnotherAttemptWithTheSameID(t *testing.T) {
+// The connection breaks at COMMIT, and the caller tries again with the same ID. The event is there once.
+func TestAnotherAttemptWithTheSameID(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	w := newWriter(t, outbox.Config{})
 	db.exec(w.Schema())
@@ -349,8 +349,8 @@ func TestW2AnotherAttemptWithTheSameID(t *testing.T) {
 	}
 }
 
-// W3: events of a transaction that rolls back are not published, of a table or as messages.
-func TestW3RollBack(t *testing.T) {
+// Events of a transaction that rolls back are not published, of a table or as messages.
+func TestWriteIsRolledBack(t *testing.T) {
 	db := newDatabase(t, newest, "")
 	bridge := db.init("outbox: [{table: outbox, topic: '$.{aggregatetype}'}], messages: {prefix: outbox, topic: '$.{aggregatetype}'}")
 	writers := []*outbox.Writer{newWriter(t, outbox.Config{}), newWriter(t, outbox.Config{MessagePrefix: "outbox"})}

@@ -76,7 +76,7 @@ type batch struct {
 	by      *stream
 	fenced  bool          // brokers know who may write it
 	behind  *stream       // the successor that its session had when the request came, nil: none
-	late    time.Duration // behind it
+	late    time.Duration // after it
 	records []kmsg.Record
 }
 
@@ -345,7 +345,7 @@ func (h *history) appended(at place, b *batch, r *kmsg.Record) {
 	}
 }
 
-// lateLimit is how long a session may go on publishing behind a successor once its process can know: it waits for
+// lateLimit is how long a session may go on publishing after a successor once its process can know: it waits for
 // answers of Kafka, or the other way round. A session that starts reads its stream only after openingRequests answers
 // of Kafka, one after the other.
 const (
@@ -353,7 +353,7 @@ const (
 	openingRequests = 30
 )
 
-// zombie judges a record that came behind its session's successor.
+// zombie judges a record that came after its session's successor.
 func (h *history) zombie(b *batch, e *outcome) {
 	switch n := b.by.process.n; {
 	case !h.world.profile.standby:

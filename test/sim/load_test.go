@@ -26,7 +26,7 @@ type profile struct {
 	linger        time.Duration
 	senderTimeout time.Duration // wal_sender_timeout
 	toldTimeout   time.Duration // what the bridge is told of it
-	keepalives    bool          // one behind each COMMIT
+	keepalives    bool          // one after each COMMIT
 	latency       time.Duration // of the brokers' answers, on average
 	brokers       int
 	versions      *kversion.Versions // of Kafka

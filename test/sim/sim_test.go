@@ -102,7 +102,7 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestZombies runs half as many seeds, which all have a standby, and processes that freeze and go on behind their successor.
+// TestZombies runs half as many seeds, which all have a standby, and processes that freeze and go on after their successor.
 func TestZombies(t *testing.T) {
 	simulateAll(t, *seeds/2, true)
 }

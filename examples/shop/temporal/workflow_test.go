@@ -103,7 +103,7 @@ func loseAnswers(s *shoptest.Shop, name string) {
 	})
 }
 
-func TestS8StepRunsButTimesOut(t *testing.T) {
+func TestStepRunsButTimesOut(t *testing.T) {
 	s, o := newShop(t)
 	s.Services[service.Order].Deadline = 8 * time.Second
 	loseAnswers(s, service.Payment)
@@ -114,7 +114,7 @@ func TestS8StepRunsButTimesOut(t *testing.T) {
 	s.WantEnd(0)
 }
 
-func TestS11CancelDuringEachStep(t *testing.T) {
+func TestCancelDuringEachStep(t *testing.T) {
 	for _, name := range []string{service.Inventory, service.Payment} {
 		t.Run(name, func(t *testing.T) {
 			s, o := newShop(t)
@@ -130,7 +130,7 @@ func TestS11CancelDuringEachStep(t *testing.T) {
 	}
 }
 
-func TestS12CompensationNeverGivesUp(t *testing.T) {
+func TestCompensationNeverGivesUp(t *testing.T) {
 	s, o := newShop(t)
 	o.Cents = shoptest.Credit + 1
 	s.Exec(service.Inventory, `ALTER TABLE barriers ADD CONSTRAINT broken CHECK (state <> 'cancelled')`)
@@ -154,7 +154,7 @@ func TestS12CompensationNeverGivesUp(t *testing.T) {
 	s.WantEnd(0)
 }
 
-func TestS14RedeliveryStartsNoSecondWorkflow(t *testing.T) {
+func TestRedeliveryStartsNoSecondWorkflow(t *testing.T) {
 	s, o := newShop(t)
 	s.Place(o)
 	placed := s.Sent(message.OrderPlaced)
@@ -171,7 +171,7 @@ func TestS14RedeliveryStartsNoSecondWorkflow(t *testing.T) {
 	}
 }
 
-func TestS14CancelArrivesFirst(t *testing.T) {
+func TestCancelArrivesFirst(t *testing.T) {
 	s, o := newShop(t)
 	s.Place(o)
 	s.Must(s.Post("/orders/cancel", o))
@@ -196,7 +196,7 @@ func TestFirstDecisionStands(t *testing.T) {
 	s.WantEnd(1)
 }
 
-// This is S11, with a workflow that lacks one line.
+// This is TestCancelDuringEachStep, with a workflow that lacks one line.
 func TestWithoutDisconnectedContext(t *testing.T) {
 	s, o := newShop(t)
 	loseAnswers(s, service.Payment)

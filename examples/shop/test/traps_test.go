@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/outbox"
 )
 
-func TestS1CompensationBeforeItsAction(t *testing.T) {
+func TestCompensationBeforeItsAction(t *testing.T) {
 	s := newShop(t, "tcc")
 	for _, sequence := range []string{"ac", "ca", "acac", "caca"} {
 		s.Place(express(sequence))
@@ -41,7 +41,7 @@ func withNewIDs(records []*kgo.Record) (copies []*kgo.Record) {
 	return copies
 }
 
-func TestS2BarrierKeyComesFromTheMessage(t *testing.T) {
+func TestBarrierKeyComesFromTheMessage(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("o"))
 	s.Advance(message.TakeStock, message.StockTaken)
@@ -54,7 +54,7 @@ func TestS2BarrierKeyComesFromTheMessage(t *testing.T) {
 	s.WantEnd(1)
 }
 
-func TestS3TwoRepliesAtOnce(t *testing.T) {
+func TestTwoRepliesAtOnce(t *testing.T) {
 	s := newShop(t, "tcc")
 	s.Place(shoptest.Order("first"))
 	s.Advance(message.HoldStock, message.HoldPayment)
@@ -77,7 +77,7 @@ func copyOrder(s *shoptest.Shop, n int) {
 		SELECT i, customer, request || jsonb_build_object('id', i::text), state, awaits, due_at, '' FROM orders, generate_series(0, $1 - 1) i`, n)
 }
 
-func TestS4IntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
+func TestIntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
 	s := newShop(t, "tcc")
 	rollBack := func(r *kgo.Record) {
 		s.Hook(service.Inventory, shoptest.Hooks{Commit: failCommit})
@@ -102,7 +102,7 @@ func TestS4IntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
 	s.Want(service.Carrier, booked, 0)
 }
 
-func TestS5EmptyCancelSucceeds(t *testing.T) {
+func TestEmptyCancelSucceeds(t *testing.T) {
 	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
 		s.Place(shoptest.Order("o"))
 		s.Sent() // never delivered
@@ -111,7 +111,7 @@ func TestS5EmptyCancelSucceeds(t *testing.T) {
 	})
 }
 
-func TestS6ParallelCancels(t *testing.T) {
+func TestParallelCancels(t *testing.T) {
 	s := newShop(t, "tcc")
 	for n := range 10 {
 		s.Place(shoptest.Order(fmt.Sprint(n)))
@@ -144,7 +144,7 @@ func startOrderService(t *testing.T, s *shoptest.Shop, records []*kgo.Record) {
 	s.Background(s.Services[service.Order].Run)
 }
 
-func TestS7ReplyBeforeTheSagaExists(t *testing.T) {
+func TestReplyBeforeTheSagaExists(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("unknown"), shoptest.Order("known"))
 	s.Want(service.Order, `SELECT count(*) FROM orders JOIN outbox ON orders.xmin = outbox.xmin`, 2) // written by the same transaction
@@ -162,7 +162,7 @@ func TestS7ReplyBeforeTheSagaExists(t *testing.T) {
 }
 
 // The deadline acts only through its event. So before, at and after the deadline mean before, with and after that event.
-func TestS8SuccessAroundTheTimeout(t *testing.T) {
+func TestSuccessAroundTheTimeout(t *testing.T) {
 	for style, steps := range map[string][]message.Type{
 		"choreography":  {message.OrderPlaced, message.StockTaken},
 		"orchestration": {message.TakeStock, message.StockTaken, message.TakePayment},
@@ -191,7 +191,7 @@ func TestS8SuccessAroundTheTimeout(t *testing.T) {
 	}
 }
 
-func TestS9FailingSagasDoNotStarveTimers(t *testing.T) {
+func TestFailingSagasDoNotStarveTimers(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("last"))
 	copyOrder(s, 100) // a full batch, whose timeouts nobody handles
@@ -202,7 +202,7 @@ func TestS9FailingSagasDoNotStarveTimers(t *testing.T) {
 	}
 }
 
-func TestS10RepliesAreReadAfterARestart(t *testing.T) {
+func TestRepliesAreReadAfterARestart(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("o"))
 	s.Advance(message.TakeStock, message.StockTaken, message.TakePayment)
@@ -210,7 +210,7 @@ func TestS10RepliesAreReadAfterARestart(t *testing.T) {
 	s.Await(service.Order, `SELECT state FROM orders`, "confirmed")
 }
 
-func TestS12CompensationNeverGivesUp(t *testing.T) {
+func TestCompensationNeverGivesUp(t *testing.T) {
 	inEachStyle(t, func(t *testing.T, s *shoptest.Shop) {
 		s.Place(shoptest.Order("o"))
 		s.Deliver(s.Sent()...)
@@ -227,7 +227,7 @@ func TestS12CompensationNeverGivesUp(t *testing.T) {
 	})
 }
 
-func TestS13LateEventsStartNoNewSaga(t *testing.T) {
+func TestLateEventsStartNoNewSaga(t *testing.T) {
 	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
 		s.Place(shoptest.Order("o"))
 		var all []*kgo.Record
@@ -242,7 +242,7 @@ func TestS13LateEventsStartNoNewSaga(t *testing.T) {
 	})
 }
 
-func TestS15LastItem(t *testing.T) {
+func TestLastItem(t *testing.T) {
 	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
 		s.Exec(service.Inventory, `UPDATE items SET supplied = 1, on_hand = 1`)
 		for n := range 8 {
@@ -253,7 +253,7 @@ func TestS15LastItem(t *testing.T) {
 	})
 }
 
-func TestS15ConfirmAndExpiry(t *testing.T) {
+func TestConfirmAndExpiry(t *testing.T) {
 	s := newShop(t, "tcc")
 	for _, c := range []struct {
 		steps     string
@@ -275,7 +275,7 @@ func TestS15ConfirmAndExpiry(t *testing.T) {
 	}
 }
 
-func TestS16ReconciliationRepairsOnlyOldData(t *testing.T) {
+func TestReconciliationRepairsOnlyOldData(t *testing.T) {
 	inEachStyle(t, func(t *testing.T, s *shoptest.Shop) {
 		s.Place(express("unpaid"), express("cancelled"))
 		s.WantEnd(2)

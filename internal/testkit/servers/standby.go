@@ -21,7 +21,7 @@ type StandbyOptions struct {
 	Slot string
 	// SyncSlots has the standby copy the primary's failover slots, which Postgres 17 and later can.
 	SyncSlots bool
-	// Settings go into postgresql.conf behind those of the primary, and win over them.
+	// Settings go into postgresql.conf after those of the primary, and win over them.
 	Settings map[string]string
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/setup"
 )
 
-// Accept goes on behind a gap as `walferry run` or `walferry init` does, and returns what that says.
+// Accept goes on after a gap as `walferry run` or `walferry init` does, and returns what that says.
 func (w *World) Accept(init bool) string {
 	w.T.Helper()
 	if init {

@@ -123,7 +123,7 @@ type Audit struct {
 	last   map[string]walPosition // by partition: of the latest first copy
 	Faults map[string]int         // by kind: lost, phantom, altered, order
 	Report []string               // the first faults in words
-	// Overtaking are events that a client sent behind one of its batches that brokers had refused for good: they
+	// Overtaking are events that a client sent after one of its batches that brokers had refused for good: they
 	// alone may come early (docs/adr/0006).
 	Overtaking map[string]bool
 	Early      int // of them that did

@@ -60,7 +60,7 @@ func (w *World) StartLoad(random *rand.Rand) *Load {
 	return l
 }
 
-// Start starts the writers, for the first time or behind a stop.
+// Start starts the writers, for the first time or after a stop.
 func (l *Load) Start(random *rand.Rand) {
 	ctx, halt := context.WithCancel(context.Background())
 	l.halt = halt
@@ -91,7 +91,7 @@ func (w *World) createLedgerTopics() {
 // DSN returns the DSN of the world's database, whatever the bridge is configured with.
 func (w *World) DSN() string { return DSNOf(w.T, w.Admin, w.Prefix) }
 
-// Stop ends the writers, each behind its transaction.
+// Stop ends the writers, each after its transaction.
 func (l *Load) Stop() {
 	l.halt()
 	l.writers.Wait()

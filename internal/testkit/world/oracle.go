@@ -136,7 +136,7 @@ func (w *World) LSN(sql string, args ...any) event.LSN {
 	return lsn
 }
 
-// InsertLSN returns the present end of WAL: what is written from now on lies behind it.
+// InsertLSN returns the present end of WAL: what is written from now on lies after it.
 func (w *World) InsertLSN() event.LSN {
 	w.T.Helper()
 	return w.LSN("SELECT pg_current_wal_insert_lsn()::text")

@@ -102,7 +102,7 @@ func (w *World) killReplay(prefix, from string, random *rand.Rand) replay.Range 
 			interrupted = s
 		}
 	}
-	if interrupted == nil { // killed before it began, or behind its end
+	if interrupted == nil { // killed before it began, or after its end
 		report, err := w.Replaying(func(o *replay.Options) { o.Request.FromName, o.Target.Prefix = from, prefix })
 		if err != nil {
 			w.T.Fatal(err)

@@ -75,7 +75,7 @@ func MustSay(t *testing.T, e *bridge.Error, class bridge.Class, parts ...string)
 }
 
 // MustStopBefore waits until a bridge stops for an event of a transaction that was written
-// behind an LSN, and makes sure that the transaction is not confirmed.
+// after an LSN, and makes sure that the transaction is not confirmed.
 func (r *Running) MustStopBefore(w *World, written event.LSN, parts ...string) {
 	r.T.Helper()
 	r.MustStop(bridge.Poison, parts...)
@@ -83,7 +83,7 @@ func (r *Running) MustStopBefore(w *World, written event.LSN, parts ...string) {
 }
 
 // MustNotConfirm checks that the transaction of an event that a text names, and that was
-// written behind an LSN, is not confirmed.
+// written after an LSN, is not confirmed.
 func (w *World) MustNotConfirm(written event.LSN, text string) {
 	w.T.Helper()
 	match := regexp.MustCompile(`event \d+/1/([0-9A-F]+/[0-9A-F]+)/\d+ `).FindStringSubmatch(text)

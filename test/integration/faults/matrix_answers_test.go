@@ -248,7 +248,7 @@ func everyErrorOfKafka(f *faultRun) {
 			f.Log(strings.Join(a.trace, "\n"))
 		}
 	}()
-	f.note("%d of %d events behind a refusal came early", f.verifyBut(l, "").Early, len(a.overtaking))
+	f.note("%d of %d events after a refusal came early", f.verifyBut(l, "").Early, len(a.overtaking))
 	if f.duplicates == 0 && !f.exactlyOnce() {
 		f.Error("no duplicates: no answer came behind the broker's back")
 	}

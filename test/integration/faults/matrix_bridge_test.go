@@ -159,7 +159,7 @@ func groupCommits(f *faultRun) {
 }
 
 // compressedPayloads has large payloads that are small in the WAL, confirmed before Kafka goes away with small
-// transactions right behind them: who adds the length of a message to its LSN confirms those too.
+// transactions right after them: who adds the length of a message to its LSN confirms those too.
 func compressedPayloads(f *faultRun) {
 	broker := world.BreakableKafka(f.T)
 	w := world.New(f.T, world.Newest(f.T), world.On(broker.Addr()))

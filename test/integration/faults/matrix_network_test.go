@@ -61,7 +61,7 @@ func sliced(to net.Conn, chunk []byte, _ bool) error {
 	return nil
 }
 
-// cutBehind resets all connections behind a request of a kind that the broker has got, so that its answer is lost. armed
+// cutBehind resets all connections after a request of a kind that the broker has got, so that its answer is lost. armed
 // counts the cuts that are still to come.
 func cutBehind(kind kmsg.Key, p *world.Proxy, armed *atomic.Int32) world.Carrier {
 	return func(to net.Conn, chunk []byte, fromServer bool) error {
@@ -168,7 +168,7 @@ func networkBeforeKafka(f *faultRun) {
 		}
 	})
 	for _, kind := range []kmsg.Key{kmsg.Produce, kmsg.EndTxn} {
-		f.faultyNetwork("20 cut behind "+kind.Name(), func(_ *world.Running, l *world.Load, _, kafka *world.Proxy) {
+		f.faultyNetwork("20 cut after "+kind.Name(), func(_ *world.Running, l *world.Load, _, kafka *world.Proxy) {
 			var armed atomic.Int32
 			carryBy(kafka, cutBehind(kind, kafka, &armed))
 			for range 20 {

@@ -25,7 +25,7 @@ func matrix() []matrixRow {
 		{16, "publication/recreated", "publication dropped and created again, Postgres 14 to 18", "exit code, no confirmation", changePublication},
 		{17, "publication/table-dropped", "ALTER PUBLICATION DROP TABLE, Postgres 14 to 18", "exit code, timer", dropTable},
 		{18, "network/postgres", "network before Postgres: latency, 50 kB/s, slices, resets, black hole", "C1-C4 C7 C9 C10", networkBeforePostgres},
-		{19, "network/kafka", "network before Kafka: the same, and cut behind Produce and EndTxn", "C1-C4 C7 C10", networkBeforeKafka},
+		{19, "network/kafka", "network before Kafka: the same, and cut after Produce and EndTxn", "C1-C4 C7 C10", networkBeforeKafka},
 		{20, "kafka/leaders", "kill -9 of partition leaders, rolling restart of 3 brokers", "C1-C4 C7 C9 C10", loseLeaders},
 		{21, "kafka/majority-down", "2 of 3 brokers down for 60 s", "C1-C4 C7 C9 C10 RSS", loseMajority},
 		{22, "kafka/all-down", "all brokers down for 2 minutes", "C1-C4 C7 C9 C10 RSS", loseKafka},
@@ -39,7 +39,7 @@ func matrix() []matrixRow {
 		{30, "content/large-transactions", "1 GB in one transaction, 100 k transactions, COPY of 500 k; kill -9", "C1-C4 RSS", largeTransactions},
 		{31, "content/rollbacks", "10 k aborted savepoints, large rollbacks, two phases", "C1 C2 C7", rollbacks},
 		{32, "content/group-commits", "adjacent commits, group commits, kill -9 after acknowledgements", "C1-C4 C7 C10", groupCommits},
-		{33, "content/compressed", "200 kB that compress, small transactions behind them, kill -9", "C1 C4 C7", compressedPayloads},
+		{33, "content/compressed", "200 kB that compress, small transactions after them, kill -9", "C1 C4 C7", compressedPayloads},
 		{34, "content/ddl", "DDL while it runs and in transactions", "C1 C7", func(f *faultRun) {
 			f.also("tables", "TestDDLInATransaction", "TestMappedColumnsGoAway", "TestAMappedColumnGoesAwayInATransaction",
 				"TestPartitionsComeAndGoWhileRunning", "TestATableWithRowsBecomesAPartition", "TestPartitionsThatAreGoneBeforeTheirRowsAreRead")

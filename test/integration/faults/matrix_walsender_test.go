@@ -23,7 +23,7 @@ const (
 	rewriteRows = 8_000_000
 )
 
-// skipRewrites has events behind transactions without any that take the walsender longer than wal_sender_timeout.
+// skipRewrites has events after transactions without any that take the walsender longer than wal_sender_timeout.
 func skipRewrites(f *faultRun) {
 	for version, rewrite := range map[string]string{
 		"14": "ALTER TABLE large ALTER g TYPE bigint",
@@ -35,7 +35,7 @@ func skipRewrites(f *faultRun) {
 		if strings.Contains(rewrite, "VIEW") {
 			w.Exec("CREATE MATERIALIZED VIEW copy AS SELECT * FROM large")
 		}
-		w.Setup() // the slot begins behind that
+		w.Setup() // the slot begins after that
 		r := w.Run("")
 		r.AwaitState(bridge.Streaming)
 		w.Exec(rewrite)

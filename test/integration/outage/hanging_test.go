@@ -42,7 +42,7 @@ func newHangingRig(t *testing.T) *world.HangingRig {
 	return r
 }
 
-// What hangs is ended as its transaction was meant to be, before anybody reads the checkpoint or publishes behind it; the checkpoint and
+// What hangs is ended as its transaction was meant to be, before anybody reads the checkpoint or publishes after it; the checkpoint and
 // the events share their fate.
 func TestHangingTransactions(t *testing.T) {
 	r := newHangingRig(t)

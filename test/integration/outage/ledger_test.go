@@ -19,7 +19,7 @@ func TestAuditExcusesOnlyWhatFollowsARefusal(t *testing.T) {
 	}{
 		{"3 was sent behind a refusal, and all come again", []int{3}, []int{0, 3, 1, 2, 3, 4}, 1, nil},
 		{"3 and 4 were", []int{3, 4}, []int{0, 3, 4, 1, 2, 3, 4}, 1, nil},
-		{"4 was, but 3 was not", []int{4}, []int{0, 3, 4, 1, 2, 3, 4}, 0, map[string]int{"order": 2}}, // 1 behind 3, 3 before 1
+		{"4 was, but 3 was not", []int{4}, []int{0, 3, 4, 1, 2, 3, 4}, 0, map[string]int{"order": 2}}, // 1 after 3, 3 before 1
 		{"lost behind a refusal", []int{3}, []int{0, 3, 2, 3, 4}, 1, map[string]int{"lost": 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestAuditFindsWhatIsPlanted(t *testing.T) {
 		{"nothing", nil, nil, 0, map[string]int{"lost": 4}},
 		{"rolled back and delivered", []int{0, 1, 2, 3, 4}, nil, 0, map[string]int{"phantom": 1}},
 		{"never written", []int{0, 1, 3, 4, 9}, nil, 0, map[string]int{"phantom": 1}},
-		{"a swap", []int{0, 3, 1, 4}, nil, 0, map[string]int{"order": 3}}, // 3 before 1, 1 behind 3, 4 without 3
+		{"a swap", []int{0, 3, 1, 4}, nil, 0, map[string]int{"order": 3}}, // 3 before 1, 1 after 3, 4 without 3
 		{"a repetition with a hole", []int{0, 1, 3, 0, 3, 4}, nil, 2, map[string]int{"order": 1}},
 		{"an altered byte", []int{0, 1, 3, 4}, func(r []*kgo.Record) { r[2].Value[3] ^= 1 }, 0, map[string]int{"altered": 1}},
 		{"an altered byte of a copy", []int{0, 1, 0, 1, 3, 4}, func(r []*kgo.Record) { r[3].Value[3] ^= 1 }, 2, map[string]int{"altered": 1}},

@@ -71,7 +71,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 		var want []world.Content
 		for i, test := range []struct {
 			write, where, id, reason string
-			last                     bool // what lies behind it could be sent before the brokers refuse it
+			last                     bool // what lies after it could be sent before the brokers refuse it
 		}{
 			{"BEGIN; SET LOCAL ROLE " + writer + "; SELECT pg_logical_emit_message(true, 'outbox', '{\"id\": secret-MARK}'); COMMIT", "logical message outbox", "", "not valid JSON", false},
 			{"INSERT INTO outbox VALUES ('id-2', 'order', NULL, 'T', '\"secret-MARK\"')", "public.outbox", "id-2", "aggregateid is NULL", false},

@@ -10,7 +10,7 @@ import (
 )
 
 // An event that can never be published stops the bridge: what was committed before it is
-// published and confirmed, nothing behind it is, and its values are in no log.
+// published and confirmed, nothing after it is, and its values are in no log.
 func TestPoison(t *testing.T) {
 	const row = "INSERT INTO outbox VALUES "
 	message := func(content string) string { return "SELECT pg_logical_emit_message(true, 'outbox', " + content + ")" }

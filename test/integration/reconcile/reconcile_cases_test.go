@@ -252,7 +252,7 @@ func TestReconcileReadsWhatIsCommitted(t *testing.T) {
 	in("0", finish(kgo.TryCommit))
 	in("1", finish(kgo.TryAbort))
 	in("2", func() {
-		p.Append(p.Record(topic, "1", "k", "1")) // it is there, behind a transaction that is open
+		p.Append(p.Record(topic, "1", "k", "1")) // it is there, after a transaction that is open
 		p.Flush()
 		_, err := reconcile.Run(t.Context(), reconcile.Options{Options: w.Wiring(), Memory: 1 << 20, Timeout: 2 * time.Second})
 		e, ok := errors.AsType[*bridge.Error](err)

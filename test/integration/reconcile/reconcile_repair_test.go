@@ -78,7 +78,7 @@ func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
 	_, kafka := w.ThroughProxies()
 	_, err := reconcile.Run(t.Context(), reconcile.Options{
 		Options: w.Wiring(), Repair: true, MaxRepair: 10, Memory: 1 << 20, Timeout: 2 * time.Second,
-		Report: writing(func([]byte) { kafka.BlackHole() }), // behind the first row that is published
+		Report: writing(func([]byte) { kafka.BlackHole() }), // after the first row that is published
 	})
 	if err == nil || !strings.Contains(err.Error(), "not acknowledged any event for 2s") {
 		t.Errorf("%v", err)

@@ -62,7 +62,7 @@ func leaveOpen(w *world.World, transactionalID string, e world.Content) (commit 
 	}
 }
 
-// What was published behind the last checkpoint is not sent again, and neither is what is as young as that.
+// What was published after the last checkpoint is not sent again, and neither is what is as young as that.
 func TestRecoverFindsWhatIsPublished(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	published := w.Order("k", "1")
@@ -71,7 +71,7 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 	second, missing := w.Order("k", "2"), w.Order("k", "3")
 	produce(w, w.Prefix+".order", second[0])
 	produce(w, w.Prefix+".order", world.Content{ID: "of somebody else", Key: missing[0].Key})
-	// Behind what somebody has not committed yet. What a bridge has left open that is gone does not count.
+	// After what somebody has not committed yet. What a bridge has left open that is gone does not count.
 	finish := leaveOpen(w, "somebody", world.Content{ID: "open"})
 	again := w.Order("k", "4")
 	produce(w, w.Prefix+".order", again[0])

@@ -15,7 +15,7 @@ import (
 
 const insertOrder = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ('%s', 'order', 'k', 'T', '%d')"
 
-// What the slot has not sent of what is in the table is published, once and in order, and the new slot goes on behind it:
+// What the slot has not sent of what is in the table is published, once and in order, and the new slot goes on after it:
 // also of savepoints, and of a transaction that was open when the slot was lost and commits when there is another.
 func TestRecoverADroppedSlot(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {

@@ -105,7 +105,7 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 	}
 }
 
-// The copy of the slot lets go of what is replayed: however slow a replay is, the server does not keep for it what lies behind.
+// The copy of the slot lets go of what is replayed: however slow a replay is, the server does not keep for it what lies after.
 func TestReplayLetsGoOfWAL(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()

@@ -78,7 +78,7 @@ func TestInitWithMessagesOnly(t *testing.T) {
 	})
 }
 
-// A slot is created behind every transaction that is open. An init that does not want to
+// A slot is created after every transaction that is open. An init that does not want to
 // wait leaves no slot behind, which would keep WAL for nobody.
 func TestInitWaitsForOpenTransactions(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)

@@ -62,7 +62,7 @@ func TestPreparedTransactions(t *testing.T) {
 			w.Exec("ROLLBACK PREPARED 'never'")
 			w.DrainAll()
 			w.MustPublish("order", world.Concat(want, early))
-			// The slot is behind its PREPARE, which must not lose it.
+			// The slot is after its PREPARE, which must not lose it.
 			w.Exec("COMMIT PREPARED 'late'")
 			want = world.Concat(want, early, late, w.Order("f", "0"))
 			w.DrainAll()
