@@ -24,7 +24,10 @@ type Position struct {
 }
 
 // MaxPosition is the maximum length of a formatted Position in bytes. The terms are system identifier, timeline, LSN, index and three slashes.
-const MaxPosition = 20 + 10 + 17 + 20 + 3
+const MaxPosition = maxSystemID + 10 + 17 + 20 + 3
+
+// maxSystemID is the number of digits of the largest system identifier.
+const maxSystemID = 20
 
 // AppendText appends sysid/timeline/commit LSN/index, for example
 // 7312345678901234567/1/0/15A1DB3/0.
@@ -52,7 +55,7 @@ func ParsePosition(text string) (Position, error) {
 		lsn, err2 := ParseLSN(parts[2] + "/" + parts[3])
 		index, err3 := strconv.ParseUint(parts[4], 10, 64)
 		p := Position{parts[0], uint32(timeline), lsn, index}
-		if errors.Join(err0, err1, err2, err3) == nil && p.String() == text {
+		if errors.Join(err0, err1, err2, err3) == nil && len(p.SystemID) <= maxSystemID && p.String() == text {
 			return p, nil
 		}
 	}
