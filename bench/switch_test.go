@@ -41,7 +41,8 @@ func TestSwitchFromDebeziumAndBack(t *testing.T) {
 	defer func() { _ = h.bed.close() }()
 	must(h.connect())
 	defer h.client.Close()
-	must(kafkaOutlet{h.bed.kafka, h.client}.create(ctx, switched))
+	out := kafkaOutlet{h.bed.kafka, h.client}
+	must(out.create(ctx, switched))
 	w := switchedDatabase(t)
 
 	written, end := writeOrders(t, w.dsn())
@@ -68,7 +69,7 @@ func TestSwitchFromDebeziumAndBack(t *testing.T) {
 		must(cmd.Process.Signal(ends))
 		h.say("%s is stopped: %v, %d written", filepath.Base(cmd.Path), <-ended, written.Load())
 	}
-	r := run{name: debezium, id: switched, wal: w}
+	r := run{name: debezium, id: switched, wal: w, out: out}
 	config := filepath.Join(h.bed.dir, "walferry.yaml")
 	must(os.WriteFile(config, fmt.Appendf(nil, `databases:
   - {name: shop, dsn: %q, slot: %s, publication: walferry, outbox: [{table: public.outbox, topic: %s}], messages: {prefix: ""}}
