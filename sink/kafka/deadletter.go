@@ -48,7 +48,7 @@ func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *de
 		}
 	}
 	for i, value := range parts {
-		r := k.records.get()
+		r := k.records.first()
 		r.bytes = append(r.bytes[:0], value...)
 		r.Record = kgo.Record{Topic: letter.Topic, Key: letter.Key, Value: r.bytes, Headers: letter.Headers}
 		if value == nil {

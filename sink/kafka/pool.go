@@ -65,6 +65,18 @@ func (p *pool) get() *record {
 	return r
 }
 
+// first is get for a series of large values. It returns the first free record, so that the series reuses the few buffers that the pool keeps. With get,
+// it would pass through a whole block, and most of its buffers would become garbage.
+func (p *pool) first() *record {
+	if p.taken != 0 {
+		p.mu.Lock()
+		p.free[p.current[0].index/blockSize] |= p.taken
+		p.mu.Unlock()
+		p.taken = 0
+	}
+	return p.get()
+}
+
 // take reserves the free records of the first block that has any.
 func (p *pool) take() {
 	p.mu.Lock()

@@ -43,3 +43,32 @@ func TestBuffersOfRecordsAreBounded(t *testing.T) {
 		t.Errorf("%d blocks for 1000 records", len(p.blocks))
 	}
 }
+
+// The parts of a huge dead letter take turns in as many buffers as are in flight.
+func TestLargeValuesReuseTheirBuffers(t *testing.T) {
+	const inFlight = 16
+	p := &pool{keep: inFlight * deadLetterPart}
+	p.put(p.get())
+	var out []*record
+	allocated := 0
+	for range 1000 {
+		if len(out) == inFlight {
+			for _, r := range out[:4] { // the answer to one request
+				p.put(r)
+			}
+			out = out[4:]
+		}
+		r := p.first()
+		if slices.Contains(out, r) {
+			t.Fatal("a record is in use twice")
+		}
+		if cap(r.bytes) < deadLetterPart {
+			r.bytes = make([]byte, deadLetterPart)
+			allocated++
+		}
+		out = append(out, r)
+	}
+	if allocated != inFlight {
+		t.Errorf("%d buffers for %d parts in flight", allocated, inFlight)
+	}
+}
