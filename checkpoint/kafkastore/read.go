@@ -44,10 +44,10 @@ func (cfg Config) lastOffset(ctx context.Context, client *kgo.Client) (int64, er
 	return all.To - 1, nil
 }
 
-// Await tails the checkpoint topic until done returns true for the slot's committed values. It sends one fetch request per awaitInterval, however
-// much other bridges write. It fails if ctx ends or the brokers return an error.
+// Await tails the checkpoint topic until done returns true for the slot's committed values. It sends one fetch request per awaitInterval, or per
+// awaitBytes that other bridges write. It fails if ctx ends or the brokers return an error.
 func Await(ctx context.Context, cfg Config, done func(values map[string][]byte) bool) error {
-	cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxWait(awaitInterval), kgo.FetchMinBytes(1<<20))
+	cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxWait(awaitInterval), kgo.FetchMinBytes(awaitBytes), kgo.FetchMaxPartitionBytes(awaitBytes))
 	client, err := cfg.newClient(ctx)
 	if err != nil {
 		return err
@@ -68,6 +68,10 @@ func Await(ctx context.Context, cfg Config, done func(values map[string][]byte) 
 
 // awaitInterval is how long the brokers wait for more records before they answer a fetch request from Await.
 const awaitInterval = 2 * time.Second
+
+// awaitBytes is how much Await fetches at a time. It is small, because each database of a process tails the topic. The brokers answer at once only if
+// they have that much, so it is the minimum of a fetch too.
+const awaitBytes = 128 << 10
 
 // contents collects one slot's committed values from the checkpoint topic. It reads uncommitted and applies transaction markers itself. A
 // read_committed consumer would block at any slot's open transaction, whose producer may be dead. This is safe under compaction, because a marker

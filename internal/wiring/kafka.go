@@ -21,7 +21,7 @@ func (o Options) kafka() kafkabroker.Broker {
 
 func (o Options) kafkaState() kafkastate.Store {
 	return kafkastate.Store{
-		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce,
+		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce, Fetch: o.checkpointFetch(),
 		Events: func() []string { return TopicPatterns(o) },
 	}
 }

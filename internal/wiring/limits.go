@@ -23,6 +23,7 @@ const (
 	processRecords = 16 << 10
 	processChunks  = 1 << 18
 	processBatch   = 100_000
+	processFetch   = 1 << 20
 )
 
 // Minimum limits per database, because smaller batches are slow. Together they take less than a megabyte.
@@ -31,6 +32,7 @@ const (
 	leastRecords = 256
 	leastChunks  = 4 << 10
 	leastBatch   = 1000
+	leastFetch   = 128 << 10
 )
 
 // Limits returns the limits of the database.
@@ -43,4 +45,10 @@ func (o Options) Limits() Limits {
 		Chunks:   max(processChunks/n, leastChunks),
 		Batch:    max(processBatch/n, leastBatch),
 	}
+}
+
+// checkpointFetch returns how many bytes of the checkpoint topic the database fetches at a time. All databases read it when the process starts, and
+// its small records take several times their size in memory.
+func (o Options) checkpointFetch() int32 {
+	return int32(max(processFetch/max(1, o.Databases), leastFetch))
 }

@@ -3,6 +3,9 @@ package kafka
 
 import (
 	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
@@ -18,6 +21,7 @@ type Store struct {
 	Broker      kafkabroker.Broker
 	Topic, Key  string
 	ExactlyOnce bool
+	Fetch       int32           // bytes of the topic to fetch at a time; 0: the client's default
 	Events      func() []string // returns patterns for the topics of events
 }
 
@@ -31,6 +35,9 @@ func (s Store) Config(systemID string) (kafkastore.Config, error) {
 	cfg := kafkastore.Config{
 		Client: client, Topic: s.Topic, Key: s.Key,
 		TransactionalID: "walferry/" + systemID + "/" + s.Key, Create: s.Broker.Creation(nil),
+	}
+	if s.Fetch > 0 {
+		cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxPartitionBytes(s.Fetch))
 	}
 	if s.ExactlyOnce {
 		patterns := append(s.Events(), s.Broker.Kafka.DeadLetterTopic)

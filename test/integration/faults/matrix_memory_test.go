@@ -4,15 +4,19 @@ package faults
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// fleetRSS is what a process of 20 databases may take while all of them drain a backlog.
-const fleetRSS = 100_000_000
+// What a process of 20 databases may take until it is ready, and while all of them drain a backlog.
+const idleRSS, fleetRSS = 75_000_000, 100_000_000
 
 // What one process takes for 20 databases: idle, and while all of them drain.
 func TestTwentyDatabasesInOneProcess(t *testing.T) {
@@ -24,7 +28,8 @@ func TestTwentyDatabasesInOneProcess(t *testing.T) {
 	for i := range databases {
 		names = append(names, fmt.Sprint("db", i))
 	}
-	f := newFleet(t, pg.DSN("postgres"), names, nil)
+	f := newFleet(t, pg.DSN("postgres"), names, func(c *config.Config) { c.Checkpoint.Topic = "twenty.checkpoints" })
+	writeOldCheckpoints(f[0], databases)
 	for i, delivery := range []string{"at_least_once", "exactly_once"} {
 		f[0].Cfg.Delivery = delivery
 		addr := world.FreeAddr(t)
@@ -46,14 +51,32 @@ func TestTwentyDatabasesInOneProcess(t *testing.T) {
 		c.Terminate()
 		t.Logf("%s: peak RSS %.1f MB idle, %.1f MB while %d databases drained %d events each, in %s",
 			delivery, float64(idle)/1e6, float64(peak)/1e6, databases, rows, took.Round(time.Millisecond))
-		if idle == 0 || peak > fleetRSS {
-			t.Errorf("%s: peak RSS %d bytes, idle %d, want at most %d", delivery, peak, idle, fleetRSS)
+		if idle == 0 || idle > idleRSS || peak > fleetRSS {
+			t.Errorf("%s: peak RSS %d bytes, idle %d, want at most %d and %d", delivery, peak, idle, fleetRSS, idleRSS)
 		}
 		for _, w := range f {
 			if got, want := w.Delivered("order"), int64((i+1)*rows); got < want {
 				t.Errorf("%s: %d events of %s are delivered, want %d", delivery, got, w.Cfg.Databases[0].Name, want)
 			}
 		}
+	}
+}
+
+// writeOldCheckpoints fills the checkpoint topic as the bridges of so many databases do in time. Each session reads all of it.
+func writeOldCheckpoints(w *world.World, databases int) {
+	w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.DefaultProduceTopic(w.Cfg.Checkpoint.Topic),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(4<<10))
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	defer client.Close()
+	records := make([]*kgo.Record, databases*2000)
+	for i := range records {
+		records[i] = kgo.KeyStringRecord(fmt.Sprint("other/walferry/t/", i), strings.Repeat("x", 100))
+	}
+	if err := client.ProduceSync(w.T.Context(), records...).FirstErr(); err != nil {
+		w.T.Fatal(err)
 	}
 }
 
