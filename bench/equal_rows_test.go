@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -90,4 +91,46 @@ func isPart(part, whole any) bool {
 		return ok && slices.EqualFunc(part, items, isPart)
 	}
 	return part == whole
+}
+
+// losesFieldsOfText reports whether walferry has sent the payload as text, and Debezium's JSON lacks a member of it. Debezium can expand such a
+// payload only because it loses the members that it would fail at.
+func losesFieldsOfText(theirs, ours []byte) bool {
+	text, isText := payloadOf(ours).(string)
+	expanded, isExpanded := payloadOf(theirs).(map[string]any)
+	return isText && isExpanded && lacksMember(expanded, payloadOf([]byte(text)))
+}
+
+// payloadOf parses a value, and leaves out its schema if it has one. It returns nil unless the value is JSON.
+func payloadOf(value []byte) (payload any) {
+	decoder := json.NewDecoder(bytes.NewReader(value))
+	decoder.UseNumber() // some numbers are too large for a float64
+	if decoder.Decode(&payload) != nil {
+		return nil
+	}
+	if members, _ := payload.(map[string]any); members["schema"] != nil {
+		return members["payload"]
+	}
+	return payload
+}
+
+// lacksMember reports whether whole has, at any depth, a member with a value that part does not have at all.
+func lacksMember(part, whole any) bool {
+	switch whole := whole.(type) {
+	case map[string]any:
+		members, _ := part.(map[string]any)
+		for name, member := range whole {
+			if theirs, has := members[name]; member != nil && (!has || lacksMember(theirs, member)) {
+				return true
+			}
+		}
+	case []any:
+		items, _ := part.([]any)
+		for i := range min(len(items), len(whole)) {
+			if lacksMember(items[i], whole[i]) {
+				return true
+			}
+		}
+	}
+	return false
 }

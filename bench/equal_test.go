@@ -324,7 +324,7 @@ func (t trial) compare(c *connector, theirs, ours map[string]*kgo.Record) {
 			case got[part] == want:
 			case wild && len(our.Value) > 0 && bytes.Equal(format.SortFields(our.Value), format.SortFields(their.Value)):
 				verdict = "unstable order"
-			case wild && losesFields(their.Value, our.Value):
+			case wild && (losesFields(their.Value, our.Value) || losesFieldsOfText(their.Value, our.Value)):
 				verdict = "Debezium loses fields"
 			default:
 				if verdict, reported[part] = "DIFFERENT", reported[part]+1; reported[part] <= 2 {

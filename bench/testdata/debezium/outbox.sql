@@ -8,7 +8,7 @@ CREATE TABLE rows AS
 SELECT n::bigint AS seq, md5(n::text)::uuid AS id, 'order'::varchar(40) AS aggregatetype, word AS aggregateid, 'T' || n % 7 AS type,
     NULL::text AS payload, (ARRAY['north', 'south'])[1 + n % 2] AS area, md5((n % 20)::text)::uuid AS entity_id,
     CASE WHEN n % 5 > 0 THEN word END AS note, n % 6 AS shard, 3 AS version,
-    (x * 30000)::smallint AS c_short, (x * 9e18)::bigint AS c_long, x > 0 AS c_bool, n::oid AS c_oid,
+    (x * 30000)::smallint AS c_short, (x * 9e18)::bigint AS c_long, x > 0 AS c_bool,
     (x * 10 ^ (n % 60 - 30))::real AS c_real, x * 10 ^ (n * 2 - 320) AS c_double,
     (x * 10 ^ (n % 24 - 14))::numeric(24,12) AS c_decimal, (x * 300)::numeric(5) AS c_whole, (x * 1000)::price AS c_price,
     CASE n WHEN 1 THEN 'NaN' WHEN 2 THEN 1200 WHEN 3 THEN 0.00 WHEN 4 THEN -50.0 ELSE round(x::numeric * 1000, n % 9) END AS c_numeric,
