@@ -121,7 +121,8 @@ func (o *Options) complete(command string, db config.Database) string {
 	if o.File != "" {
 		command += " --config " + quote.Word(o.File)
 	}
-	if len(o.Config.Databases) > 1 && strings.HasPrefix(command, "walferry recover") {
+	forOne := strings.HasPrefix(command, "walferry recover") || strings.HasPrefix(command, "walferry dlq retry")
+	if forOne && len(o.Config.Databases) > 1 {
 		command += " --database " + quote.Word(db.Name)
 	}
 	return command
