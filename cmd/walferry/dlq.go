@@ -150,6 +150,8 @@ func dlqAddCommand() *cobra.Command {
 		if n.ID != "" {
 			printf(cmd.OutOrStdout(), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}
+		printf(cmd.OutOrStdout(), "%s: the dead letter stays open until it is retried. If a copy replaces it, or it is not needed: %s%s\n",
+			db.Name, quote.Command("walferry dlq retry --database %s --discard %s", db.Name, at), sameConfig(cmd))
 		return nil
 	})
 	return cmd
