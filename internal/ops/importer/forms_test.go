@@ -87,6 +87,7 @@ func TestWhatIsWrongWithAFile(t *testing.T) {
 		{"<html>hunter2</html>", "", "", "the file has no connector"},
 		{worker, "", "", "name it with --worker"},
 		{"/* a\nb */ {\n\"password\": hunter2}", "", "", "line 3 is not valid JSON"},
+		{"{\n\"name\": \"a\",\n\n}", "", "", "line 2 has a comma before a closing bracket"},
 		{"spec:\n  a: \"hunter2\n", "", "", "line 2: not valid YAML"},
 		{"spec:\n  a: *hunter2\n", "", "", "put it in quotes"},
 		{"spec:\n  " + strings.Repeat("- ", 33) + "a", "", "", "too deep: the limit is 32"},

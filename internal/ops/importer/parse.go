@@ -55,6 +55,11 @@ func parse(data []byte) ([]definition, error) {
 	return search(tree, "", nil)
 }
 
+var trailingComma = regexp.MustCompile(`,\s*[}\]]$`)
+
+// lineOf returns the number of the line on which a text ends.
+func lineOf(text []byte) int { return 1 + bytes.Count(text, []byte("\n")) }
+
 func parseJSON(data []byte) (tree any, err error) {
 	data = jsonComment.ReplaceAllFunc(data, func(match []byte) []byte {
 		if match[0] == '"' {
@@ -66,7 +71,11 @@ func parseJSON(data []byte) (tree any, err error) {
 		return nil, fmt.Errorf("too deep: the limit is %d levels", config.MaxDepth)
 	}
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(data, new(json.RawMessage))); ok {
-		return nil, fmt.Errorf("line %d is not valid JSON", 1+bytes.Count(data[:syntax.Offset], []byte("\n")))
+		read := data[:syntax.Offset]
+		if comma := trailingComma.FindIndex(read); comma != nil {
+			return nil, fmt.Errorf("line %d has a comma before a closing bracket, which JSON does not allow", lineOf(read[:comma[0]]))
+		}
+		return nil, fmt.Errorf("line %d is not valid JSON", lineOf(read))
 	}
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.UseNumber()
