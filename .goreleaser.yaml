@@ -13,7 +13,18 @@ builds:
 
 archives:
   - formats: [tar.gz]
-    files: [LICENSE, README.md, CHANGELOG.md, walferry.example.yaml, docs/*.md, deploy/prometheus/*, deploy/postgres/*]
+    files: # the manual, and the files that it tells you to install
+      - LICENSE
+      - "*.md"
+      - walferry.example.yaml
+      - docs/**.md
+      - docs/images
+      - deploy/grafana
+      - deploy/helm
+      - deploy/kubernetes
+      - deploy/postgres
+      - deploy/prometheus
+      - deploy/systemd
 
 checksum:
   name_template: checksums.txt
