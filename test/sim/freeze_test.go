@@ -13,7 +13,7 @@ import (
 
 // A process is frozen, by SIGSTOP or a hypervisor, at its wires: what it writes waits and goes out in order when it
 // thaws, and so does what it would read. To Postgres and to the brokers it looks as if frozen: it is silent, and goes
-// on with what it had in flight after whoever has taken over. Nobody can stop goroutines in a bubble, so it is not
+// on with what it had in flight after its successor has started. Nobody can stop goroutines in a bubble, so it is not
 // frozen to itself. The differences:
 //
 //   - Its timers run. It may give up meanwhile, as a real one does at the moment when it thaws: for a read deadline, a
