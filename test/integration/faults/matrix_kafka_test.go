@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/replication"
 )
 
 // adminOf returns an admin client of some brokers.
@@ -155,18 +156,28 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	if peak > world.MaxRSS || peak > middle+24<<20 {
 		f.Errorf("peak memory %d bytes, want at most %d, and what it was at a third of the outage, %d, and 24 MiB", peak, world.MaxRSS, middle)
 	}
+	if !f.exactlyOnce() && w.Walsender() != pid {
+		f.Error("another walsender serves the slot")
+	}
 	end()
 	took := f.recovered(w, time.Now(), w.InsertLSN())
 	f.note("outage %s, VmHWM %d MiB at a third and %d at the end, lag %d MiB", short(time.Since(began)-took), middle>>20, peak>>20, s.ConfirmedLag>>20)
 	f.within("to catch up", took, 60*time.Second)
-	duplicates := f.verify(l)
-	if f.exactlyOnce() {
-		return
+	if duplicates := f.verify(l); !f.exactlyOnce() && !f.fellSilent(c) {
+		f.mustStayOneSession(c, duplicates)
 	}
-	f.mustStayOneSession(c, duplicates)
-	if w.Walsender() != pid {
-		f.Error("another walsender serves the slot")
+}
+
+// fellSilent reports whether exactly one session has ended, because the server sent nothing. That can follow an outage. If the receive buffer has
+// overflowed, the server's kernel sends the dropped segments again when its retransmission timer fires, and that timer doubles while nobody reads.
+func (f *faultRun) fellSilent(c *world.Command) bool {
+	f.Helper()
+	failed := c.LogLines("session failed, trying again")
+	if len(failed) != 1 || len(c.LogLines("streaming")) != 2 || !strings.Contains(fmt.Sprint(failed[0]["error"]), replication.ErrSilent.Error()) {
+		return false
 	}
+	f.note("after the outage: %s", failed[0]["error"])
+	return true
 }
 
 // loseMajority takes two of three brokers away for a minute.
