@@ -62,16 +62,17 @@ func TestOldDeadLetterIsRetried(t *testing.T) {
 
 // The headers of such a dead letter have the beginning of the id, and its hash.
 func TestOldDeadLetterWithALongID(t *testing.T) {
-	t.Parallel()
-	w, id := newWorld(t), strings.Repeat("a", 1500)
-	w.outbox, w.maxRecord = "on_poison: dead_letter", "2KiB"
-	w.ok(latest, "init")
-	w.insert(id)
-	w.catchUp(latest).exits(0)
-	w.maxRecord = "8KiB"
-	w.dropSlot()
-	w.ok(today, "recover")
-	w.delivered()
-	w.ok(today, "dlq", "retry")
-	w.delivered(id)
+	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
+		w, id := newWorld(t), strings.Repeat("a", 1500)
+		w.outbox, w.maxRecord = "on_poison: dead_letter", "2KiB"
+		w.ok(old, "init")
+		w.insert(id)
+		w.catchUp(old).exits(0)
+		w.maxRecord = "8KiB"
+		w.dropSlot()
+		w.ok(today, "recover")
+		w.delivered()
+		w.ok(today, "dlq", "retry")
+		w.delivered(id)
+	})
 }

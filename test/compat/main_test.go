@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -19,8 +20,9 @@ const module = "github.com/walferry/walferry"
 
 var (
 	first    = release("4f91ac5")
-	latest   = release("53e50a4")
-	releases = []*version{first, latest}
+	second   = release("53e50a4")
+	latest   = release("9855163")
+	releases = []*version{first, second, latest}
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 
 	scratch string // a directory for source trees and binaries
@@ -124,8 +126,13 @@ func (v *version) read(t *testing.T, path string) string {
 
 // eachRelease runs a parallel subtest for each release.
 func eachRelease(t *testing.T, test func(t *testing.T, old *version)) {
+	eachReleaseFrom(t, first, test)
+}
+
+// eachReleaseFrom is eachRelease for a feature that came with the release oldest.
+func eachReleaseFrom(t *testing.T, oldest *version, test func(t *testing.T, old *version)) {
 	t.Parallel()
-	for _, old := range releases {
+	for _, old := range releases[slices.Index(releases, oldest):] {
 		t.Run(old.name, func(t *testing.T) {
 			t.Parallel()
 			test(t, old)

@@ -2,7 +2,7 @@ package compat
 
 import "testing"
 
-// Any role can write a message, so it does not stop a bridge that the latest release kept running.
+// Any role can write a message, so it does not stop a bridge that a release kept running.
 func TestMessagesOfAnOldFileAreNotDroppedInSilence(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

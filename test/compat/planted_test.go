@@ -26,7 +26,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
 		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
 		{"bridge/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
-		{"cmd/walferry/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
+		{"internal/ops/status/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
 		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
 	} {
 		if err := replaceIn(filepath.Join(dir, edit.files), edit.from, edit.to); err != nil {

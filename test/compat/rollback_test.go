@@ -6,23 +6,30 @@ import (
 	"testing"
 )
 
-// releasedKeys matches the keys of the checkpoint topic that the latest release knows.
-var releasedKeys = regexp.MustCompile(`^(|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*)$`)
+const keysOfSecond = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
 
-func eachDelivery(t *testing.T, test func(*world)) {
-	t.Parallel()
-	for _, delivery := range []string{"at_least_once", "exactly_once"} {
-		t.Run(delivery, func(t *testing.T) {
-			t.Parallel()
-			w := newWorld(t)
-			w.top = "delivery: " + delivery
-			test(w)
-		})
-	}
+// knownKeys matches the keys of the checkpoint topic that a release knows.
+var knownKeys = map[*version]*regexp.Regexp{
+	second: regexp.MustCompile(`^(` + keysOfSecond + `)$`),
+	latest: regexp.MustCompile(`^(` + keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1)$`),
+}
+
+// eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.
+func eachRollback(t *testing.T, test func(w *world, old *version)) {
+	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
+		for _, delivery := range []string{"at_least_once", "exactly_once"} {
+			t.Run(delivery, func(t *testing.T) {
+				t.Parallel()
+				w := newWorld(t)
+				w.top = "delivery: " + delivery
+				test(w, old)
+			})
+		}
+	})
 }
 
 func TestRollBackAndForward(t *testing.T) {
-	eachDelivery(t, func(w *world) {
+	eachRollback(t, func(w *world, old *version) {
 		w.outbox = "park_keys: true"
 		w.ok(today, "init")
 		w.insert("a1!", "a2")
@@ -35,14 +42,14 @@ func TestRollBackAndForward(t *testing.T) {
 		before := w.state()
 
 		w.insert("a3", "z2")
-		w.catchUp(latest).exits(0)
+		w.catchUp(old).exits(0)
 		w.delivered("z1", "z2")
-		w.deadLetters(latest, "a1!", "a2", "b1!", "b2", "c1!", "a3")
+		w.deadLetters(old, "a1!", "a2", "b1!", "b2", "c1!", "a3")
 		w.insert("d1!", "e1!")
-		discard := w.decide(latest, "--same-reason") // left for today to carry out
+		discard := w.decide(old, "--same-reason") // left for today to carry out
 		after := w.state()
 		for key, value := range before {
-			if !releasedKeys.MatchString(key) && after[key] != value {
+			if !knownKeys[old].MatchString(key) && after[key] != value {
 				w.Errorf("%s after the rollback: got %q, want %q", key, after[key], value)
 			}
 		}
@@ -52,21 +59,21 @@ func TestRollBackAndForward(t *testing.T) {
 		w.delivered("z1", "z2", "z3")
 		w.maxRecord = "8KiB"
 		bridge := w.run(today, "streaming")
-		w.ok(latest, "dlq", "retry", "--discard", discard)
+		w.ok(old, "dlq", "retry", "--discard", discard)
 		w.deadLetters(today)
 		bridge.stop().exits(0)
 
 		w.insert("a4", "d3") // the release must see that their keys are free
-		w.catchUp(latest).exits(0)
-		w.deadLetters(latest)
+		w.catchUp(old).exits(0)
+		w.deadLetters(old)
 		w.delivered("a1!", "a2", "a3", "a4", "b1!", "b2", "b3", "c1!", "d2", "d3", "e1!", "z1", "z2", "z3")
 	})
 }
 
 func TestOldStandby(t *testing.T) {
-	eachDelivery(t, func(w *world) {
+	eachRollback(t, func(w *world, old *version) {
 		w.outbox = "park_keys: true, on_poison: dead_letter"
-		w.ok(latest, "init")
+		w.ok(old, "init")
 		leader := w.run(today, "streaming")
 		handOver := func(to *version, signal syscall.Signal, ids ...string) {
 			standby := w.run(to, "standby")
@@ -76,10 +83,10 @@ func TestOldStandby(t *testing.T) {
 			leader = standby
 			w.awaitState(leader, "streaming")
 		}
-		handOver(latest, syscall.SIGKILL, "a1!", "a2", "z1")
+		handOver(old, syscall.SIGKILL, "a1!", "a2", "z1")
 		handOver(today, syscall.SIGKILL, "a3", "b1!", "z2")
 		w.maxRecord = "8KiB"
-		handOver(latest, syscall.SIGTERM, "a4", "b2", "z3")
+		handOver(old, syscall.SIGTERM, "a4", "b2", "z3")
 		w.delivered("z1", "z2", "z3")
 		w.ok(today, "dlq", "retry") // the release does the work
 		handOver(today, syscall.SIGTERM, "a5")

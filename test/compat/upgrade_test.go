@@ -77,34 +77,36 @@ func TestUpgradeWhileHalted(t *testing.T) {
 
 // drop knows by a comment that init has created the publication.
 func TestUpgradeDropsWhatInitCreated(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.database = "retain: {max_bytes: 1GiB}"
-	w.ok(latest, "init")
-	w.ok(today, "drop", "--yes")
-	if left := w.text("select array(select pubname from pg_publication union all select slot_name from pg_replication_slots)::text"); left != "{}" {
-		t.Errorf("got the publications and slots %s, want none", left)
-	}
+	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		w.database = "retain: {max_bytes: 1GiB}"
+		w.ok(old, "init")
+		w.ok(today, "drop", "--yes")
+		if left := w.text("select array(select pubname from pg_publication union all select slot_name from pg_replication_slots)::text"); left != "{}" {
+			t.Errorf("got the publications and slots %s, want none", left)
+		}
+	})
 }
 
 func TestUpgradeAppendsToTheFile(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.file = "events.json"
-	w.ok(latest, "init")
-	w.exec("select pg_copy_logical_replication_slot('walferry', 'copy')")
-	w.insert("a1")
-	w.catchUp(latest).exits(0)
-	line := w.read(w.file)
-	w.write(w.file, line+line[:30]) // as after a crash
-	w.dropSlot()
-	w.exec("select pg_copy_logical_replication_slot('copy', 'walferry')")
-	w.catchUp(today).exits(0)
-	again, kept := strings.CutPrefix(w.read(w.file), line)
-	if !kept {
-		t.Fatalf("got the file %s, want it to begin with %s", again, line)
-	}
-	hasValues(t, again, "", line)
+	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		w.file = "events.json"
+		w.ok(old, "init")
+		w.exec("select pg_copy_logical_replication_slot('walferry', 'copy')")
+		w.insert("a1")
+		w.catchUp(old).exits(0)
+		line := w.read(w.file)
+		w.write(w.file, line+line[:30]) // as after a crash
+		w.dropSlot()
+		w.exec("select pg_copy_logical_replication_slot('copy', 'walferry')")
+		w.catchUp(today).exits(0)
+		again, kept := strings.CutPrefix(w.read(w.file), line)
+		if !kept {
+			t.Fatalf("got the file %s, want it to begin with %s", again, line)
+		}
+		hasValues(t, again, "", line)
+	})
 }
 
 // hasValues requires that the JSON got has every value of the JSON want, below path.

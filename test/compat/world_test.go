@@ -33,6 +33,8 @@ type world struct {
 	maxRecord             string // 1KiB if empty
 	admin                 string
 	file                  string // sink.file
+	nats                  string // sink.nats.url
+	source                string // the YAML that chooses the source; a slot if empty
 }
 
 func newWorld(t *testing.T) *world {
@@ -58,17 +60,19 @@ checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), cmp.O
 	if w.file != "" {
 		sink = fmt.Sprintf("sink: {file: %s}", w.file)
 	}
+	if w.nats != "" {
+		sink = fmt.Sprintf("sink: {nats: {url: %q, stream: {max_bytes: 16MiB}}, max_record: %s}\ncheckpoint: {interval: 100ms}", w.nats, cmp.Or(w.maxRecord, "1KiB"))
+	}
 	return w.write(rand.Text()+".yaml", fmt.Sprintf(`databases:
   - name: shop
     dsn: %q
-    slot: walferry
-    publication: walferry
+    %s
     outbox: [{table: outbox, topic: %sevents, order_column: "n", %s}]
     %s
 admin: {listen: %q}
 %s
 %s
-`, w.dsn, w.prefix, w.outbox, w.database, w.admin, sink, w.top))
+`, w.dsn, cmp.Or(w.source, "slot: walferry\n    publication: walferry"), w.prefix, w.outbox, w.database, w.admin, sink, w.top))
 }
 
 // start runs a command of v with the current settings.

@@ -33,7 +33,7 @@ func formerBinary(t *testing.T, former string) string {
 
 // upgrade starts from each release.
 func upgrade(f *faultRun) {
-	for _, release := range []string{"4f91ac5", "53e50a4"} {
+	for _, release := range []string{"4f91ac5", "53e50a4", "9855163"} {
 		f.Logf("from %s", release)
 		upgradeFrom(f, formerBinary(f.T, release))
 	}
