@@ -2,10 +2,13 @@ package bridge
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // audited returns cfg with what a broker.Audited sink needs. ctx need last only while the sink is opened.
@@ -44,17 +47,47 @@ func (s *session) awaitAudit(ctx context.Context) error {
 	return nil
 }
 
+const repairHint = "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
+
 // reportLost withdraws all proof of delivery, because it is not known which events are lost, and says so.
 func (s *session) reportLost(ctx context.Context, l broker.Loss) {
-	const what, hint = " has lost events that it had acknowledged", "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
 	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
 	if err := s.doubtSince(ctx, 0); err != nil {
 		s.log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
 	}
-	s.metrics.lost.WithLabelValues(s.db.Name).Add(float64(l.Events))
-	s.log.Error().Str("reason", l.What).Str("hint", hint).Msg(s.options.Sink.Name() + what)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.status.Lost = s.options.Sink.Name() + what + ": " + l.What + "; " + hint
+	s.announceLoss(l)
+}
+
+// announceLoss shows a loss in the log, the status and the metric.
+func (b *Bridge) announceLoss(l broker.Loss) {
+	what := b.options.Sink.Name() + " has lost events that it had acknowledged"
+	b.deleted.Store(l.Deleted, true)
+	b.metrics.lost.WithLabelValues(b.db.Name).Add(float64(l.Events))
+	b.log.Error().Str("reason", l.What).Str("hint", repairHint).Msg(what)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.status.Lost = what + ": " + l.What + "; " + repairHint
+}
+
+// reportNotedTopics reports deleted topics that the sink does not know, such as those that only a backfill or a repair has published to.
+func (s *session) reportNotedTopics(ctx context.Context) error {
+	readable, ok := wiring.Broker(s.options.Options).(broker.Readable)
+	if !ok || s.state == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
+	defer cancel()
+	values, err := s.state.Read(ctx)
+	if err != nil {
+		return err
+	}
+	deleted, err := delivery.DeletedTopics(ctx, s.options.Options, values)
+	for _, t := range deleted {
+		_, reported := s.deleted.Load(t)
+		if !reported && !slices.Contains(readable.Acknowledged(t.Name, s.ends()[t.Name]), t) {
+			s.announceLoss(broker.Loss{What: delivery.Title(t) + " was deleted", Events: 1, Deleted: t}) // the number is not known
+		}
+	}
+	return err
 }

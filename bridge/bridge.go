@@ -81,6 +81,7 @@ type Bridge struct {
 	walsender  string                         // PID of the last session's walsender, which may briefly still hold the slot
 	streamed   bool                           // a session has connected to Postgres and the sink, so the credentials were once valid
 	judged     map[string]bool                // topics that warnOfWeakTopics has checked
+	deleted    sync.Map                       // has the broker.Identity of each topic whose deletion was reported
 	named      bool                           // the patterns without a table have been logged
 	ignores    bool                           // the warning about non-transactional logical messages has been logged
 	sawUpdate  bool                           // so has the warning about updated rows

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
@@ -29,14 +30,18 @@ type auditor interface {
 
 // watchTopics reports events that the brokers have acknowledged and lost, until ctx ends.
 func (s *session) watchTopics(ctx context.Context) error {
-	topics, ok := s.sink.(auditor)
-	for ok && ctx.Err() == nil {
-		if err := topics.FindLosses(ctx); err != nil && ctx.Err() == nil {
-			s.log.Debug().Err(err).Msg("the ends of topics are not known")
+	topics, audits := s.sink.(auditor)
+	for ctx.Err() == nil {
+		if audits {
+			s.reportLosses(ctx, topics)
+			if err := topics.FindLosses(ctx); err != nil && ctx.Err() == nil {
+				s.log.Debug().Err(err).Msg("the ends of topics are not known")
+			}
+			s.warnOfWeakTopics(ctx, topics)
+			s.reportLosses(ctx, topics)
 		}
-		s.warnOfWeakTopics(ctx, topics)
-		for _, l := range s.topics.Losses() {
-			s.reportLoss(ctx, topics, &l)
+		if err := s.reportNotedTopics(ctx); err != nil && ctx.Err() == nil {
+			s.log.Debug().Err(err).Msg("the identities of topics are not known")
 		}
 		select {
 		case <-ctx.Done():
@@ -44,7 +49,18 @@ func (s *session) watchTopics(ctx context.Context) error {
 		case <-s.topics.Found:
 		}
 	}
+	if audits {
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		s.reportLosses(last, topics) // there may be no next session
+	}
 	return nil
+}
+
+func (s *session) reportLosses(ctx context.Context, topics auditor) {
+	for _, l := range s.topics.Losses() {
+		s.reportLoss(ctx, topics, &l)
+	}
 }
 
 // warnOfWeakTopics warns once per topic if its replication settings can lose events although the cluster has enough brokers to prevent that.
@@ -76,10 +92,14 @@ func (s *session) reportLoss(ctx context.Context, topics auditor, l *kafkasink.L
 	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	after := topics.EventBefore(reading, l.Topic, l.Partition, l.From)
-	if err := s.doubtSince(ctx, after.CommitLSN); err != nil {
+	why, where := "the partition ends before them", "topic "+l.Topic
+	if l.DeletedID != "" { // the stored ends have that ID, and commands compare it with the topic's
+		why, where = "the topic was deleted", "deleted "+where
+		s.deleted.Store(broker.Identity{Name: l.Topic, ID: l.DeletedID}, true)
+	} else if err := s.doubtSince(ctx, after.CommitLSN); err != nil {
 		s.log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
 	}
-	hint := "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
+	hint := repairHint
 	if after != (event.Position{}) && s.db.RetentionSlot() != "" {
 		hint += fmt.Sprintf("; `walferry replay --in-place --from-lsn %s --to-time %s` publishes all events since then once more, also those without a row",
 			after.CommitLSN, time.Now().UTC().Format(time.RFC3339))
@@ -92,8 +112,8 @@ func (s *session) reportLoss(ctx context.Context, topics auditor, l *kafkasink.L
 	if l.Last != (event.Position{}) {
 		entry = entry.Stringer("last", l.Last)
 	}
-	entry.Str("hint", hint).Msg("the brokers have lost events that they had acknowledged: the partition ends before them")
+	entry.Str("hint", hint).Msg("the brokers have lost events that they had acknowledged: " + why)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.status.Lost = fmt.Sprintf("the brokers have lost acknowledged events: topic %s, partition %d, offsets %d to %d; %s", l.Topic, l.Partition, l.From, l.To-1, hint)
+	s.status.Lost = fmt.Sprintf("the brokers have lost acknowledged events: %s, partition %d, offsets %d to %d; %s", where, l.Partition, l.From, l.To-1, hint)
 }

@@ -8,13 +8,14 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
 // auditedConfig returns the configuration of the sink. Rows are marked before the broker's ends are stored, so those in memory come first.
 func (s *pollSession) auditedConfig(ctx context.Context) broker.Config {
 	s.restoreEnds()
-	cfg := s.audited(ctx, s.sinkConfig())
+	cfg := s.audited(ctx, delivery.Noting(s.options.Options, s.sinkConfig()))
 	maps.Copy(cfg.Ends, s.polling.ends)
 	return cfg
 }

@@ -14,4 +14,15 @@ type Audited interface {
 type Loss struct {
 	What   string // for people
 	Events uint64 // an estimate
+	// Deleted is the topic, if it has lost all of its events because it was deleted.
+	Deleted Identity
 }
+
+// Identity tells a topic, or a stream, from earlier and later ones with its name.
+type Identity struct {
+	Name string `json:"name"` // as in Audited.Ends
+	ID   string `json:"id"`
+}
+
+// Deleted is the ID of a topic that does not exist.
+const Deleted = "none"

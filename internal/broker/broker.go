@@ -47,6 +47,8 @@ type Config struct {
 	Acked func(Receipt)
 	// Waiting is called serially with what must change for the broker to take an event, and with "" when nothing must. It must be quick.
 	Waiting func(why string)
+	// Using is called before the first event goes to a topic that has an Identity, and maybe again. If it fails, the event is not sent.
+	Using func(context.Context, Identity) error
 
 	// Resumes says that the sink is a bridge's, which repeats events only because it does not know that they are stored. The broker may drop those.
 	Resumes bool

@@ -11,6 +11,8 @@ import (
 // Readable is a Broker that keeps what it was given, so that walferry can read it back.
 type Readable interface {
 	NewReader(ctx context.Context, p Patience) (Reader, error)
+	// Acknowledged returns the topics that have acknowledged events according to a stored end. It ignores the ends of other kinds of brokers.
+	Acknowledged(name string, end []byte) []Identity
 }
 
 // Patience says how long a Reader waits.
@@ -25,6 +27,8 @@ type Patience struct {
 // Reader reads the committed records of topics. It is not safe for concurrent use.
 type Reader interface {
 	Describe(ctx context.Context, topic string) (Topic, error)
+	// IDs returns the present Identity.ID, or Deleted, for each name of a topic or an Identity. It leaves out those of which the broker does not tell.
+	IDs(ctx context.Context, names []string) (map[string]string, error)
 	// Starts returns the first offset that each partition of the topics has not deleted.
 	Starts(ctx context.Context, topics []string) (Offsets, error)
 	// Ends returns the next offset of each partition of all topics that match a pattern, and that the client may know of.

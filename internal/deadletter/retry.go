@@ -127,7 +127,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer r.guard.Close()
-	cfg, queue := wiring.Publishing(r.o), wiring.Letters(r.o)
+	cfg, queue := delivery.Noting(r.o, wiring.Publishing(r.o)), wiring.Letters(r.o)
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
 	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
 		return err

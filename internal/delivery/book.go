@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -28,8 +29,11 @@ type Book struct {
 	// shapes has, by schema.table, which of the configured columns its dead letters have: a byte for each, 1 or 0. A column may be newer than a letter.
 	shapes map[string][][]byte
 
-	lettersExpired bool
-	strays         bool // an open letter is of no polled table. That may have another name now, so Glance takes it for one of each
+	topics []broker.Identity // have acknowledged events, and still exist
+	lost   []broker.Identity // have acknowledged events, and are gone since the last Settlement
+
+	unproven bool // dead letters have expired, or a topic is lost: it is not known which rows that concerns
+	strays   bool // an open letter is of no polled table. That may have another name now, so Glance takes it for one of each
 }
 
 // Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
@@ -68,11 +72,19 @@ func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err e
 	return b, nil
 }
 
-// trust finds out for which tables the streak holds. It holds for none if dead letters have expired: their rows would look delivered.
+// trust finds out for which tables the streak holds. It holds for none if dead letters have expired, or a topic is lost: their rows would look delivered.
 func (b *Book) trust(ctx context.Context, o wiring.Options) error {
 	expired, err := state.Expired(ctx, wiring.Letters(o))
-	if b.lettersExpired = expired != b.streak.Expired; err != nil || b.lettersExpired || o.Database.Polls() {
+	if err != nil {
 		return err
+	}
+	used := without(usedTopics(o, b.streak.values), b.streak.Lost)
+	if b.lost, _, err = missing(ctx, o, used); err != nil {
+		return err
+	}
+	b.topics, b.unproven = without(used, b.lost), expired != b.streak.Expired || len(b.lost) > 0
+	if b.unproven || o.Database.Polls() {
+		return nil
 	}
 	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
 		b.doubts, err = b.streak.inspect(ctx, conn)

@@ -16,7 +16,7 @@ import (
 
 // Polled returns the Streak of a database whose tables are described, and whose record has passed poll.Database.Check.
 func Polled(d *poll.Database, r *poll.Record, values state.Values) *Streak {
-	s := &Streak{key: d.Key, classes: map[string]string{}, record: record{Version: version, Tables: map[string]*streamed{}}}
+	s := &Streak{key: d.Key, values: values, classes: map[string]string{}, record: record{Version: version, Tables: map[string]*streamed{}}}
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		s.ID, s.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
@@ -60,7 +60,7 @@ func (b *Book) ByClass(table string, class byte, xid uint64) State {
 		return Waiting
 	case class == poll.ClassEarlier, class == poll.ClassOther:
 		return LeftOut
-	case t == nil, b.lettersExpired, !t.XIDs.has(xid):
+	case t == nil, b.unproven, !t.XIDs.has(xid):
 	case class == poll.ClassDelivered, class == poll.ClassSkipped && xid < t.Checked:
 		return Delivered
 	}
@@ -68,10 +68,10 @@ func (b *Book) ByClass(table string, class byte, xid uint64) State {
 }
 
 // Doubts reports whether ByClass may return Unknown for a row of poll.ClassDelivered.
-func (b *Book) Doubts(table string) bool { return b.lettersExpired || !b.streak.Tables[table].whole() }
+func (b *Book) Doubts(table string) bool { return b.unproven || !b.streak.Tables[table].whole() }
 
 // Unproven reports whether no row of a polled table is known to be delivered until a command has settled it.
 func (b *Book) Unproven(table string) bool {
 	t := b.streak.Tables[table]
-	return t == nil || t.XIDs == nil
+	return t == nil || t.XIDs == nil || len(b.lost) > 0
 }

@@ -17,6 +17,8 @@ type Settlement struct {
 	Checked uint64 `json:"checked"` // the xmin of the command's snapshot
 	// Expired is state.Expired from before the command has read the dead letters.
 	Expired int64 `json:"expired,omitempty"`
+	// Lost are the topics that had acknowledged events, and were gone before the command began. See LostTopics.
+	Lost []broker.Identity `json:"lost,omitempty"`
 	// Owed has, by schema.table, the transactions with rows that are not accounted for.
 	Owed map[string]ranges `json:"owed"`
 }
@@ -89,7 +91,7 @@ func (s *Streak) Except(by *Settlement) {
 }
 
 func (r *record) settle(s *Settlement) {
-	r.Expired = s.Expired
+	r.Expired, r.Lost = s.Expired, s.Lost
 	for name, owed := range s.Owed {
 		if t := r.Tables[name]; t != nil {
 			t.XIDs.set(0, s.Checked, true)

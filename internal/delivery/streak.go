@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"crypto/rand"
 	"encoding/json"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
@@ -32,6 +34,8 @@ type record struct {
 	Letters  string `json:"letters"` // where the exceptions are
 	// Expired is state.Expired at the last Settlement. If more dead letters are gone, the exceptions are not known.
 	Expired int64 `json:"expired,omitempty"`
+	// Lost is Settlement.Lost of the last Settlement. If another topic is gone, it is not known which rows are delivered.
+	Lost []broker.Identity `json:"lost,omitempty"`
 	// Reached is a transaction ID below which the bridge has passed all transactions. Later checkpoints of the streak raise it.
 	Reached uint64 `json:"reached"`
 	// Stale, while it is above Reached, says that the walsender may ignore an added table. See replication.Server.SkipsAddedTables.
@@ -52,6 +56,7 @@ type streamed struct {
 // of the checkpoint keeps it. Its exported methods are safe for concurrent use.
 type Streak struct {
 	key      string
+	values   state.Values // that it was loaded from
 	index    []checkpoint.Entry
 	omission []byte            // see Omission
 	classes  map[string]string // see Book.Class; nil unless the database is polled
@@ -66,7 +71,7 @@ type Streak struct {
 
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
 func Load(o wiring.Options, values state.Values) *Streak {
-	s := &Streak{key: o.CheckpointKey()}
+	s := &Streak{key: o.CheckpointKey(), values: maps.Clone(values)}
 	s.index, s.omission = checkpoint.Index(values, s.key), values[s.key+omissionKey]
 	if stored := values[s.key+streakKey]; json.Unmarshal(stored, &s.record) != nil || !s.valid() {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored

@@ -16,15 +16,17 @@ import (
 	"github.com/walferry/walferry/internal/kafka"
 )
 
-// Loss is a range of offsets that the brokers acknowledged and then lost. Either the disk of the only replica failed, or an out-of-sync replica
-// became leader. A loss is detected when a partition ends before its last acknowledged event. Idempotence does not reveal it: an empty
-// partition has forgotten the producer too, and accepts any sequence number.
+// Loss is a range of offsets that the brokers acknowledged and then lost. The disk of the only replica failed, an out-of-sync replica
+// became leader, or the topic was deleted. A loss is detected when a partition ends before its last acknowledged event, or its topic has another ID
+// or none. Idempotence does not reveal it: an empty partition has forgotten the producer too, and accepts any sequence number.
 type Loss struct {
 	Topic     string
 	Partition int32
 	From, To  int64 // the lost offsets are [From, To)
 	// Last is the position of the last acknowledged event of the topic, zero if it is not known.
 	Last event.Position
+	// DeletedID is the ID that the topic had, if it was deleted. From then on, it is also a part of the result of Topics.Ends.
+	DeletedID string
 }
 
 // acknowledged stores the offset of an acknowledged Kafka record. Calls come in partition order, so a reused offset means the brokers lost data.
@@ -56,6 +58,24 @@ func (t *Topics) lose(l Loss, ends *topic) {
 	}
 }
 
+// replace records that a topic has another ID now, or none, and so has lost all acknowledged offsets. The caller must hold t.mu.
+func (t *Topics) replace(name string, ends *topic, id string) {
+	if ends.id != "" && ends.saved().HasEvents() {
+		ends.remember(ends.id)
+	}
+	for partition, next := range ends.next {
+		if next > 0 {
+			t.lose(Loss{Topic: name, Partition: int32(partition), To: next, DeletedID: ends.id}, ends)
+		}
+	}
+	ends.id = id
+}
+
+// remember adds to the former IDs of the topic.
+func (t *topic) remember(ids ...string) {
+	t.former = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.former, ids))))
+}
+
 // Losses returns the ranges of acknowledged offsets that were found to be lost since the last call.
 func (t *Topics) Losses() []Loss {
 	t.mu.Lock()
@@ -65,11 +85,8 @@ func (t *Topics) Losses() []Loss {
 	return losses
 }
 
-// savedEnds is the JSON form of the acknowledged end offsets of a topic's partitions.
-type savedEnds struct {
-	ID   string  `json:"id,omitempty"`
-	Next []int64 `json:"next"`
-	Last string  `json:"last"` // the event.Position of the last acknowledged event
+func (t *topic) saved() *kafka.SavedEnds {
+	return &kafka.SavedEnds{ID: t.id, Next: t.next, Last: t.last.String(), Former: t.former}
 }
 
 // Ends returns the acknowledged end offsets of each topic's partitions, encoded as JSON for RestoreEnds.
@@ -79,7 +96,7 @@ func (t *Topics) Ends() map[string][]byte {
 	values := map[string][]byte{}
 	for name, ends := range t.byName {
 		if len(ends.next) > 0 {
-			values[name], _ = json.Marshal(savedEnds{ends.id, ends.next, ends.last.String()}) // cannot fail for this type
+			values[name], _ = json.Marshal(ends.saved()) // cannot fail for this type
 		}
 	}
 	return values
@@ -90,28 +107,37 @@ func (t *Topics) Ends() map[string][]byte {
 func (t *Topics) RestoreEnds(name string, value []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var saved savedEnds
+	var saved kafka.SavedEnds
 	if json.Unmarshal(value, &saved) != nil {
 		return
 	}
 	last, _ := event.ParsePosition(saved.Last) // zero if the event was read from the outbox table instead of the WAL
 	known := t.byName[name]
-	if known != nil && cmp.Or(cmp.Compare(last.Timeline, known.last.Timeline), cmp.Compare(last.CommitLSN, known.last.CommitLSN)) <= 0 {
-		return
+	if known == nil || known.isBefore(&saved, last) {
+		known = cmp.Or(known, &topic{})
+		t.byName[name] = &topic{id: saved.ID, used: known.used, next: saved.Next, last: last, former: known.former}
 	}
-	t.byName[name] = &topic{id: saved.ID, used: known != nil && known.used, next: saved.Next, last: last}
+	t.byName[name].remember(saved.Former...)
 }
 
-// certainAfter is how long a broker that was paused may take to learn that it is no longer the leader. Until then it answers with an
-// end offset that is too low.
+// isBefore reports whether saved, whose last event is at last, is newer than t.
+func (t *topic) isBefore(saved *kafka.SavedEnds, last event.Position) bool {
+	if saved.ID != t.id {
+		return slices.Contains(saved.Former, t.id) || saved.HasEvents() && !slices.Contains(t.former, saved.ID)
+	}
+	return cmp.Or(cmp.Compare(last.Timeline, t.last.Timeline), cmp.Compare(last.CommitLSN, t.last.CommitLSN)) > 0
+}
+
+// certainAfter is how long a broker that was paused may take to learn that it is no longer the leader, or that a topic was created. Until then
+// it answers with an end offset that is too low, or without the topic.
 const certainAfter = 10 * time.Second
 
-// FindLosses compares the partitions' end offsets with the acknowledged offsets, and records any lost ranges in Config.Topics. It is needed for idle
-// partitions; on active ones, the next acknowledgement reveals a loss.
+// FindLosses compares the topics' IDs and end offsets with what they have acknowledged, and records any lost ranges in Config.Topics. It is needed for
+// idle partitions; on active ones, the next acknowledgement reveals a loss.
 func (k *Sink) FindLosses(ctx context.Context) error {
 	known := k.cfg.Topics.ends() // both lookups use this snapshot: a broker that is paused later cannot report end offsets below it
-	first, err := k.lowerEnds(ctx, known)
-	if err != nil || len(first) == 0 {
+	replaced, lower, err := k.compare(ctx, known)
+	if len(replaced)+len(lower) == 0 {
 		return err
 	}
 	select {
@@ -119,44 +145,67 @@ func (k *Sink) FindLosses(ctx context.Context) error {
 		return context.Cause(ctx)
 	case <-time.After(certainAfter):
 	}
-	again, err := k.lowerEnds(ctx, known)
-	k.cfg.Topics.lost(again)
+	again, lower, err := k.compare(ctx, known)
+	for name, id := range again {
+		if _, twice := replaced[name]; twice {
+			k.cfg.Topics.replaced(name, known[name].id, id)
+		}
+	}
+	k.cfg.Topics.lost(lower)
 	return err
 }
 
-// ends returns a copy of the acknowledged end offsets of all topics.
+// ends returns a copy of the acknowledged end offsets of all topics that have any.
 func (t *Topics) ends() map[string]topic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	all := map[string]topic{}
 	for name, ends := range t.byName {
-		all[name] = topic{id: ends.id, next: slices.Clone(ends.next)}
+		if ends.saved().HasEvents() {
+			all[name] = topic{id: ends.id, next: slices.Clone(ends.next)}
+		}
 	}
 	return all
 }
 
-// lowerEnds returns a Loss for each partition whose end offset on the broker is lower than the acknowledged end offset in known.
-func (k *Sink) lowerEnds(ctx context.Context, known map[string]topic) (losses []Loss, err error) {
-	if len(known) == 0 { // given no names, kadm would list all topics
-		return nil, nil
+// compare returns the present ID of each topic in known that was deleted, or "" if it has none. For the other topics, it returns a Loss for each
+// partition whose end offset on the broker is lower than the acknowledged one. replaced is valid even with an error.
+func (k *Sink) compare(ctx context.Context, known map[string]topic) (replaced map[string]string, lower []Loss, err error) {
+	ids, err := kafka.TopicIDs(ctx, k.client, slices.Collect(maps.Keys(known)))
+	replaced = map[string]string{}
+	var same []string
+	for name, id := range ids {
+		switch was := known[name].id; {
+		case id == kafka.NoTopic:
+			replaced[name] = ""
+		case id != was && id != "" && was != "":
+			replaced[name] = id
+		default:
+			same = append(same, name)
+		}
 	}
-	admin, names := kadm.NewClient(k.client), slices.Collect(maps.Keys(known))
-	topics, err := admin.ListTopics(ctx, names...)
-	if err != nil {
-		return nil, fmt.Errorf("look up topics: %w", err)
+	if len(same) == 0 { // given no names, kadm would list all topics
+		return replaced, nil, err
 	}
-	ends, err := admin.ListEndOffsets(ctx, names...)
+	ends, err := kadm.NewClient(k.client).ListEndOffsets(ctx, same...)
 	if err != nil {
-		return nil, fmt.Errorf("look up the ends of topics: %w", err)
+		return replaced, nil, fmt.Errorf("look up the ends of topics: %w", err)
 	}
 	ends.Each(func(o kadm.ListedOffset) {
-		t := known[o.Topic]
-		same := t.id == "" || t.id == topics[o.Topic].ID.String()
-		if o.Err == nil && same && int(o.Partition) < len(t.next) && o.Offset < t.next[o.Partition] {
-			losses = append(losses, Loss{Topic: o.Topic, Partition: o.Partition, From: o.Offset, To: t.next[o.Partition]})
+		if t := known[o.Topic]; o.Err == nil && int(o.Partition) < len(t.next) && o.Offset < t.next[o.Partition] {
+			lower = append(lower, Loss{Topic: o.Topic, Partition: o.Partition, From: o.Offset, To: t.next[o.Partition]})
 		}
 	})
-	return losses, nil
+	return replaced, lower, nil
+}
+
+// replaced records that the topic with the ID was is deleted, unless that is known by now.
+func (t *Topics) replaced(name, was, id string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if ends := t.byName[name]; ends != nil && ends.id == was {
+		t.replace(name, ends, id)
+	}
 }
 
 // lost records the given ranges of lost offsets. It skips a partition whose acknowledged end has moved since the check, as that result is stale.

@@ -36,7 +36,29 @@ func TestOffsetsThatComeAgainWereLost(t *testing.T) {
 	mustLose(t, e, Loss{Topic: "orders", Partition: 1, From: 0, To: 9})
 	e.use("orders", kadm.TopicID{2})
 	acknowledge(e, 0)
-	mustLose(t, e)
+	mustLose(t, e, Loss{Topic: "orders", Partition: 1, From: 0, To: 1, DeletedID: kadm.TopicID{1}.String()})
+}
+
+// Another instance, or the store, may not know yet that a topic was deleted.
+func TestADeletedTopicIsReportedOnceAndRemembered(t *testing.T) {
+	first, other := NewTopics(), NewTopics()
+	first.use("orders", kadm.TopicID{1})
+	acknowledge(first, 9)
+	before, old := first.Ends()["orders"], kadm.TopicID{1}.String()
+	other.RestoreEnds("orders", before)
+	first.replaced("orders", old, "")
+	first.replaced("orders", old, "")
+	mustLose(t, first, Loss{Topic: "orders", Partition: 1, To: 10, DeletedID: old})
+	first.RestoreEnds("orders", before)
+	other.RestoreEnds("orders", first.Ends()["orders"])
+	for _, e := range []*Topics{first, other} {
+		e.use("orders", kadm.TopicID{2})
+		acknowledge(e, 0)
+		mustLose(t, e)
+		if got := e.byName["orders"].former; !reflect.DeepEqual(got, []string{old}) {
+			t.Errorf("the former IDs are %q, want %s", got, old)
+		}
+	}
 }
 
 func TestEndsAreKnownAfterARestart(t *testing.T) {

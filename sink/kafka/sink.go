@@ -40,6 +40,8 @@ type Config struct {
 	PartitionsFrom func(topic string) string
 	// Acknowledged, if not nil, is called serially for each acknowledged Kafka record. It must be quick, and must not retain the record.
 	Acknowledged func(*kgo.Record)
+	// Using, if not nil, is called with the name and the ID of a topic before the first record goes to it. If it fails, so does Publish.
+	Using func(ctx context.Context, topic, id string) error
 }
 
 // Sink implements sink.Sink with an idempotent or a transactional producer.

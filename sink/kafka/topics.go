@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,8 @@ type topic struct {
 	// The following fields track how far the topic is acknowledged, to detect data loss on the brokers: see Loss.
 	next []int64        // by partition: the offset after the last acknowledged event, 0 if there was none
 	last event.Position // position of the last acknowledged event
+
+	former []string // see kafka.SavedEnds; sorted
 }
 
 // NewTopics returns an empty Topics.
@@ -66,19 +69,17 @@ func (t *Topics) used(name string) bool {
 	return found != nil && found.used
 }
 
-// use marks a topic as used by this process and returns its state. If the topic's ID has changed, the old state is discarded.
+// use marks a topic as used by this process and returns its state. If the topic's ID has changed, its events are lost.
 func (t *Topics) use(name string, id kadm.TopicID) *topic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text := ""
-	if id != (kadm.TopicID{}) {
-		text = id.String()
+	found, text := cmp.Or(t.byName[name], &topic{}), kafka.IDText(id)
+	if found.id != text && found.id != "" && text != "" {
+		t.replace(name, found, text)
 	}
-	if found := t.byName[name]; found == nil || found.id != text {
-		t.byName[name] = &topic{id: text}
-	}
-	t.byName[name].used = true
-	return t.byName[name]
+	t.byName[name], found.id, found.used = found, cmp.Or(text, found.id), true
+	found.maxAgeUntil = time.Time{}
+	return found
 }
 
 const topicTimeout = 15 * time.Second
@@ -115,6 +116,11 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 	}
 	if err != nil {
 		return nil, &sink.TopicError{PublishError: sink.PublishError{EventRef: route.Ref(ev, name), Err: err}}
+	}
+	if id := kafka.IDText(found.TopicID); id != "" && k.cfg.Using != nil {
+		if err := k.cfg.Using(ctx, name, id); err != nil {
+			return nil, err
+		}
 	}
 	if l.maxBatch > 0 {
 		k.batches.Store(name, l.maxBatch)

@@ -2,7 +2,9 @@ package kafka
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -40,6 +42,34 @@ func (b Broker) NewReader(ctx context.Context, p broker.Patience) (broker.Reader
 		return nil, err
 	}
 	return &reader{r, partitioner.ForTopic("")}, nil
+}
+
+// Acknowledged implements broker.Readable.
+func (Broker) Acknowledged(name string, end []byte) (topics []broker.Identity) {
+	var saved kafka.SavedEnds
+	if json.Unmarshal(end, &saved) != nil {
+		return nil
+	}
+	for _, id := range saved.Former {
+		topics = append(topics, broker.Identity{Name: name, ID: id})
+	}
+	if saved.HasEvents() && saved.ID != "" {
+		topics = append(topics, broker.Identity{Name: name, ID: saved.ID})
+	}
+	return topics
+}
+
+func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {
+	ids, err := r.TopicIDs(ctx, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return route.IllegalTopic(name) != "" }))
+	for name, id := range ids {
+		switch id {
+		case "":
+			delete(ids, name)
+		case kafka.NoTopic:
+			ids[name] = broker.Deleted
+		}
+	}
+	return ids, kafka.WithCause(ctx, err)
 }
 
 func (r *reader) Describe(ctx context.Context, topic string) (t broker.Topic, err error) {

@@ -51,15 +51,58 @@ func newAudit(cfg broker.Config) *audit {
 		a.lost = func(broker.Loss) {}
 	}
 	for key, value := range cfg.Ends {
-		var saved savedEnd
-		name, ok := strings.CutPrefix(key, endPrefix)
-		if ok && json.Unmarshal(value, &saved) == nil && saved.Version == 1 && saved.Last > 0 && !saved.Created.IsZero() {
+		if name, saved, ok := parseEnd(key, value); ok {
 			e := a.end(name)
 			e.created, e.id = saved.Created, saved.ID
 			e.last.Store(saved.Last)
 		}
 	}
 	return a
+}
+
+// parseEnd reads a stored end. ok is false unless it is that of a stream which has acknowledged events.
+func parseEnd(key string, value []byte) (stream string, saved savedEnd, ok bool) {
+	stream, ok = strings.CutPrefix(key, endPrefix)
+	ok = ok && json.Unmarshal(value, &saved) == nil && saved.Version == 1 && saved.Last > 0 && !saved.Created.IsZero()
+	return stream, saved, ok
+}
+
+func identity(stream string, created time.Time) broker.Identity {
+	return broker.Identity{Name: endPrefix + stream, ID: created.UTC().Format(time.RFC3339Nano)}
+}
+
+// Acknowledged implements broker.Readable.
+func (Broker) Acknowledged(name string, end []byte) []broker.Identity {
+	if stream, saved, ok := parseEnd(name, end); ok {
+		return []broker.Identity{identity(stream, saved.Created)}
+	}
+	return nil
+}
+
+// IDs implements broker.Reader. A subject has the ID of the stream that it was last found in.
+func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {
+	ids, byStream := map[string]string{}, map[string]string{}
+	for _, name := range names {
+		stream, ok := strings.CutPrefix(name, endPrefix)
+		if !ok {
+			stream = r.streamOf[name]
+		}
+		if stream == "" {
+			continue
+		}
+		if byStream[stream] == "" {
+			info, err := r.Info(ctx, stream)
+			if err != nil {
+				return nil, err
+			}
+			byStream[stream] = broker.Deleted
+			if info != nil {
+				byStream[stream] = identity(stream, info.Created).ID
+			}
+		}
+		ids[name] = byStream[stream]
+	}
+	return ids, nil
 }
 
 // Ends implements broker.Audited.
@@ -124,11 +167,12 @@ func (a *audit) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.Stream
 	switch {
 	case acknowledged == 0:
 	case !created.Equal(e.created):
-		a.rewind(e, 0, acknowledged, fmt.Sprintf("was deleted after it had acknowledged sequence %d", acknowledged))
+		what := fmt.Sprintf("was deleted after it had acknowledged sequence %d", acknowledged)
+		a.rewind(e, 0, broker.Loss{What: what, Events: acknowledged, Deleted: identity(e.stream, e.created)})
 	case info.State.LastSeq < acknowledged:
 		a.shortened(e, acknowledged, info.State.LastSeq)
 	case last != nil && last.Header.Get(jetstream.MsgIDHeader) != id && e.last.Load() >= acknowledged:
-		a.rewind(e, 0, 1, fmt.Sprintf("has lost sequence %d and maybe more, and has other messages in their place", acknowledged))
+		a.rewind(e, 0, broker.Loss{What: fmt.Sprintf("has lost sequence %d and maybe more, and has other messages in their place", acknowledged), Events: 1})
 	}
 	e.created = created
 	return info, nil
@@ -138,12 +182,13 @@ func (a *audit) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.Stream
 // The caller holds a.mu.
 func (a *audit) shortened(e *end, from, to uint64) {
 	if from <= e.last.Load() || from > e.rewound {
-		a.rewind(e, to, from-to, fmt.Sprintf("has lost the sequences %d to %d", to+1, from))
+		a.rewind(e, to, broker.Loss{What: fmt.Sprintf("has lost the sequences %d to %d", to+1, from), Events: from - to})
 	}
 }
 
-func (a *audit) rewind(e *end, to, events uint64, what string) {
-	a.lost(broker.Loss{What: "stream " + e.stream + " " + what, Events: events})
+func (a *audit) rewind(e *end, to uint64, l broker.Loss) {
+	l.What = "stream " + e.stream + " " + l.What
+	a.lost(l)
 	e.rewound, e.id = e.last.Swap(to), ""
 }
 

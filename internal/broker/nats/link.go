@@ -57,6 +57,10 @@ type link struct {
 	scratch []byte
 	encoder encoder
 
+	// Prepare uses these.
+	using func(context.Context, broker.Identity) error // may be nil
+	used  *target                                      // of its last call
+
 	// Send uses these.
 	msg    nats.Msg
 	values []string
@@ -93,7 +97,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 	}
 	l := &link{
 		Conn: c, audit: newAudit(cfg), maxPayload: c.MaxPayload(), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, scope: []byte(b.Database),
-		msg: nats.Msg{Header: nats.Header{}}, inbox: c.nc.NewInbox() + ".", waiting: map[uint64]*message{}, doubts: make(chan doubt, maxSent),
+		msg: nats.Msg{Header: nats.Header{}}, inbox: c.nc.NewInbox() + ".", waiting: map[uint64]*message{}, doubts: make(chan doubt, maxSent), using: cfg.Using,
 	}
 	l.targets = targets{conn: c, audit: l.audit, log: b.Log, byName: map[string]*target{}, byTopic: map[string]lookup{}}
 	if !cfg.Resumes {
@@ -142,6 +146,12 @@ func (l *link) Prepare(ctx context.Context, m *message, ev *decode.Event) error 
 	}
 	if err == nil && t.tooSmallFor(size) {
 		return route.Reject(route.Refused, "it has %d bytes with its headers, max_msg_size of stream %s allows %d", size, t.Config.Name, t.Config.MaxMsgSize)
+	}
+	if err == nil && t != nil && t != l.used && l.using != nil {
+		if err := l.using(ctx, identity(t.Config.Name, t.Created)); err != nil {
+			return err
+		}
+		l.used = t
 	}
 	return err
 }

@@ -52,6 +52,10 @@ func (p *postgres) checkBook(ctx context.Context) {
 	if err := book.Omission.CheckSettled(); err != nil {
 		p.take(finding.List{{Status: Note, Name: "left-out rows", Why: "`walferry prune` deletes nothing", Err: err}})
 	}
+	if why := book.WhyLost(); why != "" {
+		p.add(Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle(p.wiring))
+		return
+	}
 	var unproven []string
 	for _, t := range p.wiring.Database.Outbox {
 		if !book.Whole(t.Table) {

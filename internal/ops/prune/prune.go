@@ -56,6 +56,9 @@ func Run(ctx context.Context, o Options) error {
 		if err := book.Omission.CheckSettled(); err != nil {
 			return err
 		}
+		if why := book.WhyLost(); why != "" {
+			o.Say(why + ", so no row counts as delivered")
+		}
 		horizon, _, _ := table.SnapshotLimits(snapshot)
 		return o.pruneTables(ctx, conn.Config(), server, horizon, &judge{Book: book})
 	}))
@@ -64,6 +67,10 @@ func Run(ctx context.Context, o Options) error {
 // AssumeDelivered records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.
 func AssumeDelivered(ctx context.Context, o Options) error {
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		lost, err := delivery.LostTopics(ctx, o.Options)
+		if err != nil {
+			return err
+		}
 		snapshot, streak, err := o.awaitBridge(ctx, conn, "settle")
 		if err != nil {
 			return err
@@ -73,6 +80,7 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 			return err
 		}
 		s := delivery.NewSettlement(o.Options, snapshot, expired)
+		s.Lost = lost
 		if err := s.Save(ctx, o.Options, streak); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/poll"
@@ -20,13 +21,19 @@ type account struct {
 	streak   *delivery.Streak
 	book     *delivery.Book
 	guard    *delivery.Guard
-	polled   bool // the tables are polled, or were
-	unbroken bool // the bridge itself has passed all rows of the snapshot
+	lost     []broker.Identity // see delivery.Settlement.Lost
+	polled   bool              // the tables are polled, or were
+	unbroken bool              // the bridge itself has passed all rows of the snapshot
 
 	// found has the rows that are owed, and left those of them that a repair does not publish.
 	found, left  *delivery.Settlement
 	contradicted bool  // a row is missing that is recorded as delivered
 	divertible   int64 // rows that on_poison makes dead letters of
+}
+
+func (w *run) findLostTopics(ctx context.Context) (err error) {
+	w.lost, err = delivery.LostTopics(ctx, w.o.Options)
+	return err
 }
 
 // openBook reads the dead letters, the record of what was streamed, and past snapshots. These help to tell missing records from expired ones.
@@ -124,6 +131,7 @@ func (w *run) settle(ctx context.Context) error {
 	if w.repairs() {
 		result = w.left
 	}
+	result.Lost = w.lost
 	if err := result.Save(ctx, w.o.Options, w.streak); err != nil {
 		w.hints = append(w.hints, fmt.Sprintf("`walferry prune` does not learn of this result: %v", bridge.Explain(w.o.Database.Name, err)))
 	}

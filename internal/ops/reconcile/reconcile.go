@@ -118,7 +118,7 @@ func (w *run) run(ctx context.Context) (err error) {
 	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.Options), wiring.SharesIDs(w.o.Options)
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
-	return ops.Steps(ctx, w.open, w.waitForSlot, w.openBook, w.readTables, w.readTopics, w.compare, w.reportDefects, w.settle)
+	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.readTables, w.readTopics, w.compare, w.reportDefects, w.settle)
 }
 
 // open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.

@@ -24,7 +24,7 @@ func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command
 	o := w.o.Options
 	return publish.Start(ctx, publish.Options{
 		Options: o, Rules: publish.Rules{Parked: w.book.Keys, Guard: w.guard}, Server: w.server, Late: true, Book: w.book,
-		Open: publish.To(wiring.Broker(o), wiring.PublishingRows(o)), Fail: fail, Timeout: w.o.Timeout,
+		Open: publish.To(wiring.Broker(o), delivery.Noting(o, wiring.PublishingRows(o))), Fail: fail, Timeout: w.o.Timeout,
 	})
 }
 

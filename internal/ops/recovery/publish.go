@@ -40,7 +40,7 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	}
 	out, err := publish.Start(ctx, publish.Options{
 		Options: o, Rules: publish.Rules{Parked: r.book.Keys, Guard: guard}, Server: r.primary, Late: late, Book: r.book,
-		Open: publish.To(wiring.Broker(o), cfg), Fail: fail, Timeout: publish.Timeout,
+		Open: publish.To(wiring.Broker(o), delivery.Noting(o, cfg)), Fail: fail, Timeout: publish.Timeout,
 	})
 	if err != nil {
 		return err

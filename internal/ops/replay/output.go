@@ -60,7 +60,9 @@ func (r *run) sinkConfig() (broker.Config, error) {
 	if r.Lines == nil {
 		cfg.Route.Headers = append(cfg.Route.Headers, route.Header{Key: event.HeaderReplay, Value: []byte(r.report.ID)})
 	}
-	if !r.Target.InPlace {
+	if r.Target.InPlace {
+		cfg = delivery.Noting(r.Options.Options, cfg)
+	} else {
 		if reason := route.IllegalTopic(r.Target.Prefix + "x"); reason != "" {
 			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
@@ -109,8 +110,10 @@ func (s *switchover) writeCheckpoint(ctx context.Context) error {
 		return err
 	}
 	streak.Recovered(0, s.snapshot.XIDs, true, 0)
+	values := s.account.book.HandOver(o, s.account.owed)
+	maps.Copy(values, s.account.omission.Values(o))
 	streak.Except(s.account.owed)
-	if err := store.Write(ctx, s.account.omission.Values(o)); err != nil {
+	if err := store.Write(ctx, values); err != nil {
 		return fmt.Errorf("record the rows that polling has left alone: %w", err)
 	}
 	if err := wiring.UseSources(ctx, o, store.Values(), server, s.publication); err != nil {

@@ -97,7 +97,7 @@ func (s *switchover) publish(ctx context.Context) error {
 	book.Keys.Passed()
 	out, err := publish.Start(ctx, publish.Options{
 		Options: o, Rules: publish.Rules{Parked: book.Keys}, Server: s.server, Book: book,
-		Open: publish.To(wiring.Broker(o), wiring.PublishingRows(o)), Fail: fail, Timeout: s.Timeout,
+		Open: publish.To(wiring.Broker(o), delivery.Noting(s.wal, wiring.PublishingRows(o))), Fail: fail, Timeout: s.Timeout,
 	})
 	if err != nil {
 		return err

@@ -5,8 +5,10 @@ package tail
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -68,28 +70,47 @@ func Run(ctx context.Context, o Options) error {
 	return nil
 }
 
+// place is how far tail has read the broker.
+type place struct {
+	next  broker.Offsets    // nil before the first look
+	ids   map[string]string // of the topics in next
+	since time.Time
+}
+
 func (r *run) followBroker(ctx context.Context) error {
+	at := &place{ids: map[string]string{}, since: r.Since}
+	for ctx.Err() == nil {
+		if err := r.followTopics(ctx, at); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// followTopics returns nil when ctx ends or a topic is deleted. A client does not follow a name to another topic, so it needs a new reader then.
+func (r *run) followTopics(ctx context.Context, at *place) error {
 	reader, err := wiring.NewReader(ctx, r.Options.Options, broker.Patience{Timeout: patience, Say: r.Say})
 	if err != nil {
 		return err
 	}
 	defer reader.Close()
-	next, since := broker.Offsets{}, r.Since
-	for first, tick := true, time.Tick(lookEvery); ; first = false {
-		ends, err := wiring.EventEnds(ctx, r.Options.Options, reader, r.Topics)
-		if err != nil {
-			return err
+	for tick := time.Tick(lookEvery); ; {
+		ends, readErr := wiring.EventEnds(ctx, r.Options.Options, reader, r.Topics)
+		if deleted, err := r.forgetDeleted(ctx, reader, at, ends); deleted || err != nil || readErr != nil {
+			return unless(deleted, cmp.Or(readErr, err))
 		}
-		if first {
-			if since.IsZero() {
-				next = ends
+		if at.next == nil {
+			at.next = broker.Offsets{}
+			if at.since.IsZero() {
+				at.next = ends
 			}
 			r.Say("following " + wiring.Broker(r.Options.Options).Traits().Name)
 		}
-		if err := r.catchUp(ctx, reader, next, ends, since); err != nil {
-			return err
+		if err := r.catchUp(ctx, reader, at.next, ends, at.since); err != nil {
+			deleted, _ := r.forgetDeleted(ctx, reader, at, nil) // err says more
+			return unless(deleted && !errors.Is(err, errEnough), err)
 		}
-		since = time.Time{}
+		at.since = time.Time{}
 		select {
 		case <-ctx.Done():
 			return nil
@@ -98,7 +119,37 @@ func (r *run) followBroker(ctx context.Context) error {
 	}
 }
 
-// catchUp shows the records from next on, and moves next to ends, or beyond.
+func unless(explained bool, err error) error {
+	if explained {
+		return nil
+	}
+	return err
+}
+
+// forgetDeleted notes the IDs of the topics in ends. It forgets the offsets of each topic that has another ID than before, or none, and says so.
+func (r *run) forgetDeleted(ctx context.Context, reader broker.Reader, at *place, ends broker.Offsets) (deleted bool, _ error) {
+	names := slices.Collect(maps.Keys(at.ids))
+	for p := range ends {
+		if p.Number == 0 && at.ids[p.Topic] == "" {
+			names = append(names, p.Topic)
+		}
+	}
+	now, err := reader.IDs(ctx, names)
+	for topic, id := range now {
+		if was := at.ids[topic]; was != "" && was != id {
+			deleted = true
+			maps.DeleteFunc(at.next, func(p broker.Partition, _ int64) bool { return p.Topic == topic })
+			r.Say("topic " + topic + " was deleted: a new topic with its name is shown from its beginning")
+		}
+		at.ids[topic] = id
+		if id == broker.Deleted {
+			delete(at.ids, topic)
+		}
+	}
+	return deleted, err
+}
+
+// catchUp shows the records from next on, and moves next to ends, or beyond. After an error, next follows the last record that was shown.
 func (r *run) catchUp(ctx context.Context, reader broker.Reader, next, ends broker.Offsets, since time.Time) error {
 	var topics []string
 	for p, end := range ends {
@@ -109,14 +160,17 @@ func (r *run) catchUp(ctx context.Context, reader broker.Reader, next, ends brok
 	if topics == nil {
 		return nil
 	}
-	err := reader.Read(ctx, broker.Range{Topics: topics, Since: since, From: next}, func(k *broker.Stored) error {
-		ends[k.Place()] = max(ends[k.Place()], k.Offset+1)
+	err := reader.Read(ctx, broker.Range{Topics: topics, Since: since, From: maps.Clone(next)}, func(k *broker.Stored) error {
+		next[k.Place()] = k.Offset + 1
 		return r.show(&k.Message, &k.Partition, &k.Offset)
 	})
+	if err != nil {
+		return err
+	}
 	for p, end := range ends {
 		next[p] = max(next[p], end)
 	}
-	return err
+	return nil
 }
 
 // show shows a message if it is an event that is wanted.

@@ -1,0 +1,162 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wiring"
+)
+
+// An acknowledgement proves delivery only while the topic that gave it exists. The identities of those topics are stored in two places: in the
+// ends that the bridge writes with its progress, and in a note for each topic that has got events in another way.
+
+// topicKey is part of the key of such a note: checkpoint key + topicKey + hash. Each identity has its own, so no writer replaces another's.
+const topicKey = "/topic/1/"
+
+func topicNote(key string, t broker.Identity) (string, []byte) {
+	value, _ := json.Marshal(t) // marshaling strings cannot fail
+	return key + topicKey + state.Hash(value)[:16], value
+}
+
+// Noting returns cfg for a sink that notes each topic before it sends an event there. Use it if the sink's events count as delivered, and its ends
+// are not stored together with that fact.
+func Noting(o wiring.Options, cfg broker.Config) broker.Config {
+	store := wiring.State(o)
+	if store == nil {
+		return cfg
+	}
+	var stored state.Values
+	noted := map[broker.Identity]bool{}
+	cfg.Using = func(ctx context.Context, t broker.Identity) (err error) {
+		if noted[t] {
+			return nil
+		}
+		if stored == nil {
+			stored, err = store.Read(ctx)
+		}
+		if key, value := topicNote(o.CheckpointKey(), t); err == nil && stored[key] == nil {
+			err = state.Put(ctx, store, key, value)
+		}
+		if err != nil {
+			return fmt.Errorf("note the identity of %s in %s: %w", Title(t), store.Place(), err)
+		}
+		noted[t] = true
+		return nil
+	}
+	return cfg
+}
+
+// Title returns what people call a topic or a stream.
+func Title(t broker.Identity) string {
+	if kind, name, ok := strings.Cut(t.Name, ":"); ok {
+		return kind + " " + name
+	}
+	return "topic " + t.Name
+}
+
+// notedTopics returns the topics of which values has a note.
+func notedTopics(key string, values state.Values) (topics []broker.Identity) {
+	for k, value := range values {
+		var t broker.Identity
+		if strings.HasPrefix(k, key+topicKey) && json.Unmarshal(value, &t) == nil && t.ID != "" {
+			topics = append(topics, t)
+		}
+	}
+	return topics
+}
+
+// usedTopics returns the topics that have acknowledged events according to values. It returns none if the broker cannot be asked about them.
+func usedTopics(o wiring.Options, values state.Values) []broker.Identity {
+	b, ok := wiring.Broker(o).(broker.Readable)
+	if !ok {
+		return nil
+	}
+	topics := notedTopics(o.CheckpointKey(), values)
+	for key, value := range values {
+		if name, ok := strings.CutPrefix(key, o.CheckpointKey()+checkpoint.EndKey); ok {
+			topics = append(topics, b.Acknowledged(name, value)...)
+		}
+	}
+	slices.SortFunc(topics, func(a, b broker.Identity) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	return slices.Compact(topics)
+}
+
+// missing returns the topics that the broker does not show. It also returns the present ID of each name of which the broker tells.
+func missing(ctx context.Context, o wiring.Options, topics []broker.Identity) ([]broker.Identity, map[string]string, error) {
+	if len(topics) == 0 {
+		return nil, nil, nil
+	}
+	reader, err := wiring.NewReader(ctx, o, broker.Patience{Timeout: time.Minute})
+	if reader == nil {
+		return nil, nil, err
+	}
+	defer reader.Close()
+	var names []string
+	for _, t := range topics {
+		names = append(names, t.Name)
+	}
+	slices.Sort(names)
+	now, err := reader.IDs(ctx, slices.Compact(names))
+	if err != nil {
+		return nil, nil, fmt.Errorf("check that the topics of delivered events still exist: %w", err)
+	}
+	return slices.DeleteFunc(slices.Clone(topics), func(t broker.Identity) bool { return now[t.Name] == t.ID }), now, nil
+}
+
+func without(topics, others []broker.Identity) []broker.Identity {
+	return slices.DeleteFunc(slices.Clone(topics), func(t broker.Identity) bool { return slices.Contains(others, t) })
+}
+
+// LostTopics returns the value for Settlement.Lost. Call it before the Settlement's snapshot is taken: these topics then have no row that it does not see.
+func LostTopics(ctx context.Context, o wiring.Options) ([]broker.Identity, error) {
+	store := wiring.State(o)
+	if store == nil {
+		return nil, nil
+	}
+	values, err := store.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	lost, _, err := missing(ctx, o, usedTopics(o, values))
+	return lost, err
+}
+
+// DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor settled.
+func DeletedTopics(ctx context.Context, o wiring.Options, values state.Values) ([]broker.Identity, error) {
+	var (
+		r record
+		s Settlement
+	)
+	key := o.CheckpointKey()
+	_, _ = json.Unmarshal(values[key+streakKey], &r), json.Unmarshal(values[key+settledKey], &s) // if one is unreadable, it settles nothing
+	lost, now, err := missing(ctx, o, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
+	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return now[t.Name] == "" }), err
+}
+
+// WhyLost says that the topic of delivered events is gone, or returns "". Until a command has settled that, no row counts as delivered.
+func (b *Book) WhyLost() string {
+	if len(b.lost) == 0 {
+		return ""
+	}
+	return Title(b.lost[0]) + " was deleted after it had acknowledged events, or walferry may not see it any more"
+}
+
+// HandOver passes on what b knows of topics to o, which continues with another checkpoint. s must owe each row that b does not prove. HandOver
+// completes s, and returns the values to store for o.
+func (b *Book) HandOver(o wiring.Options, s *Settlement) state.Values {
+	s.Lost = slices.Concat(b.streak.Lost, b.lost)
+	values := state.Values{}
+	for _, t := range b.topics {
+		key, value := topicNote(o.CheckpointKey(), t)
+		values[key] = value
+	}
+	return values
+}

@@ -1,0 +1,38 @@
+package nats
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// With polling, prune needs no bridge, so nobody else may have noticed the loss.
+func TestPruneAndTailSeeAReplacedStream(t *testing.T) {
+	t.Parallel()
+	w, s := shared(t), site.New(t)
+	s.Configure(`databases: [{name: $NAME, dsn: '$DSN', source: poll, outbox: [{table: outbox, time_column: created_at, topic: '` + w.name + `.{aggregatetype}'}]}]
+sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
+	s.Do(0, "init")
+	bridge := s.Run()
+	insert(s, 1, 2)
+	w.awaitMessages(2)
+	bridge.Stop()
+	tail := s.Start("tail")
+	tail.AwaitOutput("following")
+	for range 2 { // only the repair has published to the second stream
+		must(t, w.js.DeleteStream(t.Context(), w.name))
+		s.Do(0, "init", "created stream")
+		s.Do(0, "prune --keep 1ms", "stream "+w.name+" was deleted", "deleted 0 rows")
+		counts(s, 0, "--repair", map[string]int{"repaired": 2})
+	}
+	tail.AwaitOutput("was deleted")
+	tail.AwaitOutput(w.name + ".order")
+	site.Await(t, "prune to delete the repaired rows", func() error {
+		s.Do(0, "reconcile --repair")
+		if said := s.Do(0, "prune --keep 1ms"); s.Query("SELECT count(*) FROM outbox") != "0" {
+			return errors.New(said)
+		}
+		return nil
+	})
+}
