@@ -54,7 +54,7 @@ databases:
 
     # Outbox tables. Required unless logical messages are on.
     outbox:
-      - # schema.table, exactly as the catalog has it, without quotes; a bare name is in public. Required.
+      - # schema.table, with the case that the catalog has, and with or without the quotes of SQL; a bare name is in public. Required.
         # * stands for any text: "*.outbox" is the table outbox in each schema, also in later ones. docs/events.md has examples.
         table: public.outbox
 

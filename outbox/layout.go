@@ -19,6 +19,15 @@ const (
 
 var roles = [...]string{"id", "aggregatetype", "aggregateid", "type", "payload"}
 
+// unquote returns a name without the double quotes of SQL, if it is in them.
+func unquote(name string) string {
+	inner := strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(name, `"`), `"`), `""`, `"`)
+	if inner != "" && name == `"`+strings.ReplaceAll(inner, `"`, `""`)+`"` {
+		return inner
+	}
+	return name
+}
+
 // layOut sets the table, its columns and the topic from the configuration.
 func (w *Writer) layOut() error {
 	switch {
@@ -31,6 +40,7 @@ func (w *Writer) layOut() error {
 		if schema, table, ok := strings.Cut(w.table, "."); ok {
 			w.schema, w.table = schema, table
 		}
+		w.schema, w.table = unquote(w.schema), unquote(w.table)
 	}
 	w.columns = slices.Clone(roles[:])
 	for name, column := range w.cfg.Columns {

@@ -44,7 +44,7 @@ type Event struct {
 // Config says where a [Writer] writes events. The zero value is right for the table that `walferry init` creates. Where an option of
 // walferry.yaml is named, both must agree.
 type Config struct {
-	// Table is databases.outbox.table: schema.table, without quotes. A name without a schema is in public. Empty: public.outbox.
+	// Table is databases.outbox.table: schema.table, with or without the quotes of SQL. A name without a schema is in public. Empty: public.outbox.
 	Table string
 
 	// Columns is databases.outbox.columns: the names of id, aggregatetype, aggregateid, type and payload, where they differ. "" says that

@@ -96,6 +96,18 @@ func TestNewRejects(t *testing.T) {
 	}
 }
 
+func TestTableInQuotes(t *testing.T) {
+	for table, want := range map[string]string{`"App"."DomainEvent"`: `"App"."DomainEvent"`, `"a""b"`: `"public"."a""b"`, `"a`: `"public"."""a"`} {
+		w, err := outbox.New(outbox.Config{Table: table})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := w.Schema(); !strings.Contains(got, want+" (") {
+			t.Errorf("got %s, want the table %s", got, want)
+		}
+	}
+}
+
 func TestNewID(t *testing.T) {
 	before := time.Now().UnixMilli()
 	id, other := outbox.NewID(), outbox.NewID()

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/sample"
 )
 
@@ -38,8 +38,9 @@ func routeCommand() *cobra.Command {
 			s.Table = db.Outbox[0].Table
 		case (s.Table == "") == (s.Prefix == ""):
 			return &usageError{errors.New("say where the sample comes from, with either --table or --prefix")}
-		case !strings.Contains(s.Table, "."):
-			s.Table = "public." + s.Table
+		case s.Table != "":
+			schema, table, _ := input.Table(s.Table) // a pattern may match a name with a dot
+			s.Table = schema + "." + table
 		}
 		switch *from {
 		case "":

@@ -107,7 +107,7 @@ type Retain struct {
 
 // Outbox is one outbox table and the topic its rows go to.
 type Outbox struct {
-	// Table is schema.table, spelled exactly as in the catalog, without quotes. Required. If the schema is omitted, parsing adds "public.".
+	// Table is schema.table, with the case that the catalog has. Required. Parsing removes the quotes of SQL, and adds "public." if there is no schema.
 	// In both parts, * stands for any text.
 	Table string `yaml:"table,required"`
 	Routing

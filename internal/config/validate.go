@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/route"
 )
 
@@ -108,12 +109,8 @@ func (d *document) connection(path string, db *Database) string {
 }
 
 func (d *document) table(path string, outbox *Outbox) {
-	schema, table, qualified := strings.Cut(outbox.Table, ".")
-	if !qualified {
-		schema, table = "public", outbox.Table
-	}
-	valid := isIdentifier(schema) && isIdentifier(table) && !strings.Contains(table, ".")
-	d.must(valid, path, "be schema.table such as public.outbox, each part 1 to 63 bytes")
+	schema, table, ok := input.Table(outbox.Table)
+	d.must(ok && isIdentifier(schema) && isIdentifier(table), path, "be schema.table such as public.outbox, each part 1 to 63 bytes")
 	outbox.Table = schema + "." + table
 }
 

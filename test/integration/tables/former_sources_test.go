@@ -182,18 +182,18 @@ func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
 	d.Exec(`CREATE TABLE "OutboxMessages" ` + world.DeskTable + `; CREATE PUBLICATION walferry FOR ALL TABLES`)
 	d.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", d.Prefix)
 	d.Exec(`INSERT INTO "OutboxMessages" VALUES (1, 'k', '1')`)
-	for _, name := range []string{"public.outbox*", "public.outboxmessages", `public."OutboxMessages"`, `"Public".OutboxMessages`} {
+	for _, name := range []string{"public.outbox*", "public.outboxmessages", `public."outboxMessages"`, `public."OutboxMessages`, `"Public".OutboxMessages`} {
 		list(d, "", "table: '"+name+"'")
 		for _, command := range []string{"init --no-backfill", "run --adopt-slot", "doctor"} {
 			d.Do(1, command, "table public.OutboxMessages is not published", "differs only by case or quotes")
 		}
 	}
-	list(d, "", `table: 'public."Other"'`)
+	list(d, "", `table: 'public."Other'`)
 	d.Do(1, "init", "without quotes")
 	if n := d.Query("SELECT count(*)::text FROM pg_tables WHERE schemaname = 'public'"); n != "1" {
 		t.Errorf("%s tables, want 1", n)
 	}
-	list(d, "", "table: public.OutboxMessages", "table: 'none.*'")
+	list(d, "", `table: 'public."OutboxMessages"'`, "table: 'none.*'")
 	d.Do(0, "run --adopt-slot --until-lsn "+d.WALEnd(), "no table matches")
 	d.MustHave("1")
 	if problems, all := d.Doctor(0); len(problems) == 0 || !strings.Contains(all, "no table matches the pattern none.*") {
