@@ -94,6 +94,9 @@ databases:
         # have no order. false: such a row can never be published.
         allow_null_key: false
 
+        # The key, if aggregateid is a bytea column: bytes, or hex, the text that Postgres prints. A change moves keys to other partitions.
+        bytea_key: hex
+
         # Which payloads become tombstones, records without a value: on_null, on_empty (NULL or no bytes), or never.
         tombstones: on_null
 
@@ -167,7 +170,7 @@ databases:
       # Only messages with this prefix are events, for example outbox. "": none are. Any database role can write messages.
       prefix: ""
 
-      # As above, and so are all other keys of a table but table, order_column, time_column and former_columns.
+      # As above, and so are all other keys of a table but table, order_column, time_column, former_columns and bytea_key.
       topic: outbox.event.{aggregatetype}
 
     # walferry stops at a row or message that an earlier configuration would have published, and at a table whose name differs from

@@ -33,6 +33,8 @@ type Source struct {
 	Rename  func(topic string) string // if not nil, changes the name that Topic gives; its results are cached
 	Allowed []string                  // patterns for decode.Match; if there are any, the topic must match one
 	Steps   []Step                    // run in this order
+	// KeyBytes decodes the aggregate ID of a row if its column is a bytea. Otherwise the key is the text that Postgres prints.
+	KeyBytes bool
 	// ClaimCheck replaces the value of a message that is too large with a reference to its row. The steps then see a NULL payload.
 	ClaimCheck bool
 	// Format, if not nil, is the last step. For a claim check, it sees a NULL payload, and the reference as the value.
@@ -90,9 +92,9 @@ func (m *Message) Add(key string, value []byte) {
 
 // Router turns events into messages. It is not safe for concurrent use.
 type Router struct {
-	cfg           Config
-	topics        []map[string]string // caches checked names of topics, by source index and then by what the template gives
-	name, payload []byte              // scratch space for a topic's name, and for a decoded bytea
+	cfg                Config
+	topics             []map[string]string // caches checked names of topics, by source index and then by what the template gives
+	name, key, payload []byte              // scratch space for a topic's name, and for decoded bytea values
 }
 
 // New returns a Router.
@@ -101,7 +103,7 @@ func New(cfg Config) *Router {
 	for i := range topics {
 		topics[i] = map[string]string{}
 	}
-	return &Router{cfg: cfg, topics: topics, payload: []byte{}}
+	return &Router{cfg: cfg, topics: topics, key: []byte{}, payload: []byte{}}
 }
 
 // Fill builds the message for ev in m. It copies the event's bytes into m.Buffer, so m shares no memory with ev. If the event can never be
@@ -134,11 +136,13 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 // draft fills m with bytes that belong to the event and to the steps, and returns the size of the message. reference is nil, or the
 // value of a claim check.
 func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, reference []byte) (size int, err error) {
-	m.Partition, m.Time, m.Key, m.Value, m.Headers = AnyPartition, ev.Committed, ev.AggregateID, ev.Payload, m.Headers[:0]
+	m.Partition, m.Time, m.Value, m.Headers = AnyPartition, ev.Committed, ev.Payload, m.Headers[:0]
 	m.Claimed = reference != nil
+	if m.Key, err = rt.Key(ev); err != nil {
+		return 0, err
+	}
 	if ev.PayloadHex && ev.Payload != nil {
-		digits, ok := bytes.CutPrefix(ev.Payload, []byte(`\x`))
-		if rt.payload, err = hex.AppendDecode(rt.payload[:0], digits); !ok || err != nil {
+		if !decodeBytea(&rt.payload, ev.Payload) {
 			return 0, Reject(Invalid, "the bytea payload is not in hex form")
 		}
 		m.Value = rt.payload
@@ -166,6 +170,25 @@ func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, refer
 		err = source.Format(ctx, m, ev)
 	}
 	return m.size(), err
+}
+
+// Key returns the key that the message of ev starts with. It is valid until the next call of Key or Fill.
+func (rt *Router) Key(ev *decode.Event) ([]byte, error) {
+	if !rt.cfg.Sources[ev.Source].KeyBytes || ev.AggregateID == nil || ev.Layout.Types[decode.RoleAggregateID].OID != decode.ByteaOID {
+		return ev.AggregateID, nil
+	}
+	if !decodeBytea(&rt.key, ev.AggregateID) {
+		return nil, Reject(Invalid, "the bytea key is not in hex form")
+	}
+	return rt.key, nil
+}
+
+// decodeBytea overwrites *buffer with the bytes of a bytea, and reports whether text is in Postgres' hex form.
+func decodeBytea(buffer *[]byte, text []byte) bool {
+	digits, ok := bytes.CutPrefix(text, []byte(`\x`))
+	decoded, err := hex.AppendDecode((*buffer)[:0], digits)
+	*buffer = decoded
+	return ok && err == nil
 }
 
 // freeFraming is how many bytes the names and lengths of a message's headers may take before they count towards its size. A sink leaves

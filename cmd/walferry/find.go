@@ -30,7 +30,7 @@ func findCommand() *cobra.Command {
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	var o find.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "read only these `topics`; * stands for any text")
-	key := cmd.Flags().String("key", "", "the event's `key`, which tells its partition")
+	key := keyFlag(cmd, "the event's `key`, which tells its partition")
 	since := cmd.Flags().String("since", "", "read the records from this `time` on, such as 2h or 2026-01-31T12:00:00Z")
 	cmd.Flags().BoolVar(&o.All, "all", false, "read every record, and list duplicates too")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 30*time.Second, "wait for each server for this `duration` at most")
@@ -41,9 +41,6 @@ func findCommand() *cobra.Command {
 		}
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
-		}
-		if cmd.Flags().Changed("key") {
-			o.Key = []byte(*key)
 		}
 		cfg, databases, err := chosen(*path, *name, needsNothing)
 		if err != nil {
@@ -56,7 +53,7 @@ func findCommand() *cobra.Command {
 		}
 		reports := make([]*find.Report, len(databases))
 		for i, db := range databases {
-			o.Options = options(cfg, db)
+			o.Options, o.Key = options(cfg, db), key(db)
 			if reports[i], err = find.Run(ctx, o); err != nil {
 				return err
 			}

@@ -26,7 +26,7 @@ func tailCommand() *cobra.Command {
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	var o tail.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
-	key := cmd.Flags().String("key", "", "only events with this `key`")
+	key := keyFlag(cmd, "only events with this `key`")
 	since := cmd.Flags().String("since", "", "begin at this `time`, such as 10m or 2026-01-31T12:00:00Z")
 	count := cmd.Flags().Uint32("count", 0, "end after this `number` of events")
 	asJSON := cmd.Flags().Bool("json", false, "print a line of JSON for each event")
@@ -34,13 +34,11 @@ func tailCommand() *cobra.Command {
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
 		}
-		if cmd.Flags().Changed("key") {
-			o.Key = []byte(*key)
-		}
 		cfg, db, err := chosenOne(*path, *name, needsNothing)
 		if err != nil {
 			return err
 		}
+		o.Key = key(db)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.Options, o.Count = options(cfg, db), int(*count)

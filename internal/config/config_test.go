@@ -64,7 +64,7 @@ func write(t *testing.T, name, text string) string {
 func TestMinimumHasDefaults(t *testing.T) {
 	routing := Routing{
 		Columns: Columns{"id", "aggregatetype", "aggregateid", "type", "payload"},
-		Topic:   "outbox.event.{aggregatetype}", Tombstones: "on_null", OnPoison: "halt",
+		Topic:   "outbox.event.{aggregatetype}", ByteaKey: "hex", Tombstones: "on_null", OnPoison: "halt",
 		Format: Payload, Schema: Schema{Subject: "{topic}-value"},
 	}
 	want := &Config{

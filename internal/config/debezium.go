@@ -31,7 +31,7 @@ func (d *document) debezium(path string, c *Config, r *Routing) {
 	}
 	o := debezium.Parse(r.Debezium, func(key, problem string) { d.errorf(block+key, "%s", problem) })
 	r.DebeziumOptions, r.Topic, r.AllowNullKey = o, o.Topic, true
-	replaced := []string{"topic", "headers", "allow_null_key", "tombstones", "format", "schema", "columns.version"}
+	replaced := []string{"topic", "headers", "allow_null_key", "bytea_key", "tombstones", "format", "schema", "columns.version"}
 	for role, column := range o.Roles {
 		r.Columns[decode.Role(role)], replaced = column, append(replaced, "columns."+role)
 	}

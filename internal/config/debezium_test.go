@@ -25,6 +25,7 @@ func TestDebeziumBlock(t *testing.T) {
 		{`table.fields.additional.placement: "a:header:walferry-source"`, "", "of walferry's own"},
 		{"runtime: server", ", format: envelope", "format must not be set together with debezium"},
 		{"runtime: server", ", schema: {type: avro}", "schema must not be set together with debezium"},
+		{"runtime: server", ", bytea_key: bytes", "bytea_key must not be set together with debezium"},
 		{"runtime: server", ", topic: a", "topic must not be set together with debezium"},
 		{"runtime: server", ", columns: {id: a}", "columns.id must not be set together with debezium"},
 	} {

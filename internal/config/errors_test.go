@@ -141,6 +141,10 @@ func TestValueErrors(t *testing.T) {
 			"w.yaml:2:5: databases[0].outbox must list a table if messages.prefix is empty: otherwise there is nothing to publish",
 		},
 		{"table", outbox("table: a.b.c"), `w.yaml:7:16: databases[0].outbox[0].table must be schema.table such as public.outbox, each part 1 to 63 bytes, not "a.b.c"`},
+		{
+			"bytea key of messages", "databases:\n  - {name: a, dsn: host=localhost, slot: s, publication: p, messages: {prefix: a, bytea_key: bytes}}\n" + kafka,
+			`w.yaml:2:94: databases[0].messages.bytea_key must be left out for logical messages, which have no bytea columns, not "bytes"`,
+		},
 		{"no table", outbox("topic: x"), "w.yaml:7:9: databases[0].outbox[0].table is required"},
 		{"empty table", outbox(`table: ""`), "w.yaml:7:16: databases[0].outbox[0].table is required"},
 		{

@@ -27,6 +27,8 @@ type Routing struct {
 	// AllowNullKey publishes events whose aggregate ID is NULL, as records without a key. Kafka spreads them over all partitions, so they have no
 	// order. Default false: such an event can never be published.
 	AllowNullKey bool `yaml:"allow_null_key" default:"false"`
+	// ByteaKey says what the key is if the aggregate ID is a bytea column: its bytes, or hex, the text that Postgres prints. Default hex.
+	ByteaKey string `yaml:"bytea_key" default:"hex" enum:"hex|bytes"`
 	// Tombstones says which payloads become records without a value: on_null, on_empty (NULL or no bytes), or never. Default on_null.
 	Tombstones string `yaml:"tombstones" default:"on_null" enum:"on_null|on_empty|never"`
 	// Format says what the value of a record is. Default payload: the payload as it is.
@@ -69,6 +71,9 @@ func (r *Routing) Policy(kind route.Kind) string {
 	}
 	return r.OnPoison
 }
+
+// KeyIsBytes reports whether a bytea column gives its bytes as the key.
+func (r *Routing) KeyIsBytes() bool { return r.ByteaKey == "bytes" }
 
 // MakesDeadLetters reports whether events may become dead letters without an operator's decision.
 func (r *Routing) MakesDeadLetters() bool {
@@ -164,6 +169,7 @@ func (d *document) routing(path string, c *Config, r *Routing, table bool) {
 		d.header(at, name)
 		d.must(isIdentifier(r.Headers[name]), at, columnName)
 	}
+	d.must(table || !r.KeyIsBytes(), path+".bytea_key", "be left out for logical messages, which have no bytea columns")
 	d.typeHeader(path+".type_header", c, r)
 	d.topic(path, c, r, table)
 	d.format(path, r, table)

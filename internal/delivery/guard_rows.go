@@ -109,7 +109,8 @@ func (g *Guard) message(ctx context.Context, router *route.Router, m *route.Mess
 	}
 	err := router.Fill(ctx, m, ev)
 	if _, poison := errors.AsType[*route.PoisonError](err); poison {
-		*m, err = route.Message{Topic: name, Key: ev.AggregateID, Value: ev.Payload, Headers: []route.Header{{Key: event.HeaderID, Value: ev.ID}}}, nil
+		*m = route.Message{Topic: name, Value: ev.Payload, Headers: []route.Header{{Key: event.HeaderID, Value: ev.ID}}}
+		m.Key, err = router.Key(ev)
 	}
 	return err == nil, err
 }

@@ -126,7 +126,7 @@ func (c *cloudEvents) addAttributes(m *route.Message, ev *decode.Event) (err err
 	m.Add("ce_source", c.source)
 	m.Add("ce_type", ev.Type)
 	m.Add(HeaderTime, c.time)
-	addOptional(m, "ce_subject", ev.AggregateID)
+	addOptional(m, "ce_subject", m.Key)
 	addOptional(m, "ce_dataversion", ev.Value(roleVersion))
 	if isString(parent) {
 		addOptional(m, "ce_traceparent", parent)

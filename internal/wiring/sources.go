@@ -33,7 +33,7 @@ func (o Options) source(r *config.Routing) (decode.Columns, route.Source) {
 	}
 	s := route.Source{
 		Allowed: r.AllowedTopics, ClaimCheck: r.OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck,
-		Steps: route.RoleSteps(columns, o.Kafka.PositionHeader),
+		Steps: route.RoleSteps(columns, o.Kafka.PositionHeader), KeyBytes: r.KeyIsBytes(),
 	}
 	s.Topic, _ = route.ParseTemplate(r.Topic, &columns) // config.Parse has checked it
 	if d := r.DebeziumOptions; d != nil {

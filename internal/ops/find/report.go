@@ -1,7 +1,10 @@
 package find
 
 import (
+	"encoding/json"
+	"fmt"
 	"time"
+	"unicode/utf8"
 
 	"github.com/walferry/walferry/internal/delivery"
 )
@@ -39,6 +42,16 @@ type Event struct {
 
 	state delivery.State
 	row   *row // nil if there is none, or it can never be published
+}
+
+// MarshalJSON writes a key that is not UTF-8 as Postgres prints a bytea, because a JSON string cannot have its bytes.
+func (e *Event) MarshalJSON() ([]byte, error) {
+	type plain Event
+	written := plain(*e)
+	if e.Key != nil && !utf8.ValidString(*e.Key) {
+		written.Key = new(fmt.Sprintf(`\x%x`, *e.Key))
+	}
+	return json.Marshal(written)
 }
 
 // Letter is the dead letter of an event.

@@ -230,9 +230,7 @@ func (f *fitting) chooseKey(key column) {
 	case key.Nullable:
 		f.say("note", "column %s may be NULL, so allow_null_key is set: such rows become records without a key, which have no order", key.Name)
 	}
-	if key.Kind == "bytea" {
-		f.say("warning", `column %s is a bytea: keys are published as Postgres prints them, \x and hex digits`, key.Name)
-	}
+	f.byteaKey = key.Kind == "bytea"
 }
 
 // report lists the choices, and then the notes.

@@ -22,7 +22,7 @@ type File struct {
 	columns                 config.Columns
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
-	nullKeys                bool
+	nullKeys, byteaKey      bool
 }
 
 // New returns the File for the table that `walferry init` creates. An empty argument selects an example.
@@ -80,6 +80,9 @@ func (f *File) YAML() string {
 	}
 	if f.nullKeys {
 		b.WriteString("        allow_null_key: true # records without a key have no order\n")
+	}
+	if f.byteaKey {
+		b.WriteString("        bytea_key: bytes # the default is hex, the text that Postgres prints\n")
 	}
 	line(8, "order_column", literal(f.orderColumn))
 	line(8, "time_column", f.timeColumn)
