@@ -149,6 +149,8 @@ databases:
           sent: ""
           # Another column, which gets the time when a status or a boolean is set.
           sent_at: ""
+          # An SQL condition that a pending row must also meet, such as available_at <= now(). Not with snapshot. "": none.
+          where: ""
 
         # What becomes of a row that can never be published. halt: the bridge of this database waits until somebody decides with
         # `walferry dlq`. dead_letter: the row goes to kafka.dead_letter_topic, and the events after it are published.

@@ -71,6 +71,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 		}
 		if p := r.Polling; p != nil {
 			printf(w, "  polling\t%s rows wait\tlease: %s\n", p.Waiting, cmp.Or(p.Holder, "free"))
+			if p.HeldBack > 0 {
+				printf(w, "  not due\t%s rows\tare held back by progress.where\n", p.HeldBack)
+			}
 		}
 		printGuard(w, r)
 		if b := r.Bridge; b != nil {

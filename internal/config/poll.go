@@ -53,6 +53,8 @@ type Progress struct {
 	Sent string `yaml:"sent"`
 	// SentAt is another column, which gets the time when a status or a boolean is set. Default "": none.
 	SentAt string `yaml:"sent_at"`
+	// Where is an SQL condition that a pending row must also meet. Other rows are held back until they do. Default "": none.
+	Where string `yaml:"where"`
 }
 
 // Marks reports whether delivered rows are updated or deleted.
@@ -156,6 +158,8 @@ func (d *document) progress(path string, t *Outbox) {
 	p.Column = cmp.Or(p.Column, map[string]string{BySnapshot: "xid", ByStatus: "status", ByBoolean: "sent", ByTimestamp: "sent_at"}[p.By])
 	d.must(p.Column == "" || isIdentifier(p.Column), path+".column", columnName)
 	d.must(p.SentAt == "" || isIdentifier(p.SentAt) && p.SentAt != p.Column, path+".sent_at", "be the name of another column")
+	p.Where = strings.TrimSpace(p.Where)
+	d.must(!strings.ContainsRune(p.Where, 0), path+".where", "have no NUL character")
 	status := p.By == ByStatus || p.By == ByDelete && p.Column != ""
 	for _, key := range []struct {
 		name           string
@@ -166,6 +170,7 @@ func (d *document) progress(path string, t *Outbox) {
 		{"null_is_pending", p.NullIsPending, status, "by: status, or by: delete with a column"},
 		{"sent", p.Sent != "", p.By == ByStatus, "by: status"},
 		{"sent_at", p.SentAt != "", p.By == ByStatus || p.By == ByBoolean, "by: status or by: boolean"},
+		{"where", p.Where != "", p.Marks(), "by: status, boolean, timestamp or delete: a snapshot passes each row only once"},
 	} {
 		if key.given && !key.applies {
 			d.errorf(path+"."+key.name, "needs %s", key.needs)

@@ -48,6 +48,7 @@ func TestPollingRefuses(t *testing.T) {
 		polled("poll: {batch: 0}, ", "", ""):                                               "batch must be from 1",
 		polled("poll: {lease: 1ms}, ", "", ""):                                             "lease must be from 1s",
 		polled("", "}, {table: 'a*'", ""):                                                  "must have no *",
+		polled("", "progress: {where: id > 1}", ""):                                        "where needs by: status",
 		polled("", "progress: {sent: x}", ""):                                              "sent needs by: status",
 		polled("", "progress: {by: status, sent: pending}", ""):                            "again and again",
 		polled("", "progress: {by: status, column: type}", ""):                             "none of columns",

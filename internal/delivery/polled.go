@@ -58,6 +58,8 @@ func (b *Book) ByClass(table string, class byte, xid uint64) State {
 	switch t := b.streak.Tables[table]; {
 	case class == poll.ClassPending:
 		return Waiting
+	case class == poll.ClassHeld:
+		return HeldBack
 	case class == poll.ClassEarlier, class == poll.ClassOther:
 		return LeftOut
 	case t == nil, b.unproven, !t.XIDs.has(xid):

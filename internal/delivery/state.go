@@ -27,10 +27,11 @@ const (
 	Waiting                 // the bridge gets it, but no checkpoint says yet that it has
 	NeverSent               // the bridge does not get it, and its topic does not have it
 	LeftOut                 // the condition of a backfill has left it out
+	HeldBack                // polling has not sent it, and does so when it meets progress.where
 )
 
 func (s State) String() string {
-	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out"}[s]
+	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out", "held back"}[s]
 }
 
 // Settled reports whether nothing is left to do for the event, so that its row may be deleted. For LeftOut, see Omission.CheckSettled.
@@ -42,10 +43,12 @@ func (s State) Settled() bool {
 func (s State) Open() bool { return s == DeadLetter || s == Parked }
 
 // Withheld reports whether no command but `walferry dlq retry` may publish the event, or `walferry replay` if it is LeftOut.
-func (s State) Withheld() bool { return s.Open() || s == Discarded || s == Superseded || s == LeftOut }
+func (s State) Withheld() bool {
+	return s.Open() || s == Discarded || s == Superseded || s == LeftOut || s == HeldBack
+}
 
-// Owed reports whether the event is neither settled, nor kept as a dead letter.
-func (s State) Owed() bool { return !s.Settled() && !s.Open() }
+// Owed reports whether the event is neither settled, nor kept as a dead letter, nor held back.
+func (s State) Owed() bool { return !s.Settled() && !s.Withheld() }
 
 // Given returns the state of an event whose record was not found. certain is true if its topic would still have the record. That outweighs
 // what was recorded: the topic may have been deleted, or the brokers may have lost records.

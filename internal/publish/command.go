@@ -192,6 +192,7 @@ func (c *Counts) Lines() (lines []string) {
 	say(c[delivery.DeadLetter], "are dead letters: `walferry dlq list` says why, and `walferry dlq retry` publishes them")
 	say(c[delivery.Parked], "wait for a dead letter with their key")
 	say(c[delivery.Waiting], "are left to the bridge, which halts before an earlier event of their key")
+	say(c[delivery.HeldBack], "are left to polling, which publishes them when they meet progress.where")
 	say(c[delivery.Discarded], "are left out, because their dead letters were discarded")
 	say(c[delivery.Superseded], "are left out as superseded: their topic is compacted, and a later event of their key was delivered")
 	say(c[delivery.Unknown], "are left out, because their topic is compacted, and may have had a later event of their key")

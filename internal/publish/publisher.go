@@ -45,7 +45,7 @@ type Rules struct {
 }
 
 // Counts says how many events a Publisher has left in each state. Delivered counts those that it has sent.
-type Counts [delivery.LeftOut + 1]int64
+type Counts [delivery.HeldBack + 1]int64
 
 // Publisher applies on_poison, park_keys and the state of an event. It is not safe for concurrent use.
 type Publisher struct {

@@ -167,6 +167,8 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		e.Reason = "it waits behind a dead letter of its key: `walferry dlq list` shows that one"
 	case e.state == delivery.DeadLetter:
 		e.Reason = "`walferry dlq retry` publishes it once the cause is corrected"
+	case e.state == delivery.HeldBack:
+		e.Reason = "polling publishes the row when it meets progress.where"
 	case e.state.Withheld():
 	case e.state == delivery.Waiting:
 		if e.Reason = r.obstacle(ctx); e.Reason != "" {

@@ -77,8 +77,24 @@ func (r *run) readRows(ctx context.Context) error {
 		if book != nil {
 			e.state, err = book.Row(t)
 		}
+		if err == nil && e.state == delivery.HeldBack {
+			e.state, err = r.heldOrWaiting(ctx, t)
+		}
 		return err
 	})
+}
+
+// heldOrWaiting asks whether a polled row that is not sent meets progress.where now.
+func (r *run) heldOrWaiting(ctx context.Context, row *table.Row) (delivery.State, error) {
+	s, t := delivery.HeldBack, &wiring.Polling(r.Options.Options).Tables[row.Event.Source]
+	err := r.WithSQL(ctx, func(conn *pgx.Conn) error {
+		held, err := t.HoldsBack(ctx, conn, row)
+		if err == nil && !held {
+			s = delivery.Waiting
+		}
+		return err
+	})
+	return s, err
 }
 
 // catchUp is how long find waits for a running bridge if the broker cannot tell what it has. Checkpoints alone lag.

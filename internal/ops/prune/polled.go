@@ -27,9 +27,9 @@ func (o *Options) readProgress(ctx context.Context, conn *pgx.Conn, command stri
 }
 
 // polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, also if another relay has sent it.
-// One with any other status stays.
+// One with any other status stays, and so does one that is held back.
 func (j *judge) polledState(table string, class byte, xid uint64) delivery.State {
-	if class == poll.ClassOther {
+	if class == poll.ClassOther || class == poll.ClassHeld {
 		return delivery.Waiting
 	}
 	if class == poll.ClassEarlier && j.Unproven(table) { // after a move, walferry's own marks look like that

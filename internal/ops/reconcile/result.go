@@ -71,6 +71,7 @@ type Counts struct {
 	Recorded     int64 `json:"recorded"`   // not compared, for example because their record has expired, but recorded as delivered
 	Superseded   int64 `json:"superseded"` // a compacted topic has, or had, a later event of their key
 	LeftOut      int64 `json:"left_out"`   // by the condition of a backfill
+	HeldBack     int64 `json:"held_back"`  // by progress.where
 
 	// Unpublishable is the sum of the next four.
 	Unpublishable int64 `json:"unpublishable"`
@@ -95,7 +96,7 @@ func (c *Counts) without(s delivery.State) {
 	*[...]*int64{
 		delivery.Unknown: &c.Unknown, delivery.Waiting: &c.Unknown, delivery.Delivered: &c.Recorded, delivery.Superseded: &c.Superseded,
 		delivery.DeadLetter: &c.DeadLetters, delivery.Parked: &c.Parked, delivery.Discarded: &c.Discarded, delivery.NeverSent: &c.Blocked,
-		delivery.LeftOut: &c.LeftOut,
+		delivery.LeftOut: &c.LeftOut, delivery.HeldBack: &c.HeldBack,
 	}[s]++
 	c.Unpublishable = c.Undelivered() + c.Discarded
 }
@@ -183,6 +184,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	} else {
 		say(c.LeftOut, "%d rows were left out by `walferry init --backfill --where`, and --repair does not publish them", c.LeftOut)
 	}
+	say(c.HeldBack, "%d rows are held back by progress.where, and --repair does not publish them", c.HeldBack)
 	say(c.Superseded, "%d rows are superseded: their topic is compacted, and a later event of their key was delivered", c.Superseded)
 	say(c.Recorded, "%d rows have no record to compare, but walferry has recorded their delivery", c.Recorded)
 	say(c.OrderUnknown, "the order of %d records cannot be checked: they have no position, or earlier copies may have expired", c.OrderUnknown)

@@ -168,6 +168,11 @@ func (s *pollSetup) begin(ctx context.Context) error {
 		if n, err = t.Waiting(ctx, s.conn, lease.Progress[t.Name()]); n > 0 {
 			s.did(fmt.Sprintf("%s rows of table %s are not delivered: `walferry run` publishes them", n, t.SQLName()))
 		}
+		if err == nil && t.Progress.Where != "" {
+			if n, err = t.HeldBack(ctx, s.conn); err == nil {
+				s.did(fmt.Sprintf("progress.where holds back %s rows of table %s", n, t.SQLName()))
+			}
+		}
 	}
 	return err
 }

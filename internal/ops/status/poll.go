@@ -13,9 +13,10 @@ import (
 
 // Polling is the state of a database with source: poll, in Postgres.
 type Polling struct {
-	Holder  string     `json:"holder,omitempty"` // the instance that has the lease
-	Waiting poll.Count `json:"waiting_rows"`     // up to poll.MaxCount for each table
-	writes  int64
+	Holder   string     `json:"holder,omitempty"`         // the instance that has the lease
+	Waiting  poll.Count `json:"waiting_rows"`             // up to poll.MaxCount for each table
+	HeldBack poll.Count `json:"held_back_rows,omitempty"` // by progress.where; has the same limit
+	writes   int64
 }
 
 func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polling, error) {
@@ -37,10 +38,16 @@ func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polli
 		return nil, err
 	}
 	for i := range db.Tables {
-		n, err := db.Tables[i].Waiting(ctx, conn, r.Progress[db.Tables[i].Name()])
-		if p.Waiting += n; err != nil {
+		t := &db.Tables[i]
+		waiting, err := t.Waiting(ctx, conn, r.Progress[t.Name()])
+		if err != nil {
 			return nil, err
 		}
+		held, err := t.HeldBack(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		p.Waiting, p.HeldBack = p.Waiting+waiting, p.HeldBack+held
 	}
 	return p, nil
 }

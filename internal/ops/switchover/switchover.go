@@ -85,7 +85,7 @@ func (s *switchover) run(ctx context.Context) (*Border, error) {
 	if border, err := s.finished(ctx); border != nil || err != nil {
 		return border, err
 	}
-	if err := ops.Steps(ctx, s.inspect, s.check, s.checkRoom); err != nil {
+	if err := ops.Steps(ctx, s.inspect, s.refuseWhere, s.check, s.checkRoom); err != nil {
 		return nil, err
 	}
 	if s.DryRun {
@@ -133,6 +133,23 @@ func (s *switchover) read(ctx context.Context) (err error) {
 }
 
 func (s *switchover) inspect(ctx context.Context) error { return s.db.Inspect(ctx, s.conn) }
+
+// refuseWhere fails if a table has progress.where. The slot would not send the rows that are held back, and would hold back no later one.
+func (s *switchover) refuseWhere(ctx context.Context) error {
+	for i := range s.db.Tables {
+		t := &s.db.Tables[i]
+		if t.Progress.Where == "" {
+			continue
+		}
+		n, err := t.HeldBack(ctx, s.conn)
+		if err != nil {
+			return err
+		}
+		return hint.Errorf("keep polling if events must wait. Otherwise wait for those rows, or mark or delete them; then remove progress.where and restart walferry",
+			"the WAL has no condition, and each new row is published at once: progress.where of table %s holds back %s rows now", t.SQLName(), n)
+	}
+	return nil
+}
 
 // check fails if the progress is not that of these tables, or if nothing may be published.
 func (s *switchover) check(ctx context.Context) error {

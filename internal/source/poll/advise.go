@@ -44,7 +44,7 @@ func (n Count) String() string {
 }
 
 func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (Count, error) {
-	rows, err := run(ctx, conn, reading+settings+fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, MaxCount))
+	rows, err := run(ctx, conn, reading+localZone+settings+fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, MaxCount))
 	if err != nil {
 		return 0, t.explainRead(ctx, conn, err)
 	}
@@ -125,8 +125,13 @@ func (d *Database) Diagnose(ctx context.Context, conn *pgx.Conn, t *Table) findi
 	default:
 		found.OK("bloat", "table %s has about %s dead rows", name, humanize.Comma(dead))
 	}
+	if n, err := t.HeldBack(ctx, conn); err != nil {
+		found.Add(finding.Warning, "where", "it is unknown how many rows of table "+name+" are held back", err.Error())
+	} else if t.Progress.Where != "" {
+		found.OK("where", "progress.where holds back %s rows of table %s", n, name)
+	}
 	if p := t.Progress; p.By == config.ByStatus || t.deletes() && p.Column != "" {
-		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.Pending(Place{})+" or "+t.Delivered(Place{})+") is not true")
+		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.unsent(Place{})+" or "+t.Delivered(Place{})+") is not true")
 		if err != nil {
 			found.Add(finding.Note, "status", "it is unknown whether table "+name+" has rows with another status", err.Error())
 		} else if n > 0 {

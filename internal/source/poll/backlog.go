@@ -19,7 +19,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 			}
 		}
 		d.follow(r.Progress)
-		rows, err := run(ctx, conn, reading+"select "+t.anyPending(r.Progress[t.Name()]))
+		rows, err := run(ctx, conn, reading+localZone+"select "+t.anyPending(r.Progress[t.Name()]))
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}

@@ -27,14 +27,15 @@ type Way struct {
 	NullIsPending bool     `json:"null_is_pending,omitempty"`
 	Sent          string   `json:"sent,omitempty"`
 	Order         string   `json:"order"`
+	Where         string   `json:"where,omitempty"` // is only compared: no stored text is run as SQL
 }
 
 func (t *Table) way() *Way {
 	p := &t.Progress
-	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.order()}
+	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.order(), p.Where}
 }
 
-// asAt returns a described table as the configuration of p had it.
+// asAt returns a described table as the configuration of p had it, but without progress.where.
 func (t *Table) asAt(p Place) *Table {
 	was, w := *t, p.Way
 	was.Progress = config.Progress{By: w.By, Column: w.Column, Pending: w.Pending, NullIsPending: w.NullIsPending, Sent: w.Sent}
@@ -104,7 +105,7 @@ func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 
 // hasRow reports whether a row meets a condition of an earlier configuration. known is false if that does not fit the table or the role any more.
 func (t *Table) hasRow(ctx context.Context, conn *pgx.Conn, condition string) (has, known bool, err error) {
-	rows, err := run(ctx, conn, reading+"set local lock_timeout = '10s'; select exists (select from "+t.from()+" where "+condition+")")
+	rows, err := run(ctx, conn, reading+localZone+"set local lock_timeout = '10s'; select exists (select from "+t.from()+" where "+condition+")")
 	if code := sqlState(err); strings.HasPrefix(code, "42") || strings.HasPrefix(code, "22") {
 		return false, false, nil
 	}
@@ -129,8 +130,8 @@ func (t *Table) checkWay(ctx context.Context, conn *pgx.Conn, p Place) (*GapErro
 			"%s: rows that are not delivered would count as sent", changed)
 	}
 	for _, c := range []struct{ condition, effect string }{
-		{was.Pending(p) + " and (" + t.Pending(p) + ") is not true", "rows that are not delivered would be left alone"},
-		{was.Delivered(p) + " and " + t.Pending(p), "rows that are sent would be published again"},
+		{was.Pending(p) + " and (" + t.unsent(p) + ") is not true", "rows that are not delivered would be left alone"},
+		{was.Delivered(p) + " and " + t.unsent(p), "rows that are sent would be published again"},
 	} {
 		if has, _, err := t.hasRow(ctx, conn, c.condition); err != nil {
 			return nil, err
@@ -138,7 +139,28 @@ func (t *Table) checkWay(ctx context.Context, conn *pgx.Conn, p Place) (*GapErro
 			return &GapError{Reason: changed + ": " + c.effect, Hint: accept}, nil
 		}
 	}
-	return nil, nil
+	return t.checkWhereChanged(ctx, conn, p)
+}
+
+// checkWhereChanged looks for rows that another progress.where may treat differently. If there was one before, that is any row that is not sent.
+func (t *Table) checkWhereChanged(ctx context.Context, conn *pgx.Conn, p Place) (*GapError, error) {
+	if p.Way.Where == t.Progress.Where {
+		return nil, nil
+	}
+	held, err := t.HeldBack(ctx, conn)
+	var due Count
+	if err == nil && p.Way.Where != "" {
+		due, err = t.Waiting(ctx, conn, p)
+	}
+	if err != nil || held+due == 0 {
+		return nil, err
+	}
+	reason := fmt.Sprintf("progress.where of table %s is new: %s rows that were pending would be held back", t.SQLName(), held)
+	if p.Way.Where != "" {
+		reason = fmt.Sprintf("progress.where of table %s was %q: of the rows that are not sent, %s would be published now, and %s would be held back",
+			t.SQLName(), p.Way.Where, due, held)
+	}
+	return &GapError{Reason: reason, Hint: "put the former progress.where back, or mark or delete the rows that must not be published. If the change is right, " + acceptGap}, nil
 }
 
 // checkLeft looks for pending rows in the tables that the last configuration had, and this one has not.

@@ -12,6 +12,7 @@ import (
 // The results of Table.Class.
 const (
 	ClassPending   = 'p'
+	ClassHeld      = 'h' // it is not marked, and progress.where decides when it is pending. Commands do not race with polling for it
 	ClassDelivered = 'd' // or made a dead letter
 	ClassSkipped   = 's' // it may be one of those that Lease.SkipOlder has passed
 	ClassEarlier   = 'e' // it was marked before walferry marked any row, so by another relay
@@ -35,8 +36,12 @@ func (t *Table) Class(p Place) string {
 	default:
 		doubt = "true"
 	}
+	unsent := ClassPending
+	if t.Progress.Where != "" {
+		unsent = ClassHeld
+	}
 	return fmt.Sprintf("case when %s then '%c' when (%s) is not true then '%c' when %s then '%c' else '%c' end",
-		t.Pending(p), ClassPending, t.Delivered(p), ClassOther, doubt, class, ClassDelivered)
+		t.unsent(p), unsent, t.Delivered(p), ClassOther, doubt, class, ClassDelivered)
 }
 
 // FirstMark tells the marks of walferry from those of the relay before it, whose records cannot be matched with rows.

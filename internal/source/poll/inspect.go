@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -81,7 +82,7 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	// EXPLAIN checks rights and values, and runs no trigger.
-	sql := reading + "set local lock_timeout = '10s'; explain select t.xmin from " + t.from() + " where " + t.Pending(Place{}) + " order by " + column(t.order())
+	sql := reading + "set local lock_timeout = '10s'; explain select t.xmin from " + t.from() + " where " + t.unsent(Place{}) + " order by " + column(t.order())
 	if t.deletes() {
 		sql += " for update; explain delete from " + t.from()
 	} else if t.Progress.Marks() {
@@ -96,7 +97,10 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 		return hint.Errorf("correct progress.pending and progress.sent", "column %s of table %s has type %s: %v",
 			t.Progress.Column, t.SQLName(), t.Columns[t.Progress.Column].Type, err)
 	}
-	return t.explain(conn, err)
+	if err != nil {
+		return t.explain(conn, err)
+	}
+	return t.checkWhere(ctx, conn)
 }
 
 // refresh reads the Catalog, and fails if the table does not fit.
@@ -204,6 +208,8 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 		return &hint.Error{Err: table.ErrForbidden, Reason: "walferry's role may not poll table " + t.SQLName() + ": " + e.Message, Hint: t.GrantSQL(role)}
 	case e.Code == "42P01", e.Code == "42703":
 		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
+	case t.Progress.Where != "" && (strings.HasPrefix(e.Code, "21") || strings.HasPrefix(e.Code, "22") || strings.HasPrefix(e.Code, "P0")):
+		return t.badWhere(e)
 	default:
 		err = replication.Redact(e)
 	}

@@ -141,7 +141,7 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 // readUnmarked reads the first pending rows that are not in flight.
 func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
 	const head = "t.xmin, t.ctid, pg_relation_filenode(t.tableoid)"
-	rest := " from " + c.from() + " where " + c.unmarked("t.")
+	rest := " from " + c.from() + " where " + c.Pending(c.place)
 	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
 		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in (select * from " + unnest(flying, "text") + ")" // xid has no order
 	}
@@ -149,7 +149,8 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 	if c.walks {
 		plan = alongIndex
 	}
-	return r.fetch(ctx, c, b, plan, head, rest+c.orderBy())
+	plan, rest = c.inLocalZone(plan, rest+c.orderBy(), c.limit)
+	return r.fetch(ctx, c, b, plan, head, rest)
 }
 
 // orderBy sorts rows that are marked. A time is the same for the rows of one transaction, so ties are broken.

@@ -121,12 +121,12 @@ func (r *Record) Ended() error {
 }
 
 // Queries returns a query for the rows of each table that are not delivered, in the order of polling. With table.Snapshot.ReadAll, they find all that
-// is pending in any snapshot. Call Inspect and Check first. To keep the answer true, hold the lease.
+// is pending in any snapshot, whatever progress.where says. Call Inspect and Check first. To keep the answer true, hold the lease.
 func (d *Database) Queries(p Progress) (queries []table.Query) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		q := t.Query
-		q.Where, q.OrderColumn = t.Pending(p[t.Name()]), t.order()
+		q.Where, q.OrderColumn = t.unsent(p[t.Name()]), t.order()
 		queries = append(queries, q)
 	}
 	return queries

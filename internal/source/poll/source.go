@@ -28,6 +28,9 @@ func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values s
 		if err := d.Tables[i].refresh(ctx, conn); err != nil {
 			return r, values, err
 		}
+		if err := d.Tables[i].checkWhere(ctx, conn); err != nil {
+			return r, values, err
+		}
 	}
 	err = d.Check(ctx, conn, &r, values)
 	return r, values, err
@@ -87,7 +90,7 @@ func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Progress, snaps
 		if !t.Progress.Marks() {
 			seen = t.visible(literal(snapshot))
 		}
-		rows, err := run(ctx, conn, reading+fmt.Sprintf("select from %s where %s and %s limit 1", t.from(), t.Pending(p[t.Name()]), seen))
+		rows, err := run(ctx, conn, reading+localZone+fmt.Sprintf("select from %s where %s and %s limit 1", t.from(), t.Pending(p[t.Name()]), seen))
 		if err != nil {
 			return nil, t.explain(conn, err)
 		}

@@ -41,8 +41,16 @@ func (t *Table) order() string {
 func column(name string) string { return "t." + replication.QuoteIdentifier(name) }
 
 // Pending returns an SQL condition that is true for the rows of alias t that are not delivered at p, and that polling would publish. It may be NULL
-// for others. A row whose dead letter is stored counts as delivered.
+// for others. A row whose dead letter is stored counts as delivered. With progress.where, it needs localZone.
 func (t *Table) Pending(p Place) string {
+	if t.Progress.Where == "" {
+		return t.unsent(p)
+	}
+	return "(" + t.unsent(p) + " and " + t.where() + ")"
+}
+
+// unsent is Pending without progress.where.
+func (t *Table) unsent(p Place) string {
 	if t.Progress.Marks() {
 		return t.unmarked("t.")
 	}
@@ -61,10 +69,10 @@ func (t *Table) Delivered(p Place) string {
 	case config.ByDelete:
 		return "false"
 	}
-	return "not (" + t.Pending(p) + ")"
+	return "not (" + t.unsent(p) + ")"
 }
 
-// unmarked is Pending for a table whose rows are marked or deleted. It has the form that people give their partial indexes.
+// unmarked is unsent for a table whose rows are marked or deleted. It has the form that people give their partial indexes.
 func (t *Table) unmarked(alias string) string {
 	p := &t.Progress
 	name := alias + replication.QuoteIdentifier(p.Column)
