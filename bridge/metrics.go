@@ -16,6 +16,7 @@ type Metrics struct {
 	restarts                    *prometheus.CounterVec
 	nonTransactional, skipped   *prometheus.CounterVec
 	deadLetters, lost, updated  *prometheus.CounterVec
+	ignoredRows, changedRows    *prometheus.CounterVec
 
 	vectors []*prometheus.MetricVec // all of the above
 
@@ -52,6 +53,8 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		deadLetters:      counter("dead_letters_total", "Events that became dead letters.", "database"),
 		lost:             counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
 		updated:          counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
+		ignoredRows:      counter("rows_ignored_total", "New rows of a polled table that are neither pending nor marked by walferry. Under load it is a sample.", "database"),
+		changedRows:      counter("rows_changed_by_others_total", "Polled rows that another writer has changed or deleted between their read and their mark.", "database"),
 		nonTransactional: counter("messages_ignored_total", "Logical messages with the outbox prefix that are not events: they are not transactional, or messages.prefix is not set.", "database"),
 	}
 	m.vectors = vectors

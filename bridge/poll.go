@@ -26,8 +26,9 @@ import (
 
 // polling is what a bridge with source: poll keeps from one session to the next.
 type polling struct {
-	holder string       // names this bridge in the lease
-	last   *poll.Poller // of the last session
+	holder   string       // names this bridge in the lease
+	last     *poll.Poller // of the last session
+	failures poll.MarkFailures
 
 	ends   map[string][]byte // of the last sink
 	doubts atomic.Bool       // the broker has lost events, and Postgres does not know yet
@@ -84,6 +85,7 @@ func (b *Bridge) takeLease(ctx context.Context, db *poll.Database) (conn *pgx.Co
 	if b.polling.holder == "" {
 		host, _ := os.Hostname() // the rest makes it unique
 		b.polling.holder = fmt.Sprintf("walferry on %s, pid %d (%s)", host, os.Getpid(), rand.Text()[:8])
+		b.polling.failures = poll.MarkFailures{}
 	}
 	for {
 		opening, cancel := context.WithTimeout(ctx, openTimeout)
@@ -143,7 +145,9 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 		return err
 	}
 	s.acceptsGap, s.poller = false, poll.NewPoller(lease, values)
-	s.poller.SaveEvery, s.poller.Log = s.options.Checkpoint.Interval, s.log
+	s.poller.SaveEvery, s.poller.Log, s.poller.Failures = s.options.Checkpoint.Interval, s.log, s.polling.failures
+	s.poller.Ignored, s.poller.Changed = s.metrics.ignoredRows.WithLabelValues(s.db.Name), s.metrics.changedRows.WithLabelValues(s.db.Name)
+	s.poller.Watch(opening, conn)
 	if err := s.loadPoison(opening, ""); err != nil { // names have no system identifier
 		return err
 	}

@@ -74,6 +74,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 			if p.HeldBack > 0 {
 				printf(w, "  not due\t%s rows\tare held back by progress.where\n", p.HeldBack)
 			}
+			for _, warning := range p.Warnings {
+				printf(w, "  warning\t%s\n", warning)
+			}
 		}
 		printGuard(w, r)
 		if b := r.Bridge; b != nil {

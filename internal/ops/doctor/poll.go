@@ -83,6 +83,7 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 	}
 	for i := range db.Tables {
 		t := &db.Tables[i]
+		p.take(t.Notices(r.Progress[t.Name()]))
 		switch n, err := t.Waiting(ctx, p.conn, r.Progress[t.Name()]); {
 		case err != nil:
 			return err

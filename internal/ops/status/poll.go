@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,6 +17,8 @@ type Polling struct {
 	Holder   string     `json:"holder,omitempty"`         // the instance that has the lease
 	Waiting  poll.Count `json:"waiting_rows"`             // up to poll.MaxCount for each table
 	HeldBack poll.Count `json:"held_back_rows,omitempty"` // by progress.where; has the same limit
+	// Warnings are about rows that polling ignores, and about another relay.
+	Warnings []string `json:"warnings,omitempty"`
 	writes   int64
 }
 
@@ -48,6 +51,9 @@ func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polli
 			return nil, err
 		}
 		p.Waiting, p.HeldBack = p.Waiting+waiting, p.HeldBack+held
+		for _, f := range t.Notices(r.Progress[t.Name()]) {
+			p.Warnings = append(p.Warnings, f.Found+": "+f.Why+" (hint: "+strings.Join(f.Cure, " ")+")")
+		}
 	}
 	return p, nil
 }

@@ -122,12 +122,25 @@ func (s *switchover) publish(ctx context.Context) error {
 	return nil
 }
 
-// pass stores the delivery of the pending rows, so that neither a poller nor a second run publishes them again.
-func (s *switchover) pass(ctx context.Context) error {
-	unmarked, err := s.lease.Pass(ctx, s.conn, s.snapshot)
-	if unmarked > 0 {
-		s.tell("note: %d delivered rows were not marked, because they are locked or a trigger prevents it", unmarked)
+// endPolling stores all that the slot needs. The slot would send what a mark writes: a row that moves to another partition is an INSERT there.
+// So the rows that were published are marked only after a failure, when this slot is never read, and a poller or a second run would repeat them.
+func (s *switchover) endPolling(ctx context.Context) error {
+	defer s.snapshot.Close(ctx)
+	err := ops.Steps(ctx, s.pass, s.fence, s.writeCheckpoint)
+	if err != nil {
+		s.markPublished(ctx)
 	}
-	s.snapshot.Close(ctx)
 	return err
+}
+
+func (s *switchover) pass(ctx context.Context) error { return s.lease.Pass(ctx, s.conn, s.snapshot) }
+
+func (s *switchover) markPublished(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout)
+	defer cancel()
+	if unmarked, err := s.lease.MarkPending(ctx, s.conn, s.snapshot); err != nil {
+		s.tell("note: rows may be published again: %v", err)
+	} else if unmarked > 0 {
+		s.tell("note: %d rows are published again, because they were locked and could not be marked", unmarked)
+	}
 }

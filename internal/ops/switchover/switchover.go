@@ -7,6 +7,7 @@
 //   - A poller that runs after the snapshot would publish rows of the slot. So the command holds the lease from before the snapshot.
 //   - A poller that loses its lease has not stored what it has published. So it is asked to hand the lease over.
 //   - A slot cannot decode WAL that is older than its publication. So the publication comes first.
+//   - The slot sends what the command itself writes after the border. So a switch that succeeds marks no row.
 //   - The snapshot ends with the process. So the slot is temporary until the last step, and a second run takes a new one.
 //   - Dead letters and decisions are stored under the name of the slot. So that is config.Database.StateName, which polling has used.
 package switchover
@@ -64,7 +65,7 @@ type switchover struct {
 
 // Run switches the database, and returns the Border. If it is killed, run it again. Its errors are *bridge.Error.
 //
-// Until polling is fenced, the only change is that rows are published and marked. Pollers then continue by themselves. From the fence until the slot
+// Until polling is fenced, the only change is that rows are published. Pollers then continue by themselves. From the fence until the slot
 // exists, nobody publishes, and the progress of polling still says which rows are pending.
 func Run(ctx context.Context, o Options) (*Border, error) {
 	s := &switchover{Options: o, wal: o.Options, db: wiring.Polling(o.Options)}
@@ -91,7 +92,7 @@ func (s *switchover) run(ctx context.Context) (*Border, error) {
 	if s.DryRun {
 		return s.border(), s.rehearse(ctx)
 	}
-	if err := ops.Steps(ctx, s.limited(s.prepare), s.limited(s.takeLease), s.reachBorder, s.pass, s.fence, s.writeCheckpoint, s.persist); err != nil {
+	if err := ops.Steps(ctx, s.limited(s.prepare), s.limited(s.takeLease), s.reachBorder, s.endPolling, s.persist); err != nil {
 		return nil, err
 	}
 	return s.border(), nil

@@ -53,17 +53,13 @@ func (k *keeper) heed(ctx context.Context) error {
 	return err
 }
 
-// Pass stores that all pending rows of a snapshot are delivered. It returns how many could not be marked, because they are locked or a trigger prevents it.
-func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) (unmarked int, err error) {
+// Pass stores that all pending rows of a snapshot are delivered, in the tables whose progress is kept by snapshot. It writes to no outbox table.
+func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) error {
 	l.Writes++
-	err = s.With(func(seen *pgx.Conn) error {
+	err := s.With(func(seen *pgx.Conn) error {
 		for i := range l.db.Tables {
 			t := &l.db.Tables[i]
 			if t.Progress.Marks() {
-				n, err := l.markSeen(ctx, conn, seen, t)
-				if unmarked += n; err != nil {
-					return t.explain(conn, err)
-				}
 				continue
 			}
 			p := l.Progress[t.Name()]
@@ -76,9 +72,25 @@ func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) (un
 		return nil
 	})
 	if err != nil {
-		return unmarked, err
+		return err
 	}
-	return unmarked, l.Save(ctx, conn)
+	return l.Save(ctx, conn)
+}
+
+// MarkPending is Pass for the other tables. It returns how many rows could not be marked, because they are locked.
+func (l *Lease) MarkPending(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) (unmarked int, err error) {
+	err = s.With(func(seen *pgx.Conn) error {
+		for i := range l.db.Tables {
+			if t := &l.db.Tables[i]; t.Progress.Marks() {
+				n, err := l.markSeen(ctx, conn, seen, t)
+				if unmarked += n; err != nil {
+					return errors.New(t.describeFailure(err))
+				}
+			}
+		}
+		return nil
+	})
+	return unmarked, err
 }
 
 // markSeen marks the rows that are pending in the transaction of seen.
@@ -97,8 +109,11 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 		for _, row := range rows {
 			b.add(row, len(row), 0)
 		}
-		rows, err = run(ctx, conn, writing+l.saving(l.Progress, l.Writes)+t.markSQL(b.rows))
-		unmarked += len(rows)
+		if rows, err = run(ctx, conn, writing+l.saving(l.Progress, l.Writes)+t.markSQL(b.rows)); err == nil {
+			var m marked
+			m, err = parseMarked(rows)
+			unmarked += len(m.Locked)
+		}
 	}
 	return unmarked, err
 }

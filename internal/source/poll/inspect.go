@@ -38,6 +38,7 @@ type Column struct {
 	Category string // typcategory
 	NotNull  bool
 	Unique   bool // by an index of its own, for all rows
+	Indexed  bool // it is the first column of a B-tree index of all rows
 	Partial  bool // it is the first column of a partial index
 }
 
@@ -49,6 +50,8 @@ const catalogSQL = `select json_build_object('SystemID', (select system_identifi
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
 	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
 			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),
+			'Indexed', typcategory <> 'A' and exists (select from pg_index join pg_class i on i.oid = indexrelid join pg_am m on m.oid = i.relam
+				where indrelid = c.oid and indisvalid and indkey[0] = attnum and indpred is null and amname = 'btree'),
 			'Partial', exists (select from pg_index where indrelid = c.oid and indisvalid and indkey[0] = attnum and indpred is not null)))
 		from pg_attribute join pg_type y on y.oid = atttypid where attrelid = c.oid and attnum > 0 and not attisdropped))
 	from pg_class c join pg_namespace s on s.oid = relnamespace where nspname = %s and relname = %s`

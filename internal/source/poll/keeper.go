@@ -3,21 +3,15 @@ package poll
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/replication"
 )
 
 const (
 	// writeTimeout limits a write. Without its synchronous standby, a commit would never end.
 	writeTimeout = 30 * time.Second
 	renewals     = 5 // in each Poll.Lease
-	markAgain    = 100 * time.Millisecond
 )
 
 // keeper stores what the broker has acknowledged, and renews the lease. It makes all writes of a Poller.
@@ -26,7 +20,9 @@ type keeper struct {
 	conn    *pgx.Conn
 	written time.Time // when the last successful write began
 	dirty   bool      // rows were acknowledged since
+	noticed bool      // a Notice has changed since
 	final   bool
+	markAt  []time.Time // by table: when a mark that has failed is tried again
 
 	endReads  func() // stops the poller in order
 	heeded    time.Time
@@ -61,16 +57,19 @@ func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err er
 	defer cancel()
 	rows, final := k.queue.take(k.db.Tables, k.lease.Progress)
 	k.dirty, k.final = k.dirty || rows > 0, k.final || final
-	wait, left := k.db.Lease, false
+	wait, left := watchEvery, false
 	for i := range k.db.Tables {
-		if err := k.mark(ctx, i); err != nil {
+		if err := k.mark(ctx, i, now); err != nil {
 			return 0, err
 		}
 		if len(k.queue.toMark(i)) > 0 {
 			wait, left = markAgain, true
 		}
+		if !now && time.Now().After(k.watches[i].due) {
+			k.notice(i, &ignoredRows, k.look(ctx, k.conn, i))
+		}
 	}
-	if time.Since(k.written) >= k.period() || now && k.dirty {
+	if time.Since(k.written) >= k.period() || now && k.dirty || k.noticed {
 		if _, err := k.write(ctx, ""); err != nil {
 			return 0, k.db.explain(k.conn, err)
 		}
@@ -100,64 +99,11 @@ func (k *keeper) write(ctx context.Context, sql string) ([][][]byte, error) {
 	if k.saving.end(); err != nil {
 		return nil, err
 	}
-	k.lease.Writes, k.written, k.dirty = writes, began, false
+	k.lease.Writes, k.written, k.dirty, k.noticed = writes, began, false, false
 	k.writes.Store(writes)
 	k.renewedAt.Store(int64(began.Sub(k.started)))
 	signal(k.renewed)
 	return rows, nil
-}
-
-// mark marks or deletes the acknowledged rows of a table. Those that another transaction has locked stay in the queue.
-func (k *keeper) mark(ctx context.Context, table int) error {
-	t, rows := &k.db.Tables[table], k.queue.toMark(table)
-	if len(rows) == 0 {
-		return nil
-	}
-	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
-		return err
-	}
-	result, err := k.write(ctx, t.markSQL(rows))
-	var left []rowID
-	switch state := sqlState(err); {
-	case state == replication.LockNotAvailable, state == "40P01", state == "40001": // a deadlock in a trigger; a row has moved to another partition
-		left = rows
-	case strings.HasPrefix(state, "23"), strings.HasPrefix(state, "P0"):
-		return hint.Errorf("correct progress.sent, or the table's constraint or trigger: until then each start publishes these rows again",
-			"the delivered rows of table %s cannot be marked (SQLSTATE %s): the server's log says why", t.SQLName(), state)
-	case err != nil:
-		return t.explain(k.conn, err)
-	}
-	for _, row := range result {
-		if isTrue(row[1]) {
-			return hint.Errorf("look at the table's triggers: until then each start publishes these rows again", "rows of table %s are still pending after they were marked", t.SQLName())
-		}
-		left = append(left, rows[digits(row[0])-1])
-	}
-	if k.queue.marked(table, left); len(left) == 0 || left[0] != rows[0] {
-		k.unmarkable[table].end()
-	}
-	if len(left) > 0 {
-		k.unmarkable[table].begin("delivered rows of table " + t.SQLName() + " cannot be marked: another transaction has locked them, or a trigger skips the change")
-	}
-	return nil
-}
-
-// markSQL marks the versions of rows that were read. It returns the number of each that is still there, and whether the mark had no effect on it.
-func (t *Table) markSQL(rows []rowID) string {
-	const same = "t.ctid = g.place and t.xmin = g.writer and pg_relation_filenode(t.tableoid) = g.file"
-	lock, change, pending := "no key update", "update "+t.from()+" set "+t.set()+" from", t.unmarked("t.")
-	if t.deletes() {
-		lock, change, pending = "update", "delete from "+t.from()+" using", "false"
-	}
-	// lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
-	return fmt.Sprintf(`set local lock_timeout = '500ms';
-		set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
-		with given as materialized (select * from %s with ordinality as g(writer, place, file, n)),
-		locked as materialized (select g.* from given g join %s on %s for %s of t skip locked),
-		marked as (%s locked g where %[3]s returning g.n, %[6]s as pending)
-		select n, true from marked where pending union all
-		select g.n, false from (select * from given where n not in (select n from marked) offset 0) g join %[2]s on %[3]s order by 1`,
-		unnest(rows, "xid"), t.from(), same, lock, change, pending)
 }
 
 // finish stores all that is acknowledged, and releases the lease.

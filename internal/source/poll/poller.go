@@ -34,8 +34,10 @@ type Output interface {
 //
 // The reader queries the tables, the caller of Run publishes, and the keeper stores what is acknowledged. They work at the same time.
 type Poller struct {
-	SaveEvery time.Duration // how often progress by snapshot is stored while there are events, and the witness
-	Log       zerolog.Logger
+	SaveEvery        time.Duration // how often progress by snapshot is stored while there are events, and the witness
+	Log              zerolog.Logger
+	Failures         MarkFailures // give each Poller of a bridge the same one
+	Ignored, Changed Counter      // count the rows of Place.Ignored and Place.Changed
 
 	db        *Database
 	lease     *Lease // belongs to the keeper
@@ -44,6 +46,8 @@ type Poller struct {
 	queue     queue
 	batches   chan *batch
 	used      chan *values
+	watches   []watch                 // by table; they belong to the keeper
+	logged    map[[2]string]time.Time // likewise; see mayLog
 
 	notified, renewed chan struct{}
 	settle            chan chan struct{}
@@ -64,6 +68,7 @@ func NewPoller(l *Lease, stored state.Values) *Poller {
 		db: l.db, lease: l, held: l.held(), witnessed: -1, batches: make(chan *batch, 1), used: make(chan *values, 3),
 		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n)},
 		notified: wake(), renewed: wake(), settle: make(chan chan struct{}), started: time.Now(), locked: make([]wait, n), unmarkable: make([]wait, n),
+		watches: make([]watch, n), logged: map[[2]string]time.Time{},
 	}
 	if w := l.db.witness(stored); w.Record == l.ID {
 		p.witnessed = w.Writes
@@ -91,7 +96,8 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 
 	var readers, keepers, witnesses sync.WaitGroup
 	var readErr, keepErr error
-	k, r := &keeper{Poller: p, conn: conn, endReads: endReads}, &reader{Poller: p, cursors: newCursors(p.db, p.lease.Progress)}
+	k := &keeper{Poller: p, conn: conn, endReads: endReads, markAt: make([]time.Time, len(p.db.Tables))}
+	r := &reader{Poller: p, cursors: newCursors(p.db, p.lease.Progress)}
 	readers.Go(func() {
 		defer close(p.batches)
 		if r.conn, readErr = p.db.Connect(reads); readErr == nil {

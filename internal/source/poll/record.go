@@ -53,6 +53,9 @@ type Place struct {
 	Skipped int64 `json:"skipped,omitempty"`
 
 	FirstMark FirstMark `json:"first_mark,omitzero"` // only if the rows hold the progress
+
+	Ignored Notice `json:"ignored,omitzero"` // new rows that were neither pending nor marked by the poller
+	Changed Notice `json:"changed,omitzero"` // rows that another writer has changed between their read and their mark
 }
 
 var snapshotForm = regexp.MustCompile(`^([1-9]\d*:[1-9]\d*:(\d+(,\d+)*)?)?$`)
