@@ -1,4 +1,4 @@
-# `make` alone lists the targets. Nothing here needs root or Docker. The
+# `make` alone lists the targets. Nothing here needs root, and only `make compose` needs Docker. The
 # integration tests run real servers, which need Java 17+ and Maven once.
 # test/targets checks that CI reaches every test. It runs the lines with `$(GO) test`, so these do nothing else.
 
@@ -146,6 +146,7 @@ rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on 
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
+	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 
 .PHONY: broker-kills
@@ -153,10 +154,13 @@ broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with Je
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 30m -v -run TestKills ./test/brokers -bridge-kills 30 -broker-kills 10
 
+.PHONY: compose
+compose: ## Run docker-compose.yml in Docker: compare commits with deliveries, restart, replay, and clean up (PROFILES=nats,rabbitmq,observe)
+	$(GO) test -tags engine -count=1 -timeout 30m -v -run TestInAnEngine ./test/compose -profiles '$(PROFILES)'
+
 .PHONY: helm
 helm: servers build ## Install the Helm chart into a real API server; check the Compose file and the systemd unit (needs micromamba and systemd-analyze)
 	GO='$(GO)' sh test/servers/helm.sh
-	sh test/servers/rabbitmq.sh
 	$(in_memory); $(with_binary); $(GO) test -tags helm -count=1 ./test/helm
 
 # The seed of a panic is in its traceback, by a label of the goroutine.

@@ -1,6 +1,7 @@
 # A shop that writes events into its outbox, walferry, Kafka, and a consumer:
 #
 #   docker compose up --build
+#   docker compose exec walferry walferry status
 #
 # demo-consumer prints the events as they arrive; http://127.0.0.1:9400/metrics
 # counts them. The passwords are for this demo only, every port is bound to the
@@ -32,13 +33,15 @@ x-demo: &demo
 services:
   postgres:
     image: postgres:18.6
-    command: [postgres, -c, wal_level=logical]
+    command: [postgres, -c, wal_level=logical, -c, max_replication_slots=20] # the profiles add slots
     environment:
       POSTGRES_PASSWORD: postgres
       SHOP_PASSWORD: shop
       WALFERRY_PASSWORD: walferry
     volumes:
-      - ./deploy/postgres/roles.sql:/docker-entrypoint-initdb.d/roles.sql:ro
+      - ./deploy/postgres/roles.sql:/docker-entrypoint-initdb.d/1-roles.sql:ro
+      - ./deploy/compose/rights.sql:/docker-entrypoint-initdb.d/2-rights.sql:ro
+      - ./deploy/compose/tls.sh:/docker-entrypoint-initdb.d/3-tls.sh:ro
     ports:
       - 127.0.0.1:5432:5432
     healthcheck:
@@ -79,11 +82,12 @@ services:
   # Makes the outbox table, the publication, the slot and its first checkpoint, and ends.
   init:
     <<: *walferry
-    command: [init, --config, /etc/walferry/walferry.yaml]
+    command: [init]
     volumes:
       - ./deploy/compose/walferry.yaml:/etc/walferry/walferry.yaml:ro
     environment:
-      WALFERRY_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=require
+      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=require
     depends_on:
       postgres:
         condition: service_healthy
@@ -92,16 +96,16 @@ services:
 
   walferry:
     <<: *walferry
-    command: [run, --config, /etc/walferry/walferry.yaml]
+    command: [run]
     volumes:
       - ./deploy/compose/walferry.yaml:/etc/walferry/walferry.yaml:ro
     environment:
-      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=require
       OTEL_EXPORTER_OTLP_ENDPOINT: # from the shell, for the profile observe
     ports:
       - 127.0.0.1:9400:9400
     healthcheck:
-      test: [CMD, /walferry, healthcheck, --config, /etc/walferry/walferry.yaml]
+      test: [CMD, walferry, healthcheck]
       interval: 5s
       timeout: 3s
       retries: 6
@@ -118,11 +122,17 @@ services:
 
   demo-service:
     <<: *demo
-    command: [produce, --postgres, "postgres://shop:shop@postgres:5432/shop?sslmode=disable", --rate, "5"]
+    command: [produce, --postgres, "postgres://shop:shop@postgres:5432/shop?sslmode=require", --rate, "5"]
     restart: unless-stopped
-    depends_on:
+    depends_on: # a slot sends only what is committed after its creation
       init:
         condition: service_completed_successfully
+      init-nats:
+        condition: service_completed_successfully
+        required: false # only with its profile
+      init-rabbitmq:
+        condition: service_completed_successfully
+        required: false
 
   demo-consumer:
     <<: *demo
@@ -149,12 +159,12 @@ services:
   init-nats:
     <<: *walferry
     profiles: [nats]
-    command: [init, --config, /etc/walferry/walferry.yaml, --no-backfill]
+    command: [init, --no-backfill]
     volumes:
       - ./deploy/compose/nats.yaml:/etc/walferry/walferry.yaml:ro
     environment:
-      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
-      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=require
+      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=require
     depends_on:
       init:
         condition: service_completed_successfully
@@ -164,11 +174,11 @@ services:
   walferry-nats:
     <<: *walferry
     profiles: [nats]
-    command: [run, --config, /etc/walferry/walferry.yaml]
+    command: [run]
     volumes:
       - ./deploy/compose/nats.yaml:/etc/walferry/walferry.yaml:ro
     environment:
-      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=require
     ports:
       - 127.0.0.1:9401:9400
     restart: unless-stopped
@@ -177,7 +187,29 @@ services:
       init-nats:
         condition: service_completed_successfully
 
-  # Profile rabbitmq: likewise. Its definitions have a user, and a queue that takes every event.
+  demo-consumer-nats:
+    <<: *demo
+    profiles: [nats]
+    command: [consume, --nats, "nats://nats:4222"]
+    restart: unless-stopped
+    depends_on:
+      init-nats: # creates the stream
+        condition: service_completed_successfully
+
+  # Profile rabbitmq: likewise. Its definitions have a user, the consumer's queue, and a queue that keeps every event.
+  rabbitmq-certificate:
+    image: postgres:18.6 # for its openssl
+    profiles: [rabbitmq]
+    user: root
+    command:
+      - sh
+      - -c
+      - >-
+        test -e /tls/cert.pem || openssl req -x509 -noenc -newkey rsa:2048 -days 3650 -subj /CN=rabbitmq
+        -addext subjectAltName=DNS:rabbitmq -keyout /tls/key.pem -out /tls/cert.pem && chmod a+r /tls/key.pem
+    volumes:
+      - rabbitmq-tls:/tls:rw
+
   rabbitmq:
     image: rabbitmq:4.2.5-management
     profiles: [rabbitmq]
@@ -185,24 +217,29 @@ services:
     volumes:
       - ./deploy/compose/rabbitmq.conf:/etc/rabbitmq/conf.d/20-walferry.conf:ro
       - ./deploy/compose/rabbitmq.json:/etc/rabbitmq/definitions.json:ro
+      - rabbitmq-tls:/tls:ro
     ports:
       - 127.0.0.1:5672:5672
       - 127.0.0.1:15672:15672
     healthcheck:
-      test: [CMD, rabbitmq-diagnostics, -q, check_port_listener, "5672"]
+      test: [CMD, rabbitmq-diagnostics, -q, check_port_listener, "5671"]
       interval: 5s
       timeout: 10s
       retries: 30
+    depends_on:
+      rabbitmq-certificate:
+        condition: service_completed_successfully
 
   init-rabbitmq:
     <<: *walferry
     profiles: [rabbitmq]
-    command: [init, --config, /etc/walferry/walferry.yaml, --no-backfill]
+    command: [init, --no-backfill]
     volumes:
       - ./deploy/compose/rabbitmq.yaml:/etc/walferry/walferry.yaml:ro
+      - rabbitmq-tls:/tls:ro
     environment:
-      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
-      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=require
+      WALFERRY_ADMIN_DSN: postgres://postgres:postgres@postgres:5432/shop?sslmode=require
     depends_on:
       init:
         condition: service_completed_successfully
@@ -212,11 +249,12 @@ services:
   walferry-rabbitmq:
     <<: *walferry
     profiles: [rabbitmq]
-    command: [run, --config, /etc/walferry/walferry.yaml]
+    command: [run]
     volumes:
       - ./deploy/compose/rabbitmq.yaml:/etc/walferry/walferry.yaml:ro
+      - rabbitmq-tls:/tls:ro
     environment:
-      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=disable
+      WALFERRY_DSN: postgres://walferry:walferry@postgres:5432/shop?sslmode=require
     ports:
       - 127.0.0.1:9402:9400
     restart: unless-stopped
@@ -224,6 +262,15 @@ services:
     depends_on:
       init-rabbitmq:
         condition: service_completed_successfully
+
+  demo-consumer-rabbitmq:
+    <<: *demo
+    profiles: [rabbitmq]
+    command: [consume, --rabbitmq, "amqp://walferry:walferry@rabbitmq:5672/"]
+    restart: unless-stopped
+    depends_on:
+      rabbitmq:
+        condition: service_healthy
 
   # Profile observe: alerts, the dashboard and traces of the walferry that publishes to Kafka.
   prometheus:
@@ -261,9 +308,12 @@ services:
     profiles: [observe]
     command:
       - psql
-      - postgres://postgres:postgres@postgres:5432/shop?sslmode=disable
+      - postgres://postgres:postgres@postgres:5432/shop?sslmode=require
       - --command
       - ALTER TABLE outbox ALTER tracecontext SET DEFAULT 'traceparent=00-' || md5(random()::text) || '-' || left(md5(random()::text), 16) || '-01'
     depends_on:
       init:
         condition: service_completed_successfully
+
+volumes:
+  rabbitmq-tls:

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/ops/starter"
 )
 
 const root = ".."
@@ -25,6 +27,7 @@ type composeFile struct {
 	Walferry composeService `yaml:"x-walferry"`
 	Demo     composeService `yaml:"x-demo"`
 	Services map[string]composeService
+	Volumes  map[string]any
 }
 
 type composeService struct {
@@ -41,8 +44,13 @@ type composeService struct {
 	SecurityOpt     []string           `yaml:"security_opt"`
 	HealthCheck     *healthCheck
 	Restart         string
-	StopGracePeriod time.Duration                         `yaml:"stop_grace_period"`
-	DependsOn       map[string]struct{ Condition string } `yaml:"depends_on"`
+	StopGracePeriod time.Duration         `yaml:"stop_grace_period"`
+	DependsOn       map[string]dependency `yaml:"depends_on"`
+}
+
+type dependency struct {
+	Condition string
+	Required  *bool
 }
 
 type healthCheck struct {
@@ -57,6 +65,9 @@ func (s composeService) mounts(t *testing.T) map[string]string {
 	t.Helper()
 	files := make(map[string]string)
 	for _, volume := range s.Volumes {
+		if !strings.HasPrefix(volume, ".") { // a named volume
+			continue
+		}
 		parts := strings.Split(volume, ":")
 		if len(parts) != 3 || parts[2] != "ro" {
 			t.Fatalf("volume %q: want source:target:ro", volume)
@@ -83,8 +94,8 @@ func compose(t *testing.T) map[string]composeService {
 func TestComposeHasItsServices(t *testing.T) {
 	want := map[string][]string{
 		"":         {"demo-consumer", "demo-service", "init", "kafka", "postgres", "walferry"},
-		"nats":     {"init-nats", "nats", "walferry-nats"},
-		"rabbitmq": {"init-rabbitmq", "rabbitmq", "walferry-rabbitmq"},
+		"nats":     {"demo-consumer-nats", "init-nats", "nats", "walferry-nats"},
+		"rabbitmq": {"demo-consumer-rabbitmq", "init-rabbitmq", "rabbitmq", "rabbitmq-certificate", "walferry-rabbitmq"},
 		"observe":  {"demo-traces", "grafana", "jaeger", "prometheus"},
 	}
 	services, got := compose(t), map[string][]string{}
@@ -193,8 +204,9 @@ func TestComposePublishesOnLoopbackOnly(t *testing.T) {
 	}
 }
 
-func TestComposeConfigLoads(t *testing.T) {
-	services := compose(t)
+// TestComposeConfigIsWhatANewUserGets compares each configuration with the file of `walferry config new`.
+func TestComposeConfigIsWhatANewUserGets(t *testing.T) {
+	services, path := compose(t), find(t, "Dockerfile", `WALFERRY_DEFAULT_CONFIG=(\S+)`)[0]
 	for _, name := range []string{"init", "walferry", "init-nats", "walferry-nats", "init-rabbitmq", "walferry-rabbitmq"} {
 		service := services[name]
 		env := func(key string) (string, bool) {
@@ -204,17 +216,24 @@ func TestComposeConfigLoads(t *testing.T) {
 			}
 			return *value, true
 		}
-		for target, source := range service.mounts(t) {
-			data, err := os.ReadFile(source)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := config.Parse(source, data, env); err != nil {
-				t.Errorf("service %s: %v", name, err)
-			}
-			if !slices.Contains(service.Command, target) {
-				t.Errorf("service %s: command %v does not name the mounted %s", name, service.Command, target)
-			}
+		source := service.mounts(t)[path]
+		text := strings.Replace(read(t, source), "ca_file: /tls/cert.pem", "", 1) // it exists only in the containers
+		got, err := config.Parse(source, []byte(text), env)
+		if err != nil {
+			t.Fatalf("service %s: %v", name, err)
+		}
+		if warnings := got.Warnings(); len(warnings) > 0 {
+			t.Errorf("service %s: got the warnings %q, want none", name, warnings)
+		}
+		fresh, err := config.Parse("config new", []byte(starter.New("${WALFERRY_DSN}", "", "", "").YAML()), env)
+		if err != nil {
+			t.Fatal(err)
+		}
+		db, want := got.Databases[0], fresh.Databases[0]
+		want.Slot, want.Publication, want.Messages, want.PrefixGiven = db.Slot, db.Publication, db.Messages, true
+		db.Outbox[0].Columns = want.Outbox[0].Columns // the profile observe has one more
+		if !reflect.DeepEqual(db, want) {
+			t.Errorf("service %s: got\n%+v, want\n%+v", name, db, want)
 		}
 	}
 }

@@ -108,16 +108,13 @@ jobs:
       - run: make compat
       - run: make faults FAULT=postgres/failover,bridge/upgrade DELIVERY=at_least_once
 
-  # The one place with a Docker engine: the images build and events flow.
+  # Needs a Docker engine. .ci/run makes the same comparison without one.
   compose:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - run: docker compose up --build --detach
-      - name: Wait until walferry has published events
-        run: |
-          timeout 120 sh -c 'until curl --fail --silent http://127.0.0.1:9400/metrics |
-            grep "^walferry_events_published_total{.*} [1-9]"; do sleep 1; done'
-      - if: failure()
-        run: docker compose logs
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: '1.26'
+      - run: make compose

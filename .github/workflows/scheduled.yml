@@ -38,6 +38,7 @@ jobs:
           - command: make temporal
             conda: temporalio-cli
           - command: make helm
+          - command: make compose PROFILES=nats,rabbitmq,observe
           - command: make captures unit cover
           - command: make speed benchmarks traces COST=1
     steps:

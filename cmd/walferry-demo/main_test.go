@@ -11,8 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/goccy/go-yaml"
 )
 
 // TestBridgeBinaryHasNoTestTools: what the demo needs must not end up in production.
@@ -32,30 +30,6 @@ func TestBridgeBinaryHasNoTestTools(t *testing.T) {
 			if strings.Contains(dep, tool) {
 				t.Errorf("cmd/walferry depends on %s", dep)
 			}
-		}
-	}
-}
-
-// TestComposeCommands checks the flags that docker-compose.yml gives to the demo.
-func TestComposeCommands(t *testing.T) {
-	content, err := os.ReadFile("../../docker-compose.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var compose struct {
-		Services map[string]struct{ Command []string }
-	}
-	if err := yaml.Unmarshal(content, &compose); err != nil {
-		t.Fatal(err)
-	}
-	for service, want := range map[string]string{"demo-service": "produce", "demo-consumer": "consume"} {
-		cmd, args, err := rootCommand().Find(compose.Services[service].Command)
-		if err != nil || cmd.Name() != want {
-			t.Errorf("%s: got command %q, error %v, want %q", service, cmd.Name(), err, want)
-			continue
-		}
-		if err := errors.Join(cmd.ParseFlags(args), cmd.ValidateArgs(cmd.Flags().Args())); err != nil {
-			t.Errorf("%s: %v", service, err)
 		}
 	}
 }

@@ -19,15 +19,26 @@ const (
 	fromStdin, fromEnvironment = "-", "\x00environment"
 
 	adminListenVariable = "WALFERRY_ADMIN_LISTEN"
+	defaultFileVariable = "WALFERRY_DEFAULT_CONFIG"
 )
 
-// configFlag adds the --config flag to a command that reads the configuration. If nothing names a file and there is none, WALFERRY_DSN is used.
+// configFlag adds the --config flag to a command that reads the configuration. If nothing names a file and there is no walferry.yaml,
+// it takes the default file of the container image if that exists, or else WALFERRY_DSN.
 func configFlag(cmd *cobra.Command) *string {
 	path := fileFlag(cmd, "configuration `file`, or - for standard input; also WALFERRY_CONFIG")
-	if _, err := os.Lstat(defaultFile); errors.Is(err, fs.ErrNotExist) && os.Getenv("WALFERRY_CONFIG") == "" && os.Getenv(starter.DSNVariable) != "" {
+	switch fallback := os.Getenv(defaultFileVariable); {
+	case os.Getenv("WALFERRY_CONFIG") != "" || !missing(defaultFile):
+	case fallback != "" && !missing(fallback):
+		*path = fallback
+	case os.Getenv(starter.DSNVariable) != "":
 		*path = fromEnvironment
 	}
 	return path
+}
+
+func missing(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // newFileFlag adds the --config flag to a command that writes the configuration.

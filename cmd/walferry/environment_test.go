@@ -33,6 +33,23 @@ func TestTheEnvironmentIsUsedOnlyWithoutAFile(t *testing.T) {
 	walferry(t, "config", "validate").exits(exitConfig, "must be host:port")
 }
 
+// The container image sets the variable, whether or not a file is mounted.
+func TestTheDefaultFileIsUsedIfItExists(t *testing.T) {
+	file := configFile(t, "", "a@127.0.0.1:1", "b@127.0.0.1:2")
+	t.Chdir(t.TempDir())
+	t.Setenv("WALFERRY_DSN", "postgres://walferry@127.0.0.1:1/shop")
+	t.Setenv("WALFERRY_BROKERS", "127.0.0.1:1")
+	t.Setenv(defaultFileVariable, "missing.yaml")
+	walferry(t, "config", "validate").exits(0).says("the environment is valid")
+	t.Setenv(defaultFileVariable, file)
+	walferry(t, "config", "validate").exits(0).says(file + " is valid")
+	t.Setenv("WALFERRY_CONFIG", "missing.yaml")
+	walferry(t, "config", "validate").exits(exitConfig, "missing.yaml")
+	t.Setenv("WALFERRY_CONFIG", "")
+	walferry(t, "config", "new").exits(0, "wrote walferry.yaml")
+	walferry(t, "config", "validate").exits(0).says("walferry.yaml is valid: 1 database(s)")
+}
+
 func TestAConfigurationFromStandardInput(t *testing.T) {
 	file, err := os.Open(configFile(t, "", "a@127.0.0.1:1"))
 	if err != nil {

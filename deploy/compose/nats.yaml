@@ -4,9 +4,18 @@ databases:
     dsn: ${WALFERRY_DSN}
     slot: walferry_nats
     publication: walferry_nats
+    catch_up: auto
     outbox:
       - table: public.outbox
+        topic: outbox.event.{aggregatetype}
         headers: {eventType: type}
+    messages: # the shop writes some of its events with pg_logical_emit_message
+      prefix: outbox
+      topic: outbox.event.{aggregatetype}
+      headers: {eventType: type}
+    retain: # WAL that Postgres keeps for `walferry replay`
+      max_bytes: 1GiB
+      max_age: 24h
 
 sink:
   nats:

@@ -1,14 +1,22 @@
-# walferry in docker-compose.yml. WALFERRY_DSN differs between the services:
-# init needs an owner's rights, run only REPLICATION.
+# walferry in docker-compose.yml: what `walferry config new` writes, plus logical messages and a column for traces.
 databases:
   - name: shop
     dsn: ${WALFERRY_DSN}
     slot: walferry
     publication: walferry
+    catch_up: auto
     outbox:
       - table: public.outbox
+        topic: outbox.event.{aggregatetype}
         headers: {eventType: type}
         columns: {tracecontext: tracecontext} # for the profile observe
+    messages: # the shop writes some of its events with pg_logical_emit_message
+      prefix: outbox
+      topic: outbox.event.{aggregatetype}
+      headers: {eventType: type}
+    retain: # WAL that Postgres keeps for `walferry replay`
+      max_bytes: 1GiB
+      max_age: 24h
 
 kafka:
   brokers: kafka:9092

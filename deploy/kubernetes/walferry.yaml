@@ -11,7 +11,7 @@
 #
 # A bridge that has halted before an event continues after a decision:
 #
-#   kubectl exec POD -- /walferry dlq show --config /etc/walferry/walferry.yaml
+#   kubectl exec POD -- walferry dlq show
 #
 # If the slot is lost, the pods exit with 66. Add --recover to args: see docs/recover.md.
 apiVersion: v1

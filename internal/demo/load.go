@@ -56,12 +56,21 @@ func (l Load) write(ctx context.Context, s *schedule) error {
 		if err := wait(ctx, time.Until(due)); err != nil {
 			return err
 		}
-		events, err := l.Shop.Do(ctx, conn, work)
+		events, err := l.finish(ctx, conn, work)
 		if err != nil {
 			return errors.Join(ctx.Err(), fmt.Errorf("order service: %w", err))
 		}
 		l.Committed(events)
 	}
+}
+
+// finish runs a transaction, and gives it a few more seconds when ctx is done. An interrupted COMMIT may succeed without being reported.
+func (l Load) finish(ctx context.Context, conn *pgx.Conn, work Work) ([]Event, error) {
+	const grace = 5 * time.Second
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })()
+	return l.Shop.Do(longer, conn, work)
 }
 
 func wait(ctx context.Context, d time.Duration) error {

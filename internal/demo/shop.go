@@ -6,6 +6,7 @@ package demo
 import (
 	"context"
 	"crypto/rand"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -139,11 +140,12 @@ func (s Shop) emit(ctx context.Context, tx pgx.Tx, id, kind string, value payloa
 	return err
 }
 
-// newID returns a random UUID, version 4.
+// newID returns a UUIDv7, like the default of the outbox table: `walferry prune` and `find` take the time from it.
 func newID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails, see its documentation
-	b[6] = b[6]&0x0f | 0x40
+	binary.BigEndian.PutUint64(b[:], uint64(time.Now().UnixMilli())<<16)
+	_, _ = rand.Read(b[6:]) // never fails, see its documentation
+	b[6] = b[6]&0x0f | 0x70
 	b[8] = b[8]&0x3f | 0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
