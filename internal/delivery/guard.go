@@ -178,7 +178,8 @@ func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
 		if g.ends, err = g.reader.Ends(ctx, wiring.TopicPatterns(g.Options)); err != nil {
 			return err
 		}
-		if err := g.readRows(ctx); err != nil && !errors.Is(err, table.ErrForbidden) { // then only the topics are evidence
+		err := table.Retry(func() error { return g.readRows(ctx) })
+		if err != nil && !errors.Is(err, table.ErrForbidden) { // then only the topics are evidence
 			return err
 		}
 	}

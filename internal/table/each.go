@@ -57,7 +57,7 @@ func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row 
 func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error) {
 	q.row, q.number = &Row{}, number
 	q.layout = decode.NewLayout(q.Table, &q.row.Event)
-	if q.only, err = s.only(ctx, *q); err != nil {
+	if q.only, err = s.lock(ctx, *q); err != nil {
 		return err
 	}
 	// The values of two sequences say nothing about each other.

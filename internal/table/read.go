@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -182,7 +181,7 @@ func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 
 // Count returns how many rows Read would visit.
 func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
-	only, err := s.only(ctx, q)
+	only, err := s.lock(ctx, q)
 	if err == nil {
 		err = s.conn.QueryRow(ctx, s.countSQL(q, only)).Scan(&n)
 	}
@@ -194,7 +193,7 @@ func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
 
 // Newest returns the highest 64-bit xmin below q.Since among the table's rows, or 0 if there is none.
 func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) {
-	only, err := s.only(ctx, q)
+	only, err := s.lock(ctx, q)
 	if err == nil {
 		older := Query{Table: q.Table}
 		err = s.conn.QueryRow(ctx, fmt.Sprintf("select coalesce(max(%s), 0)%s and %[1]s between 3 and %[3]d",
@@ -224,16 +223,6 @@ func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string,
 	return n, fmt.Sprintf("SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s)", name), nil
 }
 
-// only reports whether to query the table with FROM ONLY, which is true unless it is partitioned. This matches pgoutput, which sends the rows of
-// inheritance children under the child's name, not the parent's.
-func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
-	err = s.conn.QueryRow(ctx, `/* walferry:relkind */ select relkind <> 'p' from pg_catalog.pg_class where oid = to_regclass($1)`, tableName(q.Table)).Scan(&only)
-	if errors.Is(err, pgx.ErrNoRows) {
-		err = hint.Errorf("create it, or correct outbox.table", "it does not exist")
-	}
-	return only, err
-}
-
 // ErrForbidden is the cause of an error if the role may not read all rows of a table.
 var ErrForbidden = errors.New("the role may not read the table")
 
@@ -242,6 +231,8 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 	name := tableName(q.Table)
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
+	case Rewritten(err):
+		return RewrittenError(name)
 	case ok && pgErr.Code == "42501" && pgErr.Routine == "check_enable_rls":
 		return &hint.Error{
 			Err:    ErrForbidden,

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -51,7 +52,9 @@ type run struct {
 func Run(ctx context.Context, o Options) (*Report, error) {
 	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}, neighbours: map[string]*run{}}
 	r.try(ctx, "the checkpoint cannot be read", r.readState)
-	r.blind = !r.try(ctx, "the outbox tables cannot be read", r.readRows) || r.blind
+	r.blind = !r.try(ctx, "the outbox tables cannot be read", func(ctx context.Context) error {
+		return table.Retry(func() error { return r.readRows(ctx) })
+	}) || r.blind
 	if r.values != nil || wiring.State(o.Options) == nil {
 		r.try(ctx, "the dead letters cannot be read", r.readLetters)
 	}

@@ -86,8 +86,11 @@ type run struct {
 // Run compares one database's outbox tables with Kafka. Mismatches are reported in the result, not as an error. If too many rows are
 // missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	w := &run{o: o, began: time.Now(), hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}}
-	err := w.run(ctx)
+	var w *run
+	err := table.Retry(func() error {
+		w = &run{o: o, began: time.Now(), hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}}
+		return w.run(ctx)
+	})
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -34,7 +35,7 @@ func RunBridge(ctx context.Context, b *bridge.Bridge, o Options) error {
 		case err == nil:
 			continue
 		}
-		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry {
+		if e, ok := errors.AsType[*bridge.Error](err); ok && e.Class != bridge.Retry && !table.Rewritten(err) {
 			refused = err // returned after one more attempt to run the bridge, unless another instance has recovered the slot by then
 		}
 		select {

@@ -11,8 +11,12 @@ import (
 // FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The
 // Kafka records have no position header, and the row order is reported through o.Say. It needs SELECT on the tables, but no slot.
 // chooseRows says how o.Request applies. Its errors are *bridge.Error.
-func FromTable(ctx context.Context, o Options) (*Report, error) {
-	return start(ctx, o, func(ctx context.Context, r *run) error { return r.fromTable(ctx) })
+func FromTable(ctx context.Context, o Options) (report *Report, err error) {
+	err = table.Retry(func() (err error) { // all tables are locked before the first row is published
+		report, err = start(ctx, o, func(ctx context.Context, r *run) error { return r.fromTable(ctx) })
+		return err
+	})
+	return report, err
 }
 
 func (r *run) fromTable(ctx context.Context) error {
