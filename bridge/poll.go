@@ -15,6 +15,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
@@ -148,6 +149,8 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	s.poller.SaveEvery, s.poller.Log, s.poller.Failures = s.options.Checkpoint.Interval, s.log, s.polling.failures
 	s.poller.Ignored, s.poller.Changed = s.metrics.ignoredRows.WithLabelValues(s.db.Name), s.metrics.changedRows.WithLabelValues(s.db.Name)
 	s.poller.Watch(opening, conn)
+	s.poller.Large = poll.Large{Row: s.options.Limits().Buffered, Value: 2*int(s.options.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
+	s.poller.Whole = func(row event.Position) bool { return s.poison.Decided[row] != nil }
 	if err := s.loadPoison(opening, ""); err != nil { // names have no system identifier
 		return err
 	}
@@ -158,7 +161,13 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 	if s.atLeastOnce.sink = s.session.sink; s.letters != nil {
 		s.writer = s.letters.Writer()
 	}
-	save := func(l *state.Letter) bool { publish.SaveRow(l, s.row); return true }
+	save := func(l *state.Letter) bool {
+		if s.row.Event.Omitted > 0 { // as with the WAL, an event this large needs its own decision
+			return false
+		}
+		publish.SaveRow(l, s.row)
+		return true
+	}
 	s.publisher = publish.New(s.options.Options, s.session, publish.Rules{Parked: s.parked, Save: save, Decided: s.isDecided})
 	return nil
 }

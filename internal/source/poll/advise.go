@@ -44,7 +44,7 @@ func (n Count) String() string {
 }
 
 func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (Count, error) {
-	rows, err := run(ctx, conn, reading+localZone+settings+fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, MaxCount))
+	rows, err := t.query(ctx, conn, localZone+settings, fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, MaxCount))
 	if err != nil {
 		return 0, t.explainRead(ctx, conn, err)
 	}

@@ -13,13 +13,13 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 	}
 	for i := range d.Tables {
 		t := &d.Tables[i]
-		if t.OID == 0 {
+		if p := r.Progress[t.Name()]; t.OID == 0 || !p.covers(t.Parts) {
 			if err := t.refresh(ctx, conn); err != nil {
 				return r, false, err
 			}
 		}
 		d.follow(r.Progress)
-		rows, err := run(ctx, conn, reading+localZone+"select "+t.anyPending(r.Progress[t.Name()]))
+		rows, err := t.query(ctx, conn, localZone, "select "+t.anyPending(r.Progress[t.Name()]))
 		if err != nil {
 			return r, false, t.explainRead(ctx, conn, err)
 		}
@@ -34,7 +34,8 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 // With one condition for both kinds of rows, Postgres would expect an early match, and read the whole index.
 func (t *Table) anyPending(p Place) string {
 	exists := func(condition string) string { return "exists (select from " + t.from() + " where " + condition + ")" }
-	if t.Progress.Marks() || p.Done == "" {
+	p = p.simplified(t.Parts)
+	if t.Progress.Marks() || p.Done == "" || p.Parts != nil {
 		return exists(t.Pending(p))
 	}
 	xmax, running := limits(p.Done)

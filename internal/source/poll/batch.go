@@ -1,6 +1,7 @@
 package poll
 
 import (
+	"bytes"
 	"fmt"
 	"hash/crc32"
 	"strconv"
@@ -48,7 +49,8 @@ type values struct {
 	columns []int         // for each value of a row, its index in decode.Columns
 	types   []decode.Type // by index in decode.Columns
 	data    []byte
-	ends    []int // of each value in data; ^end for NULL
+	ends    []int         // of each value in data; ^end for NULL
+	omitted map[int][]int // for each abridged row, the bytes that its values have lost
 }
 
 // batchBytes ends a batch early. Three of them exist at a time, and each may have one more row.
@@ -56,20 +58,34 @@ const batchBytes = 512 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// add copies a result row, whose first head values identify it. seed stands for the table.
-func (b *batch) add(row [][]byte, head int, seed uint64) {
-	id := rowID{xmin: uint32(digits(row[headXmin]))}
-	if place := row[headPlace]; head > headFile {
-		comma := len(place) - 1
-		for place[comma] != ',' {
-			comma--
-		}
-		id.file, id.place = uint32(digits(row[headFile])), digits(place[1:comma])<<16|digits(place[comma+1:len(place)-1])
-	} else {
+// parseRowID parses the first values of a result row, which identify it.
+func parseRowID(head [][]byte) rowID {
+	id, place := rowID{xmin: uint32(digits(head[headXmin]))}, head[headPlace]
+	if len(head) <= headFile {
 		id.place = digits(place)
+		return id
 	}
-	v, start := b.values, len(b.values.data)
-	for _, value := range row[head:] {
+	comma := bytes.LastIndexByte(place, ',')
+	id.file, id.place = uint32(digits(head[headFile])), digits(place[1:comma])<<16|digits(place[comma+1:len(place)-1])
+	return id
+}
+
+// name returns the name of the row's event. seed stands for the table, and c is nil unless the values are abridged.
+func (r rowID) name(values [][]byte, c *cut, seed uint64) uint64 {
+	var sum uint32
+	for _, value := range values {
+		sum = crc32.Update(sum, castagnoli, value)
+	}
+	if c != nil {
+		sum = c.sum
+	}
+	return mix(mix(mix(seed, uint64(r.xmin)<<32|uint64(r.file)), uint64(r.place)), uint64(sum))
+}
+
+// add copies the values of a row.
+func (b *batch) add(id rowID, name uint64, values [][]byte, c *cut) {
+	v := b.values
+	for _, value := range values {
 		v.data = append(v.data, value...)
 		if value == nil {
 			v.ends = append(v.ends, ^len(v.data))
@@ -77,8 +93,26 @@ func (b *batch) add(row [][]byte, head int, seed uint64) {
 			v.ends = append(v.ends, len(v.data))
 		}
 	}
-	name := mix(mix(mix(seed, uint64(id.xmin)<<32|uint64(id.file)), uint64(id.place)), uint64(crc32.Checksum(v.data[start:], castagnoli)))
+	if c != nil {
+		if v.omitted == nil {
+			v.omitted = map[int][]int{}
+		}
+		v.omitted[len(b.rows)] = c.omitted[len(c.omitted)-len(values):]
+	}
 	b.rows, b.names = append(b.rows, id), append(b.names, name)
+}
+
+// noteOmitted tells the event of a row how much its values have lost.
+func (v *values) noteOmitted(row int, ev *decode.Event) {
+	for i, n := range v.omitted[row] {
+		if v.columns[i] == decode.RolePayload {
+			if ev.PayloadHex {
+				n /= 2
+			}
+			ev.PayloadOmitted = n
+		}
+		ev.Omitted += n
+	}
 }
 
 // digits parses an integer that Postgres has printed.

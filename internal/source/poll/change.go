@@ -105,7 +105,7 @@ func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 
 // hasRow reports whether a row meets a condition of an earlier configuration. known is false if that does not fit the table or the role any more.
 func (t *Table) hasRow(ctx context.Context, conn *pgx.Conn, condition string) (has, known bool, err error) {
-	rows, err := run(ctx, conn, reading+localZone+"set local lock_timeout = '10s'; select exists (select from "+t.from()+" where "+condition+")")
+	rows, err := t.query(ctx, conn, localZone+"set local lock_timeout = '10s';", "select exists (select from "+t.from()+" where "+condition+")")
 	if code := sqlState(err); strings.HasPrefix(code, "42") || strings.HasPrefix(code, "22") {
 		return false, false, nil
 	}

@@ -63,10 +63,12 @@ func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) err
 				continue
 			}
 			p := l.Progress[t.Name()]
-			if err := seen.QueryRow(ctx, fmt.Sprintf("select greatest(max(%s), %d) from %s", column(t.order()), p.High, t.from())).Scan(&p.High); err != nil {
+			sql := fmt.Sprintf("select greatest(max(%s), %d), %s from %s", column(t.order()), p.High, t.partsSQL(), t.from())
+			p.Next, p.NextParts = s.XIDs, nil
+			if err := seen.QueryRow(ctx, sql).Scan(&p.High, &p.NextParts); err != nil {
 				return t.explain(seen, err)
 			}
-			p.Done, p.Next, p.After = s.XIDs, "", 0
+			p.closeWindow()
 			l.Progress[t.Name()] = p
 		}
 		return nil
@@ -105,11 +107,11 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 			_, closed := run(ctx, seen, "close pending")
 			return unmarked, cmp.Or(err, closed)
 		}
-		b := &batch{values: &values{}}
+		var ids []rowID
 		for _, row := range rows {
-			b.add(row, len(row), 0)
+			ids = append(ids, parseRowID(row))
 		}
-		if rows, err = run(ctx, conn, writing+l.saving(l.Progress, l.Writes)+t.markSQL(b.rows)); err == nil {
+		if rows, err = run(ctx, conn, writing+l.saving(l.Progress, l.Writes)+t.markSQL(ids)); err == nil {
 			var m marked
 			m, err = parseMarked(rows)
 			unmarked += len(m.Locked)

@@ -26,8 +26,9 @@ type Catalog struct {
 	Unlogged   bool
 	Inherited  bool // other tables inherit from it, and it is not partitioned
 	Subscribed bool // a subscription writes to it
-	Stamped    bool // the trigger of StampSQL is enabled
+	Stamped    bool // the trigger of StampSQL is enabled, also in each partition
 	Notifies   bool // so is that of NotifySQL
+	Parts      Parts
 	Columns    map[string]Column
 }
 
@@ -42,11 +43,11 @@ type Column struct {
 	Partial  bool // it is the first column of a partial index
 }
 
-const catalogSQL = `select json_build_object('SystemID', (select system_identifier::text from pg_control_system()), 'OID', c.oid::bigint, 'Kind', relkind,
+var catalogSQL = `select json_build_object('SystemID', (select system_identifier::text from pg_control_system()), 'OID', c.oid::bigint, 'Kind', relkind,
 	'Unlogged', relpersistence <> 'p' or exists (select from pg_partition_tree(c.oid) p join pg_class l on l.oid = p.relid where l.relpersistence <> 'p'),
 	'Inherited', relkind <> 'p' and exists (select from pg_inherits where inhparent = c.oid),
 	'Subscribed', exists (select from pg_subscription_rel where srrelid = c.oid),
-	'Stamped', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled in ('O', 'A')),
+	'Parts', ` + partsSQL(table.Tree("c.oid")) + `,
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
 	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
 			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),
@@ -62,6 +63,7 @@ func (t *Table) Describe(ctx context.Context, conn *pgx.Conn) (exists bool, err 
 	if err == nil && len(rows) > 0 {
 		t.Catalog = Catalog{}
 		err = json.Unmarshal(rows[0][0], &t.Catalog)
+		t.Stamped = t.Parts.stamped()
 	}
 	if err != nil {
 		return false, fmt.Errorf("look up table %s: %w", t.SQLName(), err)
@@ -85,7 +87,7 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	// EXPLAIN checks rights and values, and runs no trigger.
-	sql := reading + "set local lock_timeout = '10s'; explain select t.xmin from " + t.from() + " where " + t.unsent(Place{}) + " order by " + column(t.order())
+	sql := "explain select t.xmin from " + t.from() + " where " + t.unsent(Place{}) + " order by " + column(t.order())
 	if t.deletes() {
 		sql += " for update; explain delete from " + t.from()
 	} else if t.Progress.Marks() {
@@ -94,7 +96,7 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 	if !t.Progress.Marks() {
 		sql += "; select exists (select from " + t.from() + " where " + column(t.Progress.Column) + " >= pg_snapshot_xmax(pg_current_snapshot()))"
 	}
-	rows, err := run(ctx, conn, sql)
+	rows, err := t.query(ctx, conn, "set local lock_timeout = '10s';", sql)
 	t.future = err == nil && isTrue(rows[0][0])
 	if state := sqlState(err); state == "22P02" || state == "22001" || state == "22003" {
 		return hint.Errorf("correct progress.pending and progress.sent", "column %s of table %s has type %s: %v",
@@ -200,6 +202,8 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 	case err == nil:
 		return nil
 	case !ok:
+	case table.Rewritten(err):
+		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
 	case e.Code == lostState, e.Code == "0A000" && e.Routine == "get_relation_info", e.Code == "25006": // the server is a standby now
 		return ErrLost
 	case e.Code == insufficientPrivilege && e.Routine == "check_enable_rls":

@@ -69,10 +69,14 @@ func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err er
 			k.notice(i, &ignoredRows, k.look(ctx, k.conn, i))
 		}
 	}
-	if time.Since(k.written) >= k.period() || now && k.dirty || k.noticed {
+	flush := k.wantsFlush.Swap(false)
+	if time.Since(k.written) >= k.period() || now && k.dirty || k.noticed || flush {
 		if _, err := k.write(ctx, ""); err != nil {
 			return 0, k.db.explain(k.conn, err)
 		}
+	}
+	if flush {
+		signal(k.flushed)
 	}
 	if k.final && !k.dirty && !left {
 		k.caughtUp.Store(true)

@@ -6,6 +6,9 @@
 //   - Transaction IDs are not in the order of a key's events. So a window is sorted by the order column.
 //   - A cursor over pending rows would pass a late row, and then send a later one of its key. So each query starts at the first pending row, and
 //     leaves out those in flight.
+//   - A snapshot from before a rewrite finds the table empty, which would end a window. So each read begins with table.Lock.
+//   - An attached partition has rows with old transaction IDs: see Parts.
+//   - With synchronous_commit = off, a crash may take back a row that was read. So a row is published only when its WAL is flushed.
 //   - A pooler gives each transaction another session. So there is no session state, and a lease instead of a lock.
 //   - A pooler hides a crash of Postgres, which may then use transaction IDs again. So each transaction looks for its lease in an unlogged
 //     table, which a crash empties. The next session starts from stored progress, whose commit is later than all IDs that it covers.
@@ -17,17 +20,21 @@
 package poll
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -43,10 +50,20 @@ type Database struct {
 }
 
 // Connect opens a connection that may pass a pooler.
-func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) {
+func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
+
+// connect is Connect. If rows is not nil, all that the server sends passes it.
+func (d *Database) connect(ctx context.Context, rows *abridger) (*pgx.Conn, error) {
 	cfg, err := d.ConnConfig()
 	if err != nil {
 		return nil, err
+	}
+	if rows != nil {
+		cfg = cfg.Copy()
+		cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+			*rows = abridger{from: bufio.NewReaderSize(r, 32<<10)}
+			return pgproto3.NewFrontend(rows, w)
+		}
 	}
 	return replication.ConnectPooled(ctx, cfg)
 }
@@ -73,6 +90,20 @@ func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
 		return nil, err
 	}
 	return results[len(results)-1].Rows, nil
+}
+
+// reading returns the beginning of a transaction that reads the table's rows. settings is SQL that precedes its lock.
+func (t *Table) reading(settings string) string {
+	return reading + settings + table.Lock(replication.Table{Schema: t.Query.Table.Schema, Name: t.Query.Table.Name})
+}
+
+// query runs statements that read the table's rows, as one transaction. It returns the rows of the last.
+func (t *Table) query(ctx context.Context, conn *pgx.Conn, settings, sql string) (rows [][][]byte, err error) {
+	err = table.Retry(func() (err error) {
+		rows, err = run(ctx, conn, t.reading(settings)+sql)
+		return err
+	})
+	return rows, err
 }
 
 var literal = replication.QuoteLiteral

@@ -38,6 +38,9 @@ type Poller struct {
 	Log              zerolog.Logger
 	Failures         MarkFailures // give each Poller of a bridge the same one
 	Ignored, Changed Counter      // count the rows of Place.Ignored and Place.Changed
+	Large            Large
+	// Whole reports whether a large row must be read whole, because a person wants its dead letter.
+	Whole func(event.Position) bool
 
 	db        *Database
 	lease     *Lease // belongs to the keeper
@@ -50,6 +53,7 @@ type Poller struct {
 	logged    map[[2]string]time.Time // likewise; see mayLog
 
 	notified, renewed chan struct{}
+	flushed           chan struct{} // answers wantsFlush
 	settle            chan chan struct{}
 
 	started            time.Time
@@ -57,6 +61,7 @@ type Poller struct {
 	writes             atomic.Int64
 	unacknowledged     atomic.Int64
 	caughtUp           atomic.Bool
+	wantsFlush         atomic.Bool // the reader waits for a write of the keeper
 	querying, saving   wait
 	locked, unmarkable []wait // by table
 }
@@ -67,7 +72,8 @@ func NewPoller(l *Lease, stored state.Values) *Poller {
 	p := &Poller{
 		db: l.db, lease: l, held: l.held(), witnessed: -1, batches: make(chan *batch, 1), used: make(chan *values, 3),
 		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n)},
-		notified: wake(), renewed: wake(), settle: make(chan chan struct{}), started: time.Now(), locked: make([]wait, n), unmarkable: make([]wait, n),
+		notified: wake(), renewed: wake(), flushed: wake(), settle: make(chan chan struct{}),
+		started: time.Now(), locked: make([]wait, n), unmarkable: make([]wait, n),
 		watches: make([]watch, n), logged: map[[2]string]time.Time{},
 	}
 	if w := l.db.witness(stored); w.Record == l.ID {
@@ -94,13 +100,17 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	keeps, endKeeper := context.WithCancel(ctx)
 	testifies, endWitness := context.WithCancel(finishing)
 
+	for _, name := range p.lease.unstamped {
+		p.Log.Warn().Str("table", name).Str("hint", "`walferry reconcile --repair` publishes such rows; until then, `walferry prune` keeps all rows").
+			Msg("trigger " + stampTrigger + " was disabled or created again: rows that were inserted with an old transaction ID meanwhile are not published")
+	}
 	var readers, keepers, witnesses sync.WaitGroup
 	var readErr, keepErr error
 	k := &keeper{Poller: p, conn: conn, endReads: endReads, markAt: make([]time.Time, len(p.db.Tables))}
 	r := &reader{Poller: p, cursors: newCursors(p.db, p.lease.Progress)}
 	readers.Go(func() {
 		defer close(p.batches)
-		if r.conn, readErr = p.db.Connect(reads); readErr == nil {
+		if r.conn, readErr = p.db.connect(reads, &r.rows); readErr == nil {
 			defer closeConn(ctx, r.conn)
 			readErr = r.run(reads)
 		}
@@ -158,6 +168,7 @@ func (p *Poller) publish(ctx, reads context.Context, out Output, fail func(error
 			if null := layout.Finish(); null >= 0 {
 				broken = &route.PoisonError{EventRef: route.Ref(&row.Event, ""), Kind: route.Invalid, Reason: layout.Columns[null].Name + " is NULL"}
 			}
+			b.values.noteOmitted(i, &row.Event)
 			p.unacknowledged.Add(1)
 			if err := out.Row(ctx, row, broken, p.done(b, i, fail)); err != nil {
 				return err
@@ -218,12 +229,12 @@ func (p *Poller) AwaitChange(ctx context.Context, name event.Position) bool {
 		<-ctx.Done()
 		return false
 	}
-	sql := reading + p.db.Tables[index].existsSQL(id)
+	t := &p.db.Tables[index]
 	for ; ctx.Err() == nil; _ = sleep(ctx, time.Second, nil) {
 		conn, err := p.db.Connect(ctx)
 		for err == nil {
 			var rows [][][]byte
-			if rows, err = run(ctx, conn, sql); err == nil && len(rows) == 0 {
+			if rows, err = t.query(ctx, conn, "", t.existsSQL(id)); err == nil && len(rows) == 0 {
 				err = errGone
 			}
 			if err = cmp.Or(err, sleep(ctx, awaitEvery, nil)); err != nil {

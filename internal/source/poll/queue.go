@@ -1,6 +1,7 @@
 package poll
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -107,12 +108,19 @@ func (q *queue) take(tables []Table, progress Progress) (rows int, final bool) {
 
 // advance returns the progress by snapshot after the passed rows of b.
 func (b *batch) advance(p Place) Place {
+	w := b.window
+	switch {
+	case b.passed == len(b.rows) && b.closes:
+		w.closeWindow()
+	case b.passed > 0:
+		w.After = b.rows[b.passed-1].place
+	default:
+		return p
+	}
+	p.Done, p.Next, p.After, p.Parts, p.NextParts, p.Detached = w.Done, w.Next, w.After, w.Parts, w.NextParts, w.Detached
 	if b.passed > 0 {
 		last := b.rows[b.passed-1].place
-		p.Done, p.Next, p.After, p.High = b.window.Done, b.window.Next, last, max(p.High, last)
-	}
-	if b.passed == len(b.rows) && b.closes {
-		p.Done, p.Next, p.After = b.window.Next, "", 0
+		p.High = max(cmp.Or(p.High, last), last) // 0 may mean that no row is delivered
 	}
 	return p
 }

@@ -11,9 +11,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -29,7 +32,11 @@ const alongIndex = "set local enable_sort = off; set local enable_bitmapscan = o
 type reader struct {
 	*Poller
 	conn    *pgx.Conn
+	rows    abridger // of conn
 	cursors []cursor
+
+	flushedBelow uint64 // the commits of the transactions below it are on disk
+	withoutLSNs  bool   // the server does not tell how far its WAL is flushed
 }
 
 // cursor is how far the reader has come in a table.
@@ -43,10 +50,15 @@ type cursor struct {
 	walks     bool      // an index has the pending rows in their order
 	ended     bool      // a query has found the end of the table
 
+	whole bool // the next row must not be abridged
+
 	// With progress by snapshot:
-	place      Place
-	resumed    bool  // the open window is that of an earlier session
-	rows, last int64 // of the open window: how many rows it has, and its highest value of the order column; 0 rows if none is open
+	place   Place
+	parts   Parts // those that adopt has seen last
+	resumed bool  // the open window is that of an earlier session
+	rows    int64 // how many rows the open window has; 0 if none is open
+	// first and last are the values of the order column between which the rest of the open window lies.
+	first, last int64
 }
 
 func (r *reader) run(ctx context.Context) error {
@@ -89,6 +101,9 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	r.querying.begin("a query of table " + c.SQLName() + " does not return")
 	more, err := r.read(ctx, c, b)
 	r.querying.end()
+	if table.Rewritten(err) { // it stays due
+		return nil
+	}
 	if sqlState(err) == replication.LockNotAvailable {
 		r.locked[c.index].begin(c.explainRead(ctx, r.conn, err).Error())
 		c.due = time.Now().Add(r.db.Interval)
@@ -176,60 +191,6 @@ func unnest(rows []rowID, xmin string) string {
 	return fmt.Sprintf("unnest('{%s}'::%s[], '{%s}'::tid[], '{%s}'::oid[])", xmins[1:], xmin, places[1:], files[1:])
 }
 
-// readWindow reads the next rows of the open window, or of a new one.
-func (r *reader) readWindow(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
-	p, order := &c.place, column(c.order())
-	if c.rows == 0 {
-		if err := r.openWindow(ctx, c); err != nil {
-			return false, err
-		}
-	}
-	b.window = *p
-	if c.rows > 0 {
-		// A small window is found by its transaction IDs, and sorted. A large one would be sorted again for each batch, so it is read along the
-		// order column.
-		plan, where := "", c.window(p.Done, literal(p.Next)+"::pg_snapshot")+fmt.Sprintf(" and %s + 0::bigint > %d order by %[1]s + 0::bigint", order, p.After)
-		if c.rows > int64(r.db.Batch) {
-			plan = alongIndex
-			where = fmt.Sprintf("%s and (%s) is true and %s > %d and %[3]s <= %[5]d order by %[3]s", c.visible(literal(p.Next)), c.unseen(p.Done), order, p.After, c.last)
-		}
-		if more, err = r.fetch(ctx, c, b, plan, "t.xmin, "+order, " from "+c.from()+" where "+where); err != nil {
-			return false, err
-		}
-	}
-	if n := len(b.rows); n > 0 {
-		p.After = b.rows[n-1].place
-	}
-	if more && p.After < c.last {
-		return true, nil
-	}
-	b.closes, more = true, c.resumed || c.rows >= int64(r.db.Batch)
-	p.Done, p.Next, p.After, c.rows = p.Next, "", 0, 0
-	return more, nil
-}
-
-// openWindow takes a snapshot, unless an earlier session has left one, and measures the rest of the window that ends there.
-func (r *reader) openWindow(ctx context.Context, c *cursor) error {
-	p, order := &c.place, column(c.order())
-	next, after := "pg_current_snapshot()", ""
-	if p.Next != "" {
-		next, after = literal(p.Next)+"::pg_snapshot", fmt.Sprintf(" and %s + 0::bigint > %d", order, p.After)
-	}
-	rows, err := run(ctx, r.conn, reading+fmt.Sprintf("select %s, %s::regclass::oid = %d, %s, count(*), min(%s), max(%[5]s) from %s where %s%s",
-		r.held, literal(c.SQLName()), c.OID, next, order, c.from(), c.window(p.Done, next), after))
-	switch {
-	case err != nil:
-		return err
-	case !isTrue(rows[0][0]):
-		return ErrLost
-	case !isTrue(rows[0][1]):
-		return ErrChanged
-	}
-	found := rows[0]
-	p.Next, c.rows, p.After, c.last = string(found[2]), digits(found[3]), digits(found[4])-1, digits(found[5])
-	return nil
-}
-
 // fetch runs a query for up to c.limit rows, and copies as many as fit into b. It reports whether there may be more.
 func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, rest string) (more bool, err error) {
 	columns, selected, heads := c.Query.Table.Columns, head, strings.Count(head, ",")+1
@@ -240,40 +201,57 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 		}
 	}
 	b.values, v.types = v, make([]decode.Type, len(columns))
-	sql := fmt.Sprintf("%s%sselect 1 / (%s and %s::regclass::oid = %d)::int; select %s%s limit %d", reading, plan, r.held, literal(c.SQLName()), c.OID, selected, rest, c.limit)
-	results, seed, sent, guarded := r.conn.PgConn().Exec(ctx, sql), uint64(crc32.ChecksumIEEE([]byte(c.Name()))), 0, false
+	parts := "null"
+	if c.place.NextParts != nil && c.partitioned() {
+		parts = c.partsSQL()
+	}
+	r.rows.Large, r.rows.heads = r.Large, heads
+	if c.whole {
+		r.rows.Large, c.limit = Large{}, 1
+	}
+	defer func() { r.rows.Large = Large{} }()
+	results := r.conn.PgConn().Exec(ctx, c.reading(plan)+fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, pg_current_snapshot(), %s; select %s%s limit %d",
+		r.held, literal(c.SQLName()), c.OID, parts, selected, rest, c.limit))
+	var guard [][]byte
+	sent, whole := 0, false
 	for results.NextResult() {
-		result := results.ResultReader()
-		fields := result.FieldDescriptions()
-		if len(fields) == 0 || fields[0].Name != "xmin" {
-			_, _ = result.Close() // results.Close returns the error
-			continue
-		}
-		guarded = true
-		for i, f := range fields[heads:] {
-			v.types[v.columns[i]] = decode.Type{OID: f.DataTypeOID, Modifier: f.TypeModifier}
-		}
-		for ; result.NextRow(); sent++ {
-			if len(v.data) < batchBytes { // the server has sent the others, which are read again
-				b.add(result.Values(), heads, seed)
+		switch result := results.ResultReader(); {
+		case guard != nil:
+			sent, whole = r.copyRows(result, c, b, heads)
+		case len(result.FieldDescriptions()) > 0 && result.FieldDescriptions()[0].Name == "guard":
+			if rows := result.Read().Rows; len(rows) > 0 {
+				guard = rows[0]
 			}
+		default:
+			_, _ = result.Close() // results.Close returns the error
 		}
 	}
 	switch err := results.Close(); {
 	case err == nil:
-	case !guarded && sqlState(err) == "22012":
+		more = sent == c.limit || sent > len(b.rows)
+	case guard == nil && sqlState(err) == "22012":
 		return false, ErrLost
-	case !guarded || !replication.CannotSend(err):
+	case guard == nil || !replication.CannotSend(err):
 		return false, err
-	case len(b.rows) == 0:
-		return false, r.unsendable(ctx, c, reading+plan+"select t.tableoid, t.ctid"+rest+" limit 1", err)
+	case len(b.rows) == 0 && !whole:
+		return false, r.unsendable(ctx, c, plan, "select t.tableoid, t.ctid"+rest+" limit 1", err)
 	default: // the next query begins with the row that has failed
-		return true, nil
+		more = true
 	}
-	more = sent == c.limit || sent > len(b.rows)
+	if guard[2] != nil { // a partition that is detached now has kept its rows from this query
+		parts, err := parseParts(guard[2])
+		if err != nil {
+			return false, err
+		}
+		c.place.NextParts = c.place.NextParts.within(parts)
+	}
+	if err := r.awaitFlush(ctx, b.rows, string(guard[1])); err != nil {
+		return false, err
+	}
+	c.whole = whole
 	if sent > len(b.rows) {
-		c.limit = len(b.rows)
-	} else if more && len(v.data) < batchBytes/2 {
+		c.limit = max(len(b.rows), 1)
+	} else if sent == c.limit && len(v.data) < batchBytes/2 {
 		c.limit = min(2*c.limit, r.db.Batch)
 	}
 	if len(b.rows) == 0 {
@@ -282,9 +260,32 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 	return more, nil
 }
 
+// copyRows copies as many rows of a result as fit into b, and returns how many the server has sent. The others are read again. whole says that the
+// first of those was abridged, and must not be.
+func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, heads int) (sent int, whole bool) {
+	fields, v := result.FieldDescriptions(), b.values
+	for i := heads; i < len(fields); i++ {
+		v.types[v.columns[i-heads]] = decode.Type{OID: fields[i].DataTypeOID, Modifier: fields[i].TypeModifier}
+	}
+	seed := uint64(crc32.ChecksumIEEE([]byte(c.Name())))
+	for ; result.NextRow(); sent++ {
+		if whole || len(v.data) >= batchBytes {
+			continue
+		}
+		row, cut := cutOf(result.Values(), len(fields))
+		id := parseRowID(row[:heads])
+		name := id.name(row[heads:], cut, seed)
+		whole = cut != nil && r.Whole(event.RowName(name))
+		if !whole {
+			b.add(id, name, row[heads:], cut)
+		}
+	}
+	return sent, whole
+}
+
 // unsendable names the row that Postgres has failed to send. sql selects its place.
-func (r *reader) unsendable(ctx context.Context, c *cursor, sql string, cause error) error {
-	rows, err := run(ctx, r.conn, sql)
+func (r *reader) unsendable(ctx context.Context, c *cursor, plan, sql string, cause error) error {
+	rows, err := c.query(ctx, r.conn, plan, sql)
 	if err != nil || len(rows) == 0 {
 		return cmp.Or(err, ErrChanged)
 	}

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -47,6 +49,11 @@ type Place struct {
 	// Next, if not empty, is a later snapshot. Of the rows that it sees, those are delivered whose order column is at most After.
 	Next  string `json:"next,omitempty"`
 	After int64  `json:"after,omitempty"`
+	// Parts has the partitions that Done counts for, and NextParts those of Next. If it is nil, that is all of them.
+	Parts     Parts `json:"parts,omitempty"`
+	NextParts Parts `json:"next_parts,omitempty"`
+	// Detached has the snapshot that takes the place of Done for each of Parts that the last window has not read.
+	Detached map[uint32]string `json:"detached,omitempty"`
 	// High is the highest value of the order column in a delivered row.
 	High int64 `json:"high,omitempty"`
 	// Skipped is the highest value of the order column in a row that Lease.SkipOlder has passed.
@@ -98,8 +105,10 @@ func parseRecord(text []byte) (r Record, err error) {
 		return r, hint.Errorf("use the version of walferry that has written it", "the progress in walferry_poll.pollers has version %d, and this walferry knows %d", r.Version, version)
 	}
 	for name, p := range r.Progress {
-		if !snapshotForm.MatchString(p.Done) || !snapshotForm.MatchString(p.Next) { // they become SQL
-			err = fmt.Errorf("table %s has no valid snapshot", name)
+		for _, snapshot := range slices.AppendSeq([]string{p.Done, p.Next}, maps.Values(p.Detached)) {
+			if !snapshotForm.MatchString(snapshot) { // it becomes SQL
+				err = fmt.Errorf("table %s has no valid snapshot", name)
+			}
 		}
 	}
 	if err != nil {

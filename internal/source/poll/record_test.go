@@ -33,7 +33,7 @@ func TestStoredRecordOpens(t *testing.T) {
 func TestStoredConfigurationOpens(t *testing.T) {
 	const stored = `{"version":1,"letters":"topic d","witnessed":true,"doubt":"x","progress":{"t":{"way":
 		{"by":"status","column":"s","number":3,"pending":["new"],"null_is_pending":true,"sent":"done","order":"id"}}}}`
-	want := Record{Version: 1, Letters: "topic d", Witnessed: true, Doubt: "x", Progress: Progress{"t": {Way: &Way{"status", "s", 3, []string{"new"}, true, "done", "id"}}}}
+	want := Record{Version: 1, Letters: "topic d", Witnessed: true, Doubt: "x", Progress: Progress{"t": {Way: &Way{"status", "s", 3, []string{"new"}, true, "done", "id", ""}}}}
 	if got, err := parseRecord([]byte(stored)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
@@ -54,7 +54,8 @@ func TestNameIdentifiesAVersionOfARow(t *testing.T) {
 		for value := range strings.FieldsSeq(row) {
 			columns = append(columns, []byte(value))
 		}
-		b.add(columns, 3, 1)
+		id := parseRowID(columns[:3])
+		b.add(id, id.name(columns[3:], nil, 1), columns[3:], nil)
 		name := event.RowName(b.names[len(b.names)-1])
 		if parsed, err := event.ParsePosition(name.String()); err != nil || parsed != name || name.InWAL() {
 			t.Errorf("%s: got %v, %v", name, parsed, err)

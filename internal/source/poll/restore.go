@@ -78,6 +78,7 @@ func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values 
 
 func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
 	d.follow(r.Progress)
+	d.doubtTriggers(r)
 	left, err := d.checkLeft(ctx, conn, r.Progress)
 	if err != nil {
 		return nil, err
@@ -195,6 +196,9 @@ func (l *Lease) testify(ctx context.Context) error {
 // began again, the row's ID is that of its writer.
 func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	p, xid := l.Progress[t.Name()], column(t.Progress.Column)
+	if p.OID != t.OID { // its partitions have other OIDs too
+		p.Parts, p.NextParts, p.Detached = nil, nil, nil
+	}
 	pending := fmt.Sprintf("(%s or %s > %d or %t and %s::xid = t.xmin)", t.Pending(p), column(t.order()), p.High, p.OID != t.OID, xid)
 	const before = "current_setting('walferry.before')"
 	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
@@ -217,6 +221,10 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 // Claim stores which tables are polled, and how, and where the dead letters are. Call Check first.
 func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 	l.db.follow(l.Progress)
+	doubt := ""
+	if l.unstamped = l.db.doubtTriggers(&l.Record); len(l.unstamped) > 0 {
+		doubt = l.update("doubt = " + literal(l.Doubt))
+	}
 	progress := maps.Clone(l.Progress)
 	for name, p := range progress {
 		p.Polled, p.Marked = false, false
@@ -227,12 +235,14 @@ func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 		p := progress[t.Name()]
 		if t.Progress.Marks() {
 			p = Place{Marked: true, FirstMark: p.FirstMark}
+		} else {
+			p.claimParts(t.Parts)
 		}
 		p.Polled, p.Way, p.SystemID, p.OID = true, t.way(), t.SystemID, t.OID
 		progress[t.Name()] = p
 	}
 	l.Progress = progress
-	return l.write(ctx, conn, l.saving(l.Progress, l.Writes)+l.update("letters = "+literal(l.db.Letters)))
+	return l.write(ctx, conn, l.saving(l.Progress, l.Writes)+l.update("letters = "+literal(l.db.Letters))+doubt)
 }
 
 // SkipOlder makes the present rows of tables without progress count as delivered, if progress is kept by snapshot. It tells kept of those with progress.
@@ -248,11 +258,14 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)
 		if t.Progress.Marks() || p.bySnapshot() {
 			continue
 		}
-		err := conn.QueryRow(ctx, fmt.Sprintf("select pg_current_snapshot()::text, coalesce(max(%s), 0) from %s", column(t.order()), t.from())).Scan(&p.Done, &p.High)
+		rows, err := t.query(ctx, conn, "set local lock_timeout = '10s';", fmt.Sprintf("select pg_current_snapshot(), max(%s) from %s", column(t.order()), t.from()))
 		if err != nil {
 			return t.explain(conn, err)
 		}
-		p.Skipped = p.High
+		p.Done, p.High, p.Parts = string(rows[0][0]), digits(rows[0][1]), nil
+		if rows[0][1] != nil {
+			p.Skipped = cmp.Or(p.High, 1) // 0 means that no row was skipped
+		}
 		l.Progress[t.Name()] = p
 	}
 	return nil

@@ -90,7 +90,8 @@ func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Progress, snaps
 		if !t.Progress.Marks() {
 			seen = t.visible(literal(snapshot))
 		}
-		rows, err := run(ctx, conn, reading+localZone+fmt.Sprintf("select from %s where %s and %s limit 1", t.from(), t.Pending(p[t.Name()]), seen))
+		place := p[t.Name()]
+		rows, err := t.query(ctx, conn, localZone, fmt.Sprintf("select from %s where %s and %s limit 1", t.from(), t.Pending(place.simplified(t.Parts)), seen))
 		if err != nil {
 			return nil, t.explain(conn, err)
 		}

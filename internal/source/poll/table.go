@@ -54,9 +54,9 @@ func (t *Table) unsent(p Place) string {
 	if t.Progress.Marks() {
 		return t.unmarked("t.")
 	}
-	pending := t.unseen(p.Done)
+	pending := t.undone(p)
 	if p.Next != "" {
-		pending += fmt.Sprintf(" and (%s > %d or not %s)", column(t.order()), p.After, t.visible(literal(p.Next)))
+		pending += fmt.Sprintf(" and (%s > %d or not %s or not %s)", column(t.order()), p.After, t.visible(literal(p.Next)), t.inWindowParts(p))
 	}
 	return "(" + pending + ")"
 }

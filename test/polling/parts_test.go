@@ -1,0 +1,127 @@
+package polling
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// partitionedSQL creates a table with the partitions p0 and p1, of 1000 values of seq each. All its rows are old enough for prune.
+const partitionedSQL = `CREATE TABLE outbox (id uuid NOT NULL DEFAULT gen_random_uuid(), aggregatetype text NOT NULL, aggregateid text NOT NULL,
+		type text NOT NULL, payload json, seq bigserial UNIQUE, xid xid8 NOT NULL DEFAULT pg_current_xact_id(),
+		written timestamptz NOT NULL DEFAULT now() - interval '30 days') PARTITION BY RANGE (seq);
+	CREATE INDEX ON outbox (xid);
+	CREATE TABLE p0 PARTITION OF outbox FOR VALUES FROM (0) TO (1000);
+	CREATE TABLE p1 PARTITION OF outbox FOR VALUES FROM (1000) TO (2000);`
+
+// partitioned lets w poll the table of partitionedSQL.
+func partitioned(w *world) *world {
+	w.Exec(partitionedSQL)
+	return w.setUp("time_column: written")
+}
+
+// insertAt writes rows whose payloads are their values of seq.
+func insertAt(table string, numbers ...int64) (sql string) {
+	for _, n := range numbers {
+		sql += fmt.Sprintf("INSERT INTO %s (aggregatetype, aggregateid, type, payload, seq) VALUES ('order', 'k', 'placed', '%d', %[2]d);", table, n)
+	}
+	return sql
+}
+
+const attachStaged = "ALTER TABLE outbox ATTACH PARTITION staged FOR VALUES FROM (2000) TO (3000)"
+
+// stage fills a table that will become a partition, and lets the poller pass the transaction of its rows.
+func (w *world) stage() *site.Process {
+	p := w.run()
+	w.Exec("CREATE TABLE staged (LIKE outbox INCLUDING ALL);" + insertAt("staged", 2001, 2002))
+	w.Exec(insert(1))
+	w.expect("1")
+	return p
+}
+
+func TestRowsOfAnAttachedPartitionArePublished(t *testing.T) {
+	t.Parallel()
+	w := partitioned(toFile(apart(t)))
+	p := w.stage()
+	w.Exec(attachStaged)
+	w.expect("1 2001 2002")
+	w.Exec("CREATE TABLE p3 PARTITION OF outbox FOR VALUES FROM (3000) TO (4000);" + insertAt("outbox", 3001))
+	w.expect("1 2001 2002 3001")
+	p.Stop()
+	p = w.run()
+	w.Exec(insert(2))
+	w.expect("1 2001 2002 3001 2")
+	p.Stop()
+	w.Do(0, "prune --keep 7d", "deleted 5 rows")
+}
+
+func TestCommandsKnowAnAttachedPartitionBeforeThePoller(t *testing.T) {
+	t.Parallel()
+	w := partitioned(toFile(apart(t)))
+	w.stage().Stop()
+	w.Exec(attachStaged)
+	w.Do(0, "prune --keep 7d", "deleted 1 rows", "kept 2 old rows that polling has not sent")
+	w.Do(1, "status", "2 rows wait")
+	w.Do(0, "switch-to-wal")
+	w.expect("1 2001 2002")
+}
+
+func TestADetachedPartitionKeepsItsProgress(t *testing.T) {
+	t.Parallel()
+	w := partitioned(toFile(apart(t)))
+	p := w.run()
+	w.Exec(insertAt("outbox", 1001))
+	w.expect("1001")
+	p.Stop()
+	w.Exec(insertAt("outbox", 1002) + "ALTER TABLE outbox DETACH PARTITION p1")
+	p = w.run()
+	w.Exec(insert(1))
+	w.expect("1001 1")
+	w.Exec("ALTER TABLE outbox ATTACH PARTITION p1 FOR VALUES FROM (1000) TO (2000)")
+	w.expect("1001 1 1002")
+	w.Exec(insert(2))
+	w.expect("1001 1 1002 2")
+	p.Stop()
+}
+
+func TestRowsThatPassADisabledTriggerAreReported(t *testing.T) {
+	t.Parallel()
+	for _, table := range []string{"outbox", "p1"} {
+		t.Run(table, func(t *testing.T) {
+			t.Parallel()
+			w := partitioned(toJetStream(apart(t)))
+			p := w.run()
+			w.Exec(insert(1))
+			w.expect("1")
+			restore := func(seq int) {
+				w.Exec(fmt.Sprintf(`ALTER TABLE %s DISABLE TRIGGER ALL;
+					INSERT INTO outbox (aggregatetype, aggregateid, type, payload, seq, xid) VALUES ('order', 'k', 'placed', '%d', %[2]d, '3');
+					ALTER TABLE %[1]s ENABLE TRIGGER ALL`, table, seq))
+			}
+			restore(1001)
+			p.AwaitOutput("rows that were inserted with an old transaction ID")
+			w.Do(0, "prune --keep 7d", "deleted 0 rows", "not known to be delivered")
+			w.Do(0, "reconcile --repair")
+			w.expect("1 1001")
+			w.Do(0, "prune --keep 7d", "deleted 2 rows")
+			p.Stop()
+			restore(1002)
+			w.Do(0, "prune --keep 7d", "deleted 0 rows", "not known to be delivered")
+		})
+	}
+}
+
+func TestNoValueOfTheOrderColumnIsPassedOver(t *testing.T) {
+	t.Parallel()
+	w := toFile(site.New(t))
+	w.poll += ", batch: 2"
+	w.setUp(bySnapshot.keys)
+	all := []int64{math.MinInt64, math.MinInt64 + 1, -1, 0, math.MaxInt64}
+	w.Exec(insertAt("outbox", all...))
+	p := w.run()
+	w.expect(strings.Trim(fmt.Sprint(all), "[]"))
+	p.Stop()
+}
