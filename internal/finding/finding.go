@@ -1,7 +1,10 @@
 // Package finding is how brokers and stores tell `walferry doctor` what they have checked.
 package finding
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Status is the severity of a finding.
 type Status string
@@ -20,7 +23,21 @@ type Finding struct {
 	Name       string
 	Found, Why string   // what was found, and why it matters
 	Cure       []string // each line is SQL, a shell command or prose
+	Guess      bool     // the Note suspects a fault. It is no Warning, because doctor fails on those, and the user cannot refute it
 	Err        error    // if not nil, it is what was found, and its hint replaces Cure
+}
+
+// Label returns the word with which a command other than doctor prints a finding.
+func (f Finding) Label() string {
+	if f.Guess {
+		return string(Warning)
+	}
+	return string(f.Status)
+}
+
+// Sentence returns a finding without Err as one line, for commands other than doctor.
+func (f Finding) Sentence() string {
+	return fmt.Sprintf("%s: %s (hint: %s)", f.Found, f.Why, strings.Join(f.Cure, " "))
 }
 
 // List collects findings.
@@ -39,6 +56,11 @@ func (l *List) OK(name, format string, args ...any) {
 // Fail adds a check that has failed with err.
 func (l *List) Fail(name, why string, err error, cure ...string) {
 	*l = append(*l, Finding{Status: Failure, Name: name, Why: why, Cure: cure, Err: err})
+}
+
+// Suspect adds a Guess.
+func (l *List) Suspect(name, found, why string, cure ...string) {
+	*l = append(*l, Finding{Status: Note, Guess: true, Name: name, Found: found, Why: why, Cure: cure})
 }
 
 // Regrade changes the status of the last finding.

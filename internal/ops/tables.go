@@ -1,12 +1,17 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -22,8 +27,8 @@ const exposedSQL = `/* walferry:exposed */ select n::int - 1, string_agg(quote_i
 		and (has_any_column_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE') or has_table_privilege(r.oid, c.oid, 'DELETE'))
 	group by n order by n`
 
-// InspectTables returns what `walferry init` and `walferry doctor` both warn of: outbox tables that are open to the web, or lack a column that only
-// some commands need. Resolve the patterns of o first.
+// InspectTables returns what `walferry init` and `walferry doctor` both warn of: outbox tables that are open to the web, lack a column that only
+// some commands need, or have one that the configuration does not follow. Resolve the patterns of o first.
 func InspectTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found finding.List, err error) {
 	_, tables := o.Tables()
 	var schemas, names, times, orders []string
@@ -56,6 +61,36 @@ func InspectTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the rights and columns of the outbox tables: %w", err)
+	}
+	reviewed, err := reviewTables(ctx, o, conn)
+	return append(found, reviewed...), err
+}
+
+// countingTime is how long reviewTables goes on to count the rows of further tables. A pattern may match thousands.
+const countingTime = 5 * time.Second
+
+// reviewTables is shape.Table.Review for each outbox table.
+func reviewTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found finding.List, err error) {
+	_, published := o.Tables()
+	tables, err := shape.Read(ctx, conn, published...)
+	if err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	for i, t := range tables {
+		outbox := &o.Database.Outbox[i]
+		use := shape.Use{
+			Read:  slices.Concat(published[i].Columns, outbox.Columns[:], []string{outbox.OrderColumn, outbox.TimeColumn}),
+			Order: outbox.OrderColumn, Kafka: o.Sink.IsKafka(), NoCounts: time.Since(began) > countingTime,
+		}
+		if o.Database.Polls() {
+			use.Order, use.Progress = cmp.Or(use.Order, outbox.Columns[decode.RoleID]), outbox.Progress
+		}
+		more, err := t.Review(ctx, use)
+		if err != nil {
+			return found, err
+		}
+		found = append(found, more...)
 	}
 	return found, nil
 }

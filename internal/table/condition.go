@@ -3,9 +3,7 @@ package table
 import (
 	"context"
 	"errors"
-	"fmt"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/hint"
@@ -35,27 +33,4 @@ func (s *Snapshot) CheckWhere(ctx context.Context, q Query) error {
 		}
 	}
 	return nil
-}
-
-// statusSQL finds a column whose name says that a polling relay notes in it what it has sent, and returns an example of a condition for the other rows.
-const statusSQL = `/* walferry:status */ select attname::text, case typcategory when 'B' then 'NOT ' || quote_ident(attname) else quote_ident(attname) ||
-		case typcategory when 'D' then ' IS NULL' when 'N' then ' = 0' else ' = ''pending''' end end
-	from pg_catalog.pg_attribute join pg_catalog.pg_type t on t.oid = atttypid
-	join pg_catalog.pg_class c on c.oid = attrelid join pg_catalog.pg_namespace s on s.oid = relnamespace
-	where nspname = $1 and relname = $2 and attnum > 0 and not (typcategory = 'D' and attnotnull) and replace(lower(attname), '_', '') ~
-		'^((outbox|message|event|delivery|publish|send)?(status|state)(name)?|(is)?(published|processed|sent|delivered|dispatched|completed|completion)(at|on|date|time)?(utc)?)$'
-	order by attnum limit 1`
-
-// Status is a column in which a polling relay seems to note which rows it has sent.
-type Status struct {
-	Column  string // "" if there is none
-	Pending string // an example of a condition for the rows that were not sent
-}
-
-// FindStatus looks for the Status of a table by the names of its columns. It needs no right on the table.
-func FindStatus(ctx context.Context, conn *pgx.Conn, schema, name string) (s Status, err error) {
-	if err := conn.QueryRow(ctx, statusSQL, schema, name).Scan(&s.Column, &s.Pending); err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return s, fmt.Errorf("read the columns of table %s.%s: %w", schema, name, err)
-	}
-	return s, nil
 }

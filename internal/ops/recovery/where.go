@@ -6,10 +6,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // leaveOut finds the rows that the condition of a backfill leaves out. finish stores them, so that no later command takes them for lost.
@@ -30,6 +33,11 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if n > 0 {
+			if err := r.showLeftOut(ctx, q); err != nil {
+				return err
+			}
+		}
 		others, total = append(others, q.Others()), total+n
 	}
 	r.omission = delivery.NewOmission(r.server.SystemID, r.snapshot.XIDs, total)
@@ -42,6 +50,34 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 	}
 	return r.snapshot.ReadAll(ctx, others, func(row *table.Row, _ *table.RowError) error {
 		r.omission.Add(row)
+		return nil
+	})
+}
+
+// showLeftOut lists the values of the rows that the condition of q leaves out: in the status, and in the columns of the condition.
+func (r *recovery) showLeftOut(ctx context.Context, q table.Query) error {
+	met, err := r.snapshot.Count(ctx, q)
+	if err != nil {
+		return err
+	}
+	if met == 0 {
+		r.tell("warning: the condition meets no row of %s. If it is wrong, run `walferry drop`, and then this command with another one", wiring.Published(q.Table))
+	}
+	return r.snapshot.With(func(conn *pgx.Conn) error {
+		tables, err := shapes(ctx, conn, q)
+		if err != nil {
+			return err
+		}
+		t, status := tables[0], tables[0].Columns.StatusColumn()
+		for _, c := range t.Columns {
+			private := c.Name == q.Table.Columns[decode.RolePayload].Name || c.Name == q.Table.Columns[decode.RoleAggregateID].Name
+			if private || c != status && (met > 0 || !c.In(q.Where)) {
+				continue
+			}
+			if values := t.Tally(ctx, c, q.Others().Where).String(); values != "" {
+				r.tell("in the rows of %s that are left out, %s is %s", t.Name, c.SQL, values)
+			}
+		}
 		return nil
 	})
 }
@@ -81,17 +117,22 @@ func (s *search) checkRelay(ctx context.Context) error {
 	return nil
 }
 
+// shapes returns the tables of the queries.
+func shapes(ctx context.Context, conn *pgx.Conn, queries ...table.Query) ([]*shape.Table, error) {
+	var names []replication.Table
+	for _, q := range queries {
+		names = append(names, wiring.Published(q.Table))
+	}
+	return shape.Read(ctx, conn, names...)
+}
+
 // RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay. Otherwise it returns "".
 func RelayAdvice(ctx context.Context, conn *pgx.Conn, queries []table.Query) (string, error) {
-	for _, q := range queries {
-		status, err := table.FindStatus(ctx, conn, q.Table.Schema, q.Table.Name)
-		if err != nil {
-			return "", err
-		}
-		if status.Column != "" {
-			return fmt.Sprintf("if a polling relay notes in column %q of %s.%s what it has sent, publish only the other rows, as in `%s`",
-				status.Column, q.Table.Schema, q.Table.Name, quote.Command("walferry init --backfill --where %s", status.Pending)), nil
+	tables, err := shapes(ctx, conn, queries...)
+	for _, t := range tables {
+		if advice, err := t.BackfillAdvice(ctx); advice != "" || err != nil {
+			return advice, err
 		}
 	}
-	return "", nil
+	return "", err
 }

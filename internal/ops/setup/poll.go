@@ -114,7 +114,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	}
 	if err == nil {
 		for _, f := range s.db.Advise(ctx, s.conn, t) {
-			s.did(fmt.Sprintf("warning: %s: %s (hint: %s)", f.Found, f.Why, strings.Join(f.Cure, " ")))
+			s.did("warning: " + f.Sentence())
 		}
 	}
 	return err

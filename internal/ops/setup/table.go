@@ -62,11 +62,14 @@ func withColumn(columns []string, name, kind string) []string {
 	return append(columns, name+kind)
 }
 
-// warnOfTables reports what is wrong with the outbox tables, but does not keep a bridge from running.
+// warnOfTables reports what is wrong with the outbox tables. It fails only if new rows would never be published.
 func (s *setup) warnOfTables(ctx context.Context) error {
 	found, err := ops.InspectTables(ctx, s.Options, s.owner)
 	for _, f := range found {
-		s.did(fmt.Sprintf("warning: %s: %s (hint: %s)", f.Found, f.Why, strings.Join(f.Cure, " ")))
+		if f.Err != nil {
+			return f.Err
+		}
+		s.did(f.Label() + ": " + f.Sentence())
 	}
 	return err
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -24,27 +24,26 @@ import (
 // Line tells the user of a choice, or of something to check.
 type Line struct{ Label, Text string }
 
-// The usual names of columns, as simplified returns them. The first that a table has wins.
+// The usual names of columns, as shape.Simplified returns them. The first that a table has wins.
 const (
 	idNames        = "id eventid messageid uuid"
 	topicNames     = "topic topicname kafkatopic destination channel"
 	aggregateNames = "aggregatetype entitytype aggregate entity streamname"
-	keyNames       = "partitionkey messagekey eventkey recordkey kafkakey key aggregateid entityid streamid"
+	keyNames       = "messagekey recordkey kafkakey key partitionkey eventkey aggregateid entityid streamid"
 	typeNames      = "type eventtype messagetype recordtype eventname name"
 	payloadNames   = "payload eventdata eventpayload messagepayload serializedevent data body message content event value"
 	headerNames    = "headers messageheaders eventheaders kafkaheaders"
 	traceNames     = "tracingspancontext tracecontext"
-	timeNames      = "createdat createdon created creationtime createdate occurredat occurredon timestamp publicationdate senttime added"
 )
+
+type column = shape.Column
 
 // fitting is one call of Fit.
 type fitting struct {
 	*File
-	table     replication.Table
-	unused    []column
+	table     *shape.Table
+	unused    shape.Columns
 	framework framework
-	sample    func(column string) []string
-	values    func(column string) (values, error)
 	notes     []Line
 }
 
@@ -57,31 +56,50 @@ func (f *File) Fit(ctx context.Context, o wiring.Options) (lines []Line, err err
 		}
 		schema, name, _ := strings.Cut(slices.Concat(o.Database.Outbox, o.Database.Patterns)[0].Table, ".")
 		t := replication.Table{Schema: schema, Name: name}
-		columns, err := readColumns(ctx, conn, t)
+		tables, err := shape.Read(ctx, conn, t)
 		if err != nil {
 			return err
 		}
-		relay, err := recovery.RelayAdvice(ctx, conn, []table.Query{{Table: decode.Table{Schema: schema, Name: name}}})
-		if err != nil {
-			return err
+		if len(tables[0].Columns) == 0 {
+			return missing(ctx, conn, t)
 		}
-		fit := &fitting{File: f, table: t, unused: columns, sample: func(column string) []string { return sample(ctx, conn, t, column) }}
-		fit.values = func(column string) (values, error) { return readValues(ctx, conn, t, column) }
-		lines, err = fit.run(relay)
+		lines, err = (&fitting{File: f, table: tables[0], unused: tables[0].Columns}).run(ctx)
 		return err
 	})
 	return lines, bridge.Explain(o.Database.Name, err)
 }
 
-// run makes all choices. relay is the advice for a table that has a status.
-func (f *fitting) run(relay string) ([]Line, error) {
-	all := slices.Clone(f.unused)
-	if f.framework = frameworkOf(all); f.framework.note != "" {
+// run makes all choices.
+func (f *fitting) run(ctx context.Context) ([]Line, error) {
+	all := f.table.Columns
+	if err := f.chooseRoles(ctx); err != nil {
+		return nil, err
+	}
+	if all.StatusColumn().Name != "" { // rows that a relay has updated have lost their order
+		f.orderColumn = all.Where(func(c column) bool { return c.Counted }).First().Name
+	}
+	if c := all.Named(shape.CreationNames).First(); c.IsTime() || c.Kind == "date" {
+		f.timeColumn = c.Name
+	}
+	choose := f.adviseBackfill
+	if f.Polls {
+		choose = f.chooseProgress
+	}
+	if err := ops.Steps(ctx, choose, f.review); err != nil {
+		return nil, err
+	}
+	return f.report(), nil
+}
+
+// chooseRoles chooses the columns that a record is made of.
+func (f *fitting) chooseRoles(ctx context.Context) error {
+	if f.framework = frameworkOf(f.table.Columns); f.framework.note != "" {
 		f.say("note", "%s", f.framework.note)
 	}
-	topic := f.take(f.framework.topic + " " + topicNames)
+	topicGiven, topicNames := f.Topic != "", f.framework.topic+" "+topicNames
+	topic := f.take(topicNames)
 	id, aggregate, key, kind, payload := f.takeID(), f.take(aggregateNames), f.take(keyNames), f.take(typeNames), f.take(payloadNames)
-	headers, trace := f.takeHeaders(), f.take(traceNames)
+	headers, trace := f.takeHeaders(ctx), f.take(traceNames)
 	if payload.Name == "" {
 		payload = f.takeOnly(func(c column) bool { return slices.Contains([]string{"json", "jsonb", "bytea", "oid"}, c.Kind) })
 	}
@@ -90,17 +108,27 @@ func (f *fitting) run(relay string) ([]Line, error) {
 	}
 	for _, c := range []column{payload, id, topic, aggregate, key, kind, headers, trace} {
 		if c.Kind == "oid" {
-			return nil, replication.LargeObjectError(f.table, c.Name)
+			return replication.LargeObjectError(f.table.Name, c.Name)
 		}
 	}
 	if id.Name == "" {
-		return nil, hint.Errorf(fmt.Sprintf("ALTER TABLE %s ADD COLUMN id uuid NOT NULL DEFAULT gen_random_uuid(); -- rewrites the table. Then run this command again", f.table),
-			"table %s has no id, by which consumers recognize duplicates", f.table)
+		return hint.Errorf(fmt.Sprintf("ALTER TABLE %s ADD COLUMN id uuid NOT NULL DEFAULT gen_random_uuid(); -- rewrites the table. Then run this command again", f.table.Name),
+			"table %s has no id, by which consumers recognize duplicates", f.table.Name)
 	}
-	if used := f.chooseTopic(topic, aggregate, kind, key); aggregate.Name != "" && !used {
+	if !topicGiven {
+		f.warnOfRivals(topic, topicNames, "topic", "topic")
+	}
+	f.warnOfRivals(id, idNames, "id", "columns.id")
+	f.warnOfRivals(aggregate, aggregateNames, "aggregate type", "columns.aggregatetype")
+	f.warnOfRivals(key, keyNames, "key", "columns.aggregateid")
+	f.warnOfRivals(kind, typeNames, "type", "columns.type and headers.eventType")
+	f.warnOfRivals(payload, payloadNames, "payload", "columns.payload")
+	f.warnOfRivals(headers, headerNames, "headers", "columns.headers")
+	if used := f.chooseTopic(ctx, topic, aggregate, kind, key); aggregate.Name != "" && !used {
 		f.unused, aggregate = append(f.unused, aggregate), column{}
 	}
 	f.chooseKey(key)
+	f.choosePartition(ctx)
 	f.columns[decode.RoleID], f.columns[decode.RoleAggregateType], f.columns[decode.RolePayload] = id.Name, aggregate.Name, payload.Name
 	f.columns[decode.Role("headers")], f.columns[decode.Role("tracecontext")] = headers.Name, trace.Name
 	if f.typeColumn = kind.Name; kind.Name != "" {
@@ -109,56 +137,74 @@ func (f *fitting) run(relay string) ([]Line, error) {
 	if payload.Name == "" {
 		f.say("warning", "no column looks like the payload: name it in columns.payload")
 	}
-	if i := slices.IndexFunc(all, func(c column) bool { return c.Counted }); i >= 0 && relay != "" { // rows that a relay has updated have lost their order
-		f.orderColumn = all[i].Name
+	return nil
+}
+
+// warnOfRivals names the columns without a role that could have the role of chosen. option is where the user can change the choice.
+func (f *fitting) warnOfRivals(chosen column, names, role, option string) {
+	if rivals := f.unused.Named(names); chosen.Name != "" && len(rivals) > 0 {
+		f.say("warning", "column %s is the %s, but %s could be too: if the choice is wrong, change %s in the file", chosen.SQL, role, rivals, option)
 	}
-	if c := find(all, timeNames); slices.Contains([]string{"timestamptz", "timestamp", "date"}, c.Kind) {
-		f.timeColumn = c.Name
+}
+
+// adviseBackfill says which older rows to publish, if a relay has sent some.
+func (f *fitting) adviseBackfill(ctx context.Context) error {
+	advice, err := f.table.BackfillAdvice(ctx)
+	if advice != "" {
+		f.say("note", "%s. With --source poll, walferry marks the rows as the relay does", advice)
 	}
-	if f.Polls {
-		if err := f.chooseProgress(all, f.values); err != nil {
-			return nil, err
+	return err
+}
+
+// usage returns what the file does with the table.
+func (f *fitting) usage() shape.Use {
+	u := shape.Use{Order: f.orderColumn, Progress: f.progress(), Kafka: f.sink == ""}
+	for _, c := range f.table.Columns {
+		if !slices.Contains(f.unused, c) || f.inTopic(c) || c.Name == f.orderColumn || c.Name == f.timeColumn {
+			u.Read = append(u.Read, c.Name)
 		}
-	} else if relay != "" {
-		f.say("note", "%s. With --source poll, walferry marks the rows as the relay does", relay)
 	}
-	return f.report(), nil
+	return u
+}
+
+func (f *fitting) inTopic(c column) bool { return strings.Contains(f.Topic, "{"+c.Name+"}") }
+
+// review adds what `walferry init` would say of the file.
+func (f *fitting) review(ctx context.Context) error {
+	found, err := f.table.Review(ctx, f.usage())
+	for _, item := range found {
+		if item.Err != nil {
+			return item.Err
+		}
+		f.say(item.Label(), "%s", item.Sentence())
+	}
+	return err
 }
 
 func (f *fitting) say(label, format string, args ...any) {
 	f.notes = append(f.notes, Line{label, fmt.Sprintf(format, args...)})
 }
 
-// find returns the column with the first of the names, or one without a name.
-func find(columns []column, names string) column {
-	for name := range strings.FieldsSeq(names) {
-		if i := slices.IndexFunc(columns, func(c column) bool { return simplified(c.Name) == name }); i >= 0 {
-			return columns[i]
-		}
-	}
-	return column{}
-}
-
-// take is find among the columns that have no role yet.
-func (f *fitting) take(names string) column { return f.use(find(f.unused, names)) }
+// take takes the column with the first of the names among those that have no role yet.
+func (f *fitting) take(names string) column { return f.use(f.unused.Named(names).First()) }
 
 // takeOnly takes the column that meets a condition, if there is exactly one.
 func (f *fitting) takeOnly(meets func(column) bool) column {
-	if found := slices.DeleteFunc(slices.Clone(f.unused), func(c column) bool { return !meets(c) }); len(found) == 1 {
+	if found := f.unused.Where(meets); len(found) == 1 {
 		return f.use(found[0])
 	}
 	return column{}
 }
 
 func (f *fitting) use(c column) column {
-	f.unused = slices.DeleteFunc(f.unused, func(other column) bool { return other == c })
+	f.unused = f.unused.Where(func(other column) bool { return other != c })
 	return c
 }
 
 // takeID prefers an id that does not repeat. A number that is only a part of the primary key may be counted for each aggregate.
 func (f *fitting) takeID() column {
 	repeats := func(c column) bool { return c.KeyPart && !c.Counted && c.Kind != "uuid" }
-	if id := find(slices.DeleteFunc(slices.Clone(f.unused), repeats), idNames); id.Name != "" {
+	if id := slices.DeleteFunc(f.unused.Named(idNames), repeats).First(); id.Name != "" {
 		return f.use(id)
 	}
 	id := f.take(idNames)
@@ -169,13 +215,13 @@ func (f *fitting) takeID() column {
 }
 
 // takeHeaders takes the column of headers, unless it holds something else than JSON objects: the bridge would halt at such a row.
-func (f *fitting) takeHeaders() column {
-	c := find(f.unused, headerNames+" "+f.framework.headers)
+func (f *fitting) takeHeaders(ctx context.Context) column {
+	c := f.unused.Named(headerNames + " " + f.framework.headers).First()
 	if c.Name == "" || c.Kind == "oid" {
 		return f.use(c)
 	}
 	other := func(value string) bool { return json.Unmarshal([]byte(value), new(map[string]json.RawMessage)) != nil }
-	if !slices.Contains([]string{"json", "jsonb", "text", "varchar"}, c.Kind) || slices.ContainsFunc(f.sample(c.Name), other) {
+	if !slices.Contains([]string{"json", "jsonb", "text", "varchar"}, c.Kind) || slices.ContainsFunc(f.table.Sample(ctx, c), other) {
 		f.say("warning", "column %s does not become headers, because it does not hold JSON objects", c.Name)
 		return column{}
 	}
@@ -183,23 +229,23 @@ func (f *fitting) takeHeaders() column {
 }
 
 // chooseTopic sets the topic, unless the user has. It reports whether the topic has the aggregate type.
-func (f *fitting) chooseTopic(topic, aggregate, kind, key column) (hasAggregate bool) {
+func (f *fitting) chooseTopic(ctx context.Context, topic, aggregate, kind, key column) (hasAggregate bool) {
 	from := column{}
 	switch {
 	case f.Topic != "":
-		if topic.Name != "" && !strings.Contains(f.Topic, "{"+topic.Name+"}") {
+		if topic.Name != "" && !f.inTopic(topic) {
 			f.unused = append(f.unused, topic)
 		}
 	case topic.Name != "":
-		if f.Topic, from = "{"+topic.Name+"}", topic; !f.namesTopics("", topic) {
+		if f.Topic, from = "{"+topic.Name+"}", topic; !f.namesTopics(ctx, "", topic) {
 			f.say("warning", "walferry halts at such a row: choose another topic with --topic")
 		}
-	case aggregate.Name != "" && f.namesTopics("outbox.event.", aggregate):
+	case aggregate.Name != "" && f.namesTopics(ctx, "outbox.event.", aggregate):
 		f.Topic, from = byAggregateType, aggregate
-	case kind.Name != "" && key.Name == "" && !f.framework.oddTypes && f.namesTopics("outbox.event.", kind): // the events of a key must share a topic
+	case kind.Name != "" && key.Name == "" && !f.framework.oddTypes && f.namesTopics(ctx, "outbox.event.", kind): // the events of a key must share a topic
 		f.Topic, from = "outbox.event.{type}", kind
 	default:
-		name := strings.TrimPrefix(f.table.Name, f.framework.prefix)
+		name := strings.TrimPrefix(f.table.Name.Name, f.framework.prefix)
 		f.Topic = strings.TrimLeft(regexp.MustCompile(`[^\w.-]+`).ReplaceAllString(name, "_"), "_.")
 		if f.Topic == "" {
 			f.Topic = "outbox"
@@ -213,8 +259,8 @@ func (f *fitting) chooseTopic(topic, aggregate, kind, key column) (hasAggregate 
 }
 
 // namesTopics reports whether the values of a column can follow prefix in the name of a topic, as far as rows can be read.
-func (f *fitting) namesTopics(prefix string, c column) bool {
-	for _, value := range f.sample(c.Name) {
+func (f *fitting) namesTopics(ctx context.Context, prefix string, c column) bool {
+	for _, value := range f.table.Sample(ctx, c) {
 		if why := route.IllegalTopic(prefix + value); why != "" {
 			f.say("note", "a value of column %s makes no name of a topic: %s", c.Name, why)
 			return false
@@ -233,6 +279,20 @@ func (f *fitting) chooseKey(key column) {
 	f.byteaKey = key.Kind == "bytea"
 }
 
+// choosePartition takes the column that names a partition, unless the bridge would halt at one of its rows.
+func (f *fitting) choosePartition(ctx context.Context) {
+	c := f.unused.Named(shape.PartitionNames).Where(column.IsInteger).First()
+	if c.Name == "" || f.sink != "" || f.inTopic(c) {
+		return
+	}
+	if slices.ContainsFunc(f.table.Sample(ctx, c), func(value string) bool { return strings.HasPrefix(value, "-") }) {
+		f.say("note", "column %s has negative numbers, at which walferry would halt. For any partition, write NULL", c.SQL)
+		return
+	}
+	f.columns[decode.Role("partition")] = f.use(c).Name
+	f.say("note", "each topic needs all the partitions that column %s names. Where it is NULL, the key chooses", c.SQL)
+}
+
 // report lists the choices, and then the notes.
 func (f *fitting) report() (lines []Line) {
 	for role, name := range f.columns {
@@ -249,7 +309,7 @@ func (f *fitting) report() (lines []Line) {
 	lines = append(lines, Line{"topic", f.Topic})
 	var names []string
 	for _, c := range f.unused {
-		if !strings.Contains(f.Topic, "{"+c.Name+"}") {
+		if !f.inTopic(c) {
 			names = append(names, c.Name)
 		}
 	}

@@ -3,6 +3,8 @@ package starter
 import (
 	"slices"
 	"strings"
+
+	"github.com/walferry/walferry/internal/ops/shape"
 )
 
 // framework is what the names of columns alone do not say about the outbox of a library. docs/tables.md lists the same.
@@ -15,7 +17,7 @@ type framework struct {
 }
 
 // frameworkOf returns the framework that has created a table, or the zero value.
-func frameworkOf(columns []column) framework {
+func frameworkOf(columns shape.Columns) framework {
 	for _, f := range []framework{
 		{
 			columns: "listenerid serializedevent", oddTypes: true,
@@ -38,7 +40,7 @@ func frameworkOf(columns []column) framework {
 			note:    "this is the table of Eventuate Tram: key and type are members of headers, so they become headers. The value is the payload, without Eventuate's wrapper",
 		},
 	} {
-		if !slices.ContainsFunc(strings.Fields(f.columns), func(name string) bool { return find(columns, name).Name == "" }) {
+		if !slices.ContainsFunc(strings.Fields(f.columns), func(name string) bool { return len(columns.Named(name)) == 0 }) {
 			return f
 		}
 	}

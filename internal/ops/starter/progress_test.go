@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/ops/shape"
 )
 
 func TestOnlyAConstantDefaultMeansPending(t *testing.T) {
@@ -15,7 +16,7 @@ func TestOnlyAConstantDefaultMeansPending(t *testing.T) {
 		"0": "0", "'-1'::integer": "-1", "(0)::smallint": "0", "'pending'::character varying": "pending", `'NEW'::app."Step"`: "NEW",
 		"('new'::text)::step": "new", "": "", "first_status()": "", "('a'::text || 'b'::text)": "", "NULL::text": "",
 	} {
-		if got := constantOf(expression); got != want {
+		if got := shape.ConstantOf(expression); got != want {
 			t.Errorf("%s: got %q, want %q", expression, got, want)
 		}
 	}
@@ -32,7 +33,7 @@ func FuzzPending(f *testing.F) {
 		}
 		file := New("", "", "", "")
 		file.Polls = true
-		file.Progress = config.Progress{By: config.ByStatus, Pending: []string{constantOf("'" + strings.ReplaceAll(value, "'", "''") + "'::text")}}
+		file.Progress = config.Progress{By: config.ByStatus, Pending: []string{shape.ConstantOf("'" + strings.ReplaceAll(value, "'", "''") + "'::text")}}
 		if got := parse(t, file).Databases[0].Outbox[0].Progress.Pending; !slices.Equal(got, []string{value}) {
 			t.Errorf("got %q, want %q", got, value)
 		}
