@@ -72,7 +72,7 @@ func printReports(out io.Writer, reports []status.Report) error {
 		if p := r.Polling; p != nil {
 			printf(w, "  polling\t%s rows wait\tlease: %s\n", p.Waiting, cmp.Or(p.Holder, "free"))
 			if p.HeldBack > 0 {
-				printf(w, "  not due\t%s rows\tare held back by progress.where\n", p.HeldBack)
+				printf(w, "  held back\t%s rows\tby progress.where\n", p.HeldBack)
 			}
 			for _, warning := range p.Warnings {
 				printf(w, "  warning\t%s\n", warning)

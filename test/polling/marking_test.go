@@ -107,6 +107,27 @@ func TestMarkThatFailsForAWhileRepeatsNothing(t *testing.T) {
 	}
 }
 
+// The statistics know of no pending row. Neither the condition nor the search for rows that a trigger has left pending may read the backlog each time.
+func TestBacklogWithATriggerAndAConditionIsReadOnce(t *testing.T) {
+	t.Parallel()
+	const rows = 10_000
+	w := toFile(site.New(t))
+	w.poll += ", batch: 100"
+	w.setUp("order_column: seq, progress: {by: status, where: seq > 0}")
+	w.Exec(trigger("BEFORE UPDATE", "RETURN NEW") + fmt.Sprintf(`ALTER TABLE outbox SET (autovacuum_enabled = off);
+		INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'a', 'k', 't', to_json(n) FROM generate_series(1, %d) n`, rows))
+	p := w.run()
+	for i, r := range w.awaitCount(rows) {
+		if r.Value != fmt.Sprint(i+1) {
+			t.Fatalf("event %d: got %s", i+1, r.Value)
+		}
+	}
+	p.Stop()
+	if got := w.read(liveRows); got > 15*rows {
+		t.Errorf("a backlog of %d rows has cost %d rows", rows, got)
+	}
+}
+
 func TestMarksHaveTheTimeZoneOfTheDatabase(t *testing.T) {
 	t.Parallel()
 	w := toFile(site.New(t))

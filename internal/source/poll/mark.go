@@ -70,6 +70,7 @@ func (t *Table) markSQL(rows []rowID) string {
 			set_config('walferry.marked', json_build_object('IDs', array_agg(hash), 'Locked', array(select n - 1 from rest where present order by n),
 				'Changed', (select count(*) from rest where not present and file in (select pg_relation_filenode(relid) from $tree)))::text, true)
 		into walferry_mark from locked;
+		set constraints all immediate; -- runs the deferred triggers
 		if walferry_mark.pending is not true and exists (select from pg_catalog.pg_class
 				where oid in (select relid from $tree) and (relhastriggers or relhasrules)) then
 			walferry_mark.pending := exists (select from $table where $id = any(walferry_mark.ids) and $unmarked
@@ -80,7 +81,7 @@ func (t *Table) markSQL(rows []rowID) string {
 		end if;
 	end`)
 	// lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
-	return localZone + `set local lock_timeout = '500ms'; set constraints all immediate;
+	return localZone + `set local lock_timeout = '500ms';
 		set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
 		do ` + literal(body) + "; select current_setting('walferry.marked')"
 }

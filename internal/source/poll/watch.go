@@ -51,7 +51,7 @@ func (w *watch) look(ctx context.Context, conn *pgx.Conn, t *Table) (ignored int
 		written = fmt.Sprintf("not pg_visible_in_snapshot((%s)::text::xid8, %s)", xmin(), literal(last.snapshot))
 	}
 	// The keeper waits for the result, and must renew the lease in time.
-	rows, err := run(ctx, conn, "set transaction read only;"+replication.LocalSettings(map[string]string{
+	rows, err := run(ctx, conn, "set transaction isolation level read committed, read only;"+replication.LocalSettings(map[string]string{
 		"row_security": "off", "jit": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "50ms", "statement_timeout": "500ms",
 	})+localZone+alongIndex+fmt.Sprintf("select pg_current_snapshot(), newest.* from (select) one left join (select %s, %s, %s from %s%s) newest on true",
 		t.idHash(), t.unmarked("t."), written, t.from(), t.newest()))

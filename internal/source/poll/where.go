@@ -51,6 +51,7 @@ func (t *Table) checkWhere(ctx context.Context, conn *pgx.Conn) error {
 	var batch pgconn.Batch // it is one transaction
 	for _, sql := range []string{
 		"select set_config('transaction_read_only', 'on', true), set_config('lock_timeout', '10s', true), set_config('jit', 'off', true)",
+		"select set_config('enable_seqscan', 'off', true)",
 		"explain select from " + t.from() + " where " + t.Progress.Where,
 		"select from " + t.from() + " where " + t.Pending(Place{}) + " limit 1",
 	} {
