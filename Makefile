@@ -288,6 +288,10 @@ integration: servers build ## Run the tests against real servers (PART=quick|slo
 poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way to keep the progress of polling
 	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestKillsLoseNothing -every-way -kills 30 -postgres-kills 5
 
+.PHONY: poll-rewrites
+poll-rewrites: servers ## Poll a backlog of 60,000 rows while the table is rewritten every two seconds
+	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestRewritesDuringABacklog -rewrite-rows 60000
+
 .PHONY: poll-pooler
 poll-pooler: servers ## Test polling through PgBouncer in transaction mode (needs make neighbours)
 	$(TEST) -count=1 -tags pooler ./test/polling -run ThroughPgBouncer

@@ -28,7 +28,7 @@ jobs:
           - command: make sequences
           - command: make mutants
           - command: make fuzz
-          - command: make broker-kills catch-up-kills poll-kills poll-switches
+          - command: make broker-kills catch-up-kills poll-kills poll-switches poll-rewrites
           - command: make neighbours poll-pooler
           - command: make poison memory million
           - command: make control outage

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -112,6 +113,33 @@ func TestRowsThatPassADisabledTriggerAreReported(t *testing.T) {
 			w.Do(0, "prune --keep 7d", "deleted 0 rows", "not known to be delivered")
 		})
 	}
+}
+
+func TestRowsOfAReplicaSessionArePublished(t *testing.T) {
+	t.Parallel()
+	w := partitioned(toFile(site.New(t)))
+	p := w.run()
+	w.Exec(insert(1))
+	w.expect("1")
+	w.Exec(`CREATE TABLE p3 PARTITION OF outbox FOR VALUES FROM (3000) TO (4000); SET session_replication_role = replica;
+		INSERT INTO outbox (aggregatetype, aggregateid, type, payload, seq, xid) SELECT 'order', 'k', 'placed', n::text::json, n, '3' FROM unnest('{1001,3001}'::int[]) n`)
+	w.expect("1 1001 3001")
+	p.Stop()
+	w.Exec("ALTER TABLE outbox ENABLE TRIGGER walferry_xid")
+	w.Do(0, "init", "does not fire with session_replication_role = replica", "ENABLE ALWAYS TRIGGER")
+}
+
+func TestASubscriptionCopiesTransactionIDs(t *testing.T) {
+	t.Parallel()
+	pg := site.Postgres(t, servers.PostgresOptions{})
+	from, to := toFile(site.On(t, pg)).setUp(bySnapshot.keys), toFile(site.On(t, pg)).setUp(bySnapshot.keys)
+	from.Exec(insert(1) + "CREATE PUBLICATION moving FOR TABLE outbox")
+	from.Exec("SELECT pg_create_logical_replication_slot('moving', 'pgoutput')")
+	to.Exec("CREATE SUBSCRIPTION moving CONNECTION '" + from.DSN + "' PUBLICATION moving WITH (create_slot = false)")
+	const ids = "SELECT string_agg(xid::text, ' ' ORDER BY seq) FROM outbox"
+	to.AwaitQuery(from.Query(ids), ids)
+	from.Exec(insert(2))
+	to.AwaitQuery(from.Query(ids), ids)
 }
 
 func TestNoValueOfTheOrderColumnIsPassedOver(t *testing.T) {

@@ -73,6 +73,11 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 			"rows that wait together are published in the order of their ids, which may not be that in which they were written",
 			"set outbox.order_column to a column from a sequence, or else to a time")
 	}
+	if !t.Progress.Marks() && !t.StampsAll {
+		found.Add(finding.Warning, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",
+			"a row that such a session inserts with an old value in "+t.Progress.Column+" is not published",
+			t.StampSQL(), "then `walferry reconcile --repair` publishes such rows")
+	}
 	if d.Notify != "" && !t.Notifies {
 		found.Add(finding.Note, "notify", "table "+name+" has no trigger "+notifyTrigger,
 			"unless the services send the NOTIFY, its rows wait for poll.interval", t.NotifySQL(d.Notify))

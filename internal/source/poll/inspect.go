@@ -27,7 +27,8 @@ type Catalog struct {
 	Inherited  bool // other tables inherit from it, and it is not partitioned
 	Subscribed bool // a subscription writes to it
 	Stamped    bool // the trigger of StampSQL is enabled, also in each partition
-	Notifies   bool // so is that of NotifySQL
+	StampsAll  bool // it fires whatever session_replication_role is
+	Notifies   bool // the trigger of NotifySQL is enabled
 	Parts      Parts
 	Columns    map[string]Column
 }
@@ -48,6 +49,7 @@ var catalogSQL = `select json_build_object('SystemID', (select system_identifier
 	'Inherited', relkind <> 'p' and exists (select from pg_inherits where inhparent = c.oid),
 	'Subscribed', exists (select from pg_subscription_rel where srrelid = c.oid),
 	'Parts', ` + partsSQL(table.Tree("c.oid")) + `,
+	'StampsAll', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled = 'A'),
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
 	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (
 			select from pg_index where indrelid = c.oid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null),

@@ -73,11 +73,16 @@ const stampTrigger, notifyTrigger = "walferry_xid", "walferry_notify"
 
 // StampSQL creates the trigger that corrects a transaction ID which an INSERT gives, for example in a copy of a row. With an old ID, the row would
 // count as delivered. The function does not run for other rows. pg_restore creates triggers after it has loaded the rows.
+//
+// The trigger also fires with session_replication_role = replica, except in a worker of logical replication, which has no query. So the rows keep
+// their IDs if a subscription moves the table to another cluster.
 func (t *Table) StampSQL() string {
 	column := replication.QuoteIdentifier(t.Progress.Column)
 	function := pgx.Identifier{t.Query.Table.Schema, stampTrigger + "_" + t.Progress.Column}.Sanitize()
 	return fmt.Sprintf("CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql AS %s;\n"+
-		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN (NEW.%s IS DISTINCT FROM pg_current_xact_id()) EXECUTE FUNCTION %[1]s();",
+		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN (NEW.%s IS DISTINCT FROM pg_current_xact_id()\n"+
+		"  AND (current_setting('session_replication_role') <> 'replica' OR current_query() IS NOT NULL)) EXECUTE FUNCTION %[1]s();\n"+
+		"ALTER TABLE %[4]s ENABLE ALWAYS TRIGGER %[3]s;",
 		function, literal("BEGIN NEW."+column+" := pg_catalog.pg_current_xact_id(); RETURN NEW; END"), stampTrigger, t.SQLName(), column)
 }
 
