@@ -24,7 +24,7 @@ func (s *session) openSupply(ctx, stop context.Context) (end func()) {
 		return func() {}
 	}
 	supplier := s.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.db.Slot, Abridge: s.decoder.Abridge}, s.inflight)
-	s.supply = supplier
+	s.supply, s.resumed = supplier, supplier.Published // a checkpoint, if there is one, replaces that
 	return supplier.Close
 }
 
@@ -34,7 +34,7 @@ func (s *session) followCatchUp(slot *replication.Slot) {
 	if s.catchUp == nil {
 		return
 	}
-	s.catchUp.See(slot.ServerLSN, slot.ConfirmedFlush)
+	s.catchUp.SeeSlot(slot)
 	if slot.ConfirmedFlush < s.told && s.catchUp.Status(true).Readers > 0 {
 		s.log.Warn().Str("pid", slot.ActivePID).Msg("the walsender takes no confirmations: the catch-up continues with a new one")
 		s.renew()

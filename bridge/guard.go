@@ -40,7 +40,7 @@ func (b *Bridge) own() guard.Own {
 	if o.Walsender = s.pid; s.session == nil {
 		return o
 	}
-	o.Session, o.Delivered = true, s.inflight.Flushed()
+	o.Session, o.Delivered, o.Reader = true, s.inflight.Flushed(), b.catchUp.Awaited()
 	if b.state == nil {
 		o.Stored = s.inflight.Progress()
 	}

@@ -127,13 +127,13 @@ func (s *Stream) control(kind byte, body []byte) error {
 const pgEpoch = 946684800 * 1_000_000
 
 // SetCommitTime tells the stream when the current transaction was committed, by the server's clock.
-func (s *Stream) SetCommitTime(commit time.Time) { s.commit = commit.UnixMicro() - pgEpoch }
+func (s *Stream) SetCommitTime(commit time.Time) { s.commit.Store(commit.UnixMicro() - pgEpoch) }
 
 // MaxReadDelay returns how long the next read may be delayed to let more data accumulate. It is 0 when we are caught up. During a backlog it is an
 // eighth of the lag, which bounds the added latency. The lag is the time from a transaction's commit until the server sent it, by the server's clock.
 func (s *Stream) MaxReadDelay() time.Duration {
 	const backlog = 10 * time.Millisecond
-	if lag := time.Duration(s.sent-s.commit) * time.Microsecond; lag >= backlog {
+	if lag := time.Duration(s.sent-s.commit.Load()) * time.Microsecond; lag >= backlog {
 		return lag / 8
 	}
 	return 0

@@ -15,9 +15,11 @@ import (
 )
 
 // untimed turns off the settings that end long or idle sessions. A walsender needs that too: it decodes each transaction in a transaction
-// of its own, and transaction_timeout would end the stream if that takes long.
+// of its own, and transaction_timeout would end the stream if that takes long. tcp_user_timeout would end a connection whose socket stays full,
+// because the broker is slow or a catch-up runs.
 var untimed = map[string]string{
 	"statement_timeout": "0", "lock_timeout": "0", "transaction_timeout": "0", "idle_session_timeout": "0", "idle_in_transaction_session_timeout": "0",
+	"tcp_user_timeout": "0",
 }
 
 // applySettings gives a new session the settings and no timeouts, and reads them back. The start-up packet would not do: a proxy may drop

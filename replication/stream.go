@@ -35,7 +35,7 @@ type Config struct {
 }
 
 // Stream is an open logical replication stream. It holds the slot until it ends.
-// One goroutine calls Receive, and one runs Feedback, which writes. Any goroutine may call Interrupt.
+// One goroutine calls Receive, and one runs Feedback, which writes. Any goroutine may call Interrupt and SetCommitTime.
 type Stream struct {
 	Server      Server
 	Publication *Publication
@@ -54,7 +54,7 @@ type Stream struct {
 	message Message
 	onLarge func(part []byte, rest int) []byte
 	updated atomic.Pointer[time.Time] // when the last status update was written
-	commit  int64                     // time of the current transaction's commit, in microseconds since 2000 by the server's clock
+	commit  atomic.Int64              // time of the current transaction's commit, in microseconds since 2000 by the server's clock
 	sent    int64                     // when the server sent the last XLogData message, in microseconds since 2000
 	asked   atomic.Bool               // the server has asked for a status update
 	slot    atomic.Pointer[Slot]      // the slot's state at Watch's latest poll

@@ -41,7 +41,7 @@ const (
 	OldWalsender Side = "old_walsender"  // of a session of this instance that has ended
 	Other        Side = "other_instance" // or its walsender
 	Standby      Side = "standby_server" // of synchronized_standby_slots
-	Postgres     Side = "postgres"       // it holds polling up, or has lost the slot
+	Postgres     Side = "postgres"       // it holds up polling or a catch-up, or has lost the slot
 	Broker       Side = "broker"
 	Store        Side = "store"
 	Bridge       Side = "bridge" // it has halted, or its sessions fail
@@ -99,6 +99,7 @@ type Own struct {
 	Session   bool   // that session still runs
 	Waits     Side   // Broker, Store or Postgres, if that session waits for one of them
 	Why       string // if it waits for Postgres
+	Reader    string // pid of the process of a catch-up that the session waits for, instead of its walsender
 	// Delivered is the LSN up to which the broker has the events. It may not be confirmed yet.
 	Delivered event.LSN
 	// Stored is the progress of the last checkpoint of that session, or without checkpoints that of the broker.

@@ -46,6 +46,7 @@ func TestWhoStalls(t *testing.T) {
 	}{
 		"a frozen walsender":         {func(int, *Sample) {}, Walsender, "pg_terminate_backend(77)"},
 		"frozen while it decodes":    {func(_ int, s *Sample) { s.Slot.RestartLSN, s.Slot.Busy = 1, true }, Walsender, "pg_terminate_backend(77)"},
+		"a process of a catch-up":    {func(_ int, s *Sample) { s.Own.Reader = "78" }, Postgres, "pg_terminate_backend(78)"},
 		"that of the last session":   {func(_ int, s *Sample) { s.Own.Session = false }, OldWalsender, "own last session, pid 77"},
 		"the same, during a pause":   {func(second int, s *Sample) { s.Own.Session, s.Own.Paused = false, second >= 150 && second < 300 }, OldWalsender, "pid 77"},
 		"another instance":           {func(_ int, s *Sample) { s.Own = Own{} }, Other, "pg_terminate_backend(77)"},

@@ -109,6 +109,8 @@ func blame(recent []Sample) Progress {
 		return stalled(Store, "the store does not take the checkpoint", "repair the server that keeps the checkpoints; walferry then continues by itself")
 	case !kept:
 		return stalled(Bridge, "no session has kept the slot for that long", readLog)
+	case last.Own.Reader != "":
+		return stalled(Postgres, "a process of the catch-up, pid "+last.Own.Reader+", does not answer", terminate(last.Own.Reader))
 	case last.Slot.WaitsForStandby:
 		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", "start the standby, or take its slot out of that setting")
 	case foreign:

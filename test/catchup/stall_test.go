@@ -12,62 +12,97 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// stalled is a bridge that writes to a pipe, and so stands still until the test reads.
+// stalled is a walferry that writes to a pipe, and so stands still until the test reads.
 type stalled struct {
 	*lab
-	cmd   *exec.Cmd
-	lines *bufio.Scanner
-	read  int // the highest seq so far
+	cmd      *exec.Cmd
+	out      *os.File
+	lines    *bufio.Scanner
+	logFile  string
+	read     int      // the highest seq so far
+	records  []string // the first line of each event
+	repeated int      // the other lines
+}
+
+func ownAdmin(t *testing.T) string { return "\nadmin: {listen: '" + servers.HeldAddr(t) + "'}" }
+
+// toSmallPipe returns the sections of a walferry that buffers little.
+func toSmallPipe(t *testing.T) string {
+	return "sink: {file: '-', max_record: 64KiB, max_buffered: 256KiB}" + ownAdmin(t)
 }
 
 func newStalled(t *testing.T, after string) *stalled {
-	admin := "\nadmin: {listen: '" + servers.HeldAddr(t) + "'}"
-	return &stalled{lab: newLab(t, "18", nil, "catch_up: auto, shutdown_grace: 1s, catch_up_after: "+after, "sink: {file: '-', max_record: 64KiB, max_buffered: 256KiB}"+admin)}
+	return &stalled{lab: newLab(t, "18", nil, "catch_up: auto, shutdown_grace: 1s, catch_up_after: "+after, toSmallPipe(t))}
 }
 
-func (s *stalled) start() {
-	s.cmd = exec.Command(site.Binary(s.T), "run", "-c", s.Path)
-	log, err := os.Create(filepath.Join(s.Dir, "log"))
+func (s *stalled) start(args ...string) {
+	s.cmd, s.logFile = exec.Command(site.Binary(s.T), append(args, "-c", s.Path)...), s.Path+".log"
+	log, err := os.Create(s.logFile)
+	s.Check(err)
+	s.out, s.cmd.Stdout, err = os.Pipe()
 	s.Check(err)
 	s.cmd.Stderr = log
-	out, err := s.cmd.StdoutPipe()
-	s.Check(err)
-	s.Check(s.cmd.Start())
-	s.lines = bufio.NewScanner(out)
+	s.Check(errors.Join(s.cmd.Start(), s.cmd.Stdout.(*os.File).Close()))
+	s.lines = bufio.NewScanner(s.out)
 	s.T.Cleanup(func() {
 		_ = s.cmd.Process.Kill() // it may have ended
 		_ = s.cmd.Wait()
-		if s.Check(log.Close()); s.T.Failed() {
-			s.T.Log(s.log())
+		s.Check(errors.Join(log.Close(), s.out.Close()))
+		if s.T.Failed() {
+			s.T.Logf("%s:\n%s", filepath.Base(s.logFile), s.log())
 		}
 	})
 }
 
 func (s *stalled) log() string {
-	text, err := os.ReadFile(filepath.Join(s.Dir, "log"))
+	text, err := os.ReadFile(s.logFile)
 	s.Check(err)
 	return string(text)
 }
 
+func (s *stalled) awaitLog(text string) {
+	s.T.Helper()
+	site.Await(s.T, "the log", func() error {
+		if !strings.Contains(s.log(), text) {
+			return fmt.Errorf("it has not said %q", text)
+		}
+		return nil
+	})
+}
+
 var seqPattern = regexp.MustCompile(`seq\\?" ?: ?(\d+)`)
 
-// readTo reads up to an event. Without checkpoints, events may repeat, but none may be left out.
+// readTo reads up to an event.
 func (s *stalled) readTo(last int) {
+	s.T.Helper()
 	for s.read < last {
-		if !s.lines.Scan() {
-			s.T.Fatalf("the output ends after event %d", s.read)
+		if !s.readLine() {
+			s.T.Fatalf("the output ends after event %d: %v", s.read, s.lines.Err())
 		}
-		seq, _ := strconv.Atoi(seqPattern.FindStringSubmatch(s.lines.Text())[1])
-		if seq > s.read+1 {
-			s.T.Fatalf("event %d follows %d", seq, s.read)
-		}
-		s.read = max(s.read, seq)
 	}
+}
+
+// readLine returns false at the end of the output. Without checkpoints, events may repeat, but none may be left out.
+func (s *stalled) readLine() bool {
+	s.Check(s.out.SetReadDeadline(time.Now().Add(site.Patience)))
+	if !s.lines.Scan() {
+		return false
+	}
+	switch seq, _ := strconv.Atoi(string(seqPattern.FindSubmatch(s.lines.Bytes())[1])); {
+	case seq > s.read+1:
+		s.T.Fatalf("event %d follows %d", seq, s.read)
+	case seq > s.read:
+		s.read, s.records = seq, append(s.records, s.lines.Text())
+	default:
+		s.repeated++
+	}
+	return true
 }
 
 func (s *stalled) awaitStatus(pattern string, flags ...string) {
@@ -119,7 +154,7 @@ func TestNothingStaysBehind(t *testing.T) {
 			s := newStalled(t, "2MiB")
 			s.Exec(s.insert(600, 30_000)) // 300 kB of WAL, and 18 MB of result
 			s.write(25)
-			s.start()
+			s.start("run")
 			s.readTo(1)
 			s.AwaitQuery("true", "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'ClientWrite' AND query LIKE '/* walferry:changes%'")
 			if s.Query(files) == "0" {
@@ -136,7 +171,7 @@ func TestNothingStaysBehind(t *testing.T) {
 func TestABacklogThatGrowsDuringASession(t *testing.T) {
 	t.Parallel()
 	s := newStalled(t, "4MiB")
-	s.start()
+	s.start("run")
 	s.write(1)
 	s.readTo(s.seq)
 	s.write(80)
@@ -144,4 +179,38 @@ func TestABacklogThatGrowsDuringASession(t *testing.T) {
 	s.readTo(1500)
 	s.awaitStatus(`backlog +catching up: [\d.]+ .iB of WAL left`)
 	s.readTo(s.seq)
+}
+
+// freeze stops the process that a query returns until the test ends, and returns its pid.
+func (l *lab) freeze(query string) string {
+	l.T.Helper()
+	l.AwaitQuery("true", "SELECT EXISTS ("+query+")")
+	pid, err := strconv.Atoi(l.Query(query))
+	l.Check(err)
+	l.Check(syscall.Kill(pid, syscall.SIGSTOP))
+	l.T.Cleanup(func() { l.Check(syscall.Kill(pid, syscall.SIGCONT)) })
+	return strconv.Itoa(pid)
+}
+
+const (
+	// scout is older than its readers, and exists as long as ranges are left.
+	scout = `SELECT pid FROM pg_replication_slots JOIN pg_stat_activity ON pid = active_pid WHERE slot_name LIKE 'walferry_catch_up%'
+		AND backend_start < (SELECT min(backend_start) FROM pg_stat_activity WHERE query LIKE '/* walferry:changes%')`
+	blockedReader = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'ClientWrite' AND query LIKE '/* walferry:changes%'"
+)
+
+func TestAReplayOutlivesAFrozenScout(t *testing.T) {
+	t.Parallel()
+	s := &stalled{lab: newLab(t, "18", nil, "catch_up: auto, catch_up_after: 1MiB, retain: {max_bytes: 1GiB}", toFile+ownAdmin(t))}
+	from := s.end()
+	s.writeBacklog()
+	s.Do(0, "run --until-lsn "+s.end())
+	s.start("replay", "--to", "stdout", "--from-lsn", from)
+	s.readTo(1)
+	pid := s.freeze(scout)
+	s.readTo(s.seq)
+	s.awaitLog("pg_terminate_backend(" + pid + ")")
+	if s.repeated > 0 {
+		t.Errorf("%d events came twice", s.repeated)
+	}
 }

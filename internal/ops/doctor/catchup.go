@@ -2,9 +2,11 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -15,9 +17,10 @@ func (p *postgres) checkCatchUp(ctx context.Context) error {
 		return nil
 	}
 	const name = "catch-up"
-	found, err := wiring.CatchUp(p.wiring).Check(ctx, &p.server)
-	// On top of what checkServer counts, it needs a scout and its readers.
-	if need := 4*len(p.Config.Databases) + 1 + p.wiring.Database.CatchUp.Readers; err == nil && p.settings.connections >= 0 && p.settings.connections < need {
+	settings := wiring.CatchUp(p.wiring)
+	found, err := settings.Check(ctx, &p.server)
+	need := 4*len(p.Config.Databases) + settings.Connections() // on top of what checkServer counts
+	if (err == nil || errors.Is(err, catchup.ErrConnections)) && p.settings.connections >= 0 && p.settings.connections < need {
 		err = hint.Errorf(fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(p.settings.role), need),
 			"role %s may have %d connections, which may leave none for readers", p.settings.role, p.settings.connections)
 	}

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/walferry/walferry/decode"
@@ -17,7 +18,13 @@ func (r *run) startReading(ctx context.Context) (end func(), err error) {
 	if !r.Database.CatchesUp() || r.Rate > 0 {
 		return r.copy.Start(ctx, r.fail, r.saveRegularly)
 	}
-	say := func(why error) { r.Say("the rest is streamed, which is slower, because " + why.Error()) }
+	say := func(why error) {
+		text := "the rest is streamed, which is slower, because " + why.Error()
+		if e, ok := errors.AsType[*hint.Error](why); ok {
+			text += "; " + e.Hint
+		}
+		r.Say(text)
+	}
 	return r.copy.CatchUp(ctx, wiring.CatchUp(r.Options.Options), r.span.To, say, r.fail, r.saveRegularly)
 }
 

@@ -23,8 +23,8 @@ const (
 	ownTemp   = 512 << 20
 	leastTemp = 1 << 20
 	mostTemp  = 2 << 30
-	// spareSlots is how many free replication slots a catch-up leaves to others.
-	spareSlots = 2
+	// A catch-up leaves so many replication slots and connections free for others.
+	spareSlots, spareConnections = 2, 2
 	// socketRead is how many bytes one read from the network may take. By itself, pgconn takes 8 KiB.
 	socketRead = 128 << 10
 	// rangeTime limits how long a reader exists, and with it its result and its snapshot. If this process freezes, Postgres ends the
@@ -36,6 +36,8 @@ const (
 // conn is the connection of a scout or a reader.
 type conn struct {
 	*pgx.Conn
+	pid     uint32 // of its process in Postgres
+	role    string
 	temp    int64  // bytes of temporary files that a call may use
 	slot    string // its copy; "" before there is one
 	warning error  // the first that Postgres has sent
@@ -57,10 +59,13 @@ func connect(ctx context.Context, config func() (*pgx.ConnConfig, error)) (*conn
 		return pgproto3.NewFrontend(bufio.NewReaderSize(r, socketRead), w)
 	}
 	patience := strconv.FormatInt(serverPatience.Milliseconds(), 10)
-	c.Conn, err = replication.ConnectToRead(ctx, cfg, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
+	connecting, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	c.Conn, err = replication.ConnectToRead(connecting, cfg, map[string]string{"work_mem": "4MB", "tcp_user_timeout": patience, "idle_session_timeout": patience})
 	if err != nil {
 		return nil, err
 	}
+	c.pid = c.PgConn().PID() // a proxy makes up its own, so bound asks
 	if err := c.bound(ctx); err != nil {
 		c.close(ctx)
 		return nil, err
@@ -70,13 +75,12 @@ func connect(ctx context.Context, config func() (*pgx.ConnConfig, error)) (*conn
 
 // bound makes sure of temp_file_limit, tcp_user_timeout and the rights.
 func (c *conn) bound(ctx context.Context) error {
-	var role string
 	var version, timeout int64
 	var denied string
-	err := c.QueryRow(ctx, `/* walferry:bounds */ select current_user::text, current_setting('server_version_num')::int, current_setting('tcp_user_timeout')::bigint,
-		(select setting::bigint * 1024 from pg_catalog.pg_settings where name = 'temp_file_limit'),
+	err := c.ask(ctx, `/* walferry:bounds */ select pg_backend_pid()::bigint, current_user::text, current_setting('server_version_num')::int,
+		current_setting('tcp_user_timeout')::bigint, (select setting::bigint * 1024 from pg_catalog.pg_settings where name = 'temp_file_limit'),
 		(select coalesce(string_agg(proname, ', '), '') from pg_catalog.pg_proc where pronamespace = 'pg_catalog'::regnamespace and not has_function_privilege(oid, 'EXECUTE')
-			and proname in ('pg_logical_slot_get_binary_changes', 'pg_replication_slot_advance'))`).Scan(&role, &version, &timeout, &c.temp, &denied)
+			and proname in ('pg_logical_slot_get_binary_changes', 'pg_replication_slot_advance'))`).Scan(&c.pid, &c.role, &version, &timeout, &c.temp, &denied)
 	if err != nil {
 		return fmt.Errorf("read temp_file_limit: %w", err)
 	}
@@ -84,32 +88,32 @@ func (c *conn) bound(ctx context.Context) error {
 		return hint.Errorf("connect over TCP, to a Postgres on Linux", "the connection has no tcp_user_timeout, so Postgres could not end a reader that hangs")
 	}
 	if denied != "" {
-		return hint.Errorf(fmt.Sprintf("GRANT EXECUTE ON FUNCTION %s TO %s;", denied, replication.QuoteIdentifier(role)),
-			"role %q may not call %s", role, denied)
+		return hint.Errorf(fmt.Sprintf("GRANT EXECUTE ON FUNCTION %s TO %s;", denied, replication.QuoteIdentifier(c.role)),
+			"role %q may not call %s", c.role, denied)
 	}
 	if c.temp >= 0 && c.temp < leastTemp {
-		return hint.Errorf(ownLimitSQL(role), "temp_file_limit is less than %s", humanize.IBytes(leastTemp))
+		return hint.Errorf(ownLimitSQL(c.role), "temp_file_limit is less than %s", humanize.IBytes(leastTemp))
 	}
 	if c.temp >= 0 && c.temp <= mostTemp {
 		return nil
 	}
-	limited, wanted := c.temp >= 0, int64(ownTemp)
-	if limited {
-		wanted = mostTemp
+	has, wanted := "no temp_file_limit, and may not set one", int64(ownTemp)
+	if c.temp >= 0 {
+		has, wanted = fmt.Sprintf("a temp_file_limit of %s, and may not lower it to %s", humanize.IBytes(uint64(c.temp)), humanize.IBytes(mostTemp)), mostTemp
 	}
 	c.temp = wanted
-	_, err = c.Exec(ctx, fmt.Sprintf(`/* walferry:set */ set temp_file_limit = %d`, wanted>>10))
-	switch e, _ := errors.AsType[*pgconn.PgError](err); {
-	case e == nil || e.Code != "42501":
+	err = c.call(ctx, callTime, func(ctx context.Context) error {
+		_, err := c.Exec(ctx, fmt.Sprintf(`/* walferry:set */ set temp_file_limit = %d`, wanted>>10))
 		return err
-	case limited:
-		return nil
+	})
+	if e, _ := errors.AsType[*pgconn.PgError](err); e == nil || e.Code != "42501" {
+		return err
 	}
-	cure := GrantSQL(role)
+	cure := GrantSQL(c.role)
 	if version < 150000 {
-		cure = ownLimitSQL(role)
+		cure = ownLimitSQL(c.role)
 	}
-	return hint.Errorf(cure, "role %q has no temp_file_limit, and may not set one", role)
+	return hint.Errorf(cure, "role %q has %s", c.role, has)
 }
 
 // GrantSQL returns the statement that lets a role bound its readers, on Postgres 15 and later.
@@ -120,22 +124,6 @@ func GrantSQL(role string) string {
 // ownLimitSQL returns the statement that bounds all sessions of a role.
 func ownLimitSQL(role string) string {
 	return fmt.Sprintf("ALTER ROLE %s SET temp_file_limit = '%dMB';", replication.QuoteIdentifier(role), ownTemp>>20)
-}
-
-// room returns how many readers the free slots allow. It fails if there is no room for one. With alone, the copies of catch-ups count as free.
-func (c *conn) room(ctx context.Context, alone bool) (readers int, err error) {
-	var all, used int
-	err = c.QueryRow(ctx, `/* walferry:room */ select current_setting('max_replication_slots')::int, count(*) from pg_catalog.pg_replication_slots
-		where not ($1 and starts_with(slot_name::text, 'walferry_catch_up_'))`, alone).Scan(&all, &used)
-	if err != nil {
-		return 0, fmt.Errorf("count the free slots: %w", err)
-	}
-	const scout = 1
-	if readers = all - used - spareSlots - scout; readers < 1 {
-		return 0, hint.Errorf(fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d; -- on standbys first; then restart Postgres", all+5),
-			"%d of %d replication slots are free, and catching up needs %d, of which it leaves %d to others", all-used, all, 1+scout+spareSlots, spareSlots)
-	}
-	return readers, nil
 }
 
 // close drops the copy, so that its place is free when close returns. If that fails, Postgres drops it as it notices the end.
@@ -161,7 +149,11 @@ func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *r
 	if scout, err = connect(ctx, config); err != nil {
 		return nil, err
 	}
-	reached, err := replication.ReadServer(ctx, scout.Conn)
+	var reached replication.Server
+	err = scout.call(ctx, callTime, func(ctx context.Context) (err error) {
+		reached, err = replication.ReadServer(ctx, scout.Conn)
+		return err
+	})
 	if err == nil && !reached.Same(server) {
 		err = replication.ErrOtherServer
 	}
@@ -182,10 +174,20 @@ func (c Config) Check(ctx context.Context, server *replication.Server) (string, 
 		return "", err
 	}
 	defer scout.close(ctx)
-	readers, err := scout.room(ctx, true)
+	if err := scout.checkHooks(ctx); err != nil {
+		return "", err
+	}
+	readers, err := scout.readers(ctx, true)
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("from %s of backlog on: at most %s of temporary files for each of its readers (%d)",
-		humanize.IBytes(uint64(c.After)), humanize.IBytes(uint64(scout.temp)), min(readers, c.Readers)), nil
+	most, err := scout.mostKept(ctx, c.After)
+	if err != nil {
+		return "", err
+	}
+	when := "from " + humanize.IBytes(uint64(c.After)) + " of backlog on"
+	if most > 0 {
+		when += ", while the slot keeps less than " + humanize.IBytes(uint64(most))
+	}
+	return fmt.Sprintf("%s: at most %s of temporary files for each of its readers (%d)", when, humanize.IBytes(uint64(scout.temp)), min(readers, c.Readers)), nil
 }

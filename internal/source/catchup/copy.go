@@ -22,7 +22,7 @@ func distance(from, to event.LSN) int64 { return int64(to) - int64(from) }
 
 // copy makes the connection's temporary copy of a slot.
 func (c *conn) copy(ctx context.Context, slot string) error {
-	err := c.QueryRow(ctx, `/* walferry:fork */ select (pg_copy_logical_replication_slot($1, 'walferry_catch_up_' || pg_backend_pid(), true)).slot_name::text
+	err := c.ask(ctx, `/* walferry:fork */ select (pg_copy_logical_replication_slot($1, 'walferry_catch_up_' || pg_backend_pid(), true)).slot_name::text
 		where (select count(*) from pg_catalog.pg_replication_slots) + $2 < current_setting('max_replication_slots')::int`, slot, spareSlots).Scan(&c.slot)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return fmt.Errorf("only %d replication slots or fewer are free, which are left to others", spareSlots)
@@ -35,7 +35,7 @@ func (c *conn) copy(ctx context.Context, slot string) error {
 
 // look returns where the copy stands, and how many bytes it has spilled to disk.
 func (c *conn) look(ctx context.Context) (at place, spilled int64, err error) {
-	err = c.QueryRow(ctx, `/* walferry:place */ select restart_lsn, confirmed_flush_lsn, coalesce(spill_bytes, 0)
+	err = c.ask(ctx, `/* walferry:place */ select restart_lsn, confirmed_flush_lsn, coalesce(spill_bytes, 0)
 		from pg_catalog.pg_replication_slots left join pg_catalog.pg_stat_replication_slots using (slot_name) where slot_name = $1`, c.slot).
 		Scan(&at.restart, &at.confirmed, &spilled)
 	if err != nil {
@@ -47,7 +47,7 @@ func (c *conn) look(ctx context.Context) (at place, spilled int64, err error) {
 // pinned reports whether a transaction is open that began in the first eighth of those that the copy has before it. Skipping would show
 // too that restart_lsn cannot follow, but only after a pass over the WAL.
 func (c *conn) pinned(ctx context.Context) (pinned bool, err error) {
-	err = c.QueryRow(ctx, `/* walferry:pinned */ select 8::bigint * age(pg_snapshot_xmin(pg_current_snapshot())::xid) > 7::bigint * age(catalog_xmin)
+	err = c.ask(ctx, `/* walferry:pinned */ select 8::bigint * age(pg_snapshot_xmin(pg_current_snapshot())::xid) > 7::bigint * age(catalog_xmin)
 		from pg_catalog.pg_replication_slots where slot_name = $1`, c.slot).Scan(&pinned)
 	if err != nil {
 		err = fmt.Errorf("look for an old transaction: %w", err)
@@ -59,7 +59,8 @@ func (c *conn) pinned(ctx context.Context) (pinned bool, err error) {
 func (c *conn) skip(ctx context.Context, from place, to event.LSN) (at place, err error) {
 	slot := replication.Slot{Name: c.slot, ConfirmedFlush: from.confirmed}
 	for range 2 {
-		if err = slot.Advance(ctx, c.Conn, to); err == nil {
+		err = c.call(ctx, timeToRead(from.restart, to), func(ctx context.Context) error { return slot.Advance(ctx, c.Conn, to) })
+		if err == nil {
 			at, _, err = c.look(ctx)
 		}
 		if err != nil || at.restart == from.restart { // without a first restart point, there is no later one
@@ -71,7 +72,7 @@ func (c *conn) skip(ctx context.Context, from place, to event.LSN) (at place, er
 
 // horizon returns the end of the WAL that the walsender of a slot would send now. guarded is true if it has to wait for standbys.
 func (c *conn) horizon(ctx context.Context, slot string) (end event.LSN, guarded bool, err error) {
-	err = c.QueryRow(ctx, `/* walferry:horizon */ select least(pg_current_wal_flush_lsn(), min(coalesce(standby.restart_lsn, '0/0'))), count(*) > 0
+	err = c.ask(ctx, `/* walferry:horizon */ select least(pg_current_wal_flush_lsn(), min(coalesce(standby.restart_lsn, '0/0'))), count(*) > 0
 		from unnest(regexp_split_to_array(current_setting('synchronized_standby_slots', true), '[\s",]+')) name
 		left join pg_catalog.pg_replication_slots standby on slot_name = lower(name) and slot_type = 'physical' and wal_status <> 'lost'
 			and to_jsonb(standby)->>'invalidation_reason' is null

@@ -14,6 +14,7 @@
 //   - A confirmation moves confirmed_flush_lsn past what the walsender has decoded, but not restart_lsn: it frees no WAL.
 //   - Postgres stores the whole result of a call before it sends the first row. One commit brings its whole transaction, decompressed.
 //   - A copy is no failover slot, so it does not wait for synchronized_standby_slots.
+//   - An extension that holds back walsenders does not hold back SQL functions. Most roles cannot see which libraries are preloaded.
 //   - A backend that is blocked in a write obeys no statement_timeout. Only tcp_user_timeout ends it, which a Unix socket lacks.
 //   - Before the minor versions of May 2025, pg_replication_slot_advance could let VACUUM remove catalog rows that the slot needs.
 package catchup

@@ -52,6 +52,9 @@ type Leg struct {
 	spare   chan *batch  // for reuse
 	readers atomic.Int64
 	spilled atomic.Int64
+	// planning is the pid of the process that the planner calls, and awaited points to the pid of the one that Next waits for.
+	planning atomic.Uint32
+	awaited  atomic.Pointer[atomic.Uint32]
 
 	result  *result
 	batch   *batch
@@ -108,7 +111,9 @@ func (l *Leg) Next(interrupt <-chan struct{}) (*replication.Message, error) {
 // await waits for the next batch, or for the end of a range, which it returns.
 func (l *Leg) await(interrupt <-chan struct{}) (end event.LSN, err error) {
 	defer func(began time.Time) { l.waited += time.Since(began) }(time.Now())
+	defer l.awaited.Store(nil)
 	if l.result == nil {
+		l.awaited.Store(&l.planning)
 		select {
 		case l.result = <-l.results:
 		case <-interrupt:
@@ -119,6 +124,7 @@ func (l *Leg) await(interrupt <-chan struct{}) (end event.LSN, err error) {
 		l.Why = l.planned
 		return 0, ErrOver
 	}
+	l.awaited.Store(&l.result.pid)
 	select {
 	case b := <-l.result.batches:
 		if b != nil {
@@ -134,6 +140,14 @@ func (l *Leg) await(interrupt <-chan struct{}) (end event.LSN, err error) {
 	}
 	end, l.result = l.result.end, nil
 	return end, nil
+}
+
+// Awaited returns the pid of the process in Postgres that Next waits for, or 0. Any goroutine may call it.
+func (l *Leg) Awaited() uint32 {
+	if pid := l.awaited.Load(); pid != nil {
+		return pid.Load()
+	}
+	return 0
 }
 
 // recycle offers the present batch to the readers, unless a large message has made it grow.

@@ -55,7 +55,8 @@ func (l *Leg) plan(ctx context.Context) (err error) {
 		return err
 	}
 	defer p.scout.close(ctx)
-	room, err := p.scout.room(ctx, false)
+	l.planning.Store(p.scout.pid)
+	room, err := p.scout.readers(ctx, false)
 	if err != nil {
 		return err
 	}
@@ -79,6 +80,9 @@ func (l *Leg) plan(ctx context.Context) (err error) {
 
 // seek brings the scout to the start of the leg.
 func (p *planner) seek(ctx context.Context) (err error) {
+	if err := p.checkSafe(ctx); err != nil {
+		return err
+	}
 	if err := p.scout.copy(ctx, p.Slot); err != nil {
 		return err
 	}
@@ -107,6 +111,9 @@ func (p *planner) next(ctx context.Context) (more bool, err error) {
 	if err := take(ctx, p.copies); err != nil {
 		return false, err
 	}
+	if err := p.checkSafe(ctx); err != nil {
+		return false, err
+	}
 	end, guarded, err := p.scout.horizon(ctx, p.Slot)
 	if err != nil {
 		return false, err
@@ -128,7 +135,10 @@ func (p *planner) next(ctx context.Context) (more bool, err error) {
 	// The last range needs no scout, unless it is the first too: whatever restart_lsn does there, the next walsender reads at most that range again.
 	to := cut(p.at, p.usualRange(), last)
 	more = to != last || guarded || p.at.confirmed == p.From && to != p.To
-	if err = reader.copy(ctx, p.scout.slot); err == nil && more {
+	p.planning.Store(reader.pid)
+	err = reader.copy(ctx, p.scout.slot)
+	p.planning.Store(p.scout.pid)
+	if err == nil && more {
 		err = p.border(ctx, last)
 		if err == nil && guarded {
 			err = p.checkOverhang(ctx, end)
@@ -143,6 +153,14 @@ func (p *planner) next(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	return more, p.start(ctx, reader, to, func() { <-p.busy; <-p.copies })
+}
+
+// checkSafe fails if the stream is safer than another range. What it checks may change at any time.
+func (p *planner) checkSafe(ctx context.Context) error {
+	if err := p.scout.checkHooks(ctx); err != nil {
+		return err
+	}
+	return p.scout.checkRoom(ctx, p.Slot)
 }
 
 // take waits for room in a channel that counts something.
@@ -187,8 +205,11 @@ func (p *planner) border(ctx context.Context, last event.LSN) (err error) {
 // checkOverhang fails if the record that crosses the scout's border ends after end. It may be a commit, which the standbys would lack.
 func (p *planner) checkOverhang(ctx context.Context, end event.LSN) error {
 	border := p.at.confirmed
-	result := p.scout.changes(ctx, border, p.Stream.PluginOptions()) // it has no rows, and moves the copy to the end of that record
-	if _, err := result.Close(); err != nil {
+	err := p.scout.call(ctx, timeToRead(p.at.restart, border), func(ctx context.Context) error {
+		_, err := p.scout.changes(ctx, border, p.Stream.PluginOptions()).Close() // it has no rows, and moves the copy to the end of that record
+		return err
+	})
+	if err != nil {
 		return fmt.Errorf("find the end of a WAL record: %w", err)
 	}
 	at, _, err := p.scout.look(ctx)

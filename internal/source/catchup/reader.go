@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -25,27 +26,32 @@ type batch struct {
 	at   time.Time // when the last was received
 }
 
-// result is what a reader makes of its range. The other fields are set when batches is closed.
+// result is what a reader makes of its range. end and err are set when batches is closed.
 type result struct {
+	pid     atomic.Uint32 // of the reader
 	batches chan *batch
 	end     event.LSN // of the last WAL record that was decoded
 	err     error
 }
 
-// errSlow ends a reader after rangeTime.
+// errSlow ends a reader that waits for the publisher after rangeTime.
 var errSlow = fmt.Errorf("a range of WAL was not published within %s", rangeTime)
 
 // start has a reader decode up to an LSN, and adds its result to the leg. It calls done when the reader is gone.
 func (l *Leg) start(ctx context.Context, reader *conn, to event.LSN, done func()) error {
 	r := &result{batches: make(chan *batch, 2)}
+	r.pid.Store(reader.pid)
 	l.running.Go(func() {
 		defer done()
-		ctx, cancel := context.WithTimeoutCause(ctx, rangeTime, errSlow)
+		ctx, cancel := context.WithTimeoutCause(ctx, rangeTime, reader.late(rangeTime))
 		defer cancel()
 		defer reader.close(ctx)
 		defer close(r.batches)
 		if err := l.read(ctx, reader, to, r); err != nil {
-			r.err = &rangeError{to, cmp.Or(context.Cause(ctx), explain(err, reader))}
+			if !errors.Is(err, errSlow) {
+				err = cmp.Or(context.Cause(ctx), explain(err, reader))
+			}
+			r.err = &rangeError{to, err}
 		}
 	})
 	select {
@@ -71,18 +77,19 @@ func (l *Leg) read(ctx context.Context, reader *conn, to event.LSN, r *result) e
 	reader.PgConn().Frontend().SetMaxBodyLen(maxMessage)
 	rows := reader.changes(ctx, to, l.Stream.PluginOptions())
 	b := l.emptyBatch()
+	var unsent error
 	for rows.NextRow() && reader.warning == nil {
 		b.data = append(b.data, rows.Values()[0]...)
 		if b.ends = append(b.ends, len(b.data)); len(b.data) < l.ReadBuffer/2 {
 			continue
 		}
-		if err := r.send(ctx, b); err != nil {
-			break // Close ends the connection, and says so
+		if unsent = r.send(ctx, b); unsent != nil {
+			break // Close ends the connection
 		}
 		b = l.emptyBatch()
 	}
 	if _, err := rows.Close(); err != nil || reader.warning != nil || ctx.Err() != nil {
-		return cmp.Or(err, reader.warning, ctx.Err())
+		return cmp.Or(unsent, err, reader.warning, ctx.Err())
 	}
 	at, spilled, err := reader.look(ctx)
 	if err != nil {
@@ -102,6 +109,9 @@ func (r *result) send(ctx context.Context, b *batch) error {
 	case r.batches <- b:
 		return nil
 	case <-ctx.Done():
+		if errors.Is(context.Cause(ctx), errLate) {
+			return errSlow
+		}
 		return ctx.Err()
 	}
 }

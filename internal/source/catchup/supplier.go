@@ -22,18 +22,32 @@ type Supplier struct {
 	leg      *Leg // nil while the stream is read
 	began    time.Time
 	supplied bool
+	unfollow func() // nil until the leg has supplied a message
+
+	// Published has the first events of a transaction that the last session's leg has ended in. The stream repeats them.
+	Published replication.Progress
 }
 
 // Supply returns the Supplier of a session, which must close it. Between transactions, stop interrupts Receive.
 func (t *Tracker) Supply(ctx, stop context.Context, s Source, inflight *replication.Inflight) *Supplier {
+	supplier := &Supplier{tracker: t, source: s, inflight: inflight, ctx: ctx, stop: stop}
+	if t.cut != nil && t.server.Same(&s.Stream.Server) {
+		acknowledged := t.cut.Progress()
+		supplier.Published = replication.Progress{Commit: acknowledged.Commit, Index: acknowledged.Index}
+	}
 	t.start(s.Stream)
-	return &Supplier{tracker: t, source: s, inflight: inflight, ctx: ctx, stop: stop}
+	return supplier
 }
 
 // Receive is Stream.Receive.
 func (s *Supplier) Receive() (*replication.Message, error) {
 	if s.leg == nil && !s.begin() {
 		return s.source.Stream.Receive()
+	}
+	if s.supplied && s.tracker.cramped.Load() && !s.inflight.InTransaction() {
+		s.leg.Why = errRoom
+		s.end()
+		return nil, ErrOver
 	}
 	if s.leg.More() {
 		return s.leg.Next(nil)
@@ -49,7 +63,9 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 	case s.source.Stream.Lapsed():
 		return nil, fmt.Errorf("slot %q: %w", s.source.Slot, replication.ErrPaused)
 	case err == nil:
-		s.supplied = true
+		if !s.supplied {
+			s.supplied, s.unfollow = true, follow(s.ctx, s.source.Stream, s.tracker.cramped.Load, s.inflight.Flushed)
+		}
 		s.tracker.moved(s.leg, s.position())
 	case errors.Is(err, ErrOver):
 		s.end()
@@ -70,6 +86,7 @@ func (s *Supplier) begin() bool {
 	}
 	s.source.From, s.began = s.position(), time.Now()
 	s.leg = s.tracker.Begin(s.ctx, s.source)
+	s.tracker.leg.Store(s.leg)
 	return true
 }
 
@@ -80,6 +97,9 @@ func (s *Supplier) end() {
 	why := l.Refusal()
 	if (errors.Is(l.Why, errLegTime) || errors.Is(l.Why, errSlow)) && l.waited < time.Since(s.began)/5 {
 		why = errors.New("publishing is the limit, and not Postgres")
+	}
+	if s.inflight.InTransaction() {
+		s.tracker.cut = s.inflight
 	}
 	s.tracker.ended(s.position(), s.supplied, why)
 }
@@ -103,6 +123,9 @@ func (s *Supplier) MaxReadDelay() time.Duration {
 // Close ends the readers.
 func (s *Supplier) Close() {
 	if s.leg != nil {
+		if s.supplied {
+			s.unfollow()
+		}
 		s.leg.Close()
 		s.tracker.closed(s.leg.spilled.Load())
 		s.leg = nil

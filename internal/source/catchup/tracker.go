@@ -3,11 +3,13 @@ package catchup
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
@@ -50,7 +52,10 @@ type Tracker struct {
 	Config
 	end       atomic.Uint64 // of the WAL, as last seen
 	notBefore atomic.Uint64 // where the next leg may begin
+	cramped   atomic.Bool   // the slot had too little room for a leg, as last seen
+	leg       atomic.Pointer[Leg]
 	server    replication.Server
+	cut       *replication.Inflight // of the last session, if its leg has ended inside of a transaction
 
 	mu     sync.Mutex
 	status Status
@@ -66,7 +71,27 @@ func (t *Tracker) start(stream *replication.Stream) {
 		t.server = stream.Server
 		t.notBefore.Store(0)
 	}
+	t.cut = nil
 	t.See(stream.WALEnd, stream.Start)
+}
+
+// SeeSlot takes note of a poll of the slot. Any goroutine may call it.
+func (t *Tracker) SeeSlot(slot *replication.Slot) {
+	t.cramped.Store(cramped(slot))
+	t.See(slot.ServerLSN, slot.ConfirmedFlush)
+}
+
+// Awaited returns the pid of the process that a leg waits for, or "". t may be nil.
+func (t *Tracker) Awaited() string {
+	if t == nil {
+		return ""
+	}
+	if l := t.leg.Load(); l != nil {
+		if pid := l.Awaited(); pid != 0 {
+			return strconv.FormatUint(uint64(pid), 10)
+		}
+	}
+	return ""
 }
 
 // See takes note of the end of WAL, and of what is confirmed. Any goroutine may call it.
@@ -124,7 +149,11 @@ func (t *Tracker) ended(at event.LSN, supplied bool, why error) {
 		return
 	}
 	t.status.Refused, t.status.Hint = why.Error(), ""
-	line := t.Log.Info().Str("reason", why.Error()).Stringer("lsn", at)
+	level := zerolog.InfoLevel
+	if errors.Is(why, errLate) { // the process may still keep WAL
+		level = zerolog.WarnLevel
+	}
+	line := t.Log.WithLevel(level).Str("reason", why.Error()).Stringer("lsn", at)
 	if e, ok := errors.AsType[*hint.Error](why); ok {
 		t.status.Hint = e.Hint
 		line.Str("hint", e.Hint)
@@ -136,6 +165,7 @@ func (t *Tracker) ended(at event.LSN, supplied bool, why error) {
 func (t *Tracker) closed(spilled int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.leg.Store(nil)
 	t.status.Readers = 0
 	t.status.Spilled += spilled
 }

@@ -97,9 +97,13 @@ func (c *Session) aboutCopies(stmt statement) (Result, bool) {
 	defer s.mu.Unlock()
 	switch tag {
 	case "bounds":
-		return Answer("walferry", 180001, 40000, s.config.Copies.TempLimit, ""), true
+		return Answer(int(c.pid), "walferry", 180001, 40000, s.config.Copies.TempLimit, ""), true
 	case "room":
 		return Answer(s.config.Copies.Slots, len(s.slots())), true
+	case "connections":
+		return Answer("server", 100, len(s.live)), true
+	case "hooks":
+		return Answer("", false, true, ""), true
 	case "pinned":
 		return Answer(false), true
 	case "horizon":
