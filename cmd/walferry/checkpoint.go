@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/quote"
@@ -98,6 +99,9 @@ func checkpointSaveCommand() *cobra.Command {
 	}
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
 	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, name string) error {
+		if err := wiring.RefuseForeign(ctx, o); err != nil {
+			return bridge.Explain(o.Database.Name, err)
+		}
 		c, err := replay.Save(ctx, o, name, *replace)
 		if err != nil {
 			return err
@@ -121,6 +125,9 @@ func checkpointForgetCommand() *cobra.Command {
 		Args:    oneName, ValidArgsFunction: savedNames,
 	}
 	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, name string) error {
+		if err := wiring.CheckOwner(ctx, o); err != nil {
+			return bridge.Explain(o.Database.Name, err)
+		}
 		err := replay.Forget(ctx, o, name)
 		if err == nil {
 			printf(w, "%s: deleted checkpoint %s\n", o.Database.Name, name)

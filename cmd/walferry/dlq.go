@@ -141,6 +141,9 @@ func dlqAddCommand() *cobra.Command {
 			return err
 		}
 		scope.Until = end.CommitLSN
+		if err := wiring.RefuseForeign(ctx, options(cfg, db)); err != nil {
+			return bridge.Explain(db.Name, err)
+		}
 		n, err := bridge.DecideDeadLetter(ctx, options(cfg, db), at, scope)
 		if err != nil {
 			return bridge.Explain(db.Name, err)

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 func dlqRetryCommand() *cobra.Command {
@@ -43,6 +44,9 @@ func dlqRetryCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
+		if err := wiring.CheckOwner(ctx, options(cfg, db)); err != nil {
+			return bridge.Explain(db.Name, err)
+		}
 		if db.ParksKeys() {
 			printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
 		}

@@ -46,10 +46,15 @@ func pauseCommand() *cobra.Command {
 		stored, err := forEach(cfg, databases, func(o wiring.Options) (bool, error) { return true, pause.Begin(ctx, o, *reason) })
 		_, waitErr := forEach(cfg, stored, func(o wiring.Options) (bool, error) {
 			err := pause.AwaitEffect(ctx, o)
-			if err == nil {
-				printf(cmd.OutOrStdout(), "%s: paused: no walferry publishes its events until `walferry resume`\n", o.Database.Name)
+			if err != nil {
+				return true, err
 			}
-			return true, err
+			printf(cmd.OutOrStdout(), "%s: paused: no walferry publishes its events until `walferry resume`\n", o.Database.Name)
+			if limit := pause.IdleLimit(ctx, o); limit > 0 {
+				printf(cmd.OutOrStdout(), "%s: keep `walferry run` running: without it, Postgres invalidates the slot within %s (idle_replication_slot_timeout)\n",
+					o.Database.Name, limit)
+			}
+			return true, nil
 		})
 		return errors.Join(err, waitErr)
 	}

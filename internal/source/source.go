@@ -20,7 +20,15 @@ type Source interface {
 	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
 	// Hold says who holds the source, so that no other bridge can publish. It returns the zero Hold if nobody does.
 	Hold(ctx context.Context, conn *pgx.Conn) (Hold, error)
+	// Owns reports whether the stored values prove that this source has written them. It fails with a *ForeignError if a source of its kind
+	// has written them for another database. Read values first.
+	Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (bool, error)
 }
+
+// ForeignError says why stored values are not those of a source. The reason calls them "they".
+type ForeignError struct{ Reason string }
+
+func (e *ForeignError) Error() string { return e.Reason }
 
 // Hold is one tenure of a source. If a client takes the source again, that is another Hold.
 type Hold struct {

@@ -18,7 +18,7 @@ func (o Options) slot() wal.Slot {
 	db := o.Database
 	return wal.Slot{
 		Config:     replication.Config{Slot: db.Slot, Publication: db.Publication, Tables: tables, LocalOnly: db.SkipReplicated},
-		ConnConfig: o.ConnConfig, Store: State(o), Align: o.align,
+		ConnConfig: o.ConnConfig, Store: State(o), Key: o.CheckpointKey(), Align: o.align,
 		Checkpoint: func(ctx context.Context) (*checkpoint.Checkpoint, state.Values, error) {
 			c, values, err := o.ReadCheckpoints(ctx)
 			if err == nil && c == nil {

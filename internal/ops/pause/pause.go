@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // lookEvery is how often the commands ask who holds the source.
@@ -43,7 +44,11 @@ func End(ctx context.Context, o wiring.Options) (bool, error) {
 }
 
 // read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.
+// It also fails if the values are those of another database.
 func read(ctx context.Context, o wiring.Options) (state.Values, error) {
+	if err := wiring.RefuseForeign(ctx, o); err != nil {
+		return nil, err
+	}
 	store := wiring.State(o)
 	values, err := store.Read(ctx)
 	switch {
@@ -71,6 +76,18 @@ func AwaitEffect(ctx context.Context, o wiring.Options) error {
 		return hint.Errorf("each walferry that reaches "+wiring.State(o).Place()+" obeys it; `walferry pause` looks again",
 			"the pause is stored, but it is not known whether it has taken effect: %v", err)
 	}
+}
+
+// IdleLimit returns after what time Postgres invalidates the slot if no walferry runs. It is 0 if there is no such limit, or no slot.
+func IdleLimit(ctx context.Context, o wiring.Options) (limit time.Duration) {
+	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // the pause has taken effect either way
+		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+		if err == nil {
+			limit = slot.IdleLimit
+		}
+		return err
+	})
+	return limit
 }
 
 // Hold says who holds the source. It returns the zero Hold if nobody does, or if Postgres does not tell soon.

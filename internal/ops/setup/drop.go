@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -28,8 +29,9 @@ type removal struct {
 type dropping struct {
 	setup
 	removals []removal
-	tables   bool // the outbox tables go too
-	foreign  bool // the stored state may be that of another cluster
+	tables   bool  // the outbox tables go too
+	stored   bool  // the store has values
+	notOwned error // why they are not known to be this database's
 }
 
 // Drop removes the slots, the publication and the checkpoints that Run created. If tables is true, it also drops the outbox tables. It
@@ -38,9 +40,9 @@ type dropping struct {
 func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]string) (bool, error), say func(string)) error {
 	d := &dropping{setup: setup{Options: o, did: say}, tables: tables}
 	defer d.close(ctx)
-	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findCheckpoints, d.findBorder}
+	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findOwner, d.findCheckpoints, d.findBorder}
 	if o.Database.Polls() {
-		steps = []func(context.Context) error{d.connect, d.findProgress, d.findCheckpoints}
+		steps = []func(context.Context) error{d.connect, d.findOwner, d.findProgress, d.findCheckpoints}
 	}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
@@ -119,29 +121,38 @@ func (d *dropping) findSlots(ctx context.Context) error {
 	return nil
 }
 
-// findCheckpoints schedules all of the slot's data in the checkpoint topic for removal, including named checkpoints. If the checkpoints
-// belong to another Postgres cluster, they are kept, because another bridge may use them.
-func (d *dropping) findCheckpoints(ctx context.Context) error {
+// findOwner reads the stored values, and finds out whether they are this database's.
+func (d *dropping) findOwner(ctx context.Context) error {
+	if wiring.State(d.Options) == nil {
+		return nil
+	}
+	_, values, err := d.ReadCheckpoints(ctx)
+	if err == nil {
+		err = wiring.CheckSoleOwner(ctx, d.Options, d.owner, values)
+	}
+	d.stored, d.notOwned = len(values) > 0, err
+	return nil
+}
+
+// findCheckpoints schedules all stored values for removal, including named checkpoints. If another database may use them, they are kept.
+func (d *dropping) findCheckpoints(context.Context) error {
 	store := wiring.State(d.Options)
 	if store == nil {
 		return nil
 	}
-	what := "checkpoints " + d.CheckpointKey() + " in " + store.Place()
-	c, values, err := d.ReadCheckpoints(ctx)
-	d.foreign = err != nil || c != nil && c.SystemID != d.server.SystemID
-	switch {
-	case err != nil: // the store may already be gone; the Postgres objects can still be dropped
-		d.removals = append(d.removals, removal{what, "they cannot be read, so they will stay", func(context.Context) error { return err }, false})
-		return nil
-	case len(values) == 0:
-		return nil
-	case d.foreign:
-		d.did(what + " stay: they are of the cluster with system identifier " + c.SystemID)
-		return nil
+	switch what := "checkpoints " + d.CheckpointKey() + " in " + store.Place(); {
+	case d.foreign():
+		d.did(what + " stay: " + d.notOwned.Error() + " (see docs/state.md)")
+	case d.notOwned != nil: // the store may already be gone; the Postgres objects can still be dropped
+		d.removals = append(d.removals, removal{what, "they cannot be read, so they will stay", func(context.Context) error { return d.notOwned }, false})
+	case d.stored:
+		d.removals = append(d.removals, removal{what, "walferry will not know what is published; saved checkpoints go too", d.dropCheckpoints, false})
 	}
-	d.removals = append(d.removals, removal{what, "walferry will not know what is published; saved checkpoints go too", d.dropCheckpoints, false})
 	return nil
 }
+
+// foreign reports whether the stored values and the dead letters may be those of another database.
+func (d *dropping) foreign() bool { return errors.As(d.notOwned, new(*source.ForeignError)) }
 
 func (d *dropping) dropCheckpoints(ctx context.Context) error {
 	store, err := wiring.State(d.Options).Acquire(ctx, d.server.SystemID)
@@ -202,7 +213,7 @@ func (d *dropping) findTables(ctx context.Context) error {
 func (d *dropping) findStateTables(ctx context.Context) error {
 	store := wiring.State(d.Options)
 	tables, ok := store.(state.Tables)
-	if !ok || d.foreign {
+	if !ok || d.notOwned != nil {
 		return nil
 	}
 	exist, err := tables.Exist(ctx)

@@ -25,6 +25,7 @@ type Slot struct {
 	Config     replication.Config // without Conn
 	ConnConfig func() (*pgx.ConnConfig, error)
 	Store      state.Store                                                          // may be nil
+	Key        string                                                               // of the checkpoint in Store
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, state.Values, error)  // fails if there is none
 	Align      func(state.Values, *checkpoint.Checkpoint, *replication.Publication) // see known.Memory.Align
 }

@@ -1,0 +1,95 @@
+package wiring
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Two deployments with the same name and the same store use the same keys. A bridge notices that, and does not start. A command that changes
+// stored values or dead letters has to ask first.
+
+// owners returns both kinds of source for the database's keys. Either may have written the values, because a database can change its source.
+func owners(o Options) []source.Source {
+	slot := o.slot()
+	slot.Config.Slot = o.Database.StateName()
+	return []source.Source{slot, &poll.Database{Name: o.Database.Name, Key: o.CheckpointKey()}}
+}
+
+// CheckSoleOwner fails with a *source.ForeignError if any of the values may be those of another database. Call it before all are deleted.
+func CheckSoleOwner(ctx context.Context, o Options, conn *pgx.Conn, values state.Values) error {
+	for _, s := range owners(o) {
+		if _, err := s.Owns(ctx, conn, values); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckOwner fails if the stored values are those of another database, or if Postgres cannot tell.
+func CheckOwner(ctx context.Context, o Options) error {
+	values, err := readValues(ctx, o)
+	if err != nil {
+		return err
+	}
+	return checkOwner(ctx, o, values)
+}
+
+// ownerTimeout is how long RefuseForeign waits for Postgres.
+const ownerTimeout = 5 * time.Second
+
+// RefuseForeign is CheckOwner for a command that must work while Postgres is down, and that loses nothing. It passes if Postgres cannot tell.
+func RefuseForeign(ctx context.Context, o Options) error {
+	values, err := readValues(ctx, o)
+	if err != nil {
+		return err
+	}
+	limit := ownerTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if err := checkOwner(ctx, o, values); errors.As(err, new(*source.ForeignError)) {
+		return err
+	}
+	return nil
+}
+
+func readValues(ctx context.Context, o Options) (state.Values, error) {
+	if store := State(o); store != nil {
+		return store.Read(ctx)
+	}
+	return nil, nil
+}
+
+func checkOwner(ctx context.Context, o Options, values state.Values) error {
+	if len(values) == 0 {
+		return nil
+	}
+	err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if own, err := Source(o).Owns(ctx, conn, values); own || err != nil {
+			return err
+		}
+		return CheckSoleOwner(ctx, o, conn, values)
+	})
+	what := "the values of " + o.CheckpointKey() + " in " + State(o).Place()
+	switch {
+	case errors.As(err, new(*source.ForeignError)):
+		return &hint.Error{
+			Err: err, Reason: "nothing was changed, because " + what + " are not this database's: " + err.Error(),
+			Hint: "if another walferry uses them, give this one a `name` of its own. If this database has replaced that one, `walferry doctor` says how to continue",
+		}
+	case err != nil:
+		return fmt.Errorf("ask Postgres whether %s are this database's: %w", what, err)
+	}
+	return nil
+}

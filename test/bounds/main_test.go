@@ -1,0 +1,75 @@
+// Package bounds tests the limits of what walferry keeps and touches: the WAL of its slots, its dead letters, and the state of other deployments.
+package bounds
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
+
+// The keys of a database that choose its source.
+const (
+	fromWAL = "slot: walferry_$SHOP, publication: p"
+	polled  = "source: poll, poll: {interval: 20ms, lease: 2s}"
+)
+
+func onEachSource(t *testing.T, test func(t *testing.T, source string)) {
+	t.Parallel()
+	for name, source := range map[string]string{"wal": fromWAL, "poll": polled} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, source)
+		})
+	}
+}
+
+// shop is a deployment that publishes to a file, and keeps its state in Postgres.
+type shop struct {
+	*site.Site
+	name  string
+	store *site.Site // has the state
+}
+
+// newShop returns a shop that keeps its state in its own database.
+func newShop(s *site.Site) *shop { return &shop{s, s.Name, s} }
+
+// configure writes the configuration, with more keys for the database and for its table.
+func (s *shop) configure(database, table string) *shop {
+	state := "store: postgres"
+	if s.store != s.Site {
+		state += ", dsn: '" + s.store.DSN + "'"
+	}
+	s.Configure(strings.ReplaceAll(fmt.Sprintf(`
+databases: [{name: $SHOP, dsn: '$DSN', %s, outbox: [{table: outbox, %s}]}]
+sink: {file: %s}
+state: {%s}
+checkpoint: {interval: 100ms}`, database, table, s.file(), state), "$SHOP", s.name))
+	return s
+}
+
+func (s *shop) file() string { return filepath.Join(s.Dir, "events") }
+
+// await waits until the file has a text.
+func (s *shop) await(text string) {
+	s.T.Helper()
+	site.Await(s.T, "the event "+text, func() error {
+		events, err := os.ReadFile(s.file())
+		if err == nil && !strings.Contains(string(events), text) {
+			err = fmt.Errorf("got %s", events)
+		}
+		return err
+	})
+}
+
+func (s *shop) write(text string) { s.Exec(site.InsertOutbox, "k", `"`+text+`"`) }
+
+// writePoison writes an event that has no valid topic.
+func (s *shop) writePoison(text string) {
+	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('no topic!', 'p', 'placed', $1)", `"`+text+`"`)
+}
