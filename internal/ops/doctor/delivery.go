@@ -17,15 +17,16 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// checkDelivery reports events that the bridge has not delivered, or cannot vouch for. The checkpoint agrees with the slot.
-func (p *postgres) checkDelivery(ctx context.Context, slot *replication.Slot) error {
+// checkDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree with the source.
+// held says that a bridge holds the source. halt is the name under which a halt is reported.
+func (p *postgres) checkDelivery(ctx context.Context, held bool, halt string) error {
 	poison, err := bridge.ReadPoison(ctx, p.wiring)
 	if err != nil {
 		return err
 	}
-	if poison.Note != nil && !slot.Active { // a bridge that halts releases its slot
-		p.add(Failure, "bridge", "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
-			"no later event is published, and Postgres keeps their WAL", "walferry dlq show")
+	if poison.Note != nil && !held { // a bridge that halts releases its source
+		p.add(Failure, halt, "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
+			"no later event is published, and all wait in Postgres", "walferry dlq show")
 	}
 	if keys := poison.Unreadable; len(keys) > 0 {
 		p.add(Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
@@ -58,7 +59,7 @@ func (p *postgres) checkBook(ctx context.Context) {
 	}
 	var unproven []string
 	for _, t := range p.wiring.Database.Outbox {
-		if !book.Whole(t.Table) {
+		if polled := book.Class(t.Table) != ""; polled && book.Doubts(t.Table) || !polled && !book.Whole(t.Table) {
 			unproven = append(unproven, t.Table)
 		}
 	}
@@ -88,7 +89,7 @@ func (p *postgres) checkIDs(ctx context.Context) error {
 			counted = append(counted, tables[i])
 		}
 		if !readable && outbox[i].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
-			name, role := pgx.Identifier(strings.SplitN(tables[i], ".", 2)), replication.QuoteIdentifier(p.settings.role)
+			name, role := pgx.Identifier(strings.SplitN(tables[i], ".", 2)), replication.QuoteIdentifier(p.conn.Config().User)
 			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT (%s) ON %s TO %[2]s;",
 				name[:1].Sanitize(), role, replication.QuoteIdentifier(columns[i]), name.Sanitize()))
 		}
@@ -100,7 +101,7 @@ func (p *postgres) checkIDs(ctx context.Context) error {
 			"use UUIDs, or give each table a topic of its own")
 	}
 	if len(grants) > 0 {
-		p.add(Warning, "claim checks", "role "+p.settings.role+" cannot look up their rows",
+		p.add(Warning, "claim checks", "role "+p.conn.Config().User+" cannot look up their rows",
 			"if a large row is deleted before it is published, consumers get a reference to nothing", grants...)
 	}
 	return err

@@ -5,9 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source/poll"
@@ -99,12 +97,5 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 	if !p.readable {
 		return nil
 	}
-	if poison, err := bridge.ReadPoison(ctx, p.wiring); err == nil && poison.Note != nil && !r.Held {
-		p.add(Failure, "poison", "walferry has halted before event "+poison.Note.Position, "nothing after it is published", "walferry dlq show")
-	}
-	census, err := delivery.Count(ctx, p.wiring, nil)
-	if census.Open > 0 {
-		p.add(Warning, "dead letters", poll.Count(census.Open).String()+" dead letters are open", "consumers do not have these events", "walferry dlq list")
-	}
-	return err
+	return p.checkDelivery(ctx, r.Held, "poison")
 }

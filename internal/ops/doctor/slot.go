@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -161,7 +162,8 @@ func (p *postgres) judgeSlot(slot *replication.Slot, stalled bool) {
 		p.add(Note, "max_slot_wal_keep_size", "is "+limit, lost)
 	}
 	if slot.IdleLimit > 0 {
-		p.add(Note, "idle_replication_slot_timeout", "is "+slot.IdleLimit.String(), "if walferry is stopped for longer, the slot is lost, and so are events whose rows are deleted")
+		p.add(Note, "idle_replication_slot_timeout", "is "+slot.IdleLimit.String(),
+			"a running walferry keeps its slots in use, also during a pause. If it is stopped for longer, the slot is lost, and so are events whose rows are deleted")
 	}
 }
 
@@ -202,7 +204,7 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 		return nil
 	}
 	p.ok(name, "agrees with the slot")
-	return p.checkDelivery(ctx, slot)
+	return p.checkDelivery(ctx, slot.Active, "bridge")
 }
 
 // checkRetention checks the slot that keeps WAL for replays.
@@ -228,7 +230,11 @@ func (p *postgres) checkRetention(ctx context.Context) error {
 			p.add(Warning, "retention slot", err.Error(), "`walferry replay` needs the WAL that it keeps")
 			return nil
 		}
-		p.ok("retention slot", "%s keeps %s of WAL for replays", name, humanize.IBytes(uint64(slot.RestartLag())))
+		cost := ""
+		if limits := p.wiring.Database.Retain; limits.MaxBytes > 0 {
+			cost = ", and may need " + config.RetainCost(limits)
+		}
+		p.ok("retention slot", "%s keeps %s of WAL for replays%s", name, humanize.IBytes(uint64(slot.RestartLag())), cost)
 	}
 	return nil
 }

@@ -1,0 +1,12 @@
+package config
+
+import "github.com/dustin/go-humanize"
+
+// RetainSlack returns after how many bytes of new WAL the retention slot is advanced, at the latest.
+func RetainSlack(r Retain) int64 { return int64(r.MaxBytes) / 8 }
+
+// RetainCost says how much WAL the retention slot keeps at most, if r has MaxBytes. A running bridge looks at the end of WAL every 5 seconds, and
+// a slot keeps WAL from a restart point on, which Postgres writes every 15 seconds.
+func RetainCost(r Retain) string {
+	return "up to " + humanize.IBytes(uint64(int64(r.MaxBytes)+RetainSlack(r))) + " of disk plus the WAL of about 20 seconds"
+}
