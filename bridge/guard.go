@@ -10,11 +10,16 @@ import (
 
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
-// Guard watches the slot for Status and the metrics until ctx ends, and returns nil. Run does that itself: call it after Run has failed.
-func (b *Bridge) Guard(ctx context.Context) error { return b.watcher.Run(ctx) }
+// Guard watches the slot for Status and the metrics until ctx ends, and returns nil. It also keeps the slots from idling out, and the retention slot
+// within its size. Run does that itself: call it after Run has failed.
+func (b *Bridge) Guard(ctx context.Context) error {
+	defer wal.Background(ctx, func(error) {}, b.retainWithoutStream)()
+	return b.watcher.Run(ctx)
+}
 
 // own tells the guard what only this instance knows.
 func (b *Bridge) own() guard.Own {

@@ -19,7 +19,8 @@ func configNewCommand() *cobra.Command {
 		Use:   "new",
 		Short: "Write a short configuration file to start with",
 		Long: "Write a short configuration file to start with. An existing file is not replaced. walferry.example.yaml has every key.\n" +
-			"The event's type is published as the header eventType. Postgres keeps 24 hours of WAL for `walferry replay`, at most 1 GiB.\n" +
+			"The event's type is published as the header eventType. Postgres keeps 24 hours of WAL for `walferry replay`,\n" +
+			"or about 1 GiB if that is less.\n" +
 			"With --table, look at an outbox table that exists, and choose its columns by their names. This needs no right on the\n" +
 			"table. If walferry's role does not exist yet, add --admin-dsn.\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC stand for flags that are not given.",

@@ -89,6 +89,7 @@ type Report struct {
 	WALStatus    string       // "" if the slot cannot be read
 	RestartLag   int64
 	ConfirmedLag int64
+	ServerLSN    event.LSN // the end of WAL
 
 	blind bool // there is no sample
 }
@@ -160,7 +161,7 @@ func Judge(samples []Sample, patience time.Duration) Report {
 	slot := &samples[len(samples)-1].Slot
 	return Report{
 		Progress: progress(samples, patience), Room: room(samples), HeldBackBy: heldBackBy(samples),
-		WALStatus: slot.WALStatus, RestartLag: slot.RestartLag(), ConfirmedLag: slot.ConfirmedLag(),
+		WALStatus: slot.WALStatus, RestartLag: slot.RestartLag(), ConfirmedLag: slot.ConfirmedLag(), ServerLSN: slot.ServerLSN,
 	}
 }
 

@@ -18,8 +18,10 @@ import (
 
 // Target is the slot that is watched.
 type Target struct {
-	Slot    string
-	Connect func(context.Context) (*pgx.Conn, error)
+	Slot string
+	// Retention is the slot that keeps WAL for replays, or "". It and Publication are needed only to keep the slots from idling out.
+	Retention, Publication string
+	Connect                func(context.Context) (*pgx.Conn, error)
 	// Checkpoint reads the slot's checkpoint. It returns nil if there is none.
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
 	// Rows, if not nil, looks at the polled tables. There is no slot then.
@@ -27,7 +29,8 @@ type Target struct {
 	Patience time.Duration
 }
 
-// Watcher samples a slot, whatever its bridge does. It has a connection only while no session offers what it needs.
+// Watcher samples a slot and keeps it from idling out, whatever its bridge does.
+// It has a connection only while no session offers what it needs.
 type Watcher struct {
 	target  Target
 	own     func() Own
@@ -42,6 +45,9 @@ type Watcher struct {
 	samples []Sample
 	stall   *Report // the last report, if it is a stall
 	carried bool    // samples and stall are those of an earlier Watcher
+
+	keptAlive time.Time // when keepAlive last looked at the slots
+	refused   bool      // Postgres has refused that
 }
 
 const (
@@ -167,7 +173,9 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 		s.Oldest = w.oldest(ctx)
 	}
 	w.samples = forget(w.samples)
-	return new(Judge(w.samples, w.target.Patience))
+	report := Judge(w.samples, w.target.Patience)
+	w.keepAlive(ctx, slot, &report)
+	return &report
 }
 
 // checkpoint returns the checkpoint, or nil if there is none to be had.

@@ -13,7 +13,10 @@ import (
 // Guarded returns what the guard needs to watch the database's slot, or its polled tables.
 func Guarded(o Options) guard.Target {
 	if !o.Database.Polls() {
-		return guard.Target{Slot: o.Database.Slot, Connect: o.ConnectSQL, Checkpoint: o.ReadCheckpoint, Patience: guard.Patience(o.Checkpoint.Interval)}
+		return guard.Target{
+			Slot: o.Database.Slot, Retention: o.Database.RetentionSlot(), Publication: o.Database.Publication,
+			Connect: o.ConnectSQL, Checkpoint: o.ReadCheckpoint, Patience: guard.Patience(o.Checkpoint.Interval),
+		}
 	}
 	db := Polling(o)
 	return guard.Target{

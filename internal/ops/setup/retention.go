@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -71,7 +72,7 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	}
 	limits := s.Database.Retain
 	size, age := limits.MaxBytes.String(), strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(limits.MaxAge.String())
-	reach, cost := age+" or "+size+" of WAL, whichever is less", "up to about "+size+" of disk"
+	reach, cost := age+" or "+size+" of WAL, whichever is less", config.RetainCost(limits)
 	switch {
 	case limits.MaxBytes == 0:
 		reach, cost = age, "disk for all WAL of that time"

@@ -39,7 +39,7 @@ func TestACheckpointSavedRightAfterInitReplays(t *testing.T) {
 				printsAll(w, way, "no WAL is kept for replays")
 			}
 			w.Cfg.Databases[0].Retain = config.Retain{MaxBytes: 1 << 30, MaxAge: 24 * time.Hour}
-			printsAll(w, way, "reaches back 24h or 1GiB of WAL", "one more slot, and up to about 1GiB of disk")
+			printsAll(w, way, "reaches back 24h or 1GiB of WAL", "one more slot, and up to 1.1 GiB of disk plus the WAL of about 20 seconds")
 			if w.Query("SELECT coalesce(to_jsonb(s)->>'failover', 'true') FROM pg_replication_slots s WHERE slot_name = $1", w.Prefix+"_retain") != "true" {
 				t.Error("the retention slot is not synchronized to standbys")
 			}

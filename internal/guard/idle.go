@@ -1,0 +1,65 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/replication"
+)
+
+// Postgres 18 invalidates a slot that nobody has used for idle_replication_slot_timeout. A bridge has no session during a pause or a halt, and
+// after an error. So its Watcher uses the slots, by a peek that ends after one record of WAL. A peek confirms nothing.
+
+// keepAliveSQL peeks into a slot that has been idle for a quarter of the timeout. That holds the slot for a moment, so it is not done more often.
+const keepAliveSQL = `/* walferry:alive */ select count(*) from pg_catalog.pg_replication_slots s,
+	lateral pg_catalog.pg_logical_slot_peek_binary_changes(s.slot_name, s.restart_lsn, 1, 'proto_version', '1', 'publication_names', $2)
+	where slot_name = $1 and database = current_database() and plugin = 'pgoutput' and not active and invalidation_reason is null
+		and inactive_since < clock_timestamp() - current_setting('idle_replication_slot_timeout')::interval / 4`
+
+// keepAlive keeps the slots from idling out. If Postgres refuses that for the slot of the events, which nobody reads, the report becomes a stall.
+func (w *Watcher) keepAlive(ctx context.Context, slot *replication.Slot, report *Report) {
+	if slot.IdleLimit == 0 || report.Progress.SlotLost || !w.refused && time.Since(w.keptAlive) < slot.IdleLimit/8 {
+		return
+	}
+	w.keptAlive, w.refused = time.Now(), false
+	if w.target.Retention != "" {
+		_ = w.peek(ctx, w.target.Retention) // the next session reports it if that slot is lost
+	}
+	if slot.Active {
+		return
+	}
+	const objectInUse = "55006"
+	if e, ok := errors.AsType[*pgconn.PgError](w.peek(ctx, w.target.Slot)); ok && e.Code != objectInUse {
+		w.refused = true
+		report.Progress.Verdict, report.Progress.Side = Stalled, Postgres
+		report.Progress.Reason = fmt.Sprintf("Postgres invalidates the slot %s, because walferry cannot keep it in use: %s", w.deadline(ctx, slot), e.Message)
+		report.Progress.Cure = "let walferry publish again before that, or raise idle_replication_slot_timeout"
+	}
+}
+
+func (w *Watcher) peek(ctx context.Context, slot string) error {
+	err := w.query(ctx, func(ctx context.Context) error {
+		_, err := w.conn.Exec(ctx, keepAliveSQL, slot, replication.QuoteIdentifier(w.target.Publication))
+		return err
+	})
+	if err != nil {
+		w.journal.log.Debug().Err(err).Str("idle_slot", slot).Msg("the slot could not be kept in use")
+	}
+	return err
+}
+
+// deadline says when the slot's idle timeout ends.
+func (w *Watcher) deadline(ctx context.Context, slot *replication.Slot) string {
+	var since time.Time
+	err := w.query(ctx, func(ctx context.Context) error {
+		return w.conn.QueryRow(ctx, `/* walferry:idle */ select inactive_since from pg_catalog.pg_replication_slots where slot_name = $1`, slot.Name).Scan(&since)
+	})
+	if err != nil {
+		return slot.IdleLimit.String() + " after its last use"
+	}
+	return "after " + since.Add(slot.IdleLimit).UTC().Format(time.RFC3339)
+}
