@@ -24,7 +24,7 @@ func dlqCommand() *cobra.Command {
 			"or skip it. A running walferry continues within seconds after the decision.",
 		Example: "  walferry dlq show\n  walferry dlq add 7312345678901234567/1/0/15A1DB3/0", Args: noArgs, RunE: help,
 	}
-	cmd.AddCommand(dlqShowCommand(), dlqAddCommand(), dlqSkipCommand(), dlqListCommand(), dlqRetryCommand(), dlqReplayCommand())
+	cmd.AddCommand(dlqShowCommand(), dlqAddCommand(), dlqSkipCommand(), dlqListCommand(), dlqRetryCommand(), dlqPurgeCommand(), dlqReplayCommand())
 	return cmd
 }
 

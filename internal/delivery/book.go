@@ -107,7 +107,7 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 	id, where := cmp.Or(l.IDHash, state.Hash([]byte(l.ID))), opener.Where(l)
 	names := []Digest{byPosition(l.Position)}
 	for ev := range opener.Events(l) { //nolint:errcheck // an event that is broken counts too
-		var shape []byte
+		shape, content := summaryOf(l)
 		if ev != nil && l.Outcome == state.Open {
 			names = append(names, keyInAll(ev.AggregateID).aggregate)
 		}
@@ -115,17 +115,13 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 			continue // a logical message has no row
 		}
 		if ev != nil {
-			id, shape = state.Hash(ev.ID), make([]byte, len(ev.Layout.Columns))
-			for i := range ev.Layout.Columns {
-				if ev.Layout.Columns.Needed(i) && ev.Layout.Written(i) { // the table may lose any other
-					shape[i] = 1
-				}
-			}
+			id, shape = state.Hash(ev.ID), shapeOf(ev)
+			content = contentOf(shape, ev)
 		}
 		if !slices.ContainsFunc(b.shapes[where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
 			b.shapes[where] = append(b.shapes[where], shape)
 		}
-		if names = append(names, byContent(where, id, shape, ev)); l.Outcome == state.Open {
+		if names = append(names, byContent(where, id, shape, content)); l.Outcome == state.Open {
 			names = append(names, byID(where, id))
 		}
 	}
@@ -145,18 +141,8 @@ func byPosition(at event.Position) Digest { return digest(at.AppendText(nil)) }
 
 func byID(table, id string) Digest { return digest([]byte(table), []byte(id)) }
 
-func byContent(table, id string, shape []byte, ev *decode.Event) Digest {
-	parts := [][]byte{[]byte(table), []byte(id), shape}
-	for i, has := range shape {
-		if has == 1 && i < len(ev.Layout.Columns) {
-			value := ev.Value(i)
-			if i == decode.RolePayload {
-				value = plain(value)
-			}
-			parts = append(parts, value)
-		}
-	}
-	return digest(parts...)
+func byContent(table, id string, shape []byte, content Digest) Digest {
+	return digest([]byte(table), []byte(id), shape, content[:])
 }
 
 // Row returns the state of a row that was read from its table.
@@ -248,7 +234,7 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State,
 		return found, nil
 	}
 	for _, shape := range b.shapes[table] {
-		name := byContent(table, state.Hash(ev.ID), shape, ev)
+		name := byContent(table, state.Hash(ev.ID), shape, contentOf(shape, ev))
 		for entry, err := range b.letters.Find(name[:]) {
 			if err != nil {
 				return Unknown, err

@@ -73,3 +73,10 @@ func (s *shop) write(text string) { s.Exec(site.InsertOutbox, "k", `"`+text+`"`)
 func (s *shop) writePoison(text string) {
 	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('no topic!', 'p', 'placed', $1)", `"`+text+`"`)
 }
+
+func contains(text, part string) error {
+	if !strings.Contains(text, part) {
+		return fmt.Errorf("got %s, want %q in it", text, part)
+	}
+	return nil
+}

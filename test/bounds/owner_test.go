@@ -35,7 +35,7 @@ func mustLeaveAlone(production, staging *shop, source, letter string) {
 	}
 	staging.Do(0, "drop --yes --tables", "stay: ")
 	unchanged("drop")
-	refused := []string{"resume", "pause --reason staging", "dlq retry --discard " + letter, "dlq add " + letter}
+	refused := []string{"resume", "pause --reason staging", "dlq retry --discard " + letter, "dlq add " + letter, "dlq purge"}
 	if source == fromWAL {
 		refused = append(refused, "checkpoint save kept --replace", "checkpoint forget kept")
 	}

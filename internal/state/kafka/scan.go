@@ -58,7 +58,10 @@ func (q Letters) Version(ctx context.Context) (version string, err error) {
 func (q Letters) Expired(ctx context.Context) (offsets int64, err error) {
 	err = q.withReader(ctx, func(r *kafka.Reader) error {
 		ranges, err := r.Ranges(ctx, q.Topic)
-		for _, kept := range ranges {
+		for p, kept := range ranges {
+			if p.Number == 0 && err == nil {
+				kept.From, err = q.expiredBefore(ctx, kept.From)
+			}
 			offsets += kept.From
 		}
 		return err
@@ -91,11 +94,15 @@ func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) erro
 	place := func(r *kgo.Record) []byte {
 		return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, uint32(r.Partition)), uint64(r.Offset))
 	}
-	index := spill.NewTable(nameBytes+1+placeBytes, nameBytes) // so a letter sorts before its tombstone
+	index := spill.NewTable(nameBytes+2+placeBytes, nameBytes) // so a letter sorts first, then its stub, then its tombstone
 	defer index.Close()
 	err := q.read(ctx, func(of name, r *kgo.Record, _ []byte) error {
 		outcome := max(0, slices.Index(outcomes, state.Outcome(header(r, "closed")))) // an unknown outcome closes nothing
-		return index.Add(of[:], []byte{byte(outcome)}, place(r))
+		order := []byte{byte(outcome), 1}
+		if isStub(r) {
+			order[1] = 0
+		}
+		return index.Add(of[:], order, place(r))
 	})
 	if err != nil || index.Empty() {
 		return err

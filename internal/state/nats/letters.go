@@ -84,7 +84,11 @@ func (q Letters) Expired(ctx context.Context) (gone int64, err error) {
 		case info == nil && birth != nil:
 			gone = -1
 		case info != nil:
-			if gone = int64(info.State.LastSeq - info.State.Msgs); birth != nil && !slices.Equal(birth.Data, birthOf(info)) {
+			purged, _, err := q.purged(ctx, c)
+			if err != nil {
+				return err
+			}
+			if gone = int64(info.State.LastSeq-info.State.Msgs) - purged; birth != nil && !slices.Equal(birth.Data, birthOf(info)) {
 				gone += info.Created.UnixMicro()
 			}
 		}

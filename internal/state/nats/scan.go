@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,31 +67,39 @@ func decodeLetter(data []byte) *state.Letter {
 // Scan implements state.Letters.
 func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
 	return q.Store.with(ctx, func(c *natsbroker.Conn) error {
-		info, err := c.Info(ctx, q.stream())
-		if err != nil || info == nil || info.State.Msgs == 0 {
+		return q.scan(ctx, c, func(_ *natsbroker.Message, l *state.Letter) error { return visit(l) })
+	})
+}
+
+// scan is Scan, and passes the first message of each letter too.
+func (q Letters) scan(ctx context.Context, c *natsbroker.Conn, visit func(*natsbroker.Message, *state.Letter) error) error {
+	info, err := c.Info(ctx, q.stream())
+	if err != nil || info == nil || info.State.Msgs == 0 {
+		return err
+	}
+	closed := spill.NewTable(nameLength+1, nameLength)
+	defer closed.Close()
+	if err := q.readClosed(ctx, c, info, closed); err != nil {
+		return err
+	}
+	return c.Scan(ctx, info, natsbroker.Span{Filter: q.subject("log.letter.*"), To: info.State.LastSeq}, func(m *natsbroker.Message) error {
+		data, err := q.complete(ctx, c, m)
+		if err != nil {
 			return err
 		}
-		closed := spill.NewTable(nameLength+1, nameLength)
-		defer closed.Close()
-		if err := q.readClosed(ctx, c, info, closed); err != nil {
+		l := decodeLetter(data)
+		l.Database, l.Time = q.Database, m.Time.UTC()
+		if added, err := time.Parse(time.RFC3339Nano, m.Header.Get(headerAdded)); err == nil {
+			l.Time = added
+		}
+		how, err := closed.First([]byte(nameOf(l)))
+		if err != nil {
 			return err
 		}
-		return c.Scan(ctx, info, natsbroker.Span{Filter: q.subject("log.letter.*"), To: info.State.LastSeq}, func(m *natsbroker.Message) error {
-			data, err := q.complete(ctx, c, m)
-			if err != nil {
-				return err
-			}
-			l := decodeLetter(data)
-			l.Database, l.Time = q.Database, m.Time.UTC()
-			how, err := closed.First([]byte(nameOf(l)))
-			if err != nil {
-				return err
-			}
-			if how != nil {
-				l.Outcome = outcomes()[how[0]]
-			}
-			return visit(l)
-		})
+		if how != nil {
+			l.Outcome = outcomes()[how[0]]
+		}
+		return visit(m, l)
 	})
 }
 
@@ -115,11 +124,9 @@ func (q Letters) readClosed(ctx context.Context, c *natsbroker.Conn, stream *jet
 
 // complete returns a letter with all its parts. If one was deleted, the letter has no WAL.
 func (q Letters) complete(ctx context.Context, c *natsbroker.Conn, m *natsbroker.Message) ([]byte, error) {
-	run, count, _ := strings.Cut(m.Header.Get(headerParts), " ")
-	n, _ := strconv.Atoi(count) // 0 without parts
 	data := m.Data
-	for i := range n {
-		part, err := c.Last(ctx, q.stream(), q.subject("part."+token(run)+"."+strconv.Itoa(i)))
+	for subject := range q.partSubjects(m) {
+		part, err := c.Last(ctx, q.stream(), subject)
 		if err != nil {
 			return nil, fmt.Errorf("read a dead letter: %w", err)
 		}
@@ -130,4 +137,17 @@ func (q Letters) complete(ctx context.Context, c *natsbroker.Conn, m *natsbroker
 		data = append(data, part.Data...)
 	}
 	return data, nil
+}
+
+// partSubjects yields the subjects of the further parts of a letter.
+func (q Letters) partSubjects(m *natsbroker.Message) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		run, count, _ := strings.Cut(m.Header.Get(headerParts), " ")
+		n, _ := strconv.Atoi(count) // 0 without parts
+		for i := range n {
+			if !yield(q.subject("part." + token(run) + "." + strconv.Itoa(i))) {
+				return
+			}
+		}
+	}
 }

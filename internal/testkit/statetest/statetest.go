@@ -38,6 +38,7 @@ func Run(t *testing.T, place func(*testing.T) Place) {
 		{"awaits", awaits},
 		{"keeps letters whole", keepsLettersWhole},
 		{"closes letters", closesLetters},
+		{"purges letters", purgesLetters},
 		{"one retry at a time", oneRetry},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, place(t)) })

@@ -1,0 +1,41 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Purge implements state.Letters.
+func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n state.Purged, err error) {
+	const batch = 500
+	link := q.Store.link()
+	defer link.Close()
+	var names, stubs [][]byte
+	flush := func() error {
+		if len(names) == 0 {
+			return nil
+		}
+		err := link.query(ctx, `with purged as (update walferry_state.dead_letters l set wal = t.stub
+			from unnest($1::bytea[], $2::bytea[]) as t(name, stub) where l.name = t.name and outcome <> '') select `+durably, []any{names, stubs}, []any{nil}, nil)
+		if err == nil {
+			n.Letters += len(names)
+			names, stubs = nil, nil
+		}
+		return err
+	}
+	err = q.Scan(ctx, func(l *state.Letter) error {
+		if l.Outcome == state.Open || l.IsPurged() {
+			return nil
+		}
+		names, stubs = append(names, q.Store.nameOf(l)), append(stubs, stub(l))
+		if len(names) < batch {
+			return nil
+		}
+		return flush()
+	})
+	if err == nil {
+		err = flush()
+	}
+	return n, err
+}

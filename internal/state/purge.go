@@ -1,0 +1,39 @@
+package state
+
+import "slices"
+
+// Purged is the result of Letters.Purge.
+type Purged struct {
+	Letters int // have lost their event
+	// Held counts closed letters that still have it, because the store can delete only its oldest records, and one of those is needed.
+	Held int
+}
+
+// stubMark is no kind of pgoutput message or tuple. So a version that knows no stubs takes one for an event that it cannot read, and goes by its id.
+const stubMark = '-'
+
+// relationBytes is the length of the beginning of a pgoutput Insert, which has the OID of the table.
+const relationBytes = 5
+
+// Stub returns what takes the place of l.WAL in a purged letter. For a row, that is the OID of its table and the summary.
+func (l *Letter) Stub(summary []byte) []byte {
+	if !l.isRow() {
+		return []byte{stubMark}
+	}
+	return slices.Concat(l.WAL[:relationBytes], []byte{stubMark}, summary)
+}
+
+// IsPurged reports whether l.WAL is a Stub.
+func (l *Letter) IsPurged() bool {
+	return len(l.WAL) == 1 && l.WAL[0] == stubMark || l.isRow() && l.WAL[relationBytes] == stubMark
+}
+
+// Summary returns what was given to Stub, or nil.
+func (l *Letter) Summary() []byte {
+	if !l.isRow() || !l.IsPurged() {
+		return nil
+	}
+	return l.WAL[relationBytes+1:]
+}
+
+func (l *Letter) isRow() bool { return len(l.WAL) > relationBytes && l.WAL[0] == 'I' }
