@@ -273,6 +273,9 @@ func (d *dropping) findProgress(ctx context.Context) error {
 }
 
 func (d *dropping) openLetters(ctx context.Context, db *poll.Database, r *poll.Record) (int64, error) {
+	if d.foreign() {
+		return 0, d.notOwned
+	}
 	values, err := db.Values(ctx)
 	if err != nil {
 		return 0, err
