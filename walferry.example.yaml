@@ -204,7 +204,7 @@ databases:
     # first bound that is reached counts, and with neither there is no such slot. It costs the disk that the WAL takes.
     # `walferry init` creates the slot. The defaults are 0B and 0s; `walferry config new` writes 1GiB and 24h.
     retain:
-      # WAL that is kept, such as 10GiB; 0B: no bound.
+      # WAL that is kept, such as 10GiB; 0B: no bound. The slot may need an eighth more, plus the WAL of about 20 seconds.
       max_bytes: 0B
       # For how long, 1m to 720h; 0s: no bound.
       max_age: 0s

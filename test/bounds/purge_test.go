@@ -17,7 +17,8 @@ func TestPurgeKeepsTheOutcomeOfClosedLetters(t *testing.T) {
 		s.writePoison("secret-open")
 		s.write("good")
 		s.await("good")
-		id, first := s.Query("SELECT id FROM outbox WHERE payload::text ~ 'closed'"), s.Query("SELECT position FROM walferry_state.dead_letters ORDER BY number LIMIT 1")
+		id := s.Query("SELECT id FROM outbox WHERE payload::text ~ 'closed'")
+		first := s.Query("SELECT position FROM walferry_state.dead_letters ORDER BY number LIMIT 1")
 		site.Await(t, "the discard", func() error { // the checkpoint must pass the letter first
 			retry := s.Start("dlq", "retry", "--discard", first)
 			retry.Wait()
