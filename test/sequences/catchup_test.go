@@ -6,18 +6,15 @@ import (
 	"strings"
 )
 
-// addCatchUp gives half of the seeds the option, and backlogs for it to read. It has dice of its own, so the other steps stay as they are.
+// addCatchUp gives half of the seeds the option, and backlogs for it to read.
 func (p *plan) addCatchUp() {
 	d := dice{rand.New(rand.NewPCG(p.seed, 1))}
 	if p.options[catchUp] = d.chance(50); !p.options[catchUp] || p.source != "wal" {
 		return
 	}
-	p.steps = slices.Insert(p.steps, 2, d.step(0, "backlog")) // later, a gap or a pause may be in its way
+	p.insert(2, d.step(0, "backlog")) // later, a gap or a pause may be in its way
 	for range 2 {
-		p.steps = slices.Insert(p.steps, 3+d.IntN(len(p.steps)-3), d.step(0, "backlog"))
-	}
-	for i := range p.steps {
-		p.steps[i].index = i
+		p.insert(3+d.IntN(len(p.steps)-3), d.step(0, "backlog"))
 	}
 }
 

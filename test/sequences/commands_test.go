@@ -35,12 +35,25 @@ func (w *world) recover() {
 	w.observe(model.Observation{Output: r.output})
 }
 
+// backfill replaces a lost slot as after a move to another server.
+func (w *world) backfill() {
+	if !w.crashed { // else the command has to end the open transactions
+		w.settle()
+	}
+	r := w.expect(w.command("init --backfill", "--accept-gap"), 0, either(w.mayHalt(), exitPoison, 0))
+	if r.exit == 0 {
+		w.slotLost, w.gap, w.disturbed = false, false, false
+	}
+	w.observe(model.Observation{Output: r.output})
+}
+
 func (w *world) runRecover() {
 	if !w.slotLost || w.mayHalt() {
 		w.recover()
 		return
 	}
 	w.resume()
+	w.deleteDiscarded()
 	w.start("--recover")
 	w.slotLost, w.gap, w.disturbed = false, false, false
 	w.settle()
@@ -188,6 +201,32 @@ func (w *world) reconcile(repair bool) {
 		w.unsent = nil
 	}
 	w.observe(o)
+}
+
+// find asks for one of the events that have a row.
+func (w *world) find(pick int) {
+	w.rest()
+	rows := slices.DeleteFunc(w.rows(), func(n int) bool { return w.model.Event(n).ID[0] == '-' }) // that would be a flag
+	if len(rows) == 0 {
+		return
+	}
+	slices.Sort(rows)
+	e := w.model.Event(rows[pick%len(rows)])
+	r := w.expect(w.command("find", e.ID, "--json"), 0, exitError)
+	var reports []struct {
+		Events []struct{ State, Table string }
+	}
+	if err := json.NewDecoder(strings.NewReader(r.stdout)).Decode(&reports); err != nil || len(reports) != 1 {
+		w.abort(stuck, "find has printed no result: %v\n%s", err, r.output)
+	}
+	answer := &model.Answer{N: e.N}
+	for _, found := range reports[0].Events {
+		if found.Table == w.table(e.Table).name {
+			answer.State = found.State
+		}
+	}
+	w.tell("%d is %q", e.N, answer.State)
+	w.observe(model.Observation{Output: r.output, Answer: answer})
 }
 
 // prune asks for all rows to be deleted, also while the bridge cannot confirm them.

@@ -79,7 +79,7 @@ func (w *world) outboxConfig(table string) object {
 		"columns":        object{"payload": w.payload, "timestamp": either(o[oldTimestamps], "at", "")},
 		"allowed_topics": either(o[onlyTopicA], []string{w.name + ".events.a"}, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
-		"order_column":   either(o[orderColumn] || w.marked, "n", ""),
+		"order_column":   either(o[orderColumn] || w.marked || w.unordered && !w.polls() && len(w.tables) > 1, "n", ""),
 		"on_poison":      either(o[deadLetter], "dead_letter", "halt"),
 		"on_poison_kind": either(o[claimCheck], object{"too_large": "claim_check"}, object{}),
 		"park_keys":      o[parkKeys],

@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -38,6 +39,7 @@ func kafkaBrokers(t *testing.T) func(*world) broker {
 		return servers.Kafka(t.Context(), servers.KafkaOptions{Properties: map[string]string{
 			"log.cleaner.backoff.ms": "200", "log.cleaner.dedupe.buffer.size": "2000000", "log.index.size.max.bytes": "65536",
 			"log.segment.delete.delay.ms": "1000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
+			"broker.session.timeout.ms": "120000", // a broker that waits for the CPU must not lose its partitions
 		}})
 	})
 	return func(w *world) broker {
@@ -48,30 +50,39 @@ func kafkaBrokers(t *testing.T) func(*world) broker {
 		w.check(err)
 		w.cleanups = append(w.cleanups, client.Close)
 		k := &kafka{w: w, server: server, client: client}
-		k.createTopics()
+		w.cleanups = append(w.cleanups, func() {
+			_, err := kadm.NewClient(client).DeleteTopics(w.ctx, w.name+".events.a", w.name+".events.b", w.name+".checkpoints", w.name+".dead-letters")
+			w.check(err)
+		})
+		k.createTopics(w.name+".events.a", w.name+".events.b")
 		return k
 	}
 }
 
-func (k *kafka) createTopics() {
-	w, admin := k.w, kadm.NewClient(k.client)
-	topics, partitions := []string{w.name + ".events.a", w.name + ".events.b"}, either[int32](w.options[twoPartitions], 2, 1)
-	created, err := admin.CreateTopics(w.ctx, partitions, 1, map[string]*string{
+func (k *kafka) createTopics(topics ...string) {
+	w, count := k.w, either[int32](k.w.options[twoPartitions], 2, 1)
+	created, err := kadm.NewClient(k.client).CreateTopics(w.ctx, count, 1, map[string]*string{
 		"cleanup.policy": new(either(w.options[compacted], "compact", "delete")), "segment.bytes": new(strconv.Itoa(segmentBytes)),
 		"min.cleanable.dirty.ratio": new("0"), "delete.retention.ms": new("0"),
 	}, topics...)
 	w.check(err)
-	w.cleanups = append(w.cleanups, func() {
-		_, err := admin.DeleteTopics(w.ctx, append(topics, w.name+".checkpoints", w.name+".dead-letters")...)
-		w.check(err)
-	})
 	for _, topic := range created.Sorted() {
 		w.check(topic.Err)
-		for number := range partitions {
+		for number := range count {
 			k.partitions = append(k.partitions, partition{topic: topic, number: number})
 		}
 	}
 	k.read() // waits for the leaders
+}
+
+func (k *kafka) recreate() []string {
+	name := k.w.name + ".events.a"
+	_, err := kadm.NewClient(k.client).DeleteTopic(k.w.ctx, name)
+	k.w.check(err)
+	k.client.PurgeTopicsFromClient(name)
+	k.partitions = slices.DeleteFunc(k.partitions, func(p partition) bool { return p.topic.Topic == name })
+	k.createTopics(name)
+	return []string{"a"}
 }
 
 func (*kafka) supports(option) bool { return true }

@@ -22,6 +22,7 @@ var (
 	firstSeed   = flag.Uint64("first", 1, "the first seed")
 	seeds       = flag.Uint64("seeds", 4, "how many seeds")
 	listed      = flag.String("only", "", "run only those of the seeds that are in this list, such as 11,23")
+	withStep    = flag.String("with", "", "run only those of the seeds that have a step whose name contains this, such as attach")
 	workers     = flag.Uint64("workers", 8, "how many seeds run at once")
 	brokerNames = flag.String("brokers", "kafka,kafka,kafka,nats,nats,file", "the brokers that a seed chooses from; there is also rabbitmq, which must be installed")
 	sourceNames = flag.String("sources", "wal,wal,poll,wal,poll,wal", "the sources that a seed chooses from; poll is any of poll-snapshot, -status, -boolean, -timestamp and -delete")
@@ -55,7 +56,7 @@ func TestSequences(t *testing.T) {
 	for i := range *seeds {
 		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","), *migrates)
 		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return !allows(*onlySteps, s.index) })
-		if allows(*listed, int(p.seed)) {
+		if allows(*listed, int(p.seed)) && slices.ContainsFunc(p.steps, func(s step) bool { return strings.Contains(s.verb, *withStep) }) {
 			plans <- p
 		}
 	}

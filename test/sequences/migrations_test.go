@@ -21,13 +21,13 @@ func (t *table) schema() string { return strings.TrimSuffix(t.name, ".outbox") }
 
 // renameTable renames the schema, so that a pattern still matches.
 func (w *world) renameTable(t *table, rows []row) {
-	if t.partitioned && w.disturbed { // walferry may not know yet that the new table has taken the place of the old one
+	if t.partitionKey != "" && w.disturbed { // walferry may not know yet that the new table has taken the place of the old one
 		return
 	}
 	w.migrate(t, rows, func() {
 		w.exec("alter schema " + t.schema() + " rename to " + t.schema() + "x")
 		t.name, t.known = t.schema()+"x.outbox", false
-		t.names = append(t.names, t.name)
+		t.names, w.forgotten = append(t.names, t.name), true
 	})
 }
 
@@ -58,6 +58,17 @@ func (w *world) retypeColumn(t *table, rows []row) {
 	})
 }
 
+// deleteDiscarded follows the page: after a rewrite and a rename or partitioning, the row of a discarded event looks like a new write.
+func (w *world) deleteDiscarded() {
+	if !w.model.Rewritten || !w.forgotten {
+		return
+	}
+	for _, n := range w.discarded {
+		w.exec("delete from "+w.table(w.model.Event(n).Table).name+" where n = $1", n)
+		w.model.Delete(n)
+	}
+}
+
 func (w *world) dropColumn(t *table, rows []row) {
 	w.migrate(t, rows, func() {
 		w.options[tenantHeader], w.model.Reconfigured = false, true
@@ -84,10 +95,10 @@ func (w *world) replace(t *table, partitioning string) (old string) {
 }
 
 func (w *world) partition(t *table, rows []row) {
-	if !t.partitioned && !t.unique && t.known {
+	if t.partitionKey == "" && !t.unique && t.known {
 		w.migrate(t, rows, func() {
 			w.wal().exclude(w.replace(t, "partition by range (id)"))
-			t.partitioned = true
+			t.partitionKey, w.forgotten = "id", true
 		})
 	}
 }
@@ -103,7 +114,7 @@ func (w *world) replaceTable(t *table, rows []row) {
 			w.model.Delete(n)
 		}
 		w.exec("drop table " + w.replace(t, ""))
-		t.partitioned = false
+		t.partitionKey = ""
 	})
 	w.recover()
 	w.run()

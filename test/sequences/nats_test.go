@@ -13,6 +13,7 @@ import (
 type jetStream struct {
 	w      *world
 	url    string
+	client jetstream.JetStream
 	stream jetstream.Stream
 	last   uint64 // the sequence of the last message read
 }
@@ -28,15 +29,27 @@ func natsBrokers(t *testing.T) func(*world) broker {
 		w.cleanups = append(w.cleanups, conn.Close)
 		js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
 		w.check(err)
-		stream, err := js.CreateStream(w.ctx, jetstream.StreamConfig{Name: w.name, Subjects: []string{w.name + ".events.>"}, Discard: jetstream.DiscardNew})
-		w.check(err)
+		j := &jetStream{w: w, url: server.URL(), client: js}
+		j.createStream()
 		w.cleanups = append(w.cleanups, func() {
 			for _, name := range []string{w.name, w.name + "_dead_letters", "KV_" + w.name} {
 				_ = js.DeleteStream(w.ctx, name) // walferry may not have created it
 			}
 		})
-		return &jetStream{w: w, url: server.URL(), stream: stream}
+		return j
 	}
+}
+
+func (j *jetStream) createStream() {
+	stream, err := j.client.CreateStream(j.w.ctx, jetstream.StreamConfig{Name: j.w.name, Subjects: []string{j.w.name + ".events.>"}, Discard: jetstream.DiscardNew})
+	j.w.check(err)
+	j.stream, j.last = stream, 0
+}
+
+func (j *jetStream) recreate() []string {
+	j.w.check(j.client.DeleteStream(j.w.ctx, j.w.name))
+	j.createStream()
+	return []string{"a", "b"}
 }
 
 func (*jetStream) shared() bool   { return true }

@@ -31,6 +31,8 @@ const (
 	noTombstones  option = "tombstones_never"
 	noPositions   option = "no_position_header"
 	catchUp       option = "catch_up"
+	partitions    option = "partitioned_tables"
+	progressWhere option = "progress_where"
 )
 
 type options map[option]bool
@@ -46,8 +48,8 @@ func (r row) String() string { return strings.TrimSuffix(r.topic+"/"+r.key+":"+r
 
 // A step is one thing that a person does. It makes sense after any other steps, or is skipped, so that a sequence can be shortened.
 type step struct {
-	index  int // in the whole sequence of the seed
-	verb   string
+	index  int    // in the whole sequence of the seed
+	verb   string // a variant may follow after a slash
 	rows   []row
 	option option // what configure or reload turns on or off
 	pick   int    // chooses among the tables or dead letters that exist by then
@@ -109,8 +111,29 @@ func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 		add(verb)
 	}
 	add("recover", "resume", "reconcile", "clean-up")
+	// These have dice of their own, so the other steps stay as they are.
+	if migrates {
+		p.addRewrites()
+	}
+	p.addRecreations()
+	p.addHolds()
 	p.addCatchUp()
 	return p
+}
+
+// place chooses where to insert a step: after the first run, and before the steps that end each plan.
+func (p *plan) place(d dice) int { return 2 + d.IntN(len(p.steps)-5) }
+
+func (p *plan) insert(at int, s step) {
+	p.steps = slices.Insert(p.steps, at, s)
+	for i := range p.steps {
+		p.steps[i].index = i
+	}
+}
+
+// pollsAt reports whether the plan polls before a step, unless a switch has failed.
+func (p *plan) pollsAt(index int) bool {
+	return p.source != "wal" && !slices.ContainsFunc(p.steps[:index], func(s step) bool { return strings.HasSuffix(s.verb, "switch-to-wal") })
 }
 
 // prepares reports whether the steps so far may give verb something to work on.
@@ -152,8 +175,8 @@ func (d dice) step(index int, verb string) step {
 			s.rows = append(s.rows, row{oneOf(d, "a", "a", "a", "a", "a", "b"), oneOf(d, "k", "k", "k", "l"), oneOf(d, kinds...)})
 		}
 	}
-	switch verb {
-	case "write", "roll-back", "kill", "commit-late", "pause":
+	switch verb, _, _ = strings.Cut(verb, "/"); verb {
+	case "write", "roll-back", "kill", "commit-late", "pause", "rewrite-table", "attach", "hold-back":
 		add(1+d.IntN(3), "", "", "", "", "null")
 	case "backlog":
 		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "big")

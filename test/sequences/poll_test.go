@@ -17,6 +17,7 @@ type poll struct {
 	by          string
 	definitions string // of columns
 	pending     string // the condition for a row of t that is not delivered
+	switching   bool   // switch-to-wal fails if its lease expires, which a short one does on a busy machine
 }
 
 // pollSources returns the source poll-WAY for each way.
@@ -24,8 +25,9 @@ func pollSources() map[string]func(*world) source {
 	sources := map[string]func(*world) source{}
 	for _, way := range []poll{
 		{
-			by: "snapshot", definitions: ", xid xid8 not null default pg_current_xact_id(), seq bigserial unique, unique (n)",
-			pending: "pg_visible_in_snapshot(xid, (select (progress -> t.tableoid::regclass::text ->> 'done')::pg_snapshot from walferry_poll.pollers)) is not true",
+			by: "snapshot", definitions: ", xid xid8 not null default pg_current_xact_id(), seq bigserial unique",
+			pending: `pg_visible_in_snapshot(xid, (select (progress -> coalesce(pg_partition_root(t.tableoid), t.tableoid::regclass)::text ->> 'done')::pg_snapshot
+				from walferry_poll.pollers)) is not true`,
 		},
 		{by: "status", definitions: ", status text not null default 'pending'", pending: "status = 'pending'"},
 		{by: "boolean", definitions: ", sent boolean", pending: "sent is not true"},
@@ -35,6 +37,9 @@ func pollSources() map[string]func(*world) source {
 		sources["poll-"+way.by] = func(w *world) source {
 			s := way
 			s.w, w.model.Deletes, w.marked = w, s.by == "delete", s.by != "snapshot" && s.by != "delete"
+			if w.options[progressWhere] {
+				s.definitions, s.pending = s.definitions+", due boolean not null default true", s.pending+" and due"
+			}
 			return &s
 		}
 	}
@@ -44,14 +49,20 @@ func pollSources() map[string]func(*world) source {
 func (s *poll) columns() string { return s.definitions }
 
 func (s *poll) supports(o option) bool {
+	if o == orderColumn && s.by == "snapshot" {
+		return !s.w.options[partitions] // n is not unique then
+	}
 	return o != exactlyOnce && o != retain && o != pattern && o != catchUp && (o != claimCheck || s.by != "delete")
 }
 
 func (s *poll) configure(database object) {
-	database["source"], database["poll"] = "poll", object{"lease": "1s"}
+	database["source"], database["poll"] = "poll", object{"lease": either(s.switching, "1m", "1s")}
 	for _, outbox := range database["outbox"].([]object) {
 		if outbox["progress"] = (object{"by": s.by}); s.by != "snapshot" {
 			outbox["order_column"] = "n" // else it is the id, which the step rewrite uses again
+		}
+		if s.w.options[progressWhere] {
+			outbox["progress"].(object)["where"] = "due"
 		}
 	}
 }
@@ -104,6 +115,10 @@ func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
 	if !w.polls() {
 		return
 	}
+	if w.options[progressWhere] { // the WAL has no condition
+		w.expect(w.command("switch-to-wal"), exitError, exitConfig)
+		return
+	}
 	if w.paused {
 		w.expect(w.command("switch-to-wal"), exitError)
 		w.resume()
@@ -112,7 +127,12 @@ func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
 		w.stop()
 	}
 	w.transaction(func() { w.insert(t, rows, false) })
+	s := w.source.(*poll)
+	s.switching = true
+	w.writeConfig()
 	r := w.expect(w.command("switch-to-wal"), 0, either(w.mayHalt(), exitError, 0))
+	s.switching = false
+	w.writeConfig()
 	if r.exit != 0 { // a row needs a decision first, and polling continues
 		w.settle()
 		return

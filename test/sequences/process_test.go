@@ -48,6 +48,15 @@ func (w *world) quietly(name string, args ...string) result {
 }
 
 func (w *world) command(name string, args ...string) result {
+	w.deleteDiscarded()
+	if w.rewriting != nil && strings.HasPrefix(name, w.rewriting.command) {
+		return w.commandDuringRewrites(name, args...)
+	}
+	return w.recorded(name, args...)
+}
+
+// recorded runs a command, and adds it to the story.
+func (w *world) recorded(name string, args ...string) result {
 	r := w.quietly(name, args...)
 	w.tally[fmt.Sprintf("%s (exit %d)", name, r.exit)]++
 	w.tell("(%s: exit %d)", name, r.exit)

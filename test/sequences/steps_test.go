@@ -3,6 +3,7 @@ package sequences
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -13,6 +14,7 @@ func (w *world) do(s step) {
 		return
 	}
 	write := func() { w.transaction(func() { w.insert(t, s.rows, false) }) }
+	verb, variant, _ := strings.Cut(s.verb, "/")
 	map[string]func(){
 		"write":     write,
 		"bad-row":   write,
@@ -26,37 +28,41 @@ func (w *world) do(s step) {
 			<-time.After(time.Duration(s.pick) * time.Millisecond) // any moment is right: before the records, or before their checkpoint
 			w.kill()
 		},
-		"commit-late":   func() { w.commitLate(t, s.rows) },
-		"switch-to-wal": func() { w.switchToWAL(t, s.rows, s.pick%4 < 2) },
-		"backlog":       func() { w.backlog(s) },
-		"lose-slot":     w.loseSlot,
-		"unpublish":     func() { w.unpublish(t, s.rows) },
-		"add-tenant":    func() { w.addTenant(s.rows) },
-		"configure":     func() { w.toggle(s.option, w.reconfigure) },
-		"reload":        func() { w.reload(s, write) },
-		"pause":         func() { w.pause(write) },
-		"resume":        w.resume,
-		"rename-table":  func() { w.renameTable(t, s.rows) },
-		"rename-column": func() { w.renameColumn(t, s.rows) },
-		"retype-column": func() { w.retypeColumn(t, s.rows) },
-		"drop-column":   func() { w.dropColumn(t, s.rows) },
-		"partition":     func() { w.partition(t, s.rows) },
-		"replace-table": func() { w.replaceTable(t, s.rows) },
-		"forget-table":  func() { w.forgetTable(t, s.rows) },
-		"compact":       w.compact,
-		"recover":       w.recover,
-		"run-recover":   w.runRecover,
-		"accept-gap":    func() { w.acceptGap(s.pick%2 == 0) },
-		"replay":        func() { w.replay(s.pick) },
-		"replay-table":  w.replayTable,
-		"dlq-add":       w.decide,
-		"retry":         func() { w.retry(func() int { return 0 }) },
-		"discard":       func() { w.retry(func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
-		"reconcile":     func() { w.reconcile(false) },
-		"repair":        func() { w.reconcile(true) },
-		"prune":         w.prune,
-		"clean-up":      w.cleanUp,
-	}[s.verb]()
+		"commit-late":    func() { w.commitLate(t, s.rows) },
+		"switch-to-wal":  func() { w.switchToWAL(t, s.rows, s.pick%4 < 2) },
+		"backlog":        func() { w.backlog(s) },
+		"lose-slot":      w.loseSlot,
+		"unpublish":      func() { w.unpublish(t, s.rows) },
+		"add-tenant":     func() { w.addTenant(s.rows) },
+		"configure":      func() { w.toggle(s.option, w.reconfigure) },
+		"reload":         func() { w.reload(s, write) },
+		"pause":          func() { w.pause(write) },
+		"resume":         w.resume,
+		"rename-table":   func() { w.renameTable(t, s.rows) },
+		"rename-column":  func() { w.renameColumn(t, s.rows) },
+		"retype-column":  func() { w.retypeColumn(t, s.rows) },
+		"drop-column":    func() { w.dropColumn(t, s.rows) },
+		"partition":      func() { w.partition(t, s.rows) },
+		"replace-table":  func() { w.replaceTable(t, s.rows) },
+		"forget-table":   func() { w.forgetTable(t, s.rows) },
+		"rewrite-table":  func() { w.rewriteTable(t, s, variant) },
+		"recreate-topic": func() { w.recreateTopic(t, variant == "running", s.pick) },
+		"hold-back":      func() { w.holdBack(t, s, variant) },
+		"find":           func() { w.find(s.pick) },
+		"compact":        w.compact,
+		"recover":        w.recover,
+		"run-recover":    w.runRecover,
+		"accept-gap":     func() { w.acceptGap(s.pick%2 == 0) },
+		"replay":         func() { w.replay(s.pick) },
+		"replay-table":   w.replayTable,
+		"dlq-add":        w.decide,
+		"retry":          func() { w.retry(func() int { return 0 }) },
+		"discard":        func() { w.retry(func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
+		"reconcile":      func() { w.reconcile(false) },
+		"repair":         func() { w.reconcile(true) },
+		"prune":          w.prune,
+		"clean-up":       w.cleanUp,
+	}[verb]()
 }
 
 // rest is settle for a step that needs no bridge. A killed one is started all the same, which ends its open transactions.

@@ -12,19 +12,25 @@ import (
 
 // A table is the outbox of a tenant.
 type table struct {
-	name        string
-	names       []string // all that it has had; the model knows the first
-	partitioned bool
-	unique      bool // in other columns than id, so that cannot be its partition key
-	ids         int
-	known       bool // walferry has started with it, and so must notice if it leaves the publication
+	name         string
+	names        []string // all that it has had; the model knows the first
+	partitionKey string   // "" if it has no partitions
+	staging      string   // the table that gets its rows instead
+	unique       bool     // in other columns than id, so that cannot be its partition key
+	ids          int
+	known        bool // walferry has started with it, and so must notice if it leaves the publication
 }
 
 func (w *world) createTable() *table {
 	schema := fmt.Sprintf("t%d", len(w.tables))
 	t := &table{name: schema + ".outbox", names: []string{schema + ".outbox"}, unique: strings.Contains(w.source.columns(), "unique")}
-	w.exec("create schema " + schema + "; create table " + t.name + ` (id bigint primary key, n bigint not null, aggregatetype text,
-		aggregateid text, type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours'` + w.source.columns() + ")")
+	keys, partitioning := either(t.unique, ", primary key (id), unique (n)", ", primary key (id)"), ""
+	if w.options[partitions] { // only the partition key can be unique
+		t.partitionKey, keys = either(t.unique, "seq", "id"), either(t.unique, "", keys)
+		partitioning = " partition by range (" + t.partitionKey + "); create table " + schema + ".rest partition of " + t.name + " default"
+	}
+	w.exec("create schema " + schema + "; create table " + t.name + ` (id bigint not null, n bigint not null, aggregatetype text, aggregateid text,
+		type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours'` + w.source.columns() + keys + ")" + partitioning)
 	if w.options[tenantHeader] {
 		w.addTenantColumn(t)
 	}
@@ -88,7 +94,8 @@ func (w *world) insertAs(e model.Event, r row) {
 	if e.Value = payload; payload == nil && w.options[noTombstones] {
 		e.Value = new("")
 	}
-	w.exec("insert into "+w.table(e.Table).name+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, $3, nullif($4, ''), $5)",
+	t := w.table(e.Table)
+	w.exec("insert into "+cmp.Or(t.staging, t.name)+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, $3, nullif($4, ''), $5)",
 		e.ID, e.N, cmp.Or(e.Topic, "not legal"), e.Key, payload)
 	w.model.Commit(e)
 	w.tell("%d=%s", e.N, r)
@@ -121,6 +128,9 @@ func (w *world) rewrite() {
 func (w *world) rows() (events []int) {
 	for _, t := range w.tables {
 		events = append(events, query[[]int](w, "select array_agg(n) from "+t.name)...)
+	}
+	if w.staged != "" {
+		events = append(events, query[[]int](w, "select array_agg(n) from "+w.staged)...)
 	}
 	return events
 }

@@ -73,15 +73,19 @@ type world struct {
 	cleanups       []func()
 
 	tables    []*table
-	payload   string   // the name of that column
-	commits   []string // the LSN after each
-	lastEvent string   // the LSN after the last commit that gave the source an event
-	bridge    *process // nil if none was started, or it has ended
-	crashed   bool     // the last bridge was killed
-	observed  bool     // the model has seen all that the bridge has done
-	paused    bool     // `walferry pause` has succeeded
-	drains    int      // seconds that reloads have added to drain_timeout
-	marked    bool     // polling has updated rows, so order_column stays after the switch
+	payload   string     // the name of that column
+	commits   []string   // the LSN after each
+	lastEvent string     // the LSN after the last commit that gave the source an event
+	bridge    *process   // nil if none was started, or it has ended
+	crashed   bool       // the last bridge was killed
+	observed  bool       // the model has seen all that the bridge has done
+	paused    bool       // `walferry pause` has succeeded
+	drains    int        // seconds that reloads have added to drain_timeout
+	marked    bool       // polling has updated rows, so order_column stays after the switch
+	unordered bool       // a table was rewritten, so only order_column orders the rows of several tables
+	forgotten bool       // a table was renamed or partitioned, so walferry has forgotten what it knew of its rows
+	rewriting *rewriting // waits for its command
+	staged    string     // a table with rows that is no partition yet
 	slotLost  bool
 	gap       bool           // recover has work to do
 	disturbed bool           // the bridge has a reason to report a gap

@@ -22,6 +22,9 @@ type Event struct {
 	delivered, streamed bool     // it has any record; one from the source
 	forms               []string // of each record that is not from a replay: its claim check, or ""
 	open, discarded     bool
+	lost                bool // the broker has once had it, and has lost it
+	held                bool // its row is not due
+	replaced            bool // a compacted topic had a newer value when it lost both
 	gone                bool // its row is deleted
 }
 
@@ -56,6 +59,12 @@ type Verdict struct {
 	Exit  int
 }
 
+// An Answer is what find has said of an event that has a row.
+type Answer struct {
+	N     int
+	State string // "" if it has not named the row
+}
+
 // An Observation is what can be seen after a step, while nothing is in flight.
 type Observation struct {
 	Records  []Record // those since the last observation, in the order of each key
@@ -68,6 +77,7 @@ type Observation struct {
 	CaughtUp bool     // the bridge runs, and has confirmed all writes
 	Replayed bool     // a replay of all rows has succeeded
 	Verdict  *Verdict
+	Answer   *Answer
 }
 
 // A Violation is a broken rule.
@@ -115,6 +125,27 @@ func (m *Model) Hide() (events []int) {
 	return events
 }
 
+// Hold notes whether the row of event n fails the condition for pending rows.
+func (m *Model) Hold(n int, held bool) { m.events[n-1].held, m.events[n-1].Hidden = held, held }
+
+// Lose notes that these topics have lost all their records. It returns the events that only their rows can bring back, and hides them.
+func (m *Model) Lose(topics []string) (events []int) {
+	for _, e := range m.events { // in their order, so that the newer values still count as delivered
+		if !slices.Contains(topics, e.Topic) {
+			continue
+		}
+		e.replaced = e.replaced || m.Compacted && m.newestDelivered(e.key()) > e.N
+		delete(m.last, e.key())
+		if e.delivered {
+			e.delivered, e.lost, e.Hidden, e.forms = false, true, true, nil
+			if !e.gone {
+				events = append(events, e.N)
+			}
+		}
+	}
+	return events
+}
+
 // Reveal notes that walferry can now know of these hidden events.
 func (m *Model) Reveal(events []int) {
 	for _, n := range events {
@@ -149,7 +180,7 @@ func (m *Model) newestDelivered(k key) int {
 
 // settled reports whether nobody waits for e: it is delivered, discarded or superseded.
 func (m *Model) settled(e *Event) bool {
-	return e.delivered || e.discarded || m.Compacted && m.newestDelivered(e.key()) > e.N
+	return e.delivered || e.discarded || e.replaced || m.Compacted && m.newestDelivered(e.key()) > e.N
 }
 
 // before returns the first earlier event that could park e and is as wanted, or nil. One without a valid topic parks its key in all topics.

@@ -8,20 +8,21 @@ import (
 
 // The rules, each by the name of its violation.
 const (
-	Lost       = "lost"        // an event is not delivered, superseded, discarded or an open dead letter
-	Invented   = "invented"    // a record is of no committed event, or differs from it
-	Order      = "order"       // an event first arrived after a later one of its key, and the command did not say so
-	Stale      = "stale"       // the last record of a key in a compacted topic is not the newest that was delivered
-	Parked     = "parked"      // an event overtook an open dead letter of its key, in spite of park_keys
-	Withheld   = "withheld"    // an event was published that is discarded, or stays a dead letter
-	Unpaused   = "unpaused"    // the bridge published during a pause
-	Needless   = "needless"    // a good event became a dead letter, and nothing parks it
-	Repeated   = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record
-	Dangling   = "dangling"    // an event first arrived as a reference to a row that is gone
-	Pruned     = "pruned"      // walferry deleted a row that somebody still waits for
-	Incomplete = "incomplete"  // a replay of all rows left out a good one
-	FalseAgree = "false-agree" // reconcile agreed although somebody waits for a row, or contradicted itself
-	FalseAlarm = "false-alarm" // reconcile did not agree with a flawless history
+	Lost        = "lost"        // an event is not delivered, superseded, discarded or an open dead letter
+	Invented    = "invented"    // a record is of no committed event, or differs from it
+	Order       = "order"       // an event first arrived after a later one of its key, and the command did not say so
+	Stale       = "stale"       // the last record of a key in a compacted topic is not the newest that was delivered
+	Parked      = "parked"      // an event overtook an open dead letter of its key, in spite of park_keys
+	Withheld    = "withheld"    // an event was published that is discarded, is not due, or stays a dead letter
+	Unpaused    = "unpaused"    // the bridge published during a pause
+	Needless    = "needless"    // a good event became a dead letter, and nothing parks it
+	Repeated    = "repeated"    // a duplicate in spite of exactly_once, or from a command that could see the first record
+	Dangling    = "dangling"    // an event first arrived as a reference to a row that is gone
+	Pruned      = "pruned"      // walferry deleted a row that somebody still waits for
+	Incomplete  = "incomplete"  // a replay of all rows left out a good one
+	FalseAgree  = "false-agree" // reconcile agreed although somebody waits for a row, or contradicted itself
+	FalseAlarm  = "false-alarm" // reconcile did not agree with a flawless history
+	Misreported = "misreported" // find overlooked a row, or called an event delivered that never was
 )
 
 // lateNotice is what a command prints if it breaks the order of a key.
@@ -49,6 +50,9 @@ func (m *Model) Observe(o Observation) []Violation {
 	if o.Verdict != nil {
 		m.judgeVerdict(*o.Verdict)
 	}
+	if o.Answer != nil {
+		m.judgeAnswer(*o.Answer)
+	}
 	return m.violations
 }
 
@@ -68,6 +72,8 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	switch {
 	case e.discarded:
 		m.violate(Withheld, "%s was published (%s), but is discarded", e, r.Path)
+	case e.held:
+		m.violate(Withheld, "%s was published (%s), but is not due", e, r.Path)
 	case e.open && slices.Contains(o.Letters, e.N):
 		m.violate(Withheld, "%s was published (%s), but stays a dead letter", e, r.Path)
 	}
@@ -83,10 +89,10 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted {
 		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
 	}
-	if !e.delivered {
+	if !e.delivered && !e.lost {
 		m.judgeFirst(e, r, o)
 	}
-	m.irregular = m.irregular || e.delivered != (r.Path == Replay)
+	m.irregular = m.irregular || e.lost || e.delivered != (r.Path == Replay)
 	e.delivered, e.streamed = true, e.streamed || r.Path == Stream
 	if r.Path != Replay {
 		e.forms = append(e.forms, form)
@@ -119,7 +125,7 @@ func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
 		m.fresh[e.key()] = max(m.fresh[e.key()], e.N)
 	}
 	waits := func(other *Event) bool {
-		return slices.Contains(o.Letters, other.N) && !other.delivered && (other.Topic == e.Topic || other.Topic == "")
+		return slices.Contains(o.Letters, other.N) && !other.delivered && !other.lost && (other.Topic == e.Topic || other.Topic == "")
 	}
 	if culprit := m.before(e, waits); culprit != nil && o.Parking {
 		m.violate(Parked, "%s was published (%s) while event %d is a dead letter", e, r.Path, culprit.N)
@@ -134,7 +140,7 @@ func (m *Model) judgeState(e *Event, o Observation) {
 	wasOpen := e.open
 	e.open = slices.Contains(o.Letters, e.N)
 	parked := o.Parking && m.before(e, func(other *Event) bool { return other.open }) != nil
-	if o.Parking && e.delivered && !m.Readable { // a duplicate that recover cannot recognize waits for any dead letter of its key
+	if o.Parking && (e.delivered && !m.Readable || e.lost) { // a duplicate that a command cannot recognize waits for any dead letter of its key
 		parked = parked || slices.ContainsFunc(o.Letters, func(n int) bool { return n != e.N && m.events[n-1].Key == e.Key })
 	}
 	if e.open && !wasOpen && !e.Flawed && !parked {
@@ -145,7 +151,7 @@ func (m *Model) judgeState(e *Event, o Observation) {
 	}
 	if !e.gone && !slices.Contains(o.Rows, e.N) {
 		if e.gone = true; !m.settled(e) && !(m.Deletes && e.open) {
-			m.violate(Pruned, "the row of %s was deleted, but never delivered (dead letter: %t)", e, e.open)
+			m.violate(Pruned, "the row of %s was deleted, but no topic has it (dead letter: %t, lost with its topic: %t)", e, e.open, e.lost)
 		}
 	}
 }
@@ -178,12 +184,21 @@ func (m *Model) judgeVerdict(v Verdict) {
 	}
 	flawless := !m.irregular && !m.Compacted && !m.Reconfigured
 	for _, e := range m.events {
-		if v.Agree && !e.gone && !m.settled(e) {
+		if v.Agree && !e.gone && !e.held && !m.settled(e) {
 			m.violate(FalseAgree, "reconcile agrees, but %s is not delivered (dead letter: %t)", e, e.open)
 		}
 		flawless = flawless && m.settled(e) && !e.open
 	}
 	if flawless && !v.Agree {
 		m.violate(FalseAlarm, "reconcile has the verdict %q, but each event is discarded, or arrived once and in order", v.Word)
+	}
+}
+
+func (m *Model) judgeAnswer(a Answer) {
+	switch e := m.events[a.N-1]; {
+	case a.State == "":
+		m.violate(Misreported, "find overlooked the row of %s", e)
+	case a.State == "delivered" && !m.settled(e) && !e.lost:
+		m.violate(Misreported, "find calls %s delivered", e)
 	}
 }

@@ -79,6 +79,9 @@ func TestRules(t *testing.T) {
 		{"differs with a letter", plain, seen{letter, {Letters: first, Verdict: differ}}, nil},
 		{"differs with exit code 0", plain, seen{{Verdict: &Verdict{false, "differ", 0}}}, []string{FalseAgree}},
 		{"agrees and does not know", plain, seen{both, {Verdict: &Verdict{true, "unknown", 0}}}, []string{FalseAgree}},
+		{"found", plain, seen{onlySecond, {Answer: &Answer{1, "waiting"}}, {Answer: &Answer{2, "delivered"}}}, nil},
+		{"row overlooked", plain, seen{both, {Answer: &Answer{1, ""}}}, []string{Misreported}},
+		{"found without a record", plain, seen{onlySecond, {Answer: &Answer{1, "delivered"}}}, []string{Misreported}},
 		{"differs for no reason", plain, seen{both, {Verdict: differ}}, []string{FalseAlarm}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -113,4 +116,71 @@ func TestHiddenEventIsOwedOnceRevealed(t *testing.T) {
 	if got := m.Observe(o); len(got) != 1 || got[0].Rule != Lost {
 		t.Errorf("revealed: got %v, want %s", got, Lost)
 	}
+}
+
+func TestHeldEventIsOwedOnceDue(t *testing.T) {
+	for _, c := range []struct {
+		held bool
+		seen Observation
+		want []string
+	}{
+		{true, Observation{Rows: []int{1}, CaughtUp: true}, nil},
+		{true, Observation{Rows: []int{1}, Records: records(Stream, 1)}, []string{Withheld}},
+		{true, Observation{}, []string{Pruned}},
+		{false, Observation{Rows: []int{1}, CaughtUp: true}, []string{Lost}},
+	} {
+		var m Model
+		m.Commit(Event{N: 1, ID: "1", Topic: "a", Key: "k", Value: new("v"), Hidden: true})
+		m.Hold(1, c.held)
+		if got := broken(&m, []Observation{c.seen}); !slices.Equal(got, c.want) {
+			t.Errorf("held %t, %+v: got %v, want %v", c.held, c.seen, got, c.want)
+		}
+	}
+}
+
+// Each history begins with two events of one key, which were delivered, and then lost with their topic.
+func TestLostTopic(t *testing.T) {
+	type seen = []Observation
+	both, agree := []int{1, 2}, &Verdict{true, "agree", 0}
+	for _, c := range []struct {
+		name      string
+		compacted bool
+		seen      seen
+		want      []string
+	}{
+		{"rows kept", false, seen{{Rows: both, CaughtUp: true}}, nil},
+		{"row pruned", false, seen{{Rows: []int{2}}}, []string{Pruned}},
+		{"agrees without a repair", false, seen{{Rows: both, Records: records(Table, 1), Verdict: agree}}, []string{FalseAgree}},
+		{"repaired and pruned", false, seen{{Rows: both, Records: records(Table, 1, 2), Verdict: agree}, {}}, nil},
+		{"older value pruned", true, seen{{Rows: []int{2}}}, nil},
+		{"newest value pruned", true, seen{{Rows: []int{1}}}, []string{Pruned}},
+		{"older value repaired last", true, seen{{Rows: both, Records: records(Table, 2, 1)}}, []string{Stale}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			m := Model{Compacted: c.compacted, Readable: true}
+			for _, n := range both {
+				m.Commit(Event{N: n, ID: strconv.Itoa(n), Topic: "a", Key: "k", Value: new("v")})
+			}
+			m.Observe(Observation{Rows: both, Records: records(Stream, both...)})
+			if got := m.Lose([]string{"b"}); got != nil {
+				t.Errorf("another topic: got the lost events %v, want none", got)
+			}
+			if got := m.Lose([]string{"a"}); !slices.Equal(got, both) {
+				t.Errorf("got the lost events %v, want %v", got, both)
+			}
+			if got := broken(&m, c.seen); !slices.Equal(got, c.want) {
+				t.Errorf("got %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
+// broken returns the rules that the observations break.
+func broken(m *Model, seen []Observation) (rules []string) {
+	for _, o := range seen {
+		for _, v := range m.Observe(o) {
+			rules = append(rules, v.Rule)
+		}
+	}
+	return rules
 }

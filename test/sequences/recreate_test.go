@@ -1,0 +1,57 @@
+package sequences
+
+import (
+	"math/rand/v2"
+	"strings"
+
+	"github.com/walferry/walferry/test/sequences/model"
+)
+
+// A recreator is a broker in which a topic can be deleted with its records.
+type recreator interface {
+	// recreate deletes topic a and creates it again. It returns the topics that have lost their records by that.
+	recreate() []string
+}
+
+// addRecreations gives some seeds a step that deletes a topic and creates it again.
+func (p *plan) addRecreations() {
+	if d := (dice{rand.New(rand.NewPCG(p.seed, 4))}); d.chance(40) {
+		p.insert(p.place(d), d.step(0, "recreate-topic/"+oneOf(d, "running", "stopped")))
+	}
+}
+
+// recreateTopic takes acknowledged events from the broker. Their rows are the last copy, so prune must keep them, even before the bridge
+// knows. The bridge must report the loss by the time that it has published another event.
+func (w *world) recreateTopic(t *table, running bool, pick int) {
+	b, ok := w.broker.(recreator)
+	if !ok {
+		return
+	}
+	write := func() { w.transaction(func() { w.insert(t, []row{{topic: "a", key: "probe"}}, false) }) }
+	if pick%2 == 0 { // else only a command may have published there
+		write()
+	}
+	if w.runChecked() != caughtUp {
+		return
+	}
+	if !running {
+		w.stop()
+	}
+	heard := len(w.bridge.output())
+	w.observe(model.Observation{})
+	lost := w.model.Lose(b.recreate())
+	w.unsent = append(w.unsent, lost...)
+	w.tell("-> lost %v", lost)
+	w.tally["events lost with a topic"] += len(lost)
+	if pick%3 == 0 {
+		w.prune()
+	}
+	write()
+	state := w.run()
+	if pick%3 == 1 {
+		w.prune()
+	}
+	if state == caughtUp && pick%2 == 0 && len(lost) > 0 {
+		w.await("the bridge reports the loss", func() bool { return strings.Contains(w.bridge.output()[heard:], "lost events that") })
+	}
+}
