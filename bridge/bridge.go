@@ -63,10 +63,10 @@ type Bridge struct {
 	watcher *guard.Watcher
 	latest  atomic.Pointer[holder] // nil before the first session
 
-	metrics                   *Metrics
-	skipped, nonTransactional prometheus.Counter // this and the following metrics are already labeled with the database
-	deadLetters, updated      prometheus.Counter
-	commitToAck               prometheus.Observer
+	metrics                  *Metrics
+	skipped, ignoredMessages prometheus.Counter // this and the following metrics are already labeled with the database
+	deadLetters, updated     prometheus.Counter
+	commitToAck              prometheus.Observer
 
 	// State that carries over from one replication session to the next.
 	topics     *kafkasink.Topics
@@ -83,7 +83,6 @@ type Bridge struct {
 	judged     map[string]bool                // topics that warnOfWeakTopics has checked
 	deleted    sync.Map                       // has the broker.Identity of each topic whose deletion was reported
 	named      bool                           // the patterns without a table have been logged
-	ignores    bool                           // the warning about non-transactional logical messages has been logged
 	sawUpdate  bool                           // so has the warning about updated rows
 
 	acknowledged atomic.Uint64 // number of events that the sink has acknowledged since the process started
@@ -334,7 +333,7 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.walsender = s.stream.PID()
 	s.publication.Store(s.stream.Publication)
-	s.decode.Unread = wiring.WarnOfPrefixes(s.options.Options)
+	s.decode.Unread = func(prefix []byte) { s.ignore(string(prefix), prefixUnknown) }
 	if s.decode.Updated = nil; s.stream.Publication.Updates { // to notice one, the decoder hashes each row
 		s.decode.Updated = s.rowUpdated
 	}

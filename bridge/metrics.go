@@ -14,7 +14,7 @@ type Metrics struct {
 	published, bytes            *prometheus.CounterVec
 	publishLatency, commitToAck *prometheus.HistogramVec
 	restarts                    *prometheus.CounterVec
-	nonTransactional, skipped   *prometheus.CounterVec
+	ignoredMessages, skipped    *prometheus.CounterVec
 	deadLetters, lost, updated  *prometheus.CounterVec
 	ignoredRows, changedRows    *prometheus.CounterVec
 
@@ -43,19 +43,19 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		Namespace: "walferry", Name: "build_info", Help: "Always 1.", ConstLabels: prometheus.Labels{"version": version, "commit": commit},
 	}).Set(1)
 	m := &Metrics{
-		bridges:          map[string]*Bridge{},
-		published:        counter("events_published_total", "Events that the brokers acknowledged.", "database", "topic"),
-		bytes:            counter("published_bytes_total", "Bytes of keys, values and headers that the brokers acknowledged.", "database", "topic"),
-		publishLatency:   histogram("publish_latency_seconds", "From handing an event to the broker's client to its acknowledgement."),
-		commitToAck:      histogram("commit_to_ack_seconds", "From the commit, by Postgres' clock, to the acknowledgement of the transaction's last event."),
-		restarts:         counter("session_restarts_total", "Sessions that ended with an error, by its class.", "database", "class"),
-		skipped:          counter("events_skipped_total", "Events that Postgres sent again and the checkpoint says are published.", "database"),
-		deadLetters:      counter("dead_letters_total", "Events that became dead letters.", "database"),
-		lost:             counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
-		updated:          counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
-		ignoredRows:      counter("rows_ignored_total", "New rows of a polled table that are neither pending nor marked by walferry. Under load it is a sample.", "database"),
-		changedRows:      counter("rows_changed_by_others_total", "Polled rows that another writer has changed or deleted between their read and their mark.", "database"),
-		nonTransactional: counter("messages_ignored_total", "Logical messages with the outbox prefix that are not events: they are not transactional, or messages.prefix is not set.", "database"),
+		bridges:         map[string]*Bridge{},
+		published:       counter("events_published_total", "Events that the brokers acknowledged.", "database", "topic"),
+		bytes:           counter("published_bytes_total", "Bytes of keys, values and headers that the brokers acknowledged.", "database", "topic"),
+		publishLatency:  histogram("publish_latency_seconds", "From handing an event to the broker's client to its acknowledgement."),
+		commitToAck:     histogram("commit_to_ack_seconds", "From the commit, by Postgres' clock, to the acknowledgement of the transaction's last event."),
+		restarts:        counter("session_restarts_total", "Sessions that ended with an error, by its class.", "database", "class"),
+		skipped:         counter("events_skipped_total", "Events that Postgres sent again and the checkpoint says are published.", "database"),
+		deadLetters:     counter("dead_letters_total", "Events that became dead letters.", "database"),
+		lost:            counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
+		updated:         counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
+		ignoredRows:     counter("rows_ignored_total", "New rows of a polled table that are neither pending nor marked by walferry. Under load it is a sample.", "database"),
+		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer has changed or deleted between their read and their mark.", "database"),
+		ignoredMessages: counter("messages_ignored_total", "Logical messages that look like events, but are not transactional or have a prefix that is not configured.", "database"),
 	}
 	m.vectors = vectors
 	reg.MustRegister(m)
@@ -68,7 +68,7 @@ func (m *Metrics) add(b *Bridge) {
 	defer m.mu.Unlock()
 	name := b.db.Name
 	m.bridges[name], b.metrics = b, m
-	b.skipped, b.nonTransactional = m.skipped.WithLabelValues(name), m.nonTransactional.WithLabelValues(name)
+	b.skipped, b.ignoredMessages = m.skipped.WithLabelValues(name), m.ignoredMessages.WithLabelValues(name)
 	b.commitToAck = m.commitToAck.WithLabelValues(name)
 	b.deadLetters, b.updated = m.deadLetters.WithLabelValues(name), m.updated.WithLabelValues(name)
 	m.lost.WithLabelValues(name)

@@ -32,11 +32,7 @@ func (s *session) unconfigured(at event.Position) error {
 		return err
 	}
 	if !s.asksPrefix {
-		if s.nonTransactional.Inc(); !s.ignores {
-			s.ignores = true
-			s.log.Warn().Stringer("position", at).Msg("ignored a logical message, because messages.prefix is not set. If it is an event, set that to " +
-				config.FormerPrefix + ", else to \"\". Further ones are only counted, in walferry_messages_ignored_total")
-		}
+		s.ignore(config.FormerPrefix, prefixUnset)
 		return nil
 	}
 	return hint.Errorf("add `messages: {prefix: "+config.FormerPrefix+"}` to the database in the configuration if services write events with pg_logical_emit_message, "+

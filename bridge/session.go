@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/catchup"
@@ -95,16 +96,12 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 // Committed implements wal.Handler.
 func (*session) Committed(event.LSN) error { return nil }
 
-// Ignored implements wal.Handler. It counts a logical message that is not transactional, and logs the first one.
+// Ignored implements wal.Handler.
 func (s *session) Ignored() {
 	if s.noPrefix {
-		return
-	}
-	s.nonTransactional.Inc()
-	if !s.ignores {
-		s.ignores = true
-		s.log.Warn().Msg("ignored an outbox message that is not transactional, because Postgres sends it even after a rollback: " +
-			"pass true as the first argument of pg_logical_emit_message. Further ones are only counted, in walferry_messages_ignored_total")
+		s.ignore(config.FormerPrefix, notTransactional)
+	} else {
+		s.reportIgnored("", notTransactional)
 	}
 }
 

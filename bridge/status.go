@@ -81,6 +81,8 @@ type Status struct {
 	CatchUp *catchup.Status `json:"catch_up,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
 	Undelivered *Undelivered `json:"undelivered,omitempty"`
+	// Ignored is nil unless this process has ignored logical messages that look like events in the last hour.
+	Ignored *IgnoredMessages `json:"ignored_messages,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
 	Synchronous bool `json:"synchronous_standby,omitempty"`
 	// Unanswered is the reason why Kafka is not acknowledging events, if known.
@@ -154,6 +156,7 @@ func (b *Bridge) Status() Status {
 			s.Reason += ": " + s.LastError
 		}
 	}
+	s.Ignored = s.Ignored.recent()
 	s.CatchUp = b.catchUp.Status(s.Role == "leader")
 	s.addGuard(b.watcher.Report())
 	return s

@@ -167,8 +167,20 @@ func (a *abridger) restOfContent(start, size int) {
 	case ours != nil:
 		a.json = newMembers(ours.layout.Columns, cfg.MaxRecord, cfg.CompleteIDs)
 		a.json.write(head)
+	case cfg.Unread != nil:
+		a.copy(min(size, foreignHead)-len(head), func() { a.dropContent(start, size) })
+		return
 	}
+	a.dropContent(start, size)
+}
+
+// foreignHead is how many bytes of a large message with another prefix are kept, to tell whether it looks like an event.
+const foreignHead = 4 << 10
+
+// dropContent ends a logical message's content with what has been copied.
+func (a *abridger) dropContent(start, size int) {
+	kept := len(a.out) - start
 	a.copy(0, a.leftOver)
-	a.drop = size - len(head)
-	binary.BigEndian.PutUint32(a.out[start-4:], uint32(len(head)))
+	a.drop = size - kept
+	binary.BigEndian.PutUint32(a.out[start-4:], uint32(kept))
 }

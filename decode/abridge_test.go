@@ -32,7 +32,7 @@ func limited(t *testing.T, maxRecord int) *decode.Decoder {
 			{Schema: "public", Name: "outbox", Columns: decode.DefaultColumns()},
 			{Schema: "public", Name: "outbox_bytea", Columns: typed},
 		},
-		Messages: []decode.Messages{{Prefix: "outbox", Members: typed}}, SystemID: "7000", MaxRecord: maxRecord,
+		Messages: []decode.Messages{{Prefix: "outbox", Members: typed}}, SystemID: "7000", MaxRecord: maxRecord, Unread: func([]byte) {},
 	})
 	feed(t, d, pgoutput.AppendBegin(nil, 0x2000, commitTime, 1),
 		relation(outboxOID, "outbox", jsonbOID), relation(byteaOID, "outbox_bytea", 17), relation(otherOID, "other", jsonbOID))
@@ -119,12 +119,13 @@ func TestAbridge(t *testing.T) {
 		"relation": relation(outboxOID, "outbox", jsonbOID),
 		"prefix":   pgoutput.AppendMessage(nil, true, 1, "outbox"+long, []byte("{}")), "short prefix": pgoutput.AppendMessage(nil, true, 1, "outbo", []byte(long)),
 		"no prefix": pgoutput.AppendMessage(nil, true, 1, "", []byte(long)), "not transactional": pgoutput.AppendMessage(nil, false, 1, "outbox", []byte(long)),
-		"not transactional, other": pgoutput.AppendMessage(nil, false, 1, "other", []byte(long)),
-		"payload first":            message(`{"payload":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k"}`),
-		"nested payload":           message(`{"payload":{"a":["` + long + `"]},"id":"i","aggregatetype":"order","aggregateid":"k"}`),
-		"a large stranger":         message(`{"x":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k","payload":1}`),
-		"escapes":                  message(`{"payload":"` + strings.Repeat(`\ud83d\ude00\u00e4\n`, 50) + `","id":"` + strings.Repeat(`\"`, 99) + `","aggregatetype":"order","aggregateid":"k"}`),
-		"large, then small":        message(`{"id":"` + long + `","id":1,"aggregatetype":"order","aggregateid":"k","payload":"` + long + `","payload":2}`),
+		"a large one with another prefix": pgoutput.AppendMessage(nil, true, 1, "other", []byte(strings.Repeat(long, 5))),
+		"not transactional, other":        pgoutput.AppendMessage(nil, false, 1, "other", []byte(long)),
+		"payload first":                   message(`{"payload":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k"}`),
+		"nested payload":                  message(`{"payload":{"a":["` + long + `"]},"id":"i","aggregatetype":"order","aggregateid":"k"}`),
+		"a large stranger":                message(`{"x":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k","payload":1}`),
+		"escapes":                         message(`{"payload":"` + strings.Repeat(`\ud83d\ude00\u00e4\n`, 50) + `","id":"` + strings.Repeat(`\"`, 99) + `","aggregatetype":"order","aggregateid":"k"}`),
+		"large, then small":               message(`{"id":"` + long + `","id":1,"aggregatetype":"order","aggregateid":"k","payload":"` + long + `","payload":2}`),
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(20) {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 )
 
 // Messages says which logical messages are events, and what to read from them.
@@ -70,7 +71,7 @@ func (d *Decoder) message(r *reader) error {
 			return err
 		}
 	}
-	if ours == nil && d.cfg.Unread != nil && (isArray || bytes.Contains(content, []byte(`"payload"`))) {
+	if ours == nil && d.cfg.Unread != nil && (isArray || d.resemblesEvent(content)) {
 		d.cfg.Unread(prefix)
 	}
 	if isArray {
@@ -82,6 +83,25 @@ func (d *Decoder) message(r *reader) error {
 	}
 	d.txn.Next.Index++
 	return err
+}
+
+// resemblesEvent reports whether content may be a JSON object with an event's key or payload, and one more of its members. It goes by the
+// default and the configured names, and does not parse: the content of a large message is cut.
+func (d *Decoder) resemblesEvent(content []byte) bool {
+	if !bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")) {
+		return false
+	}
+	resembles := func(members Columns) bool {
+		found, telling := 0, false
+		for role, member := range members[:min(len(members), StandardRoles)] {
+			if member.Name != "" && bytes.Contains(content, []byte(`"`+member.Name+`"`)) {
+				found++
+				telling = telling || role == RoleAggregateID || role == RolePayload
+			}
+		}
+		return telling && found > 1
+	}
+	return resembles(DefaultColumns()) || slices.ContainsFunc(d.cfg.Messages, func(m Messages) bool { return resembles(m.Members) })
 }
 
 // object reads an event from a JSON object.

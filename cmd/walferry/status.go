@@ -100,6 +100,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 				printf(w, "  next\t%s\n", c.Hint)
 			}
 			printf(w, "  last event\t%s\n", ago(b.LastEvent))
+			for _, ignored := range b.Ignored.All() {
+				printf(w, "  warning\t%s (hint: %s)\n", ignored, ignored.Hint)
+			}
 			if b.Synchronous {
 				printf(w, "  problem\t%s\n", bridge.SynchronousStandby)
 			}

@@ -57,7 +57,11 @@ func TestCheckKnowsWhoReads(t *testing.T) {
 		must(t, errors.Join(db.write(w, placed("{}")), db.write(w, placed("{}"))))
 		bridge.options.Log = zerolog.New(log)
 		bridge.publish()
-		equal(t, "warnings of the bridge", strings.Count(log.String(), "look like events"), len(step)-1)
+		warnings := 0
+		if step[0] == "" { // the other files publish the prefix, or have it in ignore
+			warnings = 1
+		}
+		equal(t, "warnings of the bridge", strings.Count(log.String(), "look like events"), warnings)
 	}
 	db.exec("SELECT pg_copy_logical_replication_slot($1, $2)", db.name, db.name+"_retain")
 	db.waitFor("SELECT (NOT active)::text FROM pg_replication_slots WHERE slot_name = current_database()")

@@ -82,6 +82,7 @@ func Run(ctx context.Context, o Options) []Check {
 		p.run(ctx)
 		p.checkSchemas(ctx)
 		p.checkPause(ctx)
+		p.checkMessages()
 		for _, c := range p.checks {
 			for i := range c.Cure {
 				c.Cure[i].Text = o.complete(c.Cure[i].Text, db)
