@@ -83,6 +83,9 @@ func reviewTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found 
 			Read:  slices.Concat(published[i].Columns, outbox.Columns[:], []string{outbox.OrderColumn, outbox.TimeColumn}),
 			Order: outbox.OrderColumn, Kafka: o.Sink.IsKafka(), NoCounts: time.Since(began) > countingTime,
 		}
+		if !outbox.KeyIsBytes() && outbox.DebeziumOptions == nil {
+			use.TextKey = outbox.Columns[decode.RoleAggregateID]
+		}
 		if o.Database.Polls() {
 			use.Order, use.Progress = cmp.Or(use.Order, outbox.Columns[decode.RoleID]), outbox.Progress
 		}

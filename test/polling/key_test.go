@@ -29,7 +29,8 @@ func (w *world) expectKeys(want ...string) {
 	}
 }
 
-const byteaKeys = `CREATE DOMAIN bytes AS bytea; CREATE TABLE "DomainEvent" (id bigserial PRIMARY KEY, key bytes, payload text, type text DEFAULT 'T', sent_at timestamptz);
+const byteaKeys = `CREATE DOMAIN bytes AS bytea;
+	CREATE TABLE "DomainEvent" (id bigserial PRIMARY KEY, key bytes, payload text, type text DEFAULT 'T', sent_at timestamptz);
 	INSERT INTO "DomainEvent" (key, payload) VALUES ('order-1', '1');`
 
 func TestAByteaKeyIsItsBytes(t *testing.T) {
@@ -87,6 +88,7 @@ func TestAFileWithoutTheOptionKeepsItsByteaKeys(t *testing.T) {
 	t.Parallel()
 	w := toFile(site.New(t))
 	w.Exec(byteaKeys)
-	w.setUp("table: DomainEvent, columns: {aggregatetype: '', aggregateid: key}, progress: {by: timestamp}").run()
+	w.configure("table: DomainEvent, columns: {aggregatetype: '', aggregateid: key}, progress: {by: timestamp}").Do(0, "init", "set outbox.bytea_key: bytes")
+	w.run()
 	w.expectKeys(`\x6f726465722d31`)
 }

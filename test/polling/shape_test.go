@@ -74,7 +74,7 @@ func TestInitWarnsOfADefaultThatIsNotPending(t *testing.T) {
 }
 
 func TestConfigNewTakesTheValuesOfAStatusFromTheTable(t *testing.T) {
-	const rows = "INSERT INTO events (status) VALUES "
+	const rows, many = "INSERT INTO events (status) VALUES ", "INSERT INTO events (status) SELECT 'done' FROM generate_series(1, 2000);"
 	for name, c := range map[string]struct {
 		column, sql string
 		code        int
@@ -86,7 +86,7 @@ func TestConfigNewTakesTheValuesOfAStatusFromTheTable(t *testing.T) {
 		"letters":           {"char DEFAULT 'N'", "", 1, "say which with --sent"},
 		"no default":        {"text", rows + "('pending'), ('sent')", 0, `warning        rows whose status is "pending" are published`},
 		"two pending names": {"text", rows + "('init'), ('pending'), ('sent')", 1, `It has "init" "pending" "sent"`},
-		"after many others": {"text", "INSERT INTO events (status) SELECT 'done' FROM generate_series(1, 2000);" + rows + "('new')", 0, `"done" in 2,000 rows, "new" in 1 row`},
+		"after many others": {"text", many + rows + "('new')", 0, `"done" in 2,000 rows, "new" in 1 row`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := withTable(t, "status "+c.column, c.sql)
@@ -198,7 +198,8 @@ func TestAdviceNeedsNoRightOnTheTable(t *testing.T) {
 
 func TestConfigNewNamesTheColumnsThatCouldHaveARole(t *testing.T) {
 	w := withTable(t, "key bytea, partition_key text, body text, sent boolean, processed boolean", "")
-	w.configNew("events", "--source poll", "column key is the key, but partition_key could be too", "but body could be too", "column processed could say which rows are sent")
+	w.configNew("events", "--source poll",
+		"column key is the key, but partition_key could be too", "but body could be too", "column processed could say which rows are sent")
 }
 
 func TestConfigNewTakesThePartition(t *testing.T) {

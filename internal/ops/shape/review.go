@@ -34,6 +34,7 @@ func (c Column) isBookkeeping() bool {
 type Use struct {
 	Read     []string        // the columns that records are made of, or that an option names
 	Order    string          // the column that sorts rows, or ""
+	TextKey  string          // the column whose text is the key, or ""
 	Progress config.Progress // zero with the WAL
 	Kafka    bool
 	NoCounts bool // do not read rows
@@ -62,6 +63,10 @@ func (t *Table) Review(ctx context.Context, u Use) (found finding.List, err erro
 	t.reviewDefault(&found, p)
 	if err := t.reviewCache(ctx, &found, t.Columns.Get(u.Order)); err != nil {
 		return nil, err
+	}
+	if c := t.Columns.Get(u.TextKey); c.Kind == "bytea" {
+		found.Add(finding.Note, "key", fmt.Sprintf("column %s of %s is a bytea", c.SQL, t.Name), `keys are published as Postgres prints them, \x and hex digits`,
+			"for its bytes, set outbox.bytea_key: bytes before the first event. A later change moves keys to other partitions")
 	}
 	open := t.Columns.Where(func(c Column) bool { return c.Name != p.Column && c.Name != p.SentAt && !c.In(p.Where) })
 	named := t.reviewHolds(ctx, &found, open.Holds(), u)
@@ -170,5 +175,6 @@ func (h Hold) advice(p config.Progress) (why, cure string) {
 		return "with the WAL there is no delayed delivery: walferry publishes every row at once",
 			"insert a row when it is due, or use source: poll with outbox.progress.where: " + condition
 	}
-	return "with the WAL, walferry publishes every INSERT, and a backfill publishes older rows", "to leave them out of `walferry init --backfill`, add to --where: " + condition
+	return "with the WAL, walferry publishes every INSERT, and a backfill publishes older rows",
+		"to leave them out of `walferry init --backfill`, add to --where: " + condition
 }

@@ -95,8 +95,8 @@ func (t *Table) Tally(ctx context.Context, c Column, where string) (tally Tally)
 		value = "case when t." + c.SQL + " is not null then 'a time' end"
 	}
 	read := func(limit string) ([][][]byte, bool) {
-		return t.query(ctx, fmt.Sprintf("select value, count(*) from (select left(%s, 1000) as value%s limit %s) as some_rows group by 1 order by 2 desc, 1 limit 100",
-			value, t.from(where), limit))
+		values := fmt.Sprintf("select left(%s, 1000) as value%s limit %s", value, t.from(where), limit)
+		return t.query(ctx, "select value, count(*) from ("+values+") as some_rows group by 1 order by 2 desc, 1 limit 100")
 	}
 	rows, complete := read("all")
 	if !complete {

@@ -104,8 +104,8 @@ type Table struct {
 }
 
 // columnsSQL leaves out generated columns, which Postgres does not publish by default.
-const columnsSQL = `/* walferry:columns */ select n::int - 1, c.oid, relkind = 'p', attname::text, quote_ident(attname), regexp_replace(typoutput::text, '_?out$', ''),
-		coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0), ''), not (attnotnull or typnotnull),
+const columnsSQL = `/* walferry:columns */ select n::int - 1, c.oid, relkind = 'p', attname::text, quote_ident(attname),
+		regexp_replace(typoutput::text, '_?out$', ''), coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0), ''), not (attnotnull or typnotnull),
 		attidentity <> '' or pg_get_expr(adbin, adrelid) like 'nextval(%' is true,
 		conkey = array[attnum] is true, (attnum = any(conkey) and cardinality(conkey) > 1) is true
 	from unnest($1::name[], $2::name[]) with ordinality as w(schema, name, n)
@@ -128,7 +128,8 @@ func Read(ctx context.Context, conn *pgx.Conn, names ...replication.Table) ([]*T
 		tables, schemas, entries = append(tables, &Table{Name: name, conn: conn}), append(schemas, name.Schema), append(entries, name.Name)
 	}
 	rows, _ := conn.Query(ctx, columnsSQL, schemas, entries) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&i, &oid, &partitioned, &c.Name, &c.SQL, &c.Kind, &c.Default, &c.Nullable, &c.Counted, &c.Key, &c.KeyPart}, func() error {
+	targets := []any{&i, &oid, &partitioned, &c.Name, &c.SQL, &c.Kind, &c.Default, &c.Nullable, &c.Counted, &c.Key, &c.KeyPart}
+	_, err := pgx.ForEachRow(rows, targets, func() error {
 		if strings.HasPrefix(c.Default, "NULL::") { // Postgres stores DEFAULT NULL if the type has a length
 			c.Default = ""
 		}

@@ -112,8 +112,8 @@ func (f *fitting) chooseRoles(ctx context.Context) error {
 		}
 	}
 	if id.Name == "" {
-		return hint.Errorf(fmt.Sprintf("ALTER TABLE %s ADD COLUMN id uuid NOT NULL DEFAULT gen_random_uuid(); -- rewrites the table. Then run this command again", f.table.Name),
-			"table %s has no id, by which consumers recognize duplicates", f.table.Name)
+		const next = "ALTER TABLE %s ADD COLUMN id uuid NOT NULL DEFAULT gen_random_uuid(); -- rewrites the table. Then run this command again"
+		return hint.Errorf(fmt.Sprintf(next, f.table.Name), "table %s has no id, by which consumers recognize duplicates", f.table.Name)
 	}
 	if !topicGiven {
 		f.warnOfRivals(topic, topicNames, "topic", "topic")

@@ -88,8 +88,8 @@ func (f *fitting) progressColumn() (column, error) {
 	if other := f.unused.MarkLike().Where(column.StartsSent).First(); other.Name != "" {
 		reason += fmt.Sprintf(": %s has the default %s, so new rows would look sent", other.SQL, other.Default)
 	}
-	return c, hint.Errorf(fmt.Sprintf("name it with --progress-column. If sent rows are deleted: --progress delete. Or add one, and then all rows are published: "+
-		"ALTER TABLE %s ADD COLUMN sent_at timestamptz", f.table.Name), "%s", reason)
+	return c, hint.Errorf(fmt.Sprintf("name it with --progress-column. If sent rows are deleted: --progress delete. "+
+		"Or add one, and then all rows are published: ALTER TABLE %s ADD COLUMN sent_at timestamptz", f.table.Name), "%s", reason)
 }
 
 // chooseCondition holds rows back by the columns whose names leave no doubt. review names the others.
@@ -191,7 +191,8 @@ func (f *fitting) chooseSent(c column, v shape.Values) error {
 	case c.IsInteger() && slices.Equal(p.Pending, []string{"0"}):
 		p.Sent, label, why = "1", "warning", "which is a guess: if that means something else to your programs, choose another value with --sent"
 	case c.IsInteger(), c.Kind == "enum", len(f.notPending(v)) > 0, first != Null && !shape.SaysPending(first):
-		return hint.Errorf(withValues("say which with --sent", v), "it is not known which value of column %s of table %s means that a row is sent", c.Name, f.table.Name)
+		return hint.Errorf(withValues("say which with --sent", v),
+			"it is not known which value of column %s of table %s means that a row is sent", c.Name, f.table.Name)
 	default:
 		p.Sent, label, why = "sent", "warning", "which is a guess: if your programs or a constraint expect another value, choose it with --sent"
 		if first == strings.ToUpper(first) && first != Null {
