@@ -88,7 +88,7 @@ func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (writt
 }
 
 // errStaleWalsender forces a reconnect, because the walsender may be ignoring a newly added table. See replication.Server.SkipsAddedTables.
-var errStaleWalsender = errors.New("this minor version of Postgres may have left out every row of the table that was added, up to now: " +
+var errStaleWalsender = errors.New("this minor version of Postgres may have left out every row of the table that was added or attached, up to now: " +
 	"`walferry reconcile --repair` publishes them; a new session gets the later ones")
 
 // replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once checkpoint

@@ -345,6 +345,7 @@ func (s *session) open(ctx context.Context) error {
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.options.ConnectSQL, Interval: watchInterval, Grace: s.db.ShutdownGrace,
 		Report: s.reportSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.matched,
+		Verified: s.watchParts,
 	}
 	return nil
 }

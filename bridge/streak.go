@@ -3,6 +3,8 @@ package bridge
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery"
@@ -17,8 +19,48 @@ func (s *session) resumeStreak(ctx context.Context, found checkpoint.ServerState
 	} else if _, gap := c.Resume(found); gap != nil {
 		streak.Break()
 	}
+	s.resumeParts(ctx, streak)
 	s.streak.Store(streak)
 	return streak, s.followTables(ctx, true)
+}
+
+// resumeParts notes what has happened to the tables and their partitions since the last session.
+func (s *session) resumeParts(ctx context.Context, streak *delivery.Streak) {
+	if len(s.publication.Load().Names) == 0 {
+		return
+	}
+	err := s.options.WithSQL(ctx, func(conn *pgx.Conn) error {
+		s.lookAtParts(ctx, conn, streak)
+		return streak.Renewed(ctx, conn)
+	})
+	if err != nil {
+		s.log.Debug().Err(err).Msg("changes of the outbox tables are not known")
+	}
+}
+
+// watchParts notes what happens to them during the session. It asks for a new session if the walsender may ignore a partition.
+func (s *session) watchParts(ctx context.Context, conn *pgx.Conn) {
+	streak := s.streak.Load()
+	if streak == nil {
+		return
+	}
+	s.lookAtParts(ctx, conn, streak)
+	if until := streak.Ignored(); until > s.staleUntil.Load() {
+		s.staleUntil.Store(until)
+	}
+}
+
+// lookAtParts warns of rows that the slot may not have sent. An error costs no safety: the next call, or a command, sees the same difference.
+func (s *session) lookAtParts(ctx context.Context, conn *pgx.Conn, streak *delivery.Streak) {
+	ctx, cancel := context.WithTimeout(ctx, watchInterval)
+	defer cancel()
+	added, err := streak.Look(ctx, conn)
+	if err != nil {
+		s.log.Debug().Err(err).Msg("changes of the outbox tables are not known")
+	}
+	for _, name := range added {
+		s.log.Warn().Str("table", name).Str("hint", delivery.HowToSettle(s.options.Options)).Msg("the table " + delivery.WhyAdded)
+	}
 }
 
 // followTables makes the record follow the tables that are published now. fresh says that the session begins.

@@ -37,6 +37,8 @@ type Watch struct {
 	Connected func(bool)
 	// Matched is called when other tables match the patterns of Config.Tables than before. If it fails, the next poll calls it again.
 	Matched func(ctx context.Context, before, now *Publication) error
+	// Verified, if not nil, is called after each successful poll, with the connection, for further queries of the catalog.
+	Verified func(context.Context, *pgx.Conn)
 
 	known *Publication // as of the last poll
 }
@@ -86,6 +88,9 @@ func (w *Watch) check(ctx context.Context) error {
 		return err
 	}
 	w.Checked(err)
+	if err == nil && w.Verified != nil {
+		w.Verified(ctx, w.Conn)
+	}
 	busy := cmp.Or(w.Stream.Server.SenderTimeout, silenceDefault) / 3 // poll often enough for Feedback to know whether the walsender is busy
 	due, cancel := context.WithTimeout(ctx, min(w.Interval, busy))
 	defer cancel()

@@ -202,7 +202,15 @@ func (b *Book) Rewritten(row *table.Row) bool { return b.doubts[row.Table()].rew
 
 // Whole reports whether every row of a table was, or will be, delivered or made a dead letter.
 func (b *Book) Whole(table string) bool {
-	return b.doubts[table] != nil && b.streak.Tables[table].whole()
+	return b.doubts[table] != nil && b.streak.Tables[table].whole() && len(b.Added(table)) == 0
+}
+
+// Added returns the names of the parts of a table that may have got rows which the slot did not send, and that no command has looked for.
+func (b *Book) Added(table string) []string {
+	if d := b.doubts[table]; d != nil {
+		return d.added
+	}
+	return nil
 }
 
 func (b *Book) find(name Digest) (State, error) {

@@ -4,25 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // treesSQL begins a query about the tables whose names are in $1, each with its partitions. It needs no right on them, and opens none.
-const treesSQL = `with recursive tree(name, root, relid, attached) as (
-		select name, c.oid, c.oid, null::xid from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+const treesSQL = `with recursive tree(name, root, relid, depth) as (
+		select name, c.oid, c.oid, 0 from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 		join unnest($1::text[]) as name on name = nspname || '.' || relname where relkind in ('r', 'p')
 	union all
-		select name, root, inhrelid, case when age(attached) < age(i.xmin) then attached else i.xmin end
-		from tree join pg_catalog.pg_inherits i on inhparent = relid) `
+		select name, root, inhrelid, depth + 1 from tree join pg_catalog.pg_inherits on inhparent = relid
+		join pg_catalog.pg_class c on c.oid = inhrelid and relispartition) `
 
 // nextSQL is the next transaction ID. A snapshot's xmax may be lower than the IDs of running transactions, but age counts from the next one.
 const nextSQL = `(select x::text::bigint + age(x::xid) from pg_snapshot_xmax(pg_current_snapshot()) as x)`
@@ -35,7 +32,7 @@ func (s *Streak) Follow(ctx context.Context, o wiring.Options, published replica
 		return nil
 	}
 	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, `/* walferry:set */ set lock_timeout = '1s'; /* walferry:set */ set jit = off`)
+		_, err := conn.Exec(ctx, catalogSettings)
 		if err == nil {
 			err = s.open(ctx, conn, names, "sum(pg_relation_size(relid)) = 0 is true")
 		}
@@ -45,6 +42,7 @@ func (s *Streak) Follow(ctx context.Context, o wiring.Options, published replica
 		if err != nil {
 			return fmt.Errorf("find out from which transaction on the outbox tables are streamed: %w", err)
 		}
+		_, _ = s.Look(ctx, conn) // a later call sees the same, but may doubt more rows
 		return nil
 	})
 }
@@ -115,65 +113,6 @@ func (s *Streak) Distrust(until uint64, fresh bool) uint64 {
 	}
 	s.Stale, s.encoded = max(s.Stale, until), nil
 	return s.Stale
-}
-
-// doubts are reasons why the xmin of a row may not be that of a transaction in which the slot has sent it.
-type doubts struct {
-	updated   bool
-	rewritten []uint32          // transactions that have changed a column, and so may have rewritten all rows
-	created   uint32            // the one of them that has created the table
-	attached  map[uint32]uint64 // by partition: the transaction that attached it, with any rows that it had
-}
-
-// inspect forgets what does not hold for the server and its tables as they are now, and returns the doubts about each table.
-func (s *Streak) inspect(ctx context.Context, conn *pgx.Conn) (map[string]*doubts, error) {
-	server, err := replication.ReadServer(ctx, conn)
-	if err != nil || server.SystemID != s.SystemID || server.Timeline != s.Timeline {
-		return nil, err
-	}
-	if _, err := conn.Exec(ctx, `set jit = off`); err != nil {
-		return nil, err
-	}
-	var (
-		all            = map[string]*doubts{}
-		name           string
-		root, relation uint32
-		updated        bool
-		rewritten      []uint32
-		created        uint32
-		attached, next uint64
-	)
-	rows, _ := conn.Query(ctx, `/* walferry:doubts */ `+treesSQL+`select name, root, relid, pg_stat_get_tuples_updated(relid) > 0,
-		array(select distinct xmin::text::bigint from pg_catalog.pg_attribute where attrelid = root),
-		(select xmin::text::bigint from pg_catalog.pg_attribute where attrelid = root and attnum = -1),
-		coalesce(`+table.FullXID("attached", "x.n")+`, 0), x.n from tree, `+nextSQL+` as x(n)`, slices.Collect(maps.Keys(s.Tables)))
-	_, err = pgx.ForEachRow(rows, []any{&name, &root, &relation, &updated, &rewritten, &created, &attached, &next}, func() error {
-		if s.checkNext(next); s.Tables[name].OID != root {
-			return nil
-		}
-		if all[name] == nil {
-			all[name] = &doubts{rewritten: rewritten, created: created, attached: map[uint32]uint64{}}
-		}
-		all[name].updated, all[name].attached[relation] = all[name].updated || updated, attached
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("look up changes of the outbox tables: %w", err)
-	}
-	return all, nil
-}
-
-// hide reports whether a row may never have been streamed although t has its xmin.
-func (d *doubts) hide(t *streamed, relation uint32, xid uint64) bool {
-	if attached, known := d.attached[relation]; !known || xid <= attached && attached >= t.Checked {
-		return true
-	}
-	return !t.whole() && xid >= t.Checked && (d.updated || slices.Contains(d.rewritten, uint32(xid)))
-}
-
-// rewrote reports whether a transaction may have rewritten the table. d may be nil.
-func (d *doubts) rewrote(xid uint32) bool {
-	return d != nil && xid != d.created && slices.Contains(d.rewritten, xid)
 }
 
 // whole reports whether no row of the table can have been left out.

@@ -61,22 +61,27 @@ type Streak struct {
 	omission []byte            // see Omission
 	classes  map[string]string // see Book.Class; nil unless the database is polled
 
+	publication string
+	looking     sync.Mutex // is held while parts are compared with the catalog
+
 	mu sync.Mutex
 	record
-	unreadable []byte       // what was stored in its place
-	encoded    state.Values // nil after a change
+	parts      map[uint32]part // by OID; it is replaced, not changed
+	unreadable []byte          // what was stored in its place
+	encoded    state.Values    // nil after a change
 	encodedAt  time.Time
 	changed    bool // it differs from what was stored in more than its progress
 }
 
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
 func Load(o wiring.Options, values state.Values) *Streak {
-	s := &Streak{key: o.CheckpointKey(), values: maps.Clone(values)}
+	s := &Streak{key: o.CheckpointKey(), values: maps.Clone(values), publication: o.Database.Publication}
 	s.index, s.omission = checkpoint.Index(values, s.key), values[s.key+omissionKey]
 	if stored := values[s.key+streakKey]; json.Unmarshal(stored, &s.record) != nil || !s.valid() {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
 	}
 	s.apply(values[s.key+settledKey])
+	s.parts = loadParts(values[s.key+partsKey], s.SystemID)
 	place := ""
 	if letters := wiring.Letters(o); letters != nil {
 		place = letters.Place()
@@ -107,6 +112,7 @@ func (r *record) valid() bool {
 func Resume(o wiring.Options, values state.Values, server checkpoint.ServerState) *Streak {
 	s := Load(o, values)
 	s.SystemID, s.Timeline = server.SystemID, server.Timelines.Current()
+	s.parts = loadParts(values[s.key+partsKey], s.SystemID)
 	c, err := checkpoint.Parse(values[s.key])
 	if err != nil {
 		return s
@@ -194,6 +200,9 @@ func (s *Streak) Recovered(since uint64, snapshot string, seamless bool, waiting
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.Reached = max(s.Reached, done)
+	if _, xmax, ok := table.SnapshotLimits(snapshot); ok && seamless { // the slot is new, and so is its walsender
+		s.endIgnoring(oldest(snapshot), func(c change) change { return change{By: c.By, Until: xmax} })
+	}
 }
 
 // Changed reports whether the streak must be written even if the bridge makes no progress.
@@ -212,6 +221,9 @@ func (s *Streak) Beside(c *checkpoint.Checkpoint) state.Values {
 		s.Reached = max(s.Reached, oldest(c.Snapshot))
 		value, _ := json.Marshal(&s.record) // marshaling strings and numbers cannot fail
 		s.encoded, s.encodedAt = state.Values{s.key + streakKey: value}, c.Time
+		if len(s.parts) > 0 {
+			s.encoded[s.key+partsKey], _ = json.Marshal(storedParts{version, s.SystemID, s.parts})
+		}
 		if s.unreadable != nil {
 			s.encoded[s.key+state.AsideKey+state.Hash(s.unreadable)[:16]] = s.unreadable
 		}

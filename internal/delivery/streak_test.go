@@ -30,8 +30,8 @@ func stored() state.Values {
 
 func bookOf(s *Streak, d doubts) *Book {
 	b := &Book{streak: s, letters: spill.NewTable(len(Digest{})+5, len(Digest{})), shapes: map[string][][]byte{}, doubts: map[string]*doubts{}}
-	if d.attached == nil {
-		d.attached = map[uint32]uint64{1: 0}
+	if d.parts == nil {
+		d.parts = map[uint32]part{1: {}}
 	}
 	for name := range s.Tables {
 		b.doubts[name] = &d
@@ -51,6 +51,8 @@ func TestWhatAStreakProves(t *testing.T) {
 	replace := func(key, from, to string) func(state.Values) {
 		return func(v state.Values) { v[key] = bytes.Replace(v[key], []byte(from), []byte(to), 1) }
 	}
+	only := func(p part) doubts { return doubts{parts: map[uint32]part{1: p}} }
+	whole := replace("shop/s/streak/1", "[100]", "[0]")
 	settle := func(v state.Values) { v["shop/s/settled/1"] = []byte(storedSettlement) }
 	for name, c := range map[string]struct {
 		stored  func(state.Values)
@@ -60,24 +62,31 @@ func TestWhatAStreakProves(t *testing.T) {
 		doubts  doubts
 		want    string
 	}{
-		"unbroken":                        {want: "uddw"},
-		"an earlier version has gone on":  {stored: replace("shop/s", `,"streak":"A"`, ""), want: "uduu"},
-		"another dead-letter topic":       {stored: replace("shop/s/streak/1", "dead-letters", "old"), want: "uuuu"},
-		"unreadable":                      {stored: replace("shop/s/streak/1", "[100]", "[100,7]"), want: "uuuu"},
-		"a gap":                           {then: (*Streak).Break, want: "uddu"},
-		"a skipped transaction":           {then: func(s *Streak) { s.Skipped(550) }, want: "uddu"},
-		"a recovered gap":                 {then: func(s *Streak) { s.Break(); s.Recovered(500, "700:700:", true, 0) }, want: "uddd"},
-		"brokers have lost records":       {then: func(s *Streak) { s.Forget(250) }, want: "uduu"},
-		"restored":                        {end: 0x3000, want: "uuuu"},
-		"a promotion that loses WAL":      {history: "1\t0/3000\tx", want: "udww"},
-		"and the slot":                    {history: "1\t0/3000\tx", then: (*Streak).Break, want: "uduu"},
-		"a promotion that loses nothing":  {history: "1\t0/6000\tx", want: "uddw"},
-		"settled":                         {stored: settle, want: "dudw"},
-		"settled before a break":          {stored: func(v state.Values) { settle(v); replace("shop/s/settled/1", `"A"`, `"B"`)(v) }, want: "uddw"},
-		"an unsent row may be updated":    {doubts: doubts{updated: true}, want: "uuuu"},
-		"updates where none was left out": {stored: replace("shop/s/streak/1", "[100]", "[0]"), doubts: doubts{updated: true}, want: "dddw"},
-		"a rewritten table":               {doubts: doubts{rewritten: []uint32{400}}, want: "uduw"},
-		"a partition attached with rows":  {doubts: doubts{attached: map[uint32]uint64{1: 300}}, want: "uudw"},
+		"unbroken":                          {want: "uddw"},
+		"an earlier version has gone on":    {stored: replace("shop/s", `,"streak":"A"`, ""), want: "uduu"},
+		"another dead-letter topic":         {stored: replace("shop/s/streak/1", "dead-letters", "old"), want: "uuuu"},
+		"unreadable":                        {stored: replace("shop/s/streak/1", "[100]", "[100,7]"), want: "uuuu"},
+		"a gap":                             {then: (*Streak).Break, want: "uddu"},
+		"a skipped transaction":             {then: func(s *Streak) { s.Skipped(550) }, want: "uddu"},
+		"a recovered gap":                   {then: func(s *Streak) { s.Break(); s.Recovered(500, "700:700:", true, 0) }, want: "uddd"},
+		"brokers have lost records":         {then: func(s *Streak) { s.Forget(250) }, want: "uduu"},
+		"restored":                          {end: 0x3000, want: "uuuu"},
+		"a promotion that loses WAL":        {history: "1\t0/3000\tx", want: "udww"},
+		"and the slot":                      {history: "1\t0/3000\tx", then: (*Streak).Break, want: "uduu"},
+		"a promotion that loses nothing":    {history: "1\t0/6000\tx", want: "uddw"},
+		"settled":                           {stored: settle, want: "dudw"},
+		"settled before a break":            {stored: func(v state.Values) { settle(v); replace("shop/s/settled/1", `"A"`, `"B"`)(v) }, want: "uddw"},
+		"an unsent row may be updated":      {doubts: only(part{Updated: true}), want: "uuuu"},
+		"updates where none was left out":   {stored: whole, doubts: only(part{Updated: true}), want: "dddw"},
+		"a rewritten table":                 {doubts: only(part{Rewritten: change{400, 410}}), want: "uuuw"},
+		"a rewrite where none was left out": {stored: whole, doubts: only(part{Rewritten: change{400, 410}}), want: "dddw"},
+		"a rewrite before a settlement":     {stored: settle, doubts: only(part{Rewritten: change{400, 700}}), want: "dudw"},
+		"attached before a settlement":      {stored: settle, doubts: only(part{Added: change{400, 700}}), want: "dudw"},
+		"attached after a settlement":       {stored: settle, doubts: only(part{Added: change{460, 470}}), want: "uuuw"},
+		"attached rows are updated":         {stored: whole, doubts: only(part{Added: change{100, 110}, Updated: true}), want: "uuuu"},
+		"attached rows are rewritten":       {stored: whole, doubts: only(part{Added: change{100, 110}, Rewritten: change{400, 410}}), want: "uuuw"},
+		"the walsender ignores a partition": {stored: settle, doubts: only(part{Added: change{400, forever}}), want: "uuuu"},
+		"a partition attached with rows":    {doubts: only(part{Added: change{300, 310}}), want: "uudw"},
 	} {
 		values, server := stored(), checkpoint.ServerState{SystemID: "7", WALEnd: cmp.Or(c.end, 0x9000)}
 		if c.stored != nil {

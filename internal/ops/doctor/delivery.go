@@ -57,11 +57,17 @@ func (p *postgres) checkBook(ctx context.Context) {
 		p.add(Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle(p.wiring))
 		return
 	}
-	var unproven []string
+	var unproven, added []string
 	for _, t := range p.wiring.Database.Outbox {
-		if polled := book.Class(t.Table) != ""; polled && book.Doubts(t.Table) || !polled && !book.Whole(t.Table) {
+		if parts := book.Added(t.Table); len(parts) > 0 {
+			added = append(added, parts...)
+		} else if polled := book.Class(t.Table) != ""; polled && book.Doubts(t.Table) || !polled && !book.Whole(t.Table) {
 			unproven = append(unproven, t.Table)
 		}
+	}
+	if len(added) > 0 {
+		p.add(Warning, "delivery", some(added)+" "+delivery.WhyAdded,
+			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(p.wiring))
 	}
 	if len(unproven) > 0 {
 		p.add(Note, "delivery", "unknown for rows from before an upgrade, a gap or the publication of "+some(unproven),

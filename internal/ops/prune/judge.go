@@ -107,7 +107,10 @@ func (j *judge) holdKeys(ctx context.Context, o wiring.Options, tables []*pruned
 	}
 	j.held = spill.NewTable(hashBytes, hashBytes)
 	for _, t := range tables {
-		err := t.transact(ctx, func(pgx.Tx) error {
+		err := t.transact(ctx, func(tx pgx.Tx) error {
+			if _, err := tx.Exec(ctx, "lock table "+t.name+" in access share mode"); err != nil { // a snapshot from before a rewrite would see no rows
+				return err
+			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
 				if r.state != delivery.Unknown {
 					return nil
@@ -116,7 +119,7 @@ func (j *judge) holdKeys(ctx context.Context, o wiring.Options, tables []*pruned
 			})
 		})
 		if err != nil {
-			return t.explain(err)
+			return t.explain(ctx, err)
 		}
 	}
 	return nil

@@ -182,7 +182,7 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 		if failed == nil || t.deleted > 0 || t.dropped > 0 {
 			o.Say(t.summary() + t.kept.summary(o.Options))
 		}
-		err = errors.Join(err, t.explain(failed))
+		err = errors.Join(err, t.explain(ctx, failed))
 		if conn.IsClosed() || ctx.Err() != nil {
 			break
 		}

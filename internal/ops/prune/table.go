@@ -215,7 +215,7 @@ func (t *pruned) summary() string {
 }
 
 // explain adds to an error of Postgres what the user can do about it.
-func (t *pruned) explain(err error) error {
+func (t *pruned) explain(ctx context.Context, err error) error {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err
@@ -223,11 +223,28 @@ func (t *pruned) explain(err error) error {
 	next := "correct that, and run `walferry prune` again"
 	switch refused.Code {
 	case "42501": // insufficient privilege
-		next = "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
+		next = t.missingRight(ctx)
 	case "42703", "42883": // undefined column or operator
 		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
 	case replication.LockNotAvailable:
 		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
 	}
 	return hint.Errorf(next, "prune table %s: %v", t.name, replication.Redact(refused))
+}
+
+// missingRight says how the role gets access to all rows. Postgres has one code for a missing privilege and for row-level security.
+func (t *pruned) missingRight(ctx context.Context) string {
+	var role, hidden string
+	var forced bool
+	err := t.conn.QueryRow(ctx, `/* walferry:hidden */ select current_user::text, c.oid::regclass::text, relforcerowsecurity from pg_catalog.pg_class c
+		where (c.oid = $1::regclass or c.oid in (select relid from pg_partition_tree($1::regclass))) and row_security_active(c.oid)
+		order by relforcerowsecurity desc limit 1`, t.name).Scan(&role, &hidden, &forced)
+	bypass := "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS"
+	switch {
+	case err != nil:
+		return "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
+	case forced:
+		return "row-level security applies even to the owner of " + hidden + ": " + bypass + ", or ALTER TABLE " + hidden + " NO FORCE ROW LEVEL SECURITY and prune as its owner"
+	}
+	return "row-level security would hide rows of " + hidden + ": " + bypass + ", or pass the table's owner with --admin-dsn"
 }

@@ -29,6 +29,7 @@ func TestPruneKeepsTheRowsOfAnAttachedPartition(t *testing.T) {
 	d.Stream()
 	d.Exec("CREATE TABLE c.old " + world.DeskTable + "; INSERT INTO c.old VALUES (1, 'k', 1)")
 	d.Exec("ALTER TABLE c.outbox ATTACH PARTITION c.old FOR VALUES FROM (MINVALUE) TO ('" + dateOf(20) + "')")
+	awaitLog(d, added) // all that the partition has until then is in doubt
 	d.Write("c", "2, 'k', 2")
 	d.PruneUntil("c", "1")
 	d.PruneUntil("c", "", "reconcile --repair")
