@@ -46,10 +46,10 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 		return n, err
 	}
 	stubs, err := q.indexStubs(ctx)
-	defer stubs.Close()
 	if err != nil {
 		return n, err
 	}
+	defer stubs.Close()
 	end, n, err := q.replacedUntil(ctx, stubs)
 	if err != nil || end == 0 {
 		return n, err
@@ -75,16 +75,21 @@ func (q Letters) readFirst(ctx context.Context, visit func(*kgo.Record) error) e
 	})
 }
 
-// indexStubs returns the offsets of the stubs of all databases, by name. Close the table also after an error.
+// indexStubs returns the offsets of the stubs of all databases, by name.
 func (q Letters) indexStubs(ctx context.Context) (*spill.Table, error) {
 	stubs := spill.NewTable(len(name{})+8, len(name{}))
-	return stubs, q.readFirst(ctx, func(r *kgo.Record) error {
+	err := q.readFirst(ctx, func(r *kgo.Record) error {
 		if !isStub(r) {
 			return nil
 		}
 		of := nameOf(r)
 		return stubs.Add(of[:], binary.BigEndian.AppendUint64(nil, ^uint64(r.Offset))) // the last sorts first
 	})
+	if err != nil {
+		stubs.Close()
+		return nil, err
+	}
+	return stubs, nil
 }
 
 // lastStub returns the offset of the last stub of the letter that r belongs to, or -1.
@@ -100,10 +105,10 @@ func lastStub(stubs *spill.Table, r *kgo.Record) (int64, error) {
 // addStubs appends a stub for each closed letter that has none.
 func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*state.Letter) []byte) error {
 	stubs, err := q.indexStubs(ctx)
-	defer stubs.Close()
 	if err != nil {
 		return err
 	}
+	defer stubs.Close()
 	sent := kgo.AbortingFirstErrPromise(client)
 	err = q.Scan(ctx, func(l *state.Letter) error {
 		if l.Outcome == state.Open {
