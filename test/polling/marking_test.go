@@ -42,7 +42,8 @@ func TestMarkThatKeepsFailingStops(t *testing.T) {
 		"skipped":          {byStatus, trigger("BEFORE UPDATE", "RETURN NULL"), pending, named},
 		"undone at commit": {byStatus, trigger("DEFERRED UPDATE", undo), pending, named},
 		"undone in a subtransaction without an index": {
-			byStatus, "ALTER TABLE outbox DROP CONSTRAINT outbox_pkey;" + trigger("AFTER UPDATE", undo+"; EXCEPTION WHEN division_by_zero THEN RETURN NULL"), pending, named,
+			byStatus, "ALTER TABLE outbox DROP CONSTRAINT outbox_pkey;" +
+				trigger("AFTER UPDATE", undo+"; EXCEPTION WHEN division_by_zero THEN RETURN NULL"), pending, named,
 		},
 		"soft delete":    {byDelete, trigger("BEFORE DELETE", hide+"; RETURN NULL"), pending, named},
 		"inserted again": {byDelete, trigger("AFTER DELETE", "INSERT INTO outbox OVERRIDING SYSTEM VALUE SELECT OLD.*; RETURN NULL"), pending, named},

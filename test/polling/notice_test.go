@@ -58,8 +58,8 @@ func TestIgnoredRowsAreReported(t *testing.T) {
 			p := w.setUp(plain + "progress: {by: status}").run()
 
 			// None of these count: an old row that changes, a row that becomes pending in a second step, and rows that change after their marks.
-			w.Exec("UPDATE outbox SET status = 'archived' WHERE id = 5000; INSERT INTO outbox (payload, status) VALUES ('1', 'pending'), ('2', 'draft')")
-			w.Exec("UPDATE outbox SET status = 'pending' WHERE payload = '2'")
+			service := w.session("UPDATE outbox SET status = 'archived' WHERE id = 5000; INSERT INTO outbox (payload, status) VALUES ('1', 'pending'), ('2', 'draft')")
+			service.do("UPDATE outbox SET status = 'pending' WHERE payload = '2'")
 			w.AwaitQuery("2", "SELECT count(*) FROM outbox WHERE id > 5000 AND status = 'sent'")
 			w.Exec("UPDATE outbox SET status = 'confirmed' WHERE id > 5000")
 

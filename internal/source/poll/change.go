@@ -160,7 +160,8 @@ func (t *Table) checkWhereChanged(ctx context.Context, conn *pgx.Conn, p Place) 
 		reason = fmt.Sprintf("progress.where of table %s was %q: of the rows that are not sent, %s would be published now, and %s would be held back",
 			t.SQLName(), p.Way.Where, due, held)
 	}
-	return &GapError{Reason: reason, Hint: "put the former progress.where back, or mark or delete the rows that must not be published. If the change is right, " + acceptGap}, nil
+	const cure = "put the former progress.where back, or mark or delete the rows that must not be published. If the change is right, "
+	return &GapError{Reason: reason, Hint: cure + acceptGap}, nil
 }
 
 // checkLeft looks for pending rows in the tables that the last configuration had, and this one has not.
