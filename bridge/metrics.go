@@ -53,8 +53,8 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		deadLetters:     counter("dead_letters_total", "Events that became dead letters.", "database"),
 		lost:            counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
 		updated:         counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
-		ignoredRows:     counter("rows_ignored_total", "New rows of a polled table that are neither pending nor marked by walferry. Under load it is a sample.", "database"),
-		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer has changed or deleted between their read and their mark.", "database"),
+		ignoredRows:     counter("rows_ignored_total", "New polled rows that are neither pending nor marked by walferry; a sample under load.", "database"),
+		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer has changed before their mark.", "database"),
 		ignoredMessages: counter("messages_ignored_total", "Logical messages that look like events, but are not transactional or have a prefix that is not configured.", "database"),
 	}
 	m.vectors = vectors
