@@ -119,13 +119,13 @@ func TestAbridge(t *testing.T) {
 		"relation": relation(outboxOID, "outbox", jsonbOID),
 		"prefix":   pgoutput.AppendMessage(nil, true, 1, "outbox"+long, []byte("{}")), "short prefix": pgoutput.AppendMessage(nil, true, 1, "outbo", []byte(long)),
 		"no prefix": pgoutput.AppendMessage(nil, true, 1, "", []byte(long)), "not transactional": pgoutput.AppendMessage(nil, false, 1, "outbox", []byte(long)),
-		"a large one with another prefix": pgoutput.AppendMessage(nil, true, 1, "other", []byte(strings.Repeat(long, 5))),
-		"not transactional, other":        pgoutput.AppendMessage(nil, false, 1, "other", []byte(long)),
-		"payload first":                   message(`{"payload":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k"}`),
-		"nested payload":                  message(`{"payload":{"a":["` + long + `"]},"id":"i","aggregatetype":"order","aggregateid":"k"}`),
-		"a large stranger":                message(`{"x":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k","payload":1}`),
-		"escapes":                         message(`{"payload":"` + strings.Repeat(`\ud83d\ude00\u00e4\n`, 50) + `","id":"` + strings.Repeat(`\"`, 99) + `","aggregatetype":"order","aggregateid":"k"}`),
-		"large, then small":               message(`{"id":"` + long + `","id":1,"aggregatetype":"order","aggregateid":"k","payload":"` + long + `","payload":2}`),
+		"large, other":             pgoutput.AppendMessage(nil, true, 1, "other", []byte(strings.Repeat(long, 5))),
+		"not transactional, other": pgoutput.AppendMessage(nil, false, 1, "other", []byte(long)),
+		"payload first":            message(`{"payload":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k"}`),
+		"nested payload":           message(`{"payload":{"a":["` + long + `"]},"id":"i","aggregatetype":"order","aggregateid":"k"}`),
+		"a large stranger":         message(`{"x":"` + long + `","id":"i","aggregatetype":"order","aggregateid":"k","payload":1}`),
+		"escapes":                  message(`{"payload":"` + strings.Repeat(`\ud83d\ude00\u00e4\n`, 50) + `","id":"` + strings.Repeat(`\"`, 99) + `","aggregatetype":"order","aggregateid":"k"}`),
+		"large, then small":        message(`{"id":"` + long + `","id":1,"aggregatetype":"order","aggregateid":"k","payload":"` + long + `","payload":2}`),
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(20) {

@@ -52,6 +52,7 @@ func wantIgnored(s *site.Site, p *site.Process, count string) {
 
 func TestIgnoredMessagesAreReported(t *testing.T) {
 	t.Parallel()
+	large := `{"id": "0199c2b0-7c2e-7000-8000-000000000001", "payload": "` + strings.Repeat("x", 2<<20) + `"}`
 	for name, test := range map[string]struct {
 		options, prefix, content string
 		transactional            bool
@@ -61,7 +62,7 @@ func TestIgnoredMessagesAreReported(t *testing.T) {
 		"another prefix":    {"messages: {prefix: outbox}", "outbxo", eventMessage, true, `with the prefix "outbxo"`},
 		"not transactional": {"messages: {prefix: outbox}", "outbox", eventMessage, false, "pass true as the first argument"},
 		"both mistakes":     {"", "outbox", eventMessage, false, "pass true as the first argument"},
-		"large": {"messages: {prefix: outbox}", "orders", `{"id": "0199c2b0-7c2e-7000-8000-000000000001", "payload": "` + strings.Repeat("x", 2<<20) + `"}`, true, `"orders"`},
+		"large":             {"messages: {prefix: outbox}", "orders", large, true, `"orders"`},
 		"other members": {
 			"messages: {prefix: outbox, columns: {aggregateid: key, payload: body}}", "orders", `{"key": "42", "body": "private"}`, true, `with the prefix "orders"`,
 		},
