@@ -12,7 +12,7 @@ import (
 )
 
 // rewrittenState is the SQLSTATE with which the statement of Lock fails.
-const rewrittenState = "WF002"
+const rewrittenState = "WF003"
 
 // Lock returns the statement that must precede each read of outbox rows in a transaction.
 //
