@@ -90,10 +90,10 @@ func TestRewritesDuringABacklog(t *testing.T) {
 		w.setUp(way.keys)
 		w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'placed', n::text::json FROM generate_series(1, $1) n", *rewriteRows)
 		p, migrations, rewrites := w.run(), w.session("SELECT"), 0
-		for next, seen := time.Now(), -1; seen < *rewriteRows; {
+		every := time.Tick(2 * time.Second)
+		for seen := -1; seen < *rewriteRows; rewrites++ {
 			migrations.do("BEGIN;" + rewrite + "SELECT pg_sleep(0.1); COMMIT")
-			rewrites, next = rewrites+1, next.Add(2*time.Second)
-			time.Sleep(time.Until(next))
+			<-every
 			before := seen
 			site.Await(t, "more events", func() error {
 				if seen = len(firstDeliveries(w.values())); seen == before {

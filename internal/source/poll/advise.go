@@ -74,7 +74,7 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 			"set outbox.order_column to a column from a sequence, or else to a time")
 	}
 	if !t.Progress.Marks() && !t.StampsAll {
-		found.Add(finding.Warning, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",
+		found.Add(finding.Note, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",
 			"a row that such a session inserts with an old value in "+t.Progress.Column+" is not published",
 			t.StampSQL(), "then `walferry reconcile --repair` publishes such rows")
 	}
