@@ -114,6 +114,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 	// These have dice of their own, so the other steps stay as they are.
 	if migrates {
 		p.addRewrites()
+		p.addAttaches()
 	}
 	p.addRecreations()
 	p.addHolds()

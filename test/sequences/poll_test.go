@@ -16,7 +16,7 @@ type poll struct {
 	w           *world
 	by          string
 	definitions string // of columns
-	pending     string // the condition for a row of t that is not delivered
+	pending     string // the condition for a row that is not delivered; outbox and attached are the name and that field of its table
 	switching   bool   // switch-to-wal fails if its lease expires, which a short one does on a busy machine
 }
 
@@ -26,8 +26,7 @@ func pollSources() map[string]func(*world) source {
 	for _, way := range []poll{
 		{
 			by: "snapshot", definitions: ", xid xid8 not null default pg_current_xact_id(), seq bigserial unique",
-			pending: `pg_visible_in_snapshot(xid, (select (progress -> coalesce(pg_partition_root(t.tableoid), t.tableoid::regclass)::text ->> 'done')::pg_snapshot
-				from walferry_poll.pollers)) is not true`,
+			pending: `pg_visible_in_snapshot(greatest(xid, attached), (select (progress -> outbox ->> 'done')::pg_snapshot from walferry_poll.pollers)) is not true`,
 		},
 		{by: "status", definitions: ", status text not null default 'pending'", pending: "status = 'pending'"},
 		{by: "boolean", definitions: ", sent boolean", pending: "sent is not true"},
@@ -69,7 +68,8 @@ func (s *poll) configure(database object) {
 
 func (s *poll) confirmed() bool {
 	return !slices.ContainsFunc(s.w.tables, func(t *table) bool {
-		return query[bool](s.w, "select exists (select from "+t.name+" t where "+s.pending+")")
+		return query[bool](s.w, "select exists (select from "+t.name+", (values ($1::text, $2::text::xid8)) v(outbox, attached) where "+s.pending+")",
+			t.name, strconv.FormatInt(t.attached, 10))
 	})
 }
 

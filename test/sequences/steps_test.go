@@ -46,6 +46,7 @@ func (w *world) do(s step) {
 		"replace-table":  func() { w.replaceTable(t, s.rows) },
 		"forget-table":   func() { w.forgetTable(t, s.rows) },
 		"rewrite-table":  func() { w.rewriteTable(t, s, variant) },
+		"attach":         func() { w.attach(t, s.rows, variant) },
 		"recreate-topic": func() { w.recreateTopic(t, variant == "running", s.pick) },
 		"hold-back":      func() { w.holdBack(t, s, variant) },
 		"find":           func() { w.find(s.pick) },

@@ -16,6 +16,7 @@ type table struct {
 	names        []string // all that it has had; the model knows the first
 	partitionKey string   // "" if it has no partitions
 	staging      string   // the table that gets its rows instead
+	attached     int64    // the transaction of the last ATTACH PARTITION with rows
 	unique       bool     // in other columns than id, so that cannot be its partition key
 	ids          int
 	known        bool // walferry has started with it, and so must notice if it leaves the publication

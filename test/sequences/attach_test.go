@@ -1,0 +1,60 @@
+package sequences
+
+import (
+	"fmt"
+	"math/rand/v2"
+)
+
+// addAttaches gives some seeds partitioned tables, and steps that attach a partition with rows.
+func (p *plan) addAttaches() {
+	d := dice{rand.New(rand.NewPCG(p.seed, 3))}
+	if p.options[partitions] = d.chance(either(p.source == "poll-snapshot", 80, 40)); !p.options[partitions] {
+		return
+	}
+	for range 1 + d.IntN(2) {
+		at := p.place(d)
+		if d.chance(60) {
+			p.insert(at, d.step(0, "prune"))
+		}
+		p.insert(at, d.step(0, "attach/"+oneOf(d, "same-transaction", "savepoint", "savepoint", "earlier-transaction", "earlier-transaction")))
+	}
+	if p.source == "poll-snapshot" { // before any switch: these rows have a transaction ID that polling has passed
+		p.insert(2, d.step(0, "attach/earlier-transaction"))
+	}
+}
+
+// attach fills a new table, and makes it a partition of t. The slot never has these rows. Polling must find them.
+func (w *world) attach(t *table, rows []row, written string) {
+	if t.partitionKey == "" {
+		return
+	}
+	name := fmt.Sprint(t.schema(), ".attached", len(w.done))
+	var events []int
+	fill := func() {
+		w.exec("create table " + name + " (like " + t.name + " including all)")
+		w.exec(either(written == "savepoint", "savepoint s", ""))
+		t.staging = name
+		events = w.insert(t, rows, true)
+		t.staging = ""
+		w.exec(either(written == "savepoint", "release s", ""))
+	}
+	if written == "earlier-transaction" {
+		w.transaction(fill)
+		w.staged = name
+		w.transaction(func() { w.insert(t, []row{{topic: "a", key: "between"}}, false) })
+		w.settle() // a bridge that runs is now past the transaction of the rows
+		w.staged, fill = "", func() {}
+	}
+	w.transaction(func() {
+		fill()
+		bounds := query[string](w, fmt.Sprintf("select format('from (%%s) to (%%s)', min(%s), max(%[1]s) + 1) from %s", t.partitionKey, name))
+		w.exec("alter table " + t.name + " attach partition " + name + " for values " + bounds)
+		t.attached = query[int64](w, "select txid_current()")
+	})
+	w.tally["rows attached"] += len(events)
+	if w.polls() {
+		w.model.Reveal(events)
+	} else {
+		w.unsent = append(w.unsent, events...)
+	}
+}
