@@ -52,10 +52,15 @@ func (w *world) retypeColumn(t *table, rows []row) {
 	if w.options[compacted] {
 		return
 	}
-	w.model.Rewritten = true
+	w.noteRewrite()
 	w.migrate(t, rows, func() {
 		w.exec("alter table " + t.name + " alter n type int; alter table " + t.name + " alter n type bigint")
 	})
+}
+
+// noteRewrite tells the model of a rewrite. That of a partition makes its rows unknown: see docs/delivery.md.
+func (w *world) noteRewrite() {
+	w.model.Rewritten, w.model.Unrecorded = true, w.model.Unrecorded || w.options[partitions]
 }
 
 // deleteDiscarded follows the page: after a rewrite and a rename or partitioning, the row of a discarded event looks like a new write.

@@ -41,7 +41,8 @@ func natsBrokers(t *testing.T) func(*world) broker {
 }
 
 func (j *jetStream) createStream() {
-	stream, err := j.client.CreateStream(j.w.ctx, jetstream.StreamConfig{Name: j.w.name, Subjects: []string{j.w.name + ".events.>"}, Discard: jetstream.DiscardNew})
+	config := jetstream.StreamConfig{Name: j.w.name, Subjects: []string{j.w.name + ".events.>"}, Discard: jetstream.DiscardNew}
+	stream, err := j.client.CreateStream(j.w.ctx, config)
 	j.w.check(err)
 	j.stream, j.last = stream, 0
 }

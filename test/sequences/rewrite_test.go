@@ -37,7 +37,8 @@ func (w *world) rewriteTable(t *table, s step, reader string) {
 		do()
 		w.rewriting = nil // do may have skipped the command
 	}
-	w.model.Rewritten, w.unordered = true, true
+	w.noteRewrite()
+	w.unordered = true
 	w.writeConfig()
 	switch reader {
 	case "poller":

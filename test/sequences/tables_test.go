@@ -31,7 +31,8 @@ func (w *world) createTable() *table {
 		partitioning = " partition by range (" + t.partitionKey + "); create table " + schema + ".rest partition of " + t.name + " default"
 	}
 	w.exec("create schema " + schema + "; create table " + t.name + ` (id bigint not null, n bigint not null, aggregatetype text, aggregateid text,
-		type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours'` + w.source.columns() + keys + ")" + partitioning)
+		type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours'` +
+		w.source.columns() + keys + ")" + partitioning)
 	if w.options[tenantHeader] {
 		w.addTenantColumn(t)
 	}

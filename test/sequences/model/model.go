@@ -91,6 +91,7 @@ type Model struct {
 	Deletes      bool // a row is deleted as soon as it is delivered, or its dead letter has its columns
 	Reconfigured bool // rows may now make other records than they did
 	Rewritten    bool // ALTER TABLE has erased the order of some rows
+	Unrecorded   bool // walferry has had to withdraw its record of what it has delivered
 
 	events     []*Event
 	last       map[key]int // the event of a key's last record
@@ -130,6 +131,7 @@ func (m *Model) Hold(n int, held bool) { m.events[n-1].held, m.events[n-1].Hidde
 
 // Lose notes that these topics have lost all their records. It returns the events that only their rows can bring back, and hides them.
 func (m *Model) Lose(topics []string) (events []int) {
+	m.Unrecorded = true
 	for _, e := range m.events { // in their order, so that the newer values still count as delivered
 		if !slices.Contains(topics, e.Topic) {
 			continue

@@ -80,12 +80,13 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	if o.Paused && r.Path == Stream {
 		m.violate(Unpaused, "%s was published during a pause", e)
 	}
-	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse, or with the table's new name. A repair may not.
+	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse, or with the table's new name.
+	// A repair may do so only if the delivery is no longer recorded.
 	form := ""
 	if r.Reference && r.Value != nil {
 		form = *r.Value
 	}
-	visible := slices.Contains(e.forms, form) || e.forms != nil && o.Verdict != nil
+	visible := slices.Contains(e.forms, form) || e.forms != nil && o.Verdict != nil && !m.Unrecorded
 	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted {
 		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
 	}

@@ -70,6 +70,8 @@ func TestRules(t *testing.T) {
 		{"recovered twice", Model{Readable: true}, seen{both, {Records: records(Table, 1)}}, []string{Repeated}},
 		{"recovered in another form", Model{Readable: true}, seen{{Records: changed(1, reference)}, {Records: records(Table, 1)}}, nil},
 		{"repaired in another form", Model{Readable: true}, seen{{Records: changed(1, reference)}, {Records: records(Table, 1), Verdict: differ}}, []string{Repeated}},
+		{"repaired without a record of delivery", Model{Readable: true, Unrecorded: true},
+			seen{{Records: changed(1, reference)}, {Records: records(Table, 1), Verdict: differ}}, nil},
 		{"reference", plain, seen{{Records: changed(1, reference)}}, nil},
 		{"reference to no row", plain, seen{{Rows: second}, {Records: changed(1, reference)}}, []string{Pruned, Dangling}},
 		{"letter pruned", plain, seen{letter, {Letters: first, Rows: []int{}}}, []string{Pruned}},
