@@ -54,7 +54,9 @@ func runAsProcesses(t *testing.T, profiles ...string) {
 	var file struct{ Services map[string]service }
 	p.Check(yaml.Unmarshal([]byte(p.read(filepath.Join(root, "docker-compose.yml"))), &file))
 	p.services = file.Services
-	maps.DeleteFunc(p.services, func(_ string, s service) bool { return len(s.Profiles) > 0 && !slices.Contains(profiles, s.Profiles[0]) })
+	maps.DeleteFunc(p.services, func(_ string, s service) bool {
+		return len(s.Profiles) > 0 && !slices.Contains(profiles, s.Profiles[0])
+	})
 	p.binaries = map[string]string{"walferry": site.Binary(t), "demo": filepath.Join(p.Dir, "walferry-demo")}
 	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", p.binaries["demo"], root+"/cmd/walferry-demo")
 	if output, err := build.CombinedOutput(); err != nil {
