@@ -22,6 +22,8 @@ type Loss struct {
 type Identity struct {
 	Name string `json:"name"` // as in Audited.Ends
 	ID   string `json:"id"`
+	// Hidden is set in a settled loss if the broker did not tell whether the topic was gone. A deletion that shows later is another loss.
+	Hidden bool `json:"hidden,omitempty"`
 }
 
 // Deleted is the ID of a topic that does not exist.

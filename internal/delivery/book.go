@@ -29,7 +29,7 @@ type Book struct {
 	// shapes has, by schema.table, which of the configured columns its dead letters have: a byte for each, 1 or 0. A column may be newer than a letter.
 	shapes map[string][][]byte
 
-	topics []broker.Identity // have acknowledged events, and still exist
+	topics []broker.Identity // have acknowledged events, and may still exist
 	lost   []broker.Identity // have acknowledged events, and are gone since the last Settlement
 
 	unproven bool // dead letters have expired, or a topic is lost: it is not known which rows that concerns
@@ -79,10 +79,12 @@ func (b *Book) trust(ctx context.Context, o wiring.Options) error {
 		return err
 	}
 	used := without(usedTopics(o, b.streak.values), b.streak.Lost)
-	if b.lost, _, err = missing(ctx, o, used); err != nil {
+	gone, err := missing(ctx, o, used)
+	if err != nil {
 		return err
 	}
-	b.topics, b.unproven = without(used, b.lost), expired != b.streak.Expired || len(b.lost) > 0
+	b.lost = without(gone, b.streak.Lost)
+	b.topics, b.unproven = without(used, gone), expired != b.streak.Expired || len(b.lost) > 0
 	if b.unproven || o.Database.Polls() {
 		return nil
 	}

@@ -89,14 +89,14 @@ func usedTopics(o wiring.Options, values state.Values) []broker.Identity {
 	return slices.Compact(topics)
 }
 
-// missing returns the topics that the broker does not show. It also returns the present ID of each name of which the broker tells.
-func missing(ctx context.Context, o wiring.Options, topics []broker.Identity) ([]broker.Identity, map[string]string, error) {
+// missing returns the topics that the broker does not show. Those of which it does not tell are Hidden.
+func missing(ctx context.Context, o wiring.Options, topics []broker.Identity) (gone []broker.Identity, _ error) {
 	if len(topics) == 0 {
-		return nil, nil, nil
+		return nil, nil
 	}
 	reader, err := wiring.NewReader(ctx, o, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer reader.Close()
 	var names []string
@@ -106,9 +106,15 @@ func missing(ctx context.Context, o wiring.Options, topics []broker.Identity) ([
 	slices.Sort(names)
 	now, err := reader.IDs(ctx, slices.Compact(names))
 	if err != nil {
-		return nil, nil, fmt.Errorf("check that the topics of delivered events still exist: %w", err)
+		return nil, fmt.Errorf("check that the topics of delivered events still exist: %w", err)
 	}
-	return slices.DeleteFunc(slices.Clone(topics), func(t broker.Identity) bool { return now[t.Name] == t.ID }), now, nil
+	for _, t := range topics {
+		if id := now[t.Name]; id != t.ID {
+			t.Hidden = id == ""
+			gone = append(gone, t)
+		}
+	}
+	return gone, nil
 }
 
 func without(topics, others []broker.Identity) []broker.Identity {
@@ -125,8 +131,7 @@ func LostTopics(ctx context.Context, o wiring.Options) ([]broker.Identity, error
 	if err != nil {
 		return nil, err
 	}
-	lost, _, err := missing(ctx, o, usedTopics(o, values))
-	return lost, err
+	return missing(ctx, o, usedTopics(o, values))
 }
 
 // DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor settled.
@@ -137,8 +142,8 @@ func DeletedTopics(ctx context.Context, o wiring.Options, values state.Values) (
 	)
 	key := o.CheckpointKey()
 	_, _ = json.Unmarshal(values[key+streakKey], &r), json.Unmarshal(values[key+settledKey], &s) // if one is unreadable, it settles nothing
-	lost, now, err := missing(ctx, o, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
-	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return now[t.Name] == "" }), err
+	lost, err := missing(ctx, o, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
+	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
 // WhyLost says that the topic of delivered events is gone, or returns "". Until a command has settled that, no row counts as delivered.
@@ -146,7 +151,10 @@ func (b *Book) WhyLost() string {
 	if len(b.lost) == 0 {
 		return ""
 	}
-	return Title(b.lost[0]) + " was deleted after it had acknowledged events, or walferry may not see it any more"
+	if b.lost[0].Hidden {
+		return "walferry may not describe " + Title(b.lost[0]) + ", which may have been deleted after it had acknowledged events"
+	}
+	return Title(b.lost[0]) + " was deleted after it had acknowledged events"
 }
 
 // HandOver passes on what b knows of topics to o, which continues with another checkpoint. s must owe each row that b does not prove. HandOver

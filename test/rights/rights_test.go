@@ -141,6 +141,11 @@ func uses() map[string]func(*shop) {
 			s.limited("prune --keep 1ms")
 			s.AwaitQuery("1", "SELECT count(*) FROM outbox")
 		},
+		"dlq purge": func(s *shop) {
+			s.Env = append(s.Env, "ALLOWED=*")
+			s.Do(0, "dlq retry")
+			s.limited("dlq purge")
+		},
 		"drop": func(s *shop) { s.limited("drop --yes"); s.AwaitQuery("0", "SELECT count(*) FROM pg_publication") },
 	}
 }
