@@ -30,6 +30,7 @@ func partsSQL() string {
 		(i.xmin = born.xmin) is true and exists (select from pg_catalog.pg_attribute a
 			where a.attrelid = relid and a.attnum > 0 and a.attinhcount > 0 and a.xmin = born.xmin and a.cmin = born.cmin and a.xmax = '0'),
 		c.relfilenode = 0 or c.relpersistence = 'p' and (c.relfilenode = relid or (toast.xmin = born.xmin and c.reltoastrelid < c.relfilenode) is true),
+		c.relfilenode not in (0, relid),
 		listed, pg_stat_get_tuples_updated(relid) > 0, born.xmin::text::bigint,
 		array(select xmin::text::bigint from pg_catalog.pg_attribute where attrelid = relid and depth = 0
 			union select toast.xmin::text::bigint where not toast.xmin = born.xmin),

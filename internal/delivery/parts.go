@@ -65,6 +65,7 @@ type sighting struct {
 	Linked, Altered   uint64 // the transactions that wrote its rows in pg_inherits and pg_class
 	Native            bool   // it was created as a partition, and never detached
 	Original          bool   // it is logged, and has the rows' first transaction IDs
+	Moved             bool   // it has another file than the one that it was created with
 	Listed            bool   // the publication names it, so Postgres refuses to make it unlogged
 	Updated           bool
 	Created           uint32   // the transaction that created it
@@ -86,7 +87,9 @@ func compare(known map[uint32]part, now []sighting) map[uint32]differences {
 		if v.Link != 0 && v.Link != p.Link && !v.Native {
 			d.attached = max(d.attached, v.Linked)
 		}
-		if seen && v.File != p.File || !seen && !v.Original {
+		// VACUUM FULL hides a SET LOGGED in the transaction that has created the part. So Original suffices only if nothing is stored about the table.
+		_, followed := known[v.Root]
+		if seen && v.File != p.File || !seen && (!v.Original || followed && v.Moved) {
 			d.rewritten = v.Altered
 		}
 		if d != (differences{}) {

@@ -38,6 +38,7 @@ func TestRowsThatAppearWithoutAnInsertAreKept(t *testing.T) {
 		{native, "ALTER TABLE c.outbox DETACH PARTITION c.p; SAVEPOINT s;" + unsent + attach},
 		{native, "ALTER TABLE c.p SET UNLOGGED;" + unsent + "ALTER TABLE c.p SET LOGGED"},
 		{strings.Replace(native, "TABLE", "UNLOGGED TABLE", 1) + unsent + "ALTER TABLE c.p SET LOGGED"},
+		{strings.Replace(native, "TABLE", "UNLOGGED TABLE", 1) + unsent + "ALTER TABLE c.p SET LOGGED; CREATE INDEX by_id ON c.p (id); CLUSTER c.p USING by_id"},
 		{"CREATE TABLE c.p (LIKE c.outbox INCLUDING ALL) PARTITION BY LIST (id); CREATE TABLE c.p_rest PARTITION OF c.p DEFAULT; SAVEPOINT s;" + unsent + attach},
 	}
 	d := partitionedDesk(t, world.Newest(t))
@@ -47,17 +48,17 @@ func TestRowsThatAppearWithoutAnInsertAreKept(t *testing.T) {
 			d.Exec("BEGIN;" + numbered.Replace(sql) + "; COMMIT")
 		}
 	}
-	d.Write("c", "7, 'k', 7")
-	d.PruneUntil("c", "1 2 3 4 5 6") // most likely before the bridge has looked
+	d.Write("c", "8, 'k', 8")
+	d.PruneUntil("c", "1 2 3 4 5 6 7") // most likely before the bridge has looked
 	for i := range ways {
 		awaitLog(d, fmt.Sprint(`"table":"c.p`, i+1))
 	}
-	d.Write("c", "8, 'p1', 8")
-	d.PruneUntil("c", "1 2 3 4 5 6")
-	d.MustHave("7 8")
+	d.Write("c", "9, 'p1', 9")
+	d.PruneUntil("c", "1 2 3 4 5 6 7")
+	d.MustHave("8 9")
 	d.Do(1, "doctor", added)
 	d.PruneUntil("c", "", "reconcile --repair")
-	d.MustHave("7 8 1 2 3 4 5 6")
+	d.MustHave("8 9 1 2 3 4 5 6 7")
 }
 
 func awaitLog(d *world.Desk, text string) {
