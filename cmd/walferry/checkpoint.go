@@ -125,7 +125,7 @@ func checkpointForgetCommand() *cobra.Command {
 		Args:    oneName, ValidArgsFunction: savedNames,
 	}
 	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, name string) error {
-		if err := wiring.CheckOwner(ctx, o); err != nil {
+		if err := wiring.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
 		}
 		err := replay.Forget(ctx, o, name)

@@ -46,7 +46,7 @@ func CheckOwner(ctx context.Context, o Options) error {
 // ownerTimeout is how long RefuseForeign waits for Postgres.
 const ownerTimeout = 5 * time.Second
 
-// RefuseForeign is CheckOwner for a command that must work while Postgres is down, and that loses nothing. It passes if Postgres cannot tell.
+// RefuseForeign is CheckOwner for a command that must work while Postgres is down, and that loses no event. It passes if Postgres cannot tell.
 func RefuseForeign(ctx context.Context, o Options) error {
 	values, err := readValues(ctx, o)
 	if err != nil {
