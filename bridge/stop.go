@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/schema"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/replication"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -76,7 +76,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 // case the slot is advanced over SQL.
 func (s *session) tellPostgres(ctx context.Context, err error) error {
 	ignored := of[*replication.ServerError](err)
-	if ignored && !wal.AdvancesSafely(&s.stream.Server) {
+	if ignored && !catchup.AdvancesSafely(&s.stream.Server) {
 		if s.keeper.Load() != nil {
 			return nil // the next session skips what the checkpoint covers
 		}

@@ -142,7 +142,7 @@ func (c *conn) close(ctx context.Context) {
 
 // open connects a scout, and checks all that a catch-up needs but slots.
 func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *replication.Server) (scout *conn, err error) {
-	if !advancesSafely(server) {
+	if !AdvancesSafely(server) {
 		return nil, hint.Errorf("install the latest minor version of Postgres "+strconv.Itoa(server.Version/10000),
 			"Postgres %d.%d can damage a slot that skips ahead", server.Version/10000, server.Version%10000)
 	}
@@ -164,8 +164,9 @@ func open(ctx context.Context, config func() (*pgx.ConnConfig, error), server *r
 	return scout, nil
 }
 
-// advancesSafely reports whether pg_replication_slot_advance keeps catalog_xmin. The same minor versions have fixed both bugs.
-func advancesSafely(server *replication.Server) bool { return !server.SkipsAddedTables() }
+// AdvancesSafely reports whether pg_replication_slot_advance keeps the catalog rows that a slot needs. Before the minor versions of May 2025, VACUUM
+// could then remove those of a transaction that was open at the new position, and the slot could not decode it.
+func AdvancesSafely(server *replication.Server) bool { return !server.SkipsAddedTables() }
 
 // Check says what a catch-up could use if no other ran. If it cannot run, the error says why, and is a *hint.Error if a person can change that.
 func (c Config) Check(ctx context.Context, server *replication.Server) (string, error) {

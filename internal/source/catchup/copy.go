@@ -99,7 +99,7 @@ func (c Config) FreeWAL(ctx context.Context, conn *pgx.Conn, name, ended string)
 		return
 	}
 	server, err := replication.ReadServer(ctx, conn)
-	if err != nil || !advancesSafely(&server) || slot.Check(server.Database) != nil {
+	if err != nil || !AdvancesSafely(&server) || slot.Check(server.Database) != nil {
 		return
 	}
 	_, err = conn.Exec(ctx, fmt.Sprintf(`/* walferry:free */ set local statement_timeout = %d; select pg_replication_slot_advance($1, $2::pg_lsn)`,

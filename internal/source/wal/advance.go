@@ -10,18 +10,15 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/replication"
 )
-
-// AdvancesSafely reports whether pg_replication_slot_advance keeps the catalog rows that a slot needs. Before the minor versions of May 2025, VACUUM
-// could then remove those of a transaction that was open at the new position, and the slot could not decode it.
-func AdvancesSafely(server *replication.Server) bool { return !server.SkipsAddedTables() }
 
 // FreeBefore makes a slot that keeps WAL for replays give up the WAL before an LSN. It may pass that LSN by one record, so never use it for the
 // slot of a bridge.
 func FreeBefore(ctx context.Context, conn *pgx.Conn, server *replication.Server, slot *replication.Slot, publication string, to event.LSN) error {
 	var undecodable error
-	if !AdvancesSafely(server) {
+	if !catchup.AdvancesSafely(server) {
 		err := twice(func() error { return discard(ctx, conn, slot, publication, to) })
 		e, refused := errors.AsType[*pgconn.PgError](err)
 		if !refused || e.Code == objectInUse {
