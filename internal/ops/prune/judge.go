@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -108,7 +109,8 @@ func (j *judge) holdKeys(ctx context.Context, o wiring.Options, tables []*pruned
 	j.held = spill.NewTable(hashBytes, hashBytes)
 	for _, t := range tables {
 		err := t.transact(ctx, func(tx pgx.Tx) error {
-			if _, err := tx.Exec(ctx, "lock table "+t.name+" in access share mode"); err != nil { // a snapshot from before a rewrite would see no rows
+			schema, name, _ := strings.Cut(t.outbox.Table, ".")
+			if _, err := tx.Exec(ctx, table.Lock(replication.Table{Schema: schema, Name: name})); err != nil {
 				return err
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
