@@ -296,6 +296,7 @@ linters:
             - "!$test"
           allow:
             - $gostd
+            - github.com/dustin/go-humanize
             - github.com/goccy/go-yaml
             - github.com/jackc/pgx/v5
             - github.com/nats-io/nkeys # the seed of a login
