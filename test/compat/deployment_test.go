@@ -118,6 +118,22 @@ func TestUpgradeOfOtherSourcesAndStores(t *testing.T) {
 	})
 }
 
+// The release passes over rows while the table is rewritten, and its progress does not say so.
+func TestUpgradeDoubtsAPolledTableThatWasRewritten(t *testing.T) {
+	t.Parallel()
+	d := newDeployment(t, "snapshot-jetstream")
+	d.ok(latest, "init")
+	d.publish(latest, "a1")
+	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 rows")
+	d.publish(latest, "a2")
+	d.exec("alter table outbox alter payload type json")
+	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows", "not known to be delivered")
+	d.publish(today, "a3")
+	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows")
+	d.ok(today, "reconcile", "--repair")
+	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 2 rows")
+}
+
 // dump is what a deployment has stored.
 type dump struct {
 	Tables  map[string][]string  // the rows as JSON

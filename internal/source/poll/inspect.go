@@ -29,6 +29,7 @@ type Catalog struct {
 	Stamped    bool // the trigger of StampSQL is enabled, also in each partition
 	StampsAll  bool // it fires whatever session_replication_role is
 	Notifies   bool // the trigger of NotifySQL is enabled
+	Migrated   bool // it or a partition has another file than at first, or a partition was attached after its creation
 	Parts      Parts
 	Columns    map[string]Column
 }
@@ -49,6 +50,8 @@ var catalogSQL = `select json_build_object('SystemID', (select system_identifier
 	'Inherited', relkind <> 'p' and exists (select from pg_inherits where inhparent = c.oid),
 	'Subscribed', exists (select from pg_subscription_rel where srrelid = c.oid),
 	'Parts', ` + partsSQL(table.Tree("c.oid")) + `,
+	'Migrated', exists (select from pg_class m where m.oid = any(` + table.Tree("c.oid") + `) and (m.relfilenode not in (0, m.oid) or m.oid <> c.oid
+		and not exists (select from pg_inherits i join pg_attribute born on born.attrelid = inhrelid and born.attnum = -1 where inhrelid = m.oid and i.xmin = born.xmin))),
 	'StampsAll', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + stampTrigger + `' and tgenabled = 'A'),
 	'Notifies', exists (select from pg_trigger where tgrelid = c.oid and tgname = '` + notifyTrigger + `' and tgenabled in ('O', 'A')),
 	'Columns', (select json_object_agg(attname, json_build_object('Number', attnum, 'Type', typname, 'Category', typcategory, 'NotNull', attnotnull, 'Unique', exists (

@@ -28,8 +28,8 @@ const lostState = "WF001"
 type Lease struct {
 	Record // as it was when the lease was taken; Writes is kept up to date
 
-	db        *Database
-	unstamped []string // the tables whose trigger has made Claim store a Doubt
+	db     *Database
+	doubts []string // why Claim has stored a Doubt
 }
 
 // Acquire takes the lease if it is free, has expired, or is that of the same holder. Otherwise it fails with ErrHeld or ErrSwitched.

@@ -130,22 +130,36 @@ func (p *Place) triggerChanged(now Parts) bool {
 	return false
 }
 
-// doubtTriggers gives r another Doubt if a trigger has changed, and returns the names of those tables. The Doubt depends only on the catalog. So a
-// command that comes before the next poller finds the same as that will store.
-func (d *Database) doubtTriggers(r *Record) (tables []string) {
+// whyDoubted says why rows that p covers may not be delivered, or returns "".
+func (t *Table) whyDoubted(p Place) string {
+	switch {
+	case t.Progress.Marks() || t.moved(p):
+	case p.triggerChanged(t.Parts):
+		return "trigger " + stampTrigger + " of table " + t.SQLName() + " was disabled or created again: " +
+			"rows that were inserted with an old transaction ID meanwhile are not published"
+	case p.Parts == nil && p.Polled && p.bySnapshot() && t.Migrated:
+		return "table " + t.SQLName() + " was rewritten or has an attached partition, and an earlier version of walferry may have passed over rows then"
+	}
+	return ""
+}
+
+// doubtParts gives r another Doubt if there are reasons, and returns those. The Doubt depends only on r and the catalog. So a command that comes
+// before the next poller finds the same as that will store.
+func (d *Database) doubtParts(r *Record) (reasons []string) {
 	hash := fnv.New64a()
 	for i := range d.Tables {
 		t := &d.Tables[i]
-		if p := r.Progress[t.Name()]; !t.Progress.Marks() && !t.moved(p) && p.triggerChanged(t.Parts) {
-			tables = append(tables, t.Name())
-			_, _ = fmt.Fprint(hash, t.Parts) // a hash has no errors
+		p := r.Progress[t.Name()]
+		if why := t.whyDoubted(p); why != "" {
+			reasons = append(reasons, why)
+			_, _ = fmt.Fprint(hash, t.Parts, p.Done) // a hash has no errors
 		}
 	}
-	if len(tables) > 0 {
+	if len(reasons) > 0 {
 		earlier, _, _ := strings.Cut(r.Doubt, "/")
 		r.Doubt = fmt.Sprintf("%s/%x", earlier, hash.Sum64())
 	}
-	return tables
+	return reasons
 }
 
 // claimParts notes the present triggers. Progress without Parts counts for the partitions that the table has now.

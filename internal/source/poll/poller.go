@@ -100,9 +100,8 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	keeps, endKeeper := context.WithCancel(ctx)
 	testifies, endWitness := context.WithCancel(finishing)
 
-	for _, name := range p.lease.unstamped {
-		p.Log.Warn().Str("table", name).Str("hint", "`walferry reconcile --repair` publishes such rows; until then, `walferry prune` keeps all rows").
-			Msg("trigger " + stampTrigger + " was disabled or created again: rows that were inserted with an old transaction ID meanwhile are not published")
+	for _, why := range p.lease.doubts {
+		p.Log.Warn().Str("hint", "`walferry reconcile --repair` publishes such rows; until then, `walferry prune` keeps all rows").Msg(why)
 	}
 	var readers, keepers, witnesses sync.WaitGroup
 	var readErr, keepErr error

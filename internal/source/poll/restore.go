@@ -78,7 +78,7 @@ func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values 
 
 func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
 	d.follow(r.Progress)
-	d.doubtTriggers(r)
+	d.doubtParts(r)
 	left, err := d.checkLeft(ctx, conn, r.Progress)
 	if err != nil {
 		return nil, err
@@ -222,7 +222,7 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 	l.db.follow(l.Progress)
 	doubt := ""
-	if l.unstamped = l.db.doubtTriggers(&l.Record); len(l.unstamped) > 0 {
+	if l.doubts = l.db.doubtParts(&l.Record); len(l.doubts) > 0 {
 		doubt = l.update("doubt = " + literal(l.Doubt))
 	}
 	progress := maps.Clone(l.Progress)
@@ -262,7 +262,7 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)
 		if err != nil {
 			return t.explain(conn, err)
 		}
-		p.Done, p.High, p.Parts = string(rows[0][0]), digits(rows[0][1]), nil
+		p.Done, p.High, p.Parts = string(rows[0][0]), digits(rows[0][1]), t.Parts
 		if rows[0][1] != nil {
 			p.Skipped = cmp.Or(p.High, 1) // 0 means that no row was skipped
 		}
