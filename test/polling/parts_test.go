@@ -3,6 +3,7 @@ package polling
 import (
 	"fmt"
 	"math"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -127,6 +128,12 @@ func TestRowsOfAReplicaSessionArePublished(t *testing.T) {
 	p.Stop()
 	w.Exec("ALTER TABLE outbox ENABLE TRIGGER walferry_xid")
 	w.Do(0, "init", "does not fire with session_replication_role = replica", "ENABLE ALWAYS TRIGGER")
+	doctor := w.Start("doctor")
+	doctor.Wait()
+	w.Exec(strings.Join(regexp.MustCompile(`(CREATE OR REPLACE|ALTER TABLE).*`).FindAllString(doctor.Stdout(), -1), "\n"))
+	if said := w.Do(0, "init"); strings.Contains(said, "session_replication_role") {
+		t.Errorf("after the SQL that doctor prints, init says %s", said)
+	}
 }
 
 func TestASubscriptionCopiesTransactionIDs(t *testing.T) {

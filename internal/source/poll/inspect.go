@@ -126,7 +126,7 @@ func (t *Table) refresh(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	if !t.Progress.Marks() && !t.Stamped {
-		return hint.Errorf("`walferry init` creates it, or: "+t.StampSQL(),
+		return hint.Errorf("`walferry init` creates it, or: "+strings.ReplaceAll(t.StampSQL(), "\n", " "),
 			"table %s has no enabled trigger %s: a row that is inserted with an old value in %s would never be published", t.SQLName(), stampTrigger, t.Progress.Column)
 	}
 	return nil

@@ -80,8 +80,8 @@ func (t *Table) StampSQL() string {
 	column := replication.QuoteIdentifier(t.Progress.Column)
 	function := pgx.Identifier{t.Query.Table.Schema, stampTrigger + "_" + t.Progress.Column}.Sanitize()
 	return fmt.Sprintf("CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql AS %s;\n"+
-		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN (NEW.%s IS DISTINCT FROM pg_current_xact_id()\n"+
-		"  AND (current_setting('session_replication_role') <> 'replica' OR current_query() IS NOT NULL)) EXECUTE FUNCTION %[1]s();\n"+
+		"CREATE OR REPLACE TRIGGER %s BEFORE INSERT ON %s FOR EACH ROW WHEN (NEW.%s IS DISTINCT FROM pg_current_xact_id() "+
+		"AND (current_setting('session_replication_role') <> 'replica' OR current_query() IS NOT NULL)) EXECUTE FUNCTION %[1]s();\n"+
 		"ALTER TABLE %[4]s ENABLE ALWAYS TRIGGER %[3]s;",
 		function, literal("BEGIN NEW."+column+" := pg_catalog.pg_current_xact_id(); RETURN NEW; END"), stampTrigger, t.SQLName(), column)
 }
