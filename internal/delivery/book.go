@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -160,7 +161,7 @@ func (b *Book) Row(row *table.Row) (State, error) {
 	if row.Unsent {
 		return streamed, nil
 	}
-	return b.byLetters(name, &row.Event, streamed)
+	return b.byLetters(name, &row.Event, streamed, row.Class == poll.ClassDelivered && b.streak.marked[name])
 }
 
 // Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.
@@ -171,7 +172,7 @@ func (b *Book) Event(ev *decode.Event) (State, error) {
 	if s, err := b.find(byPosition(ev.Position)); err != nil || s != Unknown {
 		return s, err
 	}
-	return b.byLetters(ev.Layout.Schema+"."+ev.Layout.Table, ev, Unknown)
+	return b.byLetters(ev.Layout.Schema+"."+ev.Layout.Table, ev, Unknown, false)
 }
 
 // Glance returns the state of a row by its id and xmin, without its content. Any open dead letter with the id counts as the row's, and a closed one does
@@ -237,8 +238,9 @@ func (b *Book) streamed(table string, relation uint32, xid uint64) State {
 // byLetters returns the state of the dead letter of a row, or else streamed.
 //
 // A closed letter stands for one write, and a person may write the same row again. Another transaction ID does not prove that, because a savepoint
-// has its own. If the row was streamed, nothing is lost by taking it for the letter's. Otherwise it counts as a new write.
-func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State, error) {
+// has its own. If the row was streamed, nothing is lost by taking it for the letter's. Otherwise it counts as a new write,
+// unless it is marked: polling's own mark has replaced its transaction ID.
+func (b *Book) byLetters(table string, ev *decode.Event, streamed State, marked bool) (State, error) {
 	found := streamed
 	if b.shapes[table] == nil {
 		return found, nil
@@ -253,7 +255,7 @@ func (b *Book) byLetters(table string, ev *decode.Event, streamed State) (State,
 			if s.Open() {
 				return s, nil
 			}
-			if xid == ev.XID || b.doubts[table].rewrote(ev.XID) || streamed == Delivered || xid == 0 && streamed != Waiting {
+			if xid == ev.XID || marked || b.doubts[table].rewrote(ev.XID) || streamed == Delivered || xid == 0 && streamed != Waiting {
 				found = s
 				break
 			}

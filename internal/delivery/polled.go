@@ -16,10 +16,11 @@ import (
 
 // Polled returns the Streak of a database whose tables are described, and whose record has passed poll.Database.Check.
 func Polled(d *poll.Database, r *poll.Record, values state.Values) *Streak {
-	s := &Streak{key: d.Key, values: values, classes: map[string]string{}, record: record{Version: version, Tables: map[string]*streamed{}}}
+	s := &Streak{key: d.Key, values: values, classes: map[string]string{}, marked: map[string]bool{}, record: record{Version: version, Tables: map[string]*streamed{}}}
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		s.ID, s.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
+		s.marked[t.Name()] = t.Progress.Marks()
 		s.classes[t.Name()], s.Tables[t.Name()] = t.Class(r.Progress[t.Name()]), &streamed{OID: t.OID, XIDs: ranges{0}}
 	}
 	settled := s.apply(values[d.Key+settledKey])

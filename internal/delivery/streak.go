@@ -60,6 +60,7 @@ type Streak struct {
 	index    []checkpoint.Entry
 	omission []byte            // see Omission
 	classes  map[string]string // see Book.Class; nil unless the database is polled
+	marked   map[string]bool   // the polled tables whose rows hold the progress
 
 	publication string
 	looking     sync.Mutex // is held while parts are compared with the catalog

@@ -122,3 +122,20 @@ func TestRowThatPostgresCannotSendIsNamed(t *testing.T) {
 	w.Do(1, "run", "Postgres cannot send the row", "'(0,2)'")
 	w.expect("1")
 }
+
+func TestARepairLeavesADiscardedRowAlone(t *testing.T) {
+	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
+		w := toJetStream(site.New(t))
+		w.setUp("on_poison: dead_letter, " + way.keys)
+		w.Exec(strings.Replace(insert(1), "'1'", "to_json(repeat('x', 2000000))", 1) + insert(2))
+		p := w.run()
+		w.expect("2")
+		p.Stop()
+		w.Do(0, "dlq retry --discard "+rowName.FindString(w.Do(0, "dlq list")))
+		w.Exec("UPDATE walferry_poll.pollers SET doubt = 'as after a loss at the broker'")
+		w.Do(0, "reconcile --repair")
+		if open := w.Do(0, "dlq list"); rowName.MatchString(open) {
+			t.Errorf("the discarded row is a dead letter again: %s", open)
+		}
+	})
+}
