@@ -103,6 +103,9 @@ func printReports(out io.Writer, reports []status.Report) error {
 			for _, ignored := range b.Ignored.All() {
 				printf(w, "  warning\t%s (hint: %s)\n", ignored, ignored.Hint)
 			}
+			if b.Lost != "" {
+				printf(w, "  last loss\t%s\n", b.Lost)
+			}
 			if b.Synchronous {
 				printf(w, "  problem\t%s\n", bridge.SynchronousStandby)
 			}

@@ -2,6 +2,7 @@ package nats
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -32,6 +33,31 @@ sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
 		s.Do(0, "reconcile --repair")
 		if said := s.Do(0, "prune --keep 1ms"); s.Query("SELECT count(*) FROM outbox") != "0" {
 			return errors.New(said)
+		}
+		return nil
+	})
+}
+
+func TestStatusAndDoctorShowAReplacedStream(t *testing.T) {
+	t.Parallel()
+	w, s := shared(t), site.New(t)
+	s.Configure(`databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: $NAME, outbox: [{table: outbox, topic: '` + w.name + `.{aggregatetype}'}]}]
+sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
+	s.Do(0, "init")
+	bridge := s.Run()
+	insert(s, 1, 2)
+	s.CaughtUp()
+	must(t, w.js.DeleteStream(t.Context(), w.name))
+	s.Do(0, "init", "created stream")
+	insert(s, 3, 3)
+	const lost = "has lost events that it had acknowledged"
+	bridge.AwaitOutput(lost)
+	s.CaughtUp()
+	s.Env = append(s.Env, "SITE_ADMIN="+bridge.Admin)
+	s.Do(0, "status", "last loss", lost)
+	site.Await(t, "doctor to warn", func() error { // the doubt is stored with a checkpoint
+		if doctor := s.Start("doctor"); doctor.Wait() != 1 || !strings.Contains(doctor.Stdout(), "consumers may not have these events") {
+			return errors.New(doctor.Output())
 		}
 		return nil
 	})

@@ -69,10 +69,15 @@ func (p *postgres) checkBook(ctx context.Context) {
 		p.add(Warning, "delivery", some(added)+" "+delivery.WhyAdded,
 			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(p.wiring))
 	}
-	if len(unproven) > 0 {
-		p.add(Note, "delivery", "unknown for rows from before an upgrade, a gap or the publication of "+some(unproven),
-			"such rows may never have been sent, and `walferry prune` keeps them", delivery.HowToSettle(p.wiring))
+	if len(unproven) == 0 {
+		return
 	}
+	if running := p.running(); running != nil && running.Lost != "" {
+		p.add(Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(p.wiring))
+		return
+	}
+	p.add(Note, "delivery", "unknown for rows from before an upgrade, a gap or the publication of "+some(unproven),
+		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle(p.wiring))
 }
 
 // checkIDs reports ids that may repeat within a topic, and claim checks whose rows the bridge may not look up.
