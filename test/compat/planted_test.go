@@ -18,6 +18,7 @@ var planted = newVersion("planted", func() (string, error) {
 	for _, edit := range []struct{ files, from, to string }{
 		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
 		{"internal/wiring/*.go", "DialPostgres", "dialPostgres"},
+		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
 		{"inbox/inbox.go", "Beginner", "beginner"},
 		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
 		{"cmd/walferry/run.go", `"accept-gap"`, `"allow-gap"`},
