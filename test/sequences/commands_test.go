@@ -28,7 +28,9 @@ func (w *world) recover() {
 	if !w.crashed { // else recover has to end the open transactions
 		w.settle()
 	}
-	r := w.expect(w.command("recover"), 0, either(w.mayHalt(), exitPoison, 0))
+	r := w.command("recover")
+	needsResume := w.paused && strings.Contains(r.output, "the bridge is paused") // the events of the slot must come first
+	w.expect(r, 0, either(w.mayHalt(), exitPoison, 0), either(needsResume, exitError, 0))
 	if r.exit == 0 {
 		w.slotLost, w.gap, w.disturbed = false, false, false
 	}
