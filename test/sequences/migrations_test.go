@@ -61,6 +61,8 @@ func (w *world) retypeColumn(t *table, rows []row) {
 // noteRewrite tells the model of a rewrite. That of a partition makes its rows unknown: see docs/delivery.md.
 func (w *world) noteRewrite() {
 	w.model.Rewritten, w.model.Unrecorded = true, w.model.Unrecorded || w.options[partitions]
+	// Rows are then sorted by partition and place, unless there is an order column: see docs/migrations.md.
+	w.model.Unordered = w.tally["rows attached"] > 0 && !w.options[option] && !w.polls()
 }
 
 // deleteDiscarded follows the page: after a rewrite and a rename or partitioning, the row of a discarded event looks like a new write.

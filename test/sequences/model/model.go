@@ -91,6 +91,7 @@ type Model struct {
 	Deletes      bool // a row is deleted as soon as it is delivered, or its dead letter has its columns
 	Reconfigured bool // rows may now make other records than they did
 	Rewritten    bool // ALTER TABLE has erased the order of some rows
+	Unordered    bool // the places of those rows do not have it either, so a command cannot know it
 	Unrecorded   bool // walferry has had to withdraw its record of what it has delivered
 
 	events     []*Event

@@ -116,9 +116,11 @@ func matches(r Record, e *Event) bool {
 func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
 	if later := m.newestDelivered(e.key()); later > e.N {
 		m.irregular = true
-		if own := m.fresh[e.key()]; own > e.N { // no notice excuses that
+		switch own := m.fresh[e.key()]; {
+		case m.Unordered && r.Path != Stream:
+		case own > e.N: // no notice excuses that
 			m.violate(Order, "%s first arrived (%s) after event %d, in the same step", e, r.Path, own)
-		} else if r.Path == Stream || !strings.Contains(o.Output, lateNotice) {
+		case r.Path == Stream || !strings.Contains(o.Output, lateNotice):
 			m.violate(Order, "%s first arrived (%s) after event %d, and no command said %q", e, r.Path, later, lateNotice)
 		}
 	}
