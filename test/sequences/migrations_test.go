@@ -62,7 +62,7 @@ func (w *world) retypeColumn(t *table, rows []row) {
 func (w *world) noteRewrite() {
 	w.model.Rewritten, w.model.Unrecorded = true, w.model.Unrecorded || w.options[partitions]
 	// Rows are then sorted by partition and place, unless there is an order column: see docs/migrations.md.
-	w.model.Unordered = w.tally["rows attached"] > 0 && !w.options[option] && !w.polls()
+	w.model.Unordered = w.tally["rows attached"] > 0 && !w.options[orderColumn] && !w.polls()
 }
 
 // deleteDiscarded follows the page: after a rewrite and a rename or partitioning, the row of a discarded event looks like a new write.
