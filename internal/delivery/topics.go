@@ -54,6 +54,23 @@ func Noting(o wiring.Options, cfg broker.Config) broker.Config {
 	return cfg
 }
 
+// NotingIfPossible is Noting for a command that must also publish without the right to write to the store. It tells failed of the first note that
+// cannot be written, and then tries no other.
+func NotingIfPossible(o wiring.Options, cfg broker.Config, failed func(error)) broker.Config {
+	note := Noting(o, cfg).Using
+	cfg.Using = func(ctx context.Context, t broker.Identity) error {
+		if note == nil {
+			return nil
+		}
+		if err := note(ctx, t); err != nil {
+			note = nil
+			failed(err)
+		}
+		return nil
+	}
+	return cfg
+}
+
 // Title returns what people call a topic or a stream.
 func Title(t broker.Identity) string {
 	if kind, name, ok := strings.Cut(t.Name, ":"); ok {

@@ -22,6 +22,7 @@ type account struct {
 	book     *delivery.Book
 	guard    *delivery.Guard
 	lost     []broker.Identity // see delivery.Settlement.Lost
+	unnoted  error             // why the repair could not note the identity of a topic
 	polled   bool              // the tables are polled, or were
 	unbroken bool              // the bridge itself has passed all rows of the snapshot
 
@@ -132,7 +133,11 @@ func (w *run) settle(ctx context.Context) error {
 		result = w.left
 	}
 	result.Lost = w.lost
-	if err := result.Save(ctx, w.o.Options, w.streak); err != nil {
+	err := w.unnoted // a deletion of that topic would go unnoticed, so its rows must not count as delivered
+	if err == nil {
+		err = result.Save(ctx, w.o.Options, w.streak)
+	}
+	if err != nil {
 		w.hints = append(w.hints, fmt.Sprintf("`walferry prune` does not learn of this result: %v", bridge.Explain(w.o.Database.Name, err)))
 	}
 	return nil

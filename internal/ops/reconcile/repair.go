@@ -22,9 +22,10 @@ func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command
 		return nil, err
 	}
 	o := w.o.Options
+	cfg := delivery.NotingIfPossible(o, wiring.PublishingRows(o), func(err error) { w.unnoted = err })
 	return publish.Start(ctx, publish.Options{
 		Options: o, Rules: publish.Rules{Parked: w.book.Keys, Guard: w.guard}, Server: w.server, Late: true, Book: w.book,
-		Open: publish.To(wiring.Broker(o), delivery.Noting(o, wiring.PublishingRows(o))), Fail: fail, Timeout: w.o.Timeout,
+		Open: publish.To(wiring.Broker(o), cfg), Fail: fail, Timeout: w.o.Timeout,
 	})
 }
 

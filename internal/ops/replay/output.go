@@ -61,7 +61,7 @@ func (r *run) sinkConfig() (broker.Config, error) {
 		cfg.Route.Headers = append(cfg.Route.Headers, route.Header{Key: event.HeaderReplay, Value: []byte(r.report.ID)})
 	}
 	if r.Target.InPlace {
-		cfg = delivery.Noting(r.Options.Options, cfg)
+		cfg = delivery.NotingIfPossible(r.Options.Options, cfg, func(err error) { r.Say("warning: " + err.Error()) })
 	} else {
 		if reason := route.IllegalTopic(r.Target.Prefix + "x"); reason != "" {
 			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
