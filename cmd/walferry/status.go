@@ -79,42 +79,8 @@ func printReports(out io.Writer, reports []status.Report) error {
 			}
 		}
 		printGuard(w, r)
-		if b := r.Bridge; b != nil {
-			printf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
-			if b.Reason != "" && (r.Progress == nil || b.Reason != r.Progress.Reason) {
-				printf(w, "  reason\t%s\n", b.Reason)
-			}
-			if b.Hint != "" && (r.Progress == nil || b.Hint != r.Progress.Cure) {
-				printf(w, "  next\t%s\n", b.Hint)
-			}
-			behind := "unknown how far behind"
-			if b.Role == "leader" {
-				behind = fmt.Sprintf("%.1f seconds behind", b.Behind)
-			}
-			printf(w, "  published\t%s events\t%s\n", humanize.Comma(b.Events), behind)
-			printf(w, "  in flight\t%d events\t%d session(s) so far\n", b.Inflight, b.Sessions)
-			if backlog := b.CatchUp.String(); backlog != "" {
-				printf(w, "  backlog\t%s\n", backlog)
-			}
-			if c := b.CatchUp; c != nil && c.Hint != "" {
-				printf(w, "  next\t%s\n", c.Hint)
-			}
-			printf(w, "  last event\t%s\n", ago(b.LastEvent))
-			for _, ignored := range b.Ignored.All() {
-				printf(w, "  warning\t%s (hint: %s)\n", ignored, ignored.Hint)
-			}
-			if b.Lost != "" {
-				printf(w, "  last loss\t%s\n", b.Lost)
-			}
-			if b.Synchronous {
-				printf(w, "  problem\t%s\n", bridge.SynchronousStandby)
-			}
-			if k := b.Retention; k != nil {
-				printf(w, "  replay from\t%s\t%s of WAL kept by slot %s\n", k.From, humanize.IBytes(uint64(k.WAL)), k.Slot)
-				if k.Problem != "" {
-					printf(w, "  problem\t%s\n", k.Problem)
-				}
-			}
+		if r.Bridge != nil {
+			printBridge(w, r)
 		}
 		if r.Pause != nil {
 			printf(w, "  pause\t%s\n", r.Pause)
@@ -129,6 +95,46 @@ func printReports(out io.Writer, reports []status.Report) error {
 		}
 	}
 	return w.Flush()
+}
+
+// printBridge prints what the running process reports.
+func printBridge(w io.Writer, r status.Report) {
+	b := r.Bridge
+	printf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
+	if b.Reason != "" && (r.Progress == nil || b.Reason != r.Progress.Reason) {
+		printf(w, "  reason\t%s\n", b.Reason)
+	}
+	if b.Hint != "" && (r.Progress == nil || b.Hint != r.Progress.Cure) {
+		printf(w, "  next\t%s\n", b.Hint)
+	}
+	behind := "unknown how far behind"
+	if b.Role == "leader" {
+		behind = fmt.Sprintf("%.1f seconds behind", b.Behind)
+	}
+	printf(w, "  published\t%s events\t%s\n", humanize.Comma(b.Events), behind)
+	printf(w, "  in flight\t%d events\t%d session(s) so far\n", b.Inflight, b.Sessions)
+	if backlog := b.CatchUp.String(); backlog != "" {
+		printf(w, "  backlog\t%s\n", backlog)
+	}
+	if c := b.CatchUp; c != nil && c.Hint != "" {
+		printf(w, "  next\t%s\n", c.Hint)
+	}
+	printf(w, "  last event\t%s\n", ago(b.LastEvent))
+	for _, ignored := range b.Ignored.All() {
+		printf(w, "  warning\t%s (hint: %s)\n", ignored, ignored.Hint)
+	}
+	if b.Lost != "" {
+		printf(w, "  last loss\t%s\n", b.Lost)
+	}
+	if b.Synchronous {
+		printf(w, "  problem\t%s\n", bridge.SynchronousStandby)
+	}
+	if k := b.Retention; k != nil {
+		printf(w, "  replay from\t%s\t%s of WAL kept by slot %s\n", k.From, humanize.IBytes(uint64(k.WAL)), k.Slot)
+		if k.Problem != "" {
+			printf(w, "  problem\t%s\n", k.Problem)
+		}
+	}
 }
 
 // printGuard prints whether events move, and what endangers the slot.
