@@ -98,7 +98,7 @@ func TestRecordedBytesOpenWhole(t *testing.T) {
 		hasValues(t, w.ok(today, "dlq", "list", "--json"), "", w.ok(latest, "dlq", "list", "--json"))
 		w.maxRecord = "8KiB"
 		w.produce("state", &kgo.Record{Key: []byte(stateKey)}) // the checkpoint says that the letters are those of another cluster
-		w.start(today, "dlq", "retry").wait() // the first release has also written the letter of e1!, which the bridge has not passed
+		w.start(today, "dlq", "retry").wait()                  // the first release has also written the letter of e1!, which the bridge has not passed
 		w.delivered("d1!")
 
 		last := r.LastEvent.record()
