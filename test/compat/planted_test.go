@@ -19,7 +19,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
 		{"internal/wiring/*.go", "DialPostgres", "dialPostgres"},
 		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
-		{"inbox/inbox.go", "Beginner", "beginner"},
+		{"inbox/*.go", "Beginner", "beginner"},
 		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
 		{"cmd/walferry/run.go", `"accept-gap"`, `"allow-gap"`},
 		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},

@@ -85,9 +85,8 @@ func TestRecordedBytesOpenWhole(t *testing.T) {
 		if *record {
 			check(t, os.WriteFile(path, append(must(json.MarshalIndent(newWorld(t).record(old), "", "\t"))(t), '\n'), 0o600))
 		}
-		var r recording
-		check(t, json.Unmarshal(must(os.ReadFile(path))(t), &r))
 		w := newWorld(t)
+		r := w.load(path)
 		w.openState(r.State)
 
 		w.createTopic("dead", "delete")
@@ -97,8 +96,7 @@ func TestRecordedBytesOpenWhole(t *testing.T) {
 		w.deadLetters(today, r.Open...)
 		hasValues(t, w.ok(today, "dlq", "list", "--json"), "", w.ok(latest, "dlq", "list", "--json"))
 		w.maxRecord = "8KiB"
-		w.produce("state", &kgo.Record{Key: []byte(stateKey)}) // the checkpoint says that the letters are those of another cluster
-		w.start(today, "dlq", "retry").wait()                  // the first release has also written the letter of e1!, which the bridge has not passed
+		w.start(today, "dlq", "retry").wait() // the first release has also written the letter of e1!, which the bridge has not passed
 		w.delivered("d1!")
 
 		last := r.LastEvent.record()
@@ -152,4 +150,15 @@ func (w *world) openState(state map[string]string) {
 			w.Errorf("doctor reports the value of %s: %s", key, doctor)
 		}
 	}
+}
+
+// load reads a recording, and gives it the system identifier of this cluster. Otherwise commands would take it for another deployment's.
+func (w *world) load(path string) (r recording) {
+	text := string(must(os.ReadFile(path))(w.T))
+	check(w.T, json.Unmarshal([]byte(text), &r))
+	recorded, own := texts(r.State[""], ".system_id")[0], w.text("select system_identifier::text from pg_control_system()")
+	w.exec("select pg_switch_wal()") // past the LSN of its checkpoint
+	r = recording{}
+	check(w.T, json.Unmarshal([]byte(strings.ReplaceAll(text, recorded, own)), &r))
+	return r
 }
