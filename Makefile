@@ -1,4 +1,5 @@
-# `make` alone lists the targets. Nothing here needs root, and only `make compose` needs Docker. The
+# `make` alone lists the targets, under the headings that begin with ##@.
+# Nothing here needs root, and only `make compose` needs Docker. The
 # integration tests run real servers, which need Java 17+ and Maven once.
 # test/targets checks that CI reaches every test. It runs the lines with `$(GO) test`, so these do nothing else.
 
@@ -51,22 +52,48 @@ FOLDERS = $(filter-out $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test) $(
 # So many folders run side by side, each with servers of its own: their tests wait for much of their time.
 JOBS ?= 3
 
+# What test/servers/debian.sh has installed comes after the machine's own programs.
+with_installed = export PATH="$$PATH:$(CURDIR)/.cache/neighbours/$(1)/start"
+
+# The servers of a run write 6 GB, most of it databases of a few rows: it goes to memory if there is room for twice as much.
+in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
+	if [ "$${room:-0}" -gt 12582912 ]; then export WALFERRY_TEST_DATA="$${WALFERRY_TEST_DATA-/dev/shm}"; fi
+
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 
-.PHONY: help
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+##@ Every day
 
 .PHONY: build
 build: ## Build the static binaries bin/walferry and bin/walferry-demo
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/walferry ./cmd/walferry-demo
 
+.PHONY: unit
+unit: ## Run the tests that need no server; about a minute once compiled (RACE=1: under the race detector)
+	$(unit_packages) && $(TEST) $$packages
+	for module in $(filter-out examples/% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+
+# The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
+.PHONY: test
+test: unit ## Run the unit tests, the simulation, sequences, and the quick part of integration (needs only Go, Java and Maven)
+	@$(MAKE) sim SEEDS=2000
+	@$(MAKE) sequences SEEDS=4
+	@$(MAKE) integration PART=quick
+
+.PHONY: lint
+lint: $(GOLANGCI_LINT) ## Run golangci-lint with all build tags, vet and formatting included
+	$(GOLANGCI_LINT) run ./...
+	for module in $(MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI_LINT) run ./...) || exit 1; done
+
 .PHONY: demo
 demo: build ## Run the demo on this machine (SINK=nats|rabbitmq: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
 	$(if $(filter rabbitmq,$(SINK)),sh test/servers/rabbitmq.sh)
 	bin/walferry-demo $(EVENTS:%=--events %) $(SINK:%=--sink %) $(SOURCE:%=--source %)
+
+.PHONY: fmt
+fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
+	$(GOLANGCI_LINT) fmt ./...
 
 # Without STYLE, the Temporal style runs if its server is installed.
 shop_temporal = $(if $(STYLE),$(filter temporal,$(STYLE)),$(shell command -v temporal))
@@ -78,67 +105,38 @@ shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (STYLE=choreogra
 	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && $(GO) build -o '$(CURDIR)/bin/shop' .
 	@bin/shop $(shop_flags)
 
-.PHONY: temporal
-temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)
-	cd examples/shop/temporal && $(GO) test -count=1 .
-	cd examples/shop/temporal && $(CURDIR)/$(GOLANGCI_LINT) run ./...
+.PHONY: help
+help: ## List the targets
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", groups++ ? "\n" : "", substr($$0, 5)} /^[a-z-]+:.*## / {printf "  %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-# The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
-.PHONY: test
-test: unit ## Run the unit tests, the simulation, sequences, and the quick part of integration (needs only Go, Java and Maven)
-	@$(MAKE) sim SEEDS=2000
-	@$(MAKE) sequences SEEDS=4
-	@$(MAKE) integration PART=quick
+.PHONY: clean
+clean: ## Remove what build and cover made (.cache keeps the linter and the servers)
+	rm -rf bin dist cover.out
 
-.PHONY: vet
-vet: ## Run go vet with all build tags (lint does that too)
-	tags=$$(sed -n 's/^  build-tags: \[\(.*\)\]/\1/p' .golangci.yml | tr -d ' '); \
-	for module in . $(MODULES); do (cd $$module && $(GO) vet -tags $$tags ./...) || exit 1; done
+##@ Parts of test and .ci/run
 
-.PHONY: lint
-lint: $(GOLANGCI_LINT) ## Run golangci-lint with all build tags, vet and formatting included
-	$(GOLANGCI_LINT) run ./...
-	for module in $(MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI_LINT) run ./...) || exit 1; done
+# Tests change roles and settings of their servers, so folders take turns on servers that exist.
+.PHONY: integration
+integration: servers build ## Run the tests against real servers (PART=quick|slow, see test/slow.txt; FOLDERS=test/integration/replay; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)
+	$(in_memory); $(with_binary); printf '%s\n' $(FOLDERS) | \
+		xargs -P $(if $(WALFERRY_TEST_POSTGRES)$(WALFERRY_TEST_KAFKA),1,$(JOBS)) -I {} sh test/folder.sh '$(PART)' {} $(TEST) -count=1 -timeout 30m -parallel 4
 
-.PHONY: fmt
-fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
-	$(GOLANGCI_LINT) fmt ./...
+# The seed of a panic is in its traceback, by a label of the goroutine.
+simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m
 
-.PHONY: unit
-unit: ## Run the unit tests and every fuzz seed (RACE=1: under the race detector)
-	$(unit_packages) && $(TEST) $$packages
-	for module in $(filter-out examples/% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+.PHONY: sim
+sim: ## Simulate SEEDS (10000) runs of everything with faults, in fake time
+	$(simulate) -run TestSimulation -seeds $(SEEDS)
+	cd consume && $(GO) test -count 1 -run TestModel -seeds $(SEEDS)
 
-# What test/servers/debian.sh has installed comes after the machine's own programs.
-with_installed = export PATH="$$PATH:$(CURDIR)/.cache/neighbours/$(1)/start"
+# The default of SEEDS is that of sim, and would take hours here.
+.PHONY: sequences
+sequences: servers build ## Judge SEEDS (30) random sequences of commands and options on real servers (SEQUENCES: more flags)
+	$(in_memory); cd test/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
 
-.PHONY: page
-page: servers build ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
-	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
-	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images ../../docs/images)
-	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
-
-.PHONY: prometheus
-prometheus: ## Install Prometheus for alerts and drills into .cache, once (needs apt-get)
-	sh test/servers/prometheus.sh
-
-.PHONY: alerts
-alerts: servers prometheus ## Test the alert rules, their runbooks and the dashboard's queries, with a real Prometheus
-	$(in_memory); $(GO) test -count=1 -tags prometheus -parallel 4 -run 'AlertRules|Runbooks|Dashboard' ./test/oncall
-
-.PHONY: drills
-drills: servers prometheus ## Cause stalls and losses on real servers, and measure when alerts fire; about 12 minutes (HEALTHY=2m: shorter)
-	sh test/servers/rabbitmq.sh
-	$(in_memory); $(GO) test -count=1 -tags prometheus,rabbitmq -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
-
-.PHONY: redis
-redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
-	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
-	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
-
-.PHONY: traces
-traces: servers build ## Test the traces with the OpenTelemetry Collector's receiver (COST=1: measure their CPU time instead)
-	$(in_memory); $(with_binary); cd test/traces && $(GO) test -count=1 $(if $(COST),-tags speed -v -run TestCost) .
+.PHONY: compat
+compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
+	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
 
 .PHONY: rabbitmq
 rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
@@ -149,36 +147,36 @@ rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on 
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 
-.PHONY: broker-kills
-broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with JetStream and with RabbitMQ
-	sh test/servers/rabbitmq.sh
-	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 30m -v -run TestKills ./test/brokers -bridge-kills 30 -broker-kills 10
+.PHONY: redis
+redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
+	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
+	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
 
-.PHONY: compose
-compose: ## Run docker-compose.yml in Docker: compare commits with deliveries, restart, replay, and clean up (PROFILES=nats,rabbitmq,observe)
-	$(GO) test -tags engine -count=1 -timeout 30m -v -run TestInAnEngine ./test/compose -profiles '$(PROFILES)'
+.PHONY: page
+page: servers build ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
+	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
+	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images ../../docs/images)
+	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
 
-.PHONY: helm
-helm: servers build ## Install the Helm chart into a real API server; check the Compose file and the systemd unit (needs micromamba and systemd-analyze)
-	GO='$(GO)' sh test/servers/helm.sh
-	$(in_memory); $(with_binary); $(GO) test -tags helm -count=1 ./test/helm
+.PHONY: alerts
+alerts: servers prometheus ## Test the alert rules, their runbooks and the dashboard's queries, with a real Prometheus
+	$(in_memory); $(GO) test -count=1 -tags prometheus -parallel 4 -run 'AlertRules|Runbooks|Dashboard' ./test/oncall
 
-# The seed of a panic is in its traceback, by a label of the goroutine.
-simulate = cd test/sim && GODEBUG=tracebacklabels=1 $(GO) test -count 1 -timeout 60m
+.PHONY: traces
+traces: servers build ## Test the traces with the OpenTelemetry Collector's receiver (COST=1: measure their CPU time instead)
+	$(in_memory); $(with_binary); cd test/traces && $(GO) test -count=1 $(if $(COST),-tags speed -v -run TestCost) .
 
-.PHONY: sim
-sim: ## Simulate SEEDS (10000) runs of everything with faults, in fake time
-	$(simulate) -run TestSimulation -seeds $(SEEDS)
-	cd consume && $(GO) test -count 1 -run TestModel -seeds $(SEEDS)
+.PHONY: vet
+vet: ## Run go vet with all build tags (lint does that too)
+	tags=$$(sed -n 's/^  build-tags: \[\(.*\)\]/\1/p' .golangci.yml | tr -d ' '); \
+	for module in . $(MODULES); do (cd $$module && $(GO) vet -tags $$tags ./...) || exit 1; done
 
-.PHONY: nightly
-nightly: ## Simulate 50000 runs with seeds from the clock, and 25000 with frozen processes
-	$(simulate) -first 0 -seeds 50000
-	cd consume && $(GO) test -count 1 -run TestModel -first $$(date +%s) -seeds 50000
+.PHONY: cover
+cover: ## Measure the unit tests' coverage into cover.out
+	$(unit_packages) && $(GO) test -coverprofile=cover.out $$packages
+	$(GO) tool cover -func=cover.out | tail -n 1
 
-.PHONY: mutants
-mutants: ## Plant known bugs one at a time; the tests must turn red for each
-	$(GO) run ./test/mutants
+##@ Long runs
 
 # The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
 .PHONY: faults
@@ -190,17 +188,44 @@ faults: servers build $(if $(ROW)$(FAULT),,neighbours) ## Break real servers (FA
 soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats the choices; DELIVERY; FAULTS=kill: only these)
 	$(with_binary); cd test/integration/faults && SEED='$(SEED)' MINUTES='$(MINUTES)' DELIVERY='$(DELIVERY)' FAULTS='$(FAULTS)' $(GO) test -tags faults -timeout 0 -run '^TestSoak$$'
 
-.PHONY: million
-million: servers build ## Reconcile 1,000,000 rows, with and without defects, and a topic whose records expire meanwhile
-	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run 'Million|WhileRecordsExpire' ./test/integration/reconcile
+.PHONY: nightly
+nightly: ## Simulate 50000 runs with seeds from the clock, and 25000 with frozen processes
+	$(simulate) -first 0 -seeds 50000
+	cd consume && $(GO) test -count 1 -run TestModel -first $$(date +%s) -seeds 50000
+
+.PHONY: mutants
+mutants: ## Plant known bugs one at a time; the tests must turn red for each
+	$(GO) run ./test/mutants
+
+.PHONY: fuzz
+fuzz: ## Fuzz each target for TIME (60s)
+	@grep -rHo --include='*_test.go' --exclude-dir=.cache '^func Fuzz[A-Za-z0-9_]*' . | \
+	while IFS=: read -r file func; do \
+		name=$${func#func }; \
+		echo "$(GO) test -fuzz $$name $$(dirname "$$file")"; \
+		$(GO) test -C "$$(dirname "$$file")" -run '^$$' -vet=off -fuzz "^$$name\$$" -fuzztime $(TIME) -fuzzminimizetime 1s . </dev/null || exit 1; \
+	done
+
+.PHONY: broker-kills
+broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with JetStream and with RabbitMQ
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 30m -v -run TestKills ./test/brokers -bridge-kills 30 -broker-kills 10
+
+.PHONY: catch-up-kills
+catch-up-kills: servers ## Kill walferry 50 times while it catches up, with each delivery
+	$(in_memory); $(GO) test -count=1 -v -timeout 30m -run TestKills ./test/catchup -kills 50
+
+.PHONY: poll-kills
+poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way to keep the progress of polling
+	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestKillsLoseNothing -every-way -kills 30 -postgres-kills 5
 
 .PHONY: poll-switches
 poll-switches: servers ## Switch from polling to the WAL 20 times under load, and 20 times with kills
 	$(GO) test -count=1 -v -timeout 30m -run 'TestSwitchUnderLoad|TestSwitchWithKills' ./test/polling -switches 20
 
-.PHONY: catch-up-kills
-catch-up-kills: servers ## Kill walferry 50 times while it catches up, with each delivery
-	$(in_memory); $(GO) test -count=1 -v -timeout 30m -run TestKills ./test/catchup -kills 50
+.PHONY: poll-rewrites
+poll-rewrites: servers ## Poll a backlog of 60,000 rows while the table is rewritten every two seconds
+	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestRewritesDuringABacklog -rewrite-rows 60000
 
 .PHONY: poison
 poison: servers build ## Publish 200,000 events with 1 % poison under crashes, and retry the dead letters; with each delivery
@@ -212,30 +237,42 @@ control: servers ## Reload 50 times and pause 20 times under load, with each bro
 	$(in_memory); $(GO) test -count=1 -v -timeout 0 -tags rabbitmq -parallel 4 -run UnderLoad ./test/brokers -reloads 50 -pauses 20
 	$(in_memory); $(GO) test -count=1 -v -timeout 0 -run 'UnderLoad|TestFindReadsLittle' ./test/oncall -reloads 50 -pauses 20 -events 1000000
 
-.PHONY: memory
-memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
-	cd test/integration/poison && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)
-
-.PHONY: bench
-bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=1: Debezium as well; BASE=commit: its build as well; BENCH: more flags)
-	cd bench && $(GO) build -o ../bin/bench .
-	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
-
-.PHONY: speed
-speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Batch|WithoutWork': only these)
-	cd test/services && $(GO) test -tags speed -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x
-
-.PHONY: benchmarks
-benchmarks: ## Run the Go benchmarks of single packages (RUN=Decode: only these)
-	$(unit_packages) && $(GO) test -run '^$$' -bench '$(or $(RUN),.)' -benchmem $$packages
-
 .PHONY: outage
 outage: servers ## Take Postgres away from three consumers under load, for TIME (60s)
 	cd test/services && $(GO) test -count=1 -v -timeout 0 -run TestPostgresAway . -outage $(TIME)
 
-.PHONY: switch
-switch: servers build ## Switch from a real Debezium Server to walferry and back, under load (780 MB once; Java 21+ in JAVA_HOME)
-	cd bench && $(GO) test -tags debezium -count=1 -v -run TestSwitchFromDebeziumAndBack .
+.PHONY: million
+million: servers build ## Reconcile 1,000,000 rows, with and without defects, and a topic whose records expire meanwhile
+	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run 'Million|WhileRecordsExpire' ./test/integration/reconcile
+
+.PHONY: memory
+memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
+	cd test/integration/poison && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)
+
+.PHONY: drills
+drills: servers prometheus ## Cause stalls and losses on real servers, and measure when alerts fire; about 12 minutes (HEALTHY=2m: shorter)
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(GO) test -count=1 -tags prometheus,rabbitmq -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
+
+##@ With other software
+
+.PHONY: compose
+compose: ## Run docker-compose.yml in Docker: compare commits with deliveries, restart, replay, and clean up (PROFILES=nats,rabbitmq,observe)
+	$(GO) test -tags engine -count=1 -timeout 30m -v -run TestInAnEngine ./test/compose -profiles '$(PROFILES)'
+
+.PHONY: helm
+helm: servers build ## Install the Helm chart into a real API server; check the Compose file and the systemd unit (needs micromamba and systemd-analyze)
+	GO='$(GO)' sh test/servers/helm.sh
+	$(in_memory); $(with_binary); $(GO) test -tags helm -count=1 ./test/helm
+
+.PHONY: temporal
+temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, on a real server (needs the Temporal CLI)
+	cd examples/shop/temporal && $(GO) test -count=1 .
+	cd examples/shop/temporal && $(CURDIR)/$(GOLANGCI_LINT) run ./...
+
+.PHONY: poll-pooler
+poll-pooler: servers ## Test polling through PgBouncer in transaction mode (needs make neighbours)
+	$(TEST) -count=1 -tags pooler ./test/polling -run ThroughPgBouncer
 
 .PHONY: interop
 interop: servers .cache/interop/registry.jar ## Read the formats with a real schema registry and real deserializers (needs Python 3.10+)
@@ -252,58 +289,9 @@ interop: servers .cache/interop/registry.jar ## Read the formats with a real sch
 debezium: servers build ## Compare records with a real Debezium, in Kafka Connect and as Server, on generated rows (needs what switch needs)
 	cd bench && $(GO) test -tags debezium -count=1 -timeout 30m -v -run TestRecordsEqual .
 
-.PHONY: fuzz
-fuzz: ## Fuzz each target for TIME (60s)
-	@grep -rHo --include='*_test.go' --exclude-dir=.cache '^func Fuzz[A-Za-z0-9_]*' . | \
-	while IFS=: read -r file func; do \
-		name=$${func#func }; \
-		echo "$(GO) test -fuzz $$name $$(dirname "$$file")"; \
-		$(GO) test -C "$$(dirname "$$file")" -run '^$$' -vet=off -fuzz "^$$name\$$" -fuzztime $(TIME) -fuzzminimizetime 1s . </dev/null || exit 1; \
-	done
-
-.PHONY: captures
-captures: servers ## Write the captured streams in testdata anew, from Postgres 14 to 18
-	$(GO) test -tags capture -count=1 -run TestCapture ./test/integration/stream
-
-.PHONY: servers
-servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache, once
-	sh test/servers/fetch.sh
-	$(GO) run ./test/servers/nats
-
-.PHONY: neighbours
-neighbours: ## Install PgBouncer, Patroni and pg_upgrade for FAULT=neighbours into .cache, once (needs micromamba and apt-get)
-	sh test/servers/neighbours.sh
-
-# The servers of a run write 6 GB, most of it databases of a few rows: it goes to memory if there is room for twice as much.
-in_memory = room=$$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 {print $$4}'); \
-	if [ "$${room:-0}" -gt 12582912 ]; then export WALFERRY_TEST_DATA="$${WALFERRY_TEST_DATA-/dev/shm}"; fi
-
-# Tests change roles and settings of their servers, so folders take turns on servers that exist.
-.PHONY: integration
-integration: servers build ## Run the tests against real servers (PART=quick|slow, see test/slow.txt; FOLDERS=test/integration/replay; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)
-	$(in_memory); $(with_binary); printf '%s\n' $(FOLDERS) | \
-		xargs -P $(if $(WALFERRY_TEST_POSTGRES)$(WALFERRY_TEST_KAFKA),1,$(JOBS)) -I {} sh test/folder.sh '$(PART)' {} $(TEST) -count=1 -timeout 30m -parallel 4
-
-.PHONY: poll-kills
-poll-kills: servers ## Kill walferry 30 times and Postgres 5 times, for each way to keep the progress of polling
-	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestKillsLoseNothing -every-way -kills 30 -postgres-kills 5
-
-.PHONY: poll-rewrites
-poll-rewrites: servers ## Poll a backlog of 60,000 rows while the table is rewritten every two seconds
-	$(in_memory); $(TEST) -count=1 -timeout 30m -v ./test/polling -run TestRewritesDuringABacklog -rewrite-rows 60000
-
-.PHONY: poll-pooler
-poll-pooler: servers ## Test polling through PgBouncer in transaction mode (needs make neighbours)
-	$(TEST) -count=1 -tags pooler ./test/polling -run ThroughPgBouncer
-
-.PHONY: compat
-compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
-	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
-
-# The default of SEEDS is that of sim, and would take hours here.
-.PHONY: sequences
-sequences: servers build ## Judge SEEDS (30) random sequences of commands and options on real servers (SEQUENCES: more flags)
-	$(in_memory); cd test/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
+.PHONY: switch
+switch: servers build ## Switch from a real Debezium Server to walferry and back, under load (780 MB once; Java 21+ in JAVA_HOME)
+	cd bench && $(GO) test -tags debezium -count=1 -v -run TestSwitchFromDebeziumAndBack .
 
 # Drivers for the programs in the docs.
 DRIVERS := $(CURDIR)/.cache/drivers
@@ -316,10 +304,20 @@ snippets: servers ## Run the programs of docs/write-events.md and docs/consume.m
 		-Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory=$(DRIVERS)/java
 	$(GO) test -tags snippets -count=1 -run TestSnippets ./test/integration/stream
 
-.PHONY: cover
-cover: ## Measure the unit tests' coverage into cover.out
-	$(unit_packages) && $(GO) test -coverprofile=cover.out $$packages
-	$(GO) tool cover -func=cover.out | tail -n 1
+##@ Measurements
+
+.PHONY: bench
+bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=1: Debezium as well; BASE=commit: its build as well; BENCH: more flags)
+	cd bench && $(GO) build -o ../bin/bench .
+	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
+
+.PHONY: speed
+speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Batch|WithoutWork': only these)
+	cd test/services && $(GO) test -tags speed -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x
+
+.PHONY: benchmarks
+benchmarks: ## Run the Go benchmarks of single packages (RUN=Decode: only these)
+	$(unit_packages) && $(GO) test -run '^$$' -bench '$(or $(RUN),.)' -benchmem $$packages
 
 # The core is what an event and an LSN pass through, without metrics.
 CORE = $(filter-out %_test.go bridge/metrics.go,$(wildcard $(addsuffix /*.go,bridge replication decode event route sink sink/kafka checkpoint checkpoint/kafkastore)))
@@ -327,6 +325,27 @@ CORE = $(filter-out %_test.go bridge/metrics.go,$(wildcard $(addsuffix /*.go,bri
 .PHONY: core
 core: ## Count the core's lines of code, without blank lines and comments
 	@grep -hvE '^[[:space:]]*(//.*)?$$' $(CORE) | wc -l
+
+##@ Servers and test data
+
+.PHONY: servers
+servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache, once
+	sh test/servers/fetch.sh
+	$(GO) run ./test/servers/nats
+
+.PHONY: neighbours
+neighbours: ## Install PgBouncer, Patroni and pg_upgrade for FAULT=neighbours into .cache, once (needs micromamba and apt-get)
+	sh test/servers/neighbours.sh
+
+.PHONY: prometheus
+prometheus: ## Install Prometheus for alerts and drills into .cache, once (needs apt-get)
+	sh test/servers/prometheus.sh
+
+.PHONY: captures
+captures: servers ## Write the captured streams in testdata anew, from Postgres 14 to 18
+	$(GO) test -tags capture -count=1 -run TestCapture ./test/integration/stream
+
+##@ Releases
 
 RELEASE_TOOLS := .cache/bin/goreleaser-$(GORELEASER_VERSION) .cache/bin/cyclonedx-gomod-$(CYCLONEDX_VERSION)
 goreleaser = PATH="$(CURDIR)/.cache/bin:$$PATH" .cache/bin/goreleaser-$(GORELEASER_VERSION)
@@ -339,10 +358,6 @@ release-check: $(RELEASE_TOOLS) ## Check the release configuration, and build a 
 .PHONY: release
 release: $(RELEASE_TOOLS) ## Push the image of the tag that is checked out, and draft its release (.github/workflows/release.yml does it)
 	$(goreleaser) release --clean
-
-.PHONY: clean
-clean: ## Remove what build and cover made (.cache keeps the linter and the servers)
-	rm -rf bin dist cover.out
 
 # Built from source, so that the linter runs with the Go that builds the code.
 # GOFLAGS is cleared: flags meant for this module would break another's build.
