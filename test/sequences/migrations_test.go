@@ -52,15 +52,16 @@ func (w *world) retypeColumn(t *table, rows []row) {
 	if w.options[compacted] {
 		return
 	}
-	w.noteRewrite()
+	w.noteRewrite(t)
 	w.migrate(t, rows, func() {
 		w.exec("alter table " + t.name + " alter n type int; alter table " + t.name + " alter n type bigint")
 	})
 }
 
 // noteRewrite tells the model of a rewrite. That of a partition makes its rows unknown: see docs/delivery.md.
-func (w *world) noteRewrite() {
-	w.model.Rewritten, w.model.Unrecorded = true, w.model.Unrecorded || w.options[partitions]
+func (w *world) noteRewrite(t *table) {
+	w.model.Rewrite(t.names[0])
+	w.model.Unrecorded = w.model.Unrecorded || w.options[partitions]
 	// Rows are then sorted by partition and place, unless there is an order column: see docs/migrations.md.
 	w.model.Unordered = w.tally["rows attached"] > 0 && !w.options[orderColumn] && !w.polls()
 }

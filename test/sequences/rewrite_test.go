@@ -37,7 +37,7 @@ func (w *world) rewriteTable(t *table, s step, reader string) {
 		do()
 		w.rewriting = nil // do may have skipped the command
 	}
-	w.noteRewrite()
+	w.noteRewrite(t)
 	w.unordered = true
 	w.writeConfig()
 	switch reader {

@@ -149,6 +149,13 @@ func (m *Model) Lose(topics []string) (events []int) {
 	return events
 }
 
+// Rewrite notes that ALTER TABLE has copied the rows of a table. If the source never had one of them, the delivery of none is recorded
+// any more: see docs/delivery.md.
+func (m *Model) Rewrite(table string) {
+	unknown := func(e *Event) bool { return e.Table == table && e.Hidden && !e.held }
+	m.Rewritten, m.Unrecorded = true, m.Unrecorded || slices.ContainsFunc(m.events, unknown)
+}
+
 // Reveal notes that walferry can now know of these hidden events.
 func (m *Model) Reveal(events []int) {
 	for _, n := range events {

@@ -144,6 +144,30 @@ func TestHeldEventIsOwedOnceDue(t *testing.T) {
 	}
 }
 
+// Event 1 of table t has arrived as a claim check, and a repair after a rewrite of t sends its payload.
+func TestRepairAfterARewrite(t *testing.T) {
+	for _, c := range []struct {
+		other Event
+		want  []string
+	}{
+		{Event{N: 2, Table: "t", Hidden: true}, nil},
+		{Event{N: 2, Table: "t"}, []string{Repeated}},
+		{Event{N: 2, Table: "u", Hidden: true}, []string{Repeated}},
+	} {
+		m := Model{Readable: true}
+		m.Commit(Event{N: 1, Table: "t", ID: "1", Topic: "a", Key: "k", Value: new("v"), Flawed: true})
+		m.Commit(c.other)
+		m.Rewrite("t")
+		got := broken(&m, []Observation{
+			{Rows: []int{1, 2}, Records: changed(1, func(r *Record) { r.Reference = true })},
+			{Rows: []int{1, 2}, Records: records(Table, 1), Verdict: &Verdict{false, "differ", 68}},
+		})
+		if !slices.Equal(got, c.want) {
+			t.Errorf("beside a row of %s (hidden: %t): got %v, want %v", c.other.Table, c.other.Hidden, got, c.want)
+		}
+	}
+}
+
 // Each history begins with two events of one key, which were delivered, and then lost with their topic.
 func TestLostTopic(t *testing.T) {
 	type seen = []Observation
