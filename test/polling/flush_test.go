@@ -32,3 +32,30 @@ func TestACrashTakesBackNoPublishedRow(t *testing.T) {
 		})
 	}
 }
+
+// The function that tells the end of the WAL fails once. Without it, each batch costs a commit.
+func TestOnlyARefusalEndsTheQuestionForLSNs(t *testing.T) {
+	t.Parallel()
+	for condition, asksAgain := range map[string]string{"query_canceled": "true", "out_of_memory": "true", "feature_not_supported": "false"} {
+		t.Run(condition, func(t *testing.T) {
+			t.Parallel()
+			w := toFile(site.New(t))
+			w.configure(bySnapshot.keys).Do(0, "init")
+			w.Exec(`CREATE SEQUENCE calls;
+				ALTER FUNCTION pg_current_wal_insert_lsn RENAME TO original_insert_lsn;
+				CREATE FUNCTION pg_catalog.pg_current_wal_insert_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS $$ BEGIN
+					IF nextval('public.calls') = 1 THEN RAISE ` + condition + `; END IF;
+					RETURN original_insert_lsn();
+				END $$`)
+			p := w.run()
+			for n := range 3 {
+				w.Exec(insert(n))
+				w.awaitCount(n + 1)
+			}
+			p.Stop()
+			if got := w.Query("SELECT last_value > 1 FROM calls WHERE is_called"); got != asksAgain {
+				t.Errorf("asked again: got %s, want %s", got, asksAgain)
+			}
+		})
+	}
+}

@@ -43,8 +43,8 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 	var written event.LSN
 	for wait := flushWait; !r.withoutLSNs; wait = 0 {
 		rows, err := run(ctx, r.conn, "select "+r.held+", pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn()")
-		if sqlState(err) != "" { // a provider may forbid these functions; the keeper's commit reports any other cause
-			r.withoutLSNs = true
+		if code := sqlState(err); code != "" { // the keeper's commit flushes instead, and reports a cause that lasts
+			r.withoutLSNs = isRefusal(code)
 			break
 		}
 		if err != nil {
@@ -67,4 +67,10 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// isRefusal reports whether an SQLSTATE says that the server forbids, lacks or does not support a function, as some providers do.
+func isRefusal(code string) bool {
+	const undefinedFunction, featureNotSupported, notInPrerequisiteState = "42883", "0A000", "55000"
+	return slices.Contains([]string{insufficientPrivilege, undefinedFunction, featureNotSupported, notInPrerequisiteState}, code)
 }
