@@ -97,8 +97,11 @@ func recovering(cfg *config.Config, db config.Database, file string, w io.Writer
 }
 
 func place(s recovery.Sent) string {
-	if s.Offset < 0 {
+	switch {
+	case s.Offset < 0:
 		return fmt.Sprintf("%q of topic %s", s.ID, s.Topic)
+	case s.Partition < 0: // JetStream
+		return fmt.Sprintf("%q at sequence %d of topic %s", s.ID, s.Offset, s.Topic)
 	}
 	return fmt.Sprintf("%q at offset %d of partition %d of topic %s", s.ID, s.Offset, s.Partition, s.Topic)
 }

@@ -134,7 +134,9 @@ func TestALostSlotIsRecovered(t *testing.T) {
 		s.AwaitQuery("false", "SELECT active FROM pg_replication_slots WHERE slot_name = $1", s.Name)
 		s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
 		s.Do(exitGap, "run", "walferry recover")
-		s.Do(0, "recover")
+		if said := s.Do(0, "recover", "the first is"); strings.Contains(said, "partition") {
+			s.T.Errorf("recover names a partition, which the broker does not have:\n%s", said)
+		}
 		s.Run()
 		s.write("a4")
 		s.CaughtUp()
