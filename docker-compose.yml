@@ -50,6 +50,7 @@ services:
       interval: 2s
       timeout: 5s
       retries: 30
+      start_period: 10m # for a slow machine; it ends with the first check that succeeds
 
   kafka:
     image: apache/kafka:4.3.1
@@ -76,8 +77,9 @@ services:
     healthcheck:
       test: [CMD, /opt/kafka/bin/kafka-broker-api-versions.sh, --bootstrap-server, "127.0.0.1:9092"]
       interval: 5s
-      timeout: 10s
+      timeout: 60s # it starts a JVM
       retries: 20
+      start_period: 10m
 
   # Makes the outbox table, the publication, the slot and its first checkpoint, and ends.
   init:
@@ -213,7 +215,7 @@ services:
   rabbitmq:
     image: rabbitmq:4.2.5-management
     profiles: [rabbitmq]
-    user: rabbitmq # or the health check could create the Erlang cookie as root
+    user: rabbitmq
     volumes:
       - ./deploy/compose/rabbitmq.conf:/etc/rabbitmq/conf.d/20-walferry.conf:ro
       - ./deploy/compose/rabbitmq.json:/etc/rabbitmq/definitions.json:ro
@@ -222,10 +224,12 @@ services:
       - 127.0.0.1:5672:5672
       - 127.0.0.1:15672:15672
     healthcheck:
-      test: [CMD, rabbitmq-diagnostics, -q, check_port_listener, "5671"]
+      # RabbitMQ opens the port when it has started. rabbitmq-diagnostics would start an Erlang node for each check.
+      test: [CMD, bash, -c, ": </dev/tcp/127.0.0.1/5671"]
       interval: 5s
       timeout: 10s
       retries: 30
+      start_period: 10m
     depends_on:
       rabbitmq-certificate:
         condition: service_completed_successfully
