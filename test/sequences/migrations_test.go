@@ -62,8 +62,7 @@ func (w *world) retypeColumn(t *table, rows []row) {
 func (w *world) noteRewrite(t *table) {
 	w.model.Rewrite(t.names[0])
 	w.model.Unrecorded = w.model.Unrecorded || w.options[partitions]
-	// Rows are then sorted by partition and place, unless there is an order column: see docs/migrations.md.
-	w.model.Unordered = w.tally["rows attached"] > 0 && !w.options[orderColumn] && !w.polls()
+	w.shuffled = w.tally["rows attached"] > 0 && !w.polls()
 }
 
 // deleteDiscarded follows the page: after a rewrite and a rename or partitioning, the row of a discarded event looks like a new write.

@@ -34,6 +34,7 @@ func (w *world) observe(o model.Observation) {
 		w.tell("-> dead letters %v", o.Letters)
 	}
 	o.Rows, o.Parking, o.Paused, w.observed = w.rows(), w.options[parkKeys], w.paused, true
+	w.model.Unordered = w.shuffled && !w.options[orderColumn] // as it is now, and not as it was at the rewrite: see docs/migrations.md
 	for _, v := range w.model.Observe(o) {
 		w.violate(v)
 	}

@@ -83,6 +83,7 @@ type world struct {
 	drains    int        // seconds that reloads have added to drain_timeout
 	marked    bool       // polling has updated rows, so order_column stays after the switch
 	unordered bool       // a table was rewritten, so only order_column orders the rows of several tables
+	shuffled  bool       // a table with an attached partition was rewritten, so only order_column orders its rows
 	forgotten bool       // a table was renamed or partitioned, so walferry has forgotten what it knew of its rows
 	rewriting *rewriting // waits for its command
 	staged    string     // a table with rows that is no partition yet

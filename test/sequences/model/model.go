@@ -117,10 +117,11 @@ func (m *Model) Event(n int) Event { return *m.events[n-1] }
 // Delete notes that the user has deleted the row of event n.
 func (m *Model) Delete(n int) { m.events[n-1].gone = true }
 
-// Hide notes that the user has accepted a gap. It returns the events that may be in it.
+// Hide notes that the user has accepted a gap. It returns the events that may be in it. An event that was lost with its topic after its row
+// was pruned is not among them: nothing can bring it back.
 func (m *Model) Hide() (events []int) {
 	for _, e := range m.events {
-		if !m.settled(e) && !e.open {
+		if !m.settled(e) && !e.open && (!e.lost || !e.gone) {
 			e.Hidden, events = true, append(events, e.N)
 		}
 	}

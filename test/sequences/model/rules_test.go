@@ -124,6 +124,18 @@ func TestHiddenEventIsOwedOnceRevealed(t *testing.T) {
 	}
 }
 
+func TestGapHasNoEventThatWasPrunedAndThenLost(t *testing.T) {
+	var m Model
+	for n := 1; n <= 2; n++ {
+		m.Commit(Event{N: n, ID: strconv.Itoa(n), Topic: "a", Key: "k", Value: new("v")})
+	}
+	m.Observe(Observation{Records: records(Stream, 1, 2), Rows: []int{2}})
+	m.Lose([]string{"a"})
+	if got, want := m.Hide(), []int{2}; !slices.Equal(got, want) {
+		t.Errorf("got the events %v, want %v", got, want)
+	}
+}
+
 func TestHeldEventIsOwedOnceDue(t *testing.T) {
 	for _, c := range []struct {
 		held bool
