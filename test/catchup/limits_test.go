@@ -20,11 +20,14 @@ func scenarios() map[string]scenario {
 
 		"max_slot_wal_keep_size with little room": {
 			quick: true, settings: map[string]string{"max_slot_wal_keep_size": "160MB"}, after: "16MiB", backlog: (*race).writeSegments,
-			during: (*race).fillTheSlots, says: "little room", doctor: "max_slot_wal_keep_size",
+			during: (*race).fillTheSlots, says: "limits the slot", doctor: "max_slot_wal_keep_size",
 		},
-		"max_slot_wal_keep_size with room that ends during a leg": {
+		"max_slot_wal_keep_size with room that ends at once": {
 			settings: map[string]string{"max_slot_wal_keep_size": "4GB"}, after: "16MiB", backlog: (*race).writeSegments,
-			during: (*race).fillTheSlots, says: catchesUp, doctor: "while the slot keeps less than 2.0 GiB",
+			during: (*race).fillTheSlotsAtOnce, says: "limits the slot", doctor: "max_slot_wal_keep_size",
+		},
+		"max_slot_wal_keep_size that is set during a leg": {
+			after: "16MiB", backlog: (*race).writeSegments, during: (*race).fillTheSlots, says: catchesUp,
 		},
 		"idle_replication_slot_timeout": {says: catchesUp, during: func(r *race) {
 			r.readTo(1)
@@ -166,16 +169,35 @@ func (r *race) nextSegment() {
 
 // fillTheSlots lets the broker stall after most of the backlog. Then Postgres deletes the first two segments, which the stream has freed.
 func (r *race) fillTheSlots() {
+	r.readMostSegments()
+	r.set("max_slot_wal_keep_size", "160MB")
+	r.awaitFreedSegments()
+	for range 4 {
+		r.nextSegment()
+	}
+}
+
+// fillTheSlotsAtOnce leaves walferry no time to notice that the room is gone. The lower limit has the effect of a burst of 4 GB.
+func (r *race) fillTheSlotsAtOnce() {
+	r.readMostSegments()
+	r.awaitFreedSegments()
+	for range 3 {
+		r.nextSegment()
+	}
+	r.set("max_slot_wal_keep_size", "160MB")
+	r.nextSegment()
+}
+
+func (r *race) readMostSegments() {
 	// A walsender ignores restart points while an earlier one waits for its confirmation, so it must not get far ahead of that.
 	for i, start := range r.starts[:segments-2] {
 		r.readTo((i+1)*eventsPerSegment + eventsPerSegment/4) // the sink acknowledges whole batches
 		r.AwaitQuery("2", "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND confirmed_flush_lsn > $1", start)
 	}
-	r.set("max_slot_wal_keep_size", "160MB")
+}
+
+func (r *race) awaitFreedSegments() {
 	for _, slot := range []string{"reference", r.Name} {
 		r.AwaitQuery("true", "SELECT pg_current_wal_lsn() - restart_lsn < 100 * 1024 * 1024 FROM pg_replication_slots WHERE slot_name = '"+slot+"'")
-	}
-	for range 4 {
-		r.nextSegment()
 	}
 }

@@ -182,13 +182,9 @@ func (c Config) Check(ctx context.Context, server *replication.Server) (string, 
 	if err != nil {
 		return "", err
 	}
-	most, err := scout.mostKept(ctx, c.After)
-	if err != nil {
+	if err := scout.checkLimit(ctx); err != nil {
 		return "", err
 	}
 	when := "from " + humanize.IBytes(uint64(c.After)) + " of backlog on"
-	if most > 0 {
-		when += ", while the slot keeps less than " + humanize.IBytes(uint64(most))
-	}
 	return fmt.Sprintf("%s: at most %s of temporary files for each of its readers (%d)", when, humanize.IBytes(uint64(scout.temp)), min(readers, c.Readers)), nil
 }

@@ -12,6 +12,8 @@
 //   - A call ends after the first record that ends at or after upto_lsn. If upto_lsn lies in a page header, that record starts after it,
 //     and the next range would have it too. So borders are starts of pages.
 //   - A confirmation moves confirmed_flush_lsn past what the walsender has decoded, but not restart_lsn: it frees no WAL.
+//   - A walsender ignores restart points while an earlier one is unconfirmed. If it is read quickly, its socket's buffer grows and it runs
+//     far ahead. So reading it beside a leg may free less WAL than the stream does.
 //   - Postgres stores the whole result of a call before it sends the first row. One commit brings its whole transaction, decompressed.
 //   - A copy is no failover slot, so it does not wait for synchronized_standby_slots.
 //   - An extension that holds back walsenders does not hold back SQL functions. Most roles cannot see which libraries are preloaded.

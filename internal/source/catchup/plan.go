@@ -160,7 +160,7 @@ func (p *planner) checkSafe(ctx context.Context) error {
 	if err := p.scout.checkHooks(ctx); err != nil {
 		return err
 	}
-	return p.scout.checkRoom(ctx, p.Slot)
+	return p.scout.checkLimit(ctx)
 }
 
 // take waits for room in a channel that counts something.

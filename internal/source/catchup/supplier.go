@@ -44,8 +44,8 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 	if s.leg == nil && !s.begin() {
 		return s.source.Stream.Receive()
 	}
-	if s.supplied && s.tracker.cramped.Load() && !s.inflight.InTransaction() {
-		s.leg.Why = errRoom
+	if s.supplied && s.tracker.limited.Load() && !s.inflight.InTransaction() {
+		s.leg.Why = errLimit
 		s.end()
 		return nil, ErrOver
 	}
@@ -64,7 +64,7 @@ func (s *Supplier) Receive() (*replication.Message, error) {
 		return nil, fmt.Errorf("slot %q: %w", s.source.Slot, replication.ErrPaused)
 	case err == nil:
 		if !s.supplied {
-			s.supplied, s.unfollow = true, follow(s.ctx, s.source.Stream, s.tracker.cramped.Load, s.inflight.Flushed)
+			s.supplied, s.unfollow = true, follow(s.ctx, s.source.Stream, s.tracker.limited.Load, s.inflight.Flushed)
 		}
 		s.tracker.moved(s.leg, s.position())
 	case errors.Is(err, ErrOver):

@@ -52,7 +52,7 @@ type Tracker struct {
 	Config
 	end       atomic.Uint64 // of the WAL, as last seen
 	notBefore atomic.Uint64 // where the next leg may begin
-	cramped   atomic.Bool   // the slot had too little room for a leg, as last seen
+	limited   atomic.Bool   // the server had a max_slot_wal_keep_size, as last seen
 	leg       atomic.Pointer[Leg]
 	server    replication.Server
 	cut       *replication.Inflight // of the last session, if its leg has ended inside of a transaction
@@ -77,7 +77,7 @@ func (t *Tracker) start(stream *replication.Stream) {
 
 // SeeSlot takes note of a poll of the slot. Any goroutine may call it.
 func (t *Tracker) SeeSlot(slot *replication.Slot) {
-	t.cramped.Store(cramped(slot))
+	t.limited.Store(slot.KeepLimit >= 0)
 	t.See(slot.ServerLSN, slot.ConfirmedFlush)
 }
 
