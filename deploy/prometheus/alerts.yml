@@ -291,6 +291,37 @@ groups:
             `walferry dlq list` shows them, with the reason and the table.
             Correct the cause, and run `walferry dlq retry`. The alert ends when each is published or discarded.
 
+      - alert: WalferryIgnoresEvents
+        # The parts with unless are for those from before a new instance's first scrape.
+        expr: >-
+          max by (cluster, namespace, job, database) (
+            increase(walferry_rows_ignored_total[1h]) > 0
+            or (walferry_rows_ignored_total > 0 unless walferry_rows_ignored_total offset 1h)
+            or increase(walferry_messages_ignored_total[1h]) > 0
+            or (walferry_messages_ignored_total > 0 unless walferry_messages_ignored_total offset 1h)
+          )
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: rows or messages that look like events are not published"
+          description: Services write polled rows that are not pending, or logical messages that are not transactional or have another prefix.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryignoresevents
+          runbook: >-
+            `walferry status` names the table or the prefix, and what to change. The alert ends an hour after the last one.
+
+      - alert: WalferryOtherRelay
+        expr: >-
+          max by (cluster, namespace, job, database) (
+            increase(walferry_rows_changed_by_others_total[1h]) > 0
+            or (walferry_rows_changed_by_others_total > 0 unless walferry_rows_changed_by_others_total offset 1h)
+          )
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: another writer changes rows that walferry is publishing"
+          description: If another relay still runs, consumers get events twice and out of order.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryotherrelay
+          runbook: >-
+            `walferry status` names the table. Stop each instance of the other relay. The alert ends an hour after the last such row.
+
       - alert: WalferryChecksOverdue
         expr: walferry_checks_overdue == 1
         for: 5m

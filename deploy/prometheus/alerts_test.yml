@@ -291,6 +291,29 @@ tests:
       - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
       - {eval_time: 15m, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: []}
 
+  - name: rows or messages are ignored, before the first scrape or after hours
+    interval: 1m
+    input_series:
+      - {series: 'walferry_rows_ignored_total{job="rows",instance="a",database="shop"}', values: 2x130 3x70}
+      - {series: 'walferry_messages_ignored_total{job="messages",instance="a",database="shop"}', values: 2x130 3x70}
+      - {series: 'walferry_messages_ignored_total{job="healthy",instance="a",database="shop"}', values: 0x200}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count(ALERTS{alertname="WalferryIgnoresEvents",alertstate="firing"})', exp_samples: [{labels: '{}', value: 2}]}
+      - {eval_time: 2h, expr: 'count(ALERTS{alertname="WalferryIgnoresEvents",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2h15m, expr: 'count(ALERTS{alertname="WalferryIgnoresEvents",alertstate="firing"})', exp_samples: [{labels: '{}', value: 2}]}
+      - {eval_time: 3h15m, expr: 'count(ALERTS{alertname="WalferryIgnoresEvents",alertstate="firing"})', exp_samples: []}
+
+  - name: another relay, before the first scrape or after hours
+    interval: 1m
+    input_series:
+      - {series: 'walferry_rows_changed_by_others_total{job="prod",instance="a",database="shop"}', values: 2x130 3x70}
+      - {series: 'walferry_rows_changed_by_others_total{job="healthy",instance="a",database="shop"}', values: 0x200}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (job) (ALERTS{alertname="WalferryOtherRelay",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 2h, expr: 'count by (job) (ALERTS{alertname="WalferryOtherRelay",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2h15m, expr: 'count by (job) (ALERTS{alertname="WalferryOtherRelay",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
+      - {eval_time: 3h15m, expr: 'count by (job) (ALERTS{alertname="WalferryOtherRelay",alertstate="firing"})', exp_samples: []}
+
   - name: the publication cannot be checked
     interval: 1m
     input_series:
