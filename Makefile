@@ -45,7 +45,7 @@ SERVERLESS := test/mutants test/sequences/model test/targets
 unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE '/test/|/internal/testkit/servers$$') $(SERVERLESS:%=./%)"
 
 # The folders of `make integration`: each one in test and test/integration that has no other target, and the examples.
-OTHER_TARGETS := $(addprefix test/,compat helm integration/faults rabbitmq sequences sim traces)
+OTHER_TARGETS := $(addprefix test/,compat helm integration/faults rabbitmq scenarios sequences sim traces)
 folders_in = $(patsubst %/,%,$(sort $(dir $(wildcard $(1)/*/*_test.go))))
 FOLDERS = $(filter-out $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test) $(call folders_in,test/integration)) $(addprefix examples/,shop/test nats orm service)
 
@@ -76,9 +76,10 @@ unit: ## Run the tests that need no server; about a minute once compiled (RACE=1
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test
-test: unit ## Run the unit tests, the simulation, sequences, and the quick part of integration (needs only Go, Java and Maven)
+test: unit ## Run the unit tests, and the quick parts of sim, sequences, scenarios and integration (needs only Go, Java and Maven)
 	@$(MAKE) sim SEEDS=2000
 	@$(MAKE) sequences SEEDS=4
+	@$(MAKE) scenarios CELLS='wal-kafka|poll-nats' RUN='Scenario|UnderLoad'
 	@$(MAKE) integration PART=quick
 
 .PHONY: lint
@@ -115,6 +116,13 @@ clean: ## Remove what build and cover made (.cache keeps the linter and the serv
 
 ##@ Parts of test and .ci/run
 
+scenarios_with_rabbitmq = $(findstring rabbitmq,$(or $(CELLS),rabbitmq))
+
+.PHONY: scenarios
+scenarios: servers build ## Run each command with each source and broker (CELLS='wal-kafka|poll-rabbitmq': only these; RUN=Scenarios/halt: only this)
+	$(if $(scenarios_with_rabbitmq),sh test/servers/rabbitmq.sh)
+	$(in_memory); $(with_binary); $(TEST) $(if $(scenarios_with_rabbitmq),-tags rabbitmq) -count=1 -timeout 30m -parallel 6 -run '$(RUN)' ./test/scenarios -cells '$(CELLS)'
+
 # Tests change roles and settings of their servers, so folders take turns on servers that exist.
 .PHONY: integration
 integration: servers build ## Run the tests against real servers (PART=quick|slow, see test/slow.txt; FOLDERS=test/integration/replay; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)
@@ -139,11 +147,10 @@ compat: servers ## Compare API, commands and stored data with the releases, whic
 	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
 
 .PHONY: rabbitmq
-rabbitmq: servers build ## Test the sink, the commands and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
+rabbitmq: servers build ## Test the sink and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
-	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 30m -run /rabbitmq ./test/brokers
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 
@@ -207,9 +214,9 @@ fuzz: ## Fuzz each target for TIME (60s)
 	done
 
 .PHONY: broker-kills
-broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with JetStream and with RabbitMQ
+broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with each source and broker
 	sh test/servers/rabbitmq.sh
-	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 30m -v -run TestKills ./test/brokers -bridge-kills 30 -broker-kills 10
+	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 0 -v -run TestKills ./test/scenarios -bridge-kills 30 -broker-kills 10
 
 .PHONY: catch-up-kills
 catch-up-kills: servers ## Kill walferry 50 times while it catches up, with each delivery
@@ -234,8 +241,8 @@ poison: servers build ## Publish 200,000 events with 1 % poison under crashes, a
 .PHONY: control
 control: servers ## Reload 50 times and pause 20 times under load, with each broker and source, and find events among 1,000,000
 	sh test/servers/rabbitmq.sh
-	$(in_memory); $(GO) test -count=1 -v -timeout 0 -tags rabbitmq -parallel 4 -run UnderLoad ./test/brokers -reloads 50 -pauses 20
-	$(in_memory); $(GO) test -count=1 -v -timeout 0 -run 'UnderLoad|TestFindReadsLittle' ./test/oncall -reloads 50 -pauses 20 -events 1000000
+	$(in_memory); $(GO) test -count=1 -v -timeout 0 -tags rabbitmq -parallel 4 -run UnderLoad ./test/scenarios -reloads 50 -pauses 20
+	$(in_memory); $(GO) test -count=1 -v -timeout 0 -run TestFindReadsLittle ./test/oncall -events 1000000
 
 .PHONY: outage
 outage: servers ## Take Postgres away from three consumers under load, for TIME (60s)

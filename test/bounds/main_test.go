@@ -4,10 +4,11 @@ package bounds
 import (
 	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -47,23 +48,21 @@ func (s *shop) configure(database, table string) *shop {
 	}
 	s.Configure(strings.ReplaceAll(fmt.Sprintf(`
 databases: [{name: $SHOP, dsn: '$DSN', %s, outbox: [{table: outbox, %s}]}]
-sink: {file: %s}
+sink: {%s}
 state: {%s}
-checkpoint: {interval: 100ms}`, database, table, s.file(), state), "$SHOP", s.name))
+checkpoint: {interval: 100ms}`, database, table, brokers.File(s.Site).Keys().Sink, state), "$SHOP", s.name))
 	return s
 }
-
-func (s *shop) file() string { return filepath.Join(s.Dir, "events") }
 
 // await waits until the file has a text.
 func (s *shop) await(text string) {
 	s.T.Helper()
 	site.Await(s.T, "the event "+text, func() error {
-		events, err := os.ReadFile(s.file())
-		if err == nil && !strings.Contains(string(events), text) {
-			err = fmt.Errorf("got %s", events)
+		events := brokers.File(s.Site).Messages()
+		if !slices.ContainsFunc(events, func(m site.Message) bool { return strings.Contains(m.Value, text) }) {
+			return fmt.Errorf("got %v", events)
 		}
-		return err
+		return nil
 	})
 }
 
@@ -72,11 +71,4 @@ func (s *shop) write(text string) { s.Exec(site.InsertOutbox, "k", `"`+text+`"`)
 // writePoison writes an event that has no valid topic.
 func (s *shop) writePoison(text string) {
 	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('no topic!', 'p', 'placed', $1)", `"`+text+`"`)
-}
-
-func contains(text, part string) error {
-	if !strings.Contains(text, part) {
-		return fmt.Errorf("got %s, want %q in it", text, part)
-	}
-	return nil
 }

@@ -1,7 +1,6 @@
 package catchup
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -21,8 +21,8 @@ func TestKills(t *testing.T) {
 	for _, delivery := range []string{"at_least_once", "exactly_once"} {
 		t.Run(delivery, func(t *testing.T) {
 			t.Parallel()
-			brokers := site.Kafka(t)
-			l := newLab(t, "18", nil, small, fmt.Sprintf("kafka: {brokers: '%s', topics: {partitions: 1}}\ndelivery: %s\ncheckpoint: {interval: 100ms}", strings.Join(brokers, ","), delivery))
+			seeds := site.Kafka(t)
+			l := newLab(t, "18", nil, small, fmt.Sprintf("kafka: {brokers: '%s', topics: {partitions: 1}}\ndelivery: %s\ncheckpoint: {interval: 100ms}", strings.Join(seeds, ","), delivery))
 			dice, during := rand.New(rand.NewPCG(1, 2)), 0
 			for during < *kills {
 				l.write(25)
@@ -40,7 +40,7 @@ func TestKills(t *testing.T) {
 				l.AwaitQuery("0", copies)
 			}
 			l.Do(0, "run --until-lsn "+l.end())
-			repeated := l.consume(brokers)
+			repeated := l.consume(seeds)
 			t.Logf("%d kills, %d events, 0 lost, 0 out of order, %d twice", during, l.seq, repeated)
 			if repeated > 0 && delivery == "exactly_once" {
 				t.Errorf("%d events came twice", repeated)
@@ -50,27 +50,20 @@ func TestKills(t *testing.T) {
 }
 
 // consume reads the only partition of the topic, whose first deliveries must be all events in order. It returns how many were repeated.
-func (l *lab) consume(brokers []string) (repeated int) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(l.Name), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	l.Check(err)
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(l.T.Context(), site.Patience)
-	defer cancel()
-	for last := 0; last < l.seq; {
-		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			l.T.Fatalf("after event %d of %d: %v", last, l.seq, err)
+func (l *lab) consume(seeds []string) (repeated int) {
+	last := 0
+	brokers.ReadKafka(l.T, seeds, brokers.Topic(l.Name), func(r *kgo.Record) {
+		switch seq, _ := strconv.Atoi(string(seqPattern.FindSubmatch(r.Value)[1])); {
+		case seq <= last:
+			repeated++
+		case seq > last+1:
+			l.T.Fatalf("event %d follows %d", seq, last)
+		default:
+			last = seq
 		}
-		for _, r := range fetches.Records() {
-			switch seq, _ := strconv.Atoi(string(seqPattern.FindSubmatch(r.Value)[1])); {
-			case seq <= last:
-				repeated++
-			case seq > last+1:
-				l.T.Fatalf("event %d follows %d", seq, last)
-			default:
-				last = seq
-			}
-		}
+	})
+	if last != l.seq {
+		l.T.Fatalf("the topic ends with event %d of %d", last, l.seq)
 	}
 	return repeated
 }

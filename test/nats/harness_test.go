@@ -1,4 +1,4 @@
-// Package nats tests walferry against real NATS servers: what is special to JetStream. test/brokers has what all brokers share.
+// Package nats tests walferry against real NATS servers: what is special to JetStream. test/scenarios has what all brokers share.
 package nats
 
 import (
@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	natsbroker "github.com/walferry/walferry/internal/broker/nats"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/route"
@@ -108,28 +109,11 @@ func (w *world) stream(edit func(*jetstream.StreamConfig)) (s jetstream.Stream) 
 // stored returns the messages of the test's stream, as a consumer gets them.
 func (w *world) stored() (all []jetstream.Msg) {
 	w.t.Helper()
+	var last uint64
 	site.Await(w.t, "the messages", func() error {
-		all = nil
-		s, err := w.js.Stream(w.t.Context(), w.name)
+		err := brokers.ReadStream(w.t.Context(), w.js, w.name, last, func(m jetstream.Msg, sequence uint64) { all, last = append(all, m), sequence })
 		if err != nil {
-			return err
-		}
-		c, err := s.CreateConsumer(w.t.Context(), jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy})
-		if err != nil {
-			return err
-		}
-		for want := int(s.CachedInfo().State.Msgs); len(all) < want; {
-			before := len(all)
-			batch, err := c.Fetch(min(want-before, 1000), jetstream.FetchMaxWait(5*time.Second))
-			if err != nil {
-				return err
-			}
-			for m := range batch.Messages() {
-				all = append(all, m)
-			}
-			if len(all) == before {
-				return fmt.Errorf("got %d of %d", before, want)
-			}
+			return fmt.Errorf("after %d messages: %w", len(all), err)
 		}
 		return nil
 	})

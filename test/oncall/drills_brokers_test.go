@@ -18,8 +18,8 @@ type broker struct {
 	check func(*drill)
 }
 
-// brokers start a broker. RabbitMQ joins with the build tag rabbitmq.
-var brokers = map[string]func(*testing.T) broker{"kafka": startKafka, "nats": startNATS}
+// drilled start a broker. RabbitMQ joins with the build tag rabbitmq.
+var drilled = map[string]func(*testing.T) broker{"kafka": startKafka, "nats": startNATS}
 
 func reconcile(d *drill) { d.Do(0, "reconcile") }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-func init() { brokers["rabbitmq"] = startRabbit }
+func init() { drilled["rabbitmq"] = startRabbit }
 
 func startRabbit(t *testing.T) broker {
 	rabbit, err := servers.RabbitMQ(t.Context(), servers.RabbitOptions{})

@@ -43,7 +43,7 @@ func TestDrills(t *testing.T) {
 		"dead-letter": deadLetter, "frozen-walsender": frozenWalsender, "filling-slot": fillingSlot, "killed": killed, "polling": stalledPolling,
 		"idle": idle, "busy": busy, "large-transaction-14": largeTransaction("14"), "large-transaction-18": largeTransaction("18"),
 	}
-	for name, start := range brokers {
+	for name, start := range drilled {
 		drills["broker-"+name] = func(t *testing.T, deploy func(options) *drill) {
 			b := start(t)
 			badRow(b.deploy(deploy))

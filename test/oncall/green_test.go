@@ -20,11 +20,11 @@ func TestAReloadDoesNotEndAPause(t *testing.T) {
 			d.T.Errorf("got %+v during a pause", got)
 		}
 		d.configure(d.entry("drain_timeout: 1m", ""))
-		d.reload(p, "applied")
+		p.Reload("applied")
 		p.AwaitState("paused")
 		d.rest = strings.Replace(d.rest, "$NAME.checkpoints", `""`, 1)
 		d.configure(d.entry("", ""))
-		d.reload(p, "failed")
+		p.Reload("failed")
 		p.AwaitOutput("is paused, and the new configuration would end that")
 		awaitText(d.T, p, "/", "The last reload has failed", "Paused")
 	}, onKafka)
@@ -36,7 +36,7 @@ func TestStatusNamesAGapWithoutABridge(t *testing.T) {
 		d.write("order", "a", "1")
 		d.Do(0, "status", "unknown", "no walferry reads the slot")
 		d.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", d.Name)
-		d.awaitAnswer(1, "status", "there is a gap", "walferry recover")
+		d.AwaitDo(1, "status", "there is a gap", "walferry recover")
 	}, onKafka)
 }
 
@@ -80,7 +80,7 @@ func TestStatusNamesAStallWithoutABridge(t *testing.T) {
 		d.Exec(`UPDATE walferry_state.checkpoints
 			SET value = convert_to(jsonb_set(convert_from(value, 'UTF8')::jsonb, '{time}', to_jsonb(now() - interval '61 s'))::text, 'UTF8')
 			WHERE position('"system_id"' IN value) > 0`)
-		d.awaitAnswer(1, "status", "no walferry reads the slot, and its checkpoint is")
+		d.AwaitDo(1, "status", "no walferry reads the slot, and its checkpoint is")
 	}, inFile)
 }
 

@@ -1,5 +1,5 @@
-// Package oncall tests what a person on call sees and does: status, doctor and the page; pause, reload, find and tail. With the tag prometheus it
-// also tests alerts, runbooks and the dashboard.
+// Package oncall tests what a person on call sees and does: status, doctor and the page; pause, reload and find, beyond what test/scenarios has.
+// With the tag prometheus it also tests alerts, runbooks and the dashboard.
 package oncall
 
 import (

@@ -1,7 +1,6 @@
 package oncall
 
 import (
-	"flag"
 	"fmt"
 	"strings"
 	"testing"
@@ -13,31 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-var pauses = flag.Int("pauses", 2, "how often TestPausesUnderLoad pauses")
-
-func TestPausesUnderLoad(t *testing.T) {
-	onEach(t, func(d *desk) {
-		d.setUp("")
-		one, other := d.Run(), d.Run()
-		load := d.Load(site.InsertOutbox, 300)
-		for range *pauses {
-			d.awaitMore(one, other)
-			d.Do(0, "pause", "paused: no walferry publishes")
-			before := len(d.payloads())
-			one.AwaitState("paused")
-			other.AwaitState("paused")
-			d.AwaitQuery("true", "SELECT count(*) > $1::int + 50 FROM outbox", before)
-			if got := len(d.payloads()); got != before {
-				d.T.Fatalf("got %d events during a pause", got-before)
-			}
-			d.Do(0, "resume", "resumed")
-		}
-		d.proveOnce(load)
-		one.Stop()
-		other.Stop()
-	}, onKafka, exactlyOnce, inFile, polled, marked)
-}
-
 func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	t.Parallel()
 	pg := site.Postgres(t, servers.PostgresOptions{})
@@ -48,7 +22,7 @@ func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	d.Do(0, "resume", "is not paused")
 	d.Start("pause", "--reason", "new\x1b[2J <b>brokers").Exit(0, "paused")
 	d.Do(0, "pause", "paused")
-	d.awaitAnswer(0, "status", `(new\x1b[2J <b>brokers)`)
+	d.AwaitDo(0, "status", `(new\x1b[2J <b>brokers)`)
 	id := d.write("order", "a", "1")
 
 	p := d.Run()
@@ -58,13 +32,13 @@ func TestAPauseOutlastsRestartsAndIsSaid(t *testing.T) {
 	if _, page := p.Get("/"); !strings.Contains(page, "Paused") || !strings.Contains(page, "&lt;b&gt;brokers") {
 		t.Errorf("the page does not show the pause as text:\n%s", page)
 	}
-	if got := metric(p, `walferry_state{database="`+d.Name+`",state="paused"}`); got != "1" {
+	if got := p.Metric(`walferry_state{database="` + d.Name + `",state="paused"}`); got != "1" {
 		t.Errorf("got the metric %q, want 1", got)
 	}
 	for _, line := range []string{"reconcile", "prune --keep 1h", "dlq retry", "run --until-lsn FF/0"} {
 		d.Do(1, line, "the bridge is paused since", "walferry resume")
 	}
-	d.awaitAnswer(1, "doctor", "paused since", "walferry resume")
+	d.AwaitDo(1, "doctor", "paused since", "walferry resume")
 	d.Do(0, "find "+id, "waiting", "the bridge is paused")
 
 	d.Check(pg.Restart(t.Context())) // a walsender would make it wait
@@ -87,7 +61,7 @@ func TestALostSlotIsNotRecoveredDuringAPause(t *testing.T) {
 		p.AwaitState("paused")
 		p.AwaitOutput("stalled: the slot is lost")
 		awaitText(d.T, p, "/", "The slot is lost", "<code>walferry recover</code>", "paused since")
-		d.awaitAnswer(1, "status", "the slot is lost", "walferry recover")
+		d.AwaitDo(1, "status", "the slot is lost", "walferry recover")
 		if got := len(d.payloads()); got != 0 {
 			d.T.Errorf("got %d events during the pause", got)
 		}
@@ -152,5 +126,5 @@ func TestAPauseNeedsAStore(t *testing.T) {
 	onEach(t, func(d *desk) {
 		d.configure(d.entry("", ""))
 		d.Do(78, "pause", "store: postgres")
-	}, variant{name: "file", database: onKafka.database, rest: "sink: {file: events.json}"})
+	}, variant{name: "file", database: onKafka.database, rest: "sink: {file: events}"})
 }

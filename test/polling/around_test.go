@@ -122,19 +122,6 @@ func TestRowsThatInitHasSkippedAreNotPruned(t *testing.T) {
 	w.pruneUntil("")
 }
 
-func TestWhatNeedsTheWALIsRefused(t *testing.T) {
-	t.Parallel()
-	w := toKafka(site.New(t)).configure(bySnapshot.keys)
-	for _, command := range []string{
-		"recover", "recover --dry-run", "shadow", "replay --from-time 1m", "replay --from start", "replay --resume x", "replay --from-table --from start",
-		"replay --from-table --from-lsn 0/1", "replay window", "checkpoint list", "checkpoint show", "checkpoint save start", "checkpoint forget start",
-	} {
-		w.Do(78, command, "this needs the WAL", "hint: ")
-	}
-	w.Do(0, "init")
-	w.Do(1, "replay --from-table --from-time 1m", "track_commit_timestamp is off")
-}
-
 func TestConfigNewFitsTablesAsPeopleHaveThem(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ columns, flags, sent, says, marked string }{

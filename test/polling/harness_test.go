@@ -2,17 +2,10 @@
 package polling
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -20,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -50,104 +43,47 @@ func each(t *testing.T, ways []way, test func(*testing.T, way)) {
 	}
 }
 
-// record is what a consumer gets.
-type record struct {
-	Key, Value string
-	Headers    map[string]string
-}
-
 // world is a Site that polls, and its consumer.
 type world struct {
 	*site.Site
 	sink     string // YAML
 	poll     string // the keys of poll
 	dsn      string // of walferry
-	received func() []record
+	received func() []site.Message
 }
 
 // toFile publishes to a file, and keeps the state in Postgres.
 func toFile(s *site.Site) *world {
-	path := filepath.Join(s.Dir, "events")
-	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", sink: "sink: {file: " + path + "}\nstate: {store: postgres}\ncheckpoint: {interval: 100ms}"}
-	w.received = func() (all []record) {
-		text, err := os.ReadFile(path)
-		if !errors.Is(err, fs.ErrNotExist) {
-			s.Check(err)
-		}
-		for line := range bytes.Lines(text[:bytes.LastIndexByte(text, '\n')+1]) {
-			var r record
-			s.Check(json.Unmarshal(line, &r))
-			all = append(all, r)
-		}
-		return all
-	}
+	file := brokers.File(s)
+	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", received: file.Messages}
+	w.sink = "sink: {" + file.Keys().Sink + "}\nstate: {store: postgres}\ncheckpoint: {interval: 100ms}"
 	return w
 }
 
 // toKafka publishes to the topic with the Site's name.
 func toKafka(s *site.Site) *world {
-	brokers := site.Kafka(s.T)
+	seeds := site.Kafka(s.T)
 	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s"}
-	w.sink = "kafka: {brokers: '" + strings.Join(brokers, ",") + "', dead_letter_topic: $NAME.dead, topics: {partitions: 1}}\ncheckpoint: {topic: $NAME.state, interval: 100ms}"
-	var (
-		mu  sync.Mutex
-		all []record
-	)
-	consume := sync.OnceFunc(func() {
-		client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(s.Name), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(100e6))
-		s.Check(err)
-		s.T.Cleanup(client.Close)
-		go func() {
-			for ctx := s.T.Context(); ctx.Err() == nil; {
-				client.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-					got := record{string(r.Key), string(r.Value), map[string]string{}}
-					for _, h := range r.Headers {
-						got.Headers[h.Key] = string(h.Value)
-					}
-					mu.Lock()
-					defer mu.Unlock()
-					all = append(all, got)
-				})
-			}
-		}()
-	})
-	w.received = func() []record {
-		consume()
-		mu.Lock()
-		defer mu.Unlock()
-		return slices.Clone(all)
+	w.sink = "kafka: {brokers: '" + strings.Join(seeds, ",") + "', dead_letter_topic: $NAME.dead, topics: {partitions: 1}}\ncheckpoint: {topic: $NAME.state, interval: 100ms}"
+	w.received = func() (all []site.Message) {
+		brokers.ReadKafka(s.T, seeds, brokers.Topic(s.Name), func(r *kgo.Record) { all = append(all, brokers.MessageOf(r)) })
+		return all
 	}
 	return w
 }
 
 // toJetStream publishes to a stream on a server of its own.
 func toJetStream(s *site.Site) *world {
-	server, err := servers.NATS(s.T.Context(), servers.NATSOptions{})
-	s.Check(err)
-	s.T.Cleanup(func() { _ = server.Close() })
-	conn, err := nats.Connect(server.URL())
+	server := brokers.JetStream(s)
+	conn, err := nats.Connect(server.Address())
 	s.Check(err)
 	s.T.Cleanup(conn.Close)
 	js, err := jetstream.New(conn)
 	s.Check(err)
-	stream, err := js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "events", Subjects: []string{s.Name}})
+	_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "events", Subjects: []string{s.Name}})
 	s.Check(err)
-	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", sink: "sink: {nats: {url: '" + server.URL() + "', stream: {name: events}}}\ncheckpoint: {interval: 100ms}"}
-	var all []record
-	w.received = func() []record {
-		for {
-			m, err := stream.GetMsg(s.T.Context(), uint64(len(all)+1))
-			if errors.Is(err, jetstream.ErrMsgNotFound) {
-				return all
-			}
-			s.Check(err)
-			got := record{Value: string(m.Data), Headers: map[string]string{}}
-			for name := range m.Header {
-				got.Headers[name] = m.Header.Get(name)
-			}
-			all = append(all, got)
-		}
-	}
+	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", received: server.Messages}
+	w.sink = "sink: {nats: {url: '" + server.Address() + "', stream: {name: events}}}\ncheckpoint: {interval: 100ms}"
 	return w
 }
 
@@ -233,7 +169,7 @@ func (w *world) expect(want string) {
 }
 
 // awaitCount waits for n events.
-func (w *world) awaitCount(n int) (got []record) {
+func (w *world) awaitCount(n int) (got []site.Message) {
 	w.T.Helper()
 	site.Await(w.T, "events", func() error {
 		if got = w.received(); len(got) < n {

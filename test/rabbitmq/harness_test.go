@@ -16,6 +16,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -143,13 +144,7 @@ func (v *vhost) length(queue string) (n int) {
 func (v *vhost) read(queue string) []amqp.Delivery {
 	v.t.Helper()
 	v.do(func(c *amqp.Channel) error {
-		for {
-			d, ok, err := c.Get(queue, true)
-			if !ok {
-				return err
-			}
-			v.got[queue] = append(v.got[queue], d)
-		}
+		return brokers.ReadQueue(c, queue, func(d amqp.Delivery) { v.got[queue] = append(v.got[queue], d) })
 	})
 	return v.got[queue]
 }

@@ -10,14 +10,10 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// kafkaStartLimit is how long formatting, and a start with log recovery, may take.
-const kafkaStartLimit = 2 * time.Minute
 
 // A Broker is one Kafka server, broker and controller in one process. Its PLAINTEXT listener asks for no
 // authentication; with an authorizer its clients may do everything (super.users=User:ANONYMOUS).
@@ -121,8 +117,6 @@ func (b *Broker) command(options []string, class string, args ...string) *exec.C
 
 // format initializes the broker's data directory for the cluster.
 func (b *Broker) format(ctx context.Context, cluster string, args []string) error {
-	ctx, cancel := context.WithTimeout(ctx, kafkaStartLimit)
-	defer cancel()
 	all := append([]string{"format", "--cluster-id", cluster, "--config", b.scratch.path("server.properties")}, args...)
 	tool := b.command(quickCompiler(), "kafka.tools.StorageTool", all...)
 	if output, err := runCommand(ctx, tool, nil); err != nil {
@@ -195,7 +189,7 @@ func (b *Broker) await(ctx context.Context, brokers int) error {
 	}
 	defer client.Close()
 	ready := func(ctx context.Context) error { return b.checkServes(ctx, client, brokers) }
-	if err := b.process.awaitReady(ctx, kafkaStartLimit, ready); err != nil {
+	if err := b.process.awaitReady(ctx, ready); err != nil {
 		return errors.Join(fmt.Errorf("start kafka node %d: %w; its log ends with:\n%s", b.id, err, b.Log()), b.Kill())
 	}
 	return nil

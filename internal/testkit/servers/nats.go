@@ -13,9 +13,6 @@ import (
 	"time"
 )
 
-// natsStartLimit is how long a start may take, with the recovery of streams and an election.
-const natsStartLimit = 2 * time.Minute
-
 // NATSOptions are the choices for a NATS cluster. The zero value is one node with JetStream that asks for no login.
 type NATSOptions struct {
 	Nodes     int                  // 0 means 1. A larger cluster must ask for no login
@@ -170,7 +167,7 @@ func (n *NATSNode) launch() error {
 // await returns when the node knows JetStream's leader, and its streams are up to date.
 func (n *NATSNode) await(ctx context.Context) error {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	err := n.process.awaitReady(ctx, natsStartLimit, func(ctx context.Context) error {
+	err := n.process.awaitReady(ctx, func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.MonitorURL()+"/healthz", nil)
 		if err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 // has heard from it.
 func (c *NATSCluster) awaitPeers(ctx context.Context) error {
 	n := c.Nodes[0]
-	return n.process.awaitReady(ctx, natsStartLimit, func(ctx context.Context) error {
+	return n.process.awaitReady(ctx, func(ctx context.Context) error {
 		if err := n.ask(ctx, "STREAM.CREATE.probe", fmt.Sprintf(`{"name": "probe", "num_replicas": %d}`, len(c.Nodes))); err != nil {
 			return err
 		}

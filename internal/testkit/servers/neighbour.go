@@ -81,7 +81,7 @@ func (d *daemon) start(ctx context.Context, cmd *exec.Cmd, ready func(context.Co
 	if d.process, err = startProcess(cmd, d.account, syscall.SIGTERM); err != nil {
 		return err
 	}
-	if err := d.process.awaitReady(ctx, postgresStartLimit, ready); err != nil {
+	if err := d.process.awaitReady(ctx, ready); err != nil {
 		return fmt.Errorf("start %s: %w; its log ends with:\n%s", cmd.Path, err, d.Log())
 	}
 	return nil

@@ -12,13 +12,9 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 )
-
-// postgresStartLimit is how long initdb, and a start with crash recovery, may take.
-const postgresStartLimit = 2 * time.Minute
 
 // PostgresVersions returns the major versions that Postgres can run, oldest first.
 func PostgresVersions() []string { return []string{"14", "15", "16", "17", "18"} }
@@ -105,8 +101,6 @@ func newPG(ctx context.Context, version string, opts PostgresOptions) (*PG, erro
 
 // initialize creates the data directory and its configuration.
 func (pg *PG) initialize(ctx context.Context, opts PostgresOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, postgresStartLimit)
-	defer cancel()
 	if err := os.Mkdir(pg.DataDir(), 0o700); err != nil {
 		return err
 	}
@@ -210,7 +204,7 @@ func (pg *PG) Start(ctx context.Context) error {
 		_, err := pg.queryValue(ctx, "SELECT version()")
 		return err
 	}
-	if err := pg.process.awaitReady(ctx, postgresStartLimit, ready); err != nil {
+	if err := pg.process.awaitReady(ctx, ready); err != nil {
 		return errors.Join(fmt.Errorf("start postgres %s: %w; its log ends with:\n%s", pg.version, err, pg.Log()), pg.Kill())
 	}
 	return nil

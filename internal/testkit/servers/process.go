@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"github.com/walferry/walferry/internal/testkit/patience"
 )
 
 // shutdownLimit is how long a server may take to end when it is asked to.
@@ -56,7 +58,15 @@ func startProcess(cmd *exec.Cmd, account *syscall.Credential, orphaned syscall.S
 	return p, nil
 }
 
-// runCommand runs the command under account until it ends and returns what it wrote. When ctx ends first, it is killed.
+// stallLimit is how long a server or a tool may go without progress before it is ready or has ended.
+const stallLimit = 2 * time.Minute
+
+// whileWorking returns a context that ends when the process has made no progress for stallLimit.
+func (p *process) whileWorking(ctx context.Context) (context.Context, context.CancelFunc) {
+	return patience.Context(ctx, stallLimit, func() string { return fmt.Sprint(Work(p.cmd.Process.Pid)) })
+}
+
+// runCommand runs the command under account until it ends and returns what it wrote. When ctx ends first, or the command stalls, it is killed.
 func runCommand(ctx context.Context, cmd *exec.Cmd, account *syscall.Credential) (output string, err error) {
 	var buffer bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &buffer, &buffer
@@ -64,6 +74,8 @@ func runCommand(ctx context.Context, cmd *exec.Cmd, account *syscall.Credential)
 	if err != nil {
 		return "", err
 	}
+	ctx, cancel := p.whileWorking(ctx)
+	defer cancel()
 	select {
 	case <-p.done:
 		return buffer.String(), p.err
@@ -85,9 +97,9 @@ func (p *process) running() bool {
 	}
 }
 
-// awaitReady calls ready until it succeeds, the process ends or the time limit is over.
-func (p *process) awaitReady(ctx context.Context, limit time.Duration, ready func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// awaitReady calls ready until it succeeds, or the process ends or stalls.
+func (p *process) awaitReady(ctx context.Context, ready func(context.Context) error) error {
+	ctx, cancel := p.whileWorking(ctx)
 	defer cancel()
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)

@@ -47,17 +47,41 @@ func alive(pid int) bool {
 	return ok && state != 'Z' && state != 'X'
 }
 
+// Work returns a number that rises while a process or its children compute: their CPU time in tenths of a second. Unlike the time on the clock, it
+// does not depend on how busy the machine is.
+func Work(pid int) (tenths int) {
+	const parent, firstTime, ticksInATenth = 1, 11, 10
+	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	id, ticks := strconv.Itoa(pid), 0
+	for _, dir := range dirs {
+		fields := statFields(dir)
+		if len(fields) < firstTime+4 || filepath.Base(dir) != id && string(fields[parent]) != id {
+			continue
+		}
+		for _, field := range fields[firstTime : firstTime+4] { // in user and in kernel mode, its own and that of children that have ended
+			n, _ := strconv.Atoi(string(field))
+			ticks += n
+		}
+	}
+	return ticks / ticksInATenth
+}
+
 // stat returns the state letter of the process and its parent's pid. It is not ok when there is no such process.
 func stat(pid int) (state byte, ppid int, ok bool) {
-	line, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
-	if err != nil {
-		return 0, 0, false
-	}
-	// "pid (name) state ppid ...", where the name can contain spaces and parentheses.
-	fields := bytes.Fields(line[bytes.LastIndexByte(line, ')')+1:])
+	fields := statFields(filepath.Join("/proc", strconv.Itoa(pid)))
 	if len(fields) < 2 {
 		return 0, 0, false
 	}
-	ppid, err = strconv.Atoi(string(fields[1]))
+	ppid, err := strconv.Atoi(string(fields[1]))
 	return fields[0][0], ppid, err == nil
+}
+
+// statFields returns the fields of the file stat in a process' directory, from the state on. There are none if there is no such process.
+func statFields(dir string) [][]byte {
+	line, err := os.ReadFile(filepath.Join(dir, "stat"))
+	if err != nil {
+		return nil
+	}
+	// "pid (name) state ppid ...", where the name can contain spaces and parentheses.
+	return bytes.Fields(line[bytes.LastIndexByte(line, ')')+1:])
 }

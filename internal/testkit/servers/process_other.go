@@ -15,3 +15,6 @@ func setParentDeathSignal(*syscall.SysProcAttr, syscall.Signal) {}
 func childrenOf(int) ([]int, error) { return nil, errors.ErrUnsupported }
 
 func alive(int) bool { return false }
+
+// Work returns 0: only Linux tells the CPU time of another process.
+func Work(int) int { return 0 }

@@ -14,14 +14,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
-	"time"
 )
 
 // RabbitPassword is that of the user "walferry", who may do everything. Tests can look for it in what walferry prints.
 const RabbitPassword = "rabbit-pw-7Qx2"
-
-// rabbitStartLimit is how long a start may take, with the recovery of queues.
-const rabbitStartLimit = 3 * time.Minute
 
 // The listeners of a Rabbit.
 const (
@@ -218,7 +214,7 @@ func (r *Rabbit) Start(ctx context.Context) error {
 	if r.process, err = startProcess(cmd, nil, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("start RabbitMQ: %w", err)
 	}
-	if err := r.process.awaitReady(ctx, rabbitStartLimit, r.greets); err != nil {
+	if err := r.process.awaitReady(ctx, r.greets); err != nil {
 		return errors.Join(fmt.Errorf("start RabbitMQ: %w; its log ends with:\n%s", err, r.Log()), r.Kill())
 	}
 	return nil

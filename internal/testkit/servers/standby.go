@@ -58,8 +58,6 @@ func (pg *PG) Promote(ctx context.Context) error {
 
 // cloneTo makes the standby's data directory and configuration.
 func (pg *PG) cloneTo(ctx context.Context, standby *PG, opts StandbyOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, postgresStartLimit)
-	defer cancel()
 	conn, err := pgx.Connect(ctx, pg.DSN("postgres"))
 	if err != nil {
 		return err

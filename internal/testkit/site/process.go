@@ -1,21 +1,29 @@
 package site
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
+	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-const adminVariable = "SITE_ADMIN"
+const (
+	adminVariable = "SITE_ADMIN"
+	ownAdmin      = "admin: {listen: '${" + adminVariable + "}'}"
+)
 
 // transcript collects output while it is read.
 type transcript struct {
@@ -39,14 +47,17 @@ func (t *transcript) String() string {
 // Said returns all that the Site's commands have printed.
 func (s *Site) Said() string { return s.said.String() }
 
+// HasRun reports whether the Site has started a command, such as "dlq list".
+func (s *Site) HasRun(command string) bool { return strings.Contains(s.ran.String(), "\n"+command+" ") }
+
 // Process is a running walferry. It is killed when the test ends, and its output is shown if the test has failed.
 type Process struct {
-	Admin string // host:port of its admin server, if it has one
+	T     *testing.T
+	Cmd   *exec.Cmd
+	Done  chan struct{} // is closed when the process has ended
+	Admin string        // host:port of its admin server, if it has one
 
-	site           *Site
-	cmd            *exec.Cmd
-	stdout, output transcript
-	ended          chan struct{}
+	stdout, stderr, output transcript
 }
 
 // Start starts a command with the Site's configuration, unless the arguments have -c.
@@ -61,18 +72,34 @@ func (s *Site) Start(args ...string) *Process {
 // Bare starts a command with exactly these arguments.
 func (s *Site) Bare(args ...string) *Process {
 	s.T.Helper()
-	p := &Process{Admin: servers.HeldAddr(s.T), site: s, cmd: exec.Command(Binary(s.T), args...), ended: make(chan struct{})}
-	p.cmd.Dir, p.cmd.Env = s.Dir, append(append(os.Environ(), adminVariable+"="+p.Admin), s.Env...)
-	p.cmd.Stdout, p.cmd.Stderr = io.MultiWriter(&p.stdout, &p.output, &s.said), io.MultiWriter(&p.output, &s.said)
-	s.Check(p.cmd.Start())
+	if s.Binary == "" {
+		s.Binary = Binary(s.T)
+	}
+	admin, cmd := servers.HeldAddr(s.T), exec.Command(s.Binary, args...)
+	cmd.Dir, cmd.Env = s.Dir, append(append(os.Environ(), adminVariable+"="+admin), s.Env...)
+	_, _ = fmt.Fprintf(&s.ran, "\n%s ", strings.Join(args, " "))
+	p := Launch(s.T, cmd, &s.said)
+	p.Admin = admin
+	return p
+}
+
+// Launch starts a prepared command, and copies its output to also.
+func Launch(t *testing.T, cmd *exec.Cmd, also io.Writer) *Process {
+	t.Helper()
+	p := &Process{T: t, Cmd: cmd, Done: make(chan struct{})}
+	cmd.Stdout, cmd.Stderr = io.MultiWriter(&p.stdout, &p.output, also), io.MultiWriter(&p.stderr, &p.output, also)
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
 	go func() {
-		_ = p.cmd.Wait() // Exit judges the exit code
-		close(p.ended)
+		_ = cmd.Wait() // Exit judges the exit code
+		close(p.Done)
 	}()
-	s.T.Cleanup(func() {
-		if p.Kill(); s.T.Failed() {
+	t.Cleanup(func() {
+		p.Kill()
+		if t.Failed() {
 			output := p.Output()
-			s.T.Logf("walferry %s (exit %d):\n%s", strings.Join(args, " "), p.cmd.ProcessState.ExitCode(), output[max(0, len(output)-4000):])
+			t.Logf("walferry %s (%s):\n%s", strings.Join(cmd.Args[1:], " "), cmd.ProcessState, output[max(0, len(output)-8000):])
 		}
 	})
 	return p
@@ -87,6 +114,20 @@ func (s *Site) Do(code int, line string, parts ...string) string {
 	return p.Stdout()
 }
 
+// AwaitDo repeats a command until it ends as Do requires. It is for what a command says once a bridge has got far enough.
+func (s *Site) AwaitDo(code int, line string, parts ...string) (stdout string) {
+	s.T.Helper()
+	Await(s.T, "walferry "+line, func() error {
+		p := s.Start(strings.Fields(line)...)
+		if got := p.Wait(); got != code || slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(p.Output(), part) }) {
+			return fmt.Errorf("got exit code %d, want %d and %q:\n%s", got, code, parts, p.Output())
+		}
+		stdout = p.Stdout()
+		return nil
+	})
+	return stdout
+}
+
 // Run starts `walferry run`.
 func (s *Site) Run(args ...string) *Process {
 	s.T.Helper()
@@ -96,52 +137,57 @@ func (s *Site) Run(args ...string) *Process {
 // Stdout returns the standard output so far.
 func (p *Process) Stdout() string { return p.stdout.String() }
 
+// Stderr returns the standard error so far.
+func (p *Process) Stderr() string { return p.stderr.String() }
+
 // Output returns standard output and standard error so far.
 func (p *Process) Output() string { return p.output.String() }
 
 // PID returns the process ID.
-func (p *Process) PID() int { return p.cmd.Process.Pid }
+func (p *Process) PID() int { return p.Cmd.Process.Pid }
 
 // Ended reports whether the process has ended.
 func (p *Process) Ended() bool {
 	select {
-	case <-p.ended:
+	case <-p.Done:
 		return true
 	default:
 		return false
 	}
 }
 
-// Wait waits for the end of the process, and returns its exit code.
+// Wait waits for the end of the process, and returns its exit code. Output and CPU time count as progress.
 func (p *Process) Wait() int {
-	p.site.T.Helper()
+	p.T.Helper()
+	ctx, cancel := patience.Context(context.WithoutCancel(p.T.Context()), Patience, func() string { return fmt.Sprint(len(p.Output()), servers.Work(p.PID())) })
+	defer cancel()
 	select {
-	case <-p.ended:
-	case <-time.After(Patience):
-		p.site.T.Fatalf("walferry %s has not ended", p.cmd.Args[1:])
+	case <-p.Done:
+	case <-ctx.Done():
+		p.T.Fatalf("walferry %s has not ended: %v", p.Cmd.Args[1:], context.Cause(ctx))
 	}
-	return p.cmd.ProcessState.ExitCode()
+	return p.Cmd.ProcessState.ExitCode()
 }
 
 // Exit waits for the end of the process, which must have this exit code, and must have printed each of the parts.
 func (p *Process) Exit(code int, parts ...string) {
-	p.site.T.Helper()
+	p.T.Helper()
 	if got := p.Wait(); got != code {
-		p.site.T.Fatalf("walferry %s: got exit code %d, want %d", p.cmd.Args[1:], got, code)
+		p.T.Fatalf("walferry %s: got exit code %d, want %d", p.Cmd.Args[1:], got, code)
 	}
 	for _, part := range parts {
 		if !strings.Contains(p.Output(), part) {
-			p.site.T.Errorf("walferry %s does not say %q", p.cmd.Args[1:], part)
+			p.T.Errorf("walferry %s does not say %q", p.Cmd.Args[1:], part)
 		}
 	}
 }
 
 // Signal sends a signal, unless the process has ended.
-func (p *Process) Signal(signal syscall.Signal) { _ = p.cmd.Process.Signal(signal) }
+func (p *Process) Signal(signal syscall.Signal) { _ = p.Cmd.Process.Signal(signal) }
 
 // Stop ends the process in order.
 func (p *Process) Stop() {
-	p.site.T.Helper()
+	p.T.Helper()
 	p.Signal(syscall.SIGTERM)
 	p.Exit(0)
 }
@@ -149,7 +195,7 @@ func (p *Process) Stop() {
 // Kill ends the process at once.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
-	<-p.ended
+	<-p.Done
 }
 
 // Get is the function Get for a page of the admin server.
@@ -178,9 +224,21 @@ func (p *Process) Status() map[string]any {
 	return all[0]
 }
 
+// AwaitStatus is Status, but waits for an answer.
+func (p *Process) AwaitStatus() (status map[string]any) {
+	p.T.Helper()
+	p.await("its status", func() error {
+		if status = p.Status(); status == nil {
+			return errors.New("it does not answer")
+		}
+		return nil
+	})
+	return status
+}
+
 // AwaitState waits until /status has this state, and returns it.
 func (p *Process) AwaitState(state string) (status map[string]any) {
-	p.site.T.Helper()
+	p.T.Helper()
 	p.await("the state "+state, func() error {
 		if status = p.Status(); status["state"] != state {
 			return fmt.Errorf("got %v", status)
@@ -192,7 +250,7 @@ func (p *Process) AwaitState(state string) (status map[string]any) {
 
 // AwaitOutput waits until the process has printed text.
 func (p *Process) AwaitOutput(text string) {
-	p.site.T.Helper()
+	p.T.Helper()
 	p.await("output", func() error {
 		if !strings.Contains(p.Output(), text) {
 			return fmt.Errorf("it has not said %q", text)
@@ -201,13 +259,57 @@ func (p *Process) AwaitOutput(text string) {
 	})
 }
 
+// AwaitMore waits until the processes together have published another event.
+func AwaitMore(processes ...*Process) {
+	processes[0].T.Helper()
+	count := func() (n float64) {
+		for _, p := range processes {
+			if p.Ended() {
+				p.T.Fatal("walferry has ended")
+			}
+			events, _ := p.Status()["events"].(float64)
+			n += events
+		}
+		return n
+	}
+	before := count()
+	Await(processes[0].T, "another event", func() error {
+		if count() <= before {
+			return fmt.Errorf("still %v", before)
+		}
+		return nil
+	})
+}
+
+// Metric returns the value of a series, or "".
+func (p *Process) Metric(series string) string {
+	_, page := p.Get("/metrics")
+	_, rest, _ := strings.Cut(page, "\n"+series+" ")
+	value, _, _ := strings.Cut(rest, "\n")
+	return value
+}
+
+// Reload sends SIGHUP, and waits until one more reload has this result: applied or failed.
+func (p *Process) Reload(result string) {
+	p.T.Helper()
+	series := `walferry_config_reloads_total{result="` + result + `"}`
+	before := p.Metric(series)
+	p.Signal(syscall.SIGHUP)
+	p.await("a reload that is "+result, func() error {
+		if now := p.Metric(series); now == before || now == "" {
+			return fmt.Errorf("%s is %q", series, now)
+		}
+		return nil
+	})
+}
+
 // await is Await, but gives up when the process has ended.
 func (p *Process) await(what string, check func() error) {
-	p.site.T.Helper()
-	Await(p.site.T, what, func() error {
+	p.T.Helper()
+	Await(p.T, what, func() error {
 		ended, err := p.Ended(), check()
 		if ended && err != nil {
-			p.site.T.Fatalf("walferry has ended before %s: %v", what, err)
+			p.T.Fatalf("walferry has ended before %s: %v", what, err)
 		}
 		return err
 	})

@@ -27,7 +27,7 @@ var shared struct {
 // Main runs the tests, and then stops the servers that they share. It returns the exit code.
 func Main(m *testing.M) int {
 	ctx := context.Background() //nolint:forbidigo // the servers outlive each test
-	shared.binary = sync.OnceValues(func() (string, error) { return build(ctx) })
+	shared.binary = sync.OnceValues(func() (string, error) { return usualBinary(ctx) })
 	shared.postgres = sync.OnceValues(func() (*servers.PG, error) {
 		pg, err := servers.Postgres(ctx, newest(), servers.PostgresOptions{})
 		if err == nil {
@@ -39,7 +39,7 @@ func Main(m *testing.M) int {
 		if running := servers.KafkaFromEnv(); len(running) > 0 {
 			return running, nil
 		}
-		b, err := servers.Kafka(ctx, servers.KafkaOptions{})
+		b, err := servers.Kafka(ctx, servers.KafkaOptions{Properties: NeverFenced()})
 		if err != nil {
 			return nil, err
 		}
@@ -53,6 +53,9 @@ func Main(m *testing.M) int {
 	return code
 }
 
+// NeverFenced returns the properties of a Kafka that no test kills. Otherwise a busy machine can delay its heartbeats, and it refuses requests.
+func NeverFenced() map[string]string { return map[string]string{"broker.session.timeout.ms": "600000"} }
+
 // AtExit has Main call closer after the last test.
 func AtExit(closer func() error) {
 	shared.mu.Lock()
@@ -62,11 +65,17 @@ func AtExit(closer func() error) {
 
 func newest() string { return slices.Max(servers.PostgresVersions()) }
 
-// build returns the path of the binary: that in WALFERRY_TEST_BINARY, or one that it builds as `make build` does.
-func build(ctx context.Context) (string, error) {
+// usualBinary returns the path in WALFERRY_TEST_BINARY, or builds the binary.
+func usualBinary(ctx context.Context) (string, error) {
 	if path := os.Getenv("WALFERRY_TEST_BINARY"); path != "" {
 		return path, nil
 	}
+	return Build(ctx)
+}
+
+// Build builds walferry as `make build` does, with more flags of `go build`, and returns its path. Main removes it. With -overlay, a test can add
+// files to the binary, such as those of a broker.
+func Build(ctx context.Context, flags ...string) (string, error) {
 	dir, err := os.MkdirTemp("", "walferry-site-")
 	if err != nil {
 		return "", err
@@ -77,7 +86,8 @@ func build(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the module of walferry: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", dir, "./cmd/walferry")
+	args := append([]string{"build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", dir}, flags...)
+	cmd := exec.CommandContext(ctx, "go", append(args, "./cmd/walferry")...)
 	cmd.Dir, cmd.Env = strings.TrimSpace(string(root)), append(os.Environ(), "CGO_ENABLED=0")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build walferry: %w\n%s", err, output)

@@ -1,7 +1,7 @@
 // Package site is the harness of tests that use walferry as a person does: the binary, a configuration file, and real servers.
 //
 // A package of such tests calls Main from its TestMain. Each test then makes a Site, which has a database and names of its own, so tests can
-// run in parallel. A test that breaks a server starts its own, and uses On.
+// run in parallel. A test that breaks a server starts its own, and uses On. A Deployment is a Site with a Source and a Broker.
 package site
 
 import (
@@ -17,10 +17,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// Patience limits each wait. It is long, because only a test that fails waits for it.
+// Patience is how long a wait may go without progress. It is long, because only a test that fails waits for it.
 const Patience = 2 * time.Minute
 
 // Site is a database, and the configuration of a walferry for it.
@@ -32,7 +33,9 @@ type Site struct {
 	Path string   // of the configuration
 	Env  []string // NAME=value, added to the environment of each command
 
-	said transcript
+	Binary string // the path of another walferry than the usual one; see Build
+
+	said, ran transcript
 }
 
 // New returns a Site on the Postgres that the tests of this process share.
@@ -89,7 +92,7 @@ func (s *Site) Configure(yaml string) {
 	s.T.Helper()
 	yaml = strings.NewReplacer("$NAME", s.Name, "$DSN", s.DSN).Replace(yaml)
 	if !strings.Contains(yaml, "admin:") {
-		yaml += "\nadmin: {listen: '${" + adminVariable + "}'}\n"
+		yaml += "\n" + ownAdmin + "\n"
 	}
 	s.Check(os.WriteFile(s.Path, []byte(yaml), 0o600))
 }
@@ -143,17 +146,18 @@ func (s *Site) with(sql string, do func(context.Context, *pgx.Conn) error) {
 	}
 }
 
-// Await calls check until it returns nil, and ends the test with its last error after Patience.
+// Await calls check until it returns nil. An error with a new text counts as progress, so it should say how far things are. After Patience without
+// progress, Await ends the test with the last error.
 func Await(t testing.TB, what string, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(Patience)
+	watch := patience.New(Patience)
 	for pause := 20 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
 		err := check()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for %s: %v", Patience, what, err)
+		if over := watch.Observe(err.Error()); over != nil {
+			t.Fatalf("waited for %s: %v: %v", what, over, err)
 		}
 		<-time.After(pause)
 	}
@@ -174,5 +178,5 @@ func (s *Site) AwaitQuery(want, sql string, args ...any) {
 func (s *Site) CaughtUp() {
 	s.T.Helper()
 	now := s.Query("SELECT pg_logical_emit_message(true, 'site', '')")
-	s.AwaitQuery("true", "SELECT confirmed_flush_lsn >= $2 FROM pg_replication_slots WHERE slot_name = $1", s.Name, now)
+	s.AwaitQuery("0", "SELECT greatest($2 - confirmed_flush_lsn, 0) FROM pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn IS NOT NULL", s.Name, now)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -18,54 +17,34 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // DeadLetters returns the world's records in the dead-letter topic, which all worlds share, those of one letter as one.
 func (w *World) DeadLetters() (letters []*kgo.Record) {
 	w.T.Helper()
-	ctx, cancel := context.WithTimeout(w.T.Context(), Patience)
-	defer cancel()
-	topic := w.Cfg.Kafka.DeadLetterTopic
-	client, err := kgo.NewClient(kgo.SeedBrokers(SharedKafka()...), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	defer client.Close()
-	ends, err := kadm.NewClient(client).ListEndOffsets(ctx, topic)
-	end, ok := ends.Lookup(topic, 0)
-	if err != nil || !ok || end.Err != nil {
-		w.T.Fatalf("topic %q: %v, %v", topic, err, end.Err)
-	}
-	for at := int64(0); at < end.Offset; {
-		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			w.T.Fatal(err)
+	brokers.ReadKafka(w.T, SharedKafka(), brokers.Topic(w.Cfg.Kafka.DeadLetterTopic), func(r *kgo.Record) {
+		part := Header(r, "walferry-part")
+		switch {
+		case Header(r, "walferry-slot") != w.Prefix:
+		case part == "" || strings.HasPrefix(part, "1/"):
+			letters = append(letters, r)
+		default:
+			last := letters[len(letters)-1]
+			last.Value = append(last.Value, r.Value...)
 		}
-		fetches.EachRecord(func(r *kgo.Record) {
-			at = r.Offset + 1
-			part := Header(r, "walferry-part")
-			switch {
-			case r.Attrs.IsControl(), Header(r, "walferry-slot") != w.Prefix:
-			case part == "" || strings.HasPrefix(part, "1/"):
-				letters = append(letters, r)
-			default:
-				last := letters[len(letters)-1]
-				last.Value = append(last.Value, r.Value...)
-			}
-		})
-	}
+	})
 	return letters
 }
 
 // Outage kills brokers. They are started again by the returned function, or at the end of the test: together, for alone none of
 // them may have a majority.
-func Outage(t *testing.T, brokers ...*servers.Broker) (end func()) {
+func Outage(t *testing.T, victims ...*servers.Broker) (end func()) {
 	t.Helper()
 	end = sync.OnceFunc(func() {
 		var starts sync.WaitGroup
-		for _, broker := range brokers {
+		for _, broker := range victims {
 			starts.Go(func() {
 				if err := broker.Start(context.Background()); err != nil {
 					t.Error(err)
@@ -75,7 +54,7 @@ func Outage(t *testing.T, brokers ...*servers.Broker) (end func()) {
 		starts.Wait()
 	})
 	t.Cleanup(end)
-	for _, broker := range brokers {
+	for _, broker := range victims {
 		if err := broker.Kill(); err != nil {
 			t.Fatal(err)
 		}
@@ -112,8 +91,9 @@ func (w *World) CaughtUp() {
 	w.T.Helper()
 	end := w.WALEnd()
 	Await(w.T, "the bridge to catch up", func() error {
-		if w.Query("SELECT (confirmed_flush_lsn >= $1::pg_lsn)::text FROM pg_replication_slots WHERE slot_name = $2", end, w.Prefix) != "true" {
-			return errors.New("the slot is before " + end)
+		const behind = "SELECT greatest($1::pg_lsn - coalesce(confirmed_flush_lsn, '0/0'), 0)::text FROM pg_replication_slots WHERE slot_name = $2"
+		if bytes := w.Query(behind, end, w.Prefix); bytes != "0" {
+			return fmt.Errorf("the slot is %s bytes before %s", bytes, end)
 		}
 		return nil
 	})

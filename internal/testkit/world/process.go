@@ -2,8 +2,10 @@ package world
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -36,14 +39,8 @@ func AwaitLines(t *testing.T, url string, want []string) {
 	})
 }
 
-// Command is a process of the binary.
-type Command struct {
-	T      *testing.T
-	Cmd    *exec.Cmd
-	Stdout SyncBuffer
-	Stderr SyncBuffer
-	Done   chan struct{}
-}
+// Command is a process of the binary. Unlike site.Process, it lets a test go on after a wrong exit code.
+type Command struct{ *site.Process }
 
 // Walferry starts the binary; it is killed at the end of the test.
 func Walferry(t *testing.T, args ...string) *Command {
@@ -51,42 +48,22 @@ func Walferry(t *testing.T, args ...string) *Command {
 	return Start(t, site.Binary(t), args...)
 }
 
-// Start is walferry for another binary of it.
+// Start is Walferry for another binary of it.
 func Start(t *testing.T, path string, args ...string) *Command {
 	t.Helper()
-	c := &Command{T: t, Cmd: exec.Command(path, args...), Done: make(chan struct{})}
-	c.Cmd.Stdout, c.Cmd.Stderr = &c.Stdout, &c.Stderr
+	cmd := exec.Command(path, args...)
 	// No PG* variable of the tests' environment may change where it connects to.
-	c.Cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + t.TempDir()}
-	if err := c.Cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		defer close(c.Done)
-		_ = c.Cmd.Wait() // ProcessState has it
-	}()
-	t.Cleanup(func() {
-		_ = c.Cmd.Process.Kill()
-		<-c.Done
-		if t.Failed() {
-			t.Logf("walferry %s: %s\n%s%s", strings.Join(args, " "), c.Cmd.ProcessState, &c.Stdout, &c.Stderr)
-		}
-	})
-	return c
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + t.TempDir()}
+	return &Command{site.Launch(t, cmd, io.Discard)}
 }
 
 // Exit waits for the end of the process with an exit code, and returns what it wrote.
 func (c *Command) Exit(code int) (stdout, stderr string) {
 	c.T.Helper()
-	select {
-	case <-c.Done:
-	case <-time.After(Patience):
-		c.T.Fatalf("still running after %s", Patience)
-	}
-	if got := c.Cmd.ProcessState.ExitCode(); got != code {
+	if got := c.Wait(); got != code {
 		c.T.Errorf("exit code %d, want %d", got, code)
 	}
-	return c.Stdout.String(), c.Stderr.String()
+	return c.Stdout(), c.Stderr()
 }
 
 // Terminate drains the process with SIGTERM.
@@ -105,7 +82,8 @@ func (c *Command) PeakRSS() int64 {
 	c.T.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	deadline := time.After(2 * Patience)
+	ctx, cancel := patience.Context(c.T.Context(), Patience, func() string { return fmt.Sprint(servers.Work(c.PID())) })
+	defer cancel()
 	peak := int64(0)
 	for {
 		if n := HighWater(c.Cmd.Process.Pid); n > 0 {
@@ -114,8 +92,8 @@ func (c *Command) PeakRSS() int64 {
 		select {
 		case <-c.Done:
 			return peak
-		case <-deadline:
-			c.T.Fatalf("still running after %s", 2*Patience)
+		case <-ctx.Done():
+			c.T.Fatalf("walferry has not ended: %v", context.Cause(ctx))
 		case <-tick.C:
 		}
 	}
@@ -135,27 +113,6 @@ func HighWater(pid int) int64 {
 		}
 	}
 	return 0
-}
-
-// ConfigFile writes the world's configuration for the binary. The admin address is its
-// own, so that tests can run side by side.
-func (w *World) ConfigFile(admin string) string {
-	w.T.Helper()
-	db, kafka := w.Cfg.Databases[0], w.Cfg.Kafka
-	var b strings.Builder
-	fmt.Fprintf(&b, "databases:\n  - name: %s\n    dsn: %q\n    slot: %s\n    publication: %q\n    outbox:\n",
-		db.Name, string(db.DSN), db.Slot, db.Publication)
-	for _, o := range db.Outbox {
-		fmt.Fprintf(&b, "      - {table: %q, topic: %q}\n", o.Table, o.Topic)
-	}
-	if db.RetentionSlot() != "" {
-		fmt.Fprintf(&b, "    retain: {max_bytes: %s, max_age: %s}\n", db.Retain.MaxBytes, db.Retain.MaxAge)
-	}
-	fmt.Fprintf(&b, "    messages: {prefix: %q, topic: %q}\n", db.Messages[0].Prefix, db.Messages[0].Topic)
-	fmt.Fprintf(&b, "kafka: {brokers: %q, topics: {create: %t}, max_record: %s}\n",
-		strings.Join(kafka.Brokers, ","), kafka.Topics.Create, kafka.MaxRecord)
-	fmt.Fprintf(&b, "delivery: %s\ncheckpoint: {topic: %q}\nadmin: {listen: %q}\nlog: {format: json}\n", w.Cfg.Delivery, w.Cfg.Checkpoint.Topic, admin)
-	return WriteFile(w.T, b.String())
 }
 
 // WriteFile writes a configuration file.
@@ -189,7 +146,7 @@ func AwaitAnswer(t *testing.T, url string, want int) string {
 func (c *Command) LogLines(message string) []map[string]any {
 	c.T.Helper()
 	var found []map[string]any
-	for line := range strings.Lines(c.Stderr.String()) {
+	for line := range strings.Lines(c.Stderr()) {
 		var fields map[string]any
 		if json.Unmarshal([]byte(line), &fields) == nil && fields["message"] == message {
 			found = append(found, fields)
@@ -213,34 +170,7 @@ func MustExit(t *testing.T, code int, args []string, says ...string) (stderr str
 // Daemon starts the binary on the world. admin is its admin address, "" for none.
 func (w *World) Daemon(admin string) *Command {
 	w.T.Helper()
-	db, kafka := w.Cfg.Databases[0], w.Cfg.Kafka
-	brokers, err := json.Marshal(kafka.Brokers)
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	catchUp := ""
-	if db.CatchesUp() {
-		catchUp = fmt.Sprintf("catch_up: auto\n    catch_up_after: %s", db.CatchUp.After)
-	}
-	return Walferry(w.T, "run", "--config", WriteFile(w.T, fmt.Sprintf(`
-databases:
-  - name: %s
-    dsn: %q
-    slot: %s
-    publication: %s
-    outbox: [{table: public.outbox, topic: %q}]
-    messages: {prefix: outbox, topic: %q}
-    drain_timeout: %s
-    shutdown_grace: %s
-    %s
-kafka: {brokers: %s, linger: %s, max_record: %s, max_buffered: %s}
-sink: {file: %q}
-delivery: %s
-checkpoint: {topic: %q, interval: %s}
-admin: {listen: %q}
-log: {format: json}
-`, db.Name, db.DSN.Reveal(), db.Slot, db.Publication, db.Outbox[0].Topic, db.Messages[0].Topic, db.DrainTimeout, db.ShutdownGrace, catchUp,
-		brokers, kafka.Linger, kafka.MaxRecord, kafka.MaxBuffered, w.Cfg.Sink.File, w.Cfg.Delivery, w.Cfg.Checkpoint.Topic, w.Cfg.Checkpoint.Interval, admin)))
+	return Walferry(w.T, "run", "--config", w.ConfigFile(admin))
 }
 
 // AwaitStreaming waits until the process has begun to read the slot.
@@ -248,7 +178,7 @@ func (c *Command) AwaitStreaming() {
 	c.T.Helper()
 	Await(c.T, "walferry to stream", func() error {
 		if len(c.LogLines("streaming")) == 0 {
-			return fmt.Errorf("its log is\n%s", &c.Stderr)
+			return fmt.Errorf("its log is\n%s", c.Stderr())
 		}
 		return nil
 	})
@@ -281,6 +211,9 @@ func KillUnderLoad(t *testing.T, edit func(*config.Config)) int {
 	return l.Audit()
 }
 
+// MayRepeat is what a bridge logs when it ends before its events are confirmed.
+const MayRepeat = "events after the confirmed LSN may be delivered a second time by the next session"
+
 // TerminateUnderLoad sends SIGTERM five times, which must cause no duplicates.
 func TerminateUnderLoad(t *testing.T, edit func(*config.Config)) {
 	random := NewSeed(t)
@@ -290,12 +223,9 @@ func TerminateUnderLoad(t *testing.T, edit func(*config.Config)) {
 		c := w.Daemon("")
 		c.AwaitStreaming()
 		l.More(random.IntN(150))
-		began := time.Now()
 		c.Terminate()
-		took := time.Since(began)
-		t.Logf("exit 0 after %s", took.Round(time.Millisecond))
-		if took >= w.Cfg.Databases[0].DrainTimeout {
-			t.Errorf("a drain with a healthy Kafka took %s", took)
+		if reports := c.LogLines(MayRepeat); len(reports) > 0 {
+			t.Errorf("a drain with a healthy Kafka was cut short: %v", reports)
 		}
 	}
 	w.Daemon("")

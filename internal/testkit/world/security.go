@@ -1,6 +1,7 @@
 package world
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -64,9 +64,6 @@ const (
 	CheckSASL        = "check kafka.sasl"
 )
 
-// soon is how long a bridge may take to stop for what waiting does not cure.
-const soon = 30 * time.Second
-
 // In returns the world for a subtest, with a configuration of its own.
 func (w *World) In(t *testing.T) *World {
 	sub, cfg := *w, *w.Cfg
@@ -92,15 +89,14 @@ func (r *Running) KeepsSecrets() {
 	}
 }
 
-// Refused makes sure that a bridge soon stops for something that somebody has to do, and
+// Refused makes sure that a bridge stops at its first attempt for something that somebody has to do, and
 // that the error says all the parts.
 func (w *World) Refused(parts ...string) {
 	w.T.Helper()
-	began := time.Now()
 	r := w.RunVerbosely("")
 	err := r.Wait()
-	if took := time.Since(began); took > soon {
-		w.T.Errorf("it took %s to stop, want at most %s", took, soon)
+	if errors.Is(err, context.DeadlineExceeded) || strings.Contains(r.Log.String(), "session failed, trying again") {
+		w.T.Errorf("it has waited or tried again before it ended with %v", err)
 	}
 	e, ok := errors.AsType[*bridge.Error](err)
 	if !ok || e.Class != bridge.Fatal || e.Hint == "" {

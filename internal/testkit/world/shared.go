@@ -73,7 +73,9 @@ var SharedBroker = sync.OnceValue(func() *servers.Broker {
 	if len(servers.KafkaFromEnv()) > 0 {
 		return nil
 	}
-	broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{Properties: map[string]string{"log.cleaner.backoff.ms": "500"}})
+	properties := site.NeverFenced()
+	properties["log.cleaner.backoff.ms"] = "500"
+	broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{Properties: properties})
 	if err != nil { // no test can do without it
 		fmt.Fprintln(os.Stderr, "integration tests cannot start:", err)
 		os.Exit(1)

@@ -16,18 +16,20 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/patience"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
-// Patience bounds every wait of these tests; it is for machines under load.
-const Patience = 90 * time.Second
+// Patience is how long a wait may go without progress.
+const Patience = site.Patience
 
 // World is a database of its own with an outbox, a slot, and topics of its own.
 type World struct {
@@ -100,8 +102,8 @@ kafka:
 }
 
 // On makes a world publish to other brokers than the shared one.
-func On(brokers ...string) func(*config.Config) {
-	return func(cfg *config.Config) { cfg.Kafka.Brokers = brokers }
+func On(seeds ...string) func(*config.Config) {
+	return func(cfg *config.Config) { cfg.Kafka.Brokers = seeds }
 }
 
 // WithoutCheckpoints is for tests of what walferry notices by itself.
@@ -272,11 +274,16 @@ func (w *World) Start(o bridge.Options) *Running {
 // Wait returns what the bridge ended with.
 func (r *Running) Wait() error {
 	r.T.Helper()
+	ctx, cancel := patience.Context(context.Background(), Patience, func() string {
+		s := r.Bridge.Status()
+		return fmt.Sprint(s.State, s.Events, s.LastProgress)
+	})
+	defer cancel()
 	select {
 	case <-r.Done:
 		return r.Err
-	case <-time.After(Patience):
-		r.T.Fatalf("the bridge still runs after %s: %+v", Patience, r.Bridge.Status())
+	case <-ctx.Done():
+		r.T.Fatalf("the bridge still runs: %v: %+v", context.Cause(ctx), r.Bridge.Status())
 		return nil
 	}
 }
@@ -336,54 +343,7 @@ func (w *World) EachRecord(visit func(*kgo.Record)) {
 		eachLine(w.T, w.Cfg.Sink.File, visit)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
-	defer cancel()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) // the last of a transaction is one
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	defer client.Close()
-	ends, err := kadm.NewClient(client).ListEndOffsets(ctx)
-	if err == nil {
-		err = ends.Error()
-	}
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	type place struct {
-		topic     string
-		partition int32
-	}
-	assigned, want := map[string]map[int32]kgo.Offset{}, map[place]int64{} // the last offset
-	ends.Each(func(o kadm.ListedOffset) {
-		if strings.HasPrefix(o.Topic, w.Prefix+".") {
-			if assigned[o.Topic] == nil {
-				assigned[o.Topic] = map[int32]kgo.Offset{}
-			}
-			assigned[o.Topic][o.Partition] = kgo.NewOffset().AtStart()
-			if o.Offset > 0 {
-				want[place{o.Topic, o.Partition}] = o.Offset - 1
-			}
-		}
-	})
-	client.AddConsumePartitions(assigned)
-	for len(want) > 0 {
-		polling, cancel := context.WithTimeout(context.Background(), Patience) // for some of them, for there may be millions
-		fetches := client.PollFetches(polling)
-		cancel()
-		if err := fetches.Err(); err != nil {
-			w.T.Fatalf("read topics, not all of %v: %v", want, err)
-		}
-		fetches.EachRecord(func(r *kgo.Record) {
-			if !r.Attrs.IsControl() {
-				visit(r)
-			}
-			if at := (place{r.Topic, r.Partition}); r.Offset >= want[at] {
-				delete(want, at)
-			}
-		})
-	}
+	brokers.ReadKafka(w.T, w.Cfg.Kafka.Brokers, func(topic string) bool { return strings.HasPrefix(topic, w.Prefix+".") }, visit)
 }
 
 func Header(r *kgo.Record, key string) string {
@@ -395,27 +355,22 @@ func Header(r *kgo.Record, key string) string {
 	return ""
 }
 
-// Await polls until check succeeds.
+// Await calls check until it returns nil. As in site.Await, an error with a new text counts as progress.
 func Await(t *testing.T, what string, check func() error) {
 	t.Helper()
 	AwaitWithin(t, Patience, what, check)
 }
 
-// AwaitWithin is await for what takes another time.
+// AwaitWithin is Await for what may go without progress for another time. It looks more often than site.Await, because a bridge in this process
+// passes through some states quickly.
 func AwaitWithin(t *testing.T, limit time.Duration, what string, check func() error) {
 	t.Helper()
-	deadline := time.After(limit)
-	tick := time.NewTicker(20 * time.Millisecond)
+	watch, tick := patience.New(limit), time.NewTicker(20*time.Millisecond)
 	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return
+	for err := check(); err != nil; err = check() {
+		if over := watch.Observe(err.Error()); over != nil {
+			t.Fatalf("waited for %s: %v: %v", what, over, err)
 		}
-		select {
-		case <-deadline:
-			t.Fatalf("waited %s for %s: %v", limit, what, err)
-		case <-tick.C:
-		}
+		<-tick.C
 	}
 }

@@ -67,7 +67,7 @@ func TestIAMKeysAreRotatedWhileItRuns(t *testing.T) {
 		t.Error(err)
 	}
 	run.Terminate()
-	k.MustNotSay(run.Stderr.String(), world.SecretPassword, world.SecretKey, "X-Amz-", "auth=Bearer")
+	k.MustNotSay(run.Stderr(), world.SecretPassword, world.SecretKey, "X-Amz-", "auth=Bearer")
 }
 
 func TestIAMLoginsThatFail(t *testing.T) {

@@ -31,8 +31,8 @@ func TestAHostThatHangsIsPassedOver(t *testing.T) {
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
 	t.Logf("streaming after %s", time.Since(began).Round(time.Millisecond))
-	if limit := 20 * time.Second; time.Since(began) > limit { // 3 s for each of two connections, and not the 30 s of a whole start
-		t.Errorf("streaming after %s, want at most %s", time.Since(began), limit)
+	if s := r.Bridge.Status(); s.Sessions != 1 || s.LastError != "" { // the host has not used up the time of a start
+		t.Errorf("streaming in session %d after the error %q, want the first attempt to succeed", s.Sessions, s.LastError)
 	}
 	// The connection that watches the slot finds its way again as well.
 	first := r.Bridge.Status().Sessions

@@ -114,13 +114,14 @@ func TestSynchronousStandby(t *testing.T) {
 				}
 				return nil
 			})
-			began := time.Now()
-			for range 10 {
+			world.Await(t, "a commit that returns before walferry has confirmed it", func() error {
+				before := w.InsertLSN()
 				want = world.Concat(want, w.Order("k", "1"))
-			}
-			if took := time.Since(began); took > 5*time.Second { // walferry confirms once in a second
-				t.Errorf("10 commits took %s: they wait for Kafka", took)
-			}
+				if w.Confirmed() > before {
+					return errors.New("commits wait for Kafka")
+				}
+				return nil
+			})
 			names("FIRST 1 (standby)", false)
 			w.AwaitCaughtUp()
 			r.Drain()

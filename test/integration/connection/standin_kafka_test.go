@@ -12,7 +12,7 @@ import (
 func awaitOneOf(c *world.Command, texts ...string) {
 	c.T.Helper()
 	world.Await(c.T, "a line of the log", func() error {
-		if log := c.Stderr.String(); !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(log, text) }) {
+		if log := c.Stderr(); !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(log, text) }) {
 			return fmt.Errorf("none has %q", texts)
 		}
 		return nil

@@ -43,7 +43,7 @@ func (f *faultRun) strikeCatchUps(w *world.World, strike func() (mend func())) {
 		c := w.Daemon("")
 		world.Await(f.T, "a catch-up", func() error {
 			if len(c.LogLines("catching up")) == 0 {
-				return errors.New(c.Stderr.String())
+				return errors.New(c.Stderr())
 			}
 			return nil
 		})

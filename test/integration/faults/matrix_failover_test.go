@@ -215,7 +215,7 @@ func (f *faultRun) mustNameTheStandby(w *followed) {
 	}
 	stdout, _ := world.Walferry(f.T, "status", "--config", w.ConfigFile(w.address)).Exit(0)
 	mustSayAll(f.T, stdout, says)
-	mustSayAll(f.T, w.bridge.Stderr.String(), says)
+	mustSayAll(f.T, w.bridge.Stderr(), says)
 }
 
 // deliveredAll returns how many records are in the ledger's topics.

@@ -100,8 +100,8 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 		}
 		mustNotBeLater(t, tr.delays(began, trouble), tr.delays(trouble, end), i)
 	}
-	if got := strings.Count(c.Stderr.String(), "\n"); got > 60 {
-		t.Errorf("%d lines in the log of a minute with trouble:\n%s", got, &c.Stderr)
+	if got := strings.Count(c.Stderr(), "\n"); got > 60 {
+		t.Errorf("%d lines in the log of a minute with trouble:\n%s", got, c.Stderr())
 	}
 
 	stopped := time.Now()

@@ -90,12 +90,12 @@ func refuseTopics(f *faultRun) {
 func awaitHalt(c *world.Command) (stderr string) {
 	c.T.Helper()
 	world.Await(c.T, "a bridge that has halted", func() error {
-		if !strings.Contains(c.Stderr.String(), "halted; ") {
+		if !strings.Contains(c.Stderr(), "halted; ") {
 			return errors.New("it goes on")
 		}
 		return nil
 	})
-	return c.Stderr.String()
+	return c.Stderr()
 }
 
 // halts is awaitHalt, and ends the process.

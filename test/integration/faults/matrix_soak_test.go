@@ -114,7 +114,7 @@ func (s *soak) settle(whole bool) {
 	s.Helper()
 	select {
 	case <-s.process.Done:
-		s.Fatalf("the bridge has ended by itself: %s\n%s", s.process.Cmd.ProcessState, &s.process.Stderr)
+		s.Fatalf("the bridge has ended by itself: %s\n%s", s.process.Cmd.ProcessState, s.process.Stderr())
 	default:
 	}
 	if whole {

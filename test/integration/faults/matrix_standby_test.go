@@ -48,7 +48,7 @@ func (f *faultRun) logsAgain(c *world.Command, message string) (await func()) {
 		f.Helper()
 		world.AwaitWithin(f.T, world.Patience, fmt.Sprintf("the process to log %q", message), func() error {
 			if len(c.LogLines(message)) == before {
-				return fmt.Errorf("its log is\n%s", &c.Stderr)
+				return fmt.Errorf("its log is\n%s", c.Stderr())
 			}
 			return nil
 		})
@@ -76,7 +76,7 @@ func twoBridges(f *faultRun) {
 		p.leader, p.standby = p.standby, w.Daemon("")
 		world.Await(f.T, "the new process to wait", func() error {
 			if len(p.standby.LogLines(waiting)) == 0 {
-				return fmt.Errorf("its log is\n%s", &p.standby.Stderr)
+				return fmt.Errorf("its log is\n%s", p.standby.Stderr())
 			}
 			return nil
 		})

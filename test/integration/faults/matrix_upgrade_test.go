@@ -63,7 +63,7 @@ func upgradeFrom(f *faultRun, old string) {
 		standby := world.Start(f.T, next.version, "run", "--config", config)
 		world.Await(f.T, "a standby", func() error {
 			if len(standby.LogLines(waiting)) == 0 {
-				return fmt.Errorf("its log is\n%s", &standby.Stderr)
+				return fmt.Errorf("its log is\n%s", standby.Stderr())
 			}
 			return nil
 		})

@@ -89,8 +89,8 @@ func terminateInBulk(w *world.World) *world.Command {
 func TestTerminateReadsABigTransactionToItsCommit(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	c := terminateInBulk(w)
-	if strings.Contains(c.Stderr.String(), "second time") {
-		t.Errorf("a drain that was complete warns of duplicates:\n%s", &c.Stderr)
+	if strings.Contains(c.Stderr(), "second time") {
+		t.Errorf("a drain that was complete warns of duplicates:\n%s", c.Stderr())
 	}
 	if n := w.Delivered("bulk"); n != bulkRows {
 		t.Errorf("%d of %d events are in the topic", n, bulkRows)
@@ -104,7 +104,7 @@ func TestTerminateReadsABigTransactionToItsCommit(t *testing.T) {
 func TestDrainTimeoutInABigTransaction(t *testing.T) {
 	w := world.New(t, world.Newest(t), func(cfg *config.Config) { cfg.Databases[0].DrainTimeout = time.Millisecond })
 	c := terminateInBulk(w)
-	reports := c.LogLines("events after the confirmed LSN may be delivered a second time by the next session")
+	reports := c.LogLines(world.MayRepeat)
 	if len(reports) != 1 || reports[0]["open_transaction"] != true || reports[0]["confirmed_lsn"] == nil || reports[0]["unacknowledged_events"] == nil {
 		t.Errorf("report %v, want one with the open transaction", reports)
 	}
@@ -139,7 +139,7 @@ func TestSecondSignalKills(t *testing.T) {
 	const waits = "stopping: waiting up to 1h0m0s for Kafka (%s) to acknowledge 1 event; Ctrl-C again stops immediately, and may cause duplicates"
 	world.Await(t, "a line that says what it waits for", func() error {
 		if len(c.LogLines(fmt.Sprintf(waits, broker.Addr()))) != 1 {
-			return fmt.Errorf("the log is\n%s", &c.Stderr)
+			return fmt.Errorf("the log is\n%s", c.Stderr())
 		}
 		return nil
 	})

@@ -2,7 +2,7 @@ package outage
 
 import (
 	"fmt"
-	"strings"
+	"regexp"
 	"testing"
 	"time"
 
@@ -25,15 +25,21 @@ func TestBlackHoleBeforePostgres(t *testing.T) {
 	began := time.Now()
 	world.Await(t, "the session to end", func() error {
 		if s := r.Bridge.Status(); !s.LastErrorAt.After(began) {
-			return fmt.Errorf("state %s after %s", s.State, time.Since(began))
+			return fmt.Errorf("state %s", s.State)
 		}
 		return nil
 	})
 	took := time.Since(began)
 	postgres.Heal()
 	t.Logf("noticed after %s: %s", took.Round(time.Millisecond), r.Bridge.Status().LastError)
-	if took > 5*senderTimeout || !strings.Contains(r.Bridge.Status().LastError, "silent") {
-		t.Errorf("noticed after %s, want wal_sender_timeout (%s) or so", took, senderTimeout)
+	// The bridge's own measure of the silence tells which timeout has ended the session.
+	var silence time.Duration
+	said := r.Bridge.Status().LastError
+	if match := regexp.MustCompile(`nothing received for (\w+): the server is silent`).FindStringSubmatch(said); match != nil {
+		silence, _ = time.ParseDuration(match[1])
+	}
+	if silence == 0 || silence > 5*senderTimeout {
+		t.Errorf("the session ended with %q, want a silence of about wal_sender_timeout (%s)", said, senderTimeout)
 	}
 	r.AwaitState(bridge.Streaming)
 	t.Logf("streaming again after %s", time.Since(began).Round(time.Millisecond))

@@ -17,15 +17,11 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// stopPostgres stops the server and makes sure that this takes no longer than limit.
-func stopPostgres(t *testing.T, pg *servers.PG, version, mode string, limit time.Duration) {
+// stopPostgres stops the server, which must not have had to give up on a walsender.
+func stopPostgres(t *testing.T, pg *servers.PG, version, mode string) {
 	t.Helper()
-	began := time.Now()
-	err := pg.Stop(mode)
-	took := time.Since(began)
-	t.Logf("Postgres %s: %s stop took %s", version, mode, took.Round(time.Millisecond))
-	if err != nil || took > limit {
-		t.Errorf("Postgres %s: %s stop took %s, want at most %s: %v", version, mode, took, limit, err)
+	if err := pg.Stop(mode); err != nil || strings.Contains(pg.Log(), "replication timeout") {
+		t.Errorf("Postgres %s: %s stop: %v\n%s", version, mode, err, pg.Log())
 	}
 }
 
@@ -33,13 +29,13 @@ func TestPostgresRestartsUnderLoad(t *testing.T) {
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
 			pg := world.OwnPostgres(t, version, servers.PostgresOptions{})
-			w := world.New(t, pg.DSN("postgres"), func(cfg *config.Config) { cfg.Databases[0].ShutdownGrace = 30 * time.Second })
+			w := world.New(t, pg.DSN("postgres"), func(cfg *config.Config) { cfg.Databases[0].ShutdownGrace = time.Hour })
 			l := w.StartLoad(world.NewSeed(t))
 			r := w.Run("")
 			for _, mode := range []string{"fast", "immediate"} {
 				r.AwaitState(bridge.Streaming)
 				l.More(100)
-				stopPostgres(t, pg, version, mode, 15*time.Second) // shutdown_grace is not waited out
+				stopPostgres(t, pg, version, mode) // shutdown_grace is not waited out
 				if err := pg.Start(context.Background()); err != nil {
 					t.Fatal(err)
 				}
@@ -76,7 +72,7 @@ func TestPostgresStopsWithoutKafka(t *testing.T) {
 			p.w.Insert("k", fmt.Sprint(i+1))
 		}
 		awaitStall(p.r)
-		stops.Go(func() { stopPostgres(t, p.pg, p.version, "fast", grace+10*time.Second) }) // the fault postgres/stop-without-kafka measures the promise
+		stops.Go(func() { stopPostgres(t, p.pg, p.version, "fast") }) // the fault postgres/stop-without-kafka measures the promise
 	}
 	stops.Wait()
 	for _, p := range pairs {
@@ -141,8 +137,9 @@ func TestSentinelIsTerminated(t *testing.T) {
 	}
 }
 
+// The standby does not wait for wal_sender_timeout. The fault bridge/two measures how long it takes.
 func TestStandbyTakesOverFromAKilledLeader(t *testing.T) {
-	w := world.New(t, world.Newest(t), nil)
+	w := world.New(t, world.Newest(t), func(cfg *config.Config) { cfg.Databases[0].DSN += "&options=-c%20wal_sender_timeout%3D1h" })
 	l := w.StartLoad(world.NewSeed(t))
 	leader := w.Daemon("")
 	leader.AwaitStreaming()
@@ -154,13 +151,7 @@ func TestStandbyTakesOverFromAKilledLeader(t *testing.T) {
 		t.Errorf("role %q, ready %t, holder %q, want a ready standby that names walsender %s", s.Role, s.Ready, s.Holder, w.Walsender())
 	}
 	leader.Kill()
-	killed := time.Now()
 	r.AwaitState(bridge.Streaming)
-	took := time.Since(killed)
-	t.Logf("took over after %s", took.Round(time.Millisecond))
-	if took > 15*time.Second { // wal_sender_timeout is not waited out; the fault bridge/two measures the promise
-		t.Errorf("took over after %s, want at most 15 s", took)
-	}
 	if s := r.Bridge.Status(); s.Role != "leader" || s.Holder != "" || s.Sessions != 1 {
 		t.Errorf("role %q, holder %q, %d sessions", s.Role, s.Holder, s.Sessions)
 	}

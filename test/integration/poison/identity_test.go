@@ -34,7 +34,7 @@ func TestRecoverTellsTenantsWithOneIDApart(t *testing.T) {
 // output waits for the end of the process, whatever its exit code is.
 func output(c *world.Command) string {
 	<-c.Done
-	return c.Stdout.String()
+	return c.Stdout()
 }
 
 // Two databases publish to one topic. Their claim checks have the same value.

@@ -80,10 +80,9 @@ func (p peaks) measure(t *testing.T, n int) {
 			c := world.Walferry(t, append(strings.Fields(name), args...)...)
 			p[name+", "+state] = append(p[name+", "+state], float64(c.PeakRSS())/1e6)
 			fmt.Printf("%d %s letters: %s took %.1f s\n", n, state, name, time.Since(began).Seconds())
-			if !strings.Contains(c.Stdout.String()+c.Stderr.String(), prints) {
+			if !strings.Contains(c.Stdout()+c.Stderr(), prints) {
 				t.Fatalf("%s with %s letters does not print %q", name, state, prints)
 			}
-			c.Stdout.B.Truncate(min(c.Stdout.B.Len(), 4096)) // a failure logs it
 			return c
 		}
 		peak("dlq list", fmt.Sprintf(": %d\n", open), "-c", path).Exit(0)

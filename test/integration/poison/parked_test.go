@@ -115,7 +115,7 @@ func TestRecoverAndRepairApplyThePoisonPolicy(t *testing.T) {
 	d.Do(68, "reconcile", "1 rows cannot be published, and are no dead letters")
 	d.Do(68, "reconcile --repair", "3 rows are open dead letters")
 	world.Await(t, "the bridge to read the parked keys again", func() error {
-		if n := strings.Count(d.Bridge.Stderr.String(), `"streaming"`); n < 2 {
+		if n := strings.Count(d.Bridge.Stderr(), `"streaming"`); n < 2 {
 			return fmt.Errorf("%d sessions", n)
 		}
 		return nil

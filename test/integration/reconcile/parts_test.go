@@ -64,7 +64,7 @@ func TestRowsThatAppearWithoutAnInsertAreKept(t *testing.T) {
 func awaitLog(d *world.Desk, text string) {
 	d.T.Helper()
 	world.Await(d.T, "the log of the bridge", func() error {
-		if log := d.Bridge.Stderr.String(); !strings.Contains(log, text) {
+		if log := d.Bridge.Stderr(); !strings.Contains(log, text) {
 			return fmt.Errorf("no %q in %s", text, log)
 		}
 		return nil
@@ -152,7 +152,7 @@ func TestOrdinaryMaintenanceKeepsNoRow(t *testing.T) {
 		d.PruneUntil("c", "")
 		d.PruneUntil("a", "")
 		d.MustHave("1 2 3 4 5")
-		if log := d.Bridge.Stderr.String(); strings.Contains(log, added) {
+		if log := d.Bridge.Stderr(); strings.Contains(log, added) {
 			t.Errorf("the bridge warns: %s", log)
 		}
 	})
@@ -168,7 +168,7 @@ func TestAPartitionThatTheWalsenderIgnores(t *testing.T) {
 	d.PruneUntil("c", "1 2")
 	world.Await(t, "a new session", func() error {
 		d.Write("a", "0, 'k', NULL") // a checkpoint needs progress
-		if log := d.Bridge.Stderr.String(); strings.Count(log, "streaming") < 2 {
+		if log := d.Bridge.Stderr(); strings.Count(log, "streaming") < 2 {
 			return fmt.Errorf("the log is %s", log)
 		}
 		return nil

@@ -39,7 +39,7 @@ func TestPrune(t *testing.T) {
 	}
 	waiting := world.Walferry(t, "prune", "--config", path, "--keep", "7d")
 	world.Await(t, "prune to wait", func() error {
-		if waiting.Stdout.String() == "" {
+		if waiting.Stdout() == "" {
 			return errors.New("it says nothing")
 		}
 		return waiting.Cmd.Process.Signal(os.Interrupt)

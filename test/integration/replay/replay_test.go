@@ -481,15 +481,14 @@ func TestReplayDoesNotHoldUpAShutdown(t *testing.T) {
 		}
 		return nil
 	})
-	began := time.Now()
 	if err := pg.Stop("fast"); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(began); took > 10*time.Second {
-		t.Errorf("the shutdown took %s", took)
-	}
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "--resume") {
-		t.Errorf("the replay ended with %v, want to be told how to resume", err)
+		t.Errorf("the replay ended with %v, want to be interrupted, and told how to resume", err)
+	}
+	if log := pg.Log(); strings.Contains(log, "replication timeout") {
+		t.Errorf("the shutdown has waited until Postgres gave up on the replay:\n%s", log)
 	}
 	if err := pg.Start(t.Context()); err != nil {
 		t.Fatal(err)

@@ -32,7 +32,7 @@ func TestNamesStayTextInEveryCommand(t *testing.T) {
 		case <-time.After(world.Patience):
 			t.Fatalf("%s still runs", c.Cmd)
 		}
-		output := colors.ReplaceAllString(c.Stdout.String()+c.Stderr.String(), "")
+		output := colors.ReplaceAllString(c.Stdout()+c.Stderr(), "")
 		if strings.ContainsAny(output, "\x1b\u009b") || strings.Contains(output, "\nFORGED") {
 			t.Errorf("%s prints a raw name: %q", c.Cmd, output)
 		}

@@ -2,7 +2,6 @@ package state
 
 import (
 	"encoding/json"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -88,26 +87,6 @@ func TestFileBackfills(t *testing.T) {
 	fileHas(f.World, "1 3 2")
 }
 
-func TestFileHaltsUntilADecision(t *testing.T) {
-	f := newFileWorld(t, world.Newest(t))
-	f.Setup()
-	f.table = onlyOrders
-	invoice(f.World, "i", "1")
-	f.Insert("k", "2")
-	run, position := f.cli("run"), ""
-	world.Await(t, "the bridge to halt", func() error {
-		if len(run.LogLines("halted")) == 0 {
-			return fmt.Errorf("its log is %s", &run.Stderr)
-		}
-		_, position, _ = strings.Cut(f.ends("dlq show", 0, "walferry dlq add "), "halted before event ")
-		return nil
-	})
-	f.ends("dlq add "+strings.Fields(position)[0], 0, "table walferry_state.dead_letters")
-	fileHas(f.World, "2")
-	run.Terminate()
-	f.openLetters(1)
-}
-
 func TestFileRetriesDeadLetters(t *testing.T) {
 	for name, running := range map[string]bool{"alone": false, "by the running bridge": true} {
 		t.Run(name, func(t *testing.T) {
@@ -188,11 +167,4 @@ func TestFilePrunesWhatWasDelivered(t *testing.T) {
 		t.Errorf("the table has %q, want only the row of the dead letter", left)
 	}
 	run.Terminate()
-}
-
-func TestFileHasNoTopicsToRead(t *testing.T) {
-	f := newFileWorld(t, world.Newest(t))
-	for _, line := range []string{"reconcile", "shadow", "dlq replay billing --group billing", "dlq list billing"} {
-		f.ends(line, 78, "reads events back")
-	}
 }

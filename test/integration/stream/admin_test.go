@@ -85,11 +85,11 @@ func TestAdminAddressAndStatus(t *testing.T) {
 		}
 	}
 	c.Terminate()
-	if n := strings.Count(c.Stderr.String(), "pass true as the first argument of pg_logical_emit_message"); n != 1 {
+	if n := strings.Count(c.Stderr(), "pass true as the first argument of pg_logical_emit_message"); n != 1 {
 		t.Errorf("the log names the ignored messages %d times, want once", n)
 	}
 	if lines := c.LogLines("walferry stopped"); len(lines) != 1 || lines[0]["events"] != 2.0 {
-		t.Errorf("the end is not logged: %s", &c.Stderr)
+		t.Errorf("the end is not logged: %s", c.Stderr())
 	}
 }
 

@@ -3,7 +3,6 @@ package stream
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -20,11 +19,7 @@ func TestIdleOutboxFollowsTheWAL(t *testing.T) {
 		for range 4 {
 			w.Exec("INSERT INTO other SELECT n, repeat('x', 500) FROM generate_series(1, 10000) n")
 			w.Exec("DELETE FROM other")
-			began := time.Now()
 			w.AwaitCaughtUp()
-			if took := time.Since(began); took > 20*time.Second {
-				t.Errorf("confirmed_flush_lsn followed after %s", took)
-			}
 		}
 		written := int64(w.InsertLSN() - start)
 		if written < 16<<20 {

@@ -38,13 +38,13 @@ admin: {listen: ""}
 	w.AwaitCaughtUp()
 	c.Terminate()
 	again, _ := world.Walferry(t, "replay", "--from-table", "--to", "stdout", "--config", path).Exit(0)
-	for _, out := range []string{c.Stdout.String(), again} {
+	for _, out := range []string{c.Stdout(), again} {
 		var l struct{ Topic, Key, Value string }
 		if json.Unmarshal([]byte(out), &l) != nil || l.Topic != "outbox.event.order" || l.Key != "k" || l.Value != `{"n": 1}` {
 			t.Errorf("stdout has %q", out)
 		}
 	}
-	if n := strings.Count(c.Stderr.String(), "sink.file has no checkpoints"); n != 1 {
+	if n := strings.Count(c.Stderr(), "sink.file has no checkpoints"); n != 1 {
 		t.Errorf("%d warnings of what is missing without checkpoints, want 1", n)
 	}
 }

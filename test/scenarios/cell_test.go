@@ -1,0 +1,142 @@
+package scenarios
+
+import (
+	"flag"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// broker is a column of the table. A file adds one to allBrokers in its init function, and needs to touch no other file.
+type broker struct {
+	name string // as `config new --sink` takes it
+	// start returns the broker of one Site. It may set the Site's Binary.
+	start func(*site.Site) site.Broker
+	// startBreakable returns a broker that no other test uses, and a function that kills and restarts it. It is nil if there is no server to kill.
+	startBreakable func(*site.Site) (_ site.Broker, crash func())
+
+	isKafka      bool
+	partitions   bool // a column may choose the partition
+	readable     bool // walferry can read it back
+	deduplicates bool // it drops an event that a bridge sends again after a crash
+	oneWriter    bool // commands publish only while no bridge runs
+	// place is how `find` names the place of the nth message of the key a, from 1 on. It is nil if the broker is not readable.
+	place func(n int) string
+}
+
+var (
+	allBrokers []broker
+	allSources = []site.Source{site.WAL, site.Polling}
+)
+
+var cells = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
+
+// cell is a deployment with one source and one broker.
+type cell struct {
+	*site.Deployment
+	broker
+}
+
+func inEachCell(t *testing.T, test func(*cell)) {
+	t.Parallel()
+	for _, source := range allSources {
+		for _, b := range allBrokers {
+			inCell(t, source, b, test)
+		}
+	}
+}
+
+func inCell(t *testing.T, source site.Source, b broker, test func(*cell)) {
+	name := source.Name + "-" + b.name
+	if !regexp.MustCompile(*cells).MatchString(name) {
+		return
+	}
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		c := &cell{&site.Deployment{Site: site.New(t), Source: source}, b}
+		test(c)
+		if strings.Contains(c.Said(), password) {
+			t.Error("walferry has printed the password of the database")
+		}
+		said := strings.ToLower(c.Said())
+		if b.name == toFile.name { // its dead letters have the former name of sink.max_record, and stored reasons are compared
+			said = strings.ReplaceAll(said, "kafka.max_record", "")
+		}
+		if !b.isKafka && strings.Contains(said, "kafka") && !c.mayNameKafka() {
+			i := strings.Index(said, "kafka")
+			t.Errorf("walferry speaks of Kafka: %s", said[max(0, i-200):min(len(said), i+100)])
+		}
+	})
+}
+
+// mayNameKafka reports whether the cell has run a command that says the same with every broker.
+func (c *cell) mayNameKafka() bool { return c.HasRun("help") || c.HasRun("config new --sink") }
+
+const password = "pl4nted-s3cret"
+
+// open starts the broker. From then on the configuration has a password, which must appear in no output.
+func (c *cell) open() {
+	c.Broker = c.start(c.Site)
+	c.Source.Keys.Database += ", password: " + password
+}
+
+// Keys that several scenarios use.
+var (
+	small   = site.Keys{Sink: "max_record: 1KiB"} // too small for an event with ! in its text
+	ordered = site.Keys{Table: "order_column: n"}
+	letters = site.Keys{Table: "on_poison: dead_letter"}
+	parking = site.Keys{Table: "on_poison: dead_letter, park_keys: true"}
+)
+
+// stream starts a bridge, and waits until it publishes.
+func (c *cell) stream(args ...string) *site.Process {
+	c.T.Helper()
+	bridge := c.Run(args...)
+	bridge.AwaitState("streaming")
+	return bridge
+}
+
+// publishBeside runs a command that publishes. If the broker has only one writer, the bridge is stopped meanwhile. It returns the bridge.
+func (c *cell) publishBeside(bridge *site.Process, line string, parts ...string) *site.Process {
+	c.T.Helper()
+	if !c.oneWriter {
+		c.Do(0, line, parts...)
+		return bridge
+	}
+	c.Do(1, line, "stop `walferry run`")
+	bridge.Stop()
+	c.Do(0, line, parts...)
+	return c.Run()
+}
+
+// lettersInPostgres reports whether the database has the dead letters, and not the broker.
+func (c *cell) lettersInPostgres() bool {
+	return c.Query("SELECT to_regclass('walferry_state.dead_letters')") != ""
+}
+
+// awaitDelivered waits until walferry has proof that an event is delivered.
+func (c *cell) awaitDelivered(text string) {
+	c.T.Helper()
+	c.AwaitDo(0, "find "+c.IDOf(text), ": delivered")
+}
+
+// pruneUntil prunes until the table has the rows with these texts. A transaction of another test may hide the newest rows from one run.
+func (c *cell) pruneUntil(want string) {
+	c.T.Helper()
+	site.Await(c.T, "prune", func() error {
+		said := c.Do(0, "prune --keep 1ms")
+		got := c.Query(`SELECT string_agg(btrim(payload::text, '" '), ' ' ORDER BY payload::text) FROM outbox`)
+		for _, text := range strings.Fields(want) {
+			if !strings.Contains(got, text) {
+				c.T.Fatalf("prune has left %q, want %q: %s", got, want, said)
+			}
+		}
+		if got != want {
+			return fmt.Errorf("it has left %q, want %q: %s", got, want, said)
+		}
+		return nil
+	})
+}

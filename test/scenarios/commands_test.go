@@ -1,0 +1,55 @@
+package scenarios
+
+import (
+	"os/exec"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+var listed struct {
+	once     sync.Once
+	commands []string
+	err      error
+}
+
+// commands returns each command in the help of the binary, such as "dlq list". Those that only group others are left out.
+func commands(t *testing.T) []string {
+	t.Helper()
+	binary := site.Binary(t)
+	listed.once.Do(func() { listed.commands, listed.err = commandsBelow(binary, "") })
+	if listed.err != nil || len(listed.commands) < 30 {
+		t.Fatalf("got the commands %q: %v", listed.commands, listed.err)
+	}
+	return listed.commands
+}
+
+var (
+	subcommands = regexp.MustCompile(`(?m)^Available Commands:\n((?:  .*\n)+)`)
+	ownOption   = regexp.MustCompile(`(?m)^ +(-\w, )?--config `)
+)
+
+func commandsBelow(binary, command string) (all []string, err error) {
+	help, err := exec.Command(binary, append(strings.Fields(command), "--help")...).Output()
+	if err != nil {
+		return nil, err
+	}
+	below := subcommands.FindSubmatch(help)
+	if below == nil || command == "completion" { // its subcommands are the names of shells
+		return []string{command}, nil
+	}
+	if ownOption.Match(help) { // as replay, it is more than a group
+		all = append(all, command)
+	}
+	for line := range strings.Lines(string(below[1])) {
+		more, err := commandsBelow(binary, strings.TrimSpace(command+" "+strings.Fields(line)[0]))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, more...)
+	}
+	return all, nil
+}
