@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"go/types"
 	"strings"
 
@@ -15,7 +16,7 @@ const exportedMark = "API:"
 // apidiff compares types of other packages only by name. Package by package, it would miss a field that is removed from an internal type that
 // the API exposes, and it would report a type that has moved and left an alias.
 func merge(all []*packages.Package) *types.Package {
-	m := merger{types.NewPackage(module, "walferry"), map[*types.Named]*types.Named{}}
+	m := merger{types.NewPackage(module, "walferry"), map[*types.Named]*types.Named{}, map[*types.TypeParam]*types.TypeParam{}}
 	for _, p := range all {
 		for _, name := range p.Types.Scope().Names() {
 			if o := p.Types.Scope().Lookup(name); public(o) {
@@ -42,6 +43,8 @@ func mergedName(o types.Object) string {
 type merger struct {
 	into   *types.Package
 	copies map[*types.Named]*types.Named
+
+	parameters map[*types.TypeParam]*types.TypeParam // of generic functions; each belongs to one signature
 }
 
 func (m merger) object(o types.Object) types.Object {
@@ -64,6 +67,8 @@ func (m merger) copy(t types.Type) types.Type {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
 		return m.named(t)
+	case *types.TypeParam:
+		return cmp.Or(m.parameters[t], t)
 	case *types.Pointer:
 		return types.NewPointer(m.copy(t.Elem()))
 	case *types.Slice:
@@ -112,8 +117,10 @@ func (m merger) named(t *types.Named) *types.Named {
 }
 
 func (m merger) signature(receiver *types.Var, s *types.Signature) *types.Signature {
-	if s.TypeParams().Len() > 0 {
-		return s
+	var parameters []*types.TypeParam
+	for p := range s.TypeParams().TypeParams() {
+		m.parameters[p] = types.NewTypeParam(types.NewTypeName(0, m.into, p.Obj().Name(), nil), p.Constraint())
+		parameters = append(parameters, m.parameters[p])
 	}
 	tuple := func(t *types.Tuple) *types.Tuple {
 		var vars []*types.Var
@@ -122,5 +129,5 @@ func (m merger) signature(receiver *types.Var, s *types.Signature) *types.Signat
 		}
 		return types.NewTuple(vars...)
 	}
-	return types.NewSignatureType(receiver, nil, nil, tuple(s.Params()), tuple(s.Results()), s.Variadic())
+	return types.NewSignatureType(receiver, nil, parameters, tuple(s.Params()), tuple(s.Results()), s.Variadic())
 }
