@@ -72,6 +72,17 @@ linters:
             - $gostd
             - github.com/twmb/franz-go
             - github.com/walferry/walferry/consume
+        # What handlers need, and the engine that calls them; knows no broker.
+        consume-subscribe:
+          list-mode: strict
+          files:
+            - ${base-path}/consume/subscribe/**
+            - ${base-path}/consume/internal/**
+          allow:
+            - $gostd
+            - github.com/walferry/walferry/consume/event
+            - github.com/walferry/walferry/consume/internal
+            - github.com/walferry/walferry/consume/subscribe
         # Reads headers and bytes; knows no broker.
         consume-event:
           list-mode: strict

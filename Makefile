@@ -147,12 +147,13 @@ compat: servers ## Compare API, commands and stored data with the releases, whic
 	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
 
 .PHONY: rabbitmq
-rabbitmq: servers build ## Test the sink and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
+rabbitmq: servers build ## Test the sink, the reading of its events and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
+	$(in_memory); cd test/services && $(TEST) -tags rabbitmq -count=1 -run RabbitMQ .
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH

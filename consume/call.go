@@ -2,76 +2,83 @@ package consume
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"runtime/debug"
 	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/internal/scope"
 )
 
-var errExited = errors.New("consume: the handler has ended its goroutine with runtime.Goexit, as t.Fatal does")
-
-// call gives items to the handler, and notes the result in them and in the worker. That is deferred, so it also follows runtime.Goexit.
-func (c *Consumer) call(w *worker, items []*item, before setback) {
+// Call gives records to the handler, and restores them unless it succeeds. That is deferred, so it also follows a panic and runtime.Goexit.
+func (a *assignment) Call(call *engine.Call[*kgo.Record]) error {
+	c, items := a.consumer, call.Items
+	backups := backupsOf(call)
 	var one [1]kgo.Record // on the stack, a copy costs the garbage collector nothing
-	one[0] = *items[0].record
+	one[0] = *items[0].Record
 	fetched := one[:]
 	for i, it := range items {
 		if i > 0 {
-			fetched = append(fetched, *it.record)
+			fetched = append(fetched, *it.Record)
 		}
-		if i == len(w.backups) {
-			w.backups = append(w.backups, backup{})
-		}
-		w.backups[i].save(it.record, it.size)
+		backups[i].save(it.Record, it.Size)
 	}
-	if len(w.backups) > len(items) { // the others would keep old fetches alive
-		clear(w.backups[len(items):])
-		w.backups = w.backups[:len(items)]
-	}
-	var s *scope
-	err := errExited
+	succeeded := false
 	defer func() {
-		if v := recover(); v != nil {
-			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
-		}
-		s.end(err)
 		for i, it := range items {
-			if err != nil {
-				it.record, it.copied = clone(w.backups[i].restore(fetched[i])), true
-			} else if it.done.Store(true); len(c.cfg.Hooks) > 0 {
-				c.report(w.partition.view(w.backups[i].restore(fetched[i])), s.outcome(i), nil)
+			if !succeeded {
+				it.Record = clone(backups[i].restore(fetched[i]))
 			}
-			if it.size > 8<<10 {
-				w.backups[i] = backup{}
+			if it.Size > 8<<10 {
+				backups[i] = backup{}
 			}
-		}
-		if err != nil {
-			c.failed(w, items, before, err)
-		} else if !w.doubt || len(items) > 1 || s.outcome(0) != Skipped {
-			w.reached = true
 		}
 	}()
-	ctx, r := w.partition.ctx, w.partition.view(items[0].record)
+	ctx, r := call.Ctx, a.view(items[0].Record)
 	if r.Context != nil && len(items) == 1 {
 		ctx = withValues{ctx, context.WithoutCancel(r.Context)}
 	}
-	if c.handleBatch != nil || c.cfg.Timeout > 0 || len(c.cfg.Hooks) > 0 || w.doubt {
-		s = &scope{assignment: ctx, timeout: c.cfg.Timeout, records: append(make([]*kgo.Record, 0, len(items)), r)}
+	var records []*kgo.Record
+	if call.Scope != nil {
+		records = append(make([]*kgo.Record, 0, len(items)), r)
 		for _, it := range items[1:] {
-			s.records = append(s.records, it.record)
+			records = append(records, it.Record)
 		}
-		ctx = s.begin(&c.cfg)
+		call.Scope.Records = records
+		ctx = call.Scope.Begin(ctx, c.hooksFor(records))
 	}
+	var err error
 	if c.handleBatch != nil {
-		err = c.handleBatch(ctx, slices.Clone(s.records))
+		err = c.handleBatch(ctx, slices.Clone(records))
 	} else {
 		err = c.handle(ctx, r)
 	}
+	succeeded = err == nil
+	return err
+}
+
+// backupsOf returns a backup for each item, from the memory of the worker.
+func backupsOf(call *engine.Call[*kgo.Record]) []backup {
+	kept, _ := call.Memory.(*[]backup)
+	if kept == nil {
+		kept = new([]backup)
+		call.Memory = kept
+	}
+	if n := len(call.Items); n < len(*kept) {
+		*kept = slices.Delete(*kept, n, len(*kept)) // the others would keep old fetches alive
+	} else if n > len(*kept) {
+		*kept = append(*kept, make([]backup, n-len(*kept))...)
+	}
+	return *kept
+}
+
+func (c *Consumer) hooksFor(records []*kgo.Record) (hooks []scope.Hook) {
+	for _, h := range c.hooks {
+		if h.Call != nil {
+			hooks = append(hooks, func(ctx context.Context) (context.Context, func(error)) { return h.Call(ctx, c.cfg.Group, records) })
+		}
+	}
+	return hooks
 }
 
 // withValues adds the values of a record's context, where hooks of the client put the trace.
@@ -85,100 +92,4 @@ func (c withValues) Value(key any) any {
 		return v
 	}
 	return c.Context.Value(key)
-}
-
-// scope is one call of a handler. The wrappers of this package find it in the context. It is nil if no option needs it.
-type scope struct {
-	assignment context.Context // without the timeout
-	timeout    time.Duration
-	records    []*kgo.Record
-	ends       []func(error)
-
-	mu       sync.Mutex
-	outcomes map[*kgo.Record]Outcome
-}
-
-type scopeKey struct{}
-
-func scopeOf(ctx context.Context) *scope {
-	s, _ := ctx.Value(scopeKey{}).(*scope)
-	return s
-}
-
-// begin returns the context of the handler.
-func (s *scope) begin(cfg *Config) context.Context {
-	ctx := context.WithValue(s.assignment, scopeKey{}, s)
-	for _, h := range cfg.Hooks {
-		if h.Call != nil {
-			var end func(error)
-			if ctx, end = h.Call(ctx, cfg.Group, s.records); end != nil {
-				s.ends = append(s.ends, end)
-			}
-		}
-	}
-	if s.timeout == 0 {
-		return ctx
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, ErrTimeout)
-	s.ends = append(s.ends, func(error) { cancel() })
-	return ctx
-}
-
-func (s *scope) end(err error) {
-	if s != nil {
-		for _, end := range slices.Backward(s.ends) {
-			end(err)
-		}
-	}
-}
-
-// note says what it means for r if the handler returns nil. Outside of a batch, r does not matter.
-func (s *scope) note(r *kgo.Record, o Outcome) {
-	if s == nil {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.records) == 1 {
-		r = s.records[0]
-	}
-	if s.outcomes == nil {
-		s.outcomes = map[*kgo.Record]Outcome{}
-	}
-	s.outcomes[r] = o
-}
-
-func (s *scope) outcome(i int) Outcome {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if o, ok := s.outcomes[s.records[i]]; ok {
-		return o
-	}
-	return Handled
-}
-
-// twice gives the timeout to the wait for a transaction, and again to the work in it. outer is the context of the transaction, and work
-// starts the second timeout.
-func (s *scope) twice(ctx context.Context) (outer context.Context, work func() context.Context, end func()) {
-	if s == nil || s.timeout == 0 {
-		return ctx, func() context.Context { return ctx }, func() {}
-	}
-	untimed, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	outer, expire := context.WithCancelCause(untimed)
-	var working atomic.Bool
-	stopFirst := context.AfterFunc(ctx, func() {
-		if cause := context.Cause(ctx); !errors.Is(cause, ErrTimeout) {
-			cancel(cause)
-		} else if !working.Load() {
-			expire(errNoTransaction)
-		}
-	})
-	stopSecond := context.AfterFunc(s.assignment, func() { cancel(context.Cause(s.assignment)) })
-	work = sync.OnceValue(func() context.Context {
-		working.Store(true)
-		inner, stop := context.WithTimeoutCause(untimed, s.timeout, ErrTimeout)
-		context.AfterFunc(inner, func() { expire(inner.Err()); stop() })
-		return inner
-	})
-	return outer, work, func() { stopFirst(); stopSecond(); cancel(nil) }
 }

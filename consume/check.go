@@ -9,12 +9,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/internal/engine"
 )
 
 // checker decides which errors of the client end Run. Only the goroutine that polls uses it.
 type checker struct {
 	group  string
-	log    *journal
+	log    *engine.Journal
 	beyond func(context.Context, place) bool
 	absent map[place]period // partitions for which the brokers say UNKNOWN_TOPIC_ID
 }
@@ -50,7 +52,7 @@ func (c *checker) check(ctx context.Context, fetches kgo.Fetches) error {
 			return fmt.Errorf("consume: topic %q, partition %d: %w", e.Topic, e.Partition, e.Err)
 		case known && answer.Retriable: // leaders move, topics do not exist yet
 		default:
-			c.log.event(ctx, slog.LevelWarn, "consume: Kafka's client reports an error and tries again", "topic", e.Topic, "partition", e.Partition, "error", e.Err)
+			c.log.Event(ctx, slog.LevelWarn, "consume: Kafka's client reports an error and tries again", "topic", e.Topic, "partition", e.Partition, "error", e.Err)
 		}
 	}
 	return nil
@@ -70,8 +72,8 @@ func (c *checker) created(at place, now time.Time) bool {
 // beyond reports whether an offset that is out of range is too high. It compares with the oldest record, because the end may have passed it since.
 func (c *Consumer) beyond(ctx context.Context, at place) bool {
 	oldest, err := listOffsets(ctx, c.client, atOldest, at)
-	c.engine.mu.Lock()
-	defer c.engine.mu.Unlock()
-	p := c.engine.partitions[at]
-	return err == nil && p != nil && max(p.next, p.found.offset) > oldest[at].Offset
+	c.assigned.mu.Lock()
+	defer c.assigned.mu.Unlock()
+	p := c.assigned.all[at]
+	return err == nil && p != nil && max(p.cursor.Next, p.cursor.Found.Offset) > oldest[at].Offset
 }

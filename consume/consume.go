@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,10 +8,12 @@ import (
 	"regexp"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // Handler handles one record. nil says that it is finished. After any other result the record is handled again, and later records of its key
@@ -28,7 +29,7 @@ import (
 type Handler func(ctx context.Context, r *kgo.Record) error
 
 // BatchHandler is a [Handler] for several records of one partition, those of a key in order. nil says that all are finished, and an error
-// that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt.
+// that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt, or waits for [RetryAfter].
 type BatchHandler func(ctx context.Context, records []*kgo.Record) error
 
 // Config says what a [Consumer] reads, and how. Group and Topics are required. Durations and numbers have the default named here if they are 0.
@@ -57,7 +58,7 @@ type Config struct {
 
 	// Attempts is how often a record is tried in place, while its key waits. Then it moves to the first retry topic, or else to DeadLetters.
 	// An error that is [Unavailable] does not count. The count begins again when the partition moves or the service
-	// restarts. Default: no limit, or 1 with RetryDelays.
+	// restarts, unless the record has ended the process. Default: no limit, or 1 with RetryDelays.
 	Attempts int
 
 	// RetryDelays turns on retry topics, and gives up the order of a key: later records do not wait for one that is in a retry topic.
@@ -93,18 +94,20 @@ type Config struct {
 
 // Consumer handles records of Kafka topics, those of one key in order. Create one with [New].
 type Consumer struct {
-	cfg         Config
+	cfg         engine.Config
+	delays      []time.Duration // Config.RetryDelays
+	hooks       []Hooks
 	handle      Handler
 	handleBatch BatchHandler // instead of handle
 	opts        []kgo.Opt
-	tiers       map[string]int // see Config.tiers
-	engine      *engine
+	tiers       map[string]int // see tiersOf
+	engine      *engine.Engine[*kgo.Record]
+	assigned    *assignments
 	errors      checker
 	client      *kgo.Client // set by Run, like send
 	send        func(context.Context, *kgo.Record, func(*kgo.Record, error))
-	log         *journal
+	log         *engine.Journal
 	health      health
-	warned      atomic.Bool // the log says that the consumer is not consuming
 
 	pausing   sync.Mutex // for adjust
 	committed sync.Mutex // held during a commit, so that there is one at a time, and none after a partition has moved
@@ -119,55 +122,68 @@ var legalTopic = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 // New returns a Consumer. The options are for the client of franz-go, at least kgo.SeedBrokers. They come after those of this package, so they
 // can replace them: see the package's documentation.
 func New(cfg Config, handle Handler, opts ...kgo.Opt) (*Consumer, error) {
-	if cfg.BatchSize != 0 {
-		return nil, errors.New("consume: Config.BatchSize needs NewBatch")
-	}
-	cfg.BatchSize = 1
-	return newConsumer(cfg, handle, nil, opts)
+	return newConsumer(cfg, false, handle, nil, opts)
 }
 
 // NewBatch is [New] for a handler of batches.
 func NewBatch(cfg Config, handle BatchHandler, opts ...kgo.Opt) (*Consumer, error) {
-	cfg.BatchSize = cmp.Or(cfg.BatchSize, 100)
-	return newConsumer(cfg, nil, handle, opts)
+	return newConsumer(cfg, true, nil, handle, opts)
 }
 
-func newConsumer(cfg Config, handle Handler, handleBatch BatchHandler, opts []kgo.Opt) (*Consumer, error) {
-	switch {
-	case cfg.Group == "" || len(cfg.Topics) == 0 || handle == nil && handleBatch == nil:
-		return nil, errors.New("consume: Config.Group, Config.Topics and a handler are required")
-	case cfg.Attempts > 0 && cfg.DeadLetters == "" && len(cfg.RetryDelays) == 0:
-		return nil, errors.New("consume: Config.Attempts needs Config.DeadLetters or Config.RetryDelays, where records go after the last attempt")
-	case min(cfg.Concurrency, cfg.MaxRecords, cfg.MaxBytes, cfg.Attempts, cfg.BatchSize) < 0:
-		return nil, errors.New("consume: a number in Config is negative")
-	case min(cfg.MinBackoff, cfg.MaxBackoff, cfg.Timeout, cfg.DrainTimeout, cfg.CommitInterval) < 0,
-		len(cfg.RetryDelays) > 0 && slices.Min(cfg.RetryDelays) < 0:
+func newConsumer(cfg Config, batches bool, handle Handler, handleBatch BatchHandler, opts []kgo.Opt) (*Consumer, error) {
+	common := cfg.common(batches)
+	if err := common.Complete(handle != nil || handleBatch != nil); err != nil {
+		return nil, err
+	}
+	if len(cfg.RetryDelays) > 0 && slices.Min(cfg.RetryDelays) < 0 {
 		return nil, errors.New("consume: a duration in Config is negative")
 	}
-	tiers := cfg.tiers()
+	tiers := tiersOf(common)
 	for topic := range tiers {
 		if !legalTopic.MatchString(topic) {
 			return nil, fmt.Errorf("consume: %q is no legal topic name: use only a-z, A-Z, 0-9, '.', '_' and '-' in Config.Group", topic)
 		}
 	}
-	if _, own := tiers[cfg.DeadLetters]; own || slices.Contains(cfg.Topics, cfg.DeadLetters) {
-		return nil, errors.New("consume: Config.DeadLetters is a topic that the consumer reads, so dead letters would come back forever")
+	if _, own := tiers[cfg.DeadLetters]; own {
+		return nil, engine.ErrLoop
 	}
-	if len(cfg.RetryDelays) > 0 {
-		cfg.Attempts = cmp.Or(cfg.Attempts, 1)
+	c := &Consumer{
+		cfg: common, delays: cfg.RetryDelays, hooks: cfg.Hooks, handle: handle, handleBatch: handleBatch, opts: opts, tiers: tiers,
+		engine: engine.New[*kgo.Record](common), limit: metadataLimit,
 	}
-	cfg.Concurrency = cmp.Or(cfg.Concurrency, 100)
-	cfg.MaxRecords = cmp.Or(cfg.MaxRecords, 20_000)
-	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 16<<20)
-	cfg.MinBackoff = cmp.Or(cfg.MinBackoff, 100*time.Millisecond)
-	cfg.MaxBackoff = max(cmp.Or(cfg.MaxBackoff, time.Minute), cfg.MinBackoff)
-	cfg.DrainTimeout = cmp.Or(cfg.DrainTimeout, 30*time.Second)
-	cfg.CommitInterval = cmp.Or(cfg.CommitInterval, time.Second)
-	cfg.Log = cmp.Or(cfg.Log, slog.Default())
-	c := &Consumer{cfg: cfg, handle: handle, handleBatch: handleBatch, opts: opts, tiers: tiers, limit: metadataLimit}
-	c.log = &journal{log: cfg.Log.With("group", cfg.Group), lines: map[string]*line{}}
-	c.health = health{verdict: errNotRunning, look: make(chan struct{}, 1), missing: map[string]bool{}}
+	c.log, c.assigned = c.engine.Log, newAssignments(c)
+	c.health = health{look: make(chan struct{}, 1), missing: map[string]bool{}}
 	c.errors = checker{group: cfg.Group, log: c.log, beyond: c.beyond, absent: map[place]period{}}
-	c.engine = newEngine(cfg, c.turn)
 	return c, nil
 }
+
+// common returns the configuration of the engine. Hooks.Call needs Kafka's records, so it is left out.
+func (cfg *Config) common(batches bool) engine.Config {
+	common := engine.Config{Batches: batches, Config: subscribe.Config{
+		Group: cfg.Group, Topics: cfg.Topics, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxRecords: cfg.MaxRecords, MaxBytes: cfg.MaxBytes,
+		MinBackoff: cfg.MinBackoff, MaxBackoff: cfg.MaxBackoff, Attempts: cfg.Attempts, DeadLetters: cfg.DeadLetters,
+		Timeout: cfg.Timeout, DrainTimeout: cfg.DrainTimeout, CommitInterval: cfg.CommitInterval, Log: cfg.Log,
+	}}
+	for i := range cfg.RetryDelays {
+		common.RetryTopics = append(common.RetryTopics, fmt.Sprint(cfg.Group, ".retry.", i+1))
+	}
+	for _, h := range cfg.Hooks {
+		common.Hooks = append(common.Hooks, subscribe.Hooks{Result: h.Result, Rebalance: h.Rebalance})
+	}
+	return common
+}
+
+// tiersOf returns the topics that belong to the group, each with its tier. Replayed dead letters have tier 0, like new records.
+func tiersOf(cfg engine.Config) map[string]int {
+	tiers := map[string]int{}
+	for i, topic := range cfg.RetryTopics {
+		tiers[topic] = i + 1
+	}
+	if cfg.DeadLetters != "" {
+		tiers[cfg.Group+".replay"] = 0
+	}
+	return tiers
+}
+
+// Status returns all partitions that the consumer has, ordered by topic and number.
+func (c *Consumer) Status() []Status { return c.assigned.status() }

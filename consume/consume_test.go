@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/internal/progress"
 )
 
 var orders = place{"orders", 0}
@@ -23,12 +26,12 @@ var orders = place{"orders", 0}
 // begin returns a consumer without a client, with one partition that has no committed offset.
 func begin(t *testing.T, cfg Config, handle Handler) *Consumer {
 	t.Helper()
-	cfg.Group, cfg.Topics, cfg.Log = "group", []string{"orders"}, slog.New(slog.DiscardHandler)
+	cfg.Group, cfg.Topics, cfg.Log = "group", []string{"orders"}, cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	c, err := New(cfg, handle)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.engine.assign(t.Context(), orders, decodeProgress(-1, ""))
+	c.assigned.assign(t.Context(), orders, mark{offset: -1})
 	return c
 }
 
@@ -40,8 +43,25 @@ func records(from, to int64) (all []*kgo.Record) {
 	return all
 }
 
+// reachKafka lets the first check of the watcher succeed, and keeps it from further ones. Then Ready depends only on outages.
+func (c *Consumer) reachKafka(t *testing.T) {
+	t.Helper()
+	checks := 0
+	go c.engine.Watch(t.Context(), "Kafka", nil, func(ctx context.Context) error {
+		if checks++; checks > 1 {
+			<-ctx.Done()
+		}
+		return nil
+	})
+}
+
+func (m mark) progress() progress.Progress {
+	p, _ := m.decode()
+	return p
+}
+
 func (c *Consumer) committedNow() mark {
-	return c.engine.commits([]place{orders}, metadataLimit)[orders]
+	return c.assigned.commits([]place{orders}, metadataLimit)[orders]
 }
 
 // A handler of an old assignment returns after the partition has come back. The new assignment ignores that.
@@ -51,14 +71,14 @@ func TestLateResult(t *testing.T) {
 			<-time.After(time.Minute)
 			return nil
 		})
-		c.engine.receive(orders, records(0, 1))
+		c.assigned.receive(orders, records(0, 1))
 		<-time.After(time.Second)
-		if running := c.engine.stop([]place{orders}, ErrRevoked, 10*time.Second); running != 1 {
+		if running := c.assigned.stop([]place{orders}, ErrRevoked, 10*time.Second); running != 1 {
 			t.Errorf("%d handlers are running, want 1", running)
 		}
-		c.engine.forget([]place{orders})
-		c.engine.assign(t.Context(), orders, decodeProgress(0, ""))
-		c.engine.receive(orders, records(0, 1))
+		c.assigned.forget([]place{orders})
+		c.assigned.assign(t.Context(), orders, mark{})
+		c.assigned.receive(orders, records(0, 1))
 		<-time.After(50 * time.Second) // the first handler has returned, the second has not
 		if got := c.committedNow(); got.offset != 0 {
 			t.Errorf("committed %d, which no handler of this assignment has finished", got.offset)
@@ -78,14 +98,14 @@ func TestFailingKeys(t *testing.T) {
 			handled.Add(1)
 			return nil
 		})
-		for offset := int64(0); !c.engine.full()[orders]; offset += 10 {
-			c.engine.receive(orders, records(offset, offset+10))
+		for offset := int64(0); !c.assigned.full()[orders]; offset += 10 {
+			c.assigned.receive(orders, records(offset, offset+10))
 			<-time.After(time.Millisecond)
 		}
 		if s := c.Status()[0]; s.Waiting < 50 || s.Waiting > 60 || !s.Paused || s.Blocking.Offset != 0 || s.Blocking.Failures == 0 || handled.Load() < 50 {
 			t.Errorf("status %+v, blocked by %+v", s, s.Blocking)
 		}
-		c.engine.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, ErrRevoked, 0)
 	})
 }
 
@@ -101,7 +121,7 @@ func TestMemoryWithAStuckKey(t *testing.T) {
 	for offset := int64(0); offset < 300; offset += 3 {
 		fetch := make([]byte, 1<<20) // the client decodes a batch into one piece
 		batch := []*kgo.Record{{Offset: offset, Key: []byte("stuck"), Value: fetch[:10]}, {Offset: offset + 1, Value: fetch[10 : 1<<19]}, {Offset: offset + 2, Value: fetch[1<<19:]}}
-		c.engine.receive(orders, batch)
+		c.assigned.receive(orders, batch)
 		for c.Status()[0].Unfinished > int(offset/3)+1 {
 			<-time.After(time.Millisecond)
 		}
@@ -112,35 +132,35 @@ func TestMemoryWithAStuckKey(t *testing.T) {
 		t.Errorf("%d MB are in use after 100 MB", memory.HeapAlloc>>20)
 	}
 	close(stuck)
-	c.engine.stop([]place{orders}, ErrRevoked, time.Minute)
+	c.assigned.stop([]place{orders}, ErrRevoked, time.Minute)
 }
 
 // Every second record of 50,000 is unfinished. The metadata has a limit, and says nothing wrong.
 func TestMetadataIsBounded(t *testing.T) {
-	p := progress{offset: 1 << 40, until: 1<<40 + 50_000, epoch: 7}
-	for offset := p.offset; offset < p.until; offset += 2 {
-		p.open = append(p.open, offset)
+	p := progress.Progress{Offset: 1 << 40, Until: 1<<40 + 50_000, Epoch: 7}
+	for offset := p.Offset; offset < p.Until; offset += 2 {
+		p.Open = append(p.Open, offset)
 	}
 	for _, limit := range []int{0, 30, 50, 100, 1000, metadataLimit} {
-		text, complete := p.encode(limit)
-		got := decodeProgress(p.offset, text)
-		n := len(got.open)
-		if complete || text != "" && len(text) > limit || !slices.Equal(got.open, p.open[:n]) || n > 0 && got.until != p.open[n] {
-			t.Errorf("limit %d: %d bytes, complete %v, %d open up to %d", limit, len(text), complete, n, got.until)
+		text, complete := p.Encode(limit)
+		got := progress.Decode(p.Offset, text)
+		n := len(got.Open)
+		if complete || text != "" && len(text) > limit || !slices.Equal(got.Open, p.Open[:n]) || n > 0 && got.Until != p.Open[n] {
+			t.Errorf("limit %d: %d bytes, complete %v, %d open up to %d", limit, len(text), complete, n, got.Until)
 		}
 	}
-	p.open = p.open[:1000]
-	text, complete := p.encode(metadataLimit)
-	if got := decodeProgress(p.offset, text); !complete || !reflect.DeepEqual(got, p) {
+	p.Open = p.Open[:1000]
+	text, complete := p.Encode(metadataLimit)
+	if got := progress.Decode(p.Offset, text); !complete || !reflect.DeepEqual(got, p) {
 		t.Errorf("complete %v, got %+v", complete, got)
 	}
 	// Somebody else's metadata, or another offset, means nothing.
-	for _, other := range []string{"", "kgo-1234", metadataPrefix, metadataPrefix + "!", text[:len(text)-1] + "_", text + "AAAA"} {
-		if got := decodeProgress(p.offset, other); got.until != p.offset || len(got.open) > 0 {
+	for _, other := range []string{"", "kgo-1234", "walferry1:", "walferry1:!", text[:len(text)-1] + "_", text + "AAAA"} {
+		if got := progress.Decode(p.Offset, other); got.Until != p.Offset || len(got.Open) > 0 {
 			t.Errorf("%.20q says %+v", other, got)
 		}
 	}
-	if got := decodeProgress(7, text); got.until != 7 {
+	if got := progress.Decode(7, text); got.Until != 7 {
 		t.Errorf("another offset: %+v", got)
 	}
 }
@@ -153,8 +173,8 @@ func TestOffsetsWrittenAgain(t *testing.T) {
 			handled = append(handled, r.Offset)
 			return nil
 		})
-		text, _ := progress{offset: 2, until: 9, open: []int64{2, 7}, epoch: 3}.encode(metadataLimit)
-		c.engine.assign(t.Context(), orders, decodeProgress(2, text))
+		text, _ := progress.Progress{Offset: 2, Until: 9, Open: []int64{2, 7}, Epoch: 3}.Encode(metadataLimit)
+		c.assigned.assign(t.Context(), orders, mark{2, text})
 		log := records(2, 8)
 		for _, r := range log {
 			r.LeaderEpoch = 3
@@ -162,7 +182,7 @@ func TestOffsetsWrittenAgain(t *testing.T) {
 				r.LeaderEpoch = 4
 			}
 		}
-		c.engine.receive(orders, log)
+		c.assigned.receive(orders, log)
 		synctest.Wait()
 		if m := c.committedNow(); !slices.Equal(handled, []int64{2, 5, 6, 7}) || m.offset != 8 {
 			t.Errorf("handled %v, committed %+v", handled, m)
@@ -183,7 +203,7 @@ func TestHangingHandler(t *testing.T) {
 			return nil
 		})
 		start := time.Now()
-		c.engine.receive(orders, records(0, 3))
+		c.assigned.receive(orders, records(0, 3))
 		<-time.After(30 * time.Second)
 		if b := c.Status()[0].Blocking; b == nil || b.Key != KeyHash([]byte("0")) || !b.Since.Equal(start) || b.Failures != 0 {
 			t.Errorf("blocked by %+v", b)
@@ -211,16 +231,16 @@ func TestStopClosesGaps(t *testing.T) {
 				r.Key = fmt.Append(nil, "slow ", r.Offset%20)
 			}
 		}
-		c.engine.receive(orders, all)
+		c.assigned.receive(orders, all)
 		<-time.After(20 * time.Millisecond)
-		if m := c.committedNow(); decodeProgress(m.offset, m.metadata).until > c.Status()[0].Highest {
+		if m := c.committedNow(); m.progress().Until > c.Status()[0].Highest {
 			t.Fatal("the metadata has room foreverything, so this tests nothing")
 		}
-		c.engine.stop([]place{orders}, ErrRevoked, time.Minute)
+		c.assigned.stop([]place{orders}, ErrRevoked, time.Minute)
 		m := c.committedNow()
-		now := decodeProgress(m.offset, m.metadata)
-		if highest := c.Status()[0].Highest; now.until != highest+1 || len(now.open) == 0 {
-			t.Errorf("the commit covers %d to %d except %d records, and %d is finished", now.offset, now.until, len(now.open), highest)
+		now := m.progress()
+		if highest := c.Status()[0].Highest; now.Until != highest+1 || len(now.Open) == 0 {
+			t.Errorf("the commit covers %d to %d except %d records, and %d is finished", now.Offset, now.Until, len(now.Open), highest)
 		}
 	})
 }
@@ -235,15 +255,15 @@ func TestKeysThatDoNotWait(t *testing.T) {
 			return nil
 		})
 		payments := place{"payments", 0}
-		c.engine.assign(t.Context(), payments, decodeProgress(-1, ""))
+		c.assigned.assign(t.Context(), payments, mark{offset: -1})
 		for _, at := range []place{orders, payments} {
-			c.engine.receive(at, []*kgo.Record{{Offset: 0}, {Offset: 1}, {Offset: 2, Key: []byte{}}, {Offset: 3, Key: []byte{}}, {Offset: 4, Key: []byte("a")}, {Offset: 5, Key: []byte("a")}})
+			c.assigned.receive(at, []*kgo.Record{{Offset: 0}, {Offset: 1}, {Offset: 2, Key: []byte{}}, {Offset: 3, Key: []byte{}}, {Offset: 4, Key: []byte("a")}, {Offset: 5, Key: []byte("a")}})
 		}
 		<-time.After(500 * time.Millisecond)
 		if n := running.Load(); n != 8 {
 			t.Errorf("%d handlers run, want 2 × 4", n)
 		}
-		c.engine.stop([]place{orders, payments}, ErrRevoked, time.Minute)
+		c.assigned.stop([]place{orders, payments}, ErrRevoked, time.Minute)
 	})
 }
 
@@ -258,25 +278,13 @@ func TestCauses(t *testing.T) {
 				got = context.Cause(ctx)
 				return got
 			})
-			c.engine.receive(orders, records(0, 1))
+			c.assigned.receive(orders, records(0, 1))
 			synctest.Wait()
-			running := c.engine.stop([]place{orders}, want, 30*time.Second)
+			running := c.assigned.stop([]place{orders}, want, 30*time.Second)
 			if took := time.Since(start); !errors.Is(got, want) || running != 0 || took != 30*time.Second {
 				t.Errorf("%v after %v, %d are running", got, took, running)
 			}
 		})
-	}
-}
-
-func TestBackoff(t *testing.T) {
-	cfg := Config{MinBackoff: 100 * time.Millisecond, MaxBackoff: time.Second}
-	for failures, want := range map[int]time.Duration{1: 100, 2: 200, 3: 400, 4: 800, 5: 1000, 1000: 1000} {
-		if got := cfg.backoff(failures, errors.New("")); got != want*time.Millisecond {
-			t.Errorf("after %d failures %v, want %d ms", failures, got, want)
-		}
-	}
-	if got := cfg.backoff(1, fmt.Errorf("wrapped: %w", RetryAfter(time.Hour, errors.New("")))); got != time.Hour {
-		t.Errorf("RetryAfter: %v", got)
 	}
 }
 

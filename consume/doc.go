@@ -3,12 +3,14 @@
 // Create a [Consumer] with [New], and call [Consumer.Run] until the service ends. [Consumer.Ready] says whether it consumes, and
 // [Consumer.Status] what blocks a partition. A [Router] gives handlers decoded events instead of records.
 //
+// Handlers of this package get the records of franz-go. For handlers that know no broker, see the packages subscribe and kafka in this module.
+//
 // # What it promises
 //
 //   - Each record is handled at least once: a [Handler] returns nil, or the dead letter is written. [WithInbox] skips duplicates.
 //   - Records of a partition with the same key are handled one after another, in order. Records without a key have no order.
 //   - A record that fails is handled again after a pause, by default forever. Only its key waits.
-//   - An outage uses up no attempts: see [Unavailable].
+//   - An outage uses up no attempts: see [Unavailable]. A record that ends the process does.
 //   - The group commits where it begins in each partition, even if no record arrives. kgo.ConsumeStartOffset applies only when the group
 //     first meets a topic. Partitions that are added later, a topic that the consumer has waited for, and the group's retry and replay topics
 //     begin at their oldest record.
@@ -20,7 +22,8 @@
 // # Rules of the implementation
 //
 //   - A commit never passes an unfinished record. Its metadata lists which later records are finished, so that they are not handled
-//     again. If the list is longer than Kafka's 4096 bytes, its end is left out.
+//     again. If the list is longer than Kafka's 4096 bytes, its end is left out. Until an assignment ends in order, the metadata also has a note
+//     that counts crashes.
 //   - A commit says only where the group begins, or what this assignment has received or found. There is one commit at a time, and none after
 //     the partition has moved: Kafka would accept it, and the next member would start at the wrong offset.
 //   - Each assignment has its own state. What a handler returns after its assignment has ended changes nothing.

@@ -5,23 +5,12 @@ import (
 	"errors"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-)
 
-// A record in a retry topic or in the dead-letter topic has these headers, in addition to its original key, value and headers.
-const (
-	HeaderTopic     = "consume-topic"     // the original topic
-	HeaderPartition = "consume-partition" // the original partition
-	HeaderOffset    = "consume-offset"    // the original offset
-	HeaderTimestamp = "consume-timestamp" // the original timestamp, in milliseconds since 1970
-	HeaderGroup     = "consume-group"     // the group whose handler failed
-	HeaderAttempts  = "consume-attempts"  // how often the handler failed
-	HeaderError     = "consume-error"     // the first 1000 bytes of the last error
-	HeaderOmitted   = "consume-omitted"   // true: the value was too large for the dead-letter topic, and is only at the original offset
+	"github.com/walferry/walferry/consume/internal/engine"
 )
 
 // header returns the value of a record's header, "" if there is none.
@@ -51,7 +40,7 @@ func original(r *kgo.Record) *kgo.Record {
 }
 
 // forward writes a record to the verdict's topic, and waits until all in-sync replicas have it.
-func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *verdict) error {
+func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *engine.Verdict) error {
 	c.letters.RLock()
 	err := c.produce(ctx, c.letter(r, v))
 	c.letters.RUnlock()
@@ -62,7 +51,7 @@ func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *verdict) error
 	c.letters.Lock()
 	defer c.letters.Unlock()
 	err = c.produce(ctx, c.letter(r, v))
-	if errors.Is(err, kerr.MessageTooLarge) && v.topic == c.cfg.DeadLetters { // a retry needs the value
+	if errors.Is(err, kerr.MessageTooLarge) && v.Topic == c.cfg.DeadLetters { // a retry needs the value
 		letter := c.letter(r, v)
 		letter.Value = nil
 		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: HeaderOmitted, Value: []byte("true")})
@@ -72,25 +61,19 @@ func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *verdict) error
 }
 
 // letter returns the record that forward writes.
-func (c *Consumer) letter(r *kgo.Record, v *verdict) *kgo.Record {
-	reason := v.reason.Error()
-	reason = strings.ToValidUTF8(reason[:min(len(reason), 1000)], "")
+func (c *Consumer) letter(r *kgo.Record, v *engine.Verdict) *kgo.Record {
 	// The client sets the current time. A retry's delay counts from it, and so does Kafka's retention.
-	letter := &kgo.Record{Topic: v.topic, Key: r.Key, Value: r.Value}
+	letter := &kgo.Record{Topic: v.Topic, Key: r.Key, Value: r.Value}
 	// If the record was forwarded before, it has these headers already.
-	letter.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool { return strings.HasPrefix(h.Key, "consume-") })
-	for _, h := range [][2]string{
-		{HeaderTopic, r.Topic},
-		{HeaderPartition, strconv.Itoa(int(r.Partition))},
-		{HeaderOffset, strconv.FormatInt(r.Offset, 10)},
-		{HeaderTimestamp, strconv.FormatInt(r.Timestamp.UnixMilli(), 10)},
-		{HeaderGroup, c.cfg.Group},
-		{HeaderAttempts, strconv.Itoa(v.attempts)},
-		{HeaderError, reason},
-	} {
+	letter.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool { return engine.IsOwnHeader(h.Key) })
+	for _, h := range v.Headers(originOf(r)) {
 		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
 	}
 	return letter
+}
+
+func originOf(r *kgo.Record) engine.Origin {
+	return engine.Origin{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Time: r.Timestamp}
 }
 
 // produce returns when the brokers have answered, or after 10 s. After an error the record may be written all the same.

@@ -16,23 +16,7 @@ import (
 //
 // A consumer is ready if Kafka answers, its topics exist, it is a member of its group, and its handlers neither find something [Unavailable]
 // nor all hang. A member without partitions is ready. Single records that fail do not count: see [Consumer.Status].
-func (c *Consumer) Ready() error {
-	c.health.mu.Lock()
-	err := c.health.verdict
-	c.health.mu.Unlock()
-	if err == nil {
-		_, err = c.engine.outage()
-	}
-	if err != nil {
-		return fmt.Errorf("consume: not ready: %w", err)
-	}
-	return nil
-}
-
-var (
-	errNotRunning = errors.New("the consumer is not running")
-	errConnecting = errors.New("the consumer is connecting to Kafka")
-)
+func (c *Consumer) Ready() error { return c.engine.Ready() }
 
 // health collects what the client and the watcher find out.
 type health struct {
@@ -40,7 +24,6 @@ type health struct {
 	look chan struct{} // asks the watcher to look now
 
 	mu             sync.Mutex
-	verdict        error
 	connect, group incident
 	start          error           // why assigned partitions have not begun
 	missing        map[string]bool // topics that did not exist at some time
@@ -78,12 +61,6 @@ func (h *health) OnGroupManageError(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.group = incident{err, time.Now()}
-}
-
-func (h *health) set(verdict error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.verdict = verdict
 }
 
 func (h *health) starting(err error) {

@@ -20,60 +20,8 @@ type Hooks struct {
 	Rebalance func(Rebalance)
 }
 
-// Result says what has become of a record. Topic, Partition and Offset are the original ones.
-type Result struct {
-	Group, Topic string
-	Partition    int32
-	Offset       int64
-	Outcome      Outcome
-	Err          error // nil with Handled, Duplicate and Skipped
-}
-
-// Outcome is the kind of a [Result].
-type Outcome string
-
-// The outcomes of an attempt.
-const (
-	Handled    Outcome = "handled"
-	Duplicate  Outcome = "duplicate"   // the inbox knew the event
-	Skipped    Outcome = "skipped"     // the Router has no handler for its type
-	Failed     Outcome = "failed"      // it is tried again in place
-	Postponed  Outcome = "postponed"   // the same, at the cost of no attempt: see Unavailable
-	Forwarded  Outcome = "forwarded"   // it has moved to a retry topic
-	DeadLetter Outcome = "dead_letter" // it has moved to Config.DeadLetters
-)
-
-// Rebalance says that a partition has come or gone.
-type Rebalance struct {
-	Group, Topic string
-	Partition    int32
-	Change       Change
-}
-
-// Change is the kind of a [Rebalance].
-type Change string
-
-// The changes of an assignment.
-const (
-	Assigned Change = "assigned"
-	Revoked  Change = "revoked" // also at the end of Run
-	Lost     Change = "lost"    // without a last commit
-)
-
-func (c *Consumer) report(r *kgo.Record, o Outcome, err error) {
-	for _, h := range c.cfg.Hooks {
-		if h.Result != nil {
-			h.Result(Result{c.cfg.Group, r.Topic, r.Partition, r.Offset, o, err})
-		}
-	}
-}
-
 func (c *Consumer) announce(change Change, all ...place) {
-	for _, h := range c.cfg.Hooks {
-		for _, at := range all {
-			if h.Rebalance != nil {
-				h.Rebalance(Rebalance{c.cfg.Group, at.topic, at.partition, change})
-			}
-		}
+	for _, at := range all {
+		c.engine.Announce(change, at.topic, at.partition)
 	}
 }

@@ -2,11 +2,13 @@ package consume
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/internal/scope"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
 // WithInbox returns a [Handler] that handles each event once in effect. handle gets the database transaction that also stores the event's
@@ -26,8 +28,9 @@ func WithInbox[Tx any](
 	handle func(ctx context.Context, tx Tx, r *kgo.Record) error,
 ) Handler {
 	return func(ctx context.Context, r *kgo.Record) error {
-		// After a deadlock the inbox calls handle again, so each call gets a copy.
-		return inInbox(ctx, once, header(r, "id"), func(ctx context.Context, tx Tx) error { return handle(ctx, tx, clone(r)) })
+		return subscribe.WithInbox(once, func(ctx context.Context, tx Tx, _ event.Message) error {
+			return handle(ctx, tx, clone(r)) // after a deadlock the inbox calls handle again, so each call gets a copy
+		})(ctx, event.Message{Headers: map[string]string{"id": header(r, "id")}})
 	}
 }
 
@@ -40,60 +43,21 @@ func WithInboxBatch[Tx any](
 	return func(ctx context.Context, records []*kgo.Record) error {
 		ids := make([]string, len(records))
 		for i, r := range records {
-			if ids[i] = header(r, "id"); ids[i] == "" {
-				return Permanent(errNoID)
-			}
+			ids[i] = header(r, "id")
 		}
-		return transact(ctx, func(outer context.Context, work func() context.Context) error {
-			var handled []int
-			n, err := once(outer, ids, func(tx Tx, fresh []int) error {
-				copies := make([]*kgo.Record, len(fresh))
-				for i, index := range fresh {
-					copies[i] = clone(records[index])
-				}
-				handled = fresh
-				return handle(work(), tx, copies)
-			})
-			for i, r := range records {
-				if _, fresh := slices.BinarySearch(handled, i); err == nil && (!fresh || n == 0) {
-					scopeOf(ctx).note(r, Duplicate)
-				}
+		duplicates, err := subscribe.InInbox(ctx, once, ids, func(ctx context.Context, tx Tx, fresh []int) error {
+			copies := make([]*kgo.Record, len(fresh))
+			for i, index := range fresh {
+				copies[i] = clone(records[index])
 			}
-			return err
+			return handle(ctx, tx, copies)
 		})
-	}
-}
-
-var (
-	errNoID          = errors.New("consume: the record has no header id, so the inbox cannot recognize its duplicates")
-	errNoTransaction = errors.New("consume: no transaction within Config.Timeout: the database is slow, or its pool is smaller than Config.Concurrency")
-)
-
-// inInbox calls fn unless the event is a duplicate.
-func inInbox[Tx any](ctx context.Context, once func(context.Context, string, func(Tx) error) (bool, error), id string, fn func(context.Context, Tx) error) error {
-	if id == "" {
-		return Permanent(errNoID)
-	}
-	return transact(ctx, func(outer context.Context, work func() context.Context) error {
-		fresh, err := once(outer, id, func(tx Tx) error { return fn(work(), tx) })
-		if err == nil && !fresh {
-			scopeOf(ctx).note(nil, Duplicate)
+		if s := scope.Of(ctx); s != nil {
+			called, _ := s.Records.([]*kgo.Record)
+			for _, i := range duplicates {
+				s.Note(slices.Index(called, records[i]), scope.Duplicate)
+			}
 		}
 		return err
-	})
-}
-
-// transact runs a transaction, which calls work when it reaches the user's function. An error before that is Unavailable, unless it says otherwise.
-func transact(ctx context.Context, run func(outer context.Context, work func() context.Context) error) error {
-	outer, work, end := scopeOf(ctx).twice(ctx)
-	defer end()
-	reached := false
-	err := run(outer, func() context.Context { reached = true; return work() })
-	switch {
-	case err != nil && errors.Is(context.Cause(outer), errNoTransaction):
-		return Unavailable(fmt.Errorf("%w: %w", errNoTransaction, err))
-	case reached, marked(err):
-		return err
 	}
-	return Unavailable(err)
 }

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/internal/engine"
 )
 
 var (
@@ -58,7 +60,7 @@ type world struct {
 // member is a process with an engine.
 type member struct {
 	w      *world
-	engine *engine
+	engine *assignments
 	dead   bool // killed: what it still does has no effect
 	at     map[place]int64
 }
@@ -104,7 +106,7 @@ func (w *world) start() *member {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	m.engine, c.send = c.engine, m.bury
+	m.engine, c.send = c.assigned, m.bury
 	return m
 }
 
@@ -171,7 +173,7 @@ func (m *member) handle(ctx context.Context, records []*kgo.Record) error {
 		clear(r.Headers[0].Value)
 		*r = kgo.Record{Value: make([]byte, fate)}
 	}
-	wait(ctx, time.Duration(fate*fate/100)*time.Millisecond)
+	engine.Wait(ctx, time.Duration(fate*fate/100)*time.Millisecond)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if m.dead {
@@ -203,7 +205,7 @@ func (m *member) handle(ctx context.Context, records []*kgo.Record) error {
 // assign and the methods after it do what run.go does.
 func (m *member) assign(at place) {
 	c := m.w.commits[at]
-	m.engine.assign(m.w.t.Context(), at, decodeProgress(c.offset, c.metadata))
+	m.engine.assign(m.w.t.Context(), at, c)
 	if c.offset < 0 {
 		m.engine.begin(at, 0)
 	}
@@ -231,14 +233,14 @@ func (m *member) commit(all []place) {
 	w := m.w
 	for at, c := range m.engine.commits(all, w.limit) {
 		w.mu.Lock()
-		said := decodeProgress(c.offset, c.metadata)
+		said := c.progress()
 		open := map[int64]bool{}
-		for _, offset := range said.open {
+		for _, offset := range said.Open {
 			open[offset] = true
 		}
 		for _, r := range w.logs[at] {
-			if r.Offset < said.until && !open[r.Offset] && w.handled[at][r.Offset] == 0 {
-				w.t.Errorf("%v: a commit of %d, with all up to %d except %v, covers %d, which is not finished", at, c.offset, said.until, said.open, r.Offset)
+			if r.Offset < said.Until && !open[r.Offset] && w.handled[at][r.Offset] == 0 {
+				w.t.Errorf("%v: a commit of %d, with all up to %d except %v, covers %d, which is not finished", at, c.offset, said.Until, said.Open, r.Offset)
 			}
 		}
 		if c.offset < w.commits[at].offset {
@@ -315,13 +317,14 @@ func (w *world) run() {
 		m.poll()
 		<-time.After(20 * time.Millisecond)
 	}
-	m.engine.mu.Lock()
-	for at, p := range m.engine.partitions {
-		if p.active != (load{}) || p.waiting != (load{}) || p.stalled != 0 || p.full || p.index.lanes > 0 {
-			w.t.Errorf("%v: all is finished, but %+v are active, %+v wait, %d are stalled, in %d lanes", at, p.active, p.waiting, p.stalled, p.index.lanes)
+	for _, s := range m.engine.status() {
+		if s.Unfinished != 0 || s.Waiting != 0 || s.Paused || s.Blocking != nil {
+			w.t.Errorf("all is finished, but the status is %+v", s)
 		}
 	}
-	m.engine.mu.Unlock()
+	if err := m.engine.consumer.engine.Leftovers(); err != nil {
+		w.t.Errorf("all is finished, but %v", err)
+	}
 	m.release(all, time.Second)
 	for at, log := range w.logs {
 		for _, r := range log {

@@ -13,6 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/internal/engine"
+)
+
+const (
+	witnesses    = 5
+	longestStall = 5 * time.Second
 )
 
 // In an outage of a minute, 2,000 keys cause a few calls and one line. Afterwards all are handled within the longest stall.
@@ -21,16 +27,15 @@ func TestAnOutagePauses(t *testing.T) {
 		var calls atomic.Int64
 		var log strings.Builder
 		end := time.Now().Add(time.Minute)
-		c := begin(t, Config{Concurrency: 10, Attempts: 1, DeadLetters: "dead"}, func(context.Context, *kgo.Record) error {
+		c := begin(t, Config{Concurrency: 10, Attempts: 1, DeadLetters: "dead", Log: slog.New(slog.NewTextHandler(&log, nil))}, func(context.Context, *kgo.Record) error {
 			if time.Now().After(end) {
 				return nil
 			}
 			calls.Add(1)
 			return Permanent(Unavailable(errors.New("away")))
 		})
-		c.log.log = slog.New(slog.NewTextHandler(&log, nil))
-		c.health.set(nil)
-		c.engine.receive(orders, records(0, 2000))
+		c.reachKafka(t)
+		c.assigned.receive(orders, records(0, 2000))
 		<-time.After(time.Minute)
 		if err := c.Ready(); err == nil || calls.Load() > 40 || strings.Count(log.String(), "\n") != 1 {
 			t.Errorf("Ready says %v after %d calls, with the log\n%s", err, calls.Load(), &log)
@@ -57,7 +62,7 @@ func TestSkippedEventsEndNoOutage(t *testing.T) {
 				return Unavailable(errors.New("away"))
 			})
 			c := begin(t, Config{Concurrency: 10}, router.Handle)
-			c.health.set(nil)
+			c.reachKafka(t)
 			ready := 0
 			for second := range int64(60) {
 				all := records(second*40, second*40+40)
@@ -66,7 +71,7 @@ func TestSkippedEventsEndNoOutage(t *testing.T) {
 						r.Headers[0].Value = []byte("mine")
 					}
 				}
-				c.engine.receive(orders, all)
+				c.assigned.receive(orders, all)
 				if synctest.Wait(); second > 0 && c.Ready() == nil {
 					ready++
 				}
@@ -91,44 +96,14 @@ func TestOneKeyPausesNoOther(t *testing.T) {
 			}
 			return nil
 		})
-		c.engine.receive(orders, records(0, 1))
+		c.assigned.receive(orders, records(0, 1))
 		<-time.After(time.Minute)
-		c.engine.receive(orders, records(1, 10))
+		c.assigned.receive(orders, records(1, 10))
 		if synctest.Wait(); c.Status()[0].Unfinished != 1 {
 			t.Errorf("got %+v, want the other keys to be handled immediately", c.Status())
 		}
-		c.engine.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, ErrRevoked, 0)
 	})
-}
-
-func TestJitter(t *testing.T) {
-	cfg := Config{MinBackoff: time.Second, MaxBackoff: time.Minute}
-	for s, want := range map[setback]time.Duration{{failures: 1}: time.Second, {failures: 99}: time.Minute, {stalls: 99}: longestStall} {
-		seen := map[time.Duration]bool{}
-		for range 100 {
-			d := cfg.delay(&s)
-			if seen[d] = true; (d-want).Abs() > want/4 || d > cfg.MaxBackoff {
-				t.Errorf("%+v: got %v, want about %v", s, d, want)
-			}
-		}
-		if len(seen) < 90 {
-			t.Errorf("%+v: got %d different pauses of 100", s, len(seen))
-		}
-	}
-}
-
-func TestRepeatedLinesAreSummedUp(t *testing.T) {
-	var log strings.Builder
-	j := journal{log: slog.New(slog.NewTextHandler(&log, nil)), lines: map[string]*line{}}
-	for range 2 {
-		for range 1000 {
-			j.event(t.Context(), slog.LevelWarn, "failed")
-		}
-		j.flush(t.Context(), 0)
-	}
-	if got := log.String(); strings.Count(got, "\n") != logBurst+2 || !strings.Contains(got, "times=990") || !strings.Contains(got, "times=1000") {
-		t.Errorf("got\n%swant ten lines and two sums", got)
-	}
 }
 
 // After a long wait for its transaction, a handler has the whole timeout, and still learns of a rebalance.
@@ -137,7 +112,7 @@ func TestTheTimeoutBeginsAgain(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start, causes := time.Now(), make(chan error, 1)
 			slow := func(ctx context.Context, _ string, fn func(int) error) (bool, error) {
-				wait(ctx, 9*time.Second)
+				engine.Wait(ctx, 9*time.Second)
 				return true, fn(0)
 			}
 			c := begin(t, Config{Timeout: 10 * time.Second}, WithInbox(slow, func(ctx context.Context, _ int, _ *kgo.Record) error {
@@ -145,9 +120,9 @@ func TestTheTimeoutBeginsAgain(t *testing.T) {
 				causes <- context.Cause(ctx)
 				return nil
 			}))
-			c.engine.receive(orders, []*kgo.Record{{Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("1")}}}})
+			c.assigned.receive(orders, []*kgo.Record{{Headers: []kgo.RecordHeader{{Key: "id", Value: []byte("1")}}}})
 			if synctest.Wait(); errors.Is(want, ErrRevoked) {
-				c.engine.stop([]place{orders}, ErrRevoked, lasts)
+				c.assigned.stop([]place{orders}, ErrRevoked, lasts)
 			}
 			if got := <-causes; !errors.Is(got, want) || time.Since(start) != lasts {
 				t.Errorf("got %v after %v, want %v after %v", got, time.Since(start), want, lasts)
@@ -166,23 +141,9 @@ func TestValuesOfTheRecordsContext(t *testing.T) {
 		got <- ctx.Value(key{}) == "trace" && context.Cause(ctx) == nil
 		return nil
 	})
-	if c.engine.receive(orders, []*kgo.Record{{Context: ended}}); !<-got {
+	if c.assigned.receive(orders, []*kgo.Record{{Context: ended}}); !<-got {
 		t.Error("want the values of the record's context, and not its end")
 	}
-}
-
-func TestNotReadyWhileAllHandlersHang(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := begin(t, Config{}, func(ctx context.Context, _ *kgo.Record) error { wait(ctx, time.Minute); return nil })
-		c.engine.receive(orders, records(0, 3))
-		w := watcher{Consumer: c}
-		for i, hangs := range []bool{false, false, true, false} {
-			if synctest.Wait(); (w.handlers(t.Context()) != nil) != hangs {
-				t.Errorf("after %d s: want hanging to be %v", 25*i, hangs)
-			}
-			<-time.After(25 * time.Second)
-		}
-	})
 }
 
 // After many quick records, slow ones still get all workers.
@@ -196,13 +157,13 @@ func TestASprintEnds(t *testing.T) {
 			}
 			return nil
 		})
-		c.engine.receive(orders, records(0, 5100))
+		c.assigned.receive(orders, records(0, 5100))
 		synctest.Wait()
-		sprinted := c.engine.sprints()
-		if <-time.After(2 * sprintTime); !sprinted || slow.Load() != 10 {
+		sprinted := c.engine.Sprints()
+		if <-time.After(2 * time.Millisecond); !sprinted || slow.Load() != 10 {
 			t.Errorf("got %d handlers, want 10; there was a sprint: %v", slow.Load(), sprinted)
 		}
-		c.engine.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, ErrRevoked, 0)
 	})
 }
 
@@ -219,13 +180,27 @@ func TestEarlierCallEndsNoOutage(t *testing.T) {
 			calls.Add(1)
 			return Unavailable(errors.New("away"))
 		})
-		c.engine.receive(orders, records(0, 40))
+		c.assigned.receive(orders, records(0, 40))
 		synctest.Wait()
 		before := calls.Load()
 		close(late)
 		if synctest.Wait(); before != witnesses || calls.Load() != before {
 			t.Errorf("got %d calls, and then %d, want %d both times", before, calls.Load(), witnesses)
 		}
-		c.engine.stop([]place{orders}, ErrRevoked, 0)
+		c.assigned.stop([]place{orders}, ErrRevoked, 0)
+	})
+}
+
+func TestNotReadyWhileAllHandlersHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := begin(t, Config{}, func(ctx context.Context, _ *kgo.Record) error { engine.Wait(ctx, time.Minute); return nil })
+		c.assigned.receive(orders, records(0, 3))
+		go c.engine.Watch(t.Context(), "Kafka", nil, func(context.Context) error { return nil })
+		for i, hangs := range []bool{false, false, true, false} {
+			if synctest.Wait(); (c.Ready() != nil) != hangs {
+				t.Errorf("after %d s: want hanging to be %v", 25*i, hangs)
+			}
+			<-time.After(25 * time.Second)
+		}
 	})
 }

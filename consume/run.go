@@ -16,13 +16,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/walferry/walferry/consume/internal/engine"
 )
 
 // Run handles records until ctx ends or an error needs a person. Then it waits for running handlers, commits, and leaves the group. It returns
 // nil if ctx has ended and the last commit has succeeded. Call it once.
 func (c *Consumer) Run(ctx context.Context) error {
 	work := context.WithoutCancel(ctx) // handlers keep its values, and may finish after its end
-	defer c.log.flush(work, 0)
+	defer c.log.Flush(work, 0)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var refused atomic.Pointer[error]
@@ -43,7 +45,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	}
 	cancel()
 	background.Wait()
-	err = errors.Join(err, c.release(work, client, c.engine.places(), ErrDraining, c.cfg.DrainTimeout))
+	err = errors.Join(err, c.release(work, client, c.assigned.places(), ErrDraining, c.cfg.DrainTimeout))
 	client.AllowRebalance()
 	// Close waits until the group is left. If brokers do not answer, only the end of the client's own context stops that.
 	leave, stop := context.WithTimeout(work, 3*time.Second)
@@ -91,7 +93,7 @@ func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.KeepControlRecords(),                 // see partition.receive
+		kgo.KeepControlRecords(),                 // see assignment.accept
 		kgo.KeepRetryableFetchErrors(),           // to notice a topic that was created again
 		kgo.FetchMaxWait(500 * time.Millisecond), // a partition that is resumed waits for the fetch of the others
 		kgo.ProducerBatchMaxBytes(64 << 20),      // so that the topic decides whether a forwarded record is too large
@@ -107,10 +109,10 @@ func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
 			// Another member may have them already, so nothing can be committed.
 			all := places(lost)
-			c.engine.stop(all, ErrRevoked, 0)
+			c.assigned.stop(all, ErrRevoked, 0)
 			c.committed.Lock()
 			defer c.committed.Unlock()
-			c.announce(Lost, c.engine.forget(all)...)
+			c.announce(Lost, c.assigned.forget(all)...)
 		}),
 	}
 }
@@ -131,7 +133,7 @@ const slice = 2000
 func (c *Consumer) poll(ctx context.Context) error {
 	for {
 		most := slice
-		if c.engine.sprints() { // the client fetches again only when it has given all away, so workers would run dry meanwhile
+		if c.engine.Sprints() { // the client fetches again only when it has given all away, so workers would run dry meanwhile
 			most = 100 * slice
 		}
 		fetches := c.client.PollRecords(ctx, most)
@@ -139,7 +141,7 @@ func (c *Consumer) poll(ctx context.Context) error {
 		if err == nil && ctx.Err() == nil {
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				for records := range slices.Chunk(p.Records, slice) {
-					if c.engine.receive(place{p.Topic, p.Partition}, records); most > slice {
+					if c.assigned.receive(place{p.Topic, p.Partition}, records); most > slice {
 						runtime.Gosched() // the worker takes them while they are in the CPU's cache
 					}
 				}
@@ -150,7 +152,7 @@ func (c *Consumer) poll(ctx context.Context) error {
 			return err
 		}
 		if fetches.Empty() && len(fetches.Errors()) > 0 { // the client returns errors as fast as we ask
-			wait(ctx, 100*time.Millisecond)
+			engine.Wait(ctx, 100*time.Millisecond)
 		}
 		c.breathe(ctx)
 		c.adjust(true)
@@ -164,19 +166,12 @@ func (c *Consumer) breathe(ctx context.Context) {
 			return
 		}
 		select {
-		case <-c.engine.breath:
+		case <-c.assigned.breath:
 		case <-limit:
 			return
 		case <-ctx.Done():
 			return
 		}
-	}
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 
@@ -196,7 +191,7 @@ func (c *Consumer) adjust(breathed bool) {
 // difference returns what adjust has to do. It asks the client what is paused, because a note of our own could be wrong after a rebalance.
 func (c *Consumer) difference() (pause, resume map[string][]int32) {
 	pause, resume = map[string][]int32{}, map[string][]int32{}
-	full := c.engine.full()
+	full := c.assigned.full()
 	for _, at := range places(c.client.PauseFetchPartitions(nil)) {
 		if full[at] {
 			delete(full, at)
@@ -218,15 +213,18 @@ func (c *Consumer) keep(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.engine.room:
+		case <-c.assigned.room:
 			c.adjust(false)
+		case <-c.assigned.saved:
+			tick.Reset(c.engine.CommitInterval())
 		case <-tick.C:
+			tick.Reset(c.engine.CommitInterval())
 			c.adjust(false) // a rebalance in the middle of the last one may have left a partition paused
 			c.committed.Lock()
-			err := c.commit(ctx, c.client, c.engine.places())
+			err := c.commit(ctx, c.client, c.assigned.places())
 			c.committed.Unlock()
 			if err != nil && ctx.Err() == nil {
-				c.log.event(ctx, slog.LevelWarn, "consume: a commit failed, the next one will have it too", "error", err)
+				c.log.Event(ctx, slog.LevelWarn, "consume: a commit failed, the next one will have it too", "error", err)
 			}
 		}
 	}
@@ -237,11 +235,11 @@ func (c *Consumer) release(work context.Context, client *kgo.Client, all []place
 	if len(all) == 0 {
 		return nil
 	}
-	running := c.engine.stop(all, cause, patience)
+	running := c.assigned.stop(all, cause, patience)
 	c.committed.Lock()
 	defer c.committed.Unlock()
 	err := c.commit(work, client, all)
-	c.announce(Revoked, c.engine.forget(all)...)
+	c.announce(Revoked, c.assigned.forget(all)...)
 	if err != nil {
 		err = fmt.Errorf("consume: the last commit failed, so finished records will be handled again: %w", err)
 	}
@@ -255,7 +253,7 @@ func (c *Consumer) release(work context.Context, client *kgo.Client, all []place
 // they take it: there may be no next commit.
 func (c *Consumer) commit(ctx context.Context, client *kgo.Client, all []place) error {
 	for {
-		err := c.store(ctx, client, c.engine.commits(all, c.limit))
+		err := c.store(ctx, client, c.assigned.commits(all, c.limit))
 		if !errors.Is(err, kerr.OffsetMetadataTooLarge) || c.limit == 0 {
 			return err
 		}
@@ -297,7 +295,7 @@ func (c *Consumer) store(ctx context.Context, client *kgo.Client, commits map[pl
 				at := place{topic.Topic, p.Partition}
 				err := kerr.ErrorForCode(p.ErrorCode)
 				if err == nil {
-					c.engine.committed(at, commits[at])
+					c.assigned.committed(at, commits[at])
 					continue
 				}
 				failed = fmt.Errorf("topic %s, partition %d: %w", at.topic, at.partition, err)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/walferry/walferry/consume/internal/engine"
 )
 
 type (
@@ -22,18 +24,18 @@ type starter struct {
 	work   context.Context
 	users  adjuster // the user's own kgo.AdjustFetchOffsetsFn, or nil
 	client *kgo.Client
-	found  map[place]progress
+	found  map[place]mark
 }
 
 func (s *starter) fetched(_ context.Context, client *kgo.Client, response *kmsg.OffsetFetchResponse) error {
-	s.client, s.found = client, map[place]progress{}
+	s.client, s.found = client, map[place]mark{}
 	for _, topic := range response.Topics {
 		for _, p := range topic.Partitions {
 			metadata := ""
 			if p.Metadata != nil {
 				metadata = *p.Metadata
 			}
-			s.found[place{topic.Topic, p.Partition}] = decodeProgress(p.Offset, metadata)
+			s.found[place{topic.Topic, p.Partition}] = mark{p.Offset, metadata}
 		}
 	}
 	return nil
@@ -51,20 +53,20 @@ func (s *starter) adjust(ctx context.Context, all offsets) (_ offsets, err error
 	for topic, partitions := range all {
 		for err := s.locate(ctx, topic, partitions, starts); err != nil; err = s.locate(ctx, topic, partitions, starts) {
 			s.health.starting(err)
-			if wait(ctx, 250*time.Millisecond); ctx.Err() != nil {
+			if engine.Wait(ctx, 250*time.Millisecond); ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 		}
 	}
 	for at, found := range s.found {
-		s.engine.assign(s.work, at, found)
+		s.assigned.assign(s.work, at, found)
 		if offset, ok := starts[at]; ok {
 			all[at.topic][at.partition] = kgo.NewOffset().At(offset)
-			s.engine.begin(at, offset)
+			s.assigned.begin(at, offset)
 		}
 		s.announce(Assigned, at)
 	}
-	signal(s.health.look)
+	engine.Signal(s.health.look)
 	return all, nil
 }
 
@@ -102,7 +104,7 @@ func (s *starter) locate(ctx context.Context, topic string, partitions map[int32
 	// A partition without a leader must not hold up the others. The client finds its oldest record later.
 	found, err := listOffsets(ctx, s.client, atOldest, oldest...)
 	if err != nil {
-		s.log.event(ctx, slog.LevelDebug, "consume: a partition has no commit until its first record arrives", "error", err)
+		s.log.Event(ctx, slog.LevelDebug, "consume: a partition has no commit until its first record arrives", "error", err)
 	}
 	for _, at := range oldest {
 		partitions[at.partition] = kgo.NewOffset().AtStart()

@@ -11,12 +11,15 @@ import (
 	"time"
 )
 
-// Message is what a broker has delivered.
+// Message is what a broker has delivered. With JetStream and RabbitMQ, Value and Headers are enough: see [Normalize].
 type Message struct {
 	Key     []byte
 	Value   []byte            // nil: a tombstone
 	Headers map[string]string // see [Headers]
 	Time    time.Time         // the broker's timestamp, if it has one
+	Topic   string            // Kafka's topic, JetStream's subject, or RabbitMQ's routing key
+
+	normal bool // Normalize has returned it
 }
 
 // Headers converts the headers of a client, such as nats.Header or amqp.Table. Of several values it takes the first.
@@ -25,6 +28,7 @@ func Headers[V any](headers map[string]V) map[string]string {
 	for name, value := range headers {
 		switch value := any(value).(type) {
 		case nil:
+			all[name] = ""
 		case []byte:
 			all[name] = string(value)
 		case []string:
@@ -44,6 +48,7 @@ type Event struct {
 	Type    string
 	Time    time.Time // that of the format, or else of the message
 	Version string
+	Topic   string
 	Key     []byte
 	Headers map[string]string // attributes of a CloudEvent are ce_NAME in both modes
 
@@ -96,8 +101,18 @@ func Read(m Message) (Event, error) { return Reader{}.Read(m) }
 
 // Read returns the event of a message. Its errors quote no data.
 func (r Reader) Read(m Message) (Event, error) {
-	e := Event{Time: m.Time, Key: m.Key, Data: m.Value, Headers: make(map[string]string, len(m.Headers))}
+	if r.Format == Detect && lacksContentType(m) {
+		return Event{}, errors.New("event: the value may be a CloudEvent in structured mode or the payload: " +
+			"add RabbitMQ's property content_type as the header content-type, or set Reader.Format to Plain")
+	}
+	rawID := m.Headers["id"]
+	e := Event{Headers: make(map[string]string, len(m.Headers))}
 	maps.Copy(e.Headers, m.Headers)
+	if adapted(m) { // the headers of the transport stay, for programs that read them
+		m = Normalize(m)
+		maps.Copy(e.Headers, m.Headers)
+	}
+	e.Time, e.Topic, e.Key, e.Data = m.Time, m.Topic, m.Key, m.Value
 	if e.Headers["consume-omitted"] != "" {
 		return Event{}, errors.New("event: the dead letter lacks its value, which was too large: `walferry dlq replay` restores it")
 	}
@@ -106,7 +121,7 @@ func (r Reader) Read(m Message) (Event, error) {
 		return Event{}, fmt.Errorf("event: %w", err)
 	}
 	e.ID = cmp.Or(e.ID, e.Headers["id"])
-	e.RawID = cmp.Or(m.Headers["id"], e.ID)
+	e.RawID = cmp.Or(rawID, e.ID)
 	e.Type = cmp.Or(e.Type, e.Headers[cmp.Or(r.TypeHeader, "eventType")], e.Headers[cmp.Or(r.TypeHeader, "type")])
 	e.Version = cmp.Or(e.Version, e.Headers[cmp.Or(r.VersionHeader, "eventVersion")], e.Headers[cmp.Or(r.VersionHeader, "version")])
 	if e.Tombstone = e.Data == nil; claimed {

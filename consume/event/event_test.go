@@ -40,6 +40,7 @@ var cases = []struct {
 	{value: `{"payload":1,"type":"T"}`},
 	{value: `"text"`},
 	{value: ""},
+	{header: "id=e1", value: `{"specversion":"1.0","id":"e1"}`},
 	{header: "__debezium.context.connectorName=postgresql", value: `{"payload":1,"type":"T"}`, want: "set Reader.Format"},
 	{header: "__debezium.context.connectorName=postgresql", value: `Struct{total=5}`, want: "cannot be read back"},
 	{value: `{"schema":{"type":"bytes","optional":true},"payload":"!"}`, want: "not base64"},
@@ -63,6 +64,18 @@ func TestLookalikes(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), c.want) || c.want == "" && (err != nil || e.Tombstone || string(e.Data) != c.value) {
 			t.Errorf("%+v: got %s, %v", c, e.Data, err)
 		}
+	}
+}
+
+// RabbitMQ keeps the content type outside of the headers. Without it, a CloudEvent cannot be told from a payload.
+func TestStructuredCloudEventWithoutContentType(t *testing.T) {
+	m := event.Message{Value: []byte(`{"tenant":"a","specversion":"1.0","id":"e1","data":7}`), Headers: map[string]string{"id": "e1", "walferry-key": "k"}}
+	if _, err := event.Read(m); err == nil || !strings.Contains(err.Error(), "content_type") {
+		t.Errorf("got %v, want an error that names the property", err)
+	}
+	m.Headers["content-type"] = "application/cloudevents+json"
+	if e, err := event.Read(m); err != nil || string(e.Data) != "7" || string(e.Key) != "k" {
+		t.Errorf("got %+v and %v, want the data 7 and the key k", e, err)
 	}
 }
 

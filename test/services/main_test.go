@@ -184,8 +184,14 @@ func (db *database) init(sources string, ofKafka ...string) *walferry {
 	if err != nil {
 		db.t.Fatal(err)
 	}
-	text := fmt.Sprintf("databases:\n  - {name: %s, dsn: '%s', slot: %[1]s, publication: walferry, %[3]s}\nkafka: {brokers: '%[4]s', topics: {partitions: 1}, %[5]s}\n",
-		db.name, db.dsn, strings.ReplaceAll(sources, "$", db.name), brokers, strings.Join(ofKafka, ", "))
+	return db.initWith(sources, fmt.Sprintf("kafka: {brokers: '%s', topics: {partitions: 1}, %s}", brokers, strings.Join(ofKafka, ", ")))
+}
+
+// initWith is init for any broker. rest has the other keys of the configuration, with commas between them.
+func (db *database) initWith(sources, rest string) *walferry {
+	db.t.Helper()
+	text := fmt.Sprintf("{databases: [{name: %s, dsn: '%s', slot: %[1]s, publication: walferry, %[3]s}], %[4]s}\n",
+		db.name, db.dsn, strings.ReplaceAll(sources, "$", db.name), rest)
 	cfg, err := config.Parse("test.yaml", []byte(text), os.LookupEnv)
 	if err != nil {
 		db.t.Fatal(err)

@@ -1,4 +1,4 @@
-package consume
+package engine
 
 import "time"
 
@@ -11,7 +11,7 @@ const (
 )
 
 // pace counts a turn of a worker, and begins or extends the sprint.
-func (e *engine) pace(w *worker) {
+func (e *Engine[R]) pace(w *worker[R]) {
 	if w.turns++; w.turns%lap != 0 {
 		return
 	}
@@ -31,7 +31,8 @@ func (e *engine) pace(w *worker) {
 	})
 }
 
-func (e *engine) sprints() bool {
+// Sprints reports whether handlers are so quick that one worker does all the work.
+func (e *Engine[R]) Sprints() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.sprinting

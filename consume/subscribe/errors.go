@@ -1,23 +1,22 @@
-package consume
+package subscribe
 
 import (
 	"errors"
 	"time"
+
+	"github.com/walferry/walferry/consume/internal/scope"
 )
 
 // These are the causes for which a handler's context ends: compare them with context.Cause(ctx). Return soon then, with an error if the work
 // is not done. The record will be handled again, by this process or by another one.
 var (
-	// ErrRevoked says that the partition has moved, or is about to move, to another member of the group.
+	// ErrRevoked says that the record now belongs to another instance of the service, or soon will.
 	ErrRevoked = errors.New("consume: the partition is revoked")
-	// ErrDraining says that [Consumer.Run] is ending, and [Config.DrainTimeout] has passed.
+	// ErrDraining says that Run is ending, and [Config.DrainTimeout] has passed.
 	ErrDraining = errors.New("consume: the consumer is shutting down")
 	// ErrTimeout says that [Config.Timeout] has passed.
-	ErrTimeout = errors.New("consume: the handler has exceeded its time limit")
+	ErrTimeout = scope.ErrTimeout
 )
-
-// errNotDue makes a record of a retry topic wait, like one that has failed. So it holds no worker, and a full partition is paused.
-var errNotDue = errors.New("consume: the record waits for the delay of its retry topic")
 
 type permanentError struct{ error }
 
@@ -30,6 +29,12 @@ func Permanent(err error) error {
 		return nil
 	}
 	return permanentError{err}
+}
+
+// IsPermanent reports whether err is or wraps a result of [Permanent]. A consumer asks [IsUnavailable] first.
+func IsPermanent(err error) bool {
+	_, ok := errors.AsType[permanentError](err)
+	return ok
 }
 
 type delayedError struct {
@@ -47,6 +52,12 @@ func RetryAfter(after time.Duration, err error) error {
 	return delayedError{err, after}
 }
 
+// Delay returns the time of [RetryAfter], if err is or wraps one of its results.
+func Delay(err error) (time.Duration, bool) {
+	delayed, ok := errors.AsType[delayedError](err)
+	return delayed.after, ok
+}
+
 // outage is an error that knows whether the record is innocent. The packages inbox and redisinbox return such errors, without importing this one.
 type outage interface {
 	error
@@ -60,7 +71,7 @@ func (unavailableError) Unavailable() bool { return true }
 
 // Unavailable marks an error that is not the record's fault: something that the handler needs is away. It costs no attempt, so it never
 // leads to a dead letter, even inside [Permanent]. The key waits for up to five seconds, or as [RetryAfter] says. After five keys in a row
-// the whole consumer pauses, and tries one record at a time until one gets further. Unavailable(nil) is nil.
+// the handler pauses, and gets one record at a time until one succeeds. With a [Router], only that type of event pauses. Unavailable(nil) is nil.
 //
 // An error with a method Unavailable() bool that returns true has the same effect.
 func Unavailable(err error) error {
@@ -73,11 +84,11 @@ func Unavailable(err error) error {
 // marked reports whether err says already if the record is to blame.
 func marked(err error) bool {
 	_, judged := errors.AsType[outage](err)
-	_, permanent := errors.AsType[permanentError](err)
-	return judged || permanent
+	return judged || IsPermanent(err)
 }
 
-func unavailable(err error) bool {
+// IsUnavailable reports whether err is or wraps a result of [Unavailable], or an error with the same effect.
+func IsUnavailable(err error) bool {
 	o, ok := errors.AsType[outage](err)
 	return ok && o.Unavailable()
 }

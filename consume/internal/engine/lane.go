@@ -1,19 +1,16 @@
-package consume
+package engine
 
-import (
-	"sync/atomic"
+import "sync/atomic"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-)
+// Item is a record that has been received, until it is finished and the frontier has passed it.
+type Item[R any] struct {
+	Record R   // while it is taken, only its worker may touch it
+	Size   int // as it was fetched
 
-// item is a record that has been received, until it is finished and the frontier has passed it.
-type item struct {
-	lane   *lane       // nil when finished, like record and next
-	record *kgo.Record // while it is taken, only its worker may touch it
-	next   *item       // of the same lane
+	lane   *lane[R] // nil when finished, like next
+	next   *Item[R] // of the same lane
 	offset int64
 	since  int64       // when it was received, in nanoseconds since 1970
-	size   int         // as it was fetched
 	most   int         // the largest batch that it may be part of
 	done   atomic.Bool // set by the worker, before it takes the engine's lock
 	taken  bool        // a worker has it
@@ -21,13 +18,14 @@ type item struct {
 }
 
 // lane has the records of one key, in order. At most one worker has it at a time.
-type lane struct {
-	first, last *item
-	next        *lane // in a queue
-	chain       *lane // in the index
+type lane[R any] struct {
+	first, last *Item[R]
+	next        *lane[R] // in a queue
+	chain       *lane[R] // in the index
 	key         []byte
 	hash        uint64
 	keyed       bool     // records without a key have a lane each
+	held        bool     // a pause has it
 	setback     *setback // nil unless the first record waits for another attempt
 }
 
@@ -36,13 +34,13 @@ type setback struct {
 	err      error
 	failures int      // attempts that it has used up
 	stalls   int      // errors in a row that cost no attempt
-	verdict  *verdict // it is to become a dead letter
+	verdict  *Verdict // it is to become a dead letter
 }
 
 // queue has lanes, the oldest first.
-type queue struct{ first, last *lane }
+type queue[R any] struct{ first, last *lane[R] }
 
-func (q *queue) push(l *lane) {
+func (q *queue[R]) push(l *lane[R]) {
 	if q.first == nil {
 		q.first = l
 	} else {
@@ -51,7 +49,7 @@ func (q *queue) push(l *lane) {
 	q.last = l
 }
 
-func (q *queue) pop() *lane {
+func (q *queue[R]) pop() *lane[R] {
 	l := q.first
 	q.first, l.next = l.next, nil
 	return l
@@ -60,22 +58,22 @@ func (q *queue) pop() *lane {
 // load is how many records a partition holds in memory, and their bytes.
 type load struct{ records, bytes int }
 
-func (l *load) add(it *item, sign int) {
+func (l *load) add(size, sign int) {
 	l.records += sign
-	l.bytes += sign * it.size
+	l.bytes += sign * size
 }
 
 // loadOf returns where the records of a lane count.
-func (p *partition) loadOf(l *lane) *load {
-	if l.setback != nil {
+func (p *Partition[R]) loadOf(l *lane[R]) *load {
+	if l.setback != nil || l.held {
 		return &p.waiting
 	}
 	return &p.active
 }
 
 // enqueue puts an item at the end of the lane of its key.
-func (p *partition) enqueue(it *item, key []byte, hash uint64) {
-	var l *lane
+func (p *Partition[R]) enqueue(it *Item[R], key []byte, hash uint64) {
+	var l *lane[R]
 	if key != nil {
 		l = p.index.find(key, hash)
 	}
@@ -83,7 +81,7 @@ func (p *partition) enqueue(it *item, key []byte, hash uint64) {
 		l.last.next = it
 	} else {
 		if l = p.spare; l == nil {
-			l = new(lane)
+			l = new(lane[R])
 		}
 		p.spare, l.next = l.next, nil
 		l.first, l.hash, l.keyed = it, hash, key != nil
@@ -95,11 +93,11 @@ func (p *partition) enqueue(it *item, key []byte, hash uint64) {
 		p.ready.push(l)
 	}
 	it.lane, l.last = l, it
-	p.loadOf(l).add(it, 1)
+	p.loadOf(l).add(it.Size, 1)
 }
 
 // retire keeps the memory of an empty lane for another key.
-func (p *partition) retire(l *lane) {
+func (p *Partition[R]) retire(l *lane[R]) {
 	if l.keyed {
 		p.index.remove(l)
 	}
@@ -108,18 +106,21 @@ func (p *partition) retire(l *lane) {
 	}
 }
 
-// setBack replaces the setback of a lane, and counts its records where they then belong.
-func (p *partition) setBack(l *lane, s *setback) {
-	if l.setback != nil && l.setback.stalls > 0 {
+// setBack replaces the reasons for which a lane waits, and counts its records where they then belong.
+func (p *Partition[R]) setBack(l *lane[R], s *setback, held bool) {
+	if l.stalled() {
 		p.stalled--
 	}
-	if s != nil && s.stalls > 0 {
+	from := p.loadOf(l)
+	l.setback, l.held = s, held
+	if l.stalled() {
 		p.stalled++
 	}
-	from := p.loadOf(l)
-	l.setback = s
 	for it, to := l.first, p.loadOf(l); it != nil && from != to; it = it.next {
-		from.add(it, -1)
-		to.add(it, 1)
+		from.add(it.Size, -1)
+		to.add(it.Size, 1)
 	}
 }
+
+// stalled reports whether the lane waits for something unavailable.
+func (l *lane[R]) stalled() bool { return l.held || l.setback != nil && l.setback.stalls > 0 }

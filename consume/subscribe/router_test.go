@@ -1,4 +1,4 @@
-package consume
+package subscribe
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func TestRouterRules(t *testing.T) {
 			m.Headers["walferry-claim-check"] = "true"
 		}
 		got = "skipped"
-		if err := router.HandleMessage(t.Context(), m); errors.As(err, new(permanentError)) {
+		if err := router.Handle(t.Context(), m); errors.As(err, new(permanentError)) {
 			got = err.Error()
 		} else if err != nil {
 			got = "again"
@@ -87,7 +87,7 @@ func TestResolveInOutageCostsNoAttempt(t *testing.T) {
 	check := func(ctx context.Context, cause error, want bool) {
 		t.Helper()
 		router.Resolve = func(context.Context, event.ClaimCheck) ([]byte, error) { return nil, cause }
-		if err := router.HandleMessage(ctx, m); err == nil || unavailable(err) != want {
+		if err := router.Handle(ctx, m); err == nil || IsUnavailable(err) != want {
 			t.Errorf("%v: got %v, want an error with unavailable = %v", cause, err, want)
 		}
 	}
@@ -96,4 +96,33 @@ func TestResolveInOutageCostsNoAttempt(t *testing.T) {
 	check(t.Context(), fmt.Errorf("select: %w", sql.ErrNoRows), false)
 	check(t.Context(), Permanent(errors.New("another table")), false)
 	check(late, context.Canceled, false)
+}
+
+func TestRoutesOfOneTopic(t *testing.T) {
+	var got string
+	named := func(name string) EventHandler {
+		return func(_ context.Context, e event.Event) error { got = name + " of " + e.Topic; return nil }
+	}
+	var router Router
+	router.OnTopic("orders", "Created", named("order"))
+	router.OnTopic("users", "Created", named("user"), "2")
+	router.OnTopic("users", "Deleted", named("user"))
+	router.On("Deleted", named("any"))
+	for _, c := range [][3]string{
+		{"orders", "Created", "order of orders"},
+		{"users", "Created", `no handler for version "1"`},
+		{"carts", "Created", "skipped"},
+		{"users", "Deleted", "user of users"},
+		{"carts", "Deleted", "any of carts"},
+		{"", "Created", "has no Topic"},
+		{"", "Deleted", "has no Topic"},
+	} {
+		got = "skipped"
+		if err := router.Handle(t.Context(), event.Message{Topic: c[0], Value: []byte("{}"), Headers: map[string]string{"type": c[1]}}); IsPermanent(err) {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c[2]) {
+			t.Errorf("%s of %q: got %q, want %q", c[1], c[0], got, c[2])
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package consume
+package subscribe
 
 import (
 	"bytes"
@@ -60,7 +60,7 @@ func Decode[T any](decode func(event.Event) (T, error), handle func(ctx context.
 
 // Once is [WithInbox] for decoded data:
 //
-//	router.On("OrderPlaced", consume.JSON(consume.Once(events.For(pool, "billing"), bill)))
+//	router.On("OrderPlaced", subscribe.JSON(subscribe.Once(events.For(pool, "billing"), bill)))
 func Once[Tx, T any](
 	once func(ctx context.Context, id string, fn func(Tx) error) (fresh bool, err error),
 	handle func(ctx context.Context, tx Tx, e event.Event, data T) error,

@@ -1,0 +1,117 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/internal/progress"
+)
+
+// place is a partition's name.
+type place struct {
+	topic     string
+	partition int32
+}
+
+// assignment is Kafka's side of one assignment of a partition, and its [engine.Source].
+type assignment struct {
+	consumer  *Consumer
+	partition *engine.Partition[*kgo.Record]
+	own       bool // of a retry topic or the replay topic
+	tier      int  // see tiersOf
+
+	// These need the lock of assignments.
+	cursor    progress.Cursor
+	committed mark  // the last commit
+	fresh     bool  // a commit has something to say even if no record arrives
+	end       int64 // of the partition in Kafka; -1: unknown
+}
+
+// accept notes a record, and reports whether a handler needs it. Offsets may have gaps, of compaction and transactions.
+func (a *assignment) accept(r *kgo.Record) bool {
+	// The commit must pass the marker that ends a transaction. Otherwise it is out of range once retention has emptied a quiet partition.
+	return a.cursor.Accept(r.Offset, r.LeaderEpoch) && !r.Attrs.IsControl()
+}
+
+// progress returns what may be committed. It is false if there is nothing new to say.
+func (a *assignment) progress() (progress.Progress, bool) {
+	return a.cursor.Progress(a.partition.Open()), a.cursor.Next >= 0 || a.fresh
+}
+
+// view returns a record as handlers see it.
+func (a *assignment) view(r *kgo.Record) *kgo.Record {
+	if a.own {
+		return original(r)
+	}
+	return r
+}
+
+func (*assignment) Describe(r *kgo.Record) ([]byte, int64, int) { return r.Key, r.Offset, size(r) }
+func (*assignment) Name(r *kgo.Record) string                   { return strconv.FormatInt(r.Offset, 10) }
+func (*assignment) Clone(r *kgo.Record) *kgo.Record             { return clone(r) }
+
+// Finish has nothing to do: the next commit asks the engine.
+func (*assignment) Finish(*kgo.Record) {}
+
+func (a *assignment) Origin(r *kgo.Record) engine.Origin {
+	at := originOf(a.view(r))
+	if a.tier > 0 {
+		at.Attempts = int(number(r, HeaderAttempts))
+	}
+	return at
+}
+
+func (a *assignment) Forward(ctx context.Context, r *kgo.Record, v *engine.Verdict) error {
+	return a.consumer.forward(ctx, a.view(r), v)
+}
+
+// Save commits all partitions, so that those of one rebalance need few requests.
+func (a *assignment) Save(ctx context.Context) error {
+	c := a.consumer
+	if c.client == nil {
+		return nil
+	}
+	c.committed.Lock()
+	defer c.committed.Unlock()
+	defer engine.Signal(c.assigned.saved)
+	return c.commit(ctx, c.client, c.assigned.places())
+}
+
+func (a *assignment) Resume() {
+	engine.Signal(a.consumer.assigned.room)
+	engine.Signal(a.consumer.assigned.breath)
+}
+
+// errNotDue makes a record of a retry topic wait, like one that has failed. So it holds no worker, and a full partition is paused.
+var errNotDue = errors.New("consume: the record waits for the delay of its retry topic")
+
+// admit returns why the handler must not get a record of the group's own topics now.
+func (a *assignment) admit(ctx context.Context, r *kgo.Record) error {
+	c := a.consumer
+	if topic := header(r, HeaderTopic); topic != "" && !c.reads(topic) {
+		err := fmt.Errorf("consume: the record comes from topic %q, which is not in Config.Topics: use a group for each consumer, "+
+			"and keep this group for the one that reads that topic", topic)
+		c.log.State(ctx, slog.LevelError, "consume: a record of another consumer keeps its place", engine.About(originOf(r), 0, err)...)
+		return err
+	}
+	if a.tier > 0 {
+		// Kafka rounds timestamps down to milliseconds.
+		if early := time.Until(r.Timestamp.Add(c.delays[a.tier-1] + time.Millisecond)); early > 0 {
+			return RetryAfter(early, errNotDue)
+		}
+	}
+	return nil
+}
+
+// reads reports whether the handler is meant for a topic. The client knows those that the user's options have added.
+func (c *Consumer) reads(topic string) bool {
+	return slices.Contains(c.cfg.Topics, topic) || c.client != nil && slices.Contains(c.client.GetConsumeTopics(), topic)
+}

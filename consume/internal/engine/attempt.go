@@ -1,0 +1,149 @@
+package engine
+
+import (
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+// Verdict is the decision that a failed record moves to a retry topic or to the dead letters.
+type Verdict struct {
+	Topic string
+
+	group    string
+	reason   error
+	attempts int
+}
+
+// Headers returns the names and values that a forwarded record gets. They replace all of its headers for which [IsOwnHeader] is true.
+func (v *Verdict) Headers(at Origin) [][2]string {
+	reason := v.reason.Error()
+	return [][2]string{
+		{subscribe.HeaderTopic, at.Topic},
+		{subscribe.HeaderPartition, strconv.Itoa(int(at.Partition))},
+		{subscribe.HeaderOffset, strconv.FormatInt(at.Offset, 10)},
+		{subscribe.HeaderTimestamp, strconv.FormatInt(at.Time.UnixMilli(), 10)},
+		{subscribe.HeaderGroup, v.group},
+		{subscribe.HeaderAttempts, strconv.Itoa(v.attempts)},
+		{subscribe.HeaderError, strings.ToValidUTF8(reason[:min(len(reason), 1000)], "")},
+	}
+}
+
+// IsOwnHeader reports whether a header is one of those that consumers add to a record that they forward.
+func IsOwnHeader(name string) bool { return strings.HasPrefix(name, "consume-") }
+
+// turn handles the items of a worker, until one is not finished.
+func (e *Engine[R]) turn(w *worker[R]) {
+	p := w.partition
+	p.saved.Do(func() { e.save(p) })
+	if w.batch && !p.stopping.Load() {
+		e.call(w, w.items, setback{})
+		return
+	}
+	for i, it := range w.items {
+		if w.after != nil || w.holder != nil || p.stopping.Load() {
+			return
+		}
+		var before setback
+		if i == 0 && w.before != nil {
+			before = *w.before
+		}
+		if p.admit != nil {
+			if err := p.admit(it.Record); err != nil {
+				w.after = &setback{err: err, failures: before.failures + 1, verdict: before.verdict}
+				return
+			}
+		}
+		if w.alone && before.verdict == nil {
+			e.examine(p, it, &before)
+		}
+		if before.verdict != nil { // only the write of the dead letter is left
+			e.move(w, it, before.failures, before.verdict)
+		} else {
+			e.call(w, w.items[i:i+1], before)
+		}
+	}
+}
+
+// failed decides what follows an error of the handler.
+func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *passage[R], err error) {
+	p, attempts := w.partition, before.failures+1
+	if way == nil {
+		way = new(passage[R])
+	}
+	// A handler of batches that keeps asking for a delay is in an outage too. Splitting its batches further would only multiply the calls.
+	_, delayed := subscribe.Delay(err)
+	unavailable, cause := subscribe.IsUnavailable(err), err
+	if !unavailable && !(delayed && e.cfg.Batches) {
+		cause, w.reached = nil, true
+	}
+	if p.ctx.Err() == nil {
+		if w.holder = e.learn(way, cause, before.stalls == 0 && (unavailable || len(items) > 1)); w.holder != nil {
+			return
+		}
+	}
+	at := p.source.Origin(items[0].Record)
+	if p.tier > 0 {
+		attempts = at.Attempts + 1
+	}
+	if unavailable && p.ctx.Err() == nil && e.Log.State(p.ctx, slog.LevelWarn, logUnavailable, About(at, attempts-1, err)...) {
+		e.health.warned.Store(true)
+	}
+	switch topic := e.cfg.destination(p.tier, attempts, err); {
+	case len(items) > 1: // only a record that fails alone is to blame
+		for _, it := range items {
+			it.most = max(len(items)/8, 1)
+		}
+		if !unavailable {
+			e.Log.Event(p.ctx, slog.LevelWarn, "consume: a batch failed, its records are tried in smaller ones",
+				"topic", at.Topic, "partition", at.Partition, "records", len(items), "error", err)
+		}
+	case unavailable:
+		w.after = &setback{err: err, failures: before.failures, stalls: before.stalls + 1}
+		e.report(at, subscribe.Postponed, err)
+	case topic == "", p.ctx.Err() != nil: // a handler that fails because its partition moves has not used up an attempt
+		w.after = &setback{err: err, failures: before.failures + 1}
+		e.Log.Event(p.ctx, slog.LevelWarn, "consume: a handler failed, the key waits for another attempt", About(at, attempts, err)...)
+		e.report(at, subscribe.Failed, err)
+	default:
+		e.move(w, items[0], before.failures, &Verdict{topic, e.cfg.Group, err, attempts})
+	}
+}
+
+// move finishes an item by writing its record to the verdict's topic.
+func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
+	ctx, source, dead := w.partition.ctx, w.partition.source, v.Topic == e.cfg.DeadLetters
+	at := source.Origin(it.Record)
+	err := source.Forward(ctx, it.Record, v)
+	if err == nil {
+		source.Finish(it.Record)
+		it.done.Store(true)
+	}
+	switch {
+	case err != nil && dead:
+		err = fmt.Errorf("write to the dead letters in %s: %w; the handler had failed: %s", v.Topic, err, v.reason.Error())
+		w.after = &setback{err: err, failures: failures + 1, verdict: v}
+		e.Log.Event(ctx, slog.LevelError, "consume: a record keeps its place, because it cannot become a dead letter", About(at, v.attempts, err)...)
+		e.report(at, subscribe.Failed, err)
+	case err != nil:
+		err = fmt.Errorf("write to retry topic %s: %w; the handler had failed: %w", v.Topic, err, v.reason)
+		w.after = &setback{err: err, failures: failures + 1}
+		it.Record = source.Clone(it.Record) // the client may still send the bytes that it has
+		e.Log.Event(ctx, slog.LevelError, "consume: a record is retried in place, because it cannot move to its retry topic", About(at, v.attempts, err)...)
+		e.report(at, subscribe.Failed, err)
+	case dead:
+		e.Log.Event(ctx, slog.LevelError, "consume: a record became a dead letter", About(at, v.attempts, v.reason)...)
+		e.report(at, subscribe.DeadLetter, v.reason)
+	default:
+		e.Log.Event(ctx, slog.LevelWarn, "consume: a record moved to a retry topic", append(About(at, v.attempts, v.reason), "retry_topic", v.Topic)...)
+		e.report(at, subscribe.Forwarded, v.reason)
+	}
+}
+
+// About returns the attributes of a log line about a record.
+func About(at Origin, attempts int, err error) []any {
+	return []any{"topic", at.Topic, "partition", at.Partition, "offset", at.Offset, "attempts", attempts, "error", err}
+}

@@ -1,0 +1,213 @@
+package engine
+
+import (
+	"context"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+// Partition is one assignment of a partition. If the partition comes back later, it gets a new one, so that late results of old handlers
+// change nothing. Exported methods take the engine's lock, and the others need it.
+type Partition[R any] struct {
+	engine *Engine[R]
+	topic  string
+	number int32
+	source Source[R]
+	tier   int
+	admit  func(R) error
+	ctx    context.Context // of handlers
+	cancel context.CancelCauseFunc
+	saved  sync.Once // the note, before the first handler
+
+	highest  int64      // the highest finished offset; -1: none
+	items    []*Item[R] // in the order of their offsets. Finished ones may be among them
+	blank    []Item[R]  // for the next records
+	recovery recovery
+
+	index   index[R]
+	spare   *lane[R] // empty lanes
+	ready   queue[R] // lanes that no worker has, with a record that can be handled
+	listed  bool     // in Engine.ready
+	stalled int      // lanes that wait for something unavailable
+	active  load     // records that can be handled now
+	waiting load     // records of keys that wait for another attempt
+	full    bool
+	volume  int   // bytes received since the last copyOld
+	aged    int64 // the offset after the last record, at the last copyOld
+
+	running  int // workers that have lanes of it
+	stopping atomic.Bool
+	idle     chan struct{} // closed when it is stopping and nothing is running
+}
+
+// Receive takes records in the order of their offsets, and never blocks. It asks accept about each, unless that is nil, and takes none if
+// the partition is stopping. accept runs with the engine's lock.
+func (p *Partition[R]) Receive(records []R, accept func(R) bool) {
+	e, now := p.engine, time.Now().UnixNano()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if p.stopping.Load() {
+		return
+	}
+	p.prune()
+	most := e.cfg.BatchSize
+	if p.admit != nil {
+		most = 1
+	}
+	for _, r := range records {
+		if accept != nil && !accept(r) {
+			continue
+		}
+		if len(p.blank) == 0 {
+			p.blank = make([]Item[R], 16) // fewer allocations; few enough that one stuck record does not keep many alive
+		}
+		it := &p.blank[len(p.blank)-1]
+		p.blank = p.blank[:len(p.blank)-1]
+		key, offset, size := p.source.Describe(r)
+		it.Record, it.Size, it.offset, it.since, it.most = r, size, offset, now, most
+		p.items = append(p.items, it)
+		p.enqueue(it, key, maphash.Bytes(e.seed, key))
+		p.volume += size
+	}
+	if p.volume >= e.cfg.MaxBytes/4 {
+		p.copyOld()
+	}
+	p.measure(e.cfg.MaxRecords, e.cfg.MaxBytes)
+	e.list(p)
+	e.hire()
+}
+
+// Rewind says that offsets begin again at a lower one. The records so far are still handled, but [Partition.Open] forgets them.
+func (p *Partition[R]) Rewind() {
+	p.engine.mu.Lock()
+	defer p.engine.mu.Unlock()
+	p.items, p.highest = nil, -1
+}
+
+// Open returns the offsets that are not finished, in rising order, and the highest one that is, or -1.
+func (p *Partition[R]) Open() (open []int64, highest int64) {
+	p.engine.mu.Lock()
+	defer p.engine.mu.Unlock()
+	p.prune()
+	for _, it := range p.items {
+		if it.done.Load() {
+			p.highest = max(p.highest, it.offset)
+		} else {
+			open = append(open, it.offset)
+		}
+	}
+	return open, p.highest
+}
+
+// Full reports whether the partition should get no more records until [Source.Resume].
+func (p *Partition[R]) Full() bool {
+	p.engine.mu.Lock()
+	defer p.engine.mu.Unlock()
+	return p.full
+}
+
+// Stopping reports whether [Engine.Stop] was called for the partition.
+func (p *Partition[R]) Stopping() bool { return p.stopping.Load() }
+
+// Close ends the assignment without waiting. What its handlers still return counts for nothing.
+func (p *Partition[R]) Close() {
+	e := p.engine
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	p.stopping.Store(true)
+	p.cancel(subscribe.ErrRevoked)
+	delete(e.partitions, p)
+	for _, pause := range e.pauses {
+		pause.held = slices.DeleteFunc(pause.held, func(h heldLane[R]) bool { return h.partition == p })
+	}
+	if e.alone != nil && e.alone.partition == p { // it may never return
+		e.alone = nil
+	}
+	e.hire()
+}
+
+// Status returns what the engine knows of the partition. Frontier and Lag are left to the caller, as -1.
+func (p *Partition[R]) Status() subscribe.Status {
+	p.engine.mu.Lock()
+	defer p.engine.mu.Unlock()
+	s := subscribe.Status{
+		Topic: p.topic, Partition: p.number, Frontier: -1, Highest: p.highest, Lag: -1,
+		Unfinished: p.active.records + p.waiting.records, Waiting: p.waiting.records, Paused: p.full,
+	}
+	i := slices.IndexFunc(p.items, func(it *Item[R]) bool { return !it.done.Load() })
+	if i < 0 {
+		return s
+	}
+	it := p.items[i]
+	s.Blocking = &subscribe.Blocking{Offset: it.offset, Since: time.Unix(0, it.since)}
+	if it.lane.keyed {
+		s.Blocking.Key = subscribe.KeyHash(it.lane.key)
+	}
+	if setback := it.lane.setback; setback != nil && it.lane.first == it {
+		s.Blocking.Failures, s.Blocking.Error = setback.failures, setback.err.Error()
+	}
+	return s
+}
+
+// rest closes idle when the last worker has left a partition that is stopping.
+func (p *Partition[R]) rest() {
+	if p.running == 0 {
+		select {
+		case <-p.idle:
+		default:
+			close(p.idle)
+		}
+	}
+}
+
+// copyOld gives records that have been here for a while memory of their own. A client may decode a batch into one piece of memory, so one
+// record would keep up to a megabyte of finished ones alive.
+func (p *Partition[R]) copyOld() {
+	p.volume = 0
+	p.prune()
+	for _, it := range p.items {
+		if it.offset >= p.aged || it.taken || it.copied || it.done.Load() {
+			continue
+		}
+		it.Record, it.copied = p.source.Clone(it.Record), true
+	}
+	if len(p.items) > 0 {
+		p.aged = p.items[len(p.items)-1].offset + 1
+	}
+}
+
+// prune removes finished items: those at the front always, the others when they are the majority.
+func (p *Partition[R]) prune() {
+	finished := func(it *Item[R]) bool {
+		if it.done.Load() {
+			p.highest = max(p.highest, it.offset)
+			return true
+		}
+		return false
+	}
+	n := 0
+	for n < len(p.items) && finished(p.items[n]) {
+		n++
+	}
+	clear(p.items[:n])
+	p.items = p.items[n:]
+	if len(p.items) > 2*(p.active.records+p.waiting.records)+64 {
+		p.items = slices.DeleteFunc(p.items, finished)
+	}
+}
+
+// measure sets full. Records that wait and records that can be handled have half of the room each, so that keys that fail do not take
+// what the others need, until their own half is full.
+func (p *Partition[R]) measure(records, bytes int) {
+	share := 2
+	if p.full {
+		share = 4 // it stays full until there is room for a fetch
+	}
+	over := func(l load) bool { return l.records >= max(records/share, 1) || l.bytes >= max(bytes/share, 1) }
+	p.full = over(p.active) || over(p.waiting)
+}

@@ -1,0 +1,120 @@
+// Package subscribe has what a service needs to handle events, whichever broker delivers them. It imports no client.
+//
+// Write a [Handler], usually with a [Router], and give it with a [Config] to the constructor of your broker:
+//
+//	consumer, err := kafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...)) // consume/kafka
+//
+// Only Kafka has such a constructor. With another broker, call [Router.Handle] from the loop of your client, and ask [IsUnavailable],
+// [IsPermanent] and [Delay] what to do after an error.
+//
+// # What each consumer promises
+//
+//   - Each record is handled at least once: the handler returns nil, or the dead letter is written. [Once] and [WithInbox] skip duplicates.
+//   - Records of a topic with the same key are handled one after another, in order. Records without a key have no order.
+//   - A record that fails is handled again after a pause, by default forever. Only its key waits.
+//   - An outage uses up no attempts, and pauses only the handlers that meet it: see [Unavailable].
+//   - A record that ends the process uses up attempts, and the log names it.
+//   - An orderly end of Run causes no duplicates, if the handlers return in time. After a crash, the last second may repeat.
+//
+// A record is a message that a consumer has received. A partition is what one instance of a service has at a time.
+//
+// A handler that ignores the end of its context may still run when another instance handles the next record of its key.
+package subscribe
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/walferry/walferry/consume/event"
+)
+
+// Handler handles one record. nil says that it is finished. After any other result the record is handled again, and later records of its key
+// wait: see [Permanent], [RetryAfter] and [Unavailable] for exceptions. A panic counts as an error.
+//
+// The context ends only if the handler takes too long: see [ErrRevoked], [ErrDraining] and [ErrTimeout]. Do not finish the work in another
+// goroutine after the return. A handler may change its message: each attempt, and a dead letter, has it as it was received.
+//
+// The value may be an envelope, or the reference of a claim check. [event.Read] and [Router] tell them from data.
+type Handler func(ctx context.Context, m event.Message) error
+
+// BatchHandler is a [Handler] for several records of one partition, those of a key in order. nil says that all are finished, and an error
+// that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt, or waits for [RetryAfter].
+type BatchHandler func(ctx context.Context, messages []event.Message) error
+
+// Consumer gives the records of a broker to a handler.
+type Consumer interface {
+	// Run handles records until ctx ends or an error needs a person. Then it waits for running handlers, and stores what is finished. It
+	// returns nil if ctx has ended and all that has succeeded. Call it once.
+	Run(ctx context.Context) error
+
+	// Ready returns nil if the consumer is consuming, or stands by for another instance, and else why not. It does no I/O, so a readiness
+	// probe can call it. Single records that fail do not count.
+	Ready() error
+
+	// Status returns the partitions that this instance has, ordered by name and number.
+	Status() []Status
+}
+
+// Config says what a [Consumer] reads, and how. Group and Topics are required. Durations and numbers have the default named here if they are 0.
+type Config struct {
+	// Group names the consumer. Its instances share the work, and continue where the last one has stopped. Consumers with different Topics
+	// or handlers need different groups.
+	Group string
+
+	// Topics are the topics to read. A new group begins with their oldest records.
+	Topics []string
+
+	// Concurrency is how many handlers run at the same time, each with another key. If they use a pool of connections, make the pool
+	// larger than this. Default: 100.
+	Concurrency int
+
+	// BatchSize is the most records that a [BatchHandler] gets at a time. It gets what has arrived, and never waits for more. Default: 100.
+	BatchSize int
+
+	// MaxRecords and MaxBytes limit what the consumer holds in memory of each partition. Records of keys that wait for another attempt have
+	// one half, all others the other half. If a half is full, the consumer fetches no more of the partition until there is room. Up to one
+	// fetch more may arrive. Defaults: 20,000 and 16 MiB.
+	MaxRecords, MaxBytes int
+
+	// MinBackoff and MaxBackoff are the pauses before a record is handled again, the first and the longest. The pause doubles each time,
+	// and varies by a quarter. Defaults: 100 ms and 1 minute.
+	MinBackoff, MaxBackoff time.Duration
+
+	// Attempts is how often a record is tried, while its key waits. Then it moves to DeadLetters. An error that is [Unavailable] does not
+	// count. The count begins again when the partition moves or the service restarts, unless the record has ended the process. Default: no limit.
+	Attempts int
+
+	// DeadLetters is the topic for records that the consumer gives up, after all attempts or a [Permanent] error. If the
+	// record cannot be written there, it keeps its place, and the consumer tries again. Empty: no record is ever given up.
+	DeadLetters string
+
+	// Timeout ends the context of a handler. The result of the handler still decides. Default: none.
+	Timeout time.Duration
+
+	// DrainTimeout is how long a rebalance and the end of Run wait for running handlers before their contexts end. Default: 30 s.
+	DrainTimeout time.Duration
+
+	// CommitInterval is the longest time until the broker learns that a record is finished. After a crash, what was finished in that time
+	// is handled again. Default: 1 s.
+	CommitInterval time.Duration
+
+	// Log gets errors of handlers and of the broker, with topic, partition and offset. The consumer adds no keys, values or headers to them.
+	// Repeated lines are summed up every 30 seconds, with their number as "times". Default: slog.Default().
+	Log *slog.Logger
+
+	// Hooks are called in this order.
+	Hooks []Hooks
+}
+
+// A dead letter has these headers, in addition to its original key, value and headers.
+const (
+	HeaderTopic     = "consume-topic"     // the original topic
+	HeaderPartition = "consume-partition" // the original partition
+	HeaderOffset    = "consume-offset"    // the original offset
+	HeaderTimestamp = "consume-timestamp" // the original timestamp, in milliseconds since 1970
+	HeaderGroup     = "consume-group"     // the group whose handler failed
+	HeaderAttempts  = "consume-attempts"  // how often the handler failed
+	HeaderError     = "consume-error"     // the first 1000 bytes of the last error
+	HeaderOmitted   = "consume-omitted"   // true: the value was too large for a dead letter, and is only at the original offset
+)
