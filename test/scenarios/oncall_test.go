@@ -20,7 +20,7 @@ func pause(c *cell) {
 	bridge.Stop()
 	c.Run().AwaitState("paused")
 	if c.Source.Polls {
-		c.Do(1, "settle --assume-delivered --timeout 3s", "nobody polls")
+		c.AwaitDo(1, "settle --assume-delivered --timeout 1s", "rows that are not delivered")
 	} else {
 		c.Do(1, "settle --assume-delivered", "the bridge is paused since", "walferry resume")
 	}
