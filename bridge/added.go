@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -21,7 +20,7 @@ func (s *session) matched(ctx context.Context, before, now *replication.Publicat
 		return err
 	}
 	s.publication.Store(now)
-	wiring.Memory(s.options.Options).See(now)
+	s.base.Memory().See(now)
 	s.log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
 	return s.followTables(ctx, false)
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // audited returns cfg with what a broker.Audited sink needs. ctx need last only while the sink is opened.
@@ -72,7 +71,7 @@ func (b *Bridge) announceLoss(l broker.Loss) {
 
 // reportNotedTopics reports deleted topics that the sink does not know, such as those that only a backfill or a repair has published to.
 func (s *session) reportNotedTopics(ctx context.Context) error {
-	readable, ok := wiring.Broker(s.options.Options).(broker.Readable)
+	readable, ok := s.base.Broker.(broker.Readable)
 	if !ok || s.state == nil {
 		return nil
 	}
@@ -82,7 +81,7 @@ func (s *session) reportNotedTopics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	deleted, err := delivery.DeletedTopics(ctx, s.options.Options, values)
+	deleted, err := delivery.DeletedTopics(ctx, s.base, values)
 	for _, t := range deleted {
 		_, reported := s.deleted.Load(t)
 		if !reported && !slices.Contains(readable.Acknowledged(t.Name, s.ends()[t.Name]), t) {

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/retryafter"
@@ -49,6 +50,7 @@ type Options struct {
 // Bridge publishes the events of one database.
 type Bridge struct {
 	options Options
+	base    database.DB
 	db      config.Database
 	log     zerolog.Logger
 	state   state.Store // nil without checkpoints
@@ -90,6 +92,7 @@ type Bridge struct {
 	confirmed    atomic.Uint64 // the last LSN that we have confirmed to Postgres
 	lastCommit   atomic.Int64  // commit time (Unix microseconds) of the last acknowledged transaction; session.tick resets it to 0
 
+	blocked atomic.Pointer[blockage] // nil until the broker has held an event up
 	pause   pauseView
 	polling polling
 
@@ -139,18 +142,19 @@ func New(o Options) *Bridge {
 		o.Log = o.Log.With().Str("slot", db.Slot).Logger()
 	}
 	topics := kafkasink.NewTopics()
-	o.Options = wiring.Remember(wiring.Audited(o.Shared(), topics), nil)
+	o.Options = wiring.Audited(o.Shared(), topics)
+	base := wiring.Open(o.Options).Remember(nil)
 	o.RetainEvery = cmp.Or(o.RetainEvery, RetainEvery)
 	b := &Bridge{
-		options: o, db: db, log: o.Log, decode: wiring.Decoding(o.Options, true), topics: topics, judged: map[string]bool{},
-		state: wiring.State(o.Options), letters: wiring.Letters(o.Options), acceptsGap: o.AcceptGap,
+		options: o, base: base, db: db, log: o.Log, decode: base.Decoding(true), topics: topics, judged: map[string]bool{},
+		state: base.Store, letters: base.Letters, acceptsGap: o.AcceptGap,
 		status: Status{Database: db.Name, Slot: db.Slot, Polls: db.Polls(), State: Starting, Since: time.Now()},
 	}
 	b.sources = db.Sources()
 	if db.CatchesUp() {
-		b.catchUp = &catchup.Tracker{Config: wiring.CatchUp(o.Options)}
+		b.catchUp = &catchup.Tracker{Config: wal.CatchUpConfig(base.Settings)}
 	}
-	b.watcher = guard.NewWatcher(wiring.Guarded(o.Options), b.own, o.Log)
+	b.watcher = guard.NewWatcher(base.Source().Target(), b.own, o.Log)
 	b.letterLog = o.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute})
 	o.Metrics.add(b)
 	return b
@@ -352,7 +356,12 @@ func (s *session) open(ctx context.Context) error {
 
 // sinkConfig returns the sink's configuration, including the callback that updates metrics for each acknowledged event.
 func (b *Bridge) sinkConfig() broker.Config {
-	cfg := wiring.Publishing(b.options.Options)
+	cfg := b.base.Publishing()
 	cfg.Observe, cfg.Resumes = b.observer(), true
+	log := cfg.Waiting
+	cfg.Waiting = func(why string) {
+		log(why)
+		b.setBlocked(why)
+	}
 	return cfg
 }

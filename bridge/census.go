@@ -41,7 +41,7 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		now, err := b.letters.Version(ctx)
 		if looked = time.Now(); err == nil && (found == nil || now != version) {
 			var census delivery.Census
-			census, err = delivery.Count(ctx, b.options.Options, nil)
+			census, err = delivery.Count(ctx, b.base, nil)
 			found, version = &Undelivered{census.Open, len(census.Keys)}, now
 		}
 		if err != nil {

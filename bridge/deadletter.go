@@ -16,7 +16,8 @@ import (
 
 // DecideDeadLetter stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
 // session sends its original bytes to kafka.dead_letter_topic. scope extends the decision to other unpublishable events.
-func DecideDeadLetter(ctx context.Context, o wiring.Options, at event.Position, scope Scope) (*PoisonNote, error) {
+func DecideDeadLetter(ctx context.Context, options wiring.Options, at event.Position, scope Scope) (*PoisonNote, error) {
+	o := wiring.Open(options)
 	if o.Database.Polls() && scope.Until != 0 {
 		return nil, hint.Errorf("use --same-reason, or on_poison: dead_letter", "--until-lsn needs the WAL: a polled event has no LSN")
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
@@ -36,7 +35,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if s.txn() != nil {
 		return nil
 	}
-	opened, err := wiring.Broker(s.options.Options).Open(ctx, s.audited(ctx, s.sinkConfig()))
+	opened, err := s.base.Broker.Open(ctx, s.audited(ctx, s.sinkConfig()))
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/wiring"
@@ -27,7 +28,7 @@ const (
 // NoCheckpointError reports a slot without a checkpoint.
 //
 // Deprecated: Use the class and the hint of [Error].
-type NoCheckpointError = wiring.NoCheckpointError
+type NoCheckpointError = database.NoCheckpointError
 
 // DeadLetterError is a refusal with advice.
 //
@@ -42,7 +43,7 @@ func OutboxTable(o config.Outbox) decode.Table { return wiring.Options{}.Table(o
 // Published returns the columns of t that the publication must include.
 //
 // Deprecated: Use Options.Tables.
-func Published(t decode.Table) replication.Table { return wiring.Published(t) }
+func Published(t decode.Table) replication.Table { return database.Published(t) }
 
 // ReadCheckpoint returns the checkpoint of the database, or nil if there is none.
 //

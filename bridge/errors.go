@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/awsiam"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/schema"
 	"github.com/walferry/walferry/internal/source/poll"
@@ -140,7 +141,7 @@ var rules = []struct {
 	{of[*replication.GapError], Gap, "`walferry recover` publishes what the outbox tables still hold of it, and makes a new slot if there is none. " +
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
 	{is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
-	{of[*wiring.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +
+	{of[*database.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +
 		"then `walferry reconcile` says whether older rows are missing, and `--repair` publishes them"},
 	{of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry reconcile` says whether older rows are missing"},

@@ -196,8 +196,8 @@ func TestAnAttemptThatFailsClosesItsConnections(t *testing.T) {
 		other.pg.Close()
 		other.pg = r.pg
 		var opened, open atomic.Int64
-		dial := other.bridge.options.DialPostgres
-		other.bridge.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := other.bridge.base.DialPostgres
+		other.bridge.base.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			if err != nil {
 				return nil, err

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
@@ -70,10 +71,14 @@ var errNeedsCheckpoints = &hint.Error{
 
 // ReadPoison reads a slot's notes about unpublishable events from the checkpoint topic. It does not connect to Postgres.
 func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
-	if wiring.State(o) == nil {
+	return readPoison(ctx, wiring.Open(o))
+}
+
+func readPoison(ctx context.Context, o database.DB) (*Poisoned, error) {
+	if o.Store == nil {
 		return nil, errNeedsCheckpoints
 	}
-	c, values, err := wiring.ReadProgress(ctx, o)
+	c, values, err := o.ReadProgress(ctx)
 	if err != nil || c == nil {
 		return &Poisoned{}, err
 	}
@@ -83,8 +88,8 @@ func ReadPoison(ctx context.Context, o wiring.Options) (*Poisoned, error) {
 }
 
 // readHalt returns the PoisonNote of the event at the given position. It fails unless the bridge has halted at that event.
-func readHalt(ctx context.Context, o wiring.Options, at event.Position) (*PoisonNote, error) {
-	p, err := ReadPoison(ctx, o)
+func readHalt(ctx context.Context, o database.DB, at event.Position) (*PoisonNote, error) {
+	p, err := readPoison(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +184,7 @@ func (s *session) loadPoison(ctx context.Context, systemID string) (err error) {
 	}
 	if s.db.ParksKeys() {
 		passed := func(l *state.Letter) bool { return delivery.Passed(l, systemID, s.resumed) }
-		census, err := delivery.Count(ctx, s.options.Options, passed)
+		census, err := delivery.Count(ctx, s.base, passed)
 		if err != nil {
 			return err
 		}
@@ -227,7 +232,7 @@ func (b *Bridge) poisonOf(err error) *PoisonNote {
 		ev := e.Event()
 		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, cmp.Or(ev.Table, b.decode.Where(ev.Source)), ev.ID, e.Why(), ev.Source
 	}
-	n.Position, n.kind = n.at.String(), publish.KindOf(err)
+	n.Position, n.kind = n.at.String(), publish.KindOf(&b.base, err)
 	return n
 }
 
@@ -251,7 +256,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}
 	n.ID = n.ID[:min(len(n.ID), maxNotedID)]
-	noteErr := writeNote(ctx, s.options.Options, noteKey, n)
+	noteErr := writeNote(ctx, s.base, noteKey, n)
 	if s.unnoted = noteErr != nil; s.unnoted {
 		s.log.Warn().Err(noteErr).Msg("the halt could not be noted beside the checkpoint: `walferry dlq show` does not know of it yet")
 	}
@@ -259,7 +264,7 @@ func (s *session) notePoison(ctx context.Context, err error) error {
 }
 
 // writeNote stores n beside the checkpoint. Its key is the checkpoint's key followed by key.
-func writeNote(ctx context.Context, o wiring.Options, key string, n any) error {
+func writeNote(ctx context.Context, o database.DB, key string, n any) error {
 	value, _ := json.Marshal(n) // marshaling strings and a time cannot fail
-	return state.Put(ctx, wiring.State(o), o.CheckpointKey()+key, value)
+	return state.Put(ctx, o.Store, o.CheckpointKey()+key, value)
 }

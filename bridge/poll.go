@@ -20,7 +20,6 @@ import (
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
@@ -50,7 +49,7 @@ func (b *Bridge) poll(stop context.Context) (published bool, err error) {
 	defer fail(nil)
 	stop, renew := context.WithCancel(stop)
 	defer renew()
-	db, before := wiring.Polling(b.options.Options), b.acknowledged.Load()
+	db, before := poll.New(b.base), b.acknowledged.Load()
 	conn, lease, err := b.takeLease(stop, db)
 	if err != nil {
 		return false, err
@@ -155,7 +154,7 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 		return err
 	}
 	s.parked.Passed()
-	if s.session.sink, err = wiring.Broker(s.options.Options).Open(opening, s.auditedConfig(opening)); err != nil {
+	if s.session.sink, err = s.base.Broker.Open(opening, s.auditedConfig(opening)); err != nil {
 		return err
 	}
 	if s.atLeastOnce.sink = s.session.sink; s.letters != nil {
@@ -168,7 +167,7 @@ func (s *pollSession) open(ctx, stop context.Context, db *poll.Database, conn *p
 		publish.SaveRow(l, s.row)
 		return true
 	}
-	s.publisher = publish.New(s.options.Options, s.session, publish.Rules{Parked: s.parked, Save: save, Decided: s.isDecided})
+	s.publisher = publish.New(s.base, s.session, publish.Rules{Parked: s.parked, Save: save, Decided: s.isDecided})
 	return nil
 }
 
@@ -177,7 +176,7 @@ func (s *pollSession) rememberTables(ctx context.Context, db *poll.Database, val
 	if s.store == nil {
 		return nil
 	}
-	memory, names := wiring.Memory(s.options.Options), map[uint32]string{}
+	memory, names := s.base.Memory(), map[uint32]string{}
 	for i := range db.Tables {
 		names[db.Tables[i].OID] = db.Tables[i].Name()
 	}

@@ -9,13 +9,13 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/source/poll"
 )
 
 // auditedConfig returns the configuration of the sink. Rows are marked before the broker's ends are stored, so those in memory come first.
 func (s *pollSession) auditedConfig(ctx context.Context) broker.Config {
 	s.restoreEnds()
-	cfg := s.audited(ctx, delivery.Noting(s.options.Options, s.sinkConfig()))
+	cfg := s.audited(ctx, delivery.Noting(s.base, s.sinkConfig()))
 	maps.Copy(cfg.Ends, s.polling.ends)
 	return cfg
 }
@@ -23,7 +23,7 @@ func (s *pollSession) auditedConfig(ctx context.Context) broker.Config {
 // doubtPolled is doubtSince for polling, where no position tells which rows are lost. After an error keepEnds tries again.
 func (s *session) doubtPolled(ctx context.Context) error {
 	s.polling.doubts.Store(true)
-	err := wiring.Polling(s.options.Options).Doubt(ctx)
+	err := poll.New(s.base).Doubt(ctx)
 	s.polling.doubts.Store(err != nil)
 	return err
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
 func (s *session) resume(ctx context.Context) error {
-	memory := wiring.Memory(s.options.Options)
+	memory := s.base.Memory()
 	if s.state == nil {
 		if err := s.checkNotPolled(ctx); err != nil {
 			return err
@@ -59,7 +59,7 @@ func (s *session) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := wiring.UseSources(ctx, s.options.Options, s.store.Values(), found, s.stream.Publication); err != nil {
+	if err := database.UseSources(ctx, s.base, s.store.Values(), found, s.stream.Publication); err != nil {
 		return err
 	}
 	k.Beside, k.UnknownMessages, rewrite = memory.Beside(streak.Beside), s.asksPrefix, rewrite || streak.Changed() || memory.Changed()
@@ -106,7 +106,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	if err != nil {
 		return r, false, err
 	}
-	wiring.Memory(s.options.Options).Align(c, s.stream.Publication)
+	s.base.Memory().Align(c, s.stream.Publication)
 	if s.txn() == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
 		found.Sent = s.sent.CommitLSN
 	}

@@ -34,8 +34,9 @@ type retryNote struct {
 
 // RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, or only the running bridge can publish, it asks that
 // bridge, and waits for its answer.
-func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (result deadletter.Result, err error) {
-	if wiring.State(o) == nil {
+func RetryDeadLetters(ctx context.Context, options wiring.Options, discard []string) (result deadletter.Result, err error) {
+	o := wiring.Open(options)
+	if o.Store == nil {
 		return result, errNeedsCheckpoints
 	}
 	if err := deadletter.CheckDiscard(ctx, o, discard); err != nil {
@@ -46,14 +47,14 @@ func RetryDeadLetters(ctx context.Context, o wiring.Options, discard []string) (
 			return result, err
 		}
 	}
-	if p, err := wiring.ReadPause(ctx, o); err != nil || p != nil {
+	if p, err := o.ReadPause(ctx); err != nil || p != nil {
 		return result, cmp.Or(err, p.Err())
 	}
 	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
 	if err := writeNote(ctx, o, requestKey, request); err != nil {
 		return result, err
 	}
-	err = wiring.State(o).Await(ctx, func(values map[string][]byte) bool {
+	err = o.Store.Await(ctx, func(values map[string][]byte) bool {
 		answer = readRetryNote(values[o.CheckpointKey()+answerKey])
 		return answer.Requested.Equal(request.Requested)
 	})
@@ -86,7 +87,7 @@ func (s *session) answerRetry(ctx context.Context) (err error) {
 		return nil
 	}
 	s.log.Info().Msg("retrying dead letters; new events wait")
-	if n.Result, err = deadletter.Retry(ctx, s.options.Options, n.Discard); err != nil {
+	if n.Result, err = deadletter.Retry(ctx, s.base, n.Discard); err != nil {
 		n.Error = err.Error()
 	}
 	s.log.Info().Err(err).Int("published", n.Result.Published).Int("discarded", n.Result.Discarded).Int("open", n.Result.Open).Msg("retried dead letters")
@@ -99,7 +100,7 @@ func (s *session) awaitRetry(ctx context.Context) error {
 	asked := func(values state.Values) bool {
 		return s.retryRequested(values) || string(values[s.options.CheckpointKey()+publish.LettersKey]) != s.lettered
 	}
-	if s.state != nil && (s.db.ParksKeys() || wiring.Broker(s.options.Options).Traits().OneWriter) && s.awaitNotes(ctx, asked) {
+	if s.state != nil && (s.db.ParksKeys() || s.base.Broker.Traits().OneWriter) && s.awaitNotes(ctx, asked) {
 		s.renew()
 	}
 	return nil

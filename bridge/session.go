@@ -70,7 +70,7 @@ type session struct {
 // Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
 func (s *session) pump(ctx, stop context.Context) error {
 	defer s.out.end()
-	s.publisher = publish.New(s.options.Options, s, publish.Rules{Parked: s.parked, Save: s.save, Decided: s.isDecided})
+	s.publisher = publish.New(s.base, s, publish.Rules{Parked: s.parked, Save: s.save, Decided: s.isDecided})
 	return s.unsendable(wal.Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.out.receive}.Run(ctx, stop, s))
 }
 

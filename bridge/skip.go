@@ -56,7 +56,7 @@ func (s *session) unsendable(err error) error {
 // published; the rescue callback publishes as much of the rest as it can. On failure, the only effect is what rescue has published. The slot must not
 // be in use.
 func SkipTransaction(ctx context.Context, o wiring.Options, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
-	if _, err := readHalt(ctx, o, at); err != nil {
+	if _, err := readHalt(ctx, wiring.Open(o), at); err != nil {
 		return err
 	}
 	b := New(Options{Options: o})

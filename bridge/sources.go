@@ -10,14 +10,13 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // guard returns what keeps the session's decoder from skipping the events of a former source.
 func (s *session) guard() *known.Guard {
 	return &known.Guard{
-		Memory: wiring.Memory(s.options.Options),
+		Memory: s.base.Memory(),
 		Passed: func(at event.Position) bool { return s.resumed.Covers(at.CommitLSN, at.Index) },
 		Warn:   func(source, why string) { s.log.Warn().Str("source", source).Msg(why) },
 	}
@@ -25,7 +24,7 @@ func (s *session) guard() *known.Guard {
 
 // checkNames fails if a table differs from an entry of outbox only by case or quotes. It warns once of patterns without a table.
 func (s *session) checkNames(ctx context.Context, conn *pgx.Conn) error {
-	unmatched, err := wiring.Sources(s.options.Options).CheckNames(ctx, conn)
+	unmatched, err := s.base.Sources().CheckNames(ctx, conn)
 	if len(unmatched) > 0 && !s.named {
 		s.named = true
 		s.log.Warn().Strs("patterns", unmatched).Msg("no table matches these patterns of outbox, so nothing is published for them until there is one")
@@ -53,7 +52,7 @@ func (b *Bridge) explainMissingTable(ctx context.Context, err error) error {
 	defer cancel()
 	values, found := b.state.Read(ctx)
 	if found == nil {
-		_, found = wiring.RecallNow(ctx, wiring.Remember(b.options.Options, values))
+		_, found = b.base.Remember(values).RecallNow(ctx)
 	}
 	if of[*hint.Error](found) {
 		return found

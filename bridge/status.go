@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/source/catchup"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -135,8 +134,9 @@ func (b *Bridge) Status() Status {
 		s.Role, s.Ready = "leader", true
 		idle := time.Since(s.LastProgress)
 		stalled := s.Inflight > 0 && idle > stalledAfter
-		switch why, since := wiring.Blocked(b.options.Options); {
-		case why != "":
+		switch blocked := b.blocked.Load(); {
+		case blocked != nil && blocked.why != "":
+			why, since := blocked.why, blocked.since
 			s.State, s.Since, s.Unanswered = Blocked, since, why
 			s.Ready, s.Reason = time.Since(since) <= stalledAfter, b.options.Sink.Name()+" does not take an event: "+why
 		case stalled || s.Unanswered != "":
@@ -336,4 +336,19 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 	b.status.LastError, b.status.LastErrorAt = err.Error(), now
 	b.enterLocked(state)
 	b.status.Hint = b.cure(v.hint, err)
+}
+
+// blockage is what must change for the broker to take an event.
+type blockage struct {
+	why   string
+	since time.Time
+}
+
+// setBlocked notes why the broker does not take an event. why is "" once it does.
+func (b *Bridge) setBlocked(why string) {
+	now := &blockage{why, time.Now()}
+	if before := b.blocked.Load(); before != nil && before.why != "" {
+		now.since = before.since
+	}
+	b.blocked.Store(now)
 }

@@ -13,7 +13,7 @@ import (
 // resumeStreak continues the record of what was streamed. If a gap was accepted, the record has one too.
 func (s *session) resumeStreak(ctx context.Context, found checkpoint.ServerState) (*delivery.Streak, error) {
 	values := s.store.Values()
-	streak := delivery.Resume(s.options.Options, values, found)
+	streak := delivery.Resume(s.base, values, found)
 	if c, err := checkpoint.Parse(values[s.options.CheckpointKey()]); err != nil || s.trustsSlot {
 		streak.Forget(0)
 	} else if _, gap := c.Resume(found); gap != nil {
@@ -59,7 +59,7 @@ func (s *session) lookAtParts(ctx context.Context, conn *pgx.Conn, streak *deliv
 		s.log.Debug().Err(err).Msg("changes of the outbox tables are not known")
 	}
 	for _, name := range added {
-		s.log.Warn().Str("table", name).Str("hint", delivery.HowToSettle(s.options.Options)).Msg("the table " + delivery.WhyAdded)
+		s.log.Warn().Str("table", name).Str("hint", delivery.HowToSettle(s.base)).Msg("the table " + delivery.WhyAdded)
 	}
 }
 
@@ -70,7 +70,7 @@ func (s *session) followTables(ctx context.Context, fresh bool) error {
 		return nil
 	}
 	s.staleUntil.Store(streak.Distrust(s.staleUntil.Load(), fresh))
-	return streak.Follow(ctx, s.options.Options, s.publication.Load().Membership)
+	return streak.Follow(ctx, s.base, s.publication.Load().Membership)
 }
 
 // doubtSince withdraws the proof of delivery for all that was committed from an LSN on, because the brokers have lost some of it.

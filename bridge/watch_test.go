@@ -189,8 +189,8 @@ func TestAnInterruptBeforeResumeIsNotLost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
 		var armed atomic.Bool
-		dial := r.bridge.options.DialPostgres
-		r.bridge.options.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := r.bridge.base.DialPostgres
+		r.bridge.base.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			return resumeConn{conn, func() {
 				if armed.Swap(false) {

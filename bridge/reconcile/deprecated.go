@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 //nolint:revive // the targets of the aliases have the documentation
@@ -49,7 +50,7 @@ type Options struct {
 // Run compares the tables of one database with their topics.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	return reconcile.Run(ctx, reconcile.Options{
-		Options: o.Options.Options, Repair: o.Repair, MaxRepair: o.MaxRepair, Report: o.Report, Memory: o.Memory, Dir: o.Dir,
+		DB: wiring.Open(o.Options.Options), Repair: o.Repair, MaxRepair: o.MaxRepair, Report: o.Report, Memory: o.Memory, Dir: o.Dir,
 		Timeout: o.Timeout, Progress: o.Progress, Say: func(line string) { o.Log.Info().Msg(line) },
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 //nolint:revive // the targets of the aliases have the documentation
@@ -26,7 +27,7 @@ type Options struct {
 }
 
 func (o Options) convert() recovery.Options {
-	return recovery.Options{Options: o.Options.Options, DryRun: o.DryRun, Say: o.Say, Progress: o.Progress, Sent: o.Sent}
+	return recovery.Options{DB: wiring.Open(o.Options.Options), DryRun: o.DryRun, Say: o.Say, Progress: o.Progress, Sent: o.Sent}
 }
 
 // Run publishes the rows that a lost slot has not sent, and creates a new slot.

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 //nolint:revive // the targets of the aliases have the documentation
@@ -42,7 +43,7 @@ type Options struct {
 func (o Options) convert() replay.Options {
 	const total = 1_000_000
 	return replay.Options{
-		Options: o.Options.Options, Request: o.Ask, Resume: o.Resume, Target: o.Target, Lines: o.Lines, DryRun: o.DryRun, Rate: o.Rate, Say: o.Say,
+		DB: wiring.Open(o.Options.Options), Request: o.Ask, Resume: o.Resume, Target: o.Target, Lines: o.Lines, DryRun: o.DryRun, Rate: o.Rate, Say: o.Say,
 		Progress: func(events int64, part float64) {
 			if o.Progress != nil {
 				o.Progress(int64(max(part, 0)*total), total, events)
@@ -61,20 +62,20 @@ func FromTable(ctx context.Context, o Options) (*Report, error) {
 
 // Save saves the current checkpoint under a name.
 func Save(ctx context.Context, o bridge.Options, name string, replace bool) (*checkpoint.Checkpoint, error) {
-	return replay.Save(ctx, o.Options, name, replace)
+	return replay.Save(ctx, wiring.Open(o.Options), name, replace)
 }
 
 // Forget deletes a saved checkpoint.
 func Forget(ctx context.Context, o bridge.Options, name string) error {
-	return replay.Forget(ctx, o.Options, name)
+	return replay.Forget(ctx, wiring.Open(o.Options), name)
 }
 
 // ReadPositions returns the checkpoints of a database.
 func ReadPositions(ctx context.Context, o bridge.Options) (*Positions, error) {
-	return replay.ReadPositions(ctx, o.Options)
+	return replay.ReadPositions(ctx, wiring.Open(o.Options))
 }
 
 // ReadWindow returns the range that can be replayed.
 func ReadWindow(ctx context.Context, o bridge.Options) (*Window, error) {
-	return replay.ReadWindow(ctx, o.Options)
+	return replay.ReadWindow(ctx, wiring.Open(o.Options))
 }

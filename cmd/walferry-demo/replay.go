@@ -3,9 +3,9 @@ package main
 import (
 	"context"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/demo"
 	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 const (
@@ -14,7 +14,7 @@ const (
 )
 
 // savePosition does what `walferry checkpoint save` does.
-func (r *run) savePosition(ctx context.Context, o wiring.Options) error {
+func (r *run) savePosition(ctx context.Context, o database.DB) error {
 	saved, err := replay.Save(ctx, o, savedName, false)
 	if err == nil {
 		r.screen.say("bridge    saved position %s as %s", saved.Pos, savedName)
@@ -24,12 +24,12 @@ func (r *run) savePosition(ctx context.Context, o wiring.Options) error {
 
 // replay publishes the events again, and compares what arrives with what was committed. It reads the WAL from the saved position, or with
 // polling the table.
-func (r *run) replay(ctx context.Context, o wiring.Options) error {
+func (r *run) replay(ctx context.Context, o database.DB) error {
 	topic := replayPrefix + r.topic()
 	if err := r.bindQueue(ctx, topic); err != nil {
 		return err
 	}
-	options := replay.Options{Options: o, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {}}
+	options := replay.Options{DB: o, Target: replay.Target{Prefix: replayPrefix}, Say: func(string) {}}
 	if r.polls() {
 		if _, err := replay.FromTable(ctx, options); err != nil {
 			return err

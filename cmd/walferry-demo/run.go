@@ -16,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/demo"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/setup"
@@ -122,7 +123,7 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if err := r.furnish(ctx, r.shop, r.screen.say); err != nil {
 		return demo.Proof{}, err
 	}
-	if err := r.setUp(ctx, bridgeOptions(cfg, r.screen).Options); err != nil {
+	if err := r.setUp(ctx, wiring.Open(bridgeOptions(cfg, r.screen).Options)); err != nil {
 		return demo.Proof{}, err
 	}
 	r.bridge = bridge.New(bridgeOptions(cfg, r.screen))
@@ -151,11 +152,11 @@ func (r *run) prove(ctx context.Context) (demo.Proof, error) {
 	if !proof.Holds() {
 		return proof, nil
 	}
-	return proof, r.replay(ctx, bridgeOptions(cfg, r.screen).Options)
+	return proof, r.replay(ctx, wiring.Open(bridgeOptions(cfg, r.screen).Options))
 }
 
 // setUp does what `walferry init` does, and saves the position for the replay.
-func (r *run) setUp(ctx context.Context, o wiring.Options) error {
+func (r *run) setUp(ctx context.Context, o database.DB) error {
 	did := func(what string) { r.screen.say("bridge    %s", what) }
 	if r.polls() {
 		return setup.Poll(ctx, o, false, did)

@@ -14,9 +14,9 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func checkpointCommand() *cobra.Command {
@@ -39,7 +39,7 @@ func checkpointListCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
-	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, _ string) error {
+	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, o)
 		if err != nil {
 			return err
@@ -73,7 +73,7 @@ func checkpointShowCommand() *cobra.Command {
 		Example: "  walferry checkpoint show --database shop",
 		Args:    noArgs,
 	}
-	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, _ string) error {
+	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, o)
 		if err != nil {
 			return err
@@ -98,8 +98,8 @@ func checkpointSaveCommand() *cobra.Command {
 		Args:    oneName,
 	}
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
-	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, name string) error {
-		if err := wiring.RefuseForeign(ctx, o); err != nil {
+	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
+		if err := database.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
 		}
 		c, err := replay.Save(ctx, o, name, *replace)
@@ -124,8 +124,8 @@ func checkpointForgetCommand() *cobra.Command {
 		Example: "  walferry checkpoint forget before-deploy",
 		Args:    oneName, ValidArgsFunction: savedNames,
 	}
-	forDatabases(cmd, func(ctx context.Context, o wiring.Options, w io.Writer, name string) error {
-		if err := wiring.RefuseForeign(ctx, o); err != nil {
+	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
+		if err := database.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
 		}
 		err := replay.Forget(ctx, o, name)
@@ -150,12 +150,12 @@ func oneName(cmd *cobra.Command, args []string) error {
 
 // forDatabases adds --config and --database to cmd, and makes cmd call do for each selected database that is not polled. arg is the command's
 // positional argument, if it has one.
-func forDatabases(cmd *cobra.Command, do func(ctx context.Context, o wiring.Options, w io.Writer, arg string) error) {
-	path, database := configFlag(cmd), databaseFlag(cmd)
+func forDatabases(cmd *cobra.Command, do func(ctx context.Context, o database.DB, w io.Writer, arg string) error) {
+	path, name := configFlag(cmd), databaseFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var refused error
 		done := false
-		err := eachDatabase(cmd, *path, *database, func(ctx context.Context, o wiring.Options, w io.Writer) error {
+		err := eachDatabase(cmd, *path, *name, func(ctx context.Context, o database.DB, w io.Writer) error {
 			if err := needsWAL(o.Database, noCheckpoints); err != nil {
 				refused = errors.Join(refused, err)
 				return nil

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // databaseNames returns the names of the configured databases, for shell completion.
@@ -29,7 +29,7 @@ func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ 
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	err := eachDatabase(cmd, cmd.Flag("config").Value.String(), cmd.Flag("database").Value.String(),
-		func(ctx context.Context, o wiring.Options, _ io.Writer) error {
+		func(ctx context.Context, o database.DB, _ io.Writer) error {
 			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // short, because the user is waiting at a shell prompt
 			defer cancel()
 			p, err := replay.ReadPositions(ctx, o)

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/starter"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func configNewCommand() *cobra.Command {
@@ -63,9 +63,11 @@ func configNewCommand() *cobra.Command {
 		if cmd.Flags().Changed("table") {
 			cfg.Databases[0].Name = file.Name
 			o := options(cfg, cfg.Databases[0])
-			if o.Admin, err = admin(cfg.Databases); err != nil {
+			administrator, err := admin(cfg.Databases)
+			if err != nil {
 				return err
 			}
+			o = withAdmin(o, administrator)
 			if err := fitToTable(cmd, o, file); err != nil {
 				return err
 			}
@@ -91,7 +93,7 @@ func parseNew(path string, file *starter.File) (*config.Config, error) {
 }
 
 // fitToTable chooses the columns of file, and prints the choices.
-func fitToTable(cmd *cobra.Command, o wiring.Options, file *starter.File) error {
+func fitToTable(cmd *cobra.Command, o database.DB, file *starter.File) error {
 	ctx, stop := within(cmd, time.Minute)
 	defer stop()
 	lines, err := file.Fit(ctx, o)

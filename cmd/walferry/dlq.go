@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/wiring"
@@ -42,8 +43,8 @@ func dlqShowCommand() *cobra.Command {
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return eachDatabase(cmd, *path, *name, func(ctx context.Context, o wiring.Options, w io.Writer) error {
-			p, err := bridge.ReadPoison(ctx, o)
+		return eachDatabase(cmd, *path, *name, func(ctx context.Context, o database.DB, w io.Writer) error {
+			p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(o.Settings))
 			if err != nil {
 				return bridge.Explain(o.Database.Name, err)
 			}
@@ -141,15 +142,15 @@ func dlqAddCommand() *cobra.Command {
 			return err
 		}
 		scope.Until = end.CommitLSN
-		if err := wiring.RefuseForeign(ctx, options(cfg, db)); err != nil {
+		if err := database.RefuseForeign(ctx, options(cfg, db)); err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		n, err := bridge.DecideDeadLetter(ctx, options(cfg, db), at, scope)
+		n, err := bridge.DecideDeadLetter(ctx, wiring.OptionsOf(options(cfg, db).Settings), at, scope)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}
 		printf(cmd.OutOrStdout(), "%s: event %s of %s (%s) becomes a dead letter in %s%s\n%[1]s: %[7]s\n",
-			db.Name, at, n.Where, n.Reason, wiring.Letters(options(cfg, db)).Place(), andOthers(n), continues)
+			db.Name, at, n.Where, n.Reason, options(cfg, db).Letters.Place(), andOthers(n), continues)
 		if n.ID != "" {
 			printf(cmd.OutOrStdout(), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}

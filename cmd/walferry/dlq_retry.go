@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/wiring"
@@ -44,13 +45,13 @@ func dlqRetryCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		if err := wiring.CheckOwner(ctx, options(cfg, db)); err != nil {
+		if err := database.CheckOwner(ctx, options(cfg, db)); err != nil {
 			return bridge.Explain(db.Name, err)
 		}
 		if db.ParksKeys() {
 			printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
 		}
-		r, err := bridge.RetryDeadLetters(ctx, options(cfg, db), *discard)
+		r, err := bridge.RetryDeadLetters(ctx, wiring.OptionsOf(options(cfg, db).Settings), *discard)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}

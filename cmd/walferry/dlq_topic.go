@@ -14,7 +14,6 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func dlqListCommand() *cobra.Command {
@@ -49,7 +48,7 @@ func dlqListCommand() *cobra.Command {
 		}
 		place := "topic " + topic
 		if cfg.State.Store != "" || !cfg.Sink.IsKafka() {
-			place = wiring.Letters(options(cfg, databases[0])).Place()
+			place = options(cfg, databases[0]).Letters.Place()
 		} else {
 			databases = databases[:1] // they share the topic
 		}

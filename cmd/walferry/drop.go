@@ -49,8 +49,7 @@ func dropCommand() *cobra.Command {
 			if err := notRunning(cfg, db); err != nil {
 				return err
 			}
-			o := options(cfg, db)
-			o.Admin = administrator
+			o := withAdmin(options(cfg, db), administrator)
 			say := func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
 			agree := func(lines []string) (bool, error) {
 				if *yes {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/find"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func findCommand() *cobra.Command {
@@ -53,7 +52,7 @@ func findCommand() *cobra.Command {
 		}
 		reports := make([]*find.Report, len(databases))
 		for i, db := range databases {
-			o.Options, o.Key = options(cfg, db), key(db)
+			o.DB, o.Key = options(cfg, db), key(db)
 			if reports[i], err = find.Run(ctx, o); err != nil {
 				return err
 			}
@@ -61,7 +60,7 @@ func findCommand() *cobra.Command {
 		if *asJSON {
 			err = printJSON(cmd.OutOrStdout(), reports)
 		} else {
-			printFound(cmd.OutOrStdout(), reports, wiring.Broker(o.Options).Traits().Sequenced)
+			printFound(cmd.OutOrStdout(), reports, o.Broker.Traits().Sequenced)
 		}
 		if err == nil && !slices.ContainsFunc(reports, (*find.Report).Known) {
 			err = errors.New("it is not known what has become of the event")

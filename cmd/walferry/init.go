@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
@@ -69,9 +69,11 @@ func initCommand() *cobra.Command {
 		for _, db := range databases {
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
-			if o.Admin, err = admin(databases); err != nil {
+			administrator, err := admin(databases)
+			if err != nil {
 				return err
 			}
+			o = withAdmin(o, administrator)
 			if db.Polls() {
 				if err := initPolled(cmd, o, *noBackfill, *where, *timeout); err != nil {
 					return err
@@ -117,7 +119,7 @@ func printNextSteps(cmd *cobra.Command, databases []config.Database) {
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
-func initPolled(cmd *cobra.Command, o wiring.Options, noBackfill bool, where string, timeout time.Duration) error {
+func initPolled(cmd *cobra.Command, o database.DB, noBackfill bool, where string, timeout time.Duration) error {
 	switch {
 	case where != "":
 		return &usageError{errors.New("--where does not work with source: poll: outbox.progress says which rows are published")}
@@ -162,7 +164,7 @@ func sameConfig(cmd *cobra.Command) string {
 	return ""
 }
 
-func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, backfill bool, where, report string, timeout time.Duration) error {
+func initDatabase(cmd *cobra.Command, cfg *config.Config, o database.DB, backfill bool, where, report string, timeout time.Duration) error {
 	if backfill && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
@@ -172,13 +174,14 @@ func initDatabase(cmd *cobra.Command, cfg *config.Config, o wiring.Options, back
 		return setup.Run(ctx, o, func(what string) { printf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
 	}
 	return recovering(cfg, o.Database, report, cmd.OutOrStdout(), func(r recovery.Options) (*recovery.Report, error) {
-		r.AcceptGap, r.Admin, r.Where = o.AcceptGap, o.Admin, where
+		r.DB = withAdmin(r.DB, o.Admin)
+		r.AcceptGap, r.Where = o.AcceptGap, where
 		return setup.Backfill(ctx, r)
 	})
 }
 
 // askForBackfill asks the user whether to publish outbox rows written before the slot is created. If there are no such rows, it returns false.
-func askForBackfill(cmd *cobra.Command, o wiring.Options, timeout time.Duration) (bool, error) {
+func askForBackfill(cmd *cobra.Command, o database.DB, timeout time.Duration) (bool, error) {
 	ctx, stop := within(cmd, timeout)
 	found, advice, err := setup.OlderRows(ctx, o)
 	stop()

@@ -6,17 +6,17 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/database"
 )
 
 // need says why a command cannot work with a configuration, or returns nil.
-type need func(wiring.Options) error
+type need func(database.DB) error
 
-func needsNothing(wiring.Options) error { return nil }
+func needsNothing(database.DB) error { return nil }
 
 // needsState asks for a place that can keep checkpoints and dead letters.
-func needsState(o wiring.Options) error {
-	if wiring.Letters(o) == nil {
+func needsState(o database.DB) error {
+	if o.Letters == nil {
 		return errors.New("this needs Kafka or `state: {store: postgres}`, but the configuration has sink.file alone: there are no checkpoints and no dead letters")
 	}
 	return nil
@@ -31,7 +31,7 @@ func needsStateIf(needed bool) need {
 
 // needsKafkaFor asks for Kafka. what is the reason, such as "it reads the topics of Debezium".
 func needsKafkaFor(what string) need {
-	return func(o wiring.Options) error {
+	return func(o database.DB) error {
 		if err := needsTopics(o); err != nil || o.Sink.IsKafka() {
 			return err
 		}
@@ -43,8 +43,8 @@ func needsKafkaFor(what string) need {
 var needsConsumers = needsKafkaFor("it reads the dead letters of the Go package consume. `walferry dlq list` and `walferry dlq retry` have those of the bridge")
 
 // needsTopics asks for a broker that can be read back.
-func needsTopics(o wiring.Options) error {
-	b := wiring.Broker(o)
+func needsTopics(o database.DB) error {
+	b := o.Broker
 	if _, ok := b.(broker.Readable); !ok {
 		return errors.New("this reads events back, which is not possible with " + b.Traits().Name + ": there are no topics to read")
 	}

@@ -10,11 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/mattn/go-isatty"
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -69,7 +71,7 @@ func chosen(path, name string, needs need) (cfg *config.Config, databases []conf
 }
 
 // eachDatabase calls do for the configured database with the given name, or for all databases if name is "". The calls share a one-minute timeout.
-func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context, wiring.Options, io.Writer) error) error {
+func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context, database.DB, io.Writer) error) error {
 	cfg, databases, err := chosen(path, name, needsState)
 	if err != nil {
 		return err
@@ -97,13 +99,13 @@ func chosenOne(path, name string, needs need) (cfg *config.Config, db config.Dat
 }
 
 // options returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to standard error.
-func options(cfg *config.Config, db config.Database) wiring.Options {
+func options(cfg *config.Config, db config.Database) database.DB {
 	return optionsLogging(os.Stderr, cfg, db)
 }
 
 // optionsLogging returns the settings that a one-off command needs to work with db. Their logger writes only warnings and errors, to w.
-func optionsLogging(w io.Writer, cfg *config.Config, db config.Database) wiring.Options {
-	return wiring.New(cfg, db, warnings(cfg, w))
+func optionsLogging(w io.Writer, cfg *config.Config, db config.Database) database.DB {
+	return wiring.Open(wiring.New(cfg, db, warnings(cfg, w)))
 }
 
 // warnings returns a logger that writes only warnings and errors to w.
@@ -121,4 +123,10 @@ func newLogger(cfg config.Log, out io.Writer) zerolog.Logger {
 		out = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: quoteMessage}
 	}
 	return zerolog.New(out).Level(level).With().Timestamp().Logger()
+}
+
+// withAdmin returns db with an administrator's connection config, which may be nil. It opens db again, because its store uses that role too.
+func withAdmin(db database.DB, admin *pgx.ConnConfig) database.DB {
+	db.Admin = admin
+	return wiring.Open(wiring.OptionsOf(db.Settings))
 }

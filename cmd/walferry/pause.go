@@ -10,10 +10,10 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/pause"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // maxReason limits --reason, in bytes.
@@ -43,8 +43,8 @@ func pauseCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		stored, err := forEach(cfg, databases, func(o wiring.Options) (bool, error) { return true, pause.Begin(ctx, o, *reason) })
-		_, waitErr := forEach(cfg, stored, func(o wiring.Options) (bool, error) {
+		stored, err := forEach(cfg, databases, func(o database.DB) (bool, error) { return true, pause.Begin(ctx, o, *reason) })
+		_, waitErr := forEach(cfg, stored, func(o database.DB) (bool, error) {
 			err := pause.AwaitEffect(ctx, o)
 			if err != nil {
 				return true, err
@@ -79,7 +79,7 @@ func resumeCommand() *cobra.Command {
 		ctx, stop := within(cmd, time.Minute+*wait)
 		defer stop()
 		before := map[string]source.Hold{}
-		resumed, err := forEach(cfg, databases, func(o wiring.Options) (bool, error) {
+		resumed, err := forEach(cfg, databases, func(o database.DB) (bool, error) {
 			before[o.Database.Name] = pause.Hold(ctx, o)
 			ended, err := pause.End(ctx, o)
 			if err == nil && !ended {
@@ -105,15 +105,15 @@ func resumeCommand() *cobra.Command {
 }
 
 // needsStore asks for a place that can keep a pause.
-func needsStore(o wiring.Options) error {
-	if wiring.State(o) == nil {
+func needsStore(o database.DB) error {
+	if o.Store == nil {
 		return errors.New("a pause is stored beside the checkpoint, and this configuration has none (hint: set `state: {store: postgres}`, or stop walferry instead)")
 	}
 	return nil
 }
 
 // forEach calls do for each database, also after an error. It returns those for which do has returned true and no error.
-func forEach(cfg *config.Config, databases []config.Database, do func(wiring.Options) (bool, error)) (done []config.Database, all error) {
+func forEach(cfg *config.Config, databases []config.Database, do func(database.DB) (bool, error)) (done []config.Database, all error) {
 	for _, db := range databases {
 		ok, err := do(options(cfg, db))
 		if all = errors.Join(all, bridge.Explain(db.Name, err)); ok && err == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/database"
 )
 
 // progress displays the progress of a long-running command for one database. On a terminal it updates a status line; otherwise it prints a line
@@ -66,7 +66,7 @@ func startProgress(database string, line *liveLine, out io.Writer) *progress {
 }
 
 // options returns the settings that a command needs to work with db, with a logger that prints above the progress line.
-func (p *progress) options(cfg *config.Config, db config.Database) wiring.Options {
+func (p *progress) options(cfg *config.Config, db config.Database) database.DB {
 	return optionsLogging(p.line.above(os.Stderr), cfg, db)
 }
 

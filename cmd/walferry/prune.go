@@ -44,8 +44,7 @@ func pruneCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		for _, db := range databases { // if one fails, the others must not fill their disks
-			o.Options = options(cfg, db)
-			o.Admin = administrator
+			o.DB = withAdmin(options(cfg, db), administrator)
 			o.Say = func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
 			err = errors.Join(err, prune.Run(ctx, o))
 		}

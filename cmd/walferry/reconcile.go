@@ -127,7 +127,7 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 	for _, db := range databases {
 		progress := newProgress(db.Name)
 		r, err := reconcile.Run(ctx, reconcile.Options{
-			Options: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
+			DB: progress.options(cfg, db), Repair: f.repair, MaxRepair: int64(f.maxRepair), Report: report, Memory: int(f.memory), Dir: f.dir,
 			Timeout: f.timeout, Progress: progress.show, Say: progress.say(os.Stderr),
 		})
 		progress.end()

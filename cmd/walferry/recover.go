@@ -67,7 +67,7 @@ func recovering(cfg *config.Config, db config.Database, file string, w io.Writer
 	progress := newProgress(db.Name)
 	defer progress.end()
 	say := progress.say(w)
-	o := recovery.Options{Options: progress.options(cfg, db), Say: say, Progress: progress.show}
+	o := recovery.Options{DB: progress.options(cfg, db), Say: say, Progress: progress.show}
 	if file != "" {
 		var f *os.File
 		// Append, because the report may list rows that an earlier, killed run published. This run does not publish them again.

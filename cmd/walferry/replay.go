@@ -15,10 +15,10 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // replayFlags are the flags of `walferry replay`. Some are fields of replay.Options.
@@ -78,7 +78,7 @@ func replayCommand() *cobra.Command {
 		}
 		progress := newProgress(db.Name)
 		defer progress.end()
-		f.Options.Options = progress.options(cfg, db)
+		f.DB = progress.options(cfg, db)
 		return f.run(cmd.Context(), cmd.OutOrStdout(), progress)
 	}
 	cmd.AddCommand(windowCommand())
@@ -207,7 +207,7 @@ func windowCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
-	forDatabases(cmd, func(ctx context.Context, o wiring.Options, out io.Writer, _ string) error {
+	forDatabases(cmd, func(ctx context.Context, o database.DB, out io.Writer, _ string) error {
 		w, err := replay.ReadWindow(ctx, o)
 		if err != nil {
 			return err

@@ -14,7 +14,6 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/daemon"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func runCommand() *cobra.Command {
@@ -125,7 +124,7 @@ func run(ctx context.Context, cfg *config.Config, o daemon.Options) error {
 
 // destination names where events are published.
 func destination(cfg *config.Config) string {
-	return wiring.Broker(options(cfg, cfg.Databases[0])).Traits().Name
+	return options(cfg, cfg.Databases[0]).Broker.Traits().Name
 }
 
 // longestDrain returns the largest drain_timeout of all databases: how long a shutdown may wait for events in flight to be acknowledged.

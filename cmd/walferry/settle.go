@@ -34,7 +34,7 @@ func settleCommand() *cobra.Command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		say := func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
-		return prune.AssumeDelivered(ctx, prune.Options{Options: options(cfg, db), Timeout: *timeout, Say: say})
+		return prune.AssumeDelivered(ctx, prune.Options{DB: options(cfg, db), Timeout: *timeout, Say: say})
 	}
 	return cmd
 }

@@ -48,7 +48,7 @@ func shadowCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o.Options = options(cfg, db)
+		o.DB = options(cfg, db)
 		report, err := shadow.Run(ctx, o)
 		if err != nil {
 			return err

@@ -48,10 +48,11 @@ func switchCommand() *cobra.Command {
 		if !db.Polls() {
 			return &configError{fmt.Errorf("database %s has no source: poll (hint: if you have just removed that, put it back: this command says when to change the file)", db.Name)}
 		}
-		o.Options = options(cfg, db)
-		if o.Admin, err = admin([]config.Database{db}); err != nil {
+		administrator, err := admin([]config.Database{db})
+		if err != nil {
 			return err
 		}
+		o.DB = withAdmin(options(cfg, db), administrator)
 		out := cmd.OutOrStdout()
 		if cfg.Sink.File == "-" {
 			out = cmd.ErrOrStderr()

@@ -10,7 +10,6 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/ops/tail"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func tailCommand() *cobra.Command {
@@ -41,9 +40,9 @@ func tailCommand() *cobra.Command {
 		o.Key = key(db)
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		o.Options, o.Count = options(cfg, db), int(*count)
+		o.DB, o.Count = options(cfg, db), int(*count)
 		o.Say = func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }
-		sequenced := wiring.Broker(o.Options).Traits().Sequenced
+		sequenced := o.Broker.Traits().Sequenced
 		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }
 		if *asJSON {
 			o.Show = func(e *tail.Event) error { return jsonEncoder(cmd.OutOrStdout()).Encode(e) }

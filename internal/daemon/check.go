@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
@@ -32,7 +33,7 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 		room <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-room }()
-			o := wiring.New(cfg, s.db, d.o.Bridge.Log)
+			o := wiring.Open(wiring.New(cfg, s.db, d.o.Bridge.Log))
 			err := d.checkPause(ctx, o, s, steps)
 			if err == nil {
 				err = check(ctx, o)
@@ -48,14 +49,14 @@ func (d *Daemon) checkAll(ctx context.Context, cfg *config.Config, steps []step)
 }
 
 // checkPause fails if the step takes the place of a paused bridge, also under another name, and would not find a pause with o.
-func (d *Daemon) checkPause(ctx context.Context, o wiring.Options, s step, steps []step) error {
+func (d *Daemon) checkPause(ctx context.Context, o database.DB, s step, steps []step) error {
 	for _, m := range d.members {
 		renamed := s.old == nil && m.db.Slot == s.db.Slot && !slices.ContainsFunc(steps, func(s step) bool { return s.old == m })
 		if m != s.old && !renamed || m.bridge.Status().Pause == nil {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-		p, err := wiring.ReadPause(ctx, o)
+		p, err := o.ReadPause(ctx)
 		if cancel(); err != nil || p != nil {
 			return err
 		}
@@ -66,11 +67,11 @@ func (d *Daemon) checkPause(ctx context.Context, o wiring.Options, s step, steps
 }
 
 // check fails if a bridge could not start with o, as far as that shows without taking the place of the one that runs.
-func check(ctx context.Context, o wiring.Options) error {
+func check(ctx context.Context, o database.DB) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if b := wiring.Broker(o); !b.Traits().OneWriter {
-		out, err := b.Open(ctx, wiring.Publishing(o))
+	if b := o.Broker; !b.Traits().OneWriter {
+		out, err := b.Open(ctx, o.Publishing())
 		if err != nil {
 			return err
 		}
@@ -80,7 +81,7 @@ func check(ctx context.Context, o wiring.Options) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
-		if _, _, err := wiring.Source(o).Verify(ctx, conn); !errors.Is(err, state.ErrNone) {
+		if _, _, err := o.Source().Verify(ctx, conn); !errors.Is(err, state.ErrNone) {
 			return err
 		}
 		return nil

@@ -62,7 +62,7 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 	if !d.o.Recover {
 		return m.bridge.Run(ctx)
 	}
-	o := recovery.Options{Options: wiring.New(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger())}
+	o := recovery.Options{DB: wiring.Open(wiring.New(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))}
 	o.Say = func(line string) { o.Log.Info().Msg(line) }
 	return recovery.RunBridge(ctx, m.bridge, o)
 }

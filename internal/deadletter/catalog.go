@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // catalog has the types of the columns of tables, by schema.table and column.
@@ -24,7 +24,7 @@ const typesSQL = `/* walferry:types */ with recursive typed(name, type, modifier
 
 // complete gives a dead letter of the first form the types that its table has now. Without them, a bytea would be published as hex digits.
 // reason says why that is not possible.
-func (c catalog) complete(ctx context.Context, o wiring.Options, l *state.Letter) (reason string, _ error) {
+func (c catalog) complete(ctx context.Context, o database.DB, l *state.Letter) (reason string, _ error) {
 	if len(l.Types) == len(l.Columns) {
 		return "", nil
 	}

@@ -14,11 +14,11 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -45,7 +45,7 @@ const (
 
 // retry is one call of Retry.
 type retry struct {
-	o       wiring.Options
+	o       database.DB
 	from    *checkpoint.Checkpoint
 	owner   string // retries with different owners do not fence each other
 	opener  *delivery.Opener
@@ -69,23 +69,21 @@ type retry struct {
 // position is in discard without publishing them. It can be interrupted at any time, and fences any other Retry of the database.
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
-func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, error) {
-	c, values, err := wiring.ReadProgress(ctx, o)
+func Retry(ctx context.Context, o database.DB, discard []string) (Result, error) {
+	c, values, err := o.ReadProgress(ctx)
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
-	o = wiring.Remember(o, values)
+	o = o.Remember(values)
 	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
-	if r.owner = c.SystemID; o.Database.Polls() {
-		r.owner = wiring.Polling(o).Witnessed(values)
-	}
-	r.guard = &delivery.Guard{Options: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
+	r.owner = o.Source().Writer(values)
+	r.guard = &delivery.Guard{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
 	for {
 		err := r.attempt(ctx)
 		refusal, ok := errors.AsType[*sink.PublishError](err)
 		switch {
 		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart):
-		case !ok || refusal.Topic == o.Kafka.DeadLetterTopic || !permanent(err):
+		case !ok || refusal.Topic == o.Kafka.DeadLetterTopic || !r.permanent(err):
 			return r.result, err
 		case r.batch > 1: // the brokers reject a whole batch, so only a letter that is alone can be blamed
 			r.batch = 1
@@ -97,12 +95,12 @@ func Retry(ctx context.Context, o wiring.Options, discard []string) (Result, err
 
 // CheckDiscard fails unless each position is that of a dead letter which can be discarded, or was. After a typing error, a retry would
 // publish the letter that was to be given up.
-func CheckDiscard(ctx context.Context, o wiring.Options, positions []string) error {
+func CheckDiscard(ctx context.Context, o database.DB, positions []string) error {
 	if len(positions) == 0 {
 		return nil
 	}
 	unknown := slices.Clone(positions)
-	err := wiring.Letters(o).Scan(ctx, func(l *state.Letter) error {
+	err := o.Letters.Scan(ctx, func(l *state.Letter) error {
 		if at := l.Position.String(); l.Outcome != state.Published {
 			unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
 		}
@@ -115,10 +113,10 @@ func CheckDiscard(ctx context.Context, o wiring.Options, positions []string) err
 }
 
 // permanent reports whether another attempt to publish an event would fail with err too.
-func permanent(err error) bool {
+func (r *retry) permanent(err error) bool {
 	_, poison := errors.AsType[*route.PoisonError](err)
 	_, ofEvent := errors.AsType[sink.EventError](err)
-	class, _, known := wiring.ClassifySink(err)
+	class, _, known := r.o.Classify(err)
 	return poison || ofEvent && known && class != sink.Retry
 }
 
@@ -127,7 +125,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer r.guard.Close()
-	cfg, queue := delivery.Noting(r.o, wiring.Publishing(r.o)), wiring.Letters(r.o)
+	cfg, queue := delivery.Noting(r.o, r.o.Publishing()), r.o.Letters
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
 	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
 		return err
@@ -136,7 +134,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	r.out, r.closing, r.due = nil, Result{}, time.Time{}
 	r.result.Open, r.result.Parked, r.result.Reasons = 0, 0, nil
 	r.out, err = publish.Start(ctx, publish.Options{
-		Options: r.o, Rules: publish.Rules{Guard: r.guard, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
+		DB: r.o, Rules: publish.Rules{Guard: r.guard, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
 		Fail: func(err error) {
 			if _, ofEvent := errors.AsType[sink.EventError](err); !ofEvent { // the next commit reports an event, and its client can then still abort
 				fail(err)
@@ -171,7 +169,7 @@ func (r *retry) sink(context.Context) (sink.Sink, error) {
 }
 
 func (r *retry) leftOut(_ context.Context, _ *decode.Event, cause error) error {
-	if r.reason = publish.Why(cause); permanent(cause) {
+	if r.reason = publish.Why(cause); r.permanent(cause) {
 		return nil
 	}
 	return cause

@@ -12,11 +12,10 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Book tells the state of events by what walferry has recorded. It does not read the topics of events. It is not safe for concurrent use.
@@ -39,31 +38,23 @@ type Book struct {
 
 // Open reads the dead letters of a database. Read streak first, so that it proves nothing of which the dead letter is still to come. If it is
 // nil, Open does that.
-func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err error) {
-	if streak == nil && o.Database.Polls() {
-		err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
-			streak, _ = LoadPolled(ctx, o, conn) // then it proves nothing
-			return nil
-		})
+func Open(ctx context.Context, o database.DB, streak *Streak) (_ *Book, err error) {
+	if streak == nil {
+		proof, err := o.Source().Proof(ctx)
 		if err != nil {
 			return nil, err
 		}
-	}
-	if streak == nil {
-		var values state.Values
-		if store := wiring.State(o); store != nil {
-			if values, err = store.Read(ctx); err != nil {
-				return nil, err
-			}
+		streak = StreakOf(o, proof)
+		if !streak.ByRows() {
+			o = o.Remember(proof.Values)
 		}
-		streak, o = Load(o, values), wiring.Remember(o, values)
 	}
 	b := &Book{streak: streak, letters: spill.NewTable(len(Digest{})+1+4, len(Digest{})), shapes: map[string][][]byte{}}
 	if b.Omission, err = streak.Omission(); err != nil {
 		b.Close()
 		return nil, err
 	}
-	if b.Census, err = count(ctx, o, wiring.RecallNow, nil, b.add); err == nil && len(streak.Tables) > 0 {
+	if b.Census, err = count(ctx, o, database.DB.RecallNow, nil, b.add); err == nil && len(streak.Tables) > 0 {
 		err = b.trust(ctx, o)
 	}
 	if err != nil {
@@ -74,8 +65,8 @@ func Open(ctx context.Context, o wiring.Options, streak *Streak) (_ *Book, err e
 }
 
 // trust finds out for which tables the streak holds. It holds for none if dead letters have expired, or a topic is lost: their rows would look delivered.
-func (b *Book) trust(ctx context.Context, o wiring.Options) error {
-	expired, err := state.Expired(ctx, wiring.Letters(o))
+func (b *Book) trust(ctx context.Context, o database.DB) error {
+	expired, err := state.Expired(ctx, o.Letters)
 	if err != nil {
 		return err
 	}
@@ -86,7 +77,7 @@ func (b *Book) trust(ctx context.Context, o wiring.Options) error {
 	}
 	b.lost = without(gone, b.streak.Lost)
 	b.topics, b.unproven = without(used, gone), expired != b.streak.Expired || len(b.lost) > 0
-	if b.unproven || o.Database.Polls() {
+	if b.unproven || b.streak.ByRows() {
 		return nil
 	}
 	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
@@ -161,7 +152,7 @@ func (b *Book) Row(row *table.Row) (State, error) {
 	if row.Unsent {
 		return streamed, nil
 	}
-	return b.byLetters(name, &row.Event, streamed, row.Class == poll.ClassDelivered && b.streak.marked[name])
+	return b.byLetters(name, &row.Event, streamed, row.Class == table.ClassDelivered && b.streak.marked[name])
 }
 
 // Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -21,7 +21,7 @@ func letter(id, payload string, xid uint32, how state.Outcome) *state.Letter {
 	}
 }
 
-func rowOf(o wiring.Options, id, payload string, xid uint32) *table.Row {
+func rowOf(o database.DB, id, payload string, xid uint32) *table.Row {
 	row := &table.Row{XID: uint64(xid), TableOID: 1, Event: decode.Event{XID: xid}}
 	layout := decode.NewLayout(o.Table(o.Database.Outbox[0]), &row.Event)
 	for i, c := range layout.Columns {

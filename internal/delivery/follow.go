@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -26,7 +26,7 @@ const nextSQL = `(select x::text::bigint + age(x::xid) from pg_snapshot_xmax(pg_
 
 // Follow opens a range for each published table that has none, and forgets other tables. Call it after the slot exists and the publication was checked:
 // then the slot sends the rows of all transactions that begin from now on. Of an empty table, it sends all rows.
-func (s *Streak) Follow(ctx context.Context, o wiring.Options, published replication.Membership) error {
+func (s *Streak) Follow(ctx context.Context, o database.DB, published replication.Membership) error {
 	names := s.unfollowed(published)
 	if len(names) == 0 {
 		return nil

@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -34,9 +34,9 @@ const (
 // Guard keeps commands that publish past events from giving a key of a compacted topic an older value. It compares an event with the last record of
 // its key, and with the rows of that key, because compaction removes tombstones too. For other topics it reads nothing. It is not safe for concurrent use.
 type Guard struct {
-	Options wiring.Options
-	Book    *Book // if nil, the Guard opens one
-	Say     func(string)
+	DB   database.DB
+	Book *Book // if nil, the Guard opens one
+	Say  func(string)
 	// Before, if not nil, is called before the Guard reads a compacted topic.
 	Before func(context.Context) error
 	// Tail, if not nil, says that the bridge has published events in the state Waiting only in order, and none with a time before this.
@@ -72,10 +72,10 @@ type lastRecord struct {
 // topic describes a topic. A broker that cannot be read back compacts nothing.
 func (g *Guard) topic(ctx context.Context, name string) (t *guarded, err error) {
 	if g.topics == nil {
-		if g.reader, err = wiring.NewReader(ctx, g.Options, broker.Patience{Timeout: time.Minute}); err != nil {
+		if g.reader, err = g.DB.NewReader(ctx, broker.Patience{Timeout: time.Minute}); err != nil {
 			return nil, err
 		}
-		g.topics, g.namer = map[string]*guarded{}, NewNamer(g.Options)
+		g.topics, g.namer = map[string]*guarded{}, NewNamer(g.DB)
 	}
 	if t = g.topics[name]; t != nil {
 		return t, nil
@@ -83,7 +83,7 @@ func (g *Guard) topic(ctx context.Context, name string) (t *guarded, err error) 
 	t = &guarded{}
 	if g.reader != nil {
 		if t.Topic, err = g.reader.Describe(ctx, name); err != nil {
-			if class, _, _ := wiring.ClassifySink(err); class != sink.Fatal { // the sink reports a topic that is forbidden
+			if class, _, _ := g.DB.Classify(err); class != sink.Fatal { // the sink reports a topic that is forbidden
 				return nil, err
 			}
 		}
@@ -175,7 +175,7 @@ func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
 		}
 	}
 	if g.rows == nil {
-		if g.ends, err = g.reader.Ends(ctx, wiring.TopicPatterns(g.Options)); err != nil {
+		if g.ends, err = g.reader.Ends(ctx, g.DB.TopicPatterns()); err != nil {
 			return err
 		}
 		err := table.Retry(func() error { return g.readRows(ctx) })
@@ -189,7 +189,7 @@ func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
 		if g.namer.Ours(&s.Message) {
 			r.Names = g.names(&s.Message)
 		}
-		if at, ok := s.Position(cmp.Or(g.Options.Kafka.PositionHeader, event.HeaderPosition)); ok {
+		if at, ok := s.Position(cmp.Or(g.DB.Kafka.PositionHeader, event.HeaderPosition)); ok {
 			r.Cluster, r.Timeline, r.Commit, r.Index = digest([]byte(at.SystemID)), at.Timeline, at.CommitLSN, at.Index
 		}
 		g.ends[s.Place()] = max(g.ends[s.Place()], s.Offset+1)

@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -40,23 +39,23 @@ func oldestOf(key Digest) Digest { return digest(key[:], nil) }
 
 // readRows fills g.rows.
 func (g *Guard) readRows(ctx context.Context) (err error) {
-	o, book := g.Options, g.Book
+	o, book := g.DB, g.Book
 	if book == nil {
 		if book, err = Open(ctx, o, nil); err != nil {
 			return err
 		}
 		defer book.Close()
 	}
-	g.rows = &rowIndex{Table: newTable[ranked](), ownTimes: wiring.OwnTimes(o), updated: map[string]string{}}
+	g.rows = &rowIndex{Table: newTable[ranked](), ownTimes: o.OwnTimes(), updated: map[string]string{}}
 	g.rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
 		return e.SystemID != book.streak.SystemID || e.Timeline != book.streak.Timeline
 	})
-	snapshot, err := wiring.OpenTables(ctx, &o)
+	snapshot, err := o.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
-	queries, router, m, rank := book.Classify(wiring.Queries(o)), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
+	queries, router, m, rank := book.Classify(o.Queries()), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
 	g.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
 	updated, err := whyUpdated(ctx, snapshot, queries)
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/format"
 	"github.com/walferry/walferry/internal/schema"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -42,7 +42,7 @@ type Namer struct {
 }
 
 // NewNamer returns the Namer for the events of a database. It is not safe for concurrent use.
-func NewNamer(o wiring.Options) *Namer {
+func NewNamer(o database.DB) *Namer {
 	return &Namer{o.Database.Name, o.Database.Sources(), o.RouteConfig().Sources, map[string]ignored{}}
 }
 

@@ -8,18 +8,19 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
-func options(t testing.TB, outbox string) wiring.Options {
+func options(t testing.TB, outbox string) database.DB {
 	t.Helper()
 	cfg, err := config.Parse("test.yaml", []byte(`{kafka: {brokers: ["127.0.0.1:9092"]},
   databases: [{name: shop, dsn: "host=127.0.0.1", slot: s, publication: p, outbox: [{table: outbox, `+outbox+`}]}]}`), os.LookupEnv)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
+	return wiring.Open(wiring.New(cfg, cfg.Databases[0], zerolog.Nop()))
 }
 
 func TestIdentitiesDiffer(t *testing.T) {

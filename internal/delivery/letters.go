@@ -8,9 +8,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -25,9 +25,9 @@ type Opener struct {
 }
 
 // NewOpener returns the Opener for the dead letters of a database.
-func NewOpener(o wiring.Options) *Opener {
+func NewOpener(o database.DB) *Opener {
 	// A message with the former prefix was an event when it became a dead letter.
-	return &Opener{decode.NewDecoder(wiring.Decoding(o, true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys(), wiring.Memory(o)}
+	return &Opener{decode.NewDecoder(o.Decoding(true)), route.New(o.RouteConfig()), o.Database.Sources(), o.Database.ParksKeys(), o.Memory()}
 }
 
 // Where returns l.Where, or the present name of a table that was renamed since.
@@ -96,22 +96,22 @@ type Census struct {
 
 // Count reads the dead letters of a database. A letter parks the later events of its key. If passed is true for it, it parks all: after a crash,
 // earlier events may be redelivered, and must not be queued after later ones. passed may be nil.
-func Count(ctx context.Context, o wiring.Options, passed func(*state.Letter) bool) (Census, error) {
-	return count(ctx, o, wiring.Recall, passed, func(*Opener, *state.Letter) error { return nil })
+func Count(ctx context.Context, o database.DB, passed func(*state.Letter) bool) (Census, error) {
+	return count(ctx, o, database.DB.Recall, passed, func(*Opener, *state.Letter) error { return nil })
 }
 
 // count is Count, and calls each for every letter, open or closed. If there is one, recall adds to o what is known of earlier sources.
-func count(ctx context.Context, o wiring.Options, recall func(context.Context, wiring.Options) (wiring.Options, error),
+func count(ctx context.Context, o database.DB, recall func(database.DB, context.Context) (database.DB, error),
 	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
 ) (Census, error) {
-	c, letters := Census{Keys: ParkedKeys{}}, wiring.Letters(o)
+	c, letters := Census{Keys: ParkedKeys{}}, o.Letters
 	if letters == nil {
 		return c, nil
 	}
 	var opener *Opener
 	err := letters.Scan(ctx, func(l *state.Letter) error {
 		if opener == nil {
-			recalled, err := recall(ctx, o)
+			recalled, err := recall(o, ctx)
 			if err != nil {
 				return err
 			}

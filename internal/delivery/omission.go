@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 const omissionKey = "/left-out/1"
@@ -90,7 +90,7 @@ func (m *Omission) seal() {
 }
 
 // Values returns what is to be stored. Without rows, it removes an earlier Omission.
-func (m *Omission) Values(o wiring.Options) state.Values {
+func (m *Omission) Values(o database.DB) state.Values {
 	var value []byte
 	m.seal()
 	if m.Rows > 0 {
@@ -145,12 +145,12 @@ func (m *Omission) CheckSettled() error {
 }
 
 // SettleOmission records a person's word that the rows that a backfill has left out may be deleted.
-func (s *Streak) SettleOmission(ctx context.Context, o wiring.Options) error {
+func (s *Streak) SettleOmission(ctx context.Context, o database.DB) error {
 	m, err := s.Omission()
 	if m == nil || m.Settled {
 		return err
 	}
 	m.Settled = true
 	key := o.CheckpointKey() + omissionKey
-	return state.Put(ctx, wiring.State(o), key, m.Values(o)[key])
+	return state.Put(ctx, o.Store, key, m.Values(o)[key])
 }

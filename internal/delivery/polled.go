@@ -3,45 +3,49 @@ package delivery
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5"
-
-	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // With polling no Streak is stored: the progress and the row say whether it is delivered. Commands make one of that, so that a Settlement can
 // add its exceptions.
 
-// Polled returns the Streak of a database whose tables are described, and whose record has passed poll.Database.Check.
-func Polled(d *poll.Database, r *poll.Record, values state.Values) *Streak {
-	s := &Streak{key: d.Key, values: values, classes: map[string]string{}, marked: map[string]bool{}, record: record{Version: version, Tables: map[string]*streamed{}}}
-	for i := range d.Tables {
-		t := &d.Tables[i]
-		s.ID, s.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
-		s.marked[t.Name()] = t.Progress.Marks()
-		s.classes[t.Name()], s.Tables[t.Name()] = t.Class(r.Progress[t.Name()]), &streamed{OID: t.OID, XIDs: ranges{0}}
+// StreakOf returns the Streak that a source's proof amounts to.
+func StreakOf(db database.DB, p source.Proof) *Streak {
+	key := db.CheckpointKey()
+	switch {
+	case p.Rows == nil:
+		return Load(db, p.Values)
+	case p.Rows.Problem != nil:
+		return &Streak{key: key, classes: map[string]string{}, changed: true}
 	}
-	settled := s.apply(values[d.Key+settledKey])
+	s := &Streak{key: key, values: p.Values, classes: map[string]string{}, marked: map[string]bool{}, record: record{Version: version, Tables: map[string]*streamed{}}}
+	s.ID, s.SystemID = p.Rows.ID, p.Rows.SystemID
+	for name, t := range p.Rows.Tables {
+		s.marked[name], s.classes[name], s.Tables[name] = t.Marks, t.Class, &streamed{OID: t.OID, XIDs: ranges{0}}
+	}
+	settled := s.apply(p.Values[key+settledKey])
 	for _, t := range s.Tables {
 		// A table that the Settlement lacks may have had another name then.
-		if t.Checked == 0 && (r.Doubt != "" || settled.owesOthers(s.Tables)) {
+		if t.Checked == 0 && (p.Rows.Doubted || settled.owesOthers(s.Tables)) {
 			t.XIDs = nil
 		}
 	}
 	return s
 }
 
-// LoadPolled is Polled for a caller that has read nothing. After an error the Streak proves nothing.
-func LoadPolled(ctx context.Context, o wiring.Options, conn *pgx.Conn) (*Streak, error) {
-	d := wiring.Polling(o)
-	r, values, err := d.Look(ctx, conn)
-	if err != nil {
-		return &Streak{key: d.Key, classes: map[string]string{}, changed: true}, err
+// ReadStreak asks the source for its proof, and fails if that is not about the database's present tables.
+func ReadStreak(ctx context.Context, db database.DB) (*Streak, error) {
+	p, err := db.Source().Proof(ctx)
+	if err == nil && p.Rows != nil {
+		err = p.Rows.Problem
 	}
-	return Polled(d, &r, values), nil
+	return StreakOf(db, p), err
 }
+
+// ByRows reports whether each row shows if it is delivered, so that no ranges of transactions are stored.
+func (s *Streak) ByRows() bool { return s.classes != nil }
 
 // Class returns the value of table.Query.Class for schema.table, or "" unless it is polled.
 func (b *Book) Class(table string) string { return b.streak.classes[table] }
@@ -55,22 +59,22 @@ func (b *Book) Classify(queries []table.Query) []table.Query {
 }
 
 // ByClass returns the state that a polled row has unless it is a dead letter.
-func (b *Book) ByClass(table string, class byte, xid uint64) State {
-	switch t := b.streak.Tables[table]; {
-	case class == poll.ClassPending:
+func (b *Book) ByClass(name string, class byte, xid uint64) State {
+	switch t := b.streak.Tables[name]; {
+	case class == table.ClassPending:
 		return Waiting
-	case class == poll.ClassHeld:
+	case class == table.ClassHeld:
 		return HeldBack
-	case class == poll.ClassEarlier, class == poll.ClassOther:
+	case class == table.ClassEarlier, class == table.ClassOther:
 		return LeftOut
 	case t == nil, b.unproven, !t.XIDs.has(xid):
-	case class == poll.ClassDelivered, class == poll.ClassSkipped && xid < t.Checked:
+	case class == table.ClassDelivered, class == table.ClassSkipped && xid < t.Checked:
 		return Delivered
 	}
 	return Unknown
 }
 
-// Doubts reports whether ByClass may return Unknown for a row of poll.ClassDelivered.
+// Doubts reports whether ByClass may return Unknown for a row of table.ClassDelivered.
 func (b *Book) Doubts(table string) bool { return b.unproven || !b.streak.Tables[table].whole() }
 
 // Unproven reports whether no row of a polled table is known to be delivered until a command has settled it.

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Settlement is the finding of a command that has looked at every row of some tables: all are accounted for, except those that it lists.
@@ -27,7 +27,7 @@ type Settlement struct {
 const maxRanges = 4096
 
 // NewSettlement returns the Settlement for the rows that a snapshot sees of o's tables.
-func NewSettlement(o wiring.Options, snapshot string, expired int64) *Settlement {
+func NewSettlement(o database.DB, snapshot string, expired int64) *Settlement {
 	s := &Settlement{Version: version, Checked: oldest(snapshot), Expired: expired, Owed: map[string]ranges{}}
 	for _, t := range o.Database.Outbox {
 		s.Owed[t.Table] = nil
@@ -45,8 +45,8 @@ func (s *Settlement) Owe(table string, xid uint64) {
 }
 
 // Save stores the Settlement. streak is the one that the command has judged by.
-func (s *Settlement) Save(ctx context.Context, o wiring.Options, streak *Streak) error {
-	store := wiring.State(o)
+func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) error {
+	store := o.Store
 	if store == nil {
 		return state.ErrNone
 	}
@@ -102,9 +102,9 @@ func (r *record) settle(s *Settlement) {
 }
 
 // HowToSettle says what a person can do about rows whose state is Unknown.
-func HowToSettle(o wiring.Options) string {
+func HowToSettle(o database.DB) string {
 	const assume = "`walferry settle --assume-delivered`"
-	if _, ok := wiring.Broker(o).(broker.Readable); !ok {
+	if _, ok := o.Broker.(broker.Readable); !ok {
 		return "`walferry replay --from-table --in-place` publishes all rows again; after that, or if their readers have them, " + assume + " settles them"
 	}
 	return "`walferry reconcile --repair` settles them: it finds their records, or publishes them. If their records have expired, " + assume + " does"

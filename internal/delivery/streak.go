@@ -12,9 +12,9 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // The keys end with the version of their format, so that a later format leaves these values to the versions that can read them.
@@ -75,7 +75,7 @@ type Streak struct {
 }
 
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
-func Load(o wiring.Options, values state.Values) *Streak {
+func Load(o database.DB, values state.Values) *Streak {
 	s := &Streak{key: o.CheckpointKey(), values: maps.Clone(values), publication: o.Database.Publication}
 	s.index, s.omission = checkpoint.Index(values, s.key), values[s.key+omissionKey]
 	if stored := values[s.key+streakKey]; json.Unmarshal(stored, &s.record) != nil || !s.valid() {
@@ -84,7 +84,7 @@ func Load(o wiring.Options, values state.Values) *Streak {
 	s.apply(values[s.key+settledKey])
 	s.parts = loadParts(values[s.key+partsKey], s.SystemID)
 	place := ""
-	if letters := wiring.Letters(o); letters != nil {
+	if letters := o.Letters; letters != nil {
 		place = letters.Place()
 	}
 	switch c, err := checkpoint.Parse(values[s.key]); {
@@ -110,7 +110,7 @@ func (r *record) valid() bool {
 
 // Resume is Load for the next writer of the checkpoint. It keeps only what holds on this server: after a promotion or a restore, transaction IDs
 // are used again.
-func Resume(o wiring.Options, values state.Values, server checkpoint.ServerState) *Streak {
+func Resume(o database.DB, values state.Values, server checkpoint.ServerState) *Streak {
 	s := Load(o, values)
 	s.SystemID, s.Timeline = server.SystemID, server.Timelines.Current()
 	s.parts = loadParts(values[s.key+partsKey], s.SystemID)

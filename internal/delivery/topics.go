@@ -11,8 +11,8 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // An acknowledgement proves delivery only while the topic that gave it exists. The identities of those topics are stored in two places: in the
@@ -28,8 +28,8 @@ func topicNote(key string, t broker.Identity) (string, []byte) {
 
 // Noting returns cfg for a sink that notes each topic before it sends an event there. Use it if the sink's events count as delivered, and its ends
 // are not stored together with that fact.
-func Noting(o wiring.Options, cfg broker.Config) broker.Config {
-	store := wiring.State(o)
+func Noting(o database.DB, cfg broker.Config) broker.Config {
+	store := o.Store
 	if store == nil {
 		return cfg
 	}
@@ -56,7 +56,7 @@ func Noting(o wiring.Options, cfg broker.Config) broker.Config {
 
 // NotingIfPossible is Noting for a command that must also publish without the right to write to the store. It tells failed of the first note that
 // cannot be written, and then tries no other.
-func NotingIfPossible(o wiring.Options, cfg broker.Config, failed func(error)) broker.Config {
+func NotingIfPossible(o database.DB, cfg broker.Config, failed func(error)) broker.Config {
 	note := Noting(o, cfg).Using
 	cfg.Using = func(ctx context.Context, t broker.Identity) error {
 		if note == nil {
@@ -91,8 +91,8 @@ func notedTopics(key string, values state.Values) (topics []broker.Identity) {
 }
 
 // usedTopics returns the topics that have acknowledged events according to values. It returns none if the broker cannot be asked about them.
-func usedTopics(o wiring.Options, values state.Values) []broker.Identity {
-	b, ok := wiring.Broker(o).(broker.Readable)
+func usedTopics(o database.DB, values state.Values) []broker.Identity {
+	b, ok := o.Broker.(broker.Readable)
 	if !ok {
 		return nil
 	}
@@ -107,11 +107,11 @@ func usedTopics(o wiring.Options, values state.Values) []broker.Identity {
 }
 
 // missing returns the topics that the broker does not show. Those of which it does not tell are Hidden.
-func missing(ctx context.Context, o wiring.Options, topics []broker.Identity) (gone []broker.Identity, _ error) {
+func missing(ctx context.Context, o database.DB, topics []broker.Identity) (gone []broker.Identity, _ error) {
 	if len(topics) == 0 {
 		return nil, nil
 	}
-	reader, err := wiring.NewReader(ctx, o, broker.Patience{Timeout: time.Minute})
+	reader, err := o.NewReader(ctx, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
 		return nil, err
 	}
@@ -139,8 +139,8 @@ func without(topics, others []broker.Identity) []broker.Identity {
 }
 
 // LostTopics returns the value for Settlement.Lost. Call it before the Settlement's snapshot is taken: these topics then have no row that it does not see.
-func LostTopics(ctx context.Context, o wiring.Options) ([]broker.Identity, error) {
-	store := wiring.State(o)
+func LostTopics(ctx context.Context, o database.DB) ([]broker.Identity, error) {
+	store := o.Store
 	if store == nil {
 		return nil, nil
 	}
@@ -152,7 +152,7 @@ func LostTopics(ctx context.Context, o wiring.Options) ([]broker.Identity, error
 }
 
 // DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor settled.
-func DeletedTopics(ctx context.Context, o wiring.Options, values state.Values) ([]broker.Identity, error) {
+func DeletedTopics(ctx context.Context, o database.DB, values state.Values) ([]broker.Identity, error) {
 	var (
 		r record
 		s Settlement
@@ -176,7 +176,7 @@ func (b *Book) WhyLost() string {
 
 // HandOver passes on what b knows of topics to o, which continues with another checkpoint. s must owe each row that b does not prove. HandOver
 // completes s, and returns the values to store for o.
-func (b *Book) HandOver(o wiring.Options, s *Settlement) state.Values {
+func (b *Book) HandOver(o database.DB, s *Settlement) state.Values {
 	s.Lost = slices.Concat(b.streak.Lost, b.lost)
 	values := state.Values{}
 	for _, t := range b.topics {

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -47,7 +47,7 @@ func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
 
 // LockApart is Lock on a new connection, which the caller closes and uses for nothing else. A pooler keeps a lock only for a transaction, so with
 // polling one stays open.
-func LockApart(ctx context.Context, o wiring.Options) (*pgx.Conn, error) {
+func LockApart(ctx context.Context, o database.DB) (*pgx.Conn, error) {
 	conn, err := o.ConnectSQL(ctx)
 	if err != nil {
 		return nil, err

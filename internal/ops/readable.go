@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -32,7 +32,7 @@ const doubtSQL = `/* walferry:doubt */ select exists(select from pg_catalog.pg_r
 //
 // The catalog cannot tell: ALTER PUBLICATION renews xmin, and a new slot takes its catalog_xmin from other slots. Reading the slot itself would make
 // it count as read.
-func CheckSlotAge(ctx context.Context, o wiring.Options, patient bool) error {
+func CheckSlotAge(ctx context.Context, o database.DB, patient bool) error {
 	cfg, err := o.ConnConfig()
 	if err != nil {
 		return err

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/ops/shape"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -29,7 +29,7 @@ const exposedSQL = `/* walferry:exposed */ select n::int - 1, string_agg(quote_i
 
 // InspectTables returns what `walferry init` and `walferry doctor` both warn of: outbox tables that are open to the web, lack a column that only
 // some commands need, or have one that the configuration does not follow. Resolve the patterns of o first.
-func InspectTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found finding.List, err error) {
+func InspectTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.List, err error) {
 	_, tables := o.Tables()
 	var schemas, names, times, orders []string
 	for i, t := range tables {
@@ -70,7 +70,7 @@ func InspectTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found
 const countingTime = 5 * time.Second
 
 // reviewTables is shape.Table.Review for each outbox table.
-func reviewTables(ctx context.Context, o wiring.Options, conn *pgx.Conn) (found finding.List, err error) {
+func reviewTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.List, err error) {
 	_, published := o.Tables()
 	tables, err := shape.Read(ctx, conn, published...)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -26,7 +26,7 @@ import (
 
 // Options say how a command publishes.
 type Options struct {
-	wiring.Options
+	database.DB
 	// Rules are those of the Publisher. Without LeftOut, the Command makes dead letters of rows, for which it needs Server.
 	Rules
 	Server replication.Server
@@ -74,7 +74,7 @@ func Start(ctx context.Context, o Options) (*Command, error) {
 	_, _ = rand.Read(run[:]) // crypto/rand.Read never fails
 	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>2) << 32}}
 	o.Save = c.save
-	c.Publisher = New(o.Options, out, o.Rules)
+	c.Publisher = New(o.DB, out, o.Rules)
 	out.traced = c.Traced
 	return c, nil
 }
@@ -163,13 +163,13 @@ const LettersKey = "/letters/1"
 
 // Finish waits until everything is acknowledged.
 func (c *Command) Finish(ctx context.Context) error {
-	o := c.out.Options.Options
+	o := c.out.Options.DB
 	err := c.out.Settle(ctx)
 	if err == nil && c.Guard != nil {
 		err = c.Guard.Restore(ctx)
 	}
 	if err == nil && c.out.letters != nil && o.Database.ParksKeys() {
-		err = state.Put(ctx, wiring.State(o), o.CheckpointKey()+LettersKey, fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
+		err = state.Put(ctx, o.Store, o.CheckpointKey()+LettersKey, fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }

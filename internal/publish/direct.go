@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -55,7 +54,7 @@ func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error
 
 func (d *direct) SendLetter(ctx context.Context, l *state.Letter, at time.Time) error {
 	if d.letters == nil {
-		d.letters = wiring.Letters(d.Options.Options).Writer()
+		d.letters = d.Letters.Writer()
 	}
 	return d.track(ctx, l.Position, func(done func(error)) error { return d.letters.Add(ctx, d.sink, l, at, done) })
 }

@@ -5,16 +5,16 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
 // KindOf returns what is wrong with the event that err is about. It is "" if the event itself is not at fault: a missing topic, right or column
 // must not turn every event into a dead letter.
-func KindOf(err error) route.Kind {
+func KindOf(db *database.DB, err error) route.Kind {
 	contract, broken := errors.AsType[*decode.ContractError](err)
 	row, fromTable := errors.AsType[*table.RowError](err)
 	poison, rejected := errors.AsType[*route.PoisonError](err)
@@ -28,7 +28,7 @@ func KindOf(err error) route.Kind {
 	case rejected:
 		return poison.Kind
 	}
-	if class, _, _ := wiring.ClassifySink(err); class == sink.Poison {
+	if class, _, _ := db.Classify(err); class == sink.Poison {
 		return route.Refused
 	}
 	return ""

@@ -8,10 +8,10 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -58,16 +58,17 @@ type Publisher struct {
 	opener  *delivery.Opener
 	halting delivery.ParkedKeys // keys of events that were left out, and that the bridge halts before; it sends the later ones in order
 	message route.Message
-	options *wiring.Options // until the first event, whose context says whether there is a tracer
-	tracer  *tracer         // nil if traces are off
+	db      *database.DB
+	begun   bool    // an event has come, whose context says whether there is a tracer
+	tracer  *tracer // nil if traces are off
 }
 
 // New returns a Publisher for the events of a database.
-func New(o wiring.Options, out Output, rules Rules) *Publisher {
+func New(o database.DB, out Output, rules Rules) *Publisher {
 	if rules.Parked == nil {
 		rules.Parked = delivery.ParkedKeys{}
 	}
-	return &Publisher{Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), options: &o}
+	return &Publisher{Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), db: &o}
 }
 
 // Item is an event on its way to a Publisher.
@@ -148,7 +149,7 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 
 // reject handles an event that was not sent because of cause.
 func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery.State, error) {
-	ev, kind, s := it.Event, KindOf(cause), delivery.DeadLetter
+	ev, kind, s := it.Event, KindOf(p.db, cause), delivery.DeadLetter
 	if kind == state.KindParked {
 		s = delivery.Parked
 	}
@@ -175,7 +176,7 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 
 func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delivery.State, error) {
 	err := p.LeftOut(ctx, it.Event, cause)
-	switch KindOf(cause) {
+	switch KindOf(p.db, cause) {
 	case state.KindParked:
 		return delivery.Parked, err
 	case KindUndecided:
@@ -183,7 +184,7 @@ func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delive
 	}
 	if it.Known == delivery.Waiting { // the bridge will park its key, or halt
 		p.hold(it.Event)
-		if p.Guard != nil && !Diverts(p.sources[it.Event.Source], KindOf(cause)) {
+		if p.Guard != nil && !Diverts(p.sources[it.Event.Source], KindOf(p.db, cause)) {
 			p.halting.Add(delivery.KeyOf(p.router, it.Event), delivery.Since{})
 		}
 	}

@@ -11,9 +11,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/tracing"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -28,15 +28,16 @@ type Spans struct {
 // tracer is what a Publisher needs for spans. While an event is sampled, it stands between the Output and its sink.
 type tracer struct {
 	sink.Sink
-	spans            *tracing.Tracer
-	system, database string
-	headers          *route.Router // gives an event the headers that the sink will, and asks no server
-	bare             decode.Event
-	message          route.Message
-	span             *tracing.Span // of the current event, until a sink has taken it
+	spans   *tracing.Tracer
+	system  string
+	db      *database.DB
+	headers *route.Router // gives an event the headers that the sink will, and asks no server
+	bare    decode.Event
+	message route.Message
+	span    *tracing.Span // of the current event, until a sink has taken it
 }
 
-func newTracer(t *tracing.Tracer, o wiring.Options) *tracer {
+func newTracer(t *tracing.Tracer, o database.DB) *tracer {
 	t.LogTo(o.Log)
 	o.Offline, o.Log = true, zerolog.Nop()
 	cfg := o.RouteConfig()
@@ -44,16 +45,16 @@ func newTracer(t *tracing.Tracer, o wiring.Options) *tracer {
 	for i, source := range cfg.Sources { // an event whose topic is wrong has a trace too
 		cfg.Sources[i] = route.Source{Topic: route.MustTemplate("any"), Steps: source.Steps}
 	}
-	return &tracer{spans: t, system: config.SinkKey(o.Sink), database: o.Database.Name, headers: route.New(cfg)}
+	return &tracer{spans: t, system: config.SinkKey(o.Sink), db: &o, headers: route.New(cfg)}
 }
 
 // trace starts the spans of an event, and reports whether it has any.
 func (p *Publisher) trace(ctx context.Context, it *Item) bool {
-	if p.options != nil {
+	if !p.begun {
 		if t := tracing.From(ctx); t != nil && !p.Spans.None {
-			p.tracer = newTracer(t, *p.options)
+			p.tracer = newTracer(t, *p.db)
 		}
-		p.options = nil
+		p.begun = true
 	}
 	t, ev := p.tracer, it.Event
 	if t == nil || it.Broken != nil || !t.maySample(ev) {
@@ -62,7 +63,7 @@ func (p *Publisher) trace(ctx context.Context, it *Item) bool {
 	t.bare, t.message.Headers = *ev, t.message.Headers[:0]
 	t.bare.Payload, t.bare.Omitted, t.bare.PayloadOmitted = nil, 0, 0
 	_ = t.headers.Fill(ctx, &t.message, &t.bare) // the sink will report the error, and the headers up to it count
-	e := tracing.Event{System: t.system, Database: t.database, ID: ev.ID, Position: ev.Position}
+	e := tracing.Event{System: t.system, Database: t.db.Database.Name, ID: ev.ID, Position: ev.Position}
 	if topic, err := p.router.Topic(ev); err == nil {
 		e.Topic = p.Spans.TopicPrefix + topic
 	}
@@ -109,7 +110,7 @@ func (p *Publisher) Traced(s sink.Sink) sink.Sink {
 func (t *tracer) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
 	span := t.span
 	err := t.Sink.Publish(ctx, ev, at, func(err error) {
-		span.End(failure(err))
+		span.End(t.failure(err))
 		done(err)
 	})
 	if err == nil {
@@ -121,15 +122,15 @@ func (t *tracer) Publish(ctx context.Context, ev *decode.Event, at time.Time, do
 // unsent ends the span of the current event, if no sink has taken it. A superseded event has none.
 func (t *tracer) unsent(s delivery.State, err error) {
 	if t.span != nil && (err != nil || s != delivery.Superseded) {
-		t.span.End(failure(err))
+		t.span.End(t.failure(err))
 	}
 	t.span = nil
 }
 
 // failure names the kind of err. Its text stays out of spans, because a broker may repeat values in it.
-func failure(err error) string {
+func (t *tracer) failure(err error) string {
 	if err == nil {
 		return ""
 	}
-	return cmp.Or(string(KindOf(err)), "not_acknowledged")
+	return cmp.Or(string(KindOf(t.db, err)), "not_acknowledged")
 }

@@ -62,9 +62,9 @@ func tracedRows(tb testing.TB, ratio, options, form string) (next func()) {
 	cfg, err := config.Parse("walferry.yaml", fmt.Appendf(nil,
 		"databases: [{name: a, dsn: host=a, slot: a, publication: a, outbox: [{table: outbox, %s}]}]\nkafka: {brokers: 'a:1'}", options), os.LookupEnv)
 	must(err)
-	o := wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
+	o := wiring.Open(wiring.New(cfg, cfg.Databases[0], zerolog.Nop()))
 	open := func(context.Context) (sink.Sink, error) { return &routing{router: route.New(o.RouteConfig())}, nil }
-	out, err := Start(ctx, Options{Options: o, Open: open})
+	out, err := Start(ctx, Options{DB: o, Open: open})
 	must(err)
 
 	relation := pgoutput.Relation{ID: 1, Namespace: "public", Name: "outbox"}

@@ -1,4 +1,5 @@
-// Package source says what commands may ask of the place that a bridge gets its events from. wiring.Source chooses it.
+// Package source says what commands may ask of the place that a bridge gets its events from. Each kind of source is a subpackage, and wiring
+// chooses among them.
 package source
 
 import (
@@ -7,12 +8,27 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
 // Source tells how far the bridge has come through the rows of a database.
 type Source interface {
+	Owner
+	// ReadServer reads the server's identity and settings, and fails unless they allow the source.
+	ReadServer(ctx context.Context, conn *pgx.Conn) (replication.Server, error)
+	// Passed returns a checkpoint that covers the events which the stored values prove to be passed, or nil if the source was never set up.
+	// A source whose events have no LSN returns the zero one, which covers none.
+	Passed(values state.Values) (*checkpoint.Checkpoint, error)
+	// Writer returns the identifier with which the source acquires its store, according to the stored values.
+	Writer(values state.Values) string
+	// Target returns what a guard.Watcher needs to tell whether events move.
+	Target() guard.Target
+	// Proof reads the evidence of which rows are delivered.
+	Proof(ctx context.Context) (Proof, error)
 	// Await waits until each transaction that was visible at a moment is delivered, or has become dead letters. It fails after w.Timeout.
 	Await(ctx context.Context, conn *pgx.Conn, m Moment, w Wait) error
 	// Verify fails if the source may have passed events without the bridge. Otherwise it returns the present moment, and the stored values
@@ -20,9 +36,19 @@ type Source interface {
 	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
 	// Hold says who holds the source, so that no other bridge can publish. It returns the zero Hold if nobody does.
 	Hold(ctx context.Context, conn *pgx.Conn) (Hold, error)
+}
+
+// Owner is the part of a Source that recognizes its stored values.
+type Owner interface {
 	// Owns reports whether the stored values prove that this source has written them. It fails with a *ForeignError if a source of its kind
 	// has written them for another database. Read values first.
 	Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (bool, error)
+}
+
+// Traits are the differences between sources that decide how Postgres is used.
+type Traits struct {
+	Pooled      bool // connections may pass a pooler in transaction mode
+	ReadsTables bool // events are the present rows of the tables, and not changes in the WAL
 }
 
 // ForeignError says why stored values are not those of a source. The reason calls them "they".

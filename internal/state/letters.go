@@ -104,3 +104,6 @@ func Expired(ctx context.Context, letters Letters) (int64, error) {
 	}
 	return 0, nil
 }
+
+// NoTopic is the Place of Kafka's dead letters if kafka.dead_letter_topic is empty.
+const NoTopic = "topic "

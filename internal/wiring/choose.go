@@ -1,10 +1,7 @@
 package wiring
 
 import (
-	"context"
 	"errors"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
@@ -12,21 +9,15 @@ import (
 	natsbroker "github.com/walferry/walferry/internal/broker/nats"
 	"github.com/walferry/walferry/internal/broker/rabbitmq"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 	natsstate "github.com/walferry/walferry/internal/state/nats"
 	pgstate "github.com/walferry/walferry/internal/state/postgres"
-	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
 
-// This file is the only place that chooses a broker, a store and a source by the configuration. These are functions, because a method of
-// Options would be public through bridge.Options.
-
-// Broker returns where events go.
-func Broker(o Options) broker.Broker {
+// broker returns where events go.
+func (o Options) broker() broker.Broker {
 	if o.Sink.File != "" {
 		return filebroker.Broker{Path: o.Sink.File}
 	}
@@ -39,8 +30,8 @@ func Broker(o Options) broker.Broker {
 	return o.kafka()
 }
 
-// State returns where checkpoints are kept, or nil if there are none.
-func State(o Options) state.Store {
+// store returns where checkpoints are kept, or nil if there are none.
+func (o Options) store() state.Store {
 	if o.State.Store == config.StorePostgres {
 		return o.postgresState()
 	}
@@ -53,10 +44,10 @@ func State(o Options) state.Store {
 	return o.kafkaState()
 }
 
-// Letters returns where dead letters are kept, or nil if there is no such place. Kafka keeps them when checkpoints are turned off.
-func Letters(o Options) state.Letters {
+// letters returns where dead letters are kept, or nil if there is no such place. Kafka keeps them when checkpoints are turned off.
+func (o Options) letters() state.Letters {
 	if o.State.Store == config.StorePostgres {
-		return pgstate.Letters{Store: o.postgresState(), Broker: Broker(o), Database: o.Database.Name}
+		return pgstate.Letters{Store: o.postgresState(), Broker: o.broker(), Database: o.Database.Name}
 	}
 	if o.Sink.File != "" {
 		return nil
@@ -65,30 +56,6 @@ func Letters(o Options) state.Letters {
 		return natsstate.Letters{Store: natsstate.Store{Broker: o.nats()}, Database: o.Database.Name}
 	}
 	return kafkastate.Letters{Store: o.kafkaState(), Topic: o.Kafka.DeadLetterTopic, Database: o.Database.Name, Slot: o.Database.StateName()}
-}
-
-// Source returns where the bridge gets its events.
-func Source(o Options) source.Source {
-	if o.Database.Polls() {
-		return Polling(o)
-	}
-	return o.slot()
-}
-
-// ReadServer reads the server's identity and settings, and fails unless they allow the source.
-func ReadServer(ctx context.Context, o Options, conn *pgx.Conn) (replication.Server, error) {
-	if o.Database.Polls() {
-		return poll.ReadServer(ctx, conn)
-	}
-	return replication.ReadServer(ctx, conn)
-}
-
-// NewReader returns a reader of the broker's topics, or nil if the broker cannot be read back.
-func NewReader(ctx context.Context, o Options, p broker.Patience) (broker.Reader, error) {
-	if b, ok := Broker(o).(broker.Readable); ok {
-		return b.NewReader(ctx, p)
-	}
-	return nil, nil
 }
 
 // The following functions ask all brokers about an error. Each knows only its own errors.

@@ -6,7 +6,7 @@ import (
 )
 
 func (o Options) nats() natsbroker.Broker {
-	b := natsbroker.Broker{NATS: o.Sink.NATS, Database: o.CheckpointKey(), Topics: UsedTopics(o), MaxRecords: o.Limits().Records, Log: o.Log, Dial: o.Dial}
+	b := natsbroker.Broker{NATS: o.Sink.NATS, Database: o.CheckpointKey(), Topics: o.settings().UsedTopics(), MaxRecords: o.Limits().Records, Log: o.Log, Dial: o.Dial}
 	routes := o.RouteConfig().Sources
 	for i, r := range o.Database.Sources() {
 		if r.Format == config.CloudEventsBinary || r.Format == config.CloudEventsStructured {

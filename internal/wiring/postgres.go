@@ -3,7 +3,7 @@ package wiring
 import pgstate "github.com/walferry/walferry/internal/state/postgres"
 
 func (o Options) postgresState() pgstate.Store {
-	s := pgstate.Store{Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.Database.Polls()}
+	s := pgstate.Store{Config: o.ConnConfig, Admin: o.Admin, Key: o.CheckpointKey(), Log: o.Log, Pooled: o.settings().Pooled}
 	if o.Sink.File != "" {
 		s.CopyPath = o.Sink.File + ".checkpoint"
 	}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker/kafka/consumers"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
 	kafkastate "github.com/walferry/walferry/internal/state/kafka"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Letter describes a dead letter, without its key and payload.
@@ -23,8 +23,8 @@ type Letter struct {
 
 // List visits the open dead letters of the bridge, and those of consumers, in a topic. A missing topic is an error, except for
 // kafka.dead_letter_topic: the bridge creates that for its first dead letter. If the bridge keeps its dead letters elsewhere, List visits only those.
-func List(ctx context.Context, o wiring.Options, topic string, visit func(Letter) error) error {
-	letters := wiring.Letters(o)
+func List(ctx context.Context, o database.DB, topic string, visit func(Letter) error) error {
+	letters := o.Letters
 	if shared, ok := letters.(kafkastate.Letters); ok {
 		c, err := cluster(o)
 		if err == nil {

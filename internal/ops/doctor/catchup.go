@@ -7,7 +7,7 @@ import (
 
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source/catchup"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -17,7 +17,7 @@ func (p *postgres) checkCatchUp(ctx context.Context) error {
 		return nil
 	}
 	const name = "catch-up"
-	settings := wiring.CatchUp(p.wiring)
+	settings := wal.CatchUpConfig(p.wiring.Settings)
 	found, err := settings.Check(ctx, &p.server)
 	need := 4*len(p.Config.Databases) + settings.Connections() // on top of what checkServer counts
 	if (err == nil || errors.Is(err, catchup.ErrConnections)) && p.settings.connections >= 0 && p.settings.connections < need {

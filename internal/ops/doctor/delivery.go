@@ -20,7 +20,7 @@ import (
 // checkDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree with the source.
 // held says that a bridge holds the source. halt is the name under which a halt is reported.
 func (p *postgres) checkDelivery(ctx context.Context, held bool, halt string) error {
-	poison, err := bridge.ReadPoison(ctx, p.wiring)
+	poison, err := bridge.ReadPoison(ctx, wiring.OptionsOf(p.wiring.Settings))
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (p *postgres) checkDelivery(ctx context.Context, held bool, halt string) er
 	}
 	if keys := poison.Unreadable; len(keys) > 0 {
 		p.add(Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
-			"find out who wrote them to "+wiring.State(p.wiring).Place()+"; walferry does not delete them")
+			"find out who wrote them to "+p.wiring.Store.Place()+"; walferry does not delete them")
 	}
 	p.checkBook(ctx)
 	return p.checkIDs(ctx)
@@ -106,7 +106,7 @@ func (p *postgres) checkIDs(ctx context.Context) error {
 		}
 		return nil
 	})
-	if len(counted) > 0 && wiring.SharesIDs(p.wiring) {
+	if len(counted) > 0 && p.wiring.SharesIDs() {
 		p.add(Note, "ids", "other tables may use the ids of "+some(counted),
 			"if they share a topic, a consumer that skips known ids drops events; walferry tells them apart by their content",
 			"use UUIDs, or give each table a topic of its own")

@@ -78,7 +78,7 @@ func Run(ctx context.Context, o Options) []Check {
 	all.take(k.List)
 	checks := all.checks
 	for _, db := range o.Databases {
-		p := &postgres{Options: o, wiring: wiring.New(o.Config, db, zerolog.Nop()), broker: k, report: report{on: "database " + db.Name}}
+		p := &postgres{Options: o, wiring: wiring.Open(wiring.New(o.Config, db, zerolog.Nop())), broker: k, report: report{on: "database " + db.Name}}
 		p.run(ctx)
 		p.checkSchemas(ctx)
 		p.checkPause(ctx)
@@ -103,13 +103,13 @@ func Run(ctx context.Context, o Options) []Check {
 
 // checkBroker lets the broker, which all databases share, check itself.
 func (o *Options) checkBroker(ctx context.Context) finding.Broker {
-	b, ok := wiring.Broker(wiring.New(o.Config, o.Databases[0], zerolog.Nop())).(broker.Checked)
+	b, ok := wiring.Open(wiring.New(o.Config, o.Databases[0], zerolog.Nop())).Broker.(broker.Checked)
 	if !ok {
 		return finding.Broker{}
 	}
 	var topics []string
 	for _, db := range o.Databases {
-		topics = append(topics, wiring.UsedTopics(wiring.New(o.Config, db, zerolog.Nop()))...)
+		topics = append(topics, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())).UsedTopics()...)
 	}
 	return b.Check(ctx, o.Config, topics)
 }

@@ -5,14 +5,13 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // checkPause warns of a pause. Other checks report a store that cannot be read.
 func (p *postgres) checkPause(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	if pause, _ := wiring.ReadPause(ctx, p.wiring); pause != nil {
+	if pause, _ := p.wiring.ReadPause(ctx); pause != nil {
 		p.add(Warning, "bridge", pause.String(), "no event is published, and all wait in Postgres", quote.Command("walferry resume --database %s", p.wiring.Database.Name))
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // checkPolling checks a database with source: poll, which p.conn leads to.
@@ -21,7 +20,7 @@ func (p *postgres) checkPolling(ctx context.Context) {
 		return
 	}
 	p.ok("server", "Postgres %d, a primary; polling needs no logical WAL", p.server.Version/10000)
-	db, fit := wiring.Polling(p.wiring), true
+	db, fit := poll.New(p.wiring), true
 	for i := range db.Tables {
 		t := &db.Tables[i]
 		if err := t.Inspect(ctx, p.conn); err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -22,7 +22,7 @@ import (
 type postgres struct {
 	Options
 	report
-	wiring   wiring.Options
+	wiring   database.DB
 	broker   finding.Broker
 	store    finding.Store
 	readable bool // there is a store, and it can be read

@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -78,7 +77,7 @@ func (p *postgres) checkTables(ctx context.Context) error {
 
 // checkStore lets the store of the checkpoints check itself.
 func (p *postgres) checkStore(ctx context.Context) error {
-	if store := wiring.State(p.wiring); store != nil {
+	if store := p.wiring.Store; store != nil {
 		p.store = store.Check(ctx, p.server.SystemID, p.broker)
 		p.readable = p.store.Unreadable == ""
 		p.take(p.store.List)
@@ -189,15 +188,15 @@ func (p *postgres) checkCheckpoint(ctx context.Context, slot *replication.Slot, 
 	if err != nil {
 		return err
 	}
-	if o, err := wiring.Recall(ctx, p.wiring); err == nil { // checkSources reports the error
-		wiring.Memory(o).Align(c, p.publication)
+	if o, err := p.wiring.Recall(ctx); err == nil { // checkSources reports the error
+		o.Memory().Align(c, p.publication)
 	}
 	server := checkpoint.ServerState{
 		Slot: slot.Name, SystemID: p.server.SystemID, Timelines: p.timelines,
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: p.publication.Membership,
 	}
 	if _, err = c.Resume(server); err == nil && !slot.Active && !now.Active { // a running bridge has looked for a restore, and has moved past c
-		_, err = state.Resume(wiring.State(p.wiring), c, server)
+		_, err = state.Resume(p.wiring.Store, c, server)
 	}
 	if err != nil {
 		p.failToRecover(name, why, err)

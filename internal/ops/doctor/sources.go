@@ -4,21 +4,21 @@ import (
 	"context"
 	"slices"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source/known"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // checkSources compares the names in outbox with the catalog, and with the sources that earlier configurations had.
 func (p *postgres) checkSources(ctx context.Context) (err error) {
 	const name, cure = "sources", "add it to outbox; or, if its rows are no events, to ignore.tables (docs/migrations.md)"
-	o := wiring.Remember(p.wiring, nil)
+	o := p.wiring.Remember(nil)
 	if p.readable {
-		if o, err = wiring.Recall(ctx, p.wiring); err != nil {
+		if o, err = p.wiring.Recall(ctx); err != nil {
 			p.add(Note, name, "unknown: "+err.Error(), "a table that was renamed or has left outbox would not be noticed here")
 			return nil
 		}
 	}
-	unmatched, former, err := wiring.CheckSources(ctx, o, p.conn, p.server.SystemID)
+	unmatched, former, err := database.CheckSources(ctx, o, p.conn, p.server.SystemID)
 	if err != nil {
 		p.fail(name, "its rows are not published", err)
 		return nil
@@ -29,7 +29,7 @@ func (p *postgres) checkSources(ctx context.Context) (err error) {
 	for _, t := range former {
 		p.add(Warning, name, t.String(), "its rows are not published; if the publication has it, the bridge stops at the next one", cure)
 	}
-	undrained := slices.DeleteFunc(wiring.Memory(o).Undrained(), func(table string) bool {
+	undrained := slices.DeleteFunc(o.Memory().Undrained(), func(table string) bool {
 		return slices.ContainsFunc(former, func(t known.Former) bool { return t.Was == table })
 	})
 	if len(undrained) > 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
@@ -22,10 +23,10 @@ import (
 
 // Options say what to find.
 type Options struct {
-	wiring.Options
+	database.DB
 	ID string
 	// Databases has all of the configuration, because they may share a topic.
-	Databases []wiring.Options
+	Databases []database.DB
 	// Topics, Key and Since narrow the search where no row tells them. Each may be empty.
 	Topics []string
 	Key    []byte
@@ -55,7 +56,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r.blind = !r.try(ctx, "the outbox tables cannot be read", func(ctx context.Context) error {
 		return table.Retry(func() error { return r.readRows(ctx) })
 	}) || r.blind
-	if r.values != nil || wiring.State(o.Options) == nil {
+	if r.values != nil || o.Store == nil {
 		r.try(ctx, "the dead letters cannot be read", r.readLetters)
 	}
 	if len(r.report.Events) == 0 {
@@ -99,7 +100,7 @@ func withHint(err error) string {
 }
 
 func (r *run) readState(ctx context.Context) error {
-	store := wiring.State(r.Options.Options)
+	store := r.Store
 	if store == nil {
 		return nil
 	}
@@ -107,8 +108,8 @@ func (r *run) readState(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.values, r.Options.Options = values, wiring.Remember(r.Options.Options, values)
-	p, err := bridge.ReadPoison(ctx, r.Options.Options)
+	r.values, r.DB = values, r.Remember(values)
+	p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(r.Settings))
 	if err == nil {
 		r.notePoison(p)
 	}
@@ -117,11 +118,11 @@ func (r *run) readState(ctx context.Context) error {
 
 // readLetters adds each dead letter with the id to the event of its row, or as an event of its own.
 func (r *run) readLetters(ctx context.Context) error {
-	letters := wiring.Letters(r.Options.Options)
+	letters := r.Letters
 	if letters == nil {
 		return nil
 	}
-	opener, hash := delivery.NewOpener(r.Options.Options), state.Hash([]byte(r.ID))
+	opener, hash := delivery.NewOpener(r.DB), state.Hash([]byte(r.ID))
 	return letters.Scan(ctx, func(l *state.Letter) error {
 		if l.IDHash != hash && (l.IDHash != "" || !sameID(l.ID, r.ID)) {
 			return nil
@@ -149,7 +150,7 @@ func (r *run) add(e *Event) bool {
 
 // look searches the broker for the records of e.
 func (r *run) look(ctx context.Context, e *Event) (found outcome) {
-	b := wiring.Broker(r.Options.Options)
+	b := r.Broker
 	if _, ok := b.(broker.Readable); !ok {
 		return outcome{why: b.Traits().Name + " cannot be read back"}
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -32,18 +32,18 @@ type row struct {
 
 // readRows adds an event for each row with the id.
 func (r *run) readRows(ctx context.Context) error {
-	o := r.Options.Options
+	o := r.DB
 	book := r.openBook(ctx)
 	if book != nil {
 		defer book.Close()
 	}
-	snapshot, err := wiring.OpenTables(ctx, &o)
+	snapshot, err := o.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close(ctx)
 	var queries []table.Query
-	for _, q := range book.Classify(wiring.Queries(o)) {
+	for _, q := range book.Classify(o.Queries()) {
 		q, possible, err := snapshot.WithID(ctx, q, r.ID)
 		switch {
 		case errors.Is(err, table.ErrForbidden):
@@ -56,7 +56,7 @@ func (r *run) readRows(ctx context.Context) error {
 		}
 	}
 	namer, index := delivery.NewNamer(o), checkpoint.Index(r.values, o.CheckpointKey())
-	router := route.New(wiring.PublishingRows(o).Route)
+	router := route.New(o.PublishingRows().Route)
 	return ops.ReadMessages(ctx, snapshot, router, queries, func(t *table.Row, m *route.Message, _ *table.RowError) (err error) {
 		e := &Event{Table: t.Table()}
 		if !r.add(e) {
@@ -86,7 +86,7 @@ func (r *run) readRows(ctx context.Context) error {
 
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.
 func (r *run) heldOrWaiting(ctx context.Context, row *table.Row) (delivery.State, error) {
-	s, t := delivery.HeldBack, &wiring.Polling(r.Options.Options).Tables[row.Event.Source]
+	s, t := delivery.HeldBack, &poll.New(r.DB).Tables[row.Event.Source]
 	err := r.WithSQL(ctx, func(conn *pgx.Conn) error {
 		held, err := t.HoldsBack(ctx, conn, row)
 		if err == nil && !held {
@@ -102,21 +102,21 @@ const catchUp = 3 * time.Second
 
 // openBook returns the recorded states, or nil if they cannot be read.
 func (r *run) openBook(ctx context.Context) *delivery.Book {
-	o := r.Options.Options
-	if r.values == nil && (wiring.State(o) != nil || !o.Database.Polls()) {
+	o := r.DB
+	if r.values == nil && (o.Store != nil || !o.Database.Polls()) {
 		return nil
 	}
 	streak := delivery.Load(o, r.values)
-	if _, readable := wiring.Broker(o).(broker.Readable); !readable && r.halt == nil && state.PauseOf(r.values, o.CheckpointKey()) == nil {
+	if _, readable := o.Broker.(broker.Readable); !readable && r.halt == nil && state.PauseOf(r.values, o.CheckpointKey()) == nil {
 		_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // if the bridge does not get there, the checkpoint tells
-			now, _, err := wiring.Source(o).Verify(ctx, conn)
+			now, _, err := o.Source().Verify(ctx, conn)
 			if err == nil {
-				err = wiring.Source(o).Await(ctx, conn, now, source.Wait{Command: "find", Timeout: catchUp})
+				err = o.Source().Await(ctx, conn, now, source.Wait{Command: "find", Timeout: catchUp})
 			}
 			if err != nil {
 				return err
 			}
-			_, values, err := wiring.Source(o).Verify(ctx, conn) // somebody other than the bridge may have advanced the slot
+			_, values, err := o.Source().Verify(ctx, conn) // somebody other than the bridge may have advanced the slot
 			if err == nil {
 				streak = delivery.Load(o, values)
 				streak.Reach(now.Snapshot)

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -58,7 +58,7 @@ type outcome struct {
 }
 
 func newSearch(r *run, e *Event) *search {
-	s := &search{run: r, event: e, namer: delivery.NewNamer(r.Options.Options), since: r.Since, idTime: timeOf([]byte(r.ID))}
+	s := &search{run: r, event: e, namer: delivery.NewNamer(r.DB), since: r.Since, idTime: timeOf([]byte(r.ID))}
 	s.before, s.whole = r.report.Read, map[broker.Partition]bool{}
 	switch {
 	case r.All, !r.Since.IsZero():
@@ -106,7 +106,7 @@ func (s *search) found() bool { return len(s.event.Records) > 0 && !s.All }
 func (s *search) find(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if s.reader, err = wiring.NewReader(ctx, s.Options.Options, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
+	if s.reader, err = s.NewReader(ctx, broker.Patience{Timeout: s.Timeout, Samples: !s.All}); err != nil {
 		return err
 	}
 	defer s.reader.Close()
@@ -143,7 +143,7 @@ func (s *search) partitions(ctx context.Context) (likely, others []broker.Partit
 	if r := s.event.row; r != nil {
 		patterns, key, chosen = []string{s.event.Topic}, r.key, r.partition
 	}
-	if s.ends, err = wiring.EventEnds(ctx, s.Options.Options, s.reader, patterns); err != nil || len(s.ends) == 0 {
+	if s.ends, err = database.EventEnds(ctx, s.Settings, s.reader, patterns); err != nil || len(s.ends) == 0 {
 		return nil, nil, err
 	}
 	counts := map[string]int{}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/route"
 )
 
@@ -37,10 +37,10 @@ func (s *search) isForeign(ctx context.Context, k *broker.Stored) bool {
 }
 
 // neighbour returns the rows with the id in another database. If that cannot be read, it has none.
-func (r *run) neighbour(ctx context.Context, o wiring.Options) *run {
+func (r *run) neighbour(ctx context.Context, o database.DB) *run {
 	other := r.neighbours[o.Database.Name]
 	if other == nil {
-		other = &run{Options: Options{Options: o, ID: r.ID, Timeout: r.Timeout}}
+		other = &run{Options: Options{DB: o, ID: r.ID, Timeout: r.Timeout}}
 		other.try(ctx, "", other.readRows)
 		r.neighbours[o.Database.Name] = other
 	}

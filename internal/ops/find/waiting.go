@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -20,12 +19,12 @@ import (
 func (r *run) obstacle(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
-	o := r.Options.Options
+	o := r.DB
 	err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
-		_, _, err := wiring.Source(o).Verify(ctx, conn)
+		_, _, err := o.Source().Verify(ctx, conn)
 		return err
 	})
 	_, gap := errors.AsType[*replication.GapError](err)

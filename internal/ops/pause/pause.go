@@ -8,10 +8,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -19,7 +19,7 @@ import (
 const lookEvery = 100 * time.Millisecond
 
 // Begin stores a pause. If there is one, it keeps its time, and its reason unless a new one is given.
-func Begin(ctx context.Context, o wiring.Options, reason string) error {
+func Begin(ctx context.Context, o database.DB, reason string) error {
 	values, err := read(ctx, o)
 	if err != nil {
 		return err
@@ -31,31 +31,31 @@ func Begin(ctx context.Context, o wiring.Options, reason string) error {
 	if reason != "" {
 		p.Reason = reason
 	}
-	return state.Put(ctx, wiring.State(o), o.CheckpointKey()+state.PauseKey, p.Bytes())
+	return state.Put(ctx, o.Store, o.CheckpointKey()+state.PauseKey, p.Bytes())
 }
 
 // End removes the pause, and reports whether there was one.
-func End(ctx context.Context, o wiring.Options) (bool, error) {
+func End(ctx context.Context, o database.DB) (bool, error) {
 	values, err := read(ctx, o)
 	if err != nil || state.PauseOf(values, o.CheckpointKey()) == nil {
 		return false, err
 	}
-	return true, state.Put(ctx, wiring.State(o), o.CheckpointKey()+state.PauseKey, nil)
+	return true, state.Put(ctx, o.Store, o.CheckpointKey()+state.PauseKey, nil)
 }
 
 // read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.
 // It also fails if the values are those of another database.
-func read(ctx context.Context, o wiring.Options) (state.Values, error) {
-	if err := wiring.RefuseForeign(ctx, o); err != nil {
+func read(ctx context.Context, o database.DB) (state.Values, error) {
+	if err := database.RefuseForeign(ctx, o); err != nil {
 		return nil, err
 	}
-	store := wiring.State(o)
+	store := o.Store
 	values, err := store.Read(ctx)
 	switch {
 	case err != nil || len(values) > 0:
 	case o.Database.Polls(): // it stores nothing there before its first session
 		err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
-			_, err := wiring.Source(o).Hold(ctx, conn)
+			_, err := o.Source().Hold(ctx, conn)
 			return err
 		})
 	default:
@@ -65,7 +65,7 @@ func read(ctx context.Context, o wiring.Options) (state.Values, error) {
 }
 
 // AwaitEffect waits until no bridge publishes. Call it after Begin.
-func AwaitEffect(ctx context.Context, o wiring.Options) error {
+func AwaitEffect(ctx context.Context, o database.DB) error {
 	switch hold, err := await(ctx, o, func(h source.Hold) bool { return h.Holder == "" }); {
 	case err == nil:
 		return nil
@@ -73,13 +73,13 @@ func AwaitEffect(ctx context.Context, o wiring.Options) error {
 		return hint.Errorf("it may wait for the broker, it or its walsender may hang, or its version knows no pause: `walferry status` says what it does, `walferry pause` waits again",
 			"the pause is stored, but has not taken effect: %s still holds the source of the events", hold.Holder)
 	default:
-		return hint.Errorf("each walferry that reaches "+wiring.State(o).Place()+" obeys it; `walferry pause` looks again",
+		return hint.Errorf("each walferry that reaches "+o.Store.Place()+" obeys it; `walferry pause` looks again",
 			"the pause is stored, but it is not known whether it has taken effect: %v", err)
 	}
 }
 
 // IdleLimit returns after what time Postgres invalidates the slot if no walferry runs. It is 0 if there is no such limit, or no slot.
-func IdleLimit(ctx context.Context, o wiring.Options) (limit time.Duration) {
+func IdleLimit(ctx context.Context, o database.DB) (limit time.Duration) {
 	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // the pause has taken effect either way
 		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
 		if err == nil {
@@ -91,7 +91,7 @@ func IdleLimit(ctx context.Context, o wiring.Options) (limit time.Duration) {
 }
 
 // Hold says who holds the source. It returns the zero Hold if nobody does, or if Postgres does not tell soon.
-func Hold(ctx context.Context, o wiring.Options) source.Hold {
+func Hold(ctx context.Context, o database.DB) source.Hold {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	hold, _ := await(ctx, o, func(source.Hold) bool { return true }) // a pause can end without Postgres
@@ -100,16 +100,16 @@ func Hold(ctx context.Context, o wiring.Options) source.Hold {
 
 // AwaitBridge waits until a bridge has taken the source, and describes it. before is the Hold during the pause. If ctx ends first, taken
 // is false, and holder is "" or the one that has never let go.
-func AwaitBridge(ctx context.Context, o wiring.Options, before source.Hold) (holder string, taken bool) {
+func AwaitBridge(ctx context.Context, o database.DB, before source.Hold) (holder string, taken bool) {
 	hold, err := await(ctx, o, func(h source.Hold) bool { return h.Holder != "" && h != before })
 	return hold.Holder, err == nil // the pause has ended either way
 }
 
 // await waits until done accepts the hold on the source. It returns the last that it has seen.
-func await(ctx context.Context, o wiring.Options, done func(source.Hold) bool) (hold source.Hold, err error) {
+func await(ctx context.Context, o database.DB, done func(source.Hold) bool) (hold source.Hold, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		for tick := time.Tick(lookEvery); ; {
-			now, err := wiring.Source(o).Hold(ctx, conn)
+			now, err := o.Source().Hold(ctx, conn)
 			if err != nil {
 				return err
 			}

@@ -13,10 +13,10 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -98,7 +98,7 @@ func hashOf(key []byte) []byte {
 }
 
 // holdKeys fills j.held, if that is needed.
-func (j *judge) holdKeys(ctx context.Context, o wiring.Options, tables []*pruned) error {
+func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) error {
 	tables = slices.DeleteFunc(slices.Clone(tables), func(t *pruned) bool { return j.Whole(t.outbox.Table) })
 	if j.Open == 0 && len(tables) == 0 {
 		return nil
@@ -128,13 +128,13 @@ func (j *judge) holdKeys(ctx context.Context, o wiring.Options, tables []*pruned
 }
 
 // anyCompacted reports whether a topic that events may go to is compacted, or may be.
-func anyCompacted(ctx context.Context, o wiring.Options) (bool, error) {
-	reader, err := wiring.NewReader(ctx, o, broker.Patience{Timeout: time.Minute})
+func anyCompacted(ctx context.Context, o database.DB) (bool, error) {
+	reader, err := o.NewReader(ctx, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
 		return false, err
 	}
 	defer reader.Close()
-	partitions, err := reader.Ends(ctx, wiring.TopicPatterns(o))
+	partitions, err := reader.Ends(ctx, o.TopicPatterns())
 	own := o.RouteConfig().Reserved
 	for p := range partitions {
 		if p.Number != 0 || slices.Contains(own, p.Topic) {
@@ -154,7 +154,7 @@ func (j *judge) close() {
 }
 
 // summary continues the summary of a table.
-func (k kept) summary(o wiring.Options) (text string) {
+func (k kept) summary(o database.DB) (text string) {
 	if k.letters > 0 {
 		text += fmt.Sprintf("; kept %d old rows of open dead letters: `walferry dlq retry` settles them", k.letters)
 	}

@@ -7,14 +7,13 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
 // readProgress is awaitBridge for polling. Each row says whether it is delivered, so prune needs no running bridge.
 func (o *Options) readProgress(ctx context.Context, conn *pgx.Conn, command string) (snapshot string, _ *delivery.Streak, _ error) {
-	polled := wiring.Source(o.Options)
+	polled := o.Source()
 	now, _, err := polled.Verify(ctx, conn)
 	if err == nil && command == "settle" {
 		err = polled.Await(ctx, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say})
@@ -22,20 +21,20 @@ func (o *Options) readProgress(ctx context.Context, conn *pgx.Conn, command stri
 	if err != nil {
 		return "", nil, err
 	}
-	streak, err := delivery.LoadPolled(ctx, o.Options, conn)
+	streak, err := delivery.ReadStreak(ctx, o.DB)
 	return now.Snapshot, streak, err
 }
 
 // polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, also if another relay has sent it.
 // One with any other status stays, and so does one that is held back.
-func (j *judge) polledState(table string, class byte, xid uint64) delivery.State {
-	if class == poll.ClassOther || class == poll.ClassHeld {
+func (j *judge) polledState(name string, class byte, xid uint64) delivery.State {
+	if class == table.ClassOther || class == table.ClassHeld {
 		return delivery.Waiting
 	}
-	if class == poll.ClassEarlier && j.Unproven(table) { // after a move, walferry's own marks look like that
+	if class == table.ClassEarlier && j.Unproven(name) { // after a move, walferry's own marks look like that
 		return delivery.Unknown
 	}
-	return j.ByClass(table, class, xid)
+	return j.ByClass(name, class, xid)
 }
 
 // transact runs do in a transaction. It brings its own settings, because with polling the connection may pass a pooler.

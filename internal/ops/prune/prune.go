@@ -15,18 +15,18 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // Options say which rows are removed. If Admin is set, that role removes them.
 type Options struct {
-	wiring.Options
+	database.DB
 	Keep    time.Duration // younger rows stay, by Postgres' clock
 	DryRun  bool          // count, and change nothing
 	Timeout time.Duration // limits the wait for the bridge
@@ -40,7 +40,7 @@ func Run(ctx context.Context, o Options) error {
 		return nil
 	}
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		server, err := wiring.ReadServer(ctx, o.Options, conn)
+		server, err := o.Source().ReadServer(ctx, conn)
 		if err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func Run(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		book, err := delivery.Open(ctx, o.Options, streak)
+		book, err := delivery.Open(ctx, o.DB, streak)
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func Run(ctx context.Context, o Options) error {
 // AssumeDelivered records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.
 func AssumeDelivered(ctx context.Context, o Options) error {
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		lost, err := delivery.LostTopics(ctx, o.Options)
+		lost, err := delivery.LostTopics(ctx, o.DB)
 		if err != nil {
 			return err
 		}
@@ -75,16 +75,16 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		expired, err := state.Expired(ctx, wiring.Letters(o.Options))
+		expired, err := state.Expired(ctx, o.Letters)
 		if err != nil {
 			return err
 		}
-		s := delivery.NewSettlement(o.Options, snapshot, expired)
+		s := delivery.NewSettlement(o.DB, snapshot, expired)
 		s.Lost = lost
-		if err := s.Save(ctx, o.Options, streak); err != nil {
+		if err := s.Save(ctx, o.DB, streak); err != nil {
 			return err
 		}
-		if err := streak.SettleOmission(ctx, o.Options); err != nil {
+		if err := streak.SettleOmission(ctx, o.DB); err != nil {
 			return err
 		}
 		o.Say(fmt.Sprintf("the rows of %d tables count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))
@@ -107,21 +107,21 @@ func (o *Options) awaitBridge(ctx context.Context, conn *pgx.Conn, command strin
 	if now.Snapshot == "" {
 		return "", nil, hint.Errorf("connect to the primary", "the server returned no transaction snapshot")
 	}
-	if err := wiring.AwaitBridge(ctx, o.Options, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}); err != nil {
+	if err := database.AwaitBridge(ctx, o.DB, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}); err != nil {
 		return "", nil, err
 	}
 	_, values, err := o.verify(ctx, conn) // somebody other than the bridge may have advanced the slot
 	if err != nil {
 		return "", nil, err
 	}
-	streak := delivery.Load(o.Options, values)
+	streak := delivery.Load(o.DB, values)
 	streak.Reach(now.Snapshot)
 	return now.Snapshot, streak, nil
 }
 
 // verify is source.Source.Verify. It also fails while an accepted gap is not recovered, or the bridge has another configuration.
 func (o *Options) verify(ctx context.Context, conn *pgx.Conn) (source.Moment, state.Values, error) {
-	now, values, err := wiring.Source(o.Options).Verify(ctx, conn)
+	now, values, err := o.Source().Verify(ctx, conn)
 	if errors.Is(err, state.ErrNone) {
 		err = hint.Errorf("set checkpoint.topic, or delete old rows yourself", "without checkpoints it is not known whether the slot has skipped rows")
 	}
@@ -158,7 +158,7 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 		return err
 	}
 	defer func() { _ = conn.Close(ctx) }() // everything is committed
-	reached, err := wiring.ReadServer(ctx, o.Options, conn)
+	reached, err := o.Source().ReadServer(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -174,13 +174,13 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 		tables = append(tables, newTable(conn, j, outbox, now.Add(-o.Keep), horizon, o.DryRun))
 	}
 	defer j.close()
-	if err := j.holdKeys(ctx, o.Options, tables); err != nil {
+	if err := j.holdKeys(ctx, o.DB, tables); err != nil {
 		return err
 	}
 	for _, t := range tables {
 		failed := t.prune(ctx)
 		if failed == nil || t.deleted > 0 || t.dropped > 0 {
-			o.Say(t.summary() + t.kept.summary(o.Options))
+			o.Say(t.summary() + t.kept.summary(o.DB))
 		}
 		err = errors.Join(err, t.explain(ctx, failed))
 		if conn.IsClosed() || ctx.Err() != nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -33,15 +32,15 @@ type account struct {
 }
 
 func (w *run) findLostTopics(ctx context.Context) (err error) {
-	w.lost, err = delivery.LostTopics(ctx, w.o.Options)
+	w.lost, err = delivery.LostTopics(ctx, w.o.DB)
 	return err
 }
 
 // openBook reads the dead letters, the record of what was streamed, and past snapshots. These help to tell missing records from expired ones.
 func (w *run) openBook(ctx context.Context) (err error) {
-	o := w.o.Options
-	_, values, doubt := wiring.Source(o).Verify(ctx, w.conn) // rows can be compared despite a gap, and without checkpoints
-	if store := wiring.State(o); doubt != nil && store != nil {
+	o := w.o.DB
+	_, values, doubt := o.Source().Verify(ctx, w.conn) // rows can be compared despite a gap, and without checkpoints
+	if store := o.Store; doubt != nil && store != nil {
 		if values, err = store.Read(ctx); err != nil {
 			return err
 		}
@@ -51,7 +50,7 @@ func (w *run) openBook(ctx context.Context) (err error) {
 		w.streak.Reach(w.snapshot.XIDs)
 	}
 	if o.Database.Polls() {
-		if w.streak, err = delivery.LoadPolled(ctx, o, w.conn); err != nil {
+		if w.streak, err = delivery.ReadStreak(ctx, o); err != nil {
 			return err
 		}
 	}
@@ -59,7 +58,7 @@ func (w *run) openBook(ctx context.Context) (err error) {
 	for i := range w.comparison.sources {
 		w.comparison.sources[i].polled = w.polled
 	}
-	expired, err := state.Expired(ctx, wiring.Letters(o))
+	expired, err := state.Expired(ctx, o.Letters)
 	if err != nil {
 		return err
 	}
@@ -67,7 +66,7 @@ func (w *run) openBook(ctx context.Context) (err error) {
 		return err
 	}
 	w.book.Classify(w.queries)
-	w.guard = &delivery.Guard{Options: o, Book: w.book}
+	w.guard = &delivery.Guard{DB: o, Book: w.book}
 	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs, expired), delivery.NewSettlement(o, w.snapshot.XIDs, expired)
 	w.comparison.owed = func(r *row, missing bool) {
 		w.contradicted = w.contradicted || r.state == delivery.Delivered
@@ -125,7 +124,7 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 
 // settle records the result, so that `walferry prune` can go by it. A mere comparison writes only if prune would delete a missing row.
 func (w *run) settle(ctx context.Context) error {
-	if !w.o.Repair && !w.contradicted || wiring.State(w.o.Options) == nil {
+	if !w.o.Repair && !w.contradicted || w.o.Store == nil {
 		return nil
 	}
 	result := w.found
@@ -135,7 +134,7 @@ func (w *run) settle(ctx context.Context) error {
 	result.Lost = w.lost
 	err := w.unnoted // a deletion of that topic would go unnoticed, so its rows must not count as delivered
 	if err == nil {
-		err = result.Save(ctx, w.o.Options, w.streak)
+		err = result.Save(ctx, w.o.DB, w.streak)
 	}
 	if err != nil {
 		w.hints = append(w.hints, fmt.Sprintf("`walferry prune` does not learn of this result: %v", bridge.Explain(w.o.Database.Name, err)))

@@ -23,7 +23,7 @@ func TestATopicThatOneBrokerDoesNotKnow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
-	reader, err := wiring.NewReader(t.Context(), wiring.Options{Kafka: config.Kafka{Brokers: cluster.ListenAddrs()}}, broker.Patience{Timeout: 10 * time.Second})
+	reader, err := wiring.Open(wiring.Options{Kafka: config.Kafka{Brokers: cluster.ListenAddrs()}}).NewReader(t.Context(), broker.Patience{Timeout: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

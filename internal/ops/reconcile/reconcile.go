@@ -17,18 +17,18 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
 // Options say what is compared, and how.
 type Options struct {
-	wiring.Options
+	database.DB
 	// Repair makes Run publish the outbox rows that are missing from Kafka, unless there are more than MaxRepair of them.
 	Repair    bool
 	MaxRepair int64
@@ -103,7 +103,7 @@ func (w *run) run(ctx context.Context) (err error) {
 	if err := w.o.WithSQL(ctx, func(conn *pgx.Conn) error { return w.o.Resolve(ctx, conn) }); err != nil {
 		return err
 	}
-	if w.queries = wiring.Queries(w.o.Options); len(w.queries) == 0 {
+	if w.queries = w.o.Queries(); len(w.queries) == 0 {
 		return hint.Errorf("see databases.outbox", "no outbox table is configured, and logical messages have no rows to compare with topics")
 	}
 	var columns decode.Columns
@@ -118,7 +118,7 @@ func (w *run) run(ctx context.Context) (err error) {
 	}
 	cfg := w.o.RouteConfig()
 	cfg.PositionHeader = ""
-	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.Options), wiring.SharesIDs(w.o.Options)
+	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
 	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.readTables, w.readTopics, w.compare, w.reportDefects, w.settle)
@@ -129,19 +129,19 @@ func (w *run) open(ctx context.Context) (err error) {
 	if w.conn, err = w.o.ConnectSQL(ctx); err != nil {
 		return err
 	}
-	if w.server, err = wiring.ReadServer(ctx, w.o.Options, w.conn); err == nil && w.o.Repair {
-		w.lock, err = ops.LockApart(ctx, w.o.Options)
+	if w.server, err = w.o.Source().ReadServer(ctx, w.conn); err == nil && w.o.Repair {
+		w.lock, err = ops.LockApart(ctx, w.o.DB)
 	}
 	if err != nil {
 		return err
 	}
-	resolved := w.o.Options // w.queries must stay those of w.o
-	if w.snapshot, err = wiring.OpenTables(ctx, &resolved); err != nil {
+	resolved := w.o.DB // w.queries must stay those of w.o
+	if w.snapshot, err = resolved.OpenTables(ctx); err != nil {
 		return err
 	}
 	var of replication.Server
 	err = w.snapshot.With(func(conn *pgx.Conn) (err error) {
-		of, err = wiring.ReadServer(ctx, w.o.Options, conn)
+		of, err = w.o.Source().ReadServer(ctx, conn)
 		return err
 	})
 	if err != nil {
@@ -160,8 +160,8 @@ func (w *run) open(ctx context.Context) (err error) {
 		}
 		w.comparison.sources = append(w.comparison.sources, s)
 	}
-	if w.reader, err = wiring.NewReader(ctx, w.o.Options, broker.Patience{Timeout: w.o.Timeout}); err == nil && w.reader == nil {
-		err = hint.Errorf("`walferry doctor` says what is recorded about the rows", "%s cannot be read back", wiring.Broker(w.o.Options).Traits().Name)
+	if w.reader, err = w.o.NewReader(ctx, broker.Patience{Timeout: w.o.Timeout}); err == nil && w.reader == nil {
+		err = hint.Errorf("`walferry doctor` says what is recorded about the rows", "%s cannot be read back", w.o.Broker.Traits().Name)
 	}
 	return err
 }

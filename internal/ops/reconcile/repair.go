@@ -7,7 +7,6 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // repairs reports whether missing rows are published.
@@ -21,11 +20,11 @@ func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command
 	if err := w.checkAbsent(ctx); err != nil {
 		return nil, err
 	}
-	o := w.o.Options
-	cfg := delivery.NotingIfPossible(o, wiring.PublishingRows(o), func(err error) { w.unnoted = err })
+	o := w.o.DB
+	cfg := delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
 	return publish.Start(ctx, publish.Options{
-		Options: o, Rules: publish.Rules{Parked: w.book.Keys, Guard: w.guard}, Server: w.server, Late: true, Book: w.book,
-		Open: publish.To(wiring.Broker(o), cfg), Fail: fail, Timeout: w.o.Timeout,
+		DB: o, Rules: publish.Rules{Parked: w.book.Keys, Guard: w.guard}, Server: w.server, Late: true, Book: w.book,
+		Open: publish.To(o.Broker, cfg), Fail: fail, Timeout: w.o.Timeout,
 	})
 }
 

@@ -5,10 +5,10 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -18,7 +18,7 @@ func (w *run) waitForSlot(ctx context.Context) error {
 	if !w.o.Database.Polls() {
 		wait.Progress = w.progress(StageWait)
 	}
-	return wiring.AwaitBridge(ctx, w.o.Options, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn}, wait)
+	return database.AwaitBridge(ctx, w.o.DB, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn}, wait)
 }
 
 // snapshots extracts the Postgres snapshots from past checkpoints. It keeps only those of this cluster and timeline, because a promotion

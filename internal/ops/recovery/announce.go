@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // announce tells the user what will be published, and what cannot be recovered.
@@ -23,7 +22,7 @@ func (r *recovery) announce(context.Context) error {
 	if r.DryRun {
 		will = "would publish "
 	}
-	if _, readable := wiring.Broker(r.Options.Options).(broker.Readable); readable {
+	if _, readable := r.Broker.(broker.Readable); readable {
 		r.Say(will + which + ", except those that a topic already has")
 	} else {
 		r.Say(will + which + ". What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again")

@@ -30,7 +30,7 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	o.From = cmp.Or(o.From, current.GapName())
 	r.tell("the events that the slot still has may be older, so they are published first. If this command does not finish, "+
 		"continue with `walferry recover --from %s`", o.From)
-	draining := bridge.Options{Options: o.Options, Until: r.slot.ServerLSN}
+	draining := bridge.Options{Options: wiring.OptionsOf(o.Settings), Until: r.slot.ServerLSN}
 	draining.AcceptGap = true
 	if e, ok := errors.AsType[*bridge.Error](bridge.New(draining).Run(ctx)); ok {
 		return nil, e.Err
@@ -46,7 +46,7 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	}
 	report, err := (&recovery{Options: o, drained: true}).run(ctx)
 	if err == nil && r.gap {
-		err = state.Put(ctx, wiring.State(o.Options), checkpoint.SavedKey(o.CheckpointKey(), current.GapName()), nil)
+		err = state.Put(ctx, o.Store, checkpoint.SavedKey(o.CheckpointKey(), current.GapName()), nil)
 	}
 	return report, err
 }

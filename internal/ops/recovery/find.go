@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -24,14 +23,14 @@ const readTimeout = time.Minute
 
 // find checks the possibly unpublished outbox rows against their topics, counts the missing ones, and adds their places to missing.
 func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
-	o := r.Options.Options
+	o := r.DB
 	if r.book, err = delivery.Open(ctx, o, r.streak); err != nil {
 		return err
 	}
 	if r.omission != nil {
 		r.book.Omission = nil // the new condition replaces an earlier one
 	}
-	if r.reader, err = wiring.NewReader(ctx, o, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
+	if r.reader, err = o.NewReader(ctx, broker.Patience{Timeout: readTimeout, Say: r.Say}); err != nil {
 		return err
 	}
 	r.topics = map[string]*topic{}
@@ -156,7 +155,7 @@ func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message
 // readTwins adds the rows that are no candidates, if one of them may have the id, key and value of a candidate in another table. Its record
 // must not pass for the candidate's.
 func (s *search) readTwins(ctx context.Context) error {
-	queries := wiring.Queries(s.Options.Options)
+	queries := s.Queries()
 	if !s.counted || len(queries) < 2 || s.bound.since == 0 || s.reader == nil {
 		return nil
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -25,20 +25,20 @@ func (r *recovery) finish(ctx context.Context) error {
 		return err
 	}
 	if r.omission != nil { // before the checkpoint, which says that all older rows are accounted for
-		if err := r.store.Write(ctx, r.omission.Values(r.Options.Options)); err != nil {
+		if err := r.store.Write(ctx, r.omission.Values(r.DB)); err != nil {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
-	if err := wiring.UseSources(ctx, r.Options.Options, r.store.Values(), r.server, r.publication); err != nil {
+	if err := database.UseSources(ctx, r.DB, r.store.Values(), r.server, r.publication); err != nil {
 		return err
 	}
-	beside := wiring.Memory(r.Options.Options).Beside(r.streak.Beside)
+	beside := r.Memory().Beside(r.streak.Beside)
 	k := &checkpoint.Keeper{Store: r.store, Key: r.CheckpointKey(), Kept: r.IndexKept(), ConfiguredMessages: r.Database.PrefixGiven, Beside: beside}
 	if err := k.Begin(ctx, r.server, resume, true); err != nil {
 		return err
 	}
 	r.report.Start = resume.From.Flushed
-	r.tell("wrote the checkpoint, at %s, to %s", resume.From.Flushed, wiring.State(r.Options.Options).Place())
+	r.tell("wrote the checkpoint, at %s, to %s", resume.From.Flushed, r.Store.Place())
 	if r.kept != nil {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (r *recovery) recordRecovered(ctx context.Context) error {
 	case r.gap:
 		r.streak.Break()
 	}
-	if err := r.streak.Follow(ctx, r.Options.Options, r.server.Membership); err != nil {
+	if err := r.streak.Follow(ctx, r.DB, r.server.Membership); err != nil {
 		return err
 	}
 	r.streak.Recovered(r.bound.since, r.snapshot.XIDs, r.kept == nil, r.waiting)

@@ -5,14 +5,14 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // checkFormer fails if a table that has left outbox has rows in the gap. The new checkpoint would claim that they are published.
 func (r *recovery) checkFormer(ctx context.Context) error {
-	_, former, err := wiring.CheckSources(ctx, r.Options.Options, r.conn, r.server.SystemID)
+	_, former, err := database.CheckSources(ctx, r.DB, r.conn, r.server.SystemID)
 	if err != nil || r.unmoved || r.drained { // a bridge meets these rows, or has met them
 		return err
 	}

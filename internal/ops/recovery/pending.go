@@ -14,7 +14,6 @@ import (
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -72,7 +71,7 @@ type pending struct {
 func (p *pending) read(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o := p.Options.Options
+	o := p.DB
 	conn, err := o.ConnectSQL(ctx)
 	if err != nil {
 		return err
@@ -82,7 +81,7 @@ func (p *pending) read(ctx context.Context) error {
 	if _, err := conn.Exec(ctx, `/* walferry:flush */ select pg_current_xact_id()`); err != nil {
 		return err
 	}
-	slot, err := wiring.CopySlot(ctx, o, conn, o.Database.Slot, "walferry_recover_"+strings.ToLower(rand.Text()), wiring.Decoding(o, false))
+	slot, err := wal.New(o, o.Database.Slot).Copy(ctx, conn, "walferry_recover_"+strings.ToLower(rand.Text()), o.Decoding(false))
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -24,15 +23,15 @@ func (r *recovery) plan(ctx context.Context) error {
 		return err
 	}
 	key := r.CheckpointKey()
-	r.Options.Options = wiring.Remember(r.Options.Options, values)
-	r.value, r.streak, r.gap = values[key], delivery.Resume(r.Options.Options, values, r.server), true
+	r.DB = r.Remember(values)
+	r.value, r.streak, r.gap = values[key], delivery.Resume(r.DB, values, r.server), true
 	if r.backfill {
 		r.streak.Forget(0)
 		return r.planBackfill(current)
 	}
 	if current == nil {
 		return hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry reconcile --repair` for older rows. If not, `walferry init --backfill` publishes all rows",
-			"%s has no checkpoint %s: it is not known what was published", wiring.State(r.Options.Options).Place(), key)
+			"%s has no checkpoint %s: it is not known what was published", r.Store.Place(), key)
 	}
 	c := current // the checkpoint to recover from
 	if r.From != "" {
@@ -40,8 +39,8 @@ func (r *recovery) plan(ctx context.Context) error {
 			return err
 		}
 	}
-	wiring.Memory(r.Options.Options).Align(c, r.publication)
-	wiring.Memory(r.Options.Options).Align(current, r.publication)
+	r.Memory().Align(c, r.publication)
+	r.Memory().Align(current, r.publication)
 	if r.bound, err = r.boundOf(c, checkpoint.Index(values, key)); err != nil {
 		return err
 	}
@@ -59,7 +58,7 @@ func (r *recovery) plan(ctx context.Context) error {
 
 // byCommit returns the time from which topics have the records of what was committed since. If a column gives records their time, that is any time.
 func (r *recovery) byCommit(since time.Time) time.Time {
-	if wiring.OwnTimes(r.Options.Options) {
+	if r.OwnTimes() {
 		return time.Time{}
 	}
 	return since
@@ -88,7 +87,7 @@ func (r *recovery) checkKeptSlot(ctx context.Context) error {
 	if r.kept == nil {
 		return nil
 	}
-	err := ops.CheckSlotAge(ctx, r.Options.Options, false)
+	err := ops.CheckSlotAge(ctx, r.DB, false)
 	if errors.Is(err, ops.ErrUnchecked) {
 		r.Say("warning: " + err.Error())
 		return nil
@@ -148,7 +147,7 @@ func (r *recovery) fence(ctx context.Context) error {
 		return nil
 	}
 	var err error
-	if r.store, err = wiring.State(r.Options.Options).Acquire(ctx, r.server.SystemID); err != nil {
+	if r.store, err = r.Store.Acquire(ctx, r.server.SystemID); err != nil {
 		return err
 	}
 	if !bytes.Equal(r.store.Values()[r.CheckpointKey()], r.value) {
@@ -192,7 +191,7 @@ const (
 
 // queries returns the queries for the rows that may not have been published.
 func (r *recovery) queries() []table.Query {
-	queries := wiring.Queries(r.Options.Options)
+	queries := r.Queries()
 	for i := range queries {
 		queries[i].Since, queries[i].Of, queries[i].Where = r.bound.since, r.transaction, r.Where
 	}

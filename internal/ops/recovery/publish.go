@@ -8,7 +8,6 @@ import (
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // publish sends the missing outbox rows that are not left to the slot to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with
@@ -20,14 +19,14 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o, cfg := r.Options.Options, wiring.PublishingRows(r.Options.Options)
+	o, cfg := r.DB, r.PublishingRows()
 	cfg.Created = func(topic string) { r.Say("created topic " + topic) }
 	cfg.Acked = func(s Sent) {
 		if err := r.sent(s); err != nil {
 			fail(err)
 		}
 	}
-	guard, late := &delivery.Guard{Options: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
+	guard, late := &delivery.Guard{DB: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
 	defer guard.Close()
 	if r.omission != nil {
 		guard.Book = r.book.With(r.omission)
@@ -39,8 +38,8 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 		r.book.Keys.Passed()
 	}
 	out, err := publish.Start(ctx, publish.Options{
-		Options: o, Rules: publish.Rules{Parked: r.book.Keys, Guard: guard}, Server: r.primary, Late: late, Book: r.book,
-		Open: publish.To(wiring.Broker(o), delivery.Noting(o, cfg)), Fail: fail, Timeout: publish.Timeout,
+		DB: o, Rules: publish.Rules{Parked: r.book.Keys, Guard: guard}, Server: r.primary, Late: late, Book: r.book,
+		Open: publish.To(o.Broker, delivery.Noting(o, cfg)), Fail: fail, Timeout: publish.Timeout,
 	})
 	if err != nil {
 		return err

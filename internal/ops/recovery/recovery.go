@@ -16,19 +16,19 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // Options say what is recovered, and how.
 type Options struct {
-	wiring.Options
+	database.DB
 	// From, if set, names a saved checkpoint to recover from. Missing rows after it are published even if the slot matches the current
 	// checkpoint, as it does after a gap was accepted.
 	From string
@@ -204,7 +204,7 @@ func (r *recovery) connect(ctx context.Context) (cfg *pgx.ConnConfig, err error)
 
 // inspect connects to Postgres, takes the recovery's advisory lock, and reads the state of the server, the publication and the slot.
 func (r *recovery) inspect(ctx context.Context) error {
-	if wiring.State(r.Options.Options) == nil {
+	if r.Store == nil {
 		return state.ErrNone
 	}
 	cfg, err := r.connect(ctx)

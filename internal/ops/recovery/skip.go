@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Skip implements `walferry dlq skip`: it makes the bridge skip the rest of a transaction, starting at a change that Postgres cannot
@@ -16,7 +17,7 @@ import (
 func Skip(ctx context.Context, o Options, at event.Position) (*Report, error) {
 	r := &recovery{Options: o}
 	defer r.close(ctx)
-	err := bridge.SkipTransaction(ctx, o.Options, at, r.publishTransaction)
+	err := bridge.SkipTransaction(ctx, wiring.OptionsOf(o.Settings), at, r.publishTransaction)
 	return &r.report, bridge.Explain(o.Database.Name, err)
 }
 

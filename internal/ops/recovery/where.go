@@ -7,11 +7,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -61,7 +61,7 @@ func (r *recovery) showLeftOut(ctx context.Context, q table.Query) error {
 		return err
 	}
 	if met == 0 {
-		r.tell("warning: the condition meets no row of %s. If it is wrong, run `walferry drop`, and then this command with another one", wiring.Published(q.Table))
+		r.tell("warning: the condition meets no row of %s. If it is wrong, run `walferry drop`, and then this command with another one", database.Published(q.Table))
 	}
 	return r.snapshot.With(func(conn *pgx.Conn) error {
 		tables, err := shapes(ctx, conn, q)
@@ -121,7 +121,7 @@ func (s *search) checkRelay(ctx context.Context) error {
 func shapes(ctx context.Context, conn *pgx.Conn, queries ...table.Query) ([]*shape.Table, error) {
 	var names []replication.Table
 	for _, q := range queries {
-		names = append(names, wiring.Published(q.Table))
+		names = append(names, database.Published(q.Table))
 	}
 	return shape.Read(ctx, conn, names...)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/replication"
@@ -23,7 +24,7 @@ func outsideWindow(w *Window, format string, args ...any) error {
 }
 
 // replayError gives err a hint that suits a replay. The usual hints suggest slot recovery or dead letters, and neither applies to a replay.
-func replayError(err error) error {
+func replayError(db *database.DB, err error) error {
 	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
 		return hint.Errorf("run `walferry init` to create a new one, and set retain.max_bytes to less than max_slot_wal_keep_size. For earlier events, "+fromTable,
 			"retention slot %q is lost (%s)", lost.Slot, lost.Reason)
@@ -40,7 +41,7 @@ func replayError(err error) error {
 	if poison, ok := errors.AsType[*route.PoisonError](err); ok {
 		return hint.Errorf("choose another --topic-prefix", "%v", poison)
 	}
-	if refused, ok := errors.AsType[*sink.PublishError](err); ok && publish.KindOf(err) == route.Refused {
+	if refused, ok := errors.AsType[*sink.PublishError](err); ok && publish.KindOf(db, err) == route.Refused {
 		return hint.Errorf("set max.message.bytes of this topic, and its other limits, to the values of the original topic", "%v", refused)
 	}
 	return err

@@ -32,13 +32,13 @@ func (r *run) openOutput(ctx context.Context) error {
 		return err
 	}
 	r.router = route.New(cfg.Route)
-	o := publish.Options{Options: r.Options.Options, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail, Rate: r.Rate}
+	o := publish.Options{DB: r.DB, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail, Rate: r.Rate}
 	o.Open = publish.To(filebroker.Broker{Writer: r.Lines}, cfg)
 	if r.Lines == nil {
 		if err := r.protectConsumers(ctx, &o); err != nil {
 			return err
 		}
-		o.Open, o.Timeout = publish.To(wiring.Broker(o.Options), cfg), publish.Timeout
+		o.Open, o.Timeout = publish.To(o.Broker, cfg), publish.Timeout
 	}
 	if r.DryRun {
 		o.Open = func(context.Context) (sink.Sink, error) { return &counter{router: r.router}, nil }
@@ -52,16 +52,16 @@ func (r *run) openOutput(ctx context.Context) error {
 }
 
 func (r *run) sinkConfig() (broker.Config, error) {
-	cfg := wiring.Publishing(r.Options.Options)
+	cfg := r.Publishing()
 	cfg.Route.PositionHeader = cmp.Or(cfg.Route.PositionHeader, event.HeaderPosition)
 	if r.stream == nil {
-		cfg = wiring.PublishingRows(r.Options.Options)
+		cfg = r.PublishingRows()
 	}
 	if r.Lines == nil {
 		cfg.Route.Headers = append(cfg.Route.Headers, route.Header{Key: event.HeaderReplay, Value: []byte(r.report.ID)})
 	}
 	if r.Target.InPlace {
-		cfg = delivery.NotingIfPossible(r.Options.Options, cfg, func(err error) { r.Say("warning: " + err.Error()) })
+		cfg = delivery.NotingIfPossible(r.DB, cfg, func(err error) { r.Say("warning: " + err.Error()) })
 	} else {
 		if reason := route.IllegalTopic(r.Target.Prefix + "x"); reason != "" {
 			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
@@ -75,7 +75,7 @@ func (r *run) sinkConfig() (broker.Config, error) {
 
 // protectConsumers makes the replay leave out dead letters and parked events, and in their own topics also values that are out of date.
 func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err error) {
-	if r.book, err = delivery.Open(ctx, o.Options, nil); err != nil {
+	if r.book, err = delivery.Open(ctx, o.DB, nil); err != nil {
 		if class, _, _ := wiring.ClassifySink(err); class != sink.Fatal || r.Target.InPlace {
 			return err
 		}
@@ -84,7 +84,7 @@ func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err err
 	}
 	o.Book, o.Parked = r.book, r.book.Keys
 	if r.Target.InPlace {
-		r.guard = &delivery.Guard{Options: o.Options, Book: r.book, Say: r.Say, Before: r.checkSlot}
+		r.guard = &delivery.Guard{DB: o.DB, Book: r.book, Say: r.Say, Before: r.checkSlot}
 		o.Guard, o.Partial = r.guard, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil
 	}
 	return nil
@@ -96,11 +96,11 @@ func (r *run) checkSlot(ctx context.Context) error {
 	if r.stream != nil {
 		return nil
 	}
-	if p, err := bridge.ReadPoison(ctx, r.Options.Options); err == nil && p.Note != nil {
+	if p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(r.Settings)); err == nil && p.Note != nil {
 		return hint.Errorf("`walferry dlq show` says how the bridge can continue", "a compacted topic takes no replay of rows while the bridge is halted before event %s", p.Note.Position)
 	}
 	return r.WithSQL(ctx, func(conn *pgx.Conn) error {
-		_, _, err := wiring.Source(r.Options.Options).Verify(ctx, conn)
+		_, _, err := r.Source().Verify(ctx, conn)
 		if _, gap := errors.AsType[*replication.GapError](err); gap {
 			return hint.Errorf("run `walferry recover` first", "a compacted topic takes no replay while there is a gap: %v", err)
 		}
@@ -112,7 +112,7 @@ func (r *run) checkSlot(ctx context.Context) error {
 func (r *run) leftOut(ctx context.Context, ev *decode.Event, cause error) error {
 	_, poison := errors.AsType[*route.PoisonError](cause)
 	_, fromTable := errors.AsType[*table.RowError](cause)
-	switch kind := publish.KindOf(cause); {
+	switch kind := publish.KindOf(&r.DB, cause); {
 	case kind == "" && !fromTable:
 		return cause
 	case poison && kind != state.KindParked && kind != route.TooLarge && !r.Target.InPlace: // the prefix may be at fault

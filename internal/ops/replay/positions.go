@@ -7,10 +7,10 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Positions lists the current, past and named checkpoints of a database, each with the time it was written.
@@ -29,7 +29,7 @@ type Saved struct {
 
 // ReadPositions reads a database's current, past and named checkpoints from the checkpoint topic. It does not connect to Postgres.
 // ReadPositions, Save and Forget return errors of type *bridge.Error.
-func ReadPositions(ctx context.Context, o wiring.Options) (result *Positions, err error) {
+func ReadPositions(ctx context.Context, o database.DB) (result *Positions, err error) {
 	defer func() { err = bridge.Explain(o.Database.Name, err) }()
 	p, err := read(ctx, o)
 	if err != nil {
@@ -47,7 +47,7 @@ func ReadPositions(ctx context.Context, o wiring.Options) (result *Positions, er
 }
 
 // Save saves the current checkpoint under a name and returns it.
-func Save(ctx context.Context, o wiring.Options, name string, replace bool) (_ *checkpoint.Checkpoint, err error) {
+func Save(ctx context.Context, o database.DB, name string, replace bool) (_ *checkpoint.Checkpoint, err error) {
 	defer func() { err = bridge.Explain(o.Database.Name, err) }()
 	p, err := read(ctx, o)
 	if err != nil {
@@ -65,7 +65,7 @@ func Save(ctx context.Context, o wiring.Options, name string, replace bool) (_ *
 }
 
 // Forget deletes a saved checkpoint.
-func Forget(ctx context.Context, o wiring.Options, name string) error {
+func Forget(ctx context.Context, o database.DB, name string) error {
 	p, err := read(ctx, o)
 	if err == nil {
 		_, err = ops.SavedCheckpoint(p.values, p.key, name)

@@ -14,20 +14,20 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
 // Options say what to replay, and where to.
 type Options struct {
-	wiring.Options
+	database.DB
 	Request Request
 	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved range and target override Request and Target.
 	Resume string
@@ -73,7 +73,7 @@ type run struct {
 // Run replays events from the WAL. If it fails, the report says how far it got. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	return start(ctx, o, func(ctx context.Context, r *run) error {
-		return withConnection(ctx, o.Options, func(conn *pgx.Conn) error { return r.run(ctx, conn) })
+		return withConnection(ctx, o.DB, func(conn *pgx.Conn) error { return r.run(ctx, conn) })
 	})
 }
 
@@ -82,7 +82,7 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	r := &run{Options: o, fail: fail, report: Report{Topics: map[string]int64{}}}
-	err := o.Request.checkPositions(ctx, o.Options)
+	err := o.Request.checkPositions(ctx, o.DB)
 	if err == nil {
 		err = replay(ctx, r)
 	}
@@ -93,7 +93,7 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 		err = interrupted(r.resumable(), err)
 	}
 	if r.positions != nil { // only a replay from the WAL loads checkpoints; a replay from tables does not
-		err = replayError(err)
+		err = replayError(&o.DB, err)
 	}
 	err = bridge.Explain(o.Database.Name, err)
 	if e, ok := errors.AsType[*bridge.Error](err); ok && e.Hint == "" && r.resumable() != "" {
@@ -103,10 +103,10 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 }
 
 func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
-	if r.positions, err = read(ctx, r.Options.Options); err != nil {
+	if r.positions, err = read(ctx, r.DB); err != nil {
 		return err
 	}
-	r.Options.Options = wiring.Remember(r.Options.Options, r.positions.values)
+	r.DB = r.Remember(r.positions.values)
 	if r.notes, err = r.positions.store.Notes(); err != nil {
 		return err
 	}
@@ -162,13 +162,13 @@ func (r *run) prepare() error {
 
 // open makes a temporary copy of the slot that retains WAL for replays, and determines the LSN range to replay.
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
-	o := r.Options.Options
-	cfg := wiring.Decoding(o, r.FormerMessages(r.positions.current))
+	o := r.DB
+	cfg := o.Decoding(r.FormerMessages(r.positions.current))
 	cfg.Guard = &known.Guard{
-		Memory: wiring.Memory(o), Passed: r.outside, Lenient: true,
+		Memory: o.Memory(), Passed: r.outside, Lenient: true,
 		Warn: func(source, why string) { r.Say("warning: " + source + ": " + why) },
 	}
-	r.copy, err = wiring.CopySlot(ctx, o, conn, r.Database.RetentionSlot(), "walferry_replay_"+r.report.ID, cfg)
+	r.copy, err = wal.New(o, r.Database.RetentionSlot()).Copy(ctx, conn, "walferry_replay_"+r.report.ID, cfg)
 	if err != nil {
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -106,7 +106,7 @@ func (w *Window) entryAt(at time.Time) (last *checkpoint.Entry) {
 }
 
 // checkPositions refuses the position of an event that this server never had, because its LSN means other transactions here.
-func (q Request) checkPositions(ctx context.Context, o wiring.Options) error {
+func (q Request) checkPositions(ctx context.Context, o database.DB) error {
 	if q.Positions[0].SystemID == "" && q.Positions[1].SystemID == "" {
 		return nil
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -54,7 +54,7 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (rows ro
 		return rows, nil
 	}
 	start, err := r.startOfRows(ctx, snapshot)
-	if _, none := errors.AsType[*wiring.NoCheckpointError](err); none && byTime {
+	if _, none := errors.AsType[*database.NoCheckpointError](err); none && byTime {
 		if err = nil; !snapshot.CommitTimes {
 			err = hint.Errorf("leave out --from-time to replay all rows. "+trackCommits,
 				"the commit times of rows are unknown, because track_commit_timestamp is off and there are no checkpoints")
@@ -86,7 +86,7 @@ func (r *run) timedSince(ctx context.Context, since time.Time) bool {
 		tables, _ := r.Tables()
 		for i := 0; i < len(tables) && !earlier; i++ {
 			err := conn.QueryRow(ctx, `/* walferry:timed */ select $1 and count(at) = count(*), min(at) < $2 is true
-				from (select pg_xact_commit_timestamp(xmin) from `+wiring.Published(tables[i]).String()+`) t(at)`, all, since).Scan(&all, &earlier)
+				from (select pg_xact_commit_timestamp(xmin) from `+database.Published(tables[i]).String()+`) t(at)`, all, since).Scan(&all, &earlier)
 			if err != nil {
 				return err
 			}
@@ -98,10 +98,10 @@ func (r *run) timedSince(ctx context.Context, since time.Time) bool {
 
 // startOfRows returns the checkpoint that is closest before the request's start, or nil if there is none.
 func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot) (*checkpoint.Checkpoint, error) {
-	if wiring.State(r.Options.Options) == nil {
+	if r.Store == nil {
 		return nil, r.NoCheckpoint()
 	}
-	p, err := read(ctx, r.Options.Options)
+	p, err := read(ctx, r.DB)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func closest(known []checkpoint.Checkpoint, found checkpoint.ServerState, next u
 
 // sharpen gives c the server's present snapshot, if no WAL was written since c. The bridge's snapshots are some seconds older than its checkpoints,
 // so a replay from tables would begin that much earlier. If Postgres does not answer, c stays as it is.
-func sharpen(ctx context.Context, o wiring.Options, c *checkpoint.Checkpoint) {
+func sharpen(ctx context.Context, o database.DB, c *checkpoint.Checkpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The
@@ -23,7 +22,7 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := r.prepare(); err != nil {
 		return err
 	}
-	snapshot, err := wiring.OpenTables(ctx, &r.Options.Options)
+	snapshot, err := r.OpenTables(ctx)
 	if err != nil {
 		return err
 	}
@@ -48,7 +47,7 @@ func (r *run) fromTable(ctx context.Context) error {
 }
 
 func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange) error {
-	queries, total, read := r.book.Classify(wiring.Queries(r.Options.Options)), int64(0), int64(0)
+	queries, total, read := r.book.Classify(r.Queries()), int64(0), int64(0)
 	for i := range queries {
 		q := &queries[i]
 		q.Since = rows.since

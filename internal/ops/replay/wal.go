@@ -9,7 +9,6 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source/wal"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -25,7 +24,7 @@ func (r *run) startReading(ctx context.Context) (end func(), err error) {
 		}
 		r.Say(text)
 	}
-	return r.copy.CatchUp(ctx, wiring.CatchUp(r.Options.Options), r.span.To, say, r.fail, r.saveRegularly)
+	return r.copy.CatchUp(ctx, wal.CatchUpConfig(r.Settings), r.span.To, say, r.fail, r.saveRegularly)
 }
 
 // pump reads the replication stream and publishes the events in the replay's LSN and time range. It returns nil at the end of that range.

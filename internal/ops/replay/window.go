@@ -12,9 +12,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -45,7 +45,7 @@ func (w *Window) String() string {
 const skew = time.Minute
 
 // ReadWindow returns the WAL range that can currently be replayed.
-func ReadWindow(ctx context.Context, o wiring.Options) (w *Window, err error) {
+func ReadWindow(ctx context.Context, o database.DB) (w *Window, err error) {
 	err = withConnection(ctx, o, func(conn *pgx.Conn) error {
 		p, err := read(ctx, o) // read the checkpoint first, so that it cannot be newer than the end of WAL read below
 		if err != nil {
@@ -69,11 +69,11 @@ func ReadWindow(ctx context.Context, o wiring.Options) (w *Window, err error) {
 		w, err = p.window(slot.ConfirmedFlush, checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN})
 		return err
 	})
-	return w, bridge.Explain(o.Database.Name, replayError(err))
+	return w, bridge.Explain(o.Database.Name, replayError(&o, err))
 }
 
 // withConnection calls do with a connection to the database. It fails if no WAL is retained for replays.
-func withConnection(ctx context.Context, o wiring.Options, do func(*pgx.Conn) error) error {
+func withConnection(ctx context.Context, o database.DB, do func(*pgx.Conn) error) error {
 	if o.Database.RetentionSlot() == "" {
 		return hint.Errorf(fromTable+", and takes the same --from, --from-lsn or --from-time. "+
 			"To keep the WAL of later events, set retain.max_bytes, run `walferry init` and restart `walferry run`",
@@ -91,8 +91,8 @@ type positions struct {
 }
 
 // read loads the database's checkpoints and replay states from the checkpoint topic. It fails if there is no current checkpoint.
-func read(ctx context.Context, o wiring.Options) (p *positions, err error) {
-	p = &positions{store: wiring.State(o), key: o.CheckpointKey()}
+func read(ctx context.Context, o database.DB) (p *positions, err error) {
+	p = &positions{store: o.Store, key: o.CheckpointKey()}
 	if p.current, p.values, err = o.ReadCheckpoints(ctx); err == nil && p.current == nil {
 		err = o.NoCheckpoint()
 	}

@@ -17,9 +17,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/jsondepth"
 	"github.com/walferry/walferry/internal/pgoutput"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink/file"
 )
@@ -34,7 +34,7 @@ type Sample struct {
 
 // Print writes the record of s to w, in the form of the file sink. The decoder and the router are those of the bridge. The position is a
 // placeholder, and the commit time is 2000-01-01.
-func Print(ctx context.Context, o wiring.Options, s Sample, w io.Writer) error {
+func Print(ctx context.Context, o database.DB, s Sample, w io.Writer) error {
 	o.Offline = true
 	saved := decode.Saved{Position: event.Position{SystemID: "1", Timeline: 1, CommitLSN: 1}, Committed: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), Table: s.Table}
 	if s.Prefix != "" {
@@ -44,7 +44,7 @@ func Print(ctx context.Context, o wiring.Options, s Sample, w io.Writer) error {
 	}
 	ev, err := decode.NewDecoder(o.DecodeConfig()).DecodeSaved(saved)
 	if err == nil {
-		lines := file.New(w, o.SinkConfig().Config)
+		lines := file.New(w, o.Publishing().Config)
 		defer lines.Close()
 		if err = lines.Publish(ctx, ev, time.Now(), func(error) {}); err == nil {
 			return lines.Flush(ctx)

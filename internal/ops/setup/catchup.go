@@ -6,7 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source/catchup"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/source/wal"
 )
 
 // prepareCatchUp lets the role bound its readers, if there is an administrator. It tells the user what a catch-up still lacks: without it,
@@ -26,7 +26,7 @@ func (s *setup) prepareCatchUp(ctx context.Context) error {
 			}
 		}
 	}
-	_, err := wiring.CatchUp(s.Options).Check(ctx, &s.server)
+	_, err := wal.CatchUpConfig(s.Settings).Check(ctx, &s.server)
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		s.did("note: a backlog will be streamed, which is slower, because " + e.Reason + ". To change that: " + e.Hint)
 	}

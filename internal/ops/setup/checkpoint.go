@@ -8,8 +8,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,7 +30,7 @@ func (s *setup) patiently(ctx context.Context, write func(context.Context) error
 			return err
 		}
 		if !waits {
-			s.did("waits for " + wiring.State(s.Options).Place() + ": " + err.Error())
+			s.did("waits for " + s.Store.Place() + ": " + err.Error())
 		}
 		select {
 		case <-ctx.Done():
@@ -47,7 +47,7 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	place, key := wiring.State(s.Options), s.CheckpointKey()
+	place, key := s.Store, s.CheckpointKey()
 	store, err := place.Acquire(ctx, s.server.SystemID)
 	if err != nil {
 		return err
@@ -64,15 +64,15 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	server := checkpoint.ServerState{
 		Slot: slot.Name, SystemID: s.server.SystemID, Timelines: timelines, Start: start, WALEnd: slot.SnapshotLSN, Membership: s.publication.Membership,
 	}
-	streak := delivery.Resume(s.Options, store.Values(), server)
+	streak := delivery.Resume(s.DB, store.Values(), server)
 	streak.Break()
-	if err := streak.Follow(ctx, s.Options, server.Membership); err != nil {
+	if err := streak.Follow(ctx, s.DB, server.Membership); err != nil {
 		return err
 	}
-	if err := wiring.UseSources(ctx, s.Options, store.Values(), server, s.publication); err != nil {
+	if err := database.UseSources(ctx, s.DB, store.Values(), server, s.publication); err != nil {
 		return err
 	}
-	beside := wiring.Memory(s.Options).Beside(streak.Beside)
+	beside := s.Memory().Beside(streak.Beside)
 	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven, Beside: beside}
 	if err := k.Begin(ctx, server, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {
 		return err

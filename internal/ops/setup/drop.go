@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -37,8 +37,8 @@ type dropping struct {
 // Drop removes the slots, the publication and the checkpoints that Run created. If tables is true, it also drops the outbox tables. It
 // fails while a bridge uses the slot. Before dropping anything, it calls agree for confirmation, with one line per object that says what
 // would be lost. It reports each action through say. If it fails halfway, run it again.
-func Drop(ctx context.Context, o wiring.Options, tables bool, agree func([]string) (bool, error), say func(string)) error {
-	d := &dropping{setup: setup{Options: o, did: say}, tables: tables}
+func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) (bool, error), say func(string)) error {
+	d := &dropping{setup: setup{DB: o, did: say}, tables: tables}
 	defer d.close(ctx)
 	steps := []func(context.Context) error{d.connect, d.connectRole, d.findSlots, d.findPublication, d.findOwner, d.findCheckpoints, d.findBorder}
 	if o.Database.Polls() {
@@ -123,12 +123,12 @@ func (d *dropping) findSlots(ctx context.Context) error {
 
 // findOwner reads the stored values, and finds out whether they are this database's.
 func (d *dropping) findOwner(ctx context.Context) error {
-	if wiring.State(d.Options) == nil {
+	if d.Store == nil {
 		return nil
 	}
 	_, values, err := d.ReadCheckpoints(ctx)
 	if err == nil {
-		err = wiring.CheckSoleOwner(ctx, d.Options, d.owner, values)
+		err = database.CheckSoleOwner(ctx, d.DB, d.owner, values)
 	}
 	d.stored, d.notOwned = len(values) > 0, err
 	return nil
@@ -136,7 +136,7 @@ func (d *dropping) findOwner(ctx context.Context) error {
 
 // findCheckpoints schedules all stored values for removal, including named checkpoints. If another database may use them, they are kept.
 func (d *dropping) findCheckpoints(context.Context) error {
-	store := wiring.State(d.Options)
+	store := d.Store
 	if store == nil {
 		return nil
 	}
@@ -155,7 +155,7 @@ func (d *dropping) findCheckpoints(context.Context) error {
 func (d *dropping) foreign() bool { return errors.As(d.notOwned, new(*source.ForeignError)) }
 
 func (d *dropping) dropCheckpoints(ctx context.Context) error {
-	store, err := wiring.State(d.Options).Acquire(ctx, d.server.SystemID)
+	store, err := d.Store.Acquire(ctx, d.server.SystemID)
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (d *dropping) findTables(ctx context.Context) error {
 
 // findStateTables schedules the dead letters for removal if they are rows of a table.
 func (d *dropping) findStateTables(ctx context.Context) error {
-	store := wiring.State(d.Options)
+	store := d.Store
 	tables, ok := store.(state.Tables)
 	if !ok || d.notOwned != nil {
 		return nil

@@ -10,7 +10,6 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -19,7 +18,7 @@ import (
 
 // rehearse opens the store as the first checkpoint will. Without a slot there is no bridge that this could fence. A backfill creates its slot last.
 func (s *setup) rehearse(ctx context.Context) error {
-	place := wiring.State(s.Options)
+	place := s.Store
 	if s.slot != nil || s.backfill != nil || place == nil {
 		return nil
 	}
@@ -34,14 +33,14 @@ func (s *setup) rehearse(ctx context.Context) error {
 
 // reachBroker has the broker create what it needs. If that is nothing and the store is elsewhere, it connects, because no other step does.
 func (s *setup) reachBroker(ctx context.Context) error {
-	b := wiring.Broker(s.Options)
+	b := s.Broker
 	if prepared, ok := b.(broker.Prepared); ok {
-		return prepared.Prepare(ctx, wiring.UsedTopics(s.Options), s.did)
+		return prepared.Prepare(ctx, s.UsedTopics(), s.did)
 	}
 	if _, remote := b.(broker.Readable); !remote || s.slot != nil || s.State.Store == "" {
 		return nil
 	}
-	out, err := b.Open(ctx, wiring.Publishing(s.Options))
+	out, err := b.Open(ctx, s.Publishing())
 	if err == nil {
 		out.Close()
 	}

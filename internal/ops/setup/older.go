@@ -16,7 +16,7 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 	if s.slot == nil {
 		return nil
 	}
-	err := ops.CheckSlotAge(ctx, s.Options, s.needsCheckpoint || s.newPublication)
+	err := ops.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
 	switch unchecked := errors.Is(err, ops.ErrUnchecked); {
 	case unchecked && s.newPublication:
 		err = hint.Errorf(replication.OlderThanPublication, "slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)

@@ -5,12 +5,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/database"
 )
 
 // AsOwner calls do with a connection as Run has it for tables: that of the administrator, or else of walferry's role.
-func AsOwner(ctx context.Context, o wiring.Options, do func(*pgx.Conn) error) error {
-	s := &setup{Options: o}
+func AsOwner(ctx context.Context, o database.DB, do func(*pgx.Conn) error) error {
+	s := &setup{DB: o}
 	defer s.close(ctx)
 	if err := s.connectOwner(ctx); err != nil {
 		return err

@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -27,8 +27,8 @@ type pollSetup struct {
 
 // Poll is Run for source: poll. It creates the tables of the outbox and of the progress. If skipOlder is true, the present rows of a table
 // whose progress is kept by snapshot count as delivered, unless it was polled before.
-func Poll(ctx context.Context, o wiring.Options, skipOlder bool, did func(string)) (err error) {
-	s := &pollSetup{&setup{Options: o, did: did}, wiring.Polling(o), skipOlder}
+func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) (err error) {
+	s := &pollSetup{&setup{DB: o, did: did}, poll.New(o), skipOlder}
 	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
 	return ops.Steps(ctx, s.connect, s.ensureRole, s.reachBroker, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.begin, s.noteSuperuser)
@@ -46,7 +46,7 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	if r, err := s.db.Read(ctx, s.owner); err == nil && r.Switched != "" {
 		return r.Ended()
 	} else if errors.Is(err, poll.ErrNotSetUp) {
-		if err := checkNoSlot(ctx, s.Options, s.owner); err != nil {
+		if err := checkNoSlot(ctx, s.DB, s.owner); err != nil {
 			return err
 		}
 		if err := s.db.CheckShared(ctx, s.owner); err != nil && !errors.Is(err, poll.ErrNotSetUp) {
@@ -92,7 +92,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	exists, err := t.Describe(ctx, s.owner)
 	if exists {
 		s.did("table " + name + " exists")
-	} else if err = cmp.Or(err, s.checkNewTable(ctx, wiring.Published(t.Query.Table))); err == nil {
+	} else if err = cmp.Or(err, s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
 		schema := replication.QuoteIdentifier(t.Query.Table.Schema)
 		err = run("created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
@@ -214,20 +214,20 @@ func do(body string) string {
 
 // polledSQL is the part of SQL for a database with source: poll.
 func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
-	role, database := replication.QuoteIdentifier(conn.User), replication.QuoteIdentifier(conn.Database)
+	role, name := replication.QuoteIdentifier(conn.User), replication.QuoteIdentifier(conn.Database)
 	sql := fmt.Sprintf("-- Database %s: run this in database %s on %s, as the owner of the outbox tables, who may create roles and schemas.\n"+
-		"-- It may run again, and in the transaction of a migration tool. Then run `walferry init`.\n", db.Name, database, conn.Host)
+		"-- It may run again, and in the transaction of a migration tool. Then run `walferry init`.\n", db.Name, name, conn.Host)
 	if several {
-		sql += `\connect ` + database + "\n"
+		sql += `\connect ` + name + "\n"
 	}
 	sql += "\n-- The role of walferry. Its password belongs in no migration. Set it in psql, which sends only a hash:  \\password " + role + "\n" +
 		do(fmt.Sprintf("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s LOGIN; END IF;", replication.QuoteLiteral(conn.User), role)) +
-		"GRANT CONNECT ON DATABASE " + database + " TO " + role + ";\n"
+		"GRANT CONNECT ON DATABASE " + name + " TO " + role + ";\n"
 	if db.AWSIAM {
 		sql += "GRANT rds_iam TO " + role + ";\n"
 	}
 	sql += "\n-- The lease and the progress of polling.\n" + poll.SchemaSQL + poll.GrantSQL(conn.User) + "\n"
-	for i, q := range wiring.Queries(wiring.Options{Database: db}) {
+	for i, q := range (database.Settings{Database: db}).Queries() {
 		t := &poll.Table{Query: q, Progress: db.Outbox[i].Progress}
 		sql += "\n" + polledTableSQL(t, db.Outbox[i], 140000)
 		if !t.Progress.Marks() {
@@ -243,7 +243,7 @@ func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
 
 // findProgress schedules the progress of polling for removal.
 func (d *dropping) findProgress(ctx context.Context) error {
-	db := wiring.Polling(d.Options)
+	db := poll.New(d.DB)
 	r, err := db.Read(ctx, d.owner)
 	switch {
 	case errors.Is(err, poll.ErrNotSetUp):
@@ -283,6 +283,6 @@ func (d *dropping) openLetters(ctx context.Context, db *poll.Database, r *poll.R
 	if gap := db.LettersGap(r, values); gap != nil {
 		return 0, gap
 	}
-	census, err := delivery.Count(ctx, d.Options, nil)
+	census, err := delivery.Count(ctx, d.DB, nil)
 	return census.Open, err
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // BeforeSlot is Run up to the slot, for a database that is polled so far.
-func BeforeSlot(ctx context.Context, o wiring.Options, did func(string)) error {
-	s := &setup{Options: o, did: did}
+func BeforeSlot(ctx context.Context, o database.DB, did func(string)) error {
+	s := &setup{DB: o, did: did}
 	defer s.close(ctx)
 	return ops.Steps(ctx, s.connect, s.ensureRole, s.prepareState, s.ensureTables)
 }
@@ -66,7 +66,7 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 }
 
 // checkNoSlot fails if polling would begin for a table that a slot of walferry reads. The slot may have events that no row shows, and has marked no row.
-func checkNoSlot(ctx context.Context, o wiring.Options, conn *pgx.Conn) error {
+func checkNoSlot(ctx context.Context, o database.DB, conn *pgx.Conn) error {
 	var tables []string
 	for _, t := range o.Database.Outbox {
 		tables = append(tables, t.Table)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
@@ -91,7 +92,7 @@ func SQL(databases []config.Database) (string, error) {
 			b.WriteString(polledSQL(db, conn, len(databases) > 1))
 			continue
 		}
-		tables, published := wiring.Options{Database: db}.Tables()
+		tables, published := database.Settings{Database: db}.Tables()
 		if err := script.Execute(&b, struct {
 			config.Database
 			Conn      *pgx.ConnConfig
@@ -111,7 +112,7 @@ func StateSQL(cfg *config.Config, databases []config.Database) (all string, err 
 		databases = databases[:1]
 	}
 	for _, db := range databases {
-		sql, err := stateSQL(wiring.New(cfg, db, zerolog.Nop()))
+		sql, err := stateSQL(wiring.Open(wiring.New(cfg, db, zerolog.Nop())))
 		if err != nil || sql == "" {
 			return "", err
 		}
@@ -127,8 +128,8 @@ func StateSQL(cfg *config.Config, databases []config.Database) (all string, err 
 	return all, nil
 }
 
-func stateSQL(o wiring.Options) (string, error) {
-	tables, ok := wiring.State(o).(state.Tables)
+func stateSQL(o database.DB) (string, error) {
+	tables, ok := o.Store.(state.Tables)
 	if !ok {
 		return "", nil
 	}

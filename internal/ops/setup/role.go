@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -23,7 +22,7 @@ import (
 func (s *setup) connect(ctx context.Context) error {
 	err := s.connectOwner(ctx)
 	if err == nil {
-		s.server, err = wiring.ReadServer(ctx, s.Options, s.owner)
+		s.server, err = s.Source().ReadServer(ctx, s.owner)
 	}
 	if err != nil || s.Database.Polls() { // a pooler would keep the lock, so polling takes it in each transaction
 		return err
@@ -124,7 +123,7 @@ func (s *setup) connectOwn(ctx context.Context) (err error) {
 	if s.conn, err = s.ConnectSQL(ctx); err != nil {
 		return err
 	}
-	server, err := wiring.ReadServer(ctx, s.Options, s.conn)
+	server, err := s.Source().ReadServer(ctx, s.conn)
 	if err == nil && !server.Same(&s.server) {
 		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.Database.Name)
 	}

@@ -9,23 +9,23 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // OlderRows describes the outbox tables that already have rows, which a new slot would never send. If the slot exists, it returns
 // nothing. It makes no changes, and fails on the same preliminary checks as Run. advice is that of recovery.RelayAdvice.
-func OlderRows(ctx context.Context, o wiring.Options) (found []string, advice string, err error) {
-	s := &setup{Options: o}
+func OlderRows(ctx context.Context, o database.DB) (found []string, advice string, err error) {
+	s := &setup{DB: o}
 	defer s.close(ctx)
 	if err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled); err == nil && s.slot == nil {
 		_, tables := s.Tables()
 		found, err = s.withRows(ctx, tables)
 	}
 	if len(found) > 0 {
-		advice, err = recovery.RelayAdvice(ctx, s.owner, wiring.Queries(s.Options))
+		advice, err = recovery.RelayAdvice(ctx, s.owner, s.Queries())
 	}
 	return found, advice, bridge.Explain(o.Database.Name, err)
 }
@@ -40,7 +40,7 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	found, err := s.withRows(ctx, tables)
 	for _, rows := range found {
 		note := "note: " + rows + ". Rows from before the table was published, or from before the slot existed, are never sent"
-		if _, ok := wiring.Broker(s.Options).(broker.Readable); ok {
+		if _, ok := s.Broker.(broker.Readable); ok {
 			note += ": `walferry reconcile --repair` publishes those that no topic has"
 		}
 		s.did(note)

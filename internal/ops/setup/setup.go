@@ -10,15 +10,15 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // setup holds the connections and state used while setting up one database.
 type setup struct {
-	wiring.Options
+	database.DB
 	did      func(string)                // reports each action to the user, one line per call
 	backfill func(context.Context) error // if not nil, publishes the existing outbox rows and creates the slot
 
@@ -40,16 +40,16 @@ type setup struct {
 // checkpoint. The slot comes after the publication, because it cannot decode WAL that is older than the publication. Run performs the
 // same checks as a bridge, and calls did with one line per action. If it fails, run it again. If a checkpoint exists but its slot is
 // gone, Run creates a new slot only if o.AcceptGap is set.
-func Run(ctx context.Context, o wiring.Options, did func(string)) error {
+func Run(ctx context.Context, o database.DB, did func(string)) error {
 	if o.Database.Polls() {
 		return Poll(ctx, o, false, did)
 	}
-	return (&setup{Options: o, did: did}).run(ctx)
+	return (&setup{DB: o, did: did}).run(ctx)
 }
 
 // Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.
 func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report, err error) {
-	err = (&setup{Options: o.Options, did: o.Say, backfill: func(ctx context.Context) error {
+	err = (&setup{DB: o.DB, did: o.Say, backfill: func(ctx context.Context) error {
 		report, err = recovery.Backfill(ctx, o)
 		return err
 	}}).run(ctx)
@@ -93,14 +93,14 @@ func (s *setup) look(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if wiring.State(s.Options) == nil {
+	if s.Store == nil {
 		return nil
 	}
 	c, values, err := s.ReadCheckpoints(ctx)
 	if err != nil {
 		return err
 	}
-	s.Options = wiring.Remember(s.Options, values)
+	s.DB = s.Remember(values)
 	var moved error // not nil if the checkpoint belongs to another Postgres cluster
 	if c != nil {
 		moved = c.OfCluster(s.Database.Slot, s.server.SystemID)
@@ -157,7 +157,7 @@ func (s *setup) checkPublication(ctx context.Context) (err error) {
 }
 
 func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.Outbox) error {
-	name := wiring.Published(t).String()
+	name := database.Published(t).String()
 	exists, err := s.ask(ctx, "table "+name, `/* walferry:exists */ select exists(select from pg_catalog.pg_class
 		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1))`, t.Schema, t.Name)
 	switch {
@@ -167,7 +167,7 @@ func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.O
 		s.did("table " + name + " exists")
 		return nil
 	}
-	if err := s.checkNewTable(ctx, wiring.Published(t)); err != nil {
+	if err := s.checkNewTable(ctx, database.Published(t)); err != nil {
 		return err
 	}
 	if _, err := s.owner.Exec(ctx, tableSQL(t, outbox, s.server.Version)); err != nil {

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // checkSources fails before a table is created in the place of one that was renamed, or beside one that is spelled otherwise.
 func (s *setup) checkSources(ctx context.Context) error {
-	unmatched, former, err := wiring.CheckSources(ctx, s.Options, s.owner, s.server.SystemID)
+	unmatched, former, err := database.CheckSources(ctx, s.DB, s.owner, s.server.SystemID)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (s *setup) checkNewTable(ctx context.Context, t replication.Table) error {
 	if strings.Contains(t.Schema+t.Name, `"`) {
 		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
 	}
-	if wiring.State(s.Options) != nil {
+	if s.Store != nil {
 		return nil
 	}
 	var alike []string
@@ -41,7 +41,7 @@ func (s *setup) checkNewTable(ctx context.Context, t replication.Table) error {
 	if err != nil {
 		return fmt.Errorf("read the tables of publication %q: %w", s.Database.Publication, err)
 	}
-	sources := wiring.Sources(s.Options)
+	sources := s.Sources()
 	for _, name := range alike {
 		if sources.Unlisted(name) {
 			return hint.Errorf("if the table was renamed, correct outbox.table. Otherwise add "+name+" to outbox, or to ignore.tables",

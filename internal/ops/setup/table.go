@@ -10,8 +10,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // uuidv7 is an SQL expression that emulates uuidv7() of Postgres 18. It overwrites the first 6 bytes of a random UUID with the Unix time in
@@ -46,7 +46,7 @@ func tableSQL(t decode.Table, outbox config.Outbox, version int) string {
 	if name := outbox.OrderColumn; name != "" {
 		columns = withColumn(columns, name, ops.OrderColumnSQL)
 	}
-	sql := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n)", wiring.Published(t), strings.Join(columns, ",\n  "))
+	sql := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n)", database.Published(t), strings.Join(columns, ",\n  "))
 	if version < 180000 {
 		sql = strings.Replace(sql, "uuidv7()", uuidv7, 1)
 	}
@@ -64,7 +64,7 @@ func withColumn(columns []string, name, kind string) []string {
 
 // warnOfTables reports what is wrong with the outbox tables. It fails only if new rows would never be published.
 func (s *setup) warnOfTables(ctx context.Context) error {
-	found, err := ops.InspectTables(ctx, s.Options, s.owner)
+	found, err := ops.InspectTables(ctx, s.DB, s.owner)
 	for _, f := range found {
 		if f.Err != nil {
 			return f.Err

@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route/debezium"
 )
 
@@ -191,7 +190,7 @@ const clockSkew = time.Minute
 
 // each visits the recent records of the topics that walferry has published to, with a prefix removed from their names.
 func (r *run) each(ctx context.Context, remove string, visit func(*broker.Stored)) error {
-	reader, err := wiring.NewReader(ctx, r.Options.Options, broker.Patience{Timeout: kafkaTimeout})
+	reader, err := r.NewReader(ctx, broker.Patience{Timeout: kafkaTimeout})
 	if err != nil {
 		return err
 	}

@@ -17,17 +17,17 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/wal"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
 // Options say how much to compare.
 type Options struct {
-	wiring.Options
+	database.DB
 	Prefix   string        // is put before the names of walferry's topics
 	Duration time.Duration // how long to publish
 	Events   int           // publishing ends earlier after so many events; the comparison keeps each in memory, without its bytes
@@ -77,10 +77,10 @@ func (r *run) run(ctx context.Context) (err error) {
 
 // publish copies the slot, and publishes its events until there are enough, or the time is over.
 func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
-	o := r.Options.Options
+	o := r.DB
 	opening, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	slot, err := wiring.CopySlot(opening, o, conn, o.Database.Slot, "walferry_"+r.id, wiring.Decoding(o, false))
+	slot, err := wal.New(o, o.Database.Slot).Copy(opening, conn, "walferry_"+r.id, o.Decoding(false))
 	if errors.Is(err, replication.ErrNoSlot) {
 		err = hint.Errorf("set slot to Debezium's slot.name", "there is no slot %q", o.Database.Slot)
 	}
@@ -89,7 +89,7 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 	}
 	defer slot.Stream.Close(ctx)
 	slot.Seek(slot.Stream.Start, r.fail)
-	cfg := wiring.Publishing(o)
+	cfg := o.Publishing()
 	cfg.Route.TopicPrefix, cfg.Route.Headers = r.Prefix, []route.Header{{Key: event.HeaderReplay, Value: []byte(r.id)}}
 	cfg.Like = func(topic string) string { return strings.TrimPrefix(topic, r.Prefix) }
 	cfg.Created = func(topic string) { r.Say("created topic " + topic) }
@@ -97,8 +97,8 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 		cfg.Route.Sources[i].Steps = append(cfg.Route.Sources[i].Steps, r.note)
 	}
 	r.out, err = publish.Start(ctx, publish.Options{
-		Options: o, Rules: publish.Rules{LeftOut: r.leftOut, Spans: publish.Spans{None: true}},
-		Open: publish.To(wiring.Broker(o), cfg), Fail: r.fail, Timeout: kafkaTimeout,
+		DB: o, Rules: publish.Rules{LeftOut: r.leftOut, Spans: publish.Spans{None: true}},
+		Open: publish.To(o.Broker, cfg), Fail: r.fail, Timeout: kafkaTimeout,
 	})
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (r *run) note(_ context.Context, m *route.Message, ev *decode.Event) error 
 
 // leftOut implements publish.Rules.LeftOut.
 func (r *run) leftOut(_ context.Context, _ *decode.Event, cause error) error {
-	if _, broken := errors.AsType[*decode.ContractError](cause); !broken && publish.KindOf(cause) == "" {
+	if _, broken := errors.AsType[*decode.ContractError](cause); !broken && publish.KindOf(&r.DB, cause) == "" {
 		return cause
 	}
 	r.report.add(unpublishable, cause.Error())

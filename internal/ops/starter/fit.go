@@ -12,11 +12,11 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/shape"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -49,7 +49,7 @@ type fitting struct {
 
 // Fit chooses the columns and the topic of f for the one outbox table of o, or for the first that its pattern matches. It fails if the table lacks
 // something, but leaves a payload that it cannot find for the user to fill in. Its errors are *bridge.Error.
-func (f *File) Fit(ctx context.Context, o wiring.Options) (lines []Line, err error) {
+func (f *File) Fit(ctx context.Context, o database.DB) (lines []Line, err error) {
 	err = setup.AsOwner(ctx, o, func(conn *pgx.Conn) error {
 		if err := o.ResolveAll(ctx, conn); err != nil {
 			return err

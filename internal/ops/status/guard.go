@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -27,15 +28,15 @@ type Guard struct {
 func (g Guard) Alarming() bool { return g.Progress.Is(guard.Stalled) || g.Room.Critical() }
 
 // Judge returns what a running bridge, which may be nil, has seen of its slot. What that does not know, it finds out itself.
-func Judge(ctx context.Context, o wiring.Options, conn *pgx.Conn, slot *replication.Slot, running *bridge.Status) (g Guard, err error) {
+func Judge(ctx context.Context, o database.DB, conn *pgx.Conn, slot *replication.Slot, running *bridge.Status) (g Guard, err error) {
 	if running != nil && running.Slot == slot.Name {
 		g = Guard{running.Progress, running.Room, running.HeldBackBy}
 	}
 	if slot.Active && (g.Progress == nil || g.Progress.Is(guard.Unknown)) {
-		g.Progress = new(wiring.Guarded(o).Observe(ctx, conn, slot))
+		g.Progress = new(o.Source().Target().Observe(ctx, conn, slot))
 	}
 	if g.Progress == nil {
-		if g.Progress = new(wiring.Guarded(o).Unread(ctx, conn, slot)); g.Progress.Is(guard.Stalled) && pauseOf(ctx, o, nil) != nil {
+		if g.Progress = new(o.Source().Target().Unread(ctx, conn, slot)); g.Progress.Is(guard.Stalled) && pauseOf(ctx, o, nil) != nil {
 			g.Progress = &guard.Progress{Verdict: guard.Paused}
 		}
 	}
@@ -54,7 +55,7 @@ func judgeAll(ctx context.Context, cfg *config.Config, reports []Report) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for i, db := range cfg.Databases {
-		r, o := &reports[i], wiring.New(cfg, db, zerolog.Nop())
+		r, o := &reports[i], wiring.Open(wiring.New(cfg, db, zerolog.Nop()))
 		if r.Slot == nil || r.SlotUnusable() {
 			continue
 		}
@@ -77,7 +78,7 @@ func judgeAll(ctx context.Context, cfg *config.Config, reports []Report) {
 }
 
 // judgeStopped names the gap or the pause that the next bridge would find. Without an answer in time, Progress stays.
-func (r *Report) judgeStopped(ctx context.Context, o wiring.Options, conn *pgx.Conn) {
+func (r *Report) judgeStopped(ctx context.Context, o database.DB, conn *pgx.Conn) {
 	if r.Pause != nil {
 		r.Progress = &guard.Progress{Verdict: guard.Paused}
 	}
@@ -85,7 +86,7 @@ func (r *Report) judgeStopped(ctx context.Context, o wiring.Options, conn *pgx.C
 	defer cancel()
 	err := o.Resolve(ctx, conn)
 	if err == nil {
-		_, _, err = wiring.Source(o).Verify(ctx, conn)
+		_, _, err = o.Source().Verify(ctx, conn)
 	}
 	if e, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database, err)); ok && e.Class == bridge.Gap {
 		r.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "there is a gap: " + err.Error(), Cure: e.Hint}
@@ -93,7 +94,7 @@ func (r *Report) judgeStopped(ctx context.Context, o wiring.Options, conn *pgx.C
 }
 
 // judgeLoss names a slot that is lost or dropped, unless the running bridge has halted for that. readErr is that of reading the slot.
-func (r *Report) judgeLoss(ctx context.Context, o wiring.Options, readErr error) {
+func (r *Report) judgeLoss(ctx context.Context, o database.DB, readErr error) {
 	switch {
 	case r.Bridge != nil && (r.Bridge.State == bridge.SlotLost || r.Bridge.State == bridge.InGap):
 	case r.Slot != nil && r.SlotUnusable():

@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Polling is the state of a database with source: poll, in Postgres.
@@ -62,8 +62,8 @@ func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polli
 const observed = 5 * time.Second
 
 // judgePolling sets Polling and Progress. Call it when Bridge and Pause are set.
-func (r *Report) judgePolling(ctx context.Context, o wiring.Options) error {
-	db := wiring.Polling(o)
+func (r *Report) judgePolling(ctx context.Context, o database.DB) error {
+	db := poll.New(o)
 	return o.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
 		if r.Polling, err = readPolling(ctx, conn, db); err != nil {
 			if r.Bridge != nil {

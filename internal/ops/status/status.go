@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -57,7 +58,7 @@ func (r Report) SlotUnusable() bool {
 func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (reports []Report, bad int) {
 	running, runningErr := Running(cfg.Admin.Listen)
 	for _, db := range cfg.Databases {
-		o := wiring.New(cfg, db, log)
+		o := wiring.Open(wiring.New(cfg, db, log))
 		r := Report{Database: db.Name}
 		for i := range running {
 			if running[i].Database == db.Name {
@@ -96,7 +97,7 @@ func countLetters(ctx context.Context, cfg *config.Config, reports []Report) {
 	defer cancel()
 	for i, db := range cfg.Databases {
 		r := &reports[i]
-		if c, err := delivery.Count(ctx, wiring.New(cfg, db, zerolog.Nop()), nil); err == nil {
+		if c, err := delivery.Count(ctx, wiring.Open(wiring.New(cfg, db, zerolog.Nop())), nil); err == nil {
 			r.Undelivered = &bridge.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
 		} else if r.Bridge != nil {
 			r.Undelivered = r.Bridge.Undelivered
@@ -106,23 +107,23 @@ func countLetters(ctx context.Context, cfg *config.Config, reports []Report) {
 
 // haltedBefore returns a message naming the unpublishable event that halted an earlier `walferry run`, as recorded in Kafka. If there is no such
 // event, or Kafka is unreachable, it returns "".
-func haltedBefore(ctx context.Context, o wiring.Options) string {
+func haltedBefore(ctx context.Context, o database.DB) string {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	if p, err := bridge.ReadPoison(ctx, o); err == nil && p.Note != nil {
+	if p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(o.Settings)); err == nil && p.Note != nil {
 		return fmt.Sprintf("halted before event %s: `walferry dlq show`", p.Note.Position)
 	}
 	return ""
 }
 
 // pauseOf returns the pause that the running bridge knows of, or else the stored one, if the store answers soon.
-func pauseOf(ctx context.Context, o wiring.Options, running *bridge.Status) *bridge.Pause {
+func pauseOf(ctx context.Context, o database.DB, running *bridge.Status) *bridge.Pause {
 	if running != nil {
 		return running.Pause
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	p, _ := wiring.ReadPause(ctx, o) // the dead letters are then shown as unknown
+	p, _ := o.ReadPause(ctx) // the dead letters are then shown as unknown
 	return p
 }
 
@@ -140,7 +141,7 @@ func Running(listen string) (statuses []bridge.Status, err error) {
 }
 
 // readSource sets Slot or Polling, and reports whether an instance holds the source.
-func (r *Report) readSource(ctx context.Context, o wiring.Options) (held bool, err error) {
+func (r *Report) readSource(ctx context.Context, o database.DB) (held bool, err error) {
 	if o.Database.Polls() {
 		err = r.judgePolling(ctx, o)
 		return err == nil && r.Polling.Holder != "", err
@@ -149,7 +150,7 @@ func (r *Report) readSource(ctx context.Context, o wiring.Options) (held bool, e
 	return err == nil && r.Slot.Active, err
 }
 
-func readSlot(ctx context.Context, o wiring.Options) (report *Slot, err error) {
+func readSlot(ctx context.Context, o database.DB) (report *Slot, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		s, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
 		if err != nil {

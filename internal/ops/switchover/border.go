@@ -9,9 +9,9 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -91,7 +91,7 @@ func (s *switchover) fence(ctx context.Context) error {
 
 // writeCheckpoint records that all rows before the slot are accounted for, with their exceptions.
 func (s *switchover) writeCheckpoint(ctx context.Context) error {
-	place := wiring.State(s.wal)
+	place := s.wal.Store
 	if place == nil {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (s *switchover) writeCheckpoint(ctx context.Context) error {
 		return err
 	}
 	defer store.Close()
-	o, start := wiring.Remember(s.wal, store.Values()), s.creator.Start
+	o, start := s.wal.Remember(store.Values()), s.creator.Start
 	server := checkpoint.ServerState{
 		Slot: o.Database.Slot, SystemID: s.server.SystemID, Timelines: s.creator.Timelines, Start: start, WALEnd: s.snapshot.LSN, Membership: s.publication.Membership,
 	}
@@ -116,10 +116,10 @@ func (s *switchover) writeCheckpoint(ctx context.Context) error {
 	if err := store.Write(ctx, values); err != nil {
 		return fmt.Errorf("record the rows that polling has left alone: %w", err)
 	}
-	if err := wiring.UseSources(ctx, o, store.Values(), server, s.publication); err != nil {
+	if err := database.UseSources(ctx, o, store.Values(), server, s.publication); err != nil {
 		return err
 	}
-	k := &checkpoint.Keeper{Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: true, Beside: wiring.Memory(o).Beside(streak.Beside)}
+	k := &checkpoint.Keeper{Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: true, Beside: o.Memory().Beside(streak.Beside)}
 	if err := k.Begin(ctx, server, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot.XIDs}, true); err != nil {
 		return err
 	}

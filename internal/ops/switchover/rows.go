@@ -9,10 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -26,8 +24,8 @@ type account struct {
 }
 
 func (s *switchover) openBook(ctx context.Context) (err error) {
-	if s.account.expired, err = state.Expired(ctx, wiring.Letters(s.wal)); err == nil {
-		s.account.book, err = delivery.Open(ctx, s.Options.Options, delivery.Polled(s.db, &s.record, s.values))
+	if s.account.expired, err = state.Expired(ctx, s.wal.Letters); err == nil {
+		s.account.book, err = delivery.Open(ctx, s.DB, delivery.StreakOf(s.DB, s.db.ProofOf(&s.record, s.values)))
 	}
 	return err
 }
@@ -56,17 +54,17 @@ func (s *switchover) readExceptions(ctx context.Context) error {
 		return err
 	}
 	a, total := &s.account, int64(0)
-	queries := a.book.Classify(wiring.Queries(s.wal))
+	queries := a.book.Classify(s.wal.Queries())
 	for i := range queries {
 		q := &queries[i]
-		q.Where = fmt.Sprintf("%s in ('%c', '%c')", q.Class, poll.ClassEarlier, poll.ClassOther)
+		q.Where = fmt.Sprintf("%s in ('%c', '%c')", q.Class, table.ClassEarlier, table.ClassOther)
 		n, err := s.snapshot.Count(ctx, *q)
 		if err != nil {
 			return err
 		}
-		total, q.Where = total+n, fmt.Sprintf("%s not in ('%c', '%c')", q.Class, poll.ClassPending, poll.ClassDelivered)
+		total, q.Where = total+n, fmt.Sprintf("%s not in ('%c', '%c')", q.Class, table.ClassPending, table.ClassDelivered)
 		if a.book.Doubts(s.db.Tables[i].Name()) {
-			q.Where = fmt.Sprintf("%s <> '%c'", q.Class, poll.ClassPending)
+			q.Where = fmt.Sprintf("%s <> '%c'", q.Class, table.ClassPending)
 		}
 	}
 	a.omission, a.owed = delivery.NewOmission(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
@@ -78,7 +76,7 @@ func (s *switchover) readExceptions(ctx context.Context) error {
 		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
 		case delivery.LeftOut:
 			a.omission.Add(row)
-			a.omission.Settled = a.omission.Settled && row.Class == poll.ClassEarlier
+			a.omission.Settled = a.omission.Settled && row.Class == table.ClassEarlier
 		case delivery.Unknown:
 			a.owed.Owe(row.Table(), row.XID)
 		}
@@ -93,11 +91,11 @@ func (s *switchover) publish(ctx context.Context) error {
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o, book := s.Options.Options, s.account.book
+	o, book := s.DB, s.account.book
 	book.Keys.Passed()
 	out, err := publish.Start(ctx, publish.Options{
-		Options: o, Rules: publish.Rules{Parked: book.Keys}, Server: s.server, Book: book,
-		Open: publish.To(wiring.Broker(o), delivery.Noting(s.wal, wiring.PublishingRows(o))), Fail: fail, Timeout: s.Timeout,
+		DB: o, Rules: publish.Rules{Parked: book.Keys}, Server: s.server, Book: book,
+		Open: publish.To(o.Broker, delivery.Noting(s.wal, o.PublishingRows())), Fail: fail, Timeout: s.Timeout,
 	})
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
@@ -31,13 +32,12 @@ import (
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 
 // Options say which polled database is switched. If Admin is set, that role creates the publication, and lets walferry's role replicate.
 type Options struct {
-	wiring.Options
+	database.DB
 	Publication string
 	// WithoutFailover is config.Database.SlotWithoutFailover, which a polled database cannot have.
 	WithoutFailover bool
@@ -49,7 +49,7 @@ type Options struct {
 // switchover is one call of Run.
 type switchover struct {
 	Options
-	wal    wiring.Options // the configuration after the switch
+	wal    database.DB // the configuration after the switch
 	db     *poll.Database
 	conn   *pgx.Conn // holds the advisory lock, and writes the progress
 	server replication.Server
@@ -68,7 +68,7 @@ type switchover struct {
 // Until polling is fenced, the only change is that rows are published. Pollers then continue by themselves. From the fence until the slot
 // exists, nobody publishes, and the progress of polling still says which rows are pending.
 func Run(ctx context.Context, o Options) (*Border, error) {
-	s := &switchover{Options: o, wal: o.Options, db: wiring.Polling(o.Options)}
+	s := &switchover{Options: o, wal: o.DB, db: poll.New(o.DB)}
 	db := &s.wal.Database
 	db.Slot, db.Publication, db.Source = db.StateName(), o.Publication, config.SourceWAL
 	defer s.close(ctx)

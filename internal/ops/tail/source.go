@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -21,8 +21,8 @@ var errUnread = &hint.Error{Reason: "the output was not read for " + patience.St
 
 // followSource shows the events that are committed from now on, from a temporary copy of the slot.
 func (r *run) followSource(ctx context.Context) error {
-	o := r.Options.Options
-	unreadable := wiring.Broker(o).Traits().Name + " cannot be read back"
+	o := r.Options.DB
+	unreadable := o.Broker.Traits().Name + " cannot be read back"
 	if o.Database.Polls() {
 		return hint.Errorf("query the outbox table, or ask for one event with `walferry find`", "there is nothing to follow: %s, and source: poll has no stream", unreadable)
 	}
@@ -38,7 +38,7 @@ func (r *run) followSource(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = conn.Close(ctx) }() // it only read
-	slot, err := wiring.CopySlot(opening, o, conn, o.Database.Slot, "walferry_tail_"+strings.ToLower(rand.Text()), wiring.Decoding(o, false))
+	slot, err := wal.New(o, o.Database.Slot).Copy(opening, conn, "walferry_tail_"+strings.ToLower(rand.Text()), o.Decoding(false))
 	if err != nil {
 		return err
 	}

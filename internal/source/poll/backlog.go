@@ -2,8 +2,11 @@ package poll
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/guard"
 )
 
 // Backlog returns the database's Record, and whether any row is not delivered. It needs no lease.
@@ -41,4 +44,21 @@ func (t *Table) anyPending(p Place) string {
 	xmax, running := limits(p.Done)
 	pending := " and " + t.Pending(p) + " is true" // which uses no index
 	return exists(column(t.Progress.Column)+" >= "+xmax+pending) + " or " + exists(t.endedBy(running, "pg_current_snapshot()")+pending)
+}
+
+// Target implements source.Source.
+func (d *Database) Target() guard.Target {
+	return guard.Target{
+		Connect: d.Connect, Patience: guard.Patience(max(d.Interval, d.Lease) + d.SaveEvery),
+		Rows: func(ctx context.Context, conn *pgx.Conn) (*guard.Rows, error) {
+			r, waits, err := d.Backlog(ctx, conn)
+			if !r.Held {
+				r.Holder = ""
+			}
+			if errors.Is(err, ErrLocked) {
+				return &guard.Rows{Wait: true, Writes: r.Writes, Holder: r.Holder, Locked: err.Error()}, nil
+			}
+			return &guard.Rows{Wait: waits, Writes: r.Writes, Holder: r.Holder}, err
+		},
+	}
 }

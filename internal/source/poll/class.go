@@ -9,16 +9,6 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-// The results of Table.Class.
-const (
-	ClassPending   = 'p'
-	ClassHeld      = 'h' // it is not marked, and progress.where decides when it is pending. Commands do not race with polling for it
-	ClassDelivered = 'd' // or made a dead letter
-	ClassSkipped   = 's' // it may be one of those that Lease.SkipOlder has passed
-	ClassEarlier   = 'e' // it was marked before walferry marked any row, so by another relay
-	ClassOther     = 'o' // its status is neither pending nor sent
-)
-
 const nextXID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 
 // xmin is the transaction that has written the present version of a row, with its epoch.
@@ -26,22 +16,22 @@ func xmin() string { return table.FullXID("t.xmin", "(select "+nextXID+")") }
 
 // Class returns an SQL expression that says what p and the row with the alias t tell of its delivery. Call Describe first.
 func (t *Table) Class(p Place) string {
-	doubt, class := "false", ClassEarlier
+	doubt, class := "false", table.ClassEarlier
 	switch {
 	case !t.Progress.Marks() && p.Skipped != 0:
-		doubt, class = fmt.Sprintf("%s <= %d", column(t.order()), p.Skipped), ClassSkipped
+		doubt, class = fmt.Sprintf("%s <= %d", column(t.order()), p.Skipped), table.ClassSkipped
 	case !t.Progress.Marks():
 	case p.FirstMark.Table == t.identity():
 		doubt = fmt.Sprintf("%s < %d", xmin(), p.FirstMark.XID)
 	default:
 		doubt = "true"
 	}
-	unsent := ClassPending
+	unsent := table.ClassPending
 	if t.Progress.Where != "" {
-		unsent = ClassHeld
+		unsent = table.ClassHeld
 	}
 	return fmt.Sprintf("case when %s then '%c' when (%s) is not true then '%c' when %s then '%c' else '%c' end",
-		t.unsent(p), unsent, t.Delivered(p), ClassOther, doubt, class, ClassDelivered)
+		t.unsent(p), unsent, t.Delivered(p), table.ClassOther, doubt, class, table.ClassDelivered)
 }
 
 // FirstMark tells the marks of walferry from those of the relay before it, whose records cannot be matched with rows.

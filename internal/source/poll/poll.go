@@ -38,15 +38,16 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Database is a polled database. wiring.Polling makes it from the configuration.
+// Database is a polled database. It implements source.Source.
 type Database struct {
 	config.Poll
 	Name       string
 	Tables     []Table
 	ConnConfig func() (*pgx.ConnConfig, error)
-	Store      state.Store // keeps the witness; may be nil
-	Key        string      // the keys of the values in Store begin with it
-	Letters    string      // where dead letters are kept; "" if nowhere
+	Store      state.Store   // keeps the witness; may be nil
+	Key        string        // the keys of the values in Store begin with it
+	SaveEvery  time.Duration // checkpoint.interval
+	Letters    string        // where dead letters are kept; "" if nowhere
 }
 
 // Connect opens a connection that may pass a pooler.

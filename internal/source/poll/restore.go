@@ -54,8 +54,8 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 	return values, err
 }
 
-// Witnessed returns the ID of the Record that the values of the Store are about.
-func (d *Database) Witnessed(values state.Values) string {
+// Writer implements source.Source. It is the ID of the Record that the values are about.
+func (d *Database) Writer(values state.Values) string {
 	return cmp.Or(d.witness(values).Record, "unknown")
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/replication"
 )
@@ -86,4 +87,10 @@ func (h *hurry) receive(ctx context.Context) (*replication.Message, error) {
 // counts reports whether each reader of the WAL gets m. Keepalives and the descriptions of tables and types depend on where it has started.
 func counts(m *replication.Message) bool {
 	return !m.Keepalive() && m.Data[0] != 'R' && m.Data[0] != 'Y'
+}
+
+// CatchUpConfig returns how the database catches up, if it does.
+func CatchUpConfig(o database.Settings) catchup.Config {
+	c := o.Database.CatchUp
+	return catchup.Config{ConnConfig: o.ConnConfig, Readers: c.Readers, After: int64(c.After), ReadBuffer: o.Limits().Read, Log: o.Log}
 }

@@ -14,10 +14,10 @@ import (
 
 // Owns implements source.Source. The evidence is the checkpoint.
 func (s Slot) Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (bool, error) {
-	if values[s.Key] == nil {
+	if values[s.db.CheckpointKey()] == nil {
 		return false, nil
 	}
-	c, err := checkpoint.Parse(values[s.Key])
+	c, err := checkpoint.Parse(values[s.db.CheckpointKey()])
 	if err != nil {
 		return false, err
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -22,12 +24,23 @@ const waitEvery = 250 * time.Millisecond
 
 // Slot implements source.Source for a replication slot.
 type Slot struct {
-	Config     replication.Config // without Conn
-	ConnConfig func() (*pgx.ConnConfig, error)
-	Store      state.Store                                                          // may be nil
-	Key        string                                                               // of the checkpoint in Store
-	Checkpoint func(context.Context) (*checkpoint.Checkpoint, state.Values, error)  // fails if there is none
-	Align      func(state.Values, *checkpoint.Checkpoint, *replication.Publication) // see known.Memory.Align
+	Config replication.Config // without Conn
+	db     database.DB
+}
+
+// New returns the source of a database that reads the slot with the given name. It connects to nothing.
+func New(db database.DB, name string) Slot {
+	_, tables := db.Tables()
+	return Slot{replication.Config{Slot: name, Publication: db.Database.Publication, Tables: tables, LocalOnly: db.Database.SkipReplicated}, db}
+}
+
+// checkpoint reads the stored values, and fails if they have no checkpoint.
+func (s Slot) checkpoint(ctx context.Context) (*checkpoint.Checkpoint, state.Values, error) {
+	c, values, err := s.db.ReadCheckpoints(ctx)
+	if err == nil && c == nil {
+		err = s.db.NoCheckpoint()
+	}
+	return c, values, err
 }
 
 // Verify implements source.Source.
@@ -45,7 +58,7 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 		return m, nil, err
 	}
 	// The bridge moves on meanwhile. If they are read in this order, slot <= checkpoint <= end of WAL still holds.
-	c, values, err := s.Checkpoint(ctx)
+	c, values, err := s.checkpoint(ctx)
 	if err != nil {
 		return m, nil, err
 	}
@@ -57,7 +70,7 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 	if err != nil {
 		return m, nil, err
 	}
-	s.Align(values, c, publication)
+	s.db.Align(values, c, publication)
 	_, err = c.Resume(checkpoint.ServerState{
 		Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines,
 		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,
@@ -69,7 +82,7 @@ func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ st
 func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Server) (*replication.Slot, error) {
 	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
-		if c, _, _ := s.Checkpoint(ctx); c != nil {
+		if c, _, _ := s.checkpoint(ctx); c != nil {
 			return nil, hint.Errorf("it was dropped: `walferry recover` publishes what it has not sent, and makes a new one", "%v", err)
 		}
 	}
@@ -95,7 +108,7 @@ func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w sour
 	if _, err := replication.CheckPublication(ctx, conn, s.Config.Publication, s.Config.Tables); err != nil { // or else the slot would pass rows
 		return err
 	}
-	defer state.Hurry(ctx, s.Store)()
+	defer state.Hurry(ctx, s.db.Store)()
 	lsn, first, over := m.LSN, event.LSN(0), time.After(w.Timeout)
 	for {
 		slot, err := s.read(ctx, conn, server)
@@ -130,4 +143,12 @@ func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
 	}
 	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so the broker may not have all rows yet: it is at %s, %s before that, and %s",
 		slot.Name, lsn, w.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(lsn-slot.ConfirmedFlush)), who)
+}
+
+// Target implements source.Source.
+func (s Slot) Target() guard.Target {
+	return guard.Target{
+		Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
+		Connect: s.db.ConnectSQL, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/doctor"
 	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Accept goes on after a gap as `walferry run` or `walferry init` does, and returns what that says.
@@ -23,7 +24,7 @@ func (w *World) Accept(init bool) string {
 		var said strings.Builder
 		o := w.Wiring()
 		o.AcceptGap = true
-		if err := setup.Run(w.T.Context(), o, func(line string) { said.WriteString(line + "\n") }); err != nil {
+		if err := setup.Run(w.T.Context(), wiring.Open(o), func(line string) { said.WriteString(line + "\n") }); err != nil {
 			w.T.Fatal(err)
 		}
 		return said.String()
@@ -99,7 +100,7 @@ func (w *World) TryInit(acceptGap bool) (did []string, err error) {
 	w.T.Helper()
 	o := w.Wiring()
 	o.AcceptGap = acceptGap
-	err = setup.Run(w.T.Context(), o, func(line string) {
+	err = setup.Run(w.T.Context(), wiring.Open(o), func(line string) {
 		for _, varies := range []string{FirstCheckpoint, KeptCheckpoint} {
 			if strings.HasPrefix(line, varies) {
 				line = varies
@@ -134,7 +135,7 @@ func (w *World) DoctorSays(parts ...string) (all string) {
 const OneDay = 24 * time.Hour
 
 func (w *World) PruneOptions() prune.Options {
-	return prune.Options{Options: w.Wiring(), Keep: 7 * OneDay, Timeout: Patience, Say: func(line string) { w.T.Log(line) }}
+	return prune.Options{DB: w.Open(), Keep: 7 * OneDay, Timeout: Patience, Say: func(line string) { w.T.Log(line) }}
 }
 
 // OutboxContent lists the keys in the outbox, and after a slash its partitions.

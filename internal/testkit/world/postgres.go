@@ -159,7 +159,7 @@ func (w *World) As(role string) {
 // SetupError returns the error of `walferry init`.
 func (w *World) SetupError() *bridge.Error {
 	w.T.Helper()
-	return AsError(w.T, setup.Run(w.T.Context(), w.Wiring(), func(string) {}))
+	return AsError(w.T, setup.Run(w.T.Context(), w.Open(), func(string) {}))
 }
 
 // LoseSlot writes WAL until the server has thrown away what the slot needs.

@@ -135,7 +135,7 @@ func (w *World) Reconcile(repair bool) (*reconcile.Result, []Reported) {
 	w.T.Helper()
 	var report bytes.Buffer
 	r, err := reconcile.Run(w.T.Context(), reconcile.Options{
-		Options: w.Wiring(), Repair: repair, MaxRepair: 30, Report: &report,
+		DB: w.Open(), Repair: repair, MaxRepair: 30, Report: &report,
 		Memory: 1 << 20, Dir: w.T.TempDir(), Timeout: Patience,
 	})
 	if err != nil {

@@ -46,8 +46,8 @@ type Recovered struct {
 func (w *World) Recovering(ctx context.Context, run func(context.Context, recovery.Options) (*recovery.Report, error), edit func(*recovery.Options)) (r Recovered, err error) {
 	w.T.Helper()
 	o := recovery.Options{
-		Options: w.Wiring(),
-		Say:     func(line string) { r.Said = append(r.Said, line) },
+		DB:  w.Open(),
+		Say: func(line string) { r.Said = append(r.Said, line) },
 		Sent: func(s recovery.Sent) error {
 			r.SentIDs = append(r.SentIDs, s.ID)
 			return nil

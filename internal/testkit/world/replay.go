@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // replayedRange is one replay, of which every event must be there.
@@ -38,7 +39,7 @@ func ReplayingUnderLoad(t *testing.T, admin string, n int, random *rand.Rand) (e
 	var ranges []replayedRange
 	for round := range n {
 		l.More(50)
-		saved, err := replay.Save(t.Context(), o, fmt.Sprintf("save-%d", round), false)
+		saved, err := replay.Save(t.Context(), wiring.Open(o), fmt.Sprintf("save-%d", round), false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -190,7 +191,7 @@ func Retained(t *testing.T, admin string, edit func(*config.Config)) *World {
 // Replaying runs a replay of the world in this process.
 func (w *World) Replaying(edit func(*replay.Options)) (*replay.Report, error) {
 	w.T.Helper()
-	o := replay.Options{Options: w.Wiring(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}}
+	o := replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}}
 	edit(&o)
 	return replay.Run(w.T.Context(), o)
 }
@@ -206,7 +207,7 @@ func (w *World) Replayed() []*kgo.Record {
 // Window is what can be replayed of the world.
 func (w *World) Window() *replay.Window {
 	w.T.Helper()
-	window, err := replay.ReadWindow(w.T.Context(), w.Wiring())
+	window, err := replay.ReadWindow(w.T.Context(), w.Open())
 	if err != nil {
 		w.T.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/patience"
@@ -57,7 +58,7 @@ func New(t *testing.T, admin string, edit func(*config.Config)) *World {
 // Setup does what `walferry init` does.
 func (w *World) Setup() {
 	w.T.Helper()
-	if err := setup.Run(w.T.Context(), w.Wiring(), func(string) {}); err != nil {
+	if err := setup.Run(w.T.Context(), w.Open(), func(string) {}); err != nil {
 		w.T.Fatal(err)
 	}
 }
@@ -233,6 +234,9 @@ func (w *World) Wiring() wiring.Options {
 	o.Dial, o.DialPostgres = w.DialKafka, w.DialPostgres
 	return o
 }
+
+// Open returns the database as commands get it.
+func (w *World) Open() database.DB { return wiring.Open(w.Wiring()) }
 
 // Options are those of a bridge of the world that logs from this level on. It ends at until, or for "" when it is
 // stopped.

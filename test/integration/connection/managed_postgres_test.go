@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // asReplicator lets the world's commands log in as a new role that may replicate and read the outbox, and returns its name.
@@ -44,7 +45,7 @@ func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
 	role := asReplicator(w)
 	behind(w, &relay{DropsSettings: true})
 	r := w.Run("")
-	_, reconciled := reconcile.Run(t.Context(), reconcile.Options{Options: w.Wiring(), Memory: 1 << 20, Dir: t.TempDir(), Timeout: world.Patience})
+	_, reconciled := reconcile.Run(t.Context(), reconcile.Options{DB: w.Open(), Memory: 1 << 20, Dir: t.TempDir(), Timeout: world.Patience})
 	w.AwaitCaughtUp()
 	r.Drain()
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
@@ -133,7 +134,7 @@ func TestProviderThatTakesNoHashedPassword(t *testing.T) {
 	w.Cfg.Databases[0].DSN += config.Secret("&password=" + password)
 	o := w.Wiring()
 	o.Admin = admin
-	e := world.AsError(t, setup.Run(t.Context(), o, func(string) {}))
+	e := world.AsError(t, setup.Run(t.Context(), wiring.Open(o), func(string) {}))
 	world.MustSay(t, e, bridge.Fatal, "create the role yourself", `CREATE ROLE "`+role+`" LOGIN PASSWORD`, "run `walferry init` again")
 	if strings.Contains(e.Error(), password) || strings.Contains(e.Error(), "SCRAM-SHA-256$") {
 		t.Errorf("the error shows the password or its hash: %v", e)

@@ -32,7 +32,7 @@ func testReconcileWithACLs(t *testing.T, broker *servers.Broker) {
 	admin := world.AdminOf(t, broker)
 	refused := func(topic string) {
 		t.Helper()
-		_, err := reconcile.Run(t.Context(), reconcile.Options{Options: w.Wiring(), Memory: 1 << 20, Timeout: world.Patience})
+		_, err := reconcile.Run(t.Context(), reconcile.Options{DB: w.Open(), Memory: 1 << 20, Timeout: world.Patience})
 		want := "`walferry reconcile` needs READ and DESCRIBE_CONFIGS"
 		if topic == own.DeadLetterTopic {
 			want = "grant the client READ on topic " + topic

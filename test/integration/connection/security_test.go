@@ -178,7 +178,7 @@ func TestPasswordsOfPostgres(t *testing.T) {
 			db.DSN, db.PasswordFile = cfg.Databases[0].DSN, cfg.Databases[0].PasswordFile
 			test.want(w)
 			// What init says of the same configuration, if it minds.
-			said := fmt.Sprint(setup.Run(t.Context(), w.Wiring(), func(string) {}))
+			said := fmt.Sprint(setup.Run(t.Context(), w.Open(), func(string) {}))
 			if strings.Contains(said, world.SecretPassword) || strings.Contains(said, world.WrongPassword) {
 				t.Errorf("init shows a password: %s", said)
 			}

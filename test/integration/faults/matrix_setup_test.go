@@ -51,7 +51,7 @@ func addTables(f *faultRun) {
 			}
 		}
 		result, err := reconcile.Run(f.Context(), reconcile.Options{
-			Options: w.Wiring(), Repair: true, MaxRepair: 1 << 20, Memory: 1 << 20, Dir: f.TempDir(), Timeout: world.Patience,
+			DB: w.Open(), Repair: true, MaxRepair: 1 << 20, Memory: 1 << 20, Dir: f.TempDir(), Timeout: world.Patience,
 		})
 		if err != nil {
 			f.Fatal(err)

@@ -50,7 +50,7 @@ func lockedTable(f *faultRun) {
 	w := world.PartitionedWorld(f.T, world.Newest(f.T))
 	lock := w.Another()
 	w.On(lock, "BEGIN", "LOCK TABLE ONLY outbox_1 IN ACCESS EXCLUSIVE MODE")
-	_, err := replay.FromTable(f.Context(), replay.Options{Options: w.Wiring(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}})
+	_, err := replay.FromTable(f.Context(), replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}})
 	pid := fmt.Sprintf("is locked by pid %d", lock.PgConn().PID())
 	world.MustSay(f.T, world.AsError(f.T, err), bridge.Fatal, pid)
 

@@ -62,7 +62,7 @@ func TestAReplayRestoresAValueThatItHasOvertaken(t *testing.T) {
 	d.Write("a", "1, 'first', 'x'", "2, 'k', 'old'")
 	d.Stream()
 	_, err := replay.FromTable(t.Context(), replay.Options{
-		Options: d.Wiring(), Target: replay.Target{InPlace: true}, Say: func(string) {},
+		DB: d.Open(), Target: replay.Target{InPlace: true}, Say: func(string) {},
 		Progress: func(events int64, _ float64) {
 			if events == 1 {
 				d.Write("a", "3, 'k', 'new'")

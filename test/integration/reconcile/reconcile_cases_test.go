@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // deleteRecords deletes what a partition holds before an offset.
@@ -254,7 +255,7 @@ func TestReconcileReadsWhatIsCommitted(t *testing.T) {
 	in("2", func() {
 		p.Append(p.Record(topic, "1", "k", "1")) // it is there, after a transaction that is open
 		p.Flush()
-		_, err := reconcile.Run(t.Context(), reconcile.Options{Options: w.Wiring(), Memory: 1 << 20, Timeout: 2 * time.Second})
+		_, err := reconcile.Run(t.Context(), reconcile.Options{DB: w.Open(), Memory: 1 << 20, Timeout: 2 * time.Second})
 		e, ok := errors.AsType[*bridge.Error](err)
 		if !ok || !strings.Contains(err.Error(), "transaction has been open") || e.Class != bridge.Fatal {
 			t.Errorf("behind an open transaction: %v", err)
@@ -301,7 +302,7 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	said := ""
 	run := func(edit func(*reconcile.Options)) error {
-		o := reconcile.Options{Options: w.Wiring(), Memory: 1 << 20, Timeout: time.Second, Report: &bytes.Buffer{}, Say: func(s string) { said += s }}
+		o := reconcile.Options{DB: w.Open(), Memory: 1 << 20, Timeout: time.Second, Report: &bytes.Buffer{}, Say: func(s string) { said += s }}
 		edit(&o)
 		_, err := reconcile.Run(t.Context(), o)
 		return err
@@ -312,7 +313,10 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 		want string
 	}{
 		{"messages only", func(o *reconcile.Options) { o.Database.Outbox = nil }, "no outbox table is configured"},
-		{"no slot", func(o *reconcile.Options) { o.Database.Slot = "absent" }, "the slot does not exist"},
+		{"no slot", func(o *reconcile.Options) {
+			o.Database.Slot = "absent"
+			o.DB = wiring.Open(wiring.OptionsOf(o.Settings))
+		}, "the slot does not exist"},
 		{"no bridge", func(o *reconcile.Options) { w.WALEnd() }, "nobody reads it (hint: start `walferry run`"},
 		{"no table", func(o *reconcile.Options) {
 			w.ConfirmAll()

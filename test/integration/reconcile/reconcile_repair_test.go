@@ -26,7 +26,7 @@ func refusesToRepair(w *world.World, edit func(*reconcile.Options), parts ...str
 	w.EachRecord(count)
 	before := records
 	var text bytes.Buffer
-	o := reconcile.Options{Options: w.Wiring(), Repair: true, MaxRepair: 1000, Report: &text, Memory: 1 << 20, Timeout: world.Patience}
+	o := reconcile.Options{DB: w.Open(), Repair: true, MaxRepair: 1000, Report: &text, Memory: 1 << 20, Timeout: world.Patience}
 	edit(&o)
 	_, err := reconcile.Run(w.T.Context(), o)
 	for _, part := range parts {
@@ -77,7 +77,7 @@ func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
 	w, _ := published(t, nil)
 	_, kafka := w.ThroughProxies()
 	_, err := reconcile.Run(t.Context(), reconcile.Options{
-		Options: w.Wiring(), Repair: true, MaxRepair: 10, Memory: 1 << 20, Timeout: 2 * time.Second,
+		DB: w.Open(), Repair: true, MaxRepair: 10, Memory: 1 << 20, Timeout: 2 * time.Second,
 		Report: writing(func([]byte) { kafka.BlackHole() }), // after the first row that is published
 	})
 	if err == nil || !strings.Contains(err.Error(), "not acknowledged any event for 2s") {
@@ -122,7 +122,7 @@ func TestReconcileRepairsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
 	var report bytes.Buffer
 	deleted := false
 	r, err := reconcile.Run(t.Context(), reconcile.Options{
-		Options: w.Wiring(), Repair: true, MaxRepair: 10, Report: &report, Memory: 1 << 20, Timeout: world.Patience,
+		DB: w.Open(), Repair: true, MaxRepair: 10, Report: &report, Memory: 1 << 20, Timeout: world.Patience,
 		Progress: func(stage string, _, _ int64) {
 			if stage == reconcile.StageTopics && !deleted {
 				deleted = true

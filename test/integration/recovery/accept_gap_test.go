@@ -36,7 +36,7 @@ func TestRecoverAnAcceptedGap(t *testing.T) {
 			w.AwaitNoWalsender()
 			w.MustPublish("order", world.Concat(before, late))
 
-			p, err := replay.ReadPositions(t.Context(), w.Wiring())
+			p, err := replay.ReadPositions(t.Context(), w.Open())
 			if err != nil || len(p.Saved) != 1 {
 				t.Fatalf("saved checkpoints: %+v, %v, want the one before the gap", p, err)
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Whatever may hide a gap while walferry is down stops it when it comes back, with nothing
@@ -146,8 +147,8 @@ func TestACopyOfTheServerWritesCheckpoints(t *testing.T) {
 	for _, w := range d.Worlds {
 		ours := w.Orders(100)
 		w.MustStop(bridge.Gap, "another copy of this server", "checkpoint.topic", "--accept-gap")
-		o := recovery.Options{Options: w.Wiring(), Say: func(line string) { t.Log(line) }}
-		world.MustSay(t, world.AsError(t, recovery.RunBridge(t.Context(), bridge.New(bridge.Options{Options: o.Options}), o)), bridge.Gap, "another copy of this server", "--accept-gap")
+		o := recovery.Options{DB: w.Open(), Say: func(line string) { t.Log(line) }}
+		world.MustSay(t, world.AsError(t, recovery.RunBridge(t.Context(), bridge.New(bridge.Options{Options: wiring.OptionsOf(o.Settings)}), o)), bridge.Gap, "another copy of this server", "--accept-gap")
 		w.MustPublish("order", want[w])
 		acceptGap(w)
 		want[w] = world.Concat(want[w], ours)

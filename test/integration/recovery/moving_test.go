@@ -86,7 +86,7 @@ func TestMovingWithoutABackfill(t *testing.T) {
 	}
 	late := to.Order("k", `"late"`)
 	to.DrainAll()
-	p, err := replay.ReadPositions(t.Context(), to.Wiring())
+	p, err := replay.ReadPositions(t.Context(), to.Open())
 	if err != nil || len(p.Saved) != 1 {
 		t.Fatalf("saved checkpoints: %+v, %v, want that of the other server", p, err)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // produce publishes a record as a bridge would that has not written its checkpoint any more.
@@ -115,6 +116,7 @@ func TestRecoverIsInterrupted(t *testing.T) {
 			sent, meanwhile := 0, []world.Content(nil)
 			_, err := w.Recovering(ctx, recovery.Run, func(o *recovery.Options) {
 				o.Kafka.MaxBuffered, o.Kafka.MaxRecord = 4<<10, 1<<10 // so that not all is sent at once
+				o.DB = wiring.Open(wiring.OptionsOf(o.Settings))
 				say, note := o.Say, o.Sent
 				o.Say = func(line string) {
 					if strings.Contains(line, "a new slot starts") { // which sends this
@@ -330,10 +332,10 @@ func TestRowThatTheBrokersRefuse(t *testing.T) {
 			t.Errorf("it says %v, want %s, the topic and why, and no way out that there is not", err, where)
 		}
 	}
-	_, err := reconcile.Run(t.Context(), reconcile.Options{Options: w.Wiring(), Repair: true, MaxRepair: 2, Dir: t.TempDir(), Timeout: world.Patience})
+	_, err := reconcile.Run(t.Context(), reconcile.Options{DB: w.Open(), Repair: true, MaxRepair: 2, Dir: t.TempDir(), Timeout: world.Patience})
 	mustSay(err)
 	stop()
-	_, err = replay.FromTable(t.Context(), replay.Options{Options: w.Wiring(), Target: replay.Target{InPlace: true}, Say: func(string) {}})
+	_, err = replay.FromTable(t.Context(), replay.Options{DB: w.Open(), Target: replay.Target{InPlace: true}, Say: func(string) {}})
 	mustSay(err)
 	w.DropOwnSlot()
 	_, err = w.Recovering(t.Context(), recovery.Run, nil)

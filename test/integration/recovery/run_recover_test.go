@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Something drops slots that nobody reads, as Patroni does, twice a second: also the one that was just made.
@@ -40,9 +41,9 @@ func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
 		return nil
 	})
 	want = world.Concat(want, w.Order("k", "2"))
-	o := recovery.Options{Options: w.Wiring(), Say: func(line string) { t.Log(line) }}
+	o := recovery.Options{DB: w.Open(), Say: func(line string) { t.Log(line) }}
 	done := make(chan error)
-	b := bridge.New(bridge.Options{Options: o.Options})
+	b := bridge.New(bridge.Options{Options: wiring.OptionsOf(o.Settings)})
 	go func() { done <- recovery.RunBridge(ctx, b, o) }()
 	arrive := func() {
 		world.Await(t, "the events", func() error {

@@ -26,7 +26,7 @@ func slowReplay(w *world.World, n int, meanwhile func(id string)) *replay.State 
 	ended := make(chan error, 1)
 	go func() {
 		_, err := replay.Run(ctx, replay.Options{
-			Options: w.Wiring(), Request: replay.Request{FromLSN: from}, Target: replay.Target{Prefix: "replay."}, Rate: 100, Say: func(string) {},
+			DB: w.Open(), Request: replay.Request{FromLSN: from}, Target: replay.Target{Prefix: "replay."}, Rate: 100, Say: func(string) {},
 		})
 		ended <- err
 	}()
@@ -119,7 +119,7 @@ func TestReplayLetsGoOfWAL(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() {
 		_, err := replay.Run(ctx, replay.Options{
-			Options: w.Wiring(), Request: replay.Request{FromLSN: from}, Target: replay.Target{Prefix: "replay."}, Rate: 4, Say: func(string) {},
+			DB: w.Open(), Request: replay.Request{FromLSN: from}, Target: replay.Target{Prefix: "replay."}, Rate: 4, Say: func(string) {},
 		})
 		ended <- err
 	}()

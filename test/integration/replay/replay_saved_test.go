@@ -70,7 +70,7 @@ func saveWhenIdle(w *world.World, name string) (saved *checkpoint.Checkpoint) {
 	w.T.Helper()
 	world.Await(w.T, "a checkpoint at the end of WAL", func() (err error) {
 		w.DrainAll()
-		saved, err = replay.Save(w.T.Context(), w.Wiring(), name, true)
+		saved, err = replay.Save(w.T.Context(), w.Open(), name, true)
 		if err == nil && saved.Pos.String() != w.Query("SELECT pg_current_wal_insert_lsn()::text") {
 			err = errors.New("the server has written more")
 		}
@@ -83,7 +83,7 @@ func saveWhenIdle(w *world.World, name string) (saved *checkpoint.Checkpoint) {
 func mustReplayRows(w *world.World, q replay.Request, want, says string) {
 	w.T.Helper()
 	var lines, said world.SyncBuffer
-	o := replay.Options{Options: w.Wiring(), Request: q, Lines: &lines, Say: func(line string) { _, _ = said.Write([]byte(line)) }}
+	o := replay.Options{DB: w.Open(), Request: q, Lines: &lines, Say: func(line string) { _, _ = said.Write([]byte(line)) }}
 	_, err := replay.FromTable(w.T.Context(), o)
 	keys := regexp.MustCompile(`key-\w+`).FindAllString(lines.String(), -1)
 	if got := strings.ReplaceAll(strings.Join(keys, " "), "key-", ""); err != nil || got != want || !strings.Contains(said.String(), says) {

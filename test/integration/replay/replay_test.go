@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
+	"github.com/walferry/walferry/internal/wiring"
 )
 
 // slotState is all that replays must leave alone.
@@ -37,7 +38,7 @@ func TestReplay(t *testing.T) {
 		o := w.Wiring()
 		w.Order("k", `"before"`)
 		w.DrainAll()
-		if _, err := replay.Save(t.Context(), o, "deploy", false); err != nil {
+		if _, err := replay.Save(t.Context(), wiring.Open(o), "deploy", false); err != nil {
 			t.Fatal(err)
 		}
 		want := w.Order("k", `"first"`)
@@ -413,7 +414,7 @@ func TestReplayFromTable(t *testing.T) {
 	gone := w.Order("k", "3")
 	w.Exec("DELETE FROM outbox WHERE id = $1", gone[0].ID)
 	var said []string
-	o := replay.Options{Options: w.Wiring(), Target: replay.Target{Prefix: "replay."}, Say: func(line string) { said = append(said, line) }}
+	o := replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(line string) { said = append(said, line) }}
 	report, err := replay.FromTable(t.Context(), o)
 	if err != nil || report.Events != 2 || !report.Complete {
 		t.Fatalf("%+v, %v; want 2 events", report, err)
@@ -445,7 +446,7 @@ func TestReplayIsInterrupted(t *testing.T) {
 	w.DrainAll()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	o := replay.Options{Options: w.Wiring(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}, Rate: 500}
+	o := replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}, Rate: 500}
 	o.Progress = func(events int64, _ float64) {
 		if events >= 1000 {
 			cancel()

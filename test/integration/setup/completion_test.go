@@ -14,7 +14,7 @@ func TestCompletionOfSavedCheckpoints(t *testing.T) {
 	w.Order("k", `"before"`)
 	w.DrainAll()
 	for _, name := range []string{"before-deploy", "friday"} {
-		if _, err := replay.Save(t.Context(), w.Wiring(), name, false); err != nil {
+		if _, err := replay.Save(t.Context(), w.Open(), name, false); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -60,13 +60,13 @@ func TestSeveralInitsAtOnce(t *testing.T) {
 	said := make([]string, 3)
 	for i := range said {
 		inits.Go(func() {
-			if err := setup.Run(t.Context(), w.Wiring(), func(line string) { said[i] += line + "\n" }); err != nil {
+			if err := setup.Run(t.Context(), w.Open(), func(line string) { said[i] += line + "\n" }); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	inits.Wait()
-	if err := setup.Drop(t.Context(), w.Wiring(), false, func([]string) (bool, error) { // a person does not answer
+	if err := setup.Drop(t.Context(), w.Open(), false, func([]string) (bool, error) { // a person does not answer
 		_, stderr := world.Walferry(t, "init", "--timeout", "10s", "--config", w.ConfigFile("")).Exit(1)
 		if !strings.Contains(stderr, "pg_locks") {
 			t.Errorf("init says %s", stderr)
@@ -101,7 +101,7 @@ func TestInitAddsATableBesideWriters(t *testing.T) {
 	w.On(early, "BEGIN", insert("a"))
 	w.On(other, "BEGIN", "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'x', 'T', '1')")
 	ctx, interrupt := context.WithCancel(t.Context())
-	err := setup.Run(ctx, w.Wiring(), func(line string) {
+	err := setup.Run(ctx, w.Open(), func(line string) {
 		if strings.HasPrefix(line, "waits for") {
 			interrupt()
 		}

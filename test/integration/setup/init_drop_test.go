@@ -101,7 +101,7 @@ func TestDropTakesNothingFromABridgeThatStartsMeanwhile(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Init()
 	var r *world.Running
-	err := setup.Drop(t.Context(), w.Wiring(), false, func([]string) (bool, error) {
+	err := setup.Drop(t.Context(), w.Open(), false, func([]string) (bool, error) {
 		r = w.Run("")
 		r.AwaitState(bridge.Streaming)
 		return true, nil

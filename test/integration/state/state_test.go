@@ -13,11 +13,12 @@ import (
 
 func statePlace(w *world.World) statetest.Place {
 	database := func(suffix string) statetest.Database {
-		o := w.Wiring()
-		o.Database.Slot += suffix
+		options := w.Wiring()
+		options.Database.Slot += suffix
+		o := wiring.Open(options)
 		return statetest.Database{
 			Name: o.Database.Name, Key: o.CheckpointKey(),
-			Store: wiring.State(o), Letters: wiring.Letters(o), Broker: wiring.Broker(o), Sink: wiring.Publishing(o),
+			Store: o.Store, Letters: o.Letters, Broker: o.Broker, Sink: o.Publishing(),
 		}
 	}
 	return statetest.Place{Database: database(""), Neighbor: database("2"), Published: func() int { return len(w.Records()) }}

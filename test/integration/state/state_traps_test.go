@@ -13,7 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // coveringCheckpoint returns the stored checkpoint, and checks that the slot has not confirmed more.
@@ -30,7 +29,7 @@ func coveringCheckpoint(w *world.World) *checkpoint.Checkpoint {
 // hurry waits as a command does, until everything so far is confirmed.
 func hurry(w *world.World) {
 	w.T.Helper()
-	defer state.Hurry(w.T.Context(), wiring.State(w.Wiring()))()
+	defer state.Hurry(w.T.Context(), w.Open().Store)()
 	w.AwaitCaughtUp()
 }
 

@@ -139,7 +139,7 @@ func TestEventsInArrays(t *testing.T) {
 		w.Exec(`SELECT pg_logical_emit_message(true, 'outbox', array_send(array_agg(ARRAY['n' || n, 'a', nullif(n, 1)::text, 'T', repeat('x', 3000)])))
 			FROM generate_series(1, 1000) n`)
 		w.DrainAll()
-		o := replay.Options{Options: w.Wiring(), Request: replay.Request{FromLSN: start}, Target: replay.Target{InPlace: true}, Say: func(string) {}}
+		o := replay.Options{DB: w.Open(), Request: replay.Request{FromLSN: start}, Target: replay.Target{InPlace: true}, Say: func(string) {}}
 		if _, err := replay.Run(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}

@@ -7,14 +7,13 @@ import (
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // forgetSources leaves what a version without the memory of sources would have stored.
 func forgetSources(d *world.Desk) {
 	d.T.Helper()
-	o := d.Wiring()
-	if err := state.Put(d.T.Context(), wiring.State(o), o.CheckpointKey()+"/sources/1", nil); err != nil {
+	o := d.Open()
+	if err := state.Put(d.T.Context(), o.Store, o.CheckpointKey()+"/sources/1", nil); err != nil {
 		d.T.Fatal(err)
 	}
 }
@@ -209,7 +208,7 @@ func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
 func TestTheOutboxIsRenamedWithoutCheckpoints(t *testing.T) {
 	w := world.New(t, world.Newest(t), world.WithoutCheckpoints)
 	w.Exec("ALTER TABLE outbox RENAME TO events")
-	if err := setup.Run(t.Context(), w.Wiring(), func(string) {}); err == nil || !strings.Contains(err.Error(), "the publication has public.events") {
+	if err := setup.Run(t.Context(), w.Open(), func(string) {}); err == nil || !strings.Contains(err.Error(), "the publication has public.events") {
 		t.Errorf("init ends with %v", err)
 	}
 	mustLack((&world.Desk{World: w}), "outbox")

@@ -20,9 +20,9 @@ func eachRefuses(w *world.World, parts ...string) {
 	world.MustSay(w.T, w.SetupError(), bridge.Fatal, parts...)
 	_, err := w.Recovering(w.T.Context(), recovery.Run, nil)
 	world.MustSay(w.T, world.AsError(w.T, err), bridge.Fatal, parts...)
-	_, err = reconcile.Run(w.T.Context(), reconcile.Options{Options: w.Wiring(), Report: &bytes.Buffer{}, Memory: 1 << 20, Timeout: world.Patience})
+	_, err = reconcile.Run(w.T.Context(), reconcile.Options{DB: w.Open(), Report: &bytes.Buffer{}, Memory: 1 << 20, Timeout: world.Patience})
 	world.MustSay(w.T, world.AsError(w.T, err), bridge.Fatal, parts...)
-	_, err = replay.FromTable(w.T.Context(), replay.Options{Options: w.Wiring(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}})
+	_, err = replay.FromTable(w.T.Context(), replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}})
 	world.MustSay(w.T, world.AsError(w.T, err), bridge.Fatal, parts...)
 }
 

@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"testing"
@@ -20,7 +20,7 @@ func TestDatabasesShareEqually(t *testing.T) {
 		{20, 8 << 20, 1020 << 10, Limits{128 << 10, 1021 << 10, 819, 13107, 5000}}, // room for the largest record
 		{1000, 8 << 20, 1 << 10, Limits{128 << 10, 8388, 256, 4096, 1000}},
 	} {
-		o := Options{Databases: test.databases, Kafka: config.Kafka{MaxBuffered: test.buffered, MaxRecord: test.maxRecord}}
+		o := Settings{Databases: test.databases, Kafka: config.Kafka{MaxBuffered: test.buffered, MaxRecord: test.maxRecord}}
 		if got := o.Limits(); got != test.want {
 			t.Errorf("%d databases with max_buffered %v and max_record %v: %+v, want %+v", test.databases, test.buffered, test.maxRecord, got, test.want)
 		}

@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"context"
@@ -10,23 +10,15 @@ import (
 
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 )
 
 // Two deployments with the same name and the same store use the same keys. A bridge notices that, and does not start. A command that changes
 // stored values or dead letters has to ask first.
 
-// owners returns both kinds of source for the database's keys. Either may have written the values, because a database can change its source.
-func owners(o Options) []source.Source {
-	slot := o.slot()
-	slot.Config.Slot = o.Database.StateName()
-	return []source.Source{slot, &poll.Database{Name: o.Database.Name, Key: o.CheckpointKey()}}
-}
-
 // CheckSoleOwner fails with a *source.ForeignError if any of the values may be those of another database. Call it before all are deleted.
-func CheckSoleOwner(ctx context.Context, o Options, conn *pgx.Conn, values state.Values) error {
-	for _, s := range owners(o) {
+func CheckSoleOwner(ctx context.Context, db DB, conn *pgx.Conn, values state.Values) error {
+	for _, s := range db.Owners {
 		if _, err := s.Owns(ctx, conn, values); err != nil {
 			return err
 		}
@@ -35,20 +27,20 @@ func CheckSoleOwner(ctx context.Context, o Options, conn *pgx.Conn, values state
 }
 
 // CheckOwner fails if the stored values are those of another database, or if Postgres cannot tell.
-func CheckOwner(ctx context.Context, o Options) error {
-	values, err := readValues(ctx, o)
+func CheckOwner(ctx context.Context, db DB) error {
+	values, err := readValues(ctx, db)
 	if err != nil {
 		return err
 	}
-	return checkOwner(ctx, o, values)
+	return checkOwner(ctx, db, values)
 }
 
 // ownerTimeout is how long RefuseForeign waits for Postgres.
 const ownerTimeout = 5 * time.Second
 
 // RefuseForeign is CheckOwner for a command that must work while Postgres is down, and that loses no event. It passes if Postgres cannot tell.
-func RefuseForeign(ctx context.Context, o Options) error {
-	values, err := readValues(ctx, o)
+func RefuseForeign(ctx context.Context, db DB) error {
+	values, err := readValues(ctx, db)
 	if err != nil {
 		return err
 	}
@@ -58,30 +50,30 @@ func RefuseForeign(ctx context.Context, o Options) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if err := checkOwner(ctx, o, values); errors.As(err, new(*source.ForeignError)) {
+	if err := checkOwner(ctx, db, values); errors.As(err, new(*source.ForeignError)) {
 		return err
 	}
 	return nil
 }
 
-func readValues(ctx context.Context, o Options) (state.Values, error) {
-	if store := State(o); store != nil {
+func readValues(ctx context.Context, db DB) (state.Values, error) {
+	if store := db.Store; store != nil {
 		return store.Read(ctx)
 	}
 	return nil, nil
 }
 
-func checkOwner(ctx context.Context, o Options, values state.Values) error {
+func checkOwner(ctx context.Context, db DB, values state.Values) error {
 	if len(values) == 0 {
 		return nil
 	}
-	err := o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		if own, err := Source(o).Owns(ctx, conn, values); own || err != nil {
+	err := db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if own, err := db.Source().Owns(ctx, conn, values); own || err != nil {
 			return err
 		}
-		return CheckSoleOwner(ctx, o, conn, values)
+		return CheckSoleOwner(ctx, db, conn, values)
 	})
-	what := "the values of " + o.CheckpointKey() + " in " + State(o).Place()
+	what := "the values of " + db.CheckpointKey() + " in " + db.Store.Place()
 	switch {
 	case errors.As(err, new(*source.ForeignError)):
 		return &hint.Error{

@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"cmp"
@@ -11,20 +11,20 @@ import (
 )
 
 // ReadPause returns the pause of the database, or nil.
-func ReadPause(ctx context.Context, o Options) (*state.Pause, error) {
-	return state.ReadPause(ctx, State(o), o.CheckpointKey())
+func (db DB) ReadPause(ctx context.Context) (*state.Pause, error) {
+	return state.ReadPause(ctx, db.Store, db.CheckpointKey())
 }
 
 // AwaitBridge is source.Source.Await for a command. If the bridge is paused before, or by the time that fails, the error says so.
-func AwaitBridge(ctx context.Context, o Options, conn *pgx.Conn, m source.Moment, w source.Wait) error {
+func AwaitBridge(ctx context.Context, db DB, conn *pgx.Conn, m source.Moment, w source.Wait) error {
 	paused := func() error {
-		p, _ := ReadPause(ctx, o) // the caller reports a store that it needs and cannot read
+		p, _ := db.ReadPause(ctx) // the caller reports a store that it needs and cannot read
 		return p.Err()
 	}
 	if err := paused(); err != nil {
 		return err
 	}
-	if err := Source(o).Await(ctx, conn, m, w); err != nil {
+	if err := db.Source().Await(ctx, conn, m, w); err != nil {
 		return cmp.Or(paused(), err)
 	}
 	return nil

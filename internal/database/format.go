@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 )
 
 // format adds the schema and the format of r to s, and the columns that they need to columns.
-func (o Options) format(r *config.Routing, columns *decode.Columns, s *route.Source) {
+func (o Settings) format(r *config.Routing, columns *decode.Columns, s *route.Source) {
 	if r.Schema.Type != "" {
 		cfg := o.Schema(r.Schema)
 		if cfg.UsesType() {
@@ -39,11 +39,11 @@ func (o Options) format(r *config.Routing, columns *decode.Columns, s *route.Sou
 }
 
 // Schema returns the settings for payloads that have the schema s. It connects to nothing.
-func (o Options) Schema(s config.Schema) schema.Config {
+func (o Settings) Schema(s config.Schema) schema.Config {
 	return schema.Config{Protobuf: s.IsProtobuf(), Subject: s.Subject, Version: s.Version, Message: s.Message, Framed: s.Framed, Connect: o.registry}
 }
 
-func (o Options) registry() (*sr.Client, error) {
+func (o Settings) registry() (*sr.Client, error) {
 	r := &o.Kafka.SchemaRegistry
 	client, secret, err := r.Load()
 	if err != nil {

@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 
 // claims looks up the rows of claim checks. A reference to a deleted row would lose the payload, which only the WAL still has.
 type claims struct {
-	o    Options
+	o    Settings
 	lock chan struct{} // guards the following
 	conn *pgx.Conn     // closed claimsOpen after it was opened, because nobody tells a router's steps that they are done
 	said bool

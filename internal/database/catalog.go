@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"context"
@@ -33,7 +33,7 @@ left join pg_attrdef on adrelid = attrelid and adnum = attnum and attgenerated =
 order by n, depth desc`
 
 // describe is a debezium.Catalog. It reads the catalog as it is now, which may be later than the row was written.
-func (o Options) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, error) {
+func (o Settings) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, error) {
 	columns, _ := debezium.Assume(l)
 	table := l.Schema + "." + l.Table
 	if o.Offline {

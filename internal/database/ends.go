@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"context"
@@ -10,10 +10,10 @@ import (
 )
 
 // EventEnds is broker.Reader.Ends without walferry's own topics. If there are no patterns, those of the database's events are used.
-func EventEnds(ctx context.Context, o Options, r broker.Reader, patterns []string) (broker.Offsets, error) {
+func EventEnds(ctx context.Context, o Settings, r broker.Reader, patterns []string) (broker.Offsets, error) {
 	if len(patterns) == 0 {
 		o.Database.Messages = slices.DeleteFunc(slices.Clone(o.Database.Messages), func(m config.Messages) bool { return m.Prefix == "" })
-		patterns = TopicPatterns(o)
+		patterns = o.TopicPatterns()
 	}
 	ends, err := r.Ends(ctx, patterns)
 	own := o.RouteConfig().Reserved

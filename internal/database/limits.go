@@ -1,4 +1,4 @@
-package wiring
+package database
 
 import (
 	"github.com/walferry/walferry/replication"
@@ -36,7 +36,7 @@ const (
 )
 
 // Limits returns the limits of the database.
-func (o Options) Limits() Limits {
+func (o Settings) Limits() Limits {
 	n := max(1, o.Databases)
 	return Limits{
 		Read:     max(replication.ReadBuffer/n, leastRead),
@@ -47,8 +47,8 @@ func (o Options) Limits() Limits {
 	}
 }
 
-// checkpointFetch returns how many bytes of the checkpoint topic the database fetches at a time. All databases read it when the process starts, and
+// CheckpointFetch returns how many bytes of the checkpoint topic the database fetches at a time. All databases read it when the process starts, and
 // its small records take several times their size in memory.
-func (o Options) checkpointFetch() int32 {
+func (o Settings) CheckpointFetch() int32 {
 	return int32(max(processFetch/max(1, o.Databases), leastFetch))
 }

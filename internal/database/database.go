@@ -1,0 +1,42 @@
+// Package database has what the bridge and every command need to work with one database: its settings, its broker, its store and its source.
+// It chooses none of them: wiring.Open does. Passwords and certificates are read for each connection, because they may have been rotated.
+package database
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink"
+)
+
+// DB is one database with its broker, store and source. It holds no connection, and may be copied. Broker, Store and Letters have the
+// Settings that they were opened with.
+type DB struct {
+	Settings
+	Broker  broker.Broker
+	Store   state.Store   // nil without checkpoints
+	Letters state.Letters // nil without a place for dead letters
+
+	// NewSource returns the source for the tables that a DB has now. Call Source.
+	NewSource func(DB) source.Source
+	// Owners has one source of each kind. Any of them may have written the stored values, because a database can change its source.
+	Owners []source.Owner
+	// Classify returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
+	Classify func(err error) (class sink.Class, hint string, ok bool)
+
+	memory *known.Memory // set by Remember
+}
+
+// Source returns where the bridge gets its events. It connects to nothing.
+func (db DB) Source() source.Source { return db.NewSource(db) }
+
+// NewReader returns a reader of the broker's topics, or nil if the broker cannot be read back.
+func (db DB) NewReader(ctx context.Context, p broker.Patience) (broker.Reader, error) {
+	if b, ok := db.Broker.(broker.Readable); ok {
+		return b.NewReader(ctx, p)
+	}
+	return nil, nil
+}

@@ -1,0 +1,121 @@
+package database
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// columnsAndRoute returns the columns to read for a valid routing, and what the router does with them. It connects to nothing.
+func (o Settings) columnsAndRoute(r *config.Routing) (decode.Columns, route.Source) {
+	columns := r.Columns.Decode()
+	columns[decode.RoleAggregateID].Nullable = r.AllowNullKey
+	for _, header := range slices.Sorted(maps.Keys(r.Headers)) {
+		if i := columns.Need(r.Headers[header]); columns[i].Header == "" {
+			columns[i].Header = header
+		} else {
+			columns = append(columns, decode.Column{Name: r.Headers[header], Header: header})
+		}
+	}
+	s := route.Source{
+		Allowed: r.AllowedTopics, ClaimCheck: r.OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck,
+		Steps: route.RoleSteps(columns, o.Kafka.PositionHeader), KeyBytes: r.KeyIsBytes(),
+	}
+	s.Topic, _ = route.ParseTemplate(r.Topic, &columns) // config.Parse has checked it
+	if d := r.DebeziumOptions; d != nil {
+		s.Rename, s.Steps = d.Rename, slices.Insert(s.Steps, 0, d.Step(&columns, o.describe, int(o.Kafka.MaxRecord)))
+	}
+	s.Steps = slices.Insert(s.Steps, 0, noLargeObjects)
+	switch r.Tombstones {
+	case "on_empty":
+		s.Steps = append(s.Steps, route.EmptyAsTombstone)
+	case "never":
+		s.Steps = append(s.Steps, route.NoTombstone)
+	}
+	o.format(r, &columns, &s)
+	return columns, s
+}
+
+// Tables returns the outbox tables in two forms: for the decoder, and as the tables and columns that the publication must include.
+func (o Settings) Tables() (tables []decode.Table, published []replication.Table) {
+	for _, t := range o.Database.Outbox {
+		table := o.Table(t)
+		tables, published = append(tables, table), append(published, Published(table))
+	}
+	return tables, published
+}
+
+// Table converts an outbox table's configuration to the form that the decoder uses.
+func (o Settings) Table(outbox config.Outbox) decode.Table {
+	schema, name, _ := strings.Cut(outbox.Table, ".")
+	columns, _ := o.columnsAndRoute(&outbox.Routing)
+	return decode.Table{Schema: schema, Name: name, Columns: columns}
+}
+
+// Published returns the name of outbox table t and those of its columns that the publication must include.
+func Published(t decode.Table) replication.Table {
+	r := replication.Table{Schema: t.Schema, Name: t.Name}
+	for i, c := range t.Columns {
+		if t.Columns.Needed(i) {
+			r.Columns = append(r.Columns, c.Name)
+		}
+	}
+	return r
+}
+
+// DecodeConfig returns the configuration of the pgoutput decoder. The caller must set SystemID, OIDs and Timeline, which depend on the server.
+func (o Settings) DecodeConfig() decode.Config {
+	cfg := decode.Config{MaxRecord: int(o.Kafka.MaxRecord)}
+	for _, t := range slices.Concat(o.Database.Outbox, o.Database.Patterns) {
+		cfg.Tables = append(cfg.Tables, o.Table(t))
+	}
+	for _, m := range o.Database.Messages {
+		members, _ := o.columnsAndRoute(&m.Routing)
+		cfg.Messages = append(cfg.Messages, decode.Messages{Prefix: m.Prefix, Members: members})
+	}
+	return cfg
+}
+
+// RouteConfig returns the settings that make messages of events.
+func (o Settings) RouteConfig() route.Config {
+	cfg := route.Config{
+		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord), Database: o.Database.Name,
+		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic}, OtherBroker: !o.Sink.IsKafka() && o.Sink.File == "",
+	}
+	for _, r := range o.Database.Sources() {
+		_, source := o.columnsAndRoute(r)
+		cfg.Sources = append(cfg.Sources, source)
+	}
+	return cfg
+}
+
+// SharesIDs reports whether several tables may publish to one topic, so that two events there may have the same id.
+func (o Settings) SharesIDs() bool {
+	return o.Others || len(o.Database.Outbox) > 1 || len(o.Database.Patterns) > 0
+}
+
+// OwnTimes reports whether a record's time may come from a column. Otherwise it is the time of its commit, or later.
+func (o Settings) OwnTimes() bool {
+	return slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool {
+		return r.Columns[decode.Role("timestamp")] != "" || r.DebeziumOptions != nil
+	})
+}
+
+// TopicPatterns returns patterns for decode.Match. The topic of every event matches one of them.
+func (o Settings) TopicPatterns() (patterns []string) {
+	for _, source := range o.RouteConfig().Sources {
+		patterns = append(patterns, source.Patterns()...)
+	}
+	return slices.Compact(patterns)
+}
+
+// UsedTopics is TopicPatterns without those of logical messages that are turned off.
+func (o Settings) UsedTopics() []string {
+	o.Database.Messages = slices.DeleteFunc(slices.Clone(o.Database.Messages), func(m config.Messages) bool { return m.Prefix == "" })
+	return o.TopicPatterns()
+}

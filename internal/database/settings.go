@@ -1,0 +1,77 @@
+package database
+
+import (
+	"context"
+	"net"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+)
+
+// Settings are what the configuration says about one database. With them alone, only Postgres can be reached.
+type Settings struct {
+	Database   config.Database
+	Kafka      config.Kafka
+	Sink       config.Sink
+	State      config.State
+	Checkpoint config.Checkpoint
+	Log        zerolog.Logger
+	// Databases is the number of databases in the process, which share its memory equally; 0 means 1.
+	Databases int
+	// Others is true if the configuration has more databases.
+	Others bool
+	// ExactlyOnce commits events and the checkpoint that covers them in one Kafka transaction.
+	ExactlyOnce bool
+	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.
+	AcceptGap bool
+	// Offline is set by `walferry route`, which has no servers. A format that would ask one uses placeholders, and says so with a warning in Log.
+	Offline bool
+	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.
+	Admin *pgx.ConnConfig
+	// Dial and DialPostgres, if not nil, open the connections to brokers and to Postgres; for tests.
+	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
+	DialPostgres pgconn.DialFunc
+
+	source.Traits
+	// Resolved is how many entries Resolve has appended to Database.Outbox.
+	Resolved int
+}
+
+// ConnConfig returns the settings for connecting to the database.
+func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
+	cfg, err := o.Database.ConnConfig()
+	if err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	if o.DialPostgres != nil {
+		cfg.DialFunc = o.DialPostgres
+	}
+	return cfg, nil
+}
+
+// ConnectSQL opens a regular (non-replication) connection to the database. If it may pass a pooler, leave nothing in its session.
+func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
+	cfg, err := o.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	if o.Pooled {
+		return replication.ConnectPooled(ctx, cfg)
+	}
+	return replication.ConnectSQL(ctx, cfg)
+}
+
+// WithSQL opens a regular (non-replication) connection, calls do, and closes the connection. It is meant for autocommit statements.
+func (o Settings) WithSQL(ctx context.Context, do func(*pgx.Conn) error) error {
+	conn, err := o.ConnectSQL(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close(ctx) }() // statements are autocommitted, so a failed Close loses nothing
+	return do(conn)
+}

@@ -1,0 +1,80 @@
+package database
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/replication"
+)
+
+// Queries returns a query for all rows of each outbox table. Call Resolve first.
+func (o Settings) Queries() (queries []table.Query) {
+	for i, t := range o.Database.Outbox {
+		queries = append(queries, table.Query{Table: o.Table(t), Source: i, OrderColumn: t.OrderColumn})
+	}
+	return queries
+}
+
+// OpenTables takes a snapshot of the database, and then resolves the patterns of o, so that it has every table that the snapshot sees.
+func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
+	cfg, err := o.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	open := table.Open
+	if o.Pooled {
+		open = table.OpenPooled
+	}
+	snapshot, err := open(ctx, cfg, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := snapshot.With(func(conn *pgx.Conn) error { return o.Resolve(ctx, conn) }); err != nil {
+		snapshot.Close(ctx)
+		return nil, err
+	}
+	return snapshot, nil
+}
+
+// Resolve adds the tables that match Database.Patterns now to Database.Outbox. Commands that read or change tables call it first. Like the
+// bridge, it ignores a table that is neither published nor written to.
+func (o *Settings) Resolve(ctx context.Context, conn *pgx.Conn) error {
+	return o.resolve(ctx, conn, false)
+}
+
+// ResolveAll is like Resolve, but ignores no table.
+func (o *Settings) ResolveAll(ctx context.Context, conn *pgx.Conn) error {
+	return o.resolve(ctx, conn, true)
+}
+
+func (o *Settings) resolve(ctx context.Context, conn *pgx.Conn, all bool) error {
+	db, known := &o.Database, map[string]bool{}
+	var patterns []string
+	for _, p := range db.Patterns {
+		patterns = append(patterns, p.Table)
+	}
+	if patterns == nil {
+		return nil
+	}
+	matches, err := replication.MatchTables(ctx, conn, db.Publication, patterns)
+	db.Outbox = slices.Clone(db.Outbox) // copies of o share the array
+	for _, t := range db.Outbox {
+		known[t.Table] = true
+	}
+	for _, m := range matches {
+		t := db.Patterns[m.Pattern]
+		if t.Table = m.Schema + "." + m.Name; strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
+			return hint.Errorf("rename it", "table %s matches a pattern, but walferry cannot read a table with * in its name, or with a dot in its schema's", t.Table)
+		}
+		if !known[t.Table] && (all || !m.Empty) {
+			db.Outbox = append(db.Outbox, t)
+			o.Resolved++
+		}
+	}
+	return err
+}

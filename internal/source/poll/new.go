@@ -1,0 +1,19 @@
+package poll
+
+import (
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// New returns the source of a database that has source: poll. It connects to nothing.
+func New(db database.DB) *Database {
+	d := &Database{Poll: db.Database.Poll, Name: db.Database.Name, ConnConfig: db.ConnConfig, Store: db.Store, Key: db.CheckpointKey()}
+	d.SaveEvery = db.Checkpoint.Interval
+	if db.Letters != nil && db.Letters.Place() != state.NoTopic {
+		d.Letters = db.Letters.Place()
+	}
+	for i, q := range db.Queries() {
+		d.Tables = append(d.Tables, Table{Query: q, Progress: db.Database.Outbox[i].Progress})
+	}
+	return d
+}
