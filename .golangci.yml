@@ -329,6 +329,8 @@ linters:
           deny:
             - pkg: github.com/walferry/walferry/internal/admin
               desc: admin asks the bridge
+            - pkg: github.com/walferry/walferry/internal/source/poll
+              desc: ask the outlet.Runner
             - pkg: github.com/walferry/walferry/internal/ops
               desc: what commands do stays out of the running bridge
         # The bridge knows every room below it. Only commands and HTTP know the bridge.
@@ -346,6 +348,35 @@ linters:
           deny:
             - pkg: github.com/walferry/walferry/bridge
               desc: only cmd, internal/daemon, internal/ops and internal/admin may import bridge
+        # Only wiring chooses brokers, stores and sources. What lies below it gets a database.DB.
+        wiring-is-above:
+          list-mode: lax
+          files:
+            - ${base-path}/internal/**
+            - "!$test"
+            - "!${base-path}/internal/daemon/**"
+            - "!${base-path}/internal/ops/**"
+            - "!${base-path}/internal/testkit/**"
+          deny:
+            - pkg: github.com/walferry/walferry/internal/wiring
+              desc: take a database.DB
+        # These serve every source, and know none.
+        source-neutral:
+          list-mode: lax
+          files:
+            - ${base-path}/internal/database/**
+            - ${base-path}/internal/deadletter/**
+            - ${base-path}/internal/delivery/**
+            - ${base-path}/internal/halt/**
+            - ${base-path}/internal/monitor/**
+            - ${base-path}/internal/outlet/**
+            - ${base-path}/internal/publish/**
+            - "!$test"
+          deny:
+            - pkg: github.com/walferry/walferry/internal/source/poll
+              desc: ask the source.Source
+            - pkg: github.com/walferry/walferry/internal/source/wal
+              desc: ask the source.Source
         # Only Kafka's own packages know its client. The schema registry is no part of it, and the demo is a consumer.
         kafka-client:
           list-mode: lax

@@ -5,13 +5,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/wait"
 )
-
-// Undelivered counts the events that the bridge has passed, and that consumers do not have.
-type Undelivered struct {
-	DeadLetters int64 `json:"open_dead_letters"` // the parked events too
-	ParkedKeys  int   `json:"parked_keys"`
-}
 
 const (
 	// While letters are open, or the bridge makes new ones, they are looked at every censusBusy. Otherwise only a command can add any.
@@ -22,7 +18,7 @@ const (
 
 // countLetters keeps Status.Undelivered up to date until ctx ends, also while the bridge has halted.
 func (b *Bridge) countLetters(ctx context.Context) error {
-	if !b.options.CountDeadLetters || b.letters == nil {
+	if !b.options.CountDeadLetters || b.out.DB.Letters == nil {
 		return nil
 	}
 	var (
@@ -31,27 +27,25 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 		looked  time.Time
 		changed = time.Now() // a new letter may take a while to be stored
 	)
-	for made := int64(0); ctx.Err() == nil; pause(ctx, censusBusy) {
-		if n := count(b.deadLetters); n != made {
+	for made := int64(0); ctx.Err() == nil; wait.For(ctx, censusBusy) {
+		if n := monitor.Count(b.monitor.DeadLetters); n != made {
 			made, changed = n, time.Now()
 		}
 		if time.Since(changed) > 5*censusBusy && time.Since(looked) < censusIdle && (found == nil || found.DeadLetters == 0) {
 			continue
 		}
-		now, err := b.letters.Version(ctx)
+		now, err := b.out.DB.Letters.Version(ctx)
 		if looked = time.Now(); err == nil && (found == nil || now != version) {
 			var census delivery.Census
-			census, err = delivery.Count(ctx, b.base, nil)
-			found, version = &Undelivered{census.Open, len(census.Keys)}, now
+			census, err = delivery.Count(ctx, b.out.DB, nil)
+			found, version = &Undelivered{DeadLetters: census.Open, ParkedKeys: len(census.Keys)}, now
 		}
 		if err != nil {
 			found = nil
-			b.log.Debug().Err(err).Msg("dead letters cannot be counted")
+			b.options.Log.Debug().Err(err).Msg("dead letters cannot be counted")
 		}
-		b.mu.Lock()
-		b.status.Undelivered = found
-		b.mu.Unlock()
-		pause(ctx, min(censusRest*time.Since(looked), 5*censusIdle))
+		b.monitor.Update(func(r *monitor.Record) { r.Undelivered = found })
+		wait.For(ctx, min(censusRest*time.Since(looked), 5*censusIdle))
 	}
 	return nil
 }

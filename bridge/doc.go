@@ -1,23 +1,3 @@
-// Package bridge publishes the events of a Postgres replication slot to a sink. It runs one replication session after another, decides whether to
-// retry or stop after an error, and reports its state. Start with session.go.
-//
-// The traps of a session:
-//   - pgconn's handshake has no time limit. So all steps up to the open stream share openTimeout.
-//   - An instance that was paused would report its successor's progress as a gap. So call session.holdsSlot first. If the stream has ended,
-//     Stream.TerminalError says why.
-//   - kgo's linger applies to the whole client, so every single event would wait for it. So atLeastOnce.receive flushes when it has caught up.
-//   - If brokers reject a batch, the error names its first record, even if a later one caused it. So an event is blamed only after it was sent alone.
-//     It needs a chunk of its own too, or its neighbors would be sent again forever: see session.Send.
-//   - If Kafka does not answer a checkpoint, a new session would cause duplicates. So with at-least-once, only the store is opened again: see
-//     session.reopenStore.
-//   - After a failure, Postgres may be waiting to shut down. So the last checkpoint gets little time: see lastWriteTimeout.
-//   - Postgres translates the texts of its errors. So errors.go knows them by SQLSTATE, source file or function.
-//   - If a connection breaks in the middle of an answer, pgx may return only pgconn.ErrConnClosed. So that is a network error.
-//
-// The traps of exactly-once, beside those of sink/kafka and checkpoint/kafkastore:
-//   - Inflight.Submitted has no lock of its own, so a checkpoint could cover too much. So the session holds exactlyOnce.lock from the end of one
-//     Receive to the start of the next, and not for each event.
-//   - That lock is a channel, like any that is held during a wait. Fake time stands still while a goroutine waits for a mutex, so simulations would
-//     hang.
-//   - After an aborted transaction, the client's next write may get PRODUCER_FENCED. So only a new session writes again: see session.txnFailed.
+// Package bridge publishes the events of a Postgres database to a sink. It runs one session of the database's source after another, decides
+// whether to retry or stop after an error, and reports its state. Start with bridge.go; the sessions are in internal/source.
 package bridge

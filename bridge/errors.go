@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -23,8 +21,9 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/schema"
-	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -59,6 +58,10 @@ type classification struct {
 // classify returns the class of err and a hint for the operator. Errors that bring their own hint are handled first. For other
 // errors, the first matching entry in rules decides. An unknown error is fatal: anything else would be a guess.
 func classify(err error) classification {
+	if e, ok := errors.AsType[source.Classified](err); ok {
+		class, hint := e.Class()
+		return classification{Class(class), hint}
+	}
 	if class, hint, ok := wiring.ClassifySink(err); ok {
 		if class == sink.Poison {
 			hint += "; " + wayOutOf(err)
@@ -67,9 +70,6 @@ func classify(err error) classification {
 	}
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		return classification{Fatal, e.Hint}
-	}
-	if e, ok := errors.AsType[*poll.GapError](err); ok {
-		return classification{Gap, e.Hint}
 	}
 	if e, ok := errors.AsType[*replication.RightsError](err); ok {
 		return classification{Fatal, e.Grants}
@@ -98,84 +98,79 @@ func classify(err error) classification {
 
 // rules maps errors to classes and hints. Errors wrap each other, so several rules may match: put a specific rule before a general one.
 var rules = []struct {
-	matches matcher
+	matches match.Matcher
 	class   Class // empty: the broker says it
 	hint    string
 }{
 	// Events that cannot be published.
-	{is(errDecided), Retry, ""},
-	{of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders +
+	{match.Of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders +
 		". on_poison: dead_letter with park_keys keeps the order"},
-	{when(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
+	{match.When(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
 		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/migrations.md). Otherwise " + wayOut},
-	{of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
+	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
 	{poisonous(route.Unroutable), Poison, wayOut + "; then correct what writes such events, or the options topic and allowed_topics"},
 	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record"},
 	{poisonous(route.Refused), Poison, wayOut + "; or change the topic"},
-	{of[*route.PoisonError], Poison, wayOut + "; then correct what writes such events"},
-	{of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
-	{of[*passedError], Retry, ""},
+	{match.Of[*route.PoisonError], Poison, wayOut + "; then correct what writes such events"},
+	{match.Of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},
 	{beforeBegin, Fatal, "no command can skip this change. If a row filter of the publication fails, correct it first. " +
 		"Then drop the slot with pg_drop_replication_slot, and `walferry recover` publishes the rows that the outbox tables still hold; " +
 		"logical messages that are not published yet are lost"},
-	{of[*decode.MalformedError], Fatal, malformed},
-	{of[*replication.MalformedError], Fatal, malformed},
+	{match.Of[*decode.MalformedError], Fatal, malformed},
+	{match.Of[*replication.MalformedError], Fatal, malformed},
 
 	// Errors about the replication slot or its checkpoint.
 	{lostBy("wal_removed"), Lost, recoverLost + ". To prevent it, raise max_slot_wal_keep_size"},
 	{lostBy("idle_timeout"), Lost, recoverLost + ". To prevent it, raise idle_replication_slot_timeout, or set it to 0"},
 	{lostBy("rows_removed"), Lost, recoverLost + ". To prevent it, give each standby hot_standby_feedback = on and a primary_slot_name"},
 	{lostBy("wal_level_insufficient"), Lost, recoverLost + ". To prevent it, set wal_level = logical on every server"},
-	{of[*replication.SlotLostError], Lost, recoverLost},
-	{is(errAccepted), Retry, ""}, // wraps a GapError, so this rule must precede the rules for GapError
-	{when(func(e *replication.GapError) bool { return e.OtherCluster }), Gap, "if both clusters are in use, for example staging and production: " +
+	{match.Of[*replication.SlotLostError], Lost, recoverLost},
+	{match.When(func(e *replication.GapError) bool { return e.OtherCluster }), Gap, "if both clusters are in use, for example staging and production: " +
 		"give this one a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry init`, or `walferry run --adopt-slot` if its slot was in use. " +
 		"If this server has replaced the other: `walferry init --backfill --accept-gap` publishes every row that no topic has (docs/moving.md)"},
-	{when(func(e *replication.GapError) bool { return e.OtherServer }), Gap, "if another server is the primary, " +
+	{match.When(func(e *replication.GapError) bool { return e.OtherServer }), Gap, "if another server is the primary, " +
 		"shut this server down or take it out of the DSN, and start walferry again; " +
 		"only if this one is to stay: drop its slot, if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},
-	{when(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +
+	{match.When(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +
 		"first give the copy a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry run --accept-gap`: it publishes everything that the slot still has. Nothing is lost, and events that were published since are sent again"},
-	{of[*replication.GapError], Gap, "`walferry recover` publishes what the outbox tables still hold of it, and makes a new slot if there is none. " +
+	{match.Of[*replication.GapError], Gap, "`walferry recover` publishes what the outbox tables still hold of it, and makes a new slot if there is none. " +
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
-	{is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
-	{of[*database.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +
+	{match.Is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
+	{match.Of[*database.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +
 		"then `walferry reconcile` says whether older rows are missing, and `--repair` publishes them"},
-	{of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
+	{match.Of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry reconcile` says whether older rows are missing"},
-	{is(poll.ErrLost, poll.ErrChanged), Retry, ""},
-	{is(poll.ErrHeld), Standby, ""},
-	{is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
-	{is(checkpoint.ErrUnanswered), Retry, ""},
-	{of[*config.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},
+	{match.Is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
+	{match.Is(checkpoint.ErrUnanswered), Retry, ""},
+	{match.Of[*config.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},
 
 	// Postgres errors. An ambiguous SQLSTATE is resolved by the server's function or source file, never by the message, which may be translated.
-	{is(errStaleWalsender, replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
-	{is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrReadOnlyConnection, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
-	{is(pgconn.ErrConnClosed), Retry, ""}, // the connection broke while pgx was reading a response
+	{match.Is(replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
+	{match.Is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrReadOnlyConnection, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
+	{match.Is(pgconn.ErrConnClosed), Retry, ""}, // the connection broke while pgx was reading a response
 	// The server shut down while the walsender was waiting for a standby in synchronized_standby_slots.
-	{when(func(e *pgconn.PgError) bool { return e.Routine == "StandbySlotsHaveCaughtup" }), Retry, ""},
-	{when(func(e *pgconn.PgError) bool { return e.File == "guc.c" }), Fatal, "the server rejects a setting that the DSN, its service file or PGOPTIONS asks for: " +
+	{match.When(func(e *pgconn.PgError) bool { return e.Routine == "StandbySlotsHaveCaughtup" }), Retry, ""},
+	{match.When(func(e *pgconn.PgError) bool { return e.File == "guc.c" }), Fatal, "the server rejects a setting that the DSN, its service file or PGOPTIONS asks for: " +
 		"correct it there, or remove it; slot and publication are fine"},
-	{sqlState("55006"), Standby, ""},
-	{sqlState("08P01"), Fatal, "is there a pooler in between? walferry needs a direct connection"},
+	{match.SQLState("55006"), Standby, ""},
+	{match.SQLState("08P01"), Fatal, "is there a pooler in between? walferry needs a direct connection"},
 	// Connection exceptions, timeouts of idle sessions and transactions, rollbacks, locks, pg_cancel_backend and statement_timeout,
 	// shutdown and startup, and a lack of connections, memory or disk.
-	{sqlState("08", "25P03", "25P04", "57P05", "40", "55P03", "57014", "57P01", "57P02", "57P03", "53", "58030"), Retry, ""},
+	{match.SQLState("08", "25P03", "25P04", "57P05", "40", "55P03", "57014", "57P01", "57P02", "57P03", "53", "58030"), Retry, ""},
 	{awsiam.Rejected, Fatal, "the role needs GRANT rds_iam, and the IAM policy rds-db:connect for it. " +
 		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
-	{sqlState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`"},
-	{sqlState("3D000"), Fatal, "the database of the DSN does not exist"},
-	{when(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
-	{sqlState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
-	{sqlState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written: `walferry init` makes what is missing. " + replication.OlderThanPublication},
-	{sqlState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
-	{sqlState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
+	{match.SQLState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`"},
+	{match.SQLState("3D000"), Fatal, "the database of the DSN does not exist"},
+	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
+	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
+	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written: `walferry init` makes what is missing. " + replication.OlderThanPublication},
+	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
+	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
-	{when(func(e *pgconn.ConnectError) bool { return sqlState("XX000")(e) }), Retry, ""},
-	{of[*pgconn.PgError], Fatal, "unexpected SQLSTATE: see the server's log"},
+	{match.When(func(e *pgconn.ConnectError) bool { return match.SQLState("XX000")(e) }), Retry, ""},
+	{match.Of[*pgconn.PgError], Fatal, "unexpected SQLSTATE: see the server's log"},
 
 	// What any client of a broker may get.
 	{matches: brokerKnows},
@@ -183,20 +178,20 @@ var rules = []struct {
 	// Network and TLS errors.
 	{badCertificate, Fatal, "check the CA, the host name and the validity of the certificate"},
 	{tlsAlert, Fatal, "the server rejected the TLS handshake: it may require a client certificate, or one from another CA"},
-	{of[tls.RecordHeaderError], Fatal, "the other side does not speak TLS on this port"},
-	{when(func(e net.Error) bool { return e.Timeout() }), Retry, ""},
-	{is(schema.ErrUnavailable), Retry, ""},
-	{of[*net.OpError], Retry, ""},
-	{of[*net.DNSError], Retry, ""},
+	{match.Of[tls.RecordHeaderError], Fatal, "the other side does not speak TLS on this port"},
+	{match.When(func(e net.Error) bool { return e.Timeout() }), Retry, ""},
+	{match.Is(schema.ErrUnavailable), Retry, ""},
+	{match.Of[*net.OpError], Retry, ""},
+	{match.Of[*net.DNSError], Retry, ""},
 	{wiring.IsTransient, Retry, ""},
-	{is(io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE), Retry, ""},
+	{match.Is(io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE), Retry, ""},
 	// pgconn's own errors, about TLS, authentication methods and versions, have no type. Only the ConnectError around them has one.
-	{of[*pgconn.ConnectError], Fatal, "the server does not offer what the DSN asks for: " +
+	{match.Of[*pgconn.ConnectError], Fatal, "the server does not offer what the DSN asks for: " +
 		"compare sslmode with the server's ssl, channel_binding and require_auth with pg_hba.conf"},
-	{of[*sink.PublishError], Fatal, "the brokers refuse the record: see their logs and the topic's configuration"},
+	{match.Of[*sink.PublishError], Fatal, "the brokers refuse the record: see their logs and the topic's configuration"},
 
 	// This rule comes last, because other errors may wrap a cancelled context.
-	{is(context.Canceled), Fatal, "it was interrupted: run the command again"},
+	{match.Is(context.Canceled), Fatal, "it was interrupted: run the command again"},
 }
 
 const (
@@ -212,19 +207,19 @@ const (
 var (
 	// beforeBegin matches Postgres' failure to send a change when no BEGIN has arrived yet, so that the transaction is unknown. Since Postgres 15, a
 	// failing row filter causes this.
-	beforeBegin = when(func(e *replication.ServerError) bool { return e.Change != 0 && replication.CannotSend(e) })
+	beforeBegin = match.When(func(e *replication.ServerError) bool { return e.Change != 0 && replication.CannotSend(e) })
 	// tlsAlert matches an alert that the server has sent. crypto/tls does not export its type, but uses this Op for nothing else.
-	tlsAlert = when(func(e *net.OpError) bool { return e.Op == "remote error" })
+	tlsAlert = match.When(func(e *net.OpError) bool { return e.Op == "remote error" })
 )
 
 // badCertificate matches a certificate that cannot be trusted. With sslmode=verify-ca, pgconn verifies it itself, and the error is not wrapped.
 func badCertificate(err error) bool {
-	return of[*tls.CertificateVerificationError](err) || of[x509.UnknownAuthorityError](err) || of[x509.CertificateInvalidError](err)
+	return match.Of[*tls.CertificateVerificationError](err) || match.Of[x509.UnknownAuthorityError](err) || match.Of[x509.CertificateInvalidError](err)
 }
 
 // badSecret matches a password or certificate that was rejected, or cannot be read.
 func badSecret(err error) bool {
-	return of[*config.SecretsError](err) || sqlState("28")(err) || tlsAlert(err) || badCertificate(err) ||
+	return match.Of[*config.SecretsError](err) || match.SQLState("28")(err) || tlsAlert(err) || badCertificate(err) ||
 		wiring.IsBadLogin(err)
 }
 
@@ -242,42 +237,12 @@ func brokerKnows(err error) bool {
 	return ok
 }
 
-type matcher func(error) bool
-
-func lostBy(reason string) matcher {
-	return when(func(e *replication.SlotLostError) bool { return e.Reason == reason })
+func lostBy(reason string) match.Matcher {
+	return match.When(func(e *replication.SlotLostError) bool { return e.Reason == reason })
 }
 
-func poisonous(kind route.Kind) matcher {
-	return when(func(e *route.PoisonError) bool { return e.Kind == kind })
-}
-
-// of matches errors of type E.
-func of[E error](err error) bool {
-	_, ok := errors.AsType[E](err)
-	return ok
-}
-
-// when matches errors of type E that meet a condition.
-func when[E error](condition func(E) bool) matcher {
-	return func(err error) bool {
-		e, ok := errors.AsType[E](err)
-		return ok && condition(e)
-	}
-}
-
-// is returns a matcher that reports whether errors.Is holds for any of the targets.
-func is(targets ...error) matcher {
-	return func(err error) bool {
-		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
-	}
-}
-
-// sqlState matches SQLSTATEs (Postgres' errcodes.txt) by the whole code or by its first characters.
-func sqlState(prefixes ...string) matcher {
-	return when(func(e *pgconn.PgError) bool {
-		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
-	})
+func poisonous(kind route.Kind) match.Matcher {
+	return match.When(func(e *route.PoisonError) bool { return e.Kind == kind })
 }
 
 // updateReorders follows the advice to correct a row.

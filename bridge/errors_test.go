@@ -26,9 +26,10 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -89,7 +90,7 @@ func TestErrorsOfTheRooms(t *testing.T) {
 		{"a connection that broke in an answer", fmt.Errorf("read slot: %w", pgconn.ErrConnClosed), Retry, ""},
 		{"a gap on another server", &replication.GapError{Slot: "s", OtherServer: true}, Gap, "shut this server down or take it out of the DSN"},
 		{"a gap", &replication.GapError{Slot: "s", From: 1, To: 2}, Gap, "--accept-gap"},
-		{"no checkpoint", &wiring.NoCheckpointError{Place: "t", Key: "k"}, Fatal, "--adopt-slot"},
+		{"no checkpoint", &database.NoCheckpointError{Place: "t", Key: "k"}, Fatal, "--adopt-slot"},
 		{"a topic that keeps no checkpoints", hint.Errorf("alter it", "its cleanup.policy is delete"), Fatal, "alter it"},
 		{"a checkpoint that nobody can read", &checkpoint.CorruptError{Reason: "x"}, Fatal, "who wrote it"},
 		{"fenced", fmt.Errorf("write: %w: %w", checkpoint.ErrFenced, kerr.ProducerFenced), Retry, ""},
@@ -409,7 +410,7 @@ func TestACertificateThatWasRightIsTriedAgain(t *testing.T) {
 		}
 		_, err = replication.ConnectSQL(t.Context(), cfg)
 		for streamed, want := range map[bool]Class{false: Fatal, true: Retry} {
-			if got := (&Bridge{streamed: streamed}).classify(err).class; got != want {
+			if got := (&Bridge{out: &outlet.Outlet{Streamed: streamed}}).classify(err).class; got != want {
 				t.Errorf("%s, streamed %t: %s, want %s: %v", mode, streamed, got, want, err)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -196,8 +197,8 @@ func TestAnAttemptThatFailsClosesItsConnections(t *testing.T) {
 		other.pg.Close()
 		other.pg = r.pg
 		var opened, open atomic.Int64
-		dial := other.bridge.base.DialPostgres
-		other.bridge.base.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := other.bridge.out.DB.DialPostgres
+		other.bridge.out.DB.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			if err != nil {
 				return nil, err
@@ -313,12 +314,12 @@ func TestASilentPostgresDoesNotHoldUpASessionForEver(t *testing.T) {
 		r.muted.Store(true)
 		c := r.commit(outboxRow(0))
 		r.start()
-		sleep(openTimeout + time.Second)
+		sleep(outlet.OpenTimeout + time.Second)
 		if s := r.bridge.Status(); !strings.Contains(s.LastError, "connect to Postgres") {
-			t.Errorf("state %s, last error %q after %s", s.State, s.LastError, openTimeout+time.Second)
+			t.Errorf("state %s, last error %q after %s", s.State, s.LastError, outlet.OpenTimeout+time.Second)
 		}
 		r.muted.Store(false)
-		sleep(2 * openTimeout)
+		sleep(2 * outlet.OpenTimeout)
 		if got := r.pg.Confirmed(); got < c.EndLSN {
 			t.Errorf("confirmed %s a minute after Postgres answers again, want %s", got, c.EndLSN)
 		}

@@ -2,7 +2,6 @@ package bridge
 
 import (
 	"bytes"
-	"encoding/json"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,13 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
-	"github.com/walferry/walferry/replication"
 )
 
 // newHaltingRig has a bridge that waits for decisions, as that of `walferry run` does.
@@ -84,7 +82,7 @@ func TestANoteThatCannotBeStoredIsWrittenLater(t *testing.T) {
 		var accepts atomic.Bool
 		r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 			r.kafka.KeepControl()
-			if produce := request.(*kmsg.ProduceRequest); !accepts.Load() && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(noteKey)) {
+			if produce := request.(*kmsg.ProduceRequest); !accepts.Load() && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(halt.NoteKey)) {
 				return refusal.Of(produce, kerr.NotEnoughReplicas.Code, -1), nil, true
 			}
 			return nil, nil, false
@@ -128,29 +126,6 @@ func TestADecisionEndsAtItsLSN(t *testing.T) {
 			t.Errorf("a halted bridge that is stopped returns %v", err)
 		}
 	})
-}
-
-// A decision holds until the bridge has passed its event, even if its range ends before that, or if this host's clock is behind Postgres'.
-func TestADecisionHoldsForItsEvent(t *testing.T) {
-	const key = "shop/walferry"
-	at := event.Position{SystemID: "7000", Timeline: 1, CommitLSN: 0x2000}
-	now := time.Now()
-	for name, scope := range map[string]Scope{"range": {Until: 0x1000}, "clock": {SameReason: true}} {
-		value, err := json.Marshal(&PoisonNote{Position: at.String(), Time: now, Scope: scope})
-		if err != nil {
-			t.Fatal(err)
-		}
-		before := replication.Transaction{Commit: 0x1800, Time: now.Add(time.Minute).UnixMicro()}
-		for flushed, want := range map[event.LSN]int{0x1900: 1, 0x2100: 0} {
-			progress := replication.Progress{Flushed: flushed, Last: before}
-			if want == 0 {
-				progress.Last.Commit = at.CommitLSN
-			}
-			if p, _ := poisoned(map[string][]byte{key + deadKey + at.String(): value}, key, at.SystemID, progress); len(p.Decided) != want {
-				t.Errorf("%s: %d decisions at %s, want %d", name, len(p.Decided), flushed, want)
-			}
-		}
-	}
 }
 
 // What only the brokers reject may be accepted once somebody has changed their configuration: nobody has to say so.
@@ -252,25 +227,6 @@ func TestWhatConcernsAllEventsHaltsInSpiteOfThePolicy(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-// Any role can write large messages that are not transactional. All of those between two transactions have the same position.
-func TestLargeMessagesDoNotPileUp(t *testing.T) {
-	r := newHaltingRig(t)
-	s := &session{Bridge: r.bridge, decoder: decode.NewDecoder(r.bridge.decode)}
-	for _, wal := range [][]byte{pgoutput.AppendBegin(nil, 0x1000, time.Now(), 7), pgoutput.AppendCommit(nil, 0, 0x1000, 0x1030, time.Now())} {
-		if _, err := s.decoder.Decode(wal); err != nil {
-			t.Fatal(err)
-		}
-	}
-	message := pgoutput.AppendMessage(nil, false, 0x1000, "other", make([]byte, 1<<20))
-	for range 3 {
-		s.keepLarge(message[:1000], len(message)-1000)
-		s.keepLarge(message[1000:], 0)
-	}
-	if !bytes.Equal(s.large.wal, message) {
-		t.Errorf("%d bytes are kept of a message of %d", len(s.large.wal), len(message))
 	}
 }
 

@@ -6,7 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-	dto "github.com/prometheus/client_model/go"
+
+	"github.com/walferry/walferry/internal/monitor"
 )
 
 // Metrics are the metrics of all bridges of a process. Gauges are not stored: they are read from each Status when Prometheus asks.
@@ -66,37 +67,34 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 func (m *Metrics) add(b *Bridge) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name := b.db.Name
+	name := b.options.Database.Name
 	m.bridges[name], b.metrics = b, m
-	b.skipped, b.ignoredMessages = m.skipped.WithLabelValues(name), m.ignoredMessages.WithLabelValues(name)
-	b.commitToAck = m.commitToAck.WithLabelValues(name)
-	b.deadLetters, b.updated = m.deadLetters.WithLabelValues(name), m.updated.WithLabelValues(name)
-	m.lost.WithLabelValues(name)
-}
-
-// count returns the value of a counter.
-func count(c prometheus.Counter) int64 {
-	var m dto.Metric
-	_ = c.Write(&m) // a counter's Write never fails
-	return int64(m.GetCounter().GetValue())
+	b.monitor.Counters = monitor.Counters{
+		Skipped: m.skipped.WithLabelValues(name), IgnoredMessages: m.ignoredMessages.WithLabelValues(name), DeadLetters: m.deadLetters.WithLabelValues(name),
+		Updated: m.updated.WithLabelValues(name), Lost: m.lost.WithLabelValues(name), CommitToAck: m.commitToAck.WithLabelValues(name),
+		Observer: b.observer,
+		Rows: func() (ignored, changed prometheus.Counter) {
+			return m.ignoredRows.WithLabelValues(name), m.changedRows.WithLabelValues(name)
+		},
+	}
 }
 
 // observer returns the function that counts acknowledged events. It caches the counters of each topic: WithLabelValues is slow.
 func (b *Bridge) observer() func(topic string, bytes int, latency time.Duration) {
 	type counters struct{ published, bytes prometheus.Counter }
 	topics := map[string]counters{}
-	latencies := b.metrics.publishLatency.WithLabelValues(b.db.Name)
+	latencies := b.metrics.publishLatency.WithLabelValues(b.options.Database.Name)
 	return func(topic string, bytes int, latency time.Duration) {
 		if topic == b.options.Kafka.DeadLetterTopic { // a dead letter is progress, but no published event
-			b.letterParts.Add(1)
+			b.monitor.LetterParts.Add(1)
 			return
 		}
 		c, ok := topics[topic]
 		if !ok {
-			c = counters{b.metrics.published.WithLabelValues(b.db.Name, topic), b.metrics.bytes.WithLabelValues(b.db.Name, topic)}
+			c = counters{b.metrics.published.WithLabelValues(b.options.Database.Name, topic), b.metrics.bytes.WithLabelValues(b.options.Database.Name, topic)}
 			topics[topic] = c
 		}
-		b.acknowledged.Add(1)
+		b.monitor.Acknowledged.Add(1)
 		c.published.Inc()
 		c.bytes.Add(float64(bytes))
 		latencies.Observe(latency.Seconds())
@@ -148,7 +146,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		set := func(gauge *prometheus.Desc, value float64, label ...string) {
 			to <- prometheus.MustNewConstMetric(gauge, prometheus.GaugeValue, value, append([]string{s.Database}, label...)...)
 		}
-		for _, state := range states {
+		for _, state := range monitor.States {
 			set(stateGauge, oneIf(s.State == state), string(state))
 		}
 		if s.State == Streaming || s.State == Blocked || s.State == Draining {
@@ -171,8 +169,8 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 			set(openLettersGauge, float64(u.DeadLetters))
 			set(parkedKeysGauge, float64(u.ParkedKeys))
 		}
-		if !s.checkpointed.IsZero() {
-			set(checkpointGauge, float64(s.checkpointed.Unix()))
+		if at := b.monitor.Record().Checkpointed; !at.IsZero() {
+			set(checkpointGauge, float64(at.Unix()))
 		}
 		if r := s.Retention; r != nil {
 			set(retentionGauge, oneIf(r.Problem == ""))

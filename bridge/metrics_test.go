@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -63,7 +65,7 @@ func TestMetrics(t *testing.T) {
 		r.pg.Start(0)
 		sleep(time.Second)
 		r.commit(outboxRow(0), outboxRow(1))
-		sleep(2 * watchInterval)
+		sleep(2 * wal.WatchInterval)
 		samples := scrape(t, registry)
 		const topic = `{database="shop",topic="outbox.event.order"}`
 		for name, want := range map[string]string{
@@ -91,7 +93,7 @@ func TestMetrics(t *testing.T) {
 		if bytes := samples["walferry_published_bytes_total"+topic]; bytes == "" || bytes == "0" {
 			t.Errorf("published bytes: %q", bytes)
 		}
-		for _, s := range states {
+		for _, s := range monitor.States {
 			want := "0"
 			if s == Streaming {
 				want = "1"
@@ -114,12 +116,12 @@ func TestWithoutASessionGaugesHaveNoValue(t *testing.T) {
 		r.start()
 		release := r.holdProduce()
 		r.commit(outboxRow(0))
-		sleep(2 * watchInterval)
+		sleep(2 * wal.WatchInterval)
 		if got := scrape(t, registry)[`walferry_inflight_events{database="shop"}`]; got != "1" {
 			t.Errorf("%s events in flight, want 1", got)
 		}
 		r.pg.Crash()
-		sleep(2 * watchInterval)
+		sleep(2 * wal.WatchInterval)
 		for name, value := range scrape(t, registry) {
 			if strings.HasPrefix(name, "walferry_slot_") || strings.HasPrefix(name, "walferry_inflight") || strings.HasPrefix(name, "walferry_waits") {
 				t.Errorf("while %s: %s %s", r.bridge.Status().State, name, value)
@@ -137,7 +139,7 @@ func TestWithoutASessionGaugesHaveNoValue(t *testing.T) {
 func TestOneOfSeveralBridges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		fine, broken := newRig(t, time.Minute, nil), newRig(t, time.Minute, nil)
-		broken.bridge.status.Database = "broken"
+		broken.bridge.monitor.Update(func(r *monitor.Record) { r.Database = "broken" })
 		broken.failProduce(0, kerr.TopicAuthorizationFailed)
 		fine.start()
 		broken.start()

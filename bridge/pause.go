@@ -7,7 +7,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wait"
 )
 
 // A pause is a value beside the checkpoint. Each instance follows it, and has no session while it lasts, so Postgres never waits for a paused
@@ -48,24 +51,16 @@ func (v *pauseView) set(p *Pause) (changed bool) {
 
 // followPause keeps the bridge's view of its pause up to date until ctx ends. While the store cannot be read, the last view holds.
 func (b *Bridge) followPause(ctx context.Context) error {
-	if b.state == nil {
+	if b.out.DB.Store == nil {
 		return nil
 	}
-	b.awaitNotes(ctx, func(values state.Values) bool {
-		if p := b.seePause(values); b.pause.set(p) && p == nil {
-			b.log.Info().Msg("the pause has ended")
+	b.out.AwaitNotes(ctx, func(values state.Values) bool {
+		if p := b.out.SeePause(values); b.pause.set(p) && p == nil {
+			b.options.Log.Info().Msg("the pause has ended")
 		}
 		return false
 	})
 	return nil
-}
-
-// seePause returns the pause among values, or nil, and shows it in the status.
-func (b *Bridge) seePause(values state.Values) *Pause {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.status.Pause = state.PauseOf(values, b.options.CheckpointKey())
-	return b.status.Pause
 }
 
 // unlessPaused runs one session, and drains it when a pause begins. During a pause it waits instead, or fails if Options.Until is set.
@@ -77,9 +72,9 @@ func (b *Bridge) unlessPaused(stop context.Context, session func(stop context.Co
 	if err = p.Err(); err == nil {
 		confirmed, err = session(unchanged)
 	}
-	if err != nil && b.state != nil && slices.Contains([]Class{Lost, Gap}, classify(err).class) { // or else `run --recover` would publish during a pause
-		if values, readErr := b.state.Read(stop); readErr == nil {
-			err = cmp.Or(b.seePause(values).Err(), err)
+	if err != nil && b.out.DB.Store != nil && slices.Contains([]Class{Lost, Gap}, classify(err).class) { // or else `run --recover` would publish during a pause
+		if values, readErr := b.out.DB.Store.Read(stop); readErr == nil {
+			err = cmp.Or(b.out.SeePause(values).Err(), err)
 		}
 	}
 	switch {
@@ -90,22 +85,22 @@ func (b *Bridge) unlessPaused(stop context.Context, session func(stop context.Co
 	}
 	b.enterPause(err)
 	if p == nil { // the session has found the pause, and the view may never have it
-		pause(unchanged, notesRetry)
+		wait.For(unchanged, outlet.NotesRetry)
 	} else {
 		<-unchanged.Done()
 	}
 	if still, _ := b.pause.get(stop); still == nil && unchanged.Err() != nil && stop.Err() == nil {
-		b.enter(Starting)
+		b.monitor.Enter(Starting)
 	}
 	return confirmed, nil
 }
 
 func (b *Bridge) enterPause(why error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.status.State != Paused {
-		b.log.Warn().Str("hint", state.ResumeHint).Msg(why.Error())
-	}
-	b.enterLocked(Paused)
-	b.status.Hint, b.status.Holder = state.ResumeHint, ""
+	b.monitor.Update(func(r *monitor.Record) {
+		if r.State != Paused {
+			b.options.Log.Warn().Str("hint", state.ResumeHint).Msg(why.Error())
+		}
+		r.Enter(Paused)
+		r.Hint, r.Holder = state.ResumeHint, ""
+	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
@@ -193,7 +194,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				}
 				for name, want := range want {
 					// The brokers say how large the batch is.
-					if got, _ := kafka.Header(letters[0], "walferry-"+name); kindOf(want) != kindOf(string(got)) || name != "reason" && want != string(got) {
+					if got, _ := kafka.Header(letters[0], "walferry-"+name); halt.WithoutDetails(want) != halt.WithoutDetails(string(got)) || name != "reason" && want != string(got) {
 						t.Errorf("header %s is %q, want %q", name, got, want)
 					}
 				}
@@ -208,7 +209,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				r.commit(good(2))
 				r.finishAfter(5 * time.Second)
 				cfg, _ := r.options.Checkpoints("7000")
-				if got := r.stored(cfg.Key + deadKey + at.String()); got != nil {
+				if got := r.stored(cfg.Key + halt.DecisionKey + at.String()); got != nil {
 					t.Errorf("the decision is kept: %s", got)
 				}
 				if got := r.delivered(); !slices.Equal(got, ids(0, 2)) {
@@ -281,7 +282,7 @@ func TestWhatIsNotMovedToDeadLetters(t *testing.T) {
 		refused("another cluster", at, "position of another cluster")
 		r.options.Checkpoint.Topic = ""
 		refused("no checkpoints", at, "needs checkpoints")
-		if _, err := ReadPoison(t.Context(), r.options.Options); !errors.Is(err, errNeedsCheckpoints) {
+		if _, err := ReadPoison(t.Context(), r.options.Options); !errors.Is(err, halt.ErrNeedsCheckpoints) {
 			t.Errorf("show without checkpoints: %v", err)
 		}
 	})

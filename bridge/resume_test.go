@@ -2,7 +2,6 @@ package bridge
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"slices"
@@ -20,7 +19,6 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
-	"github.com/walferry/walferry/replication"
 )
 
 const checkpointTopic = "walferry.checkpoints"
@@ -109,7 +107,7 @@ func TestNothingIsConfirmedBeforeItsCheckpoint(t *testing.T) {
 		sleep(time.Second)
 		c := r.commit(outboxRow(0))
 		sleep(2 * time.Second)
-		if got := r.bridge.acknowledged.Load(); got != 1 {
+		if got := r.bridge.monitor.Acknowledged.Load(); got != 1 {
 			t.Fatalf("%d events acknowledged", got)
 		}
 		if got := r.pg.Confirmed(); got >= c.EndLSN {
@@ -364,30 +362,6 @@ func TestAnAcceptedGapSurvivesAFailedWrite(t *testing.T) {
 	})
 }
 
-// A table that was taken into the configuration is part of the next comparison.
-func TestANewTableIsWrittenDownAtOnce(t *testing.T) {
-	bubble(t, testNewTable)
-}
-
-func testNewTable(t *testing.T) {
-	before := replication.Membership{"publication": "1/10", "public.a": "2/20"}
-	after := replication.Membership{"publication": "1/10", "public.a": "2/20", "public.b": "3/30"}
-	timelines, _ := replication.ParseTimelines(1, "")
-	s := &session{Bridge: newCheckpointedRig(t, time.Second).bridge}
-	for _, test := range []struct {
-		now  replication.Membership
-		want bool
-	}{{before, false}, {after, true}} {
-		c := checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 100, Membership: before}
-		value, _ := json.Marshal(&c)
-		s.stream = &replication.Stream{Publication: &replication.Publication{Membership: test.now}}
-		_, rewrite, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 100, WALEnd: 100, Membership: test.now})
-		if err != nil || rewrite != test.want {
-			t.Errorf("%v: rewrite %t, want %t: %v", test.now, rewrite, test.want, err)
-		}
-	}
-}
-
 // What was on its way when a primary died may be in Kafka: lost WAL is reported up to there. Exactly-once has aborted it, and
 // what was sent on another timeline says nothing.
 func TestLostWALIsReportedAsFarAsItWasSent(t *testing.T) {
@@ -400,27 +374,8 @@ func TestLostWALIsReportedAsFarAsItWasSent(t *testing.T) {
 		if err := r.finish(); err != nil {
 			t.Fatal(err)
 		}
-		if want := (event.Position{Timeline: 1, CommitLSN: last.CommitLSN}); r.bridge.sent != want {
-			t.Errorf("sent %+v, want %+v", r.bridge.sent, want)
-		}
-
-		timelines, _ := replication.ParseTimelines(2, "1\t0/1500000\tno recovery target specified\n")
-		value, _ := json.Marshal(&checkpoint.Checkpoint{Version: 1, SystemID: "7000", Timeline: 1, Pos: 0x14fff00})
-		for name, test := range map[string]struct {
-			timeline uint32
-			out      mode
-			want     checkpoint.Range
-		}{
-			"at least once":        {1, nil, checkpoint.Range{From: 0x1500000, To: 0x1500100}},
-			"exactly once":         {1, &exactlyOnce{}, checkpoint.Range{}},
-			"on the next timeline": {2, nil, checkpoint.Range{}},
-		} {
-			s := &session{Bridge: &Bridge{sent: event.Position{Timeline: test.timeline, CommitLSN: 0x1500100}}, out: test.out}
-			s.stream = &replication.Stream{Publication: &replication.Publication{}}
-			got, _, err := s.resumePoint(t.Context(), value, checkpoint.ServerState{SystemID: "7000", Timelines: timelines, Start: 0x14fff00, WALEnd: 0x1500200})
-			if err != nil || got.LostWAL != test.want {
-				t.Errorf("%s: lost %v, want %v: %v", name, got.LostWAL, test.want, err)
-			}
+		if want := (event.Position{Timeline: 1, CommitLSN: last.CommitLSN}); r.bridge.source.Sent() != want {
+			t.Errorf("sent %+v, want %+v", r.bridge.source.Sent(), want)
 		}
 	})
 }

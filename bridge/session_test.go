@@ -487,7 +487,7 @@ func TestUntilEndsTheRun(t *testing.T) {
 		for n := range 10 {
 			last = r.commit(outboxRow(n))
 		}
-		r.bridge.options.Until = last.EndLSN
+		r.bridge.out.Until = last.EndLSN
 		r.start()
 		if err := <-r.ended; err != nil {
 			t.Fatal(err)
@@ -560,7 +560,7 @@ func TestOnlyWhatIsLateLingers(t *testing.T) {
 		for n := 1; n <= 5; n++ {
 			r.commit(outboxRow(n))
 			synctest.Wait() // no time passes
-			if got := r.bridge.acknowledged.Load(); got != uint64(n)+1 {
+			if got := r.bridge.monitor.Acknowledged.Load(); got != uint64(n)+1 {
 				t.Fatalf("%d events are acknowledged at once, want %d", got, n+1)
 			}
 		}
@@ -569,11 +569,11 @@ func TestOnlyWhatIsLateLingers(t *testing.T) {
 		sleep(time.Minute)
 		r.pg.Release()
 		synctest.Wait()
-		if got := r.bridge.acknowledged.Load(); got != 6 {
+		if got := r.bridge.monitor.Acknowledged.Load(); got != 6 {
 			t.Errorf("%d events are acknowledged at once, the last one is late and should linger", got)
 		}
 		sleep(20 * time.Millisecond)
-		if got := r.bridge.acknowledged.Load(); got != 7 {
+		if got := r.bridge.monitor.Acknowledged.Load(); got != 7 {
 			t.Errorf("%d events are acknowledged, want 7", got)
 		}
 		if err := r.finish(); err != nil {

@@ -13,6 +13,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/walferry/walferry/internal/outlet"
+	"github.com/walferry/walferry/internal/source/wal"
 )
 
 // ask sends a request to the admin API of some bridges.
@@ -140,13 +143,13 @@ func TestTheLastSessionIsNobodyElse(t *testing.T) {
 		next.pg.Close()
 		next.pg = r.pg
 		r.start()
-		next.bridge.walsender = r.pg.ActivePID()
+		next.bridge.source.Succeed(r.bridge.source) // which knows the walsender
 		next.start()
 		sleep(time.Second)
 		if s := next.bridge.Status(); s.State != Starting || strings.Contains(next.log.String(), "active elsewhere") {
 			t.Errorf("state %s, log:\n%s", s.State, next.log)
 		}
-		sleep(openTimeout + backoffLast) // longer than a moment
+		sleep(outlet.OpenTimeout + backoffLast) // longer than a moment
 		if s := next.bridge.Status(); s.State != OnStandby || s.Holder == "" {
 			t.Errorf("state %s, holder %q, want to know who holds the slot", s.State, s.Holder)
 		}
@@ -169,16 +172,16 @@ func TestAStandbyThatIsAwayIsNamed(t *testing.T) {
 		r.waitsForStandby.Store(true)
 		for i := range 4 { // for moments: what is sent is confirmed
 			r.commit(outboxRow(i))
-			sleep(watchInterval)
+			sleep(wal.WatchInterval)
 			checkReady(t, 200, []string{"shop ready role=leader"}, r.bridge)
 		}
-		sleep(3 * watchInterval)
+		sleep(3 * wal.WatchInterval)
 		checkReady(t, 503, []string{"shop not ready: Postgres sends nothing until the standbys"}, r.bridge)
 		if s := r.bridge.Status(); s.WaitsFor != "standby" || scrape(t, registry)[metric] != "1" {
 			t.Errorf("waits for %q, metric %q", s.WaitsFor, scrape(t, registry)[metric])
 		}
 		r.waitsForStandby.Store(false)
-		sleep(watchInterval)
+		sleep(wal.WatchInterval)
 		checkReady(t, 200, []string{"shop ready role=leader"}, r.bridge)
 		if s := r.bridge.Status(); s.WaitsFor != "" || scrape(t, registry)[metric] != "0" {
 			t.Errorf("waits for %q, metric %q", s.WaitsFor, scrape(t, registry)[metric])

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -31,7 +32,7 @@ func TestAChangedPublicationStopsTheBridge(t *testing.T) {
 					t.Fatal(err)
 				}
 				r.table(c.published, c.filtered, c.unsent)
-				sleep(2 * watchInterval)
+				sleep(2 * wal.WatchInterval)
 				select {
 				case err := <-r.ended:
 					r.ended <- err
@@ -63,12 +64,12 @@ func TestChecksThatAreOverdueAreReported(t *testing.T) {
 		r.pg.Handle("tables", func(string) walsender.Result {
 			return walsender.Result{Err: walsender.Error("57014", "canceling statement")}
 		})
-		sleep(checksOverdue)
+		sleep(wal.ChecksOverdue)
 		overdue("0", 0)
-		sleep(10 * watchInterval)
+		sleep(10 * wal.WatchInterval)
 		overdue("1", 1)
 		r.table(true, false, "")
-		sleep(2 * watchInterval)
+		sleep(2 * wal.WatchInterval)
 		overdue("0", 1)
 		_ = r.finish()
 	})
@@ -145,8 +146,8 @@ func TestTheStreamIsOfTheServerThatWasChecked(t *testing.T) {
 		}
 		r.server(1)
 		sleep(time.Minute)
-		if s := r.bridge.Status(); s.State != Streaming || r.bridge.acknowledged.Load() != 1 {
-			t.Errorf("%s after %d events, want to stream and 1", s.State, r.bridge.acknowledged.Load())
+		if s := r.bridge.Status(); s.State != Streaming || r.bridge.monitor.Acknowledged.Load() != 1 {
+			t.Errorf("%s after %d events, want to stream and 1", s.State, r.bridge.monitor.Acknowledged.Load())
 		}
 		_ = r.finish()
 	})
@@ -163,7 +164,7 @@ func TestTheWatchEndsTheSessionWhenItMeetsAnotherServer(t *testing.T) {
 				session.Terminate()
 			}
 		}
-		sleep(r.bridge.db.ShutdownGrace + 2*time.Second)
+		sleep(r.bridge.options.Database.ShutdownGrace + 2*time.Second)
 		if s := r.bridge.Status(); s.State != Waiting {
 			t.Errorf("%s, want to wait", s.State)
 		}
@@ -189,12 +190,12 @@ func TestAnInterruptBeforeResumeIsNotLost(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, time.Minute, nil)
 		var armed atomic.Bool
-		dial := r.bridge.base.DialPostgres
-		r.bridge.base.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := r.bridge.out.DB.DialPostgres
+		r.bridge.out.DB.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			return resumeConn{conn, func() {
 				if armed.Swap(false) {
-					sleep(r.bridge.db.DrainTimeout + time.Second) // the drain's end interrupts meanwhile
+					sleep(r.bridge.options.Database.DrainTimeout + time.Second) // the drain's end interrupts meanwhile
 				}
 			}}, err
 		}
@@ -204,7 +205,7 @@ func TestAnInterruptBeforeResumeIsNotLost(t *testing.T) {
 		sleep(time.Second)
 		armed.Store(true)
 		r.stop()
-		sleep(r.bridge.db.DrainTimeout + 5*time.Second) // before a keepalive would wake it
+		sleep(r.bridge.options.Database.DrainTimeout + 5*time.Second) // before a keepalive would wake it
 		select {
 		case err := <-r.ended:
 			r.ended <- err

@@ -22,7 +22,7 @@ jobs:
           - command: make faults DELIVERY=exactly_once
           - command: make soak MINUTES=20
           - command: make soak MINUTES=20 DELIVERY=exactly_once
-          - command: make integration rabbitmq redis RACE=1 JOBS=2
+          - command: make integration scenarios rabbitmq redis RACE=1 JOBS=2
           - command: make integration WALFERRY_TEST_EVERY=1
           - command: make nightly
           - command: make sequences

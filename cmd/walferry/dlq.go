@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func dlqCommand() *cobra.Command {
@@ -44,7 +44,7 @@ func dlqShowCommand() *cobra.Command {
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return eachDatabase(cmd, *path, *name, func(ctx context.Context, o database.DB, w io.Writer) error {
-			p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(o.Settings))
+			p, err := halt.Read(ctx, o)
 			if err != nil {
 				return bridge.Explain(o.Database.Name, err)
 			}
@@ -145,7 +145,7 @@ func dlqAddCommand() *cobra.Command {
 		if err := database.RefuseForeign(ctx, options(cfg, db)); err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		n, err := bridge.DecideDeadLetter(ctx, wiring.OptionsOf(options(cfg, db).Settings), at, scope)
+		n, err := halt.Decide(ctx, options(cfg, db), at, scope)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 func dlqRetryCommand() *cobra.Command {
@@ -51,7 +51,7 @@ func dlqRetryCommand() *cobra.Command {
 		if db.ParksKeys() {
 			printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
 		}
-		r, err := bridge.RetryDeadLetters(ctx, wiring.OptionsOf(options(cfg, db).Settings), *discard)
+		r, err := outlet.RetryDeadLetters(ctx, options(cfg, db), *discard)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}

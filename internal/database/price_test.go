@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/sr"
 	"github.com/twmb/franz-go/pkg/sr/srfake"
 
@@ -71,7 +70,7 @@ func BenchmarkOptions(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			o := New(cfg, cfg.Databases[0], zerolog.Nop())
+			o := Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Checkpoint: cfg.Checkpoint}
 			o.Offline = name != "avro" // there is no catalog, which would be asked once
 			decoder, router := decode.NewDecoder(o.DecodeConfig()), route.New(o.RouteConfig())
 			_, _ = decoder.Decode(pgoutput.AppendBegin(nil, 0x15A1DB3, time.Now(), 1)) // after an error, the row fails too

@@ -60,6 +60,11 @@ func (o Settings) ConnectSQL(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return o.ConnectAs(ctx, cfg)
+}
+
+// ConnectAs is ConnectSQL with another connection config, such as Admin.
+func (o Settings) ConnectAs(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	if o.Pooled {
 		return replication.ConnectPooled(ctx, cfg)
 	}

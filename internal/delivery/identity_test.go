@@ -4,12 +4,11 @@ import (
 	"os"
 	"testing"
 
-	"github.com/rs/zerolog"
+	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 )
 
@@ -20,7 +19,10 @@ func options(t testing.TB, outbox string) database.DB {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return wiring.Open(wiring.New(cfg, cfg.Databases[0], zerolog.Nop()))
+	return database.DB{
+		Settings: database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Sink: cfg.Sink, Checkpoint: cfg.Checkpoint},
+		Letters:  kafkastate.Letters{Topic: cfg.Kafka.DeadLetterTopic},
+	}
 }
 
 func TestIdentitiesDiffer(t *testing.T) {

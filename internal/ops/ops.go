@@ -52,7 +52,7 @@ func LockApart(ctx context.Context, o database.DB) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !o.Database.Polls() {
+	if !o.Pooled {
 		return conn, Lock(ctx, conn, o.Database.Slot)
 	}
 	if _, err := conn.Exec(ctx, "begin isolation level read committed; "+replication.LocalSettings(nil)); err != nil {

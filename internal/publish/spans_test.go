@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
+	"github.com/walferry/walferry/sink/kafka"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/tracing"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -62,7 +62,7 @@ func tracedRows(tb testing.TB, ratio, options, form string) (next func()) {
 	cfg, err := config.Parse("walferry.yaml", fmt.Appendf(nil,
 		"databases: [{name: a, dsn: host=a, slot: a, publication: a, outbox: [{table: outbox, %s}]}]\nkafka: {brokers: 'a:1'}", options), os.LookupEnv)
 	must(err)
-	o := wiring.Open(wiring.New(cfg, cfg.Databases[0], zerolog.Nop()))
+	o := database.DB{Settings: database.Settings{Database: cfg.Databases[0], Kafka: cfg.Kafka, Sink: cfg.Sink, Checkpoint: cfg.Checkpoint}, Classify: kafka.Classify}
 	open := func(context.Context) (sink.Sink, error) { return &routing{router: route.New(o.RouteConfig())}, nil }
 	out, err := Start(ctx, Options{DB: o, Open: open})
 	must(err)

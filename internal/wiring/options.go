@@ -64,6 +64,6 @@ func (o Options) settings() database.Settings {
 	return database.Settings{
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
-		Resolved: o.resolved, Others: o.others, Traits: sourceOf(o).traits,
+		Resolved: o.resolved, Others: o.others, Traits: sourceOf(&o.Database).traits,
 	}
 }

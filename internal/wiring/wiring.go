@@ -3,7 +3,13 @@
 package wiring
 
 import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/source/wal"
@@ -12,7 +18,7 @@ import (
 // Open returns the database that o describes. It connects to nothing.
 func Open(o Options) database.DB {
 	s := o.settings()
-	db := database.DB{Settings: s, Broker: o.broker(), Store: o.store(), Letters: o.letters(), NewSource: sourceOf(o).open, Classify: ClassifySink}
+	db := database.DB{Settings: s, Broker: o.broker(), Store: o.store(), Letters: o.letters(), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
 	db.Owners = []source.Owner{wal.New(db, s.Database.StateName()), poll.New(db)}
 	return db
 }
@@ -21,11 +27,30 @@ func Open(o Options) database.DB {
 type sourceKind struct {
 	traits source.Traits
 	open   func(database.DB) source.Source
+	runner func(*outlet.Outlet) outlet.Runner
 }
 
-func sourceOf(o Options) sourceKind {
-	if o.Database.Polls() {
-		return sourceKind{source.Traits{Pooled: true, ReadsTables: true}, func(db database.DB) source.Source { return poll.New(db) }}
+func sourceOf(db *config.Database) sourceKind {
+	if db.Polls() {
+		return sourceKind{
+			source.Traits{Pooled: true, ReadsTables: true},
+			func(db database.DB) source.Source { return poll.New(db) },
+			func(out *outlet.Outlet) outlet.Runner { return poll.NewRunner(out) },
+		}
 	}
-	return sourceKind{open: func(db database.DB) source.Source { return wal.New(db, db.Database.Slot) }}
+	return sourceKind{
+		source.Traits{},
+		func(db database.DB) source.Source { return wal.New(db, db.Database.Slot) },
+		func(out *outlet.Outlet) outlet.Runner { return SlotRunner(out) },
+	}
+}
+
+// Runner returns the source of out's database, as a bridge runs it.
+func Runner(out *outlet.Outlet) outlet.Runner { return sourceOf(&out.DB.Database).runner(out) }
+
+// SlotRunner is Runner for a caller that needs a slot.
+func SlotRunner(out *outlet.Outlet) *wal.Runner {
+	return wal.NewRunner(out, func(ctx context.Context, conn *pgx.Conn) error {
+		return poll.CheckHandedOver(ctx, conn, out.DB.Database.Name)
+	})
 }

@@ -5,7 +5,7 @@ var ofCatchUp = []mutant{
 	{
 		name:    "leg-without-drain",
 		repeats: "a session ends with its leg, and does not wait for what is in flight: ours",
-		edits:   []edit{{"bridge/session.go", "so the state stays\n\t\terr = nil", "so the state stays\n\t\treturn nil"}},
+		edits:   []edit{{"internal/source/wal/session.go", "so the state stays\n\t\terr = nil", "so the state stays\n\t\treturn nil"}},
 		checker: checker{"./test/sim", "TestSimulation"},
 		says:    "after the end of a leg",
 	},

@@ -78,7 +78,7 @@ var ofTransactions = []mutant{
 		name:    "gap-of-the-past",
 		repeats: "what was found before an instance was frozen is compared with its successor's checkpoint, and looks like a gap",
 		edits: []edit{{
-			"bridge/resume.go",
+			"internal/source/wal/resume.go",
 			"err := s.holdsSlot(ctx)\n\t\tif errors.Is",
 			"err := error(nil)\n\t\tif errors.Is",
 		}},

@@ -29,12 +29,12 @@ var mutants = []mutant{
 				"var Change event.LSN\n\nfunc (f *Inflight) Changed(lsn event.LSN) {\n\tf.mu.Lock()\n\tf.acked.after.Flushed = max(f.acked.after.Flushed, lsn)\n\tf.mu.Unlock()\n}\n\n// Pending returns",
 			},
 			{
-				"bridge/session.go",
+				"internal/source/wal/session.go",
 				"s.message = m\n",
 				"s.message, replication.Change = m, m.WALEnd\n",
 			},
 			{
-				"bridge/delivery.go",
+				"internal/source/wal/delivery.go",
 				"if err := to.Publish(ctx, ev, at, done); err != nil {",
 				`change := replication.Change
 	if err := to.Publish(ctx, ev, at, func(err error) { d.inflight.Changed(change); done(err) }); err != nil {`,
@@ -147,7 +147,7 @@ var mutants = []mutant{
 		name:    "index-reset-after-restart",
 		repeats: "what comes after a restart inside of a transaction is counted anew: debezium/debezium#7531, redpanda-data/connect#4677",
 		edits: []edit{{
-			"bridge/session.go",
+			"internal/source/wal/session.go",
 			"s.message = m",
 			`if p := &ev.Position; p.CommitLSN == s.resumed.Commit {
 				p.Index -= s.resumed.Index
@@ -205,9 +205,9 @@ var mutants = []mutant{
 		name:    "batch-judged-by-its-first",
 		repeats: "the brokers refuse a batch, and its first event is taken for the bad one: ours",
 		edits: []edit{{
-			"bridge/output.go",
+			"internal/outlet/output.go",
 			"	case noted && n.Refused:\n",
-			"	case noted && s.poison.Decided[n.at] != nil:\n",
+			"	case noted && s.Poison.Decided[ev.Position] != nil:\n",
 		}},
 		checker: checker{"./bridge", "TestOnlyWhatTheBrokersRefuseNowIsMoved"},
 		says:    "dead letters",
@@ -259,7 +259,7 @@ var mutants = []mutant{
 		name:    "stop-waits-for-kafka",
 		repeats: "a stop does not interrupt the first connection to Kafka",
 		edits: []edit{{
-			"bridge/session.go",
+			"internal/source/wal/session.go",
 			"defer context.AfterFunc(stop, cancel)()\n",
 			"\n",
 		}},
@@ -270,7 +270,7 @@ var mutants = []mutant{
 		name:    "sql-connection-leaked",
 		repeats: "an attempt to open the stream that fails leaves its SQL connection open",
 		edits: []edit{{
-			"bridge/bridge.go",
+			"internal/source/wal/open.go",
 			"_ = sql.Close(ctx) // it only read\n",
 			"\n",
 		}},
@@ -281,7 +281,7 @@ var mutants = []mutant{
 		name:    "no-last-status-update",
 		repeats: "a session that fails does not say what was acknowledged since the last status update: Trendyol/go-pq-cdc#148",
 		edits: []edit{{
-			"bridge/stop.go",
+			"internal/source/wal/stop.go",
 			"_ = s.feedback.Final() // best effort",
 			"// best effort",
 		}},
@@ -292,8 +292,8 @@ var mutants = []mutant{
 		name:    "no-open-timeout",
 		repeats: "a Postgres that accepts connections and says nothing holds a session up for ever",
 		edits: []edit{{
-			"bridge/bridge.go",
-			"context.WithTimeout(stop, openTimeout)",
+			"internal/source/wal/runner.go",
+			"context.WithTimeout(stop, outlet.OpenTimeout)",
 			"context.WithCancel(stop)",
 		}},
 		checker: checker{"./bridge", "TestASilentPostgresDoesNotHoldUpASessionForEver"},

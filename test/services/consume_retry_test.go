@@ -19,6 +19,7 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -26,14 +27,14 @@ import (
 // letters returns what `walferry dlq list` shows of a topic.
 func (s *stream) letters(topic string) (letters []dlq.Letter) {
 	s.t.Helper()
-	if err := dlq.List(s.t.Context(), wiring.Open(s.options()), topic, func(l dlq.Letter) error { letters = append(letters, l); return nil }); err != nil {
+	if err := dlq.List(s.t.Context(), s.options(), topic, func(l dlq.Letter) error { letters = append(letters, l); return nil }); err != nil {
 		s.t.Fatal(err)
 	}
 	return letters
 }
 
 // options are those of a command that needs only Kafka.
-func (s *stream) options() wiring.Options {
+func (s *stream) options() database.DB {
 	s.t.Helper()
 	brokers, _ := kafka()
 	text := "databases: [{name: d, dsn: 'postgres://127.0.0.1/d', slot: s, publication: p, outbox: [{table: t}]}]\nkafka: {brokers: '" + brokers + "'}"
@@ -41,7 +42,7 @@ func (s *stream) options() wiring.Options {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
+	return wiring.Open(wiring.New(cfg, cfg.Databases[0], zerolog.Nop()))
 }
 
 // send writes a record with the header id.

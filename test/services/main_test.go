@@ -197,7 +197,7 @@ func (db *database) initWith(sources, rest string) *walferry {
 		db.t.Fatal(err)
 	}
 	w := &walferry{db, wiring.New(cfg, cfg.Databases[0], zerolog.Nop())}
-	if err := setup.Run(db.t.Context(), w.options, func(string) {}); err != nil {
+	if err := setup.Run(db.t.Context(), wiring.Open(w.options), func(string) {}); err != nil {
 		db.t.Fatal(err)
 	}
 	return w

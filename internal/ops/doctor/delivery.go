@@ -7,25 +7,24 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
 
 // checkDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree with the source.
-// held says that a bridge holds the source. halt is the name under which a halt is reported.
-func (p *postgres) checkDelivery(ctx context.Context, held bool, halt string) error {
-	poison, err := bridge.ReadPoison(ctx, wiring.OptionsOf(p.wiring.Settings))
+// held says that a bridge holds the source. name is that under which a halt is reported.
+func (p *postgres) checkDelivery(ctx context.Context, held bool, name string) error {
+	poison, err := halt.Read(ctx, p.wiring)
 	if err != nil {
 		return err
 	}
 	if poison.Note != nil && !held { // a bridge that halts releases its source
-		p.add(Failure, halt, "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
+		p.add(Failure, name, "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
 			"no later event is published, and all wait in Postgres", "walferry dlq show")
 	}
 	if keys := poison.Unreadable; len(keys) > 0 {

@@ -15,10 +15,10 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Options say what to find.
@@ -109,7 +109,7 @@ func (r *run) readState(ctx context.Context) error {
 		return err
 	}
 	r.values, r.DB = values, r.Remember(values)
-	p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(r.Settings))
+	p, err := halt.Read(ctx, r.DB)
 	if err == nil {
 		r.notePoison(p)
 	}

@@ -149,11 +149,7 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 		cfg = o.Admin.Copy()
 		cfg.Database = server.Database
 	}
-	connect := replication.ConnectSQL
-	if o.Database.Polls() {
-		connect = replication.ConnectPooled
-	}
-	conn, err := connect(ctx, cfg)
+	conn, err := o.ConnectAs(ctx, cfg)
 	if err != nil {
 		return err
 	}

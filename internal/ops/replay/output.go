@@ -9,12 +9,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
@@ -96,7 +96,7 @@ func (r *run) checkSlot(ctx context.Context) error {
 	if r.stream != nil {
 		return nil
 	}
-	if p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(r.Settings)); err == nil && p.Note != nil {
+	if p, err := halt.Read(ctx, r.DB); err == nil && p.Note != nil {
 		return hint.Errorf("`walferry dlq show` says how the bridge can continue", "a compacted topic takes no replay of rows while the bridge is halted before event %s", p.Note.Position)
 	}
 	return r.WithSQL(ctx, func(conn *pgx.Conn) error {

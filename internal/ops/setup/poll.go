@@ -34,14 +34,6 @@ func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) 
 	return ops.Steps(ctx, s.connect, s.ensureRole, s.reachBroker, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.begin, s.noteSuperuser)
 }
 
-// dial opens a connection for setup.
-func (s *setup) dial(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	if s.Database.Polls() {
-		return replication.ConnectPooled(ctx, cfg)
-	}
-	return replication.ConnectSQL(ctx, cfg)
-}
-
 func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	if r, err := s.db.Read(ctx, s.owner); err == nil && r.Switched != "" {
 		return r.Ended()

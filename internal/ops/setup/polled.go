@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/replication"
 )
@@ -55,7 +56,7 @@ func (s *setup) checkNotPolled(ctx context.Context) error {
 	case err != nil, r == nil:
 		return err
 	case r.Switched == "":
-		return poll.ErrStillPolled
+		return source.ErrStillPolled
 	case s.Database.Slot != s.switchedSlot():
 		return hint.Errorf("set slot: "+s.switchedSlot(), "`walferry switch-to-wal` has made another slot, which has the events since then")
 	case !s.AcceptGap:

@@ -24,7 +24,7 @@ func (s *setup) connect(ctx context.Context) error {
 	if err == nil {
 		s.server, err = s.Source().ReadServer(ctx, s.owner)
 	}
-	if err != nil || s.Database.Polls() { // a pooler would keep the lock, so polling takes it in each transaction
+	if err != nil || s.Pooled { // a pooler would keep the lock, so polling takes it in each transaction
 		return err
 	}
 	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
@@ -42,14 +42,14 @@ func (s *setup) connectOwner(ctx context.Context) error {
 	}
 	s.role = replication.QuoteIdentifier(own.User)
 	if s.Admin == nil {
-		if s.conn, err = s.dial(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
+		if s.conn, err = s.ConnectAs(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
 			err = &hint.Error{Reason: err.Error(), Hint: "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"}
 		}
 		s.owner = s.conn
 	} else {
 		admin := s.Admin.Copy()
 		admin.Database = own.Database
-		if s.owner, err = s.dial(ctx, admin); err != nil {
+		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
 			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
@@ -110,7 +111,7 @@ func countLetters(ctx context.Context, cfg *config.Config, reports []Report) {
 func haltedBefore(ctx context.Context, o database.DB) string {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	if p, err := bridge.ReadPoison(ctx, wiring.OptionsOf(o.Settings)); err == nil && p.Note != nil {
+	if p, err := halt.Read(ctx, o); err == nil && p.Note != nil {
 		return fmt.Sprintf("halted before event %s: `walferry dlq show`", p.Note.Position)
 	}
 	return ""

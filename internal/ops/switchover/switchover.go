@@ -29,9 +29,9 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/source/poll"
-	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -208,7 +208,7 @@ func (s *switchover) takeLease(ctx context.Context) (err error) {
 func (s *switchover) reachBorder(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	end := wal.Background(ctx, fail, s.lease.Keep)
+	end := wait.Background(ctx, fail, s.lease.Keep)
 	err := ops.Steps(ctx, s.limited(s.createSlot), s.openSnapshot, s.readExceptions, s.limited(s.renewLease), s.publish)
 	end()
 	return cmp.Or(context.Cause(ctx), err)

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -229,4 +230,4 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 }
 
 // ErrChanged reports that a table was altered or replaced while it was polled. The next session finds out whether it still fits.
-var ErrChanged = errors.New("a table has changed")
+var ErrChanged = source.Restart(errors.New("a table has changed"))

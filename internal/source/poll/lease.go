@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/source"
 )
 
 var (
 	// ErrHeld reports that another process has the lease.
-	ErrHeld = errors.New("another instance holds the lease")
+	ErrHeld = source.Held(errors.New("another instance holds the lease"))
 	// ErrLost reports that a Lease has ended. Nothing was written.
-	ErrLost = errors.New("the lease has ended: another process has taken it, or Postgres has restarted")
+	ErrLost = source.Restart(errors.New("the lease has ended: another process has taken it, or Postgres has restarted"))
 	// ErrSwitched is the cause of an error after Lease.Fence.
 	ErrSwitched = errors.New("polling has ended for good: the database was switched to the WAL")
 )

@@ -62,8 +62,8 @@ type Poller struct {
 	unacknowledged     atomic.Int64
 	caughtUp           atomic.Bool
 	wantsFlush         atomic.Bool // the reader waits for a write of the keeper
-	querying, saving   wait
-	locked, unmarkable []wait // by table
+	querying, saving   timedWait
+	locked, unmarkable []timedWait // by table
 }
 
 // NewPoller returns a Poller that has the lease. Call Inspect, Check and Claim first, and pass the values that Check got.
@@ -73,7 +73,7 @@ func NewPoller(l *Lease, stored state.Values) *Poller {
 		db: l.db, lease: l, held: l.held(), witnessed: -1, batches: make(chan *batch, 1), used: make(chan *values, 3),
 		queue:    queue{acked: wake(), room: wake(), unmarked: make([][]rowID, n)},
 		notified: wake(), renewed: wake(), flushed: wake(), settle: make(chan chan struct{}),
-		started: time.Now(), locked: make([]wait, n), unmarkable: make([]wait, n),
+		started: time.Now(), locked: make([]timedWait, n), unmarkable: make([]timedWait, n),
 		watches: make([]watch, n), logged: map[[2]string]time.Time{},
 	}
 	if w := l.db.witness(stored); w.Record == l.ID {

@@ -93,12 +93,6 @@ func Find(ctx context.Context, conn *pgx.Conn, name string) (*Record, error) {
 	return &r, err
 }
 
-// ErrStillPolled refuses a slot that would take the place of polling without a switch.
-var ErrStillPolled = &hint.Error{
-	Reason: "the database is polled under this name, and a new slot would not send the rows that are not delivered yet",
-	Hint:   "put source: poll back, and run `walferry switch-to-wal`, which says what to change. To give those rows up, run `walferry drop` with source: poll",
-}
-
 func parseRecord(text []byte) (r Record, err error) {
 	err = json.Unmarshal(text, &r)
 	if r.Version > version {

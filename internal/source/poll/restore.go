@@ -12,8 +12,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
 )
 
 // GapError reports that the stored progress may not be that of this database's rows.
@@ -24,6 +26,9 @@ type GapError struct {
 }
 
 func (e *GapError) Error() string { return e.Reason }
+
+// Class implements source.Classified.
+func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
 
 // WitnessKey follows Database.Key in the key of the witness.
 const WitnessKey = "/poll/1"

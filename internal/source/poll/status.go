@@ -16,7 +16,7 @@ type Status struct {
 // Status may be called at any time.
 func (p *Poller) Status() Status {
 	s := Status{Unacknowledged: p.unacknowledged.Load(), Oldest: p.queue.oldest(), CaughtUp: p.caughtUp.Load()}
-	waits := []*wait{&p.saving, &p.querying}
+	waits := []*timedWait{&p.saving, &p.querying}
 	for i := range p.locked {
 		waits = append(waits, &p.locked[i], &p.unmarkable[i])
 	}
@@ -31,15 +31,15 @@ func (p *Poller) Status() Status {
 // patience is how long Postgres may hold the poller up before the status says so.
 const patience = 5 * time.Second
 
-// wait is something that may take too long.
-type wait struct {
+// timedWait is something that may take too long.
+type timedWait struct {
 	mu     sync.Mutex
 	since  time.Time
 	reason string // empty if nothing waits
 }
 
 // begin starts the wait, unless it has begun.
-func (w *wait) begin(reason string) {
+func (w *timedWait) begin(reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.reason == "" {
@@ -47,13 +47,13 @@ func (w *wait) begin(reason string) {
 	}
 }
 
-func (w *wait) end() {
+func (w *timedWait) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reason = ""
 }
 
-func (w *wait) overdue() string {
+func (w *timedWait) overdue() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if time.Since(w.since) < patience {

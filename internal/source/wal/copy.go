@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -56,7 +57,7 @@ func (c *Copy) startAt(ctx context.Context, from event.LSN, fail func(error), be
 		Conn: c.conn, Stream: c.Stream, Connect: c.connect, Interval: 5 * time.Second,
 		Report: func(*replication.Slot) {}, Checked: func(error) {}, Connected: func(bool) {},
 	}
-	unhook, stop := context.AfterFunc(ctx, c.Stream.Interrupt), Background(ctx, fail, append(beside, feedback.Run, watch.Run)...)
+	unhook, stop := context.AfterFunc(ctx, c.Stream.Interrupt), wait.Background(ctx, fail, append(beside, feedback.Run, watch.Run)...)
 	return func() {
 		unhook()
 		stop()

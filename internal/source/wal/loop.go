@@ -1,10 +1,8 @@
-// Package wal gets events from a replication slot. The bridge, `walferry replay` and `walferry shadow` all read with its Loop.
 package wal
 
 import (
 	"context"
 	"errors"
-	"sync"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
@@ -101,21 +99,4 @@ func Unsendable(d *decode.Decoder, err error) (t decode.Transaction, yes bool) {
 	t, open := d.Transaction()
 	_, refused := errors.AsType[*replication.ServerError](err)
 	return t, refused && open && replication.CannotSend(err)
-}
-
-// Background runs each function in a goroutine until end is called. end waits until all have returned. fail gets their errors.
-func Background(ctx context.Context, fail func(error), run ...func(context.Context) error) (end func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	for _, f := range run {
-		wg.Go(func() {
-			if err := f(ctx); err != nil {
-				fail(err)
-			}
-		})
-	}
-	return func() {
-		cancel()
-		wg.Wait()
-	}
 }

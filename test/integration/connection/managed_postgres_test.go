@@ -141,7 +141,7 @@ func TestProviderThatTakesNoHashedPassword(t *testing.T) {
 	}
 	w.Exec("CREATE ROLE " + role + " LOGIN PASSWORD '" + password + "'")
 	t.Cleanup(func() { w.DropRole(role) })
-	if err := setup.Run(t.Context(), o, func(string) {}); err != nil {
+	if err := setup.Run(t.Context(), wiring.Open(o), func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,0 +1,41 @@
+// Package match builds predicates on errors.
+package match
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Matcher reports whether an error is of some kind.
+type Matcher func(error) bool
+
+// Of matches errors of type E.
+func Of[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
+
+// When matches errors of type E that meet a condition.
+func When[E error](condition func(E) bool) Matcher {
+	return func(err error) bool {
+		e, ok := errors.AsType[E](err)
+		return ok && condition(e)
+	}
+}
+
+// Is returns a matcher that reports whether errors.Is holds for any of the targets.
+func Is(targets ...error) Matcher {
+	return func(err error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+}
+
+// SQLState matches SQLSTATEs (Postgres' errcodes.txt) by the whole code or by its first characters.
+func SQLState(prefixes ...string) Matcher {
+	return When(func(e *pgconn.PgError) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
+	})
+}

@@ -1,0 +1,107 @@
+package outlet
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// With park_keys, the bridge adds to the dead letters of a key for as long as one of them is open. Another process could never be sure that it
+// has published the last one. So `walferry dlq retry` only leaves a request in the checkpoint topic. The bridge then drains its session, and the
+// next session retries the dead letters before it publishes anything else (docs/adr/0009).
+
+const (
+	requestKey = "/retry"
+	answerKey  = "/retried"
+)
+
+// retryNote is a request to retry dead letters, or the bridge's answer.
+type retryNote struct {
+	Requested time.Time         `json:"requested"` // identifies the request
+	Discard   []string          `json:"discard,omitempty"`
+	Result    deadletter.Result `json:"result,omitzero"`
+	Error     string            `json:"error,omitempty"`
+}
+
+// RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, or only the running bridge can publish, it asks that
+// bridge, and waits for its answer.
+func RetryDeadLetters(ctx context.Context, o database.DB, discard []string) (result deadletter.Result, err error) {
+	if o.Store == nil {
+		return result, halt.ErrNeedsCheckpoints
+	}
+	if err := deadletter.CheckDiscard(ctx, o, discard); err != nil {
+		return result, err
+	}
+	if !o.Database.ParksKeys() {
+		if result, err = deadletter.Retry(ctx, o, discard); !errors.Is(err, broker.ErrBusy) {
+			return result, err
+		}
+	}
+	if p, err := o.ReadPause(ctx); err != nil || p != nil {
+		return result, cmp.Or(err, p.Err())
+	}
+	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
+	if err := halt.Write(ctx, o, requestKey, request); err != nil {
+		return result, err
+	}
+	err = o.Store.Await(ctx, func(values map[string][]byte) bool {
+		answer = readRetryNote(values[o.CheckpointKey()+answerKey])
+		return answer.Requested.Equal(request.Requested)
+	})
+	switch {
+	case err != nil:
+		return result, hint.Errorf("the request stays until another replaces it: the bridge retries when it runs, and `walferry dlq list` shows what is left",
+			"with park_keys the bridge retries dead letters, and it has not answered: %v", err)
+	case answer.Error != "":
+		err = hint.Errorf("nothing is lost: correct the cause, and retry again", "the bridge could not finish the retry: %s", answer.Error)
+	}
+	return answer.Result, err
+}
+
+func readRetryNote(value []byte) (n retryNote) {
+	_ = json.Unmarshal(value, &n) // a note that is missing or unreadable is no request
+	return n
+}
+
+// retryRequested reports whether values, the contents of the checkpoint topic, have a request that this bridge has not seen yet.
+func (o *Outlet) retryRequested(values map[string][]byte) bool {
+	return !readRetryNote(values[o.DB.CheckpointKey()+requestKey]).Requested.Equal(o.requested)
+}
+
+// answerRetry retries the dead letters if a person has asked for it. If that fails, the person gets the error, and the session goes on.
+func (s *Session) answerRetry(ctx context.Context) (err error) {
+	key, values := s.DB.CheckpointKey(), s.Store.Values()
+	s.lettered = string(values[key+publish.LettersKey])
+	n := readRetryNote(values[key+requestKey])
+	if s.requested = n.Requested; n.Requested.IsZero() || n.Requested.Equal(readRetryNote(values[key+answerKey]).Requested) {
+		return nil
+	}
+	s.DB.Log.Info().Msg("retrying dead letters; new events wait")
+	if n.Result, err = deadletter.Retry(ctx, s.DB, n.Discard); err != nil {
+		n.Error = err.Error()
+	}
+	s.DB.Log.Info().Err(err).Int("published", n.Result.Published).Int("discarded", n.Result.Discarded).Int("open", n.Result.Open).Msg("retried dead letters")
+	answer, _ := json.Marshal(n) // marshaling strings, numbers and a time cannot fail
+	return s.Store.Write(ctx, map[string][]byte{key + answerKey: answer})
+}
+
+// awaitRetry drains the session when a person asks for a retry, or a command has parked keys. It runs until ctx ends.
+func (s *Session) awaitRetry(ctx context.Context) error {
+	asked := func(values state.Values) bool {
+		return s.retryRequested(values) || string(values[s.DB.CheckpointKey()+publish.LettersKey]) != s.lettered
+	}
+	if s.DB.Store != nil && (s.DB.Database.ParksKeys() || s.DB.Broker.Traits().OneWriter) && s.AwaitNotes(ctx, asked) {
+		s.Renew()
+	}
+	return nil
+}

@@ -1,0 +1,97 @@
+package wal
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+)
+
+// mode moves events from Postgres to the sink. Its implementations atLeastOnce and exactlyOnce match the values of the option `delivery`. Only
+// the session's goroutine calls it.
+type mode interface {
+	// receive returns the next message from Postgres. Before it blocks, it flushes events that are lingering in an incomplete batch.
+	receive(ctx context.Context) (*replication.Message, error)
+	// publish registers an event as in flight and hands it to the given sink. at is when the event was received.
+	publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error
+	// settle waits until all published events are acknowledged, so that the next event starts a new batch or Kafka transaction.
+	settle(ctx context.Context) error
+	// end must be called after the last call of receive, and before drain.
+	end()
+	// drain waits until all published events are acknowledged and, with exactly-once, committed.
+	drain(ctx context.Context) error
+}
+
+// openDelivery finds out where the session resumes, and opens the sink.
+func (s *session) openDelivery(ctx context.Context) error {
+	if err := s.resume(ctx); err != nil {
+		return err
+	}
+	if err := s.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
+		return err
+	}
+	if s.MakesLetters() {
+		s.stream.OnLargeMessage(s.keepLarge)
+	}
+	if s.txn() != nil {
+		return nil
+	}
+	opened, err := s.DB.Broker.Open(ctx, s.Audited(ctx, s.SinkConfig()))
+	if err != nil {
+		return err
+	}
+	s.Sink = opened
+	s.out = &atLeastOnce{stream: s.supply, inflight: s.inflight, sink: opened, linger: s.DB.Kafka.Linger}
+	return nil
+}
+
+// atLeastOnce delivers events without Kafka transactions: an event counts as delivered once the sink acknowledges it.
+type atLeastOnce struct {
+	stream   supply
+	inflight *replication.Inflight
+	sink     sink.Sink
+	linger   time.Duration // incomplete batches are flushed early only if Stream.MaxReadDelay is 0 or shorter than this
+	unsent   bool          // something was published since the last FlushLinger
+}
+
+func (d *atLeastOnce) receive(context.Context) (*replication.Message, error) {
+	if d.idle() {
+		d.sink.FlushLinger()
+		d.unsent = false
+	}
+	return d.stream.Receive()
+}
+
+// idle reports whether to flush an incomplete batch now: there are unsent events, no further input from Postgres, and no backlog.
+func (d *atLeastOnce) idle() bool {
+	if !d.unsent || d.stream.More() {
+		return false
+	}
+	delay := d.stream.MaxReadDelay()
+	return delay == 0 || delay < d.linger
+}
+
+func (d *atLeastOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
+	index := ev.Position.Index
+	done, err := d.inflight.Add(ctx, index)
+	if err != nil {
+		return err
+	}
+	if err := to.Publish(ctx, ev, at, done); err != nil {
+		d.inflight.Withdraw(index)
+		return err
+	}
+	d.unsent = true
+	return nil
+}
+
+func (d *atLeastOnce) settle(ctx context.Context) error {
+	d.inflight.EndChunk() // if the next event fails, those before it must count as published
+	return d.sink.Flush(ctx)
+}
+
+func (d *atLeastOnce) end() {}
+
+func (d *atLeastOnce) drain(ctx context.Context) error { return d.sink.Flush(ctx) }

@@ -1,0 +1,201 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+)
+
+// resume opens the checkpoint store, which fences earlier writers, and decides where the session starts.
+func (s *session) resume(ctx context.Context) error {
+	memory := s.DB.Memory()
+	if s.DB.Store == nil {
+		if err := s.checkNotPolled(ctx); err != nil {
+			return err
+		}
+		memory.Use(s.stream.Server.SystemID, s.stream.WALEnd, s.stream.Publication)
+		return s.checkSources(nil)
+	}
+	found := checkpoint.ServerState{
+		Slot: s.DB.Database.Slot, SystemID: s.stream.Server.SystemID, Timelines: s.stream.Timelines,
+		Start: s.stream.Start, WALEnd: s.stream.WALEnd, Membership: s.stream.Publication.Membership,
+	}
+	key := s.DB.CheckpointKey()
+	if err := s.acquire(ctx); err != nil {
+		return err
+	}
+	if err := s.SeePause(s.Store.Values()).Err(); err != nil {
+		return err
+	}
+	s.RestoreEnds()
+	k := &checkpoint.Keeper{
+		Ends: s.Ends, Store: s.Store, Key: key, Interval: s.DB.Checkpoint.Interval,
+		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.DB.IndexKept(), Hurry: s.hurries,
+		Waiting:            func() bool { return s.inflight.Pending() > 0 },
+		ConfiguredMessages: s.DB.Database.PrefixGiven, Membership: func() replication.Membership { return s.publication.Load().Membership },
+	}
+	if s.txn() != nil {
+		s.txn().attach(k)
+	}
+	memory.Load(s.Store.Values())
+	r, rewrite, err := s.resumePoint(ctx, s.Store.Values()[key], found)
+	if err != nil {
+		return err
+	}
+	if err := s.checkSources(s.Store.Values()[key]); err != nil {
+		return err
+	}
+	streak, err := s.resumeStreak(ctx, found)
+	if err != nil {
+		return err
+	}
+	if err := database.UseSources(ctx, s.DB, s.Store.Values(), found, s.stream.Publication); err != nil {
+		return err
+	}
+	k.Beside, k.UnknownMessages, rewrite = memory.Beside(streak.Beside), s.asksPrefix, rewrite || streak.Changed() || memory.Changed()
+	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
+	if err := k.Begin(ctx, found, r, rewrite); err != nil {
+		return err
+	}
+	s.doubt, s.trustsSlot = r, false
+	if r.Doubt == (replication.Transaction{}) {
+		s.AcceptsGap = false // Options.AcceptGap applies only at startup, not to events that go missing later
+	}
+	if s.DB.Database.RetentionSlot() != "" {
+		elsewhere := func(e checkpoint.Entry) bool { return !e.On(found.SystemID, found.Timelines) }
+		s.index.set(slices.DeleteFunc(checkpoint.Index(s.Store.Values(), key), elsewhere), s.RetainEvery, s.DB.IndexKept())
+	}
+	s.resumed = r.From
+	s.keeper.Store(k)
+	s.observe()
+	return nil
+}
+
+// acquire opens the checkpoint store. With exactly-once, that opens the sink too.
+func (s *session) acquire(ctx context.Context) (err error) {
+	if s.DB.ExactlyOnce {
+		return s.openExactlyOnce(ctx)
+	}
+	s.Store, err = s.DB.Store.Acquire(ctx, s.stream.Server.SystemID)
+	return err
+}
+
+// resumePoint returns where the session starts according to the stored checkpoint, and whether a new checkpoint must be written first.
+func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoint.ServerState) (r checkpoint.Resume, rewrite bool, err error) {
+	if value == nil {
+		if !s.AdoptSlot {
+			return r, false, s.DB.NoCheckpoint()
+		}
+		if err := s.checkNotPolled(ctx); err != nil {
+			return r, false, err
+		}
+		s.DB.Log.Warn().Stringer("confirmed_lsn", found.Start).Msg("adopted a slot without a checkpoint; what it skipped before is not known")
+		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
+	}
+	c, err := checkpoint.Parse(value)
+	if err != nil {
+		return r, false, err
+	}
+	s.DB.Memory().Align(c, s.stream.Publication)
+	if s.txn() == nil && s.sent.Timeline == c.Timeline { // with exactly-once, events that the checkpoint does not cover were aborted
+		found.Sent = s.sent.CommitLSN
+	}
+	r, err = state.Resume(s.DB.Store, c, found)
+	if err == nil && s.trustsSlot {
+		return checkpoint.Resume{From: replication.Progress{Flushed: found.Start}}, true, nil
+	}
+	gap, ok := errors.AsType[*replication.GapError](err)
+	if ok {
+		err := s.holdsSlot(ctx)
+		if errors.Is(err, replication.ErrStreamEnded) {
+			err = s.stream.TerminalError()
+		}
+		if err != nil && s.Classify(err) == sink.Retry { // we may have lost the slot, so let the next session check for a gap
+			return r, false, err
+		}
+	}
+	if p := r.LostWAL; p != (checkpoint.Range{}) {
+		s.DB.Log.Warn().Stringer("from", p.From).Stringer("to", p.To).Uint32("timeline", found.Timelines.Current()).
+			Msg("events in this LSN range were published, but the new primary does not have their WAL: they may not exist in the database")
+		rewrite = true
+	}
+	if ok && s.AcceptsGap {
+		name, err := checkpoint.SaveGap(ctx, s.Store, s.DB.CheckpointKey())
+		if err != nil {
+			return r, false, err
+		}
+		s.DB.Log.Warn().Str("reason", gap.Reason).Stringer("from", gap.From).Stringer("to", gap.To).Str("checkpoint", name).
+			Msg("a gap is accepted: events in it may not have been published; `walferry recover --from <checkpoint>` publishes those that the outbox tables still hold")
+		return r, true, nil
+	}
+	if err == nil {
+		err = s.warnOfAdded(ctx, c.Membership, s.stream.Publication)
+	}
+	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(c.Membership, found.Membership), err
+}
+
+// prove checks that the checkpoint came from this server and not from a disk clone, which has the same identifiers. It compares the checkpoint's last
+// transaction with next, from the stream. Until they match, no progress is confirmed or checkpointed. If the checkpoint came from a clone, the
+// session ends, because it may have skipped events that were never published.
+func (s *session) prove(next replication.Transaction) {
+	if s.doubt.Doubt == (replication.Transaction{}) {
+		return
+	}
+	switch ours, decided := s.doubt.Proves(next); {
+	case ours:
+		s.doubt.Doubt, s.AcceptsGap = replication.Transaction{}, false
+		s.keeper.Load().Trust()
+	case decided:
+		err := s.doubt.Refuted(s.DB.Database.Slot, s.stream.Confirmed)
+		if s.AcceptsGap {
+			s.trustsSlot = true
+			err = fmt.Errorf("%w: %w", errAccepted, err)
+		}
+		s.Fail(err)
+	}
+}
+
+// errAccepted ends a session whose checkpoint belongs to another copy of the server, if Options.AcceptGap allows that. The
+// next session ignores the checkpoint.
+var errAccepted = source.Restart(errors.New("a gap is accepted"))
+
+// holdsSlot fails if another instance has taken over the slot. Call it before reporting missing events or fencing other Kafka producers. A process
+// that was suspended after START_REPLICATION would otherwise compare stale values, such as the end of WAL, with its successor's checkpoint.
+func (s *session) holdsSlot(ctx context.Context) error {
+	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.stream.CheckSlotHeld(ctx, conn) })
+}
+
+// missingSlot returns a *GapError if there is a checkpoint for a slot that does not exist: then the slot was dropped.
+func (r *Runner) missingSlot(ctx context.Context) error {
+	if r.DB.Store == nil {
+		return nil
+	}
+	c, err := r.DB.ReadCheckpoint(ctx)
+	if err != nil || c == nil {
+		return err
+	}
+	err = r.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		server, err := replication.ReadServer(ctx, conn)
+		return cmp.Or(err, c.OfCluster(r.DB.Database.Slot, server.SystemID))
+	})
+	if err != nil {
+		return err
+	}
+	return &replication.GapError{
+		Slot: r.DB.Database.Slot, From: c.Pos,
+		Reason: "the slot does not exist any more: it was dropped, or this server never had it. " +
+			"Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/high-availability.md)",
+	}
+}
