@@ -58,9 +58,8 @@ type classification struct {
 // classify returns the class of err and a hint for the operator. Errors that bring their own hint are handled first. For other
 // errors, the first matching entry in rules decides. An unknown error is fatal: anything else would be a guess.
 func classify(err error) classification {
-	if e, ok := errors.AsType[source.Classified](err); ok {
-		class, hint := e.Class()
-		return classification{Class(class), hint}
+	if e, ok := err.(source.Classified); ok { //nolint:errorlint // a source has the last word only on what it returns itself
+		return classificationOf(e)
 	}
 	if class, hint, ok := wiring.ClassifySink(err); ok {
 		if class == sink.Poison {
@@ -70,6 +69,9 @@ func classify(err error) classification {
 	}
 	if e, ok := errors.AsType[*hint.Error](err); ok {
 		return classification{Fatal, e.Hint}
+	}
+	if e, ok := errors.AsType[source.Classified](err); ok {
+		return classificationOf(e)
 	}
 	if e, ok := errors.AsType[*replication.RightsError](err); ok {
 		return classification{Fatal, e.Grants}
@@ -94,6 +96,11 @@ func classify(err error) classification {
 		}
 	}
 	return classification{Fatal, "walferry does not know this error and will not guess; report it unless its text says what to do"}
+}
+
+func classificationOf(e source.Classified) classification {
+	class, hint := e.Class()
+	return classification{Class(class), hint}
 }
 
 // rules maps errors to classes and hints. Errors wrap each other, so several rules may match: put a specific rule before a general one.

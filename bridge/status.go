@@ -3,7 +3,7 @@ package bridge
 import (
 	"time"
 
-	"github.com/walferry/walferry/bridge/config"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"

@@ -19,7 +19,7 @@ type rowIndex struct {
 	*spill.Table
 	index    []checkpoint.Entry
 	byXID    bool              // the order of some rows is only that of their transaction IDs
-	ownTimes bool              // see wiring.OwnTimes
+	ownTimes bool              // see database.Settings.OwnTimes
 	updated  map[string]string // by topic: why the order of its rows is not known
 }
 

@@ -4,11 +4,10 @@ import (
 	"os"
 	"testing"
 
-	kafkastate "github.com/walferry/walferry/internal/state/kafka"
-
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 	"github.com/walferry/walferry/route"
 )
 

@@ -22,7 +22,7 @@ type evidence struct {
 	expires  bool // see broker.Topic
 	inOrder  bool // if the bridge had sent the event, the topic would still have it
 	updated  bool // the ranks of the rows may be wrong
-	ownTimes bool // see wiring.OwnTimes
+	ownTimes bool // see database.Settings.OwnTimes
 	index    []checkpoint.Entry
 }
 

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	kafkasink "github.com/walferry/walferry/sink/kafka"
-
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/event"
@@ -22,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/sink"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
 
 // Runner is a source as the bridge runs it. It keeps what carries over from one session to the next.

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/sink/kafka"
-
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -21,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/tracing"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
+	"github.com/walferry/walferry/sink/kafka"
 )
 
 // What spans say is tested with a real receiver, in test/traces. This is about their cost.

@@ -1,5 +1,5 @@
 // Package state says what walferry stores for one database: its checkpoint, the values beside it, and its dead letters. Each subpackage is one
-// place to store them, and wiring.State chooses among them.
+// place to store them, and wiring.Open chooses among them.
 package state
 
 import (

@@ -38,10 +38,10 @@ func (o Options) TableSinkConfig() kafkasink.Config {
 
 // OpenSink opens the configured sink with freshly read secrets. Sinks other than Kafka use only cfg.Config.
 func (o Options) OpenSink(ctx context.Context, cfg kafkasink.Config) (sink.Sink, error) {
-	if k, ok := o.broker().(kafkabroker.Broker); ok {
+	if k, ok := brokerOf(o).(kafkabroker.Broker); ok {
 		return k.OpenSink(ctx, cfg)
 	}
-	return o.broker().Open(ctx, broker.Config{Config: cfg.Config})
+	return brokerOf(o).Open(ctx, broker.Config{Config: cfg.Config})
 }
 
 // Checkpoints returns the configuration of the database's checkpoint store in Kafka. systemID, the Postgres system identifier, may be empty unless

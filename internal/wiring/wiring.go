@@ -17,9 +17,9 @@ import (
 
 // Open returns the database that o describes. It connects to nothing.
 func Open(o Options) database.DB {
-	s := o.settings()
-	db := database.DB{Settings: s, Broker: o.broker(), Store: o.store(), Letters: o.letters(), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
-	db.Owners = []source.Owner{wal.New(db, s.Database.StateName()), poll.New(db)}
+	db := database.DB{Settings: o.settings(), Broker: brokerOf(o), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
+	db.Store, db.Letters = stateOf(o)
+	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.New(db)}
 	return db
 }
 

@@ -17,8 +17,7 @@ var planted = newVersion("planted", func() (string, error) {
 	}
 	for _, edit := range []struct{ files, from, to string }{
 		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
-		{"internal/wiring/*.go", "DialPostgres", "DialServer"},
-		{"internal/database/*.go", "DialPostgres", "DialServer"},
+		{"internal/wiring/*.go", "DialPostgres", "dialPostgres"},
 		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
 		{"inbox/*.go", "Beginner", "beginner"},
 		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
@@ -27,7 +26,7 @@ var planted = newVersion("planted", func() (string, error) {
 		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},
 		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
 		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
-		{"internal/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
+		{"bridge/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
 		{"internal/ops/status/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
 		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
 	} {

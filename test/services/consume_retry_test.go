@@ -19,7 +19,7 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
+	bridged "github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -34,7 +34,7 @@ func (s *stream) letters(topic string) (letters []dlq.Letter) {
 }
 
 // options are those of a command that needs only Kafka.
-func (s *stream) options() database.DB {
+func (s *stream) options() bridged.DB {
 	s.t.Helper()
 	brokers, _ := kafka()
 	text := "databases: [{name: d, dsn: 'postgres://127.0.0.1/d', slot: s, publication: p, outbox: [{table: t}]}]\nkafka: {brokers: '" + brokers + "'}"

@@ -13,7 +13,6 @@ import (
 
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/internal/ops/dlq"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 var atEnd = kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())
@@ -154,7 +153,7 @@ func TestStartOfReplayedLetters(t *testing.T) {
 	must(t, client.ProduceSync(t.Context(), large).FirstErr())
 	s.drain(cfg.Topics...)
 	m.stop(t)
-	_, err = dlq.Replay(t.Context(), wiring.Open(s.options()), cfg.DeadLetters, s.name, func(string) {})
+	_, err = dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, s.name, func(string) {})
 	must(t, err)
 	defer s.start(cfg, n.handle, atEnd).stop(t)
 	s.drain(s.name + ".replay")

@@ -72,7 +72,7 @@ type run struct {
 	reader       broker.Reader
 	router       *route.Router
 	namer        *delivery.Namer
-	sharesIDs    bool            // see wiring.SharesIDs
+	sharesIDs    bool            // see database.Settings.SharesIDs
 	headers      map[uint64]bool // hashes of the names of the headers that are compared
 	comparison   *comparison
 	hash         *hasher

@@ -75,9 +75,11 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 		return err
 	}
 	s.Parked.Passed()
-	if s.Sink, err = s.DB.Broker.Open(opening, s.auditedConfig(opening)); err != nil {
+	opened, err := s.DB.Broker.Open(opening, s.auditedConfig(opening))
+	if err != nil {
 		return err
 	}
+	s.Sink = opened
 	save := func(l *state.Letter) bool {
 		if s.row.Event.Omitted > 0 { // as with the WAL, an event this large needs its own decision
 			return false
