@@ -14,9 +14,11 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// inOrder is queue.Scan in the order of the events. That is the order of the queue, except for rows that a command has found late: each of these
-// comes before the first letter of a later transaction.
-func inOrder(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
+// sortMemory is how many bytes a sorter keeps in memory.
+const sortMemory = 2 << 20
+
+// byTransaction is queue.Scan, except for rows that a command has found late: each of these comes before the first letter of a later transaction.
+func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
 	late := &lateRows{}
 	defer late.close()
 	if err := queue.Scan(ctx, late.add); err != nil {
@@ -30,11 +32,7 @@ func inOrder(ctx context.Context, queue state.Letters, visit func(*state.Letter)
 	value, err, more := next()
 	visitBefore := func(rank uint64) error {
 		for ; more && err == nil && uint64(binary.BigEndian.Uint32(value)) < rank; value, err, more = next() {
-			l := &state.Letter{}
-			if err := gob.NewDecoder(bytes.NewReader(value[4:])).Decode(l); err != nil {
-				return fmt.Errorf("read a sorted dead letter: %w", err)
-			}
-			if err := visit(l); err != nil {
+			if err := visitEncoded(value[4:], visit); err != nil {
 				return err
 			}
 		}
@@ -73,21 +71,38 @@ func (r *lateRows) add(l *state.Letter) error {
 		return nil
 	}
 	if r.sorter == nil {
-		r.sorter, r.first = spill.NewValues("", 4+8, 2<<20), l.XID
+		r.sorter, r.first = spill.NewValues("", 4+8, sortMemory), l.XID
 	}
 	if run != r.run {
 		r.run, r.highest = run, 0
 	}
 	r.highest, r.n = max(r.highest, r.rank(l.XID)), r.n+1
-	value := bytes.NewBuffer(binary.BigEndian.AppendUint32(nil, r.highest))
-	if err := gob.NewEncoder(value).Encode(l); err != nil {
-		return fmt.Errorf("sort a dead letter: %w", err)
+	value, err := appendLetter(binary.BigEndian.AppendUint32(nil, r.highest), l)
+	if err != nil {
+		return err
 	}
-	return r.sorter.Add(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, r.highest), r.n), value.Bytes())
+	return r.sorter.Add(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, r.highest), r.n), value)
 }
 
 func (r *lateRows) close() {
 	if r.sorter != nil {
 		_ = r.sorter.Close() // it holds only temporary data
 	}
+}
+
+// appendLetter appends l in the form that visitEncoded reads.
+func appendLetter(b []byte, l *state.Letter) ([]byte, error) {
+	value := bytes.NewBuffer(b)
+	if err := gob.NewEncoder(value).Encode(l); err != nil {
+		return nil, fmt.Errorf("sort a dead letter: %w", err)
+	}
+	return value.Bytes(), nil
+}
+
+func visitEncoded(value []byte, visit func(*state.Letter) error) error {
+	l := &state.Letter{}
+	if err := gob.NewDecoder(bytes.NewReader(value)).Decode(l); err != nil {
+		return fmt.Errorf("read a sorted dead letter: %w", err)
+	}
+	return visit(l)
 }

@@ -51,6 +51,7 @@ type retry struct {
 	opener  *delivery.Opener
 	guard   *delivery.Guard
 	types   catalog
+	places  *places
 	discard []string
 	refused map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
 	batch   int                       // maximum number of dead letters in a commit
@@ -78,6 +79,11 @@ func Retry(ctx context.Context, o database.DB, discard []string) (Result, error)
 	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
 	r.owner = o.Source().Writer(values)
 	r.guard = &delivery.Guard{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
+	r.places, err = r.findPlaces(ctx, o.Letters)
+	defer r.places.close()
+	if err != nil {
+		return Result{}, err
+	}
 	for {
 		err := r.attempt(ctx)
 		refusal, ok := errors.AsType[*sink.PublishError](err)
@@ -145,7 +151,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.out.Close()
-	err = inOrder(ctx, queue, func(l *state.Letter) error {
+	err = r.places.scan(ctx, queue, func(l *state.Letter) error {
 		if err := r.letter(ctx, l); err != nil || r.closing.Published < r.batch && time.Now().Before(r.due) {
 			return err
 		}

@@ -1,7 +1,9 @@
 package table
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -12,9 +14,9 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 	if len(queries) == 1 {
 		return s.selectSQL(queries[0], values)
 	}
-	width, byColumn := 0, true
+	width, byColumn := 0, sortAlike(queries)
 	for _, q := range queries {
-		width, byColumn = max(width, len(s.selected(q, values))), byColumn && q.sorts != "" && q.sorts == queries[0].sorts
+		width = max(width, len(s.selected(q, values)))
 	}
 	var names, branches []string
 	for i := range width {
@@ -34,6 +36,22 @@ func (s *Snapshot) mergeSQL(queries []Query, values bool) string {
 	}
 	return fmt.Sprintf("select %s from %s as u(%[1]s, k1, k2) order by k1, k2, c%[3]d, c%d, c%d",
 		strings.Join(names, ", "), union(branches), number, tableOID, ctid)
+}
+
+// Comparable reports whether ReadAll sorts the rows of different tables by their order columns.
+func (s *Snapshot) Comparable(ctx context.Context, queries []Query) (bool, error) {
+	queries = slices.Clone(queries)
+	for i := range queries {
+		if err := s.prepare(ctx, &queries[i], i); err != nil {
+			return false, s.failed(ctx, queries[i], err)
+		}
+	}
+	return sortAlike(queries), nil
+}
+
+// sortAlike is Comparable for queries that are prepared.
+func sortAlike(queries []Query) bool {
+	return !slices.ContainsFunc(queries, func(q Query) bool { return q.sorts == "" || q.sorts != queries[0].sorts })
 }
 
 // sortKeys returns two expressions by which the rows of q are sorted among those of other tables.

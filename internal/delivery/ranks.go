@@ -1,0 +1,132 @@
+package delivery
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+)
+
+// Ranks tells where outbox.order_column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE and a rewrite.
+// Call Want, then Read, then Of. It is not safe for concurrent use.
+type Ranks struct {
+	o          database.DB
+	opener     *Opener
+	ordered    []bool       // by decode.Event.Source: it is a table with an order column
+	keys, rows *spill.Table // the wanted keys; the rank of each of their rows
+	comparable bool         // the order columns of different tables can be compared
+}
+
+// Rank is the place of a row among those of its Series, which are rows of one key whose order columns can be compared.
+type Rank struct {
+	Series Digest // zero if the event has no key or no order column
+	N      uint64 // 0 if the row is gone, or cannot be told from another
+}
+
+// NewRanks returns Ranks that want no key.
+func NewRanks(o database.DB, opener *Opener) *Ranks {
+	const width = len(Digest{})
+	r := &Ranks{o: o, opener: opener, keys: spill.NewTable(width+1, width), rows: spill.NewTable(width+8, width)}
+	r.ordered = make([]bool, len(o.Database.Sources()))
+	for i, t := range slices.Concat(o.Database.Outbox, o.Database.Patterns) {
+		r.ordered[i] = t.OrderColumn != ""
+	}
+	return r
+}
+
+// Possible reports whether any table has an order column.
+func (r *Ranks) Possible() bool { return slices.Contains(r.ordered, true) }
+
+// Want makes Read look for the rows with the key of l.
+func (r *Ranks) Want(l *state.Letter) error {
+	if key, _, ok := r.identify(l); ok {
+		return r.keys.Add(key[:], []byte{1})
+	}
+	return nil
+}
+
+// Read reads the tables that have an order column, if a key is wanted. It reports whether there is a row of such a key.
+func (r *Ranks) Read(ctx context.Context) (found bool, err error) {
+	if r.keys.Empty() {
+		return false, nil
+	}
+	err = table.Retry(func() error { return r.read(ctx) }) // a rewrite is noticed before the first row
+	return err == nil && !r.rows.Empty(), err
+}
+
+func (r *Ranks) read(ctx context.Context) error {
+	o := r.o
+	snapshot, err := o.OpenTables(ctx)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close(ctx)
+	queries := slices.DeleteFunc(o.Queries(), func(q table.Query) bool { return q.OrderColumn == "" })
+	if r.comparable, err = snapshot.Comparable(ctx, queries); err != nil {
+		return err
+	}
+	opener, n := NewOpener(o), uint64(0) // the patterns of o are resolved
+	return snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
+		if row.Unsent {
+			return nil
+		}
+		key, name := opener.rowNames(row.Table(), &row.Event)
+		wanted, err := r.keys.First(key[:])
+		if wanted == nil {
+			return err
+		}
+		n++
+		return r.rows.Add(name[:], binary.BigEndian.AppendUint64(nil, n))
+	})
+}
+
+// Of returns the rank of the row of l.
+func (r *Ranks) Of(l *state.Letter) (rank Rank, _ error) {
+	key, name, ok := r.identify(l)
+	if !ok {
+		return rank, nil
+	}
+	rank.Series = key
+	if !r.comparable {
+		rank.Series = digest(key[:], []byte(r.opener.Where(l)))
+	}
+	if r.opener.Orphaned(l) { // the new table may use its id again
+		return rank, nil
+	}
+	for record, err := range r.rows.Find(name[:]) {
+		if err != nil || rank.N != 0 {
+			return Rank{Series: rank.Series}, err
+		}
+		rank.N = binary.BigEndian.Uint64(record[len(name):])
+	}
+	return rank, nil
+}
+
+// Close removes the temporary files.
+func (r *Ranks) Close() {
+	r.keys.Close()
+	r.rows.Close()
+}
+
+// identify returns the rowNames of l. ok is false unless l has a key, and is from a table with an order column.
+func (r *Ranks) identify(l *state.Letter) (key, name Digest, ok bool) {
+	for ev := range r.opener.Events(l) { //nolint:errcheck // an event that is broken has a row too
+		if ev != nil && ev.AggregateID != nil && r.ordered[ev.Source] {
+			key, name = r.opener.rowNames(r.opener.Where(l), ev)
+			return key, name, true
+		}
+	}
+	return key, name, false
+}
+
+// rowNames returns digests of the Key of a row, and of the row itself. They leave out the payload, whose text a migration may change.
+func (o *Opener) rowNames(table string, ev *decode.Event) (key, name Digest) {
+	k := KeyOf(o.router, ev)
+	key = digest(k.aggregate[:], binary.BigEndian.AppendUint64(nil, k.topic))
+	return key, digest(key[:], []byte(table), ev.ID)
+}
