@@ -19,11 +19,7 @@ func pause(c *cell) {
 
 	bridge.Stop()
 	c.Run().AwaitState("paused")
-	if c.Source.Polls {
-		c.AwaitDo(1, "settle --assume-delivered --timeout 1s", "rows that are not delivered")
-	} else {
-		c.Do(1, "settle --assume-delivered", "the bridge is paused since", "walferry resume")
-	}
+	c.Do(1, "settle --assume-delivered", "the bridge is paused since", "walferry resume")
 	c.Expect("a1")
 	c.Do(0, "resume", "resumed")
 	c.Expect("a1 a2 b1")
