@@ -56,7 +56,7 @@ func Hash(b []byte) string {
 
 // Letters keeps the dead letters of a database. It holds no connection itself.
 type Letters interface {
-	// Place says where the letters are, such as "topic walferry.dead-letters".
+	// Place says where the letters are, such as "topic walferry.dead-letters". The text is stored and compared, so it must never change.
 	Place() string
 	// Writer returns a writer of new letters.
 	Writer() LetterWriter

@@ -79,7 +79,10 @@ func TestRandomAnswersKeepTheOrderOfEachKey(t *testing.T) {
 			go func() {
 				for n := range events {
 					if err := r.publish(n, strconv.Itoa(n*n%keys)); err != nil {
-						t.Error(err)
+						if t.Context().Err() == nil { // otherwise the test has failed already
+							t.Error(err)
+						}
+						return
 					}
 				}
 			}()

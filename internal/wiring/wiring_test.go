@@ -1,0 +1,83 @@
+package wiring
+
+import (
+	"net"
+	"reflect"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/source"
+)
+
+func open(t *testing.T, destination string) database.DB {
+	t.Helper()
+	cfg, err := config.Parse("test.yaml", []byte(`
+databases:
+  - {name: shop, dsn: "postgres://walferry@127.0.0.1/shop", slot: s, publication: p, outbox: [{table: public.outbox}]}
+`+destination), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Open(New(cfg, cfg.Databases[0], zerolog.Nop()))
+}
+
+// The place of the dead letters is stored with the proof of delivery. Another text would withdraw that proof at an upgrade.
+func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
+	const (
+		kafka  = `kafka: {brokers: ["localhost:9092"]}` + "\n"
+		schema = "schema walferry_state"
+		table  = "table walferry_state.dead_letters"
+	)
+	opened := map[string]bool{}
+	for _, c := range []struct{ destination, store, letters string }{
+		{kafka, "topic walferry.checkpoints", "topic walferry.dead-letters"},
+		{kafka + `checkpoint: {topic: ""}`, "", "topic walferry.dead-letters"},
+		{kafka + `state: {store: postgres}`, schema, table},
+		{kafka + `state: {store: postgres, dsn: "postgres://walferry@127.0.0.1/state"}`, schema + " of state.dsn", table + " of state.dsn"},
+		{`sink: {nats: {url: "nats://localhost:4222"}}`, "bucket walferry_checkpoints", "stream walferry_dead_letters"},
+		{`sink: {rabbitmq: {url: "amqp://walferry@localhost"}}`, schema, table},
+		{`sink: {file: events.jsonl}`, "", ""},
+	} {
+		db := open(t, c.destination)
+		opened[config.SinkKey(db.Sink)] = true
+		var store, letters string
+		if db.Store != nil {
+			store = db.Store.Place()
+		}
+		if db.Letters != nil {
+			letters = db.Letters.Place()
+		}
+		if store != c.store || letters != c.letters {
+			t.Errorf("%s: got %q and %q, want %q and %q", c.destination, store, letters, c.store, c.letters)
+		}
+	}
+	for _, kind := range brokerKinds() {
+		if !opened[kind.key] {
+			t.Errorf("sink.%s has no case", kind.key)
+		}
+	}
+}
+
+// A field that the conversion forgot would be lost when a command opens its database again, or starts a bridge.
+func TestOptionsAndSettingsHaveTheSameFields(t *testing.T) {
+	want := database.Settings{
+		Database: config.Database{Name: "shop", Source: config.SourcePoll}, Kafka: config.Kafka{Compression: "gzip"}, Sink: config.Sink{File: "f"},
+		State: config.State{Store: config.StorePostgres}, Checkpoint: config.Checkpoint{Topic: "t"}, Log: zerolog.Nop(), Databases: 2, Others: true,
+		ExactlyOnce: true, AcceptGap: true, Offline: true, Admin: &pgx.ConnConfig{}, Dial: new(net.Dialer).DialContext,
+		DialPostgres: new(net.Dialer).DialContext, Traits: source.Traits{Pooled: true, ReadsTables: true}, Resolved: 1,
+	}
+	before, after := reflect.ValueOf(want), reflect.ValueOf(OptionsOf(want).settings())
+	for i := range before.NumField() {
+		name, given, got := before.Type().Field(i).Name, before.Field(i), after.Field(i)
+		switch {
+		case given.IsZero():
+			t.Errorf("this test does not set %s", name)
+		case got.IsZero(), given.Kind() != reflect.Func && !reflect.DeepEqual(got.Interface(), given.Interface()):
+			t.Errorf("%s: got %v, want %v", name, got, given)
+		}
+	}
+}
