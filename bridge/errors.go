@@ -36,12 +36,12 @@ type Class string
 
 // The error classes, and how the bridge reacts to each. Sinks use only Retry, Poison and Fatal.
 const (
-	Retry   = Class(sink.Retry)  // end the session, wait, start a new one
-	Poison  = Class(sink.Poison) // an event that can never be published: stop before it
-	Fatal   = Class(sink.Fatal)  // a person has to correct something first: stop
-	Standby = Class("standby")   // another instance holds the slot: wait for it
-	Lost    = Class("slot_lost") // the server has removed WAL that the slot needs: stop
-	Gap     = Class("gap")       // events may exist that were not published: stop
+	Retry   = Class(sink.Retry)     // end the session, wait, start a new one
+	Poison  = Class(sink.Poison)    // an event that can never be published: stop before it
+	Fatal   = Class(sink.Fatal)     // a person has to correct something first: stop
+	Standby = Class(source.Standby) // another instance holds the slot: wait for it
+	Lost    = Class("slot_lost")    // the server has removed WAL that the slot needs: stop
+	Gap     = Class(source.Gap)     // events may exist that were not published: stop
 )
 
 // ExitCode returns the exit code of the process after an error of this class; README lists them. Go itself uses 2 for a panic.

@@ -10,11 +10,9 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-const (
-	// brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed,
-	// or whose note it could not store.
-	brokersRetry = time.Minute
-)
+// brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed,
+// or whose note it could not store.
+const brokersRetry = time.Minute
 
 // awaitDecision blocks after an unpublishable event has halted the bridge. It returns true once the operator has decided what to do, or the event
 // is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.

@@ -57,8 +57,8 @@ type Outlet struct {
 	Classify func(error) sink.Class
 	// Retries reports whether the bridge would start a new session after an error.
 	Retries func(error) bool
-	// Reached ends the bridge. Call it once Options.Until is confirmed.
-	Reached func()
+	// Finish ends the bridge. Call it once Options.Until is confirmed.
+	Finish func()
 
 	AcceptsGap bool // starts as DB.AcceptGap; cleared once a session has accepted a gap or found none
 	Streamed   bool // a session has connected to Postgres and the sink, so the credentials were once valid

@@ -100,8 +100,9 @@ func (s *Session) NotePoison(ctx context.Context, err error) error {
 	if ok && e.Event().Topic == s.DB.Kafka.DeadLetterTopic && !match.Of[*route.PoisonError](err) {
 		return err // the dead letter failed; keep the existing note, which says why the original event is unpublishable
 	}
-	if match.Of[*sink.PublishError](err) && (publish.Diverts(s.sources[halt.CauseOf(n).Source], halt.CauseOf(n).Kind) || halt.Covers(&s.Poison, n, time.Time{})) {
-		n.Refused = s.alone == halt.CauseOf(n).At
+	cause := halt.CauseOf(n)
+	if match.Of[*sink.PublishError](err) && (publish.Diverts(s.sources[cause.Source], cause.Kind) || halt.Covers(&s.Poison, n, time.Time{})) {
+		n.Refused = s.alone == cause.At
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}
 	n.ID = n.ID[:min(len(n.ID), halt.MaxID)]

@@ -35,7 +35,7 @@ func (s *session) checkNames(ctx context.Context, conn *pgx.Conn) error {
 
 // checkNotPolled is for a slot without a checkpoint. It fails if the slot would take the place of polling, whose pending rows it does not have.
 func (s *session) checkNotPolled(ctx context.Context) error {
-	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.CheckNotPolled(ctx, conn) })
+	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.notPolled(ctx, conn) })
 }
 
 // explainMissingTable returns err, or what has become of the table that err says is missing.

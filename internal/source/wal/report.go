@@ -25,7 +25,7 @@ func (s *session) tick(confirmed event.LSN) {
 	// Even in a backlog, there may briefly be no event in flight. Then the lag is measured from the last acknowledged transaction.
 	checked := s.Monitor.InFlight(s.inflight.Pending(), cmp.Or(s.inflight.Oldest(), s.lastCommit.Swap(0))) == monitor.Streaming // before that, a gap may still be found
 	if until := s.Until; until != 0 && replication.Reached(confirmed, until) && checked {
-		s.Outlet.Reached()
+		s.Finish()
 	}
 }
 

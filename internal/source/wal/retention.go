@@ -71,8 +71,8 @@ func (r *Runner) awaitAdvance(ctx context.Context) {
 	}
 }
 
-// Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause, a halt or an outage would add its
-// backlog to the WAL that is kept for replays.
+// Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
+// a halt or an outage would add its backlog to the WAL that is kept for replays.
 func (r *Runner) Maintain(ctx context.Context) error {
 	if r.DB.Database.RetentionSlot() == "" || r.DB.Database.Retain.MaxBytes == 0 {
 		return nil

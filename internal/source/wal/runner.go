@@ -21,8 +21,8 @@ import (
 // Runner publishes the events of a slot, in one session after another. It implements outlet.Runner.
 type Runner struct {
 	*outlet.Outlet
-	// CheckNotPolled fails with source.ErrStillPolled if polling has not handed the database over.
-	CheckNotPolled func(context.Context, *pgx.Conn) error
+	// notPolled fails with source.ErrStillPolled if polling has not handed the database over.
+	notPolled func(context.Context, *pgx.Conn) error
 
 	decode  decode.Config          // each session fills in the server's system identifier, table OIDs and timelines
 	catchUp *catchup.Tracker       // nil with catch_up: off
@@ -39,7 +39,7 @@ type Runner struct {
 
 // NewRunner returns the runner of the slot of out's database. It connects to nothing.
 func NewRunner(out *outlet.Outlet, checkNotPolled func(context.Context, *pgx.Conn) error) *Runner {
-	r := &Runner{Outlet: out, CheckNotPolled: checkNotPolled, decode: out.DB.Decoding(true)}
+	r := &Runner{Outlet: out, notPolled: checkNotPolled, decode: out.DB.Decoding(true)}
 	if out.DB.Database.CatchesUp() {
 		r.catchUp = &catchup.Tracker{Config: CatchUpConfig(out.DB.Settings)}
 	}

@@ -39,7 +39,7 @@ func (r *Runner) awaitOtherReader(ctx context.Context, conn *pgx.Conn) error {
 			return err
 		}
 		r.DB.Log.Info().Str("holder", slot.Holder).Stringer("confirmed_lsn", slot.ConfirmedFlush).Msg("the slot's holder has confirmed the LSN")
-		r.Reached()
+		r.Finish()
 		return nil
 	}
 }
