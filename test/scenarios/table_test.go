@@ -37,7 +37,7 @@ var table = []scenario{
 
 	{"pause", []string{"pause", "resume"}, nil, pause},
 	{"find", []string{"find"}, nil, find},
-	{"tail", []string{"tail"}, nil, tail},
+	{"tail", []string{"tail"}, []need{following}, tail},
 	{"reload", []string{"run"}, nil, reload},
 
 	{"halt", []string{"dlq show", "dlq add"}, nil, halt},
@@ -82,6 +82,7 @@ var (
 	polling      = need{func(c *cell) bool { return c.Source.Polls }, exitConfig, []string{"source: poll"}}
 	reading      = need{func(c *cell) bool { return c.readable }, exitConfig, []string{"reads events back"}}
 	kafka        = need{func(c *cell) bool { return c.isKafka }, exitConfig, []string{"this does not work with"}}
+	following    = need{func(c *cell) bool { return hasWAL(c) || c.readable }, 1, []string{"there is nothing to follow", "walferry find"}}
 )
 
 func TestScenarios(t *testing.T) {
