@@ -104,7 +104,7 @@ func (c *Session) aboutCopies(stmt statement) (Result, bool) {
 		return Answer("server", 100, len(s.live)), true
 	case "hooks":
 		return Answer("", false, true, ""), true
-	case "pinned":
+	case "limit", "pinned":
 		return Answer(false), true
 	case "horizon":
 		return Answer(s.walEnd, false), true
