@@ -89,13 +89,25 @@ func (r *Running) KeepsSecrets() {
 	}
 }
 
+// retriedARefusal reports whether a log has a retry of anything but a broken connection. A server that rejects a client certificate closes the
+// connection, and with TLS 1.3 the client may see that before the alert.
+func retriedARefusal(log string) bool {
+	for line := range strings.Lines(log) {
+		broken := strings.Contains(line, "connection reset by peer") || strings.Contains(line, "broken pipe")
+		if strings.Contains(line, "session failed, trying again") && !broken {
+			return true
+		}
+	}
+	return false
+}
+
 // Refused makes sure that a bridge stops at its first attempt for something that somebody has to do, and
 // that the error says all the parts.
 func (w *World) Refused(parts ...string) {
 	w.T.Helper()
 	r := w.RunVerbosely("")
 	err := r.Wait()
-	if errors.Is(err, context.DeadlineExceeded) || strings.Contains(r.Log.String(), "session failed, trying again") {
+	if errors.Is(err, context.DeadlineExceeded) || retriedARefusal(r.Log.String()) {
 		w.T.Errorf("it has waited or tried again before it ended with %v", err)
 	}
 	e, ok := errors.AsType[*bridge.Error](err)
