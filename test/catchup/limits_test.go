@@ -22,9 +22,8 @@ func scenarios() map[string]scenario {
 			quick: true, settings: map[string]string{"max_slot_wal_keep_size": "160MB"}, after: "16MiB", backlog: (*race).writeSegments,
 			during: (*race).fillTheSlots, says: "limits the slot", doctor: "max_slot_wal_keep_size",
 		},
-		"max_slot_wal_keep_size with room that ends at once": {
-			settings: map[string]string{"max_slot_wal_keep_size": "4GB"}, after: "16MiB", backlog: (*race).writeSegments,
-			during: (*race).fillTheSlotsAtOnce, says: "limits the slot", doctor: "max_slot_wal_keep_size",
+		"max_slot_wal_keep_size with much room": { // a burst can use up any room before walferry notices it
+			settings: map[string]string{"max_slot_wal_keep_size": "4GB"}, says: "limits the slot", doctor: "max_slot_wal_keep_size",
 		},
 		"max_slot_wal_keep_size that is set during a leg": {
 			after: "16MiB", backlog: (*race).writeSegments, during: (*race).fillTheSlots, says: catchesUp,
@@ -175,17 +174,6 @@ func (r *race) fillTheSlots() {
 	for range 4 {
 		r.nextSegment()
 	}
-}
-
-// fillTheSlotsAtOnce leaves walferry no time to notice that the room is gone. The lower limit has the effect of a burst of 4 GB.
-func (r *race) fillTheSlotsAtOnce() {
-	r.readMostSegments()
-	r.awaitFreedSegments()
-	for range 3 {
-		r.nextSegment()
-	}
-	r.set("max_slot_wal_keep_size", "160MB")
-	r.nextSegment()
 }
 
 func (r *race) readMostSegments() {
