@@ -159,7 +159,7 @@ func (s *Status) addGuard(r *guard.Report) {
 	case !r.Progress.SlotLost:
 	case s.Role == "leader": // the slot has been recovered since
 		s.Progress = &guard.Progress{Verdict: guard.Unknown, Reason: "the new slot has not been looked at yet"}
-	case s.State != SlotLost && s.State != InGap: // nothing else helps before that is mended
+	case s.State != SlotLost && s.State != InGap: // nothing else helps before that is fixed
 		s.Hint = r.Progress.Cure
 	}
 	if s.State == Paused && s.Progress.Is(guard.Flowing) { // the report is older than the pause
