@@ -66,12 +66,24 @@ linters:
           list-mode: strict
           files:
             - ${base-path}/consume/**
+            - "!${base-path}/consume/natsjs/**"
             - "!${base-path}/consume/telemetry/**"
             - "!$test"
           allow:
             - $gostd
             - github.com/twmb/franz-go
             - github.com/walferry/walferry/consume
+        # Services import it: they get the NATS client, and nothing else.
+        consume-natsjs:
+          list-mode: strict
+          files:
+            - ${base-path}/consume/natsjs/**
+          allow:
+            - $gostd
+            - github.com/nats-io/nats.go
+            - github.com/walferry/walferry/consume/event
+            - github.com/walferry/walferry/consume/internal
+            - github.com/walferry/walferry/consume/subscribe
         # What handlers need, and the engine that calls them; knows no broker.
         consume-subscribe:
           list-mode: strict

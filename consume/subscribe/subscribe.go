@@ -3,8 +3,9 @@
 // Write a [Handler], usually with a [Router], and give it with a [Config] to the constructor of your broker:
 //
 //	consumer, err := kafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...)) // consume/kafka
+//	consumer, err := natsjs.New(cfg, router.Handle, js)                         // consume/natsjs
 //
-// Only Kafka has such a constructor. With another broker, call [Router.Handle] from the loop of your client, and ask [IsUnavailable],
+// With another broker, call [Router.Handle] from the loop of your client, and ask [IsUnavailable],
 // [IsPermanent] and [Delay] what to do after an error.
 //
 // # What each consumer promises

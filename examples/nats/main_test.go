@@ -17,7 +17,7 @@ import (
 // With AS_CONSUMER, the test's binary is the consumer.
 func TestMain(m *testing.M) {
 	if os.Getenv("AS_CONSUMER") != "" {
-		ackWait = 500 * time.Millisecond
+		commitInterval = 200 * time.Millisecond
 		main()
 		return
 	}
@@ -76,6 +76,12 @@ sink: {nats: {url: '` + cluster.URL() + `'}}`)
 	js, err := jetstream.New(conn)
 	s.Check(err)
 	dead, err := js.Stream(t.Context(), deadLetters)
+	s.Check(err)
+	site.Await(t, "the dead letter", func() error {
+		_, err := dead.GetMsg(t.Context(), 1)
+		return err
+	})
+	_, err = dead.Info(t.Context())
 	s.Check(err)
 	letter, err := dead.GetMsg(t.Context(), 1)
 	if s.Check(err); dead.CachedInfo().State.Msgs != 1 || string(letter.Data) != `"no object"` {

@@ -22,13 +22,17 @@ func TestGoGet(t *testing.T) {
 		"GIT_ALLOW_PROTOCOL=file", "GONOPROXY="+module, "GOSUMDB=off", "GOWORK=off", "GOFLAGS=-modcacherw -mod=mod -trimpath -buildvcs=false",
 		// The usual cache must not keep versions that were never published, but it saves the downloads.
 		"GOMODCACHE="+t.TempDir(), "GOPROXY=file://"+filepath.Join(ask("go", "env", "GOMODCACHE"), "cache", "download")+","+ask("go", "env", "GOPROXY"))
-	for _, dir := range []string{"consume", "consume/telemetry", "inbox", "inbox/redisinbox", "outbox"} {
+	for _, dir := range []string{"consume", "consume/natsjs", "consume/telemetry", "inbox", "inbox/redisinbox", "outbox"} {
 		outside, name := t.TempDir(), path.Join(module, dir)
 		use := "list"                   // resolves all imports, and takes less time
 		if dir == "consume/telemetry" { // it must also compile with the version of consume that it requires
 			use = "build"
 		}
-		for _, args := range [][]string{{"mod", "init", "example.com/service"}, {"get", name + "@" + commit}, {use, name + "/..."}} {
+		get := []string{"get", name + "@" + commit}
+		if dir == "consume/natsjs" { // it uses internal packages of consume, so users get both together
+			get = append(get, module+"/consume@"+commit)
+		}
+		for _, args := range [][]string{{"mod", "init", "example.com/service"}, get, {use, name + "/..."}} {
 			cmd := exec.CommandContext(t.Context(), "go", args...)
 			cmd.Dir, cmd.Env = outside, env
 			if out, err := cmd.CombinedOutput(); err != nil || strings.Contains(string(out), "matched no packages") {

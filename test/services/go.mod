@@ -7,6 +7,7 @@ go 1.26.0
 replace (
 	github.com/walferry/walferry => ../../
 	github.com/walferry/walferry/consume => ../../consume
+	github.com/walferry/walferry/consume/natsjs => ../../consume/natsjs
 	github.com/walferry/walferry/inbox => ../../inbox
 	github.com/walferry/walferry/outbox => ../../outbox
 )
@@ -19,6 +20,7 @@ require (
 	github.com/twmb/franz-go/pkg/kadm v1.19.0
 	github.com/walferry/walferry v0.0.0
 	github.com/walferry/walferry/consume v0.0.0
+	github.com/walferry/walferry/consume/natsjs v0.0.0
 	github.com/walferry/walferry/inbox v0.0.0
 	github.com/walferry/walferry/outbox v0.0.0
 	go.opentelemetry.io/otel/trace v1.48.0

@@ -1,0 +1,145 @@
+// Package natsjs runs the handlers of [subscribe] on NATS JetStream.
+//
+// Each of Config.Topics is a subject, with or without wildcards, of one stream with limits retention. It counts as one partition: one
+// instance of the group handles it, and the others stand by. Offsets are the sequence numbers of the stream.
+//
+// The stream is read as a log, without acknowledgements, so no redelivery can change the order of a key. The position of each group and
+// topic is in the key-value bucket [Bucket]. Its entry is also the lease of the instance that has the topic.
+package natsjs
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+// Bucket has the positions of all groups. If it is missing, a consumer creates it with as many replicas as its stream has.
+const Bucket = "walferry_consumers"
+
+// New returns a consumer. The connection of js should have nats.MaxReconnects(-1), because Run ends when it is closed. Config.DeadLetters
+// is a subject, and a stream for it must exist.
+//
+// After a crash, another instance takes over after ten times Config.CommitInterval, but at least 2 and at most 10 seconds.
+func New(cfg subscribe.Config, handle subscribe.Handler, js jetstream.JetStream) (subscribe.Consumer, error) {
+	return newConsumer(&consumer{cfg: engine.Config{Config: cfg}, handle: handle, js: js})
+}
+
+// NewBatch is [New] for a handler of batches.
+func NewBatch(cfg subscribe.Config, handle subscribe.BatchHandler, js jetstream.JetStream) (subscribe.Consumer, error) {
+	return newConsumer(&consumer{cfg: engine.Config{Config: cfg, Batches: true}, handleBatch: handle, js: js})
+}
+
+type consumer struct {
+	cfg         engine.Config
+	handle      subscribe.Handler
+	handleBatch subscribe.BatchHandler // instead of handle
+	js          jetstream.JetStream
+	id          string // of this instance
+	engine      *engine.Engine[*record]
+	topics      []*topic      // ordered by subject
+	look        chan struct{} // readiness may have changed
+}
+
+func newConsumer(c *consumer) (subscribe.Consumer, error) {
+	if err := c.cfg.Complete(c.handle != nil || c.handleBatch != nil); err != nil {
+		return nil, err
+	}
+	if c.js == nil {
+		return nil, errors.New("consume: a JetStream client is required")
+	}
+	dead := c.cfg.DeadLetters
+	if dead != "" && (!legalSubject(dead) || strings.ContainsAny(dead, "*>")) {
+		return nil, fmt.Errorf("consume: Config.DeadLetters must be a subject without wildcards, not %q", dead)
+	}
+	for _, subject := range slices.Sorted(slices.Values(c.cfg.Topics)) {
+		switch {
+		case !legalSubject(subject):
+			return nil, fmt.Errorf("consume: %q in Config.Topics is not a subject", subject)
+		case dead != "" && overlap(subject, dead):
+			return nil, engine.ErrLoop
+		case slices.ContainsFunc(c.topics, func(t *topic) bool { return overlap(t.subject, subject) }):
+			return nil, fmt.Errorf("consume: %q overlaps another of Config.Topics, so records would be handled twice", subject)
+		}
+		c.topics = append(c.topics, &topic{consumer: c, subject: subject, key: keyOf(c.cfg.Group, subject), trouble: errConnecting})
+	}
+	c.id, c.engine, c.look = rand.Text(), engine.New[*record](c.cfg), make(chan struct{}, 1)
+	return c, nil
+}
+
+func legalSubject(subject string) bool {
+	tokens := strings.Split(subject, ".")
+	return !strings.ContainsAny(subject, " \t\r\n") && !slices.Contains(tokens, "") && !slices.Contains(tokens[:len(tokens)-1], ">")
+}
+
+// overlap reports whether a subject exists that both filters match.
+func overlap(a, b string) bool {
+	first, second := strings.Split(a, "."), strings.Split(b, ".")
+	for i := range min(len(first), len(second)) {
+		if first[i] == ">" || second[i] == ">" {
+			return true
+		}
+		if first[i] != second[i] && first[i] != "*" && second[i] != "*" {
+			return false
+		}
+	}
+	return len(first) == len(second)
+}
+
+// fatalError ends Run. After any other error the consumer tries again.
+type fatalError struct{ error }
+
+func isFatal(err error) bool {
+	_, ok := errors.AsType[fatalError](err)
+	return ok
+}
+
+func (c *consumer) Run(ctx context.Context) error {
+	defer c.engine.Log.Flush(context.WithoutCancel(ctx), 0)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var running sync.WaitGroup
+	running.Go(func() { c.engine.Watch(ctx, "NATS", c.look, c.check) })
+	failures := make([]error, len(c.topics))
+	for i, t := range c.topics {
+		running.Go(func() {
+			defer cancel()
+			if err := t.run(ctx); err != nil {
+				failures[i] = fmt.Errorf("consume: topic %s: %w", t.subject, err)
+			}
+		})
+	}
+	running.Wait()
+	return errors.Join(failures...)
+}
+
+// check returns why no records can arrive.
+func (c *consumer) check(context.Context) (err error) {
+	if !c.js.Conn().IsConnected() {
+		return errors.New("there is no connection to NATS")
+	}
+	for _, t := range c.topics {
+		err = cmp.Or(err, t.ready())
+	}
+	return err
+}
+
+func (c *consumer) Ready() error { return c.engine.Ready() }
+
+func (c *consumer) Status() (all []subscribe.Status) {
+	for _, t := range c.topics {
+		if a := t.assigned.Load(); a != nil {
+			all = append(all, a.status())
+		}
+	}
+	return all
+}

@@ -1,0 +1,261 @@
+package natsjs
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/walferry/walferry/consume/internal/engine"
+)
+
+const (
+	fetchWait    = time.Second
+	largestFetch = 1000
+)
+
+var errDropped = errors.New("messages were dropped between the server and the client, and are fetched again")
+
+// reader brings the messages of an assignment to the engine. Only it changes the cursor, so it reads that without the lock.
+type reader struct {
+	*assignment
+	log       jetstream.Stream   // its own, because Info changes a Stream
+	source    jetstream.Consumer // temporary
+	delivered uint64             // the consumer sequence of the last message
+	size      int                // of the largest message in the last fetch
+}
+
+// run reads until ctx ends, or returns a fatal error. After any other error it continues with a new temporary consumer.
+func (r *reader) run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		err := r.open(ctx)
+		for err == nil {
+			r.report(nil)
+			err = r.step(ctx)
+		}
+		if isFatal(err) {
+			return err
+		}
+		if ctx.Err() == nil {
+			r.report(err)
+			engine.Wait(ctx, retryInterval)
+		}
+	}
+	return nil
+}
+
+// open creates a consumer at the cursor, if the stream is still the one that the group has read. The server removes unused ones.
+func (r *reader) open(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if r.log, err = r.consumer.js.Stream(ctx, r.found.Stream); err != nil {
+		return fmt.Errorf("stream %s: %w", r.found.Stream, err)
+	}
+	config := jetstream.ConsumerConfig{
+		FilterSubject: r.subject, AckPolicy: jetstream.AckNonePolicy, Replicas: 1, MemoryStorage: true, InactiveThreshold: 30 * time.Second,
+	}
+	if r.cursor.Next > 0 {
+		if err := r.verify(ctx); err != nil {
+			return err
+		}
+		config.DeliverPolicy, config.OptStartSeq = jetstream.DeliverByStartSequencePolicy, uint64(r.cursor.Next)
+	}
+	if r.source, err = r.log.CreateConsumer(ctx, config); err != nil {
+		return fmt.Errorf("create a temporary consumer: %w", err)
+	}
+	r.delivered, r.size = 0, int(r.consumer.js.Conn().MaxPayload())
+	return nil
+}
+
+// verify returns a fatal error if the stream has lost messages that the group needs, or has other messages where the group has been.
+func (r *reader) verify(ctx context.Context) error {
+	state, passed := r.log.CachedInfo().State, uint64(max(r.cursor.Next, r.cursor.Found.Until)-1)
+	replaced := state.LastSeq < passed
+	if !replaced && passed > 0 {
+		last, err := r.log.GetMsg(ctx, passed)
+		if err != nil && !errors.Is(err, jetstream.ErrMsgNotFound) {
+			return fmt.Errorf("read message %d: %w", passed, err)
+		}
+		replaced = err == nil && last.Time.After(r.newest)
+	}
+	if replaced {
+		return r.refuse("stream %s was created again or has lost its end, after the group had read it up to message %d", r.found.Stream, passed)
+	}
+	return r.retained(state, r.cursor.Next)
+}
+
+// retained returns a fatal error if the stream begins after a sequence. The subjects of deleted messages are unknown.
+func (r *reader) retained(state jetstream.StreamState, sequence int64) error {
+	if sequence > 0 && int64(state.FirstSeq) > sequence {
+		return r.refuse("stream %s has deleted messages %d to %d before the group has handled them", r.found.Stream, sequence, state.FirstSeq-1)
+	}
+	return nil
+}
+
+// step fetches once, or waits for room.
+func (r *reader) step(ctx context.Context) error {
+	if r.partition.Full() {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.room:
+			return nil
+		case <-time.After(engine.WatchInterval):
+			return r.catchUp(ctx)
+		}
+	}
+	cfg := &r.consumer.cfg
+	wanted := max(min(largestFetch, cfg.MaxRecords/2, cfg.MaxBytes/2/max(r.size, 1)), 1)
+	fetch, err := r.source.Fetch(wanted, jetstream.FetchMaxWait(fetchWait))
+	if err != nil {
+		return fmt.Errorf("fetch: %w", err)
+	}
+	for got, messages := 0, fetch.Messages(); got < wanted; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case first, ok := <-messages:
+			if !ok {
+				if err := fetch.Error(); err != nil {
+					return fmt.Errorf("fetch: %w", err)
+				}
+				return r.catchUp(ctx)
+			}
+			if got == 0 {
+				r.size = 0
+			}
+			arrived := []jetstream.Msg{first}
+			for range len(messages) {
+				arrived = append(arrived, <-messages)
+			}
+			if err := r.receive(ctx, arrived); err != nil {
+				return err
+			}
+			got += len(arrived)
+		}
+	}
+	return nil
+}
+
+// receive gives messages to the engine, if none is missing before or between them.
+func (r *reader) receive(ctx context.Context, messages []jetstream.Msg) error {
+	records := make([]*record, len(messages))
+	next, gap, pending := r.cursor.Next, int64(0), uint64(0)
+	for i, m := range messages {
+		meta, err := m.Metadata()
+		if err != nil {
+			return err
+		}
+		records[i], pending = newRecord(m, meta), meta.NumPending
+		if r.delivered++; meta.Sequence.Consumer != r.delivered || records[i].sequence < next {
+			return errDropped
+		}
+		if gap == 0 && records[i].sequence > next && r.cursor.Next > 0 { // other subjects, or deleted messages
+			gap = next
+		}
+		next, r.size = records[i].sequence+1, max(r.size, records[i].size)
+	}
+	if gap > 0 {
+		if err := r.cross(ctx, gap); err != nil {
+			return err
+		}
+	}
+	r.reading.Lock()
+	defer r.reading.Unlock()
+	r.partition.Receive(records, func(m *record) bool { return r.cursor.Accept(m.sequence, -1) })
+	r.advance(next, records[len(records)-1].stored)
+	r.pending = int64(pending)
+	return nil
+}
+
+// catchUp looks for dropped messages, and passes those of other subjects. Otherwise their expiry would look like a loss.
+func (r *reader) catchUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	info, err := r.source.Info(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for the temporary consumer: %w", err)
+	}
+	if info.Delivered.Consumer != r.delivered {
+		return errDropped
+	}
+	r.reading.Lock()
+	r.pending = int64(info.NumPending)
+	r.reading.Unlock()
+	if info.NumPending > 0 {
+		return nil
+	}
+	before, err := r.state(ctx)
+	if err != nil || int64(before.LastSeq) < r.cursor.Next {
+		return err
+	}
+	if more, err := r.hasMore(ctx); more || err != nil { // NumPending may be behind
+		return err
+	}
+	if err := r.cross(ctx, r.cursor.Next); err != nil {
+		return err
+	}
+	r.reading.Lock()
+	defer r.reading.Unlock()
+	r.advance(int64(before.LastSeq)+1, before.LastTime)
+	return nil
+}
+
+// hasMore reports whether the topic has a message at or after the cursor. It asks the stream's leader: GetMsg may ask a replica that is behind.
+func (r *reader) hasMore(ctx context.Context) (bool, error) {
+	js, prefix := r.consumer.js, jetstream.DefaultAPIPrefix
+	if options := js.Options(); options.Domain != "" {
+		prefix = "$JS." + options.Domain + ".API."
+	} else if options.APIPrefix != "" {
+		prefix = strings.TrimSuffix(options.APIPrefix, ".") + "."
+	}
+	request, err := json.Marshal(map[string]any{"seq": max(r.cursor.Next, 1), "next_by_subj": r.subject})
+	if err != nil {
+		return false, err
+	}
+	reply, err := js.Conn().RequestWithContext(ctx, prefix+"STREAM.MSG.GET."+r.found.Stream, request)
+	var answer struct{ Error *jetstream.APIError }
+	if err == nil {
+		err = json.Unmarshal(reply.Data, &answer)
+	}
+	if err == nil && answer.Error != nil && answer.Error.ErrorCode != jetstream.JSErrCodeMessageNotFound {
+		err = answer.Error
+	}
+	if err != nil {
+		return false, fmt.Errorf("look for the next message: %w", err)
+	}
+	return answer.Error == nil, nil
+}
+
+// cross makes sure that the messages which the server has skipped from a sequence on had not expired.
+func (r *reader) cross(ctx context.Context, from int64) error {
+	state, err := r.state(ctx)
+	if err != nil {
+		return err
+	}
+	return r.retained(state, from)
+}
+
+func (r *reader) state(ctx context.Context) (jetstream.StreamState, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	info, err := r.log.Info(ctx)
+	if err != nil {
+		return jetstream.StreamState{}, fmt.Errorf("stream %s: %w", r.found.Stream, err)
+	}
+	return info.State, nil
+}
+
+// advance moves the cursor. It needs the lock reading.
+func (r *reader) advance(next int64, stored time.Time) {
+	passed, _ := slices.BinarySearch(r.cursor.Found.Open, next) // unfinished messages that were deleted singly
+	r.cursor.Next, r.cursor.Found.Open = next, r.cursor.Found.Open[passed:]
+	if stored.After(r.newest) {
+		r.newest = stored.UTC()
+	}
+}

@@ -1,0 +1,104 @@
+package natsjs
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/internal/scope"
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+// record never changes. Handlers get a copy of its message.
+type record struct {
+	message  event.Message
+	headers  nats.Header // as they were sent
+	sequence int64
+	stored   time.Time
+	size     int
+}
+
+func newRecord(m jetstream.Msg, meta *jetstream.MsgMetadata) *record {
+	message := event.Message{Topic: m.Subject(), Time: meta.Timestamp, Value: m.Data(), Headers: event.Headers(m.Headers())}
+	r := &record{message: event.Normalize(message), headers: m.Headers(), sequence: int64(meta.Sequence.Stream), stored: meta.Timestamp, size: len(m.Data())}
+	for name, value := range message.Headers {
+		r.size += len(name) + len(value)
+	}
+	return r
+}
+
+func (*assignment) Describe(r *record) ([]byte, int64, int) {
+	return r.message.Key, r.sequence, r.size
+}
+
+func (*assignment) Name(r *record) string   { return strconv.FormatInt(r.sequence, 10) }
+func (*assignment) Clone(r *record) *record { return r }
+func (a *assignment) Resume()               { engine.Signal(a.room) }
+
+// Finish has nothing to do: the next commit asks the engine.
+func (*assignment) Finish(*record) {}
+
+func (*assignment) Origin(r *record) engine.Origin {
+	return engine.Origin{Topic: r.message.Topic, Offset: r.sequence, Time: r.stored}
+}
+
+func (a *assignment) Call(call *engine.Call[*record]) error {
+	c, ctx := a.consumer, call.Ctx
+	messages := make([]event.Message, len(call.Items))
+	for i, it := range call.Items {
+		m := it.Record.message
+		m.Key, m.Value, m.Headers = bytes.Clone(m.Key), bytes.Clone(m.Value), maps.Clone(m.Headers)
+		messages[i] = m
+	}
+	if call.Scope != nil {
+		about := subscribe.Call{Broker: "nats", Group: c.cfg.Group, Messages: messages, Offset: call.Items[0].Record.sequence}
+		var hooks []scope.Hook
+		for _, h := range c.cfg.Hooks {
+			if h.Call != nil {
+				hooks = append(hooks, func(ctx context.Context) (context.Context, func(error)) { return h.Call(ctx, about) })
+			}
+		}
+		ctx = call.Scope.Begin(ctx, hooks)
+	}
+	if c.handleBatch != nil {
+		return c.handleBatch(ctx, messages)
+	}
+	return c.handle(ctx, messages[0])
+}
+
+// tooLarge is the server's error for a message above the max_msg_size of its stream.
+const tooLarge jetstream.ErrorCode = 10054
+
+// Forward writes a dead letter. Its Nats-Msg-Id is new, so the original stream takes it if it is published there, and it is the same after a crash.
+func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	letter := &nats.Msg{Subject: v.Topic, Data: r.message.Value, Header: maps.Clone(r.headers)}
+	if letter.Header == nil {
+		letter.Header = nats.Header{}
+	}
+	maps.DeleteFunc(letter.Header, func(name string, _ []string) bool {
+		return engine.IsOwnHeader(name) || strings.HasPrefix(name, "Nats-")
+	})
+	for _, h := range v.Headers(a.Origin(r)) {
+		letter.Header.Set(h[0], strings.Join(strings.Fields(h[1]), " ")) // a header has one line
+	}
+	letter.Header.Set(jetstream.MsgIDHeader, fmt.Sprintf("%s/%d/%d", a.key, r.sequence, r.stored.UnixNano()))
+	_, err := a.consumer.js.PublishMsg(ctx, letter)
+	if refusal, ok := errors.AsType[*jetstream.APIError](err); errors.Is(err, nats.ErrMaxPayload) || ok && refusal.ErrorCode == tooLarge {
+		letter.Data = nil
+		letter.Header.Set(subscribe.HeaderOmitted, "true")
+		_, err = a.consumer.js.PublishMsg(ctx, letter)
+	}
+	return err
+}
