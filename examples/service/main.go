@@ -21,10 +21,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/telemetry/metrics"
-	"github.com/walferry/walferry/consume/telemetry/traces"
+	"github.com/walferry/walferry/consume/kafka"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/consume/telemetry/oteltraces"
+	"github.com/walferry/walferry/consume/telemetry/prommetrics"
 	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/outbox"
 )
@@ -43,13 +44,13 @@ type billing struct {
 	pool   *pgxpool.Pool
 	inbox  inbox.Inbox
 	outbox *outbox.Writer
-	router consume.Router
+	router subscribe.Router
 }
 
 // bill is all of the business logic. The invoice, the new event and the memory of the old one are committed together.
 func (b *billing) bill(ctx context.Context, tx pgx.Tx, e event.Event, order orderPlaced) error {
 	if order.Cents <= 0 || len(e.Key) == 0 {
-		return consume.Permanent(errors.New("the order has no amount or no key"))
+		return subscribe.Permanent(errors.New("the order has no amount or no key"))
 	}
 	var number int64
 	err := tx.QueryRow(ctx, "INSERT INTO invoices (order_id, cents) VALUES ($1, $2) RETURNING number", string(e.Key), order.Cents).Scan(&number)
@@ -71,13 +72,13 @@ func open(ctx context.Context, dsn string) (*billing, error) {
 	}
 	cfg.MaxConns = concurrency + 2 // one for each handler, and some for everything else
 	b := &billing{}
-	if b.outbox, err = outbox.New(outbox.Config{Headers: []string{"traceparent"}, FromContext: traces.Headers}); err != nil {
+	if b.outbox, err = outbox.New(outbox.Config{Headers: []string{"traceparent"}, FromContext: oteltraces.Headers}); err != nil {
 		return nil, err
 	}
 	if b.pool, err = pgxpool.NewWithConfig(ctx, cfg); err != nil {
 		return nil, err
 	}
-	b.router.On("OrderPlaced", consume.JSON(consume.Once(b.inbox.For(b.pool, name), b.bill)))
+	b.router.On("OrderPlaced", subscribe.JSON(subscribe.Once(b.inbox.For(b.pool, name), b.bill)))
 	_, err = b.pool.Exec(ctx, schema+";"+b.inbox.Schema()+";"+b.outbox.Schema())
 	return b, err
 }
@@ -87,10 +88,11 @@ func (b *billing) run(ctx context.Context, brokers []string, listen string) erro
 	if err := errors.Join(b.inbox.Check(ctx, b.pool), b.outbox.Check(ctx, b.pool)); err != nil {
 		return err
 	}
-	m := metrics.New()
-	consumer, err := consume.New(consume.Config{
+	m := prommetrics.New()
+	// Only this constructor knows the broker.
+	consumer, err := kafka.New(subscribe.Config{
 		Group: name, Topics: []string{"outbox.event.order"}, Concurrency: concurrency, Timeout: 30 * time.Second,
-		DeadLetters: name + ".dead-letters", Attempts: 10, Hooks: []consume.Hooks{traces.Hooks(nil), m.Hooks()},
+		DeadLetters: name + ".dead-letters", Attempts: 10, Hooks: []subscribe.Hooks{oteltraces.Hooks(nil), m.Hooks()},
 	}, b.router.Handle, kgo.SeedBrokers(brokers...))
 	if err != nil {
 		return err

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/walferry/walferry/consume/consumetest"
+	"github.com/walferry/walferry/consume/subscribe/subscribetest"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/outbox/outboxtest"
 )
@@ -25,12 +25,12 @@ func start(t *testing.T) *billing {
 
 func TestOneInvoiceForEachOrder(t *testing.T) {
 	b := start(t)
-	placed := consumetest.Event(t, "OrderPlaced", "42", orderPlaced{Cents: 9950})
+	placed := subscribetest.Event(t, "OrderPlaced", "42", orderPlaced{Cents: 9950})
 	written := outboxtest.Written(t, b.outbox, b.pool, func() {
-		if err := consumetest.Deliver(t.Context(), b.router.Handle, placed, placed); err != nil {
+		if err := subscribetest.Deliver(t.Context(), b.router.Handle, placed, placed); err != nil {
 			t.Error(err)
 		}
-		if consumetest.Deliver(t.Context(), b.router.Handle, consumetest.Event(t, "OrderPlaced", "43", orderPlaced{})) == nil {
+		if subscribetest.Deliver(t.Context(), b.router.Handle, subscribetest.Event(t, "OrderPlaced", "43", orderPlaced{})) == nil {
 			t.Error("got no error for an order without an amount")
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -19,11 +20,53 @@ import (
 	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/consumetest"
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/consume/subscribe/subscribetest"
 	"github.com/walferry/walferry/consume/telemetry/metrics"
+	"github.com/walferry/walferry/consume/telemetry/oteltraces"
+	"github.com/walferry/walferry/consume/telemetry/prommetrics"
 	"github.com/walferry/walferry/consume/telemetry/traces"
 	"github.com/walferry/walferry/outbox"
 	"github.com/walferry/walferry/outbox/outboxtest"
 )
+
+// awaitMetric waits for a line of /metrics, which is a regular expression without the prefix.
+func awaitMetric(t *testing.T, registry *prometheus.Registry, line string) {
+	t.Helper()
+	pattern := regexp.MustCompile("(?m)^walferry_consume_" + line + "$")
+	eventually(t, line, func() bool {
+		page := httptest.NewRecorder()
+		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
+		return pattern.Match(page.Body.Bytes())
+	})
+}
+
+func TestSubscribeWithMetricsAndTraces(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		m, registry, spans := prommetrics.New(), prometheus.NewPedanticRegistry(), tracetest.NewSpanRecorder()
+		registry.MustRegister(m)
+		hooks := []subscribe.Hooks{oteltraces.Hooks(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))), m.Hooks()}
+		s.produce(3, 1)
+		i := s.start(subscribe.Config{Attempts: 2, Hooks: hooks}, func(ctx context.Context, m event.Message) error {
+			equal(s.t, "the handler has a span", trace.SpanFromContext(ctx).IsRecording(), true)
+			if string(m.Value) == "1" {
+				return errors.New("a bug")
+			}
+			return nil
+		})
+		m.Watch("billing", i)
+		for _, line := range []string{
+			`records_total{.*outcome="handled".*} 2`, `records_total{.*outcome="failed".*} 1`, `records_total{.*outcome="dead_letter".*} 1`,
+			`handler_duration_seconds_count{.*} 4`, `lag_records{.*} 0`, `ready{.*} 1`,
+		} {
+			awaitMetric(s.t, registry, line)
+		}
+		i.stop()
+		awaitMetric(s.t, registry, `ready{.*} 0`)
+		equal(s.t, "spans", len(spans.Ended()), 4)
+		equal(s.t, "status of the second span", spans.Ended()[1].Status().Description, "a bug")
+	})
+}
 
 func TestMetricsOfEachOutcome(t *testing.T) {
 	t.Parallel()
@@ -47,11 +90,7 @@ func TestMetricsOfEachOutcome(t *testing.T) {
 	m.Watch(s.name, running.Consumer)
 	shows := func(line string) {
 		t.Helper()
-		eventually(t, line, func() bool {
-			page := httptest.NewRecorder()
-			promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
-			return strings.Contains(strings.ReplaceAll(page.Body.String(), s.name, "G"), "\nwalferry_consume_"+line+"\n")
-		})
+		awaitMetric(t, registry, strings.ReplaceAll(line, `"G"`, `"`+s.name+`"`))
 	}
 	s.awaitCommit(s.name+".retry.1", 1)
 	for outcome, n := range map[string]int{"postponed": 1, "failed": 2, "handled": 1, "duplicate": 1, "skipped": 1, "forwarded": 1, "dead_letter": 1} {
@@ -108,4 +147,7 @@ func TestAServiceWithoutServers(t *testing.T) {
 	})))
 	must(t, consumetest.Deliver(t.Context(), router.Handle, tx.Records[0], other, tx.Records[0]))
 	equal(t, "sum", sum, 17)
+	third := subscribetest.Event(t, "OrderPlaced", "42", 100)
+	must(t, subscribetest.Deliver(t.Context(), router.HandleMessage, other, third, third))
+	equal(t, "sum", sum, 117)
 }

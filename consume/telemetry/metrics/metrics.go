@@ -1,115 +1,39 @@
-// Package metrics shows consumers to Prometheus.
-//
-//	m := metrics.New()
-//	prometheus.MustRegister(m)
-//	cfg.Hooks = append(cfg.Hooks, m.Hooks())
-//	consumer, err := consume.New(cfg, …)
-//	m.Watch(cfg.Group, consumer)
+// Package metrics is [prommetrics] for the package [consume]. It links the client of Kafka.
 package metrics
 
 import (
 	"context"
-	"strconv"
-	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/consume/telemetry/prommetrics"
 )
 
 // Metrics is a prometheus.Collector for any number of groups. Create one with [New].
-type Metrics struct {
-	records, rebalances          *prometheus.CounterVec
-	durations                    *prometheus.HistogramVec
-	ready, lag, waiting, blocked *prometheus.Desc
-
-	mu        sync.Mutex
-	consumers map[string]*consume.Consumer
-}
+type Metrics struct{ all *prommetrics.Metrics }
 
 // New returns Metrics that are not registered yet.
-func New() *Metrics {
-	const prefix = "walferry_consume_"
-	counter := func(name, help, label string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, []string{"group", "topic", label})
-	}
-	ofPartition := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc(prefix+name, help, []string{"group", "topic", "partition"}, nil)
-	}
-	return &Metrics{
-		records:    counter("records_total", "Attempts at records, by their outcome.", "outcome"),
-		rebalances: counter("partition_changes_total", "Partitions that were assigned, revoked or lost.", "change"),
-		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: prefix + "handler_duration_seconds", Help: "Time of a handler for one record or batch.",
-		}, []string{"group", "topic"}),
-		ready:     prometheus.NewDesc(prefix+"ready", "1 if the consumer is consuming.", []string{"group"}, nil),
-		lag:       ofPartition("lag_records", "Records that are not finished. Absent while it is unknown."),
-		waiting:   ofPartition("waiting_records", "Records whose key waits for another attempt."),
-		blocked:   ofPartition("blocked_seconds", "How long the consumer has had its oldest unfinished record."),
-		consumers: map[string]*consume.Consumer{},
-	}
-}
+func New() *Metrics { return &Metrics{prommetrics.New()} }
 
 // Hooks returns what feeds the counters and the histogram, for consume.Config.Hooks.
 func (m *Metrics) Hooks() consume.Hooks {
-	return consume.Hooks{
-		Call: func(ctx context.Context, group string, records []*kgo.Record) (context.Context, func(error)) {
-			timer := prometheus.NewTimer(m.durations.WithLabelValues(group, records[0].Topic))
-			return ctx, func(error) { timer.ObserveDuration() }
-		},
-		Result: func(r consume.Result) { m.records.WithLabelValues(r.Group, r.Topic, string(r.Outcome)).Inc() },
-		Rebalance: func(r consume.Rebalance) {
-			m.rebalances.WithLabelValues(r.Group, r.Topic, string(r.Change)).Inc()
-			m.records.WithLabelValues(r.Group, r.Topic, string(consume.DeadLetter)) // increase() sees the first one only after a 0
-		},
+	h := m.all.Hooks()
+	// The histogram needs only the topic, so the records are not converted.
+	call := func(ctx context.Context, group string, records []*kgo.Record) (context.Context, func(error)) {
+		return h.Call(ctx, subscribe.Call{Group: group, Messages: []event.Message{{Topic: records[0].Topic}}})
 	}
+	return consume.Hooks{Call: call, Result: h.Result, Rebalance: h.Rebalance}
 }
 
 // Watch adds the gauges of a consumer. It replaces an earlier one of the same group.
-func (m *Metrics) Watch(group string, c *consume.Consumer) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.consumers[group] = c
-}
+func (m *Metrics) Watch(group string, c *consume.Consumer) { m.all.Watch(group, c) }
 
 // Describe implements prometheus.Collector.
-func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
-	m.records.Describe(to)
-	m.rebalances.Describe(to)
-	m.durations.Describe(to)
-	for _, d := range []*prometheus.Desc{m.ready, m.lag, m.waiting, m.blocked} {
-		to <- d
-	}
-}
+func (m *Metrics) Describe(to chan<- *prometheus.Desc) { m.all.Describe(to) }
 
 // Collect implements prometheus.Collector.
-func (m *Metrics) Collect(to chan<- prometheus.Metric) {
-	m.records.Collect(to)
-	m.rebalances.Collect(to)
-	m.durations.Collect(to)
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for group, c := range m.consumers {
-		ready := 0.0
-		if c.Ready() == nil {
-			ready = 1
-		}
-		gauge(m.ready, ready, group)
-		for _, s := range c.Status() {
-			labels, blocked := []string{group, s.Topic, strconv.Itoa(int(s.Partition))}, 0.0
-			if s.Blocking != nil {
-				blocked = time.Since(s.Blocking.Since).Seconds()
-			}
-			if s.Lag >= 0 {
-				gauge(m.lag, float64(s.Lag), labels...)
-			}
-			gauge(m.waiting, float64(s.Waiting), labels...)
-			gauge(m.blocked, blocked, labels...)
-		}
-	}
-}
+func (m *Metrics) Collect(to chan<- prometheus.Metric) { m.all.Collect(to) }
