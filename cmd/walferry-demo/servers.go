@@ -161,7 +161,7 @@ func (p *place) clearPostgres(ctx context.Context) error {
 // dropProgress removes the progress of polling, or the slots. It waits for the walsender to leave those.
 func (p *place) dropProgress(ctx context.Context, conn *pgx.Conn) error {
 	if p.polls() {
-		if err := (&poll.Database{Name: p.slot}).Remove(ctx, conn); !errors.Is(err, poll.ErrNotSetUp) {
+		if err := (poll.Entry{Name: p.slot}).Remove(ctx, conn); !errors.Is(err, poll.ErrNotSetUp) {
 			return err
 		}
 		return nil

@@ -19,7 +19,7 @@ import (
 func Open(o Options) database.DB {
 	db := database.DB{Settings: o.settings(), Broker: brokerOf(o), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
 	db.Store, db.Letters = stateOf(o)
-	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.New(db)}
+	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
 	return db
 }
 
@@ -34,7 +34,7 @@ func sourceOf(db *config.Database) sourceKind {
 	if db.Polls() {
 		return sourceKind{
 			source.Traits{Pooled: true, ReadsTables: true},
-			func(db database.DB) source.Source { return poll.New(db) },
+			func(db database.DB) source.Source { return poll.NewSource(db) },
 			func(out *outlet.Outlet) outlet.Runner { return poll.NewRunner(out) },
 		}
 	}

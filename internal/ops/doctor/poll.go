@@ -66,11 +66,11 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 			return err
 		}
 	}
-	r, err := db.Read(ctx, p.conn)
+	r, err := db.Entry.Read(ctx, p.conn)
 	if err = cmp.Or(err, r.Ended()); err != nil || !fit {
 		return err
 	}
-	if err := cmp.Or(db.CheckRights(ctx, p.conn), db.Check(ctx, p.conn, &r, values)); err != nil {
+	if err := cmp.Or(db.Entry.CheckRights(ctx, p.conn), db.Check(ctx, p.conn, &r, values)); err != nil {
 		return err
 	}
 	if db.Store == nil || p.besideRows() {
@@ -80,8 +80,8 @@ func (p *postgres) checkPolled(ctx context.Context, db *poll.Database, fit bool)
 	}
 	for i := range db.Tables {
 		t := &db.Tables[i]
-		p.take(t.Notices(r.Progress[t.Name()]))
-		switch n, err := t.Waiting(ctx, p.conn, r.Progress[t.Name()]); {
+		p.take(t.At(r.Places[t.Name()]).Notices())
+		switch n, err := t.At(r.Places[t.Name()]).Waiting(ctx, p.conn); {
 		case err != nil:
 			return err
 		case r.Held:

@@ -35,7 +35,7 @@ func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) 
 }
 
 func (s *pollSetup) ensureSchema(ctx context.Context) error {
-	if r, err := s.db.Read(ctx, s.owner); err == nil && r.Switched != "" {
+	if r, err := s.db.Entry.Read(ctx, s.owner); err == nil && r.Switched != "" {
 		return r.Ended()
 	} else if errors.Is(err, poll.ErrNotSetUp) {
 		if err := checkNoSlot(ctx, s.DB, s.owner); err != nil {
@@ -55,7 +55,7 @@ func (s *pollSetup) ensureSchema(ctx context.Context) error {
 	if _, err := s.owner.Exec(ctx, sql); err != nil {
 		return s.explain(fmt.Errorf("create schema walferry_poll: %w", err), "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
 	}
-	created, err := s.db.Register(ctx, s.conn)
+	created, err := s.db.Entry.Register(ctx, s.conn)
 	if created {
 		s.did("created the progress of polling in schema walferry_poll")
 	}
@@ -93,13 +93,13 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	}
 	const asOwner = "run what `walferry init --print` prints, as the owner of the table"
 	if err == nil && !t.Progress.Marks() && !t.Stamped {
-		err = run("created the trigger that keeps "+t.Progress.Column+" of table "+name+" true", t.StampSQL(), asOwner)
+		err = run("created the trigger that keeps "+t.Progress.Column+" of table "+name+" true", t.DDL().StampSQL(), asOwner)
 	}
 	if err == nil && s.db.Notify != "" && !exists {
-		err = run("created the trigger that notifies channel "+s.db.Notify, t.NotifySQL(s.db.Notify), asOwner)
+		err = run("created the trigger that notifies channel "+s.db.Notify, t.DDL().NotifySQL(s.db.Notify), asOwner)
 	}
 	if err == nil && s.Admin != nil {
-		err = run("role "+s.role+" has "+strings.Join(t.Rights(), ", ")+" on table "+name, t.GrantSQL(s.conn.Config().User), asOwner)
+		err = run("role "+s.role+" has "+strings.Join(t.DDL().Rights(), ", ")+" on table "+name, t.DDL().GrantSQL(s.conn.Config().User), asOwner)
 	}
 	if err == nil {
 		err = t.Inspect(ctx, s.conn)
@@ -118,7 +118,7 @@ func (s *pollSetup) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := s.db.Read(ctx, s.conn)
+	r, err := s.db.Entry.Read(ctx, s.conn)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (s *pollSetup) begin(ctx context.Context) error {
 	for i := 0; err == nil && i < len(s.db.Tables); i++ {
 		t := &s.db.Tables[i]
 		var n poll.Count
-		if n, err = t.Waiting(ctx, s.conn, lease.Progress[t.Name()]); n > 0 {
+		if n, err = t.At(lease.Places[t.Name()]).Waiting(ctx, s.conn); n > 0 {
 			s.did(fmt.Sprintf("%s rows of table %s are not delivered: `walferry run` publishes them", n, t.SQLName()))
 		}
 		if err == nil && t.Progress.Where != "" {
@@ -192,7 +192,7 @@ func polledTableSQL(t *poll.Table, outbox config.Outbox, version int) string {
 			create += ",\n  " + replication.QuoteIdentifier(name) + " " + cmp.Or(columns[name], "timestamptz")
 		}
 	}
-	return do(fmt.Sprintf("IF to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;", replication.QuoteLiteral(t.SQLName()), create, indexes, t.IndexSQL("")))
+	return do(fmt.Sprintf("IF to_regclass(%s) IS NULL THEN\n%s\n);\n%s%s\nEND IF;", replication.QuoteLiteral(t.SQLName()), create, indexes, t.DDL().IndexSQL("")))
 }
 
 // do returns a DO statement with that body.
@@ -223,12 +223,12 @@ func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
 		t := &poll.Table{Query: q, Progress: db.Outbox[i].Progress}
 		sql += "\n" + polledTableSQL(t, db.Outbox[i], 140000)
 		if !t.Progress.Marks() {
-			sql += t.StampSQL() + "\n"
+			sql += t.DDL().StampSQL() + "\n"
 		}
 		if db.Poll.Notify != "" {
-			sql += t.NotifySQL(db.Poll.Notify) + "\n"
+			sql += t.DDL().NotifySQL(db.Poll.Notify) + "\n"
 		}
-		sql += t.GrantSQL(conn.User) + "\n"
+		sql += t.DDL().GrantSQL(conn.User) + "\n"
 	}
 	return sql + "\n"
 }
@@ -236,7 +236,7 @@ func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
 // findProgress schedules the progress of polling for removal.
 func (d *dropping) findProgress(ctx context.Context) error {
 	db := poll.New(d.DB)
-	r, err := db.Read(ctx, d.owner)
+	r, err := db.Entry.Read(ctx, d.owner)
 	switch {
 	case errors.Is(err, poll.ErrNotSetUp):
 		return nil
@@ -259,7 +259,7 @@ func (d *dropping) findProgress(ctx context.Context) error {
 	case open > 0:
 		lost = fmt.Sprintf("%d dead letters are open", open)
 	}
-	remove := func(ctx context.Context) error { return db.Remove(ctx, d.owner) }
+	remove := func(ctx context.Context) error { return db.Entry.Remove(ctx, d.owner) }
 	d.removals = append(d.removals, removal{"the progress of polling in schema walferry_poll", lost, remove, true})
 	return nil
 }

@@ -26,7 +26,7 @@ func BeforeSlot(ctx context.Context, o database.DB, did func(string)) error {
 
 // readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
 func (s *setup) readPolling(ctx context.Context) (*poll.Record, error) {
-	return poll.Find(ctx, s.owner, s.Database.Name)
+	return poll.Entry{Name: s.Database.Name}.Find(ctx, s.owner)
 }
 
 // switchedSlot returns the name of the slot that `walferry switch-to-wal` makes.
@@ -41,7 +41,7 @@ func (d *dropping) findBorder(ctx context.Context) error {
 	}
 	r, err := d.readPolling(ctx)
 	if err == nil && r != nil && r.Switched != "" {
-		remove := func(ctx context.Context) error { return (&poll.Database{Name: d.Database.Name}).Remove(ctx, d.owner) }
+		remove := func(ctx context.Context) error { return (poll.Entry{Name: d.Database.Name}).Remove(ctx, d.owner) }
 		d.removals = append(d.removals, removal{"the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove, false})
 	}
 	return err

@@ -46,7 +46,7 @@ func (u Use) Unsent() string {
 		return ""
 	}
 	u.Progress.Where = ""
-	return (&poll.Table{Progress: u.Progress}).Pending(poll.Place{})
+	return (&poll.Table{Progress: u.Progress}).At(poll.Place{}).Pending()
 }
 
 // Rows describes a number of rows that meet Unsent.

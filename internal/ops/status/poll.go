@@ -23,7 +23,7 @@ type Polling struct {
 }
 
 func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polling, error) {
-	r, err := db.Read(ctx, conn)
+	r, err := db.Entry.Read(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polli
 	}
 	for i := range db.Tables {
 		t := &db.Tables[i]
-		waiting, err := t.Waiting(ctx, conn, r.Progress[t.Name()])
+		waiting, err := t.At(r.Places[t.Name()]).Waiting(ctx, conn)
 		if err != nil {
 			return nil, err
 		}
@@ -51,7 +51,7 @@ func readPolling(ctx context.Context, conn *pgx.Conn, db *poll.Database) (*Polli
 			return nil, err
 		}
 		p.Waiting, p.HeldBack = p.Waiting+waiting, p.HeldBack+held
-		for _, f := range t.Notices(r.Progress[t.Name()]) {
+		for _, f := range t.At(r.Places[t.Name()]).Notices() {
 			p.Warnings = append(p.Warnings, f.Found+": "+f.Why+" (hint: "+strings.Join(f.Cure, " ")+")")
 		}
 	}
@@ -91,7 +91,7 @@ func (r *Report) judgePolling(ctx context.Context, o database.DB) error {
 // observe waits for another instance to store progress, which takes up to usual.
 func observe(ctx context.Context, conn *pgx.Conn, db *poll.Database, first *Polling, usual time.Duration) *guard.Progress {
 	for end, tick := time.Now().Add(observed), time.Tick(100*time.Millisecond); time.Now().Before(end); <-tick {
-		now, err := db.Read(ctx, conn)
+		now, err := db.Entry.Read(ctx, conn)
 		if err != nil {
 			return &guard.Progress{Verdict: guard.Unknown, Reason: err.Error()}
 		}

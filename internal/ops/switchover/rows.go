@@ -32,7 +32,7 @@ func (s *switchover) openBook(ctx context.Context) (err error) {
 
 // pending returns the queries for the rows that are not delivered.
 func (s *switchover) pending() []table.Query {
-	return s.account.book.Classify(s.db.Queries(s.record.Progress))
+	return s.account.book.Classify(s.db.Queries(s.record.Places))
 }
 
 // screen counts the pending rows, and fails if a bridge would halt at one. So nothing is published whose delivery is not stored afterwards.

@@ -129,7 +129,7 @@ func (s *switchover) read(ctx context.Context) (err error) {
 	if s.values, err = s.db.Values(ctx); err != nil {
 		return err
 	}
-	s.record, err = s.db.Read(ctx, s.conn)
+	s.record, err = s.db.Entry.Read(ctx, s.conn)
 	return err
 }
 
@@ -274,7 +274,7 @@ func (s *switchover) abandon(ctx context.Context, cause error) error {
 	var r poll.Record
 	err := s.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
 		_ = s.lease.Release(ctx, conn) // else it expires
-		r, err = s.db.Read(ctx, conn)
+		r, err = s.db.Entry.Read(ctx, conn)
 		return err
 	})
 	if err == nil && r.Switched == "" {

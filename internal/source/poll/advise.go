@@ -51,11 +51,6 @@ func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where strin
 	return Count(digits(rows[0][0])), nil
 }
 
-// Waiting counts the rows that are not delivered at p.
-func (t *Table) Waiting(ctx context.Context, conn *pgx.Conn, p Place) (Count, error) {
-	return t.count(ctx, conn, "", t.Pending(p))
-}
-
 // Advise returns warnings about a table that can be polled. Call Inspect first.
 func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found finding.List) {
 	name := t.SQLName()
@@ -66,7 +61,7 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 		if t.Kind == "p" { // Postgres refuses it for a partitioned table
 			how = ""
 		}
-		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered", "each poll reads the whole table, or sorts all rows that wait", t.IndexSQL(how))
+		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered", "each poll reads the whole table, or sorts all rows that wait", t.DDL().IndexSQL(how))
 	}
 	if !t.Ordered() {
 		found.Add(finding.Warning, "order", "table "+name+" has no order_column, and its id is not a number",
@@ -76,11 +71,11 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 	if !t.Progress.Marks() && !t.StampsAll {
 		found.Add(finding.Note, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",
 			"a row that such a session inserts with an old value in "+t.Progress.Column+" is not published",
-			append(strings.Split(t.StampSQL(), "\n"), "then `walferry reconcile --repair` publishes such rows")...)
+			append(strings.Split(t.DDL().StampSQL(), "\n"), "then `walferry reconcile --repair` publishes such rows")...)
 	}
 	if d.Notify != "" && !t.Notifies {
 		found.Add(finding.Note, "notify", "table "+name+" has no trigger "+notifyTrigger,
-			"unless the services send the NOTIFY, its rows wait for poll.interval", strings.Split(t.NotifySQL(d.Notify), "\n")...)
+			"unless the services send the NOTIFY, its rows wait for poll.interval", strings.Split(t.DDL().NotifySQL(d.Notify), "\n")...)
 	}
 	return found
 }
@@ -136,7 +131,7 @@ func (d *Database) Diagnose(ctx context.Context, conn *pgx.Conn, t *Table) findi
 		found.OK("where", "progress.where holds back %s rows of table %s", n, name)
 	}
 	if p := t.Progress; p.By == config.ByStatus || t.deletes() && p.Column != "" {
-		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.unsent(Place{})+" or "+t.Delivered(Place{})+") is not true")
+		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.At(Place{}).unsent()+" or "+t.At(Place{}).Delivered()+") is not true")
 		if err != nil {
 			found.Add(finding.Note, "status", "it is unknown whether table "+name+" has rows with another status", err.Error())
 		} else if n > 0 {

@@ -7,12 +7,12 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -35,8 +35,9 @@ func (t *Table) way() *Way {
 	return &Way{p.By, p.Column, t.Columns[p.Column].Number, append([]string(nil), p.Pending...), p.NullIsPending, p.Sent, t.order(), p.Where}
 }
 
-// asAt returns a described table as the configuration of p had it, but without progress.where.
-func (t *Table) asAt(p Place) *Table {
+// formerly returns the rows of a described table as the configuration of the Place saw them, but without progress.where.
+func (r Rows) formerly() Rows {
+	t, p := r.table, r.place
 	was, w := *t, p.Way
 	was.Progress = config.Progress{By: w.By, Column: w.Column, Pending: w.Pending, NullIsPending: w.NullIsPending, Sent: w.Sent}
 	for name, c := range t.Columns {
@@ -47,7 +48,7 @@ func (t *Table) asAt(p Place) *Table {
 	if _, ok := t.Columns[w.Order]; ok {
 		was.Query.OrderColumn = w.Order
 	}
-	return &was
+	return was.At(p)
 }
 
 // bySnapshot reports whether the table was last polled with progress by snapshot.
@@ -59,18 +60,18 @@ func (p *Place) bySnapshot() bool {
 func (t *Table) is(p Place) bool { return p.OID == t.OID && p.SystemID == t.SystemID }
 
 // follow moves the Place of each renamed table to its present name. Call Describe first.
-func (d *Database) follow(progress Progress) {
+func (d *Database) follow(places Places) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
-		for name, p := range maps.Clone(progress) {
+		for name, p := range maps.Clone(places) {
 			if name == t.Name() || t.OID == 0 || !t.is(p) {
 				continue
 			}
-			if other, ok := progress[t.Name()]; ok { // it may be that of a later table
-				progress[fmt.Sprintf("%s/%d", t.Name(), other.OID)] = other
+			if other, ok := places[t.Name()]; ok { // it may be that of a later table
+				places[fmt.Sprintf("%s/%d", t.Name(), other.OID)] = other
 			}
-			progress[t.Name()] = p
-			delete(progress, name)
+			places[t.Name()] = p
+			delete(places, name)
 		}
 	}
 }
@@ -81,9 +82,9 @@ func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) er
 		return nil
 	}
 	rows, err := run(ctx, conn, fmt.Sprintf(`select name from walferry_poll.pollers, jsonb_each(progress) where name <> %s and switched is null
-		and value ? 'marked' and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`, literal(d.Name), literal(t.Name()), literal(t.SystemID), t.OID))
+		and value ? 'marked' and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`, literal(d.Entry.Name), literal(t.Name()), literal(t.SystemID), t.OID))
 	if err != nil || len(rows) == 0 {
-		return d.explain(conn, err)
+		return d.Entry.explain(conn, err)
 	}
 	return hint.Errorf("use that name. If it is not in use any more, run `walferry drop` with its configuration",
 		"the rows of table %s are marked by a walferry with the name %s: each would publish only some of them", t.SQLName(), rows[0][0])
@@ -106,20 +107,21 @@ func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 // hasRow reports whether a row meets a condition of an earlier configuration. known is false if that does not fit the table or the role any more.
 func (t *Table) hasRow(ctx context.Context, conn *pgx.Conn, condition string) (has, known bool, err error) {
 	rows, err := t.query(ctx, conn, localZone+"set local lock_timeout = '10s';", "select exists (select from "+t.from()+" where "+condition+")")
-	if code := sqlState(err); strings.HasPrefix(code, "42") || strings.HasPrefix(code, "22") {
+	if match.SQLState("42", "22")(err) {
 		return false, false, nil
 	}
 	return err == nil && isTrue(rows[0][0]), true, t.explain(conn, err)
 }
 
 // checkWay compares what the last and the present configuration say about the rows of a table.
-func (t *Table) checkWay(ctx context.Context, conn *pgx.Conn, p Place) (*GapError, error) {
+func (r Rows) checkWay(ctx context.Context, conn *pgx.Conn) (*GapError, error) {
+	t, p := r.table, r.place
 	if p.Way == nil || reflect.DeepEqual(p.Way, t.way()) {
 		return nil, nil
 	}
 	const accept = "put the former outbox.progress back, or make the rows fit the new one. If that is what you want, " + acceptGap
-	was, changed := t.asAt(p), "the progress of table "+t.SQLName()+" was kept in another way (by "+p.Way.By+")"
-	lost, known, err := t.hasRow(ctx, conn, was.Pending(p)+" and "+t.Delivered(p))
+	was, changed := r.formerly(), "the progress of table "+t.SQLName()+" was kept in another way (by "+p.Way.By+")"
+	lost, known, err := t.hasRow(ctx, conn, was.Pending()+" and "+r.Delivered())
 	switch {
 	case err != nil:
 		return nil, err
@@ -130,8 +132,8 @@ func (t *Table) checkWay(ctx context.Context, conn *pgx.Conn, p Place) (*GapErro
 			"%s: rows that are not delivered would count as sent", changed)
 	}
 	for _, c := range []struct{ condition, effect string }{
-		{was.Pending(p) + " and (" + t.unsent(p) + ") is not true", "rows that are not delivered would be left alone"},
-		{was.Delivered(p) + " and " + t.unsent(p), "rows that are sent would be published again"},
+		{was.Pending() + " and (" + r.unsent() + ") is not true", "rows that are not delivered would be left alone"},
+		{was.Delivered() + " and " + r.unsent(), "rows that are sent would be published again"},
 	} {
 		if has, _, err := t.hasRow(ctx, conn, c.condition); err != nil {
 			return nil, err
@@ -139,18 +141,19 @@ func (t *Table) checkWay(ctx context.Context, conn *pgx.Conn, p Place) (*GapErro
 			return &GapError{Reason: changed + ": " + c.effect, Hint: accept}, nil
 		}
 	}
-	return t.checkWhereChanged(ctx, conn, p)
+	return r.checkWhereChanged(ctx, conn)
 }
 
 // checkWhereChanged looks for rows that another progress.where may treat differently. If there was one before, that is any row that is not sent.
-func (t *Table) checkWhereChanged(ctx context.Context, conn *pgx.Conn, p Place) (*GapError, error) {
+func (r Rows) checkWhereChanged(ctx context.Context, conn *pgx.Conn) (*GapError, error) {
+	t, p := r.table, r.place
 	if p.Way.Where == t.Progress.Where {
 		return nil, nil
 	}
 	held, err := t.HeldBack(ctx, conn)
 	var due Count
 	if err == nil && p.Way.Where != "" {
-		due, err = t.Waiting(ctx, conn, p)
+		due, err = r.Waiting(ctx, conn)
 	}
 	if err != nil || held+due == 0 {
 		return nil, err
@@ -165,9 +168,9 @@ func (t *Table) checkWhereChanged(ctx context.Context, conn *pgx.Conn, p Place) 
 }
 
 // checkLeft looks for pending rows in the tables that the last configuration had, and this one has not.
-func (d *Database) checkLeft(ctx context.Context, conn *pgx.Conn, progress Progress) (*GapError, error) {
-	for _, name := range slices.Sorted(maps.Keys(progress)) {
-		p := progress[name]
+func (d *Database) checkLeft(ctx context.Context, conn *pgx.Conn, places Places) (*GapError, error) {
+	for _, name := range slices.Sorted(maps.Keys(places)) {
+		p := places[name]
 		if !p.Polled || p.Way == nil || slices.ContainsFunc(d.Tables, func(t Table) bool { return t.is(p) }) {
 			continue
 		}
@@ -184,7 +187,7 @@ func (d *Database) checkLeft(ctx context.Context, conn *pgx.Conn, progress Progr
 		if _, err := t.Describe(ctx, conn); err != nil {
 			return nil, err
 		}
-		if has, known, err := t.hasRow(ctx, conn, t.asAt(p).Pending(p)); err != nil {
+		if has, known, err := t.hasRow(ctx, conn, t.At(p).formerly().Pending()); err != nil {
 			return nil, err
 		} else if has || !known {
 			return &GapError{
@@ -221,8 +224,8 @@ func (d *Database) Doubt(ctx context.Context) error {
 		return err
 	}
 	defer closeConn(ctx, conn)
-	_, err = run(ctx, conn, writing+"update walferry_poll.pollers set "+newDoubt+" where name = "+literal(d.Name))
-	return d.explain(conn, err)
+	_, err = run(ctx, conn, writing+"update walferry_poll.pollers set "+newDoubt+" where name = "+literal(d.Entry.Name))
+	return d.Entry.explain(conn, err)
 }
 
 const newDoubt = "doubt = gen_random_uuid()"

@@ -14,8 +14,9 @@ const nextXID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 // xmin is the transaction that has written the present version of a row, with its epoch.
 func xmin() string { return table.FullXID("t.xmin", "(select "+nextXID+")") }
 
-// Class returns an SQL expression that says what p and the row with the alias t tell of its delivery. Call Describe first.
-func (t *Table) Class(p Place) string {
+// Class returns an SQL expression that says what the Place and the row with the alias t tell of its delivery. Call Describe first.
+func (r Rows) Class() string {
+	t, p := r.table, r.place
 	doubt, class := "false", table.ClassEarlier
 	switch {
 	case !t.Progress.Marks() && p.Skipped != 0:
@@ -31,7 +32,7 @@ func (t *Table) Class(p Place) string {
 		unsent = table.ClassHeld
 	}
 	return fmt.Sprintf("case when %s then '%c' when (%s) is not true then '%c' when %s then '%c' else '%c' end",
-		t.unsent(p), unsent, t.Delivered(p), table.ClassOther, doubt, class, table.ClassDelivered)
+		r.unsent(), unsent, r.Delivered(), table.ClassOther, doubt, class, table.ClassDelivered)
 }
 
 // FirstMark tells the marks of walferry from those of the relay before it, whose records cannot be matched with rows.
@@ -42,16 +43,16 @@ type FirstMark struct {
 
 func (t *Table) identity() string { return fmt.Sprintf("%s/%d", t.SystemID, t.OID) }
 
-// noteFirstMark adds the FirstMark of a table to l.Progress, unless it is there. Call it before rows are marked.
+// noteFirstMark adds the FirstMark of a table to l.Places, unless it is there. Call it before rows are marked.
 func (l *Lease) noteFirstMark(ctx context.Context, conn *pgx.Conn, t *Table) error {
-	p := l.Progress[t.Name()]
+	p := l.Places[t.Name()]
 	if p.FirstMark.Table == t.identity() {
 		return nil
 	}
 	rows, err := run(ctx, conn, "select "+nextXID)
 	if err == nil {
 		p.FirstMark = FirstMark{uint64(digits(rows[0][0])), t.identity()}
-		l.Progress[t.Name()] = p
+		l.Places[t.Name()] = p
 	}
 	return err
 }

@@ -6,7 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -43,8 +46,8 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 	var written event.LSN
 	for wait := flushWait; !r.withoutLSNs; wait = 0 {
 		rows, err := run(ctx, r.conn, "select "+r.held+", pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn()")
-		if code := sqlState(err); code != "" { // the keeper's commit flushes instead, and reports a cause that lasts
-			r.withoutLSNs = isRefusal(code)
+		if match.Of[*pgconn.PgError](err) { // the keeper's commit flushes instead, and reports a cause that lasts
+			r.withoutLSNs = isRefusal(err)
 			break
 		}
 		if err != nil {
@@ -69,8 +72,8 @@ func (r *reader) flushedByOthers(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// isRefusal reports whether an SQLSTATE says that the server forbids, lacks or does not support a function, as some providers do.
-func isRefusal(code string) bool {
+// isRefusal reports whether an error says that the server forbids, lacks or does not support a function, as some providers do.
+func isRefusal(err error) bool {
 	const undefinedFunction, featureNotSupported, notInPrerequisiteState = "42883", "0A000", "55000"
-	return slices.Contains([]string{insufficientPrivilege, undefinedFunction, featureNotSupported, notInPrerequisiteState}, code)
+	return match.SQLState(insufficientPrivilege, undefinedFunction, featureNotSupported, notInPrerequisiteState)(err)
 }

@@ -27,9 +27,9 @@ func (d *Database) TakeOver(ctx context.Context, conn *pgx.Conn, holder string, 
 			return l, err
 		}
 		rows, err := run(ctx, conn, writing+fmt.Sprintf(`update walferry_poll.pollers set holder = holder || %s
-			where name = %s and expires > clock_timestamp() and strpos(holder, %[1]s) = 0 returning holder`, literal(asked), literal(d.Name)))
+			where name = %s and expires > clock_timestamp() and strpos(holder, %[1]s) = 0 returning holder`, literal(asked), literal(d.Entry.Name)))
 		if err != nil {
-			return nil, d.explain(conn, err)
+			return nil, d.Entry.explain(conn, err)
 		}
 		if len(rows) > 0 {
 			asks(strings.TrimSuffix(string(rows[0][0]), asked))
@@ -45,7 +45,7 @@ func (k *keeper) heed(ctx context.Context) error {
 	if time.Since(k.heeded) < k.db.Lease/renewals {
 		return nil
 	}
-	r, err := k.db.Read(ctx, k.conn)
+	r, err := k.db.Entry.Read(ctx, k.conn)
 	if k.heeded = time.Now(); strings.HasSuffix(r.Holder, asked) {
 		k.handsOver = true
 		k.endReads()
@@ -62,14 +62,14 @@ func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) err
 			if t.Progress.Marks() {
 				continue
 			}
-			p := l.Progress[t.Name()]
+			p := l.Places[t.Name()]
 			sql := fmt.Sprintf("select greatest(max(%s), %d), %s from %s", column(t.order()), p.High, t.partsSQL(), t.from())
 			p.Next, p.NextParts = s.XIDs, nil
 			if err := seen.QueryRow(ctx, sql).Scan(&p.High, &p.NextParts); err != nil {
 				return t.explain(seen, err)
 			}
 			p.closeWindow()
-			l.Progress[t.Name()] = p
+			l.Places[t.Name()] = p
 		}
 		return nil
 	})
@@ -86,7 +86,7 @@ func (l *Lease) MarkPending(ctx context.Context, conn *pgx.Conn, s *table.Snapsh
 			if t := &l.db.Tables[i]; t.Progress.Marks() {
 				n, err := l.markSeen(ctx, conn, seen, t)
 				if unmarked += n; err != nil {
-					return errors.New(t.describeFailure(err))
+					return errors.New(marker{t}.describeFailure(err))
 				}
 			}
 		}
@@ -111,7 +111,7 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 		for _, row := range rows {
 			ids = append(ids, parseRowID(row))
 		}
-		if rows, err = run(ctx, conn, writing+l.saving(l.Progress, l.Writes)+t.markSQL(ids)); err == nil {
+		if rows, err = run(ctx, conn, writing+l.saving(l.Places, l.Writes)+marker{t}.markSQL(ids)); err == nil {
 			var m marked
 			m, err = parseMarked(rows)
 			unmarked += len(m.Locked)

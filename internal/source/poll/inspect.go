@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -93,18 +94,18 @@ func (t *Table) Inspect(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	// EXPLAIN checks rights and values, and runs no trigger.
-	sql := "explain select t.xmin from " + t.from() + " where " + t.unsent(Place{}) + " order by " + column(t.order())
+	sql := "explain select t.xmin from " + t.from() + " where " + t.At(Place{}).unsent() + " order by " + column(t.order())
 	if t.deletes() {
 		sql += " for update; explain delete from " + t.from()
 	} else if t.Progress.Marks() {
-		sql += " for no key update; explain update " + t.from() + " set " + t.set()
+		sql += " for no key update; explain update " + t.from() + " set " + marker{t}.set()
 	}
 	if !t.Progress.Marks() {
 		sql += "; select exists (select from " + t.from() + " where " + column(t.Progress.Column) + " >= pg_snapshot_xmax(pg_current_snapshot()))"
 	}
 	rows, err := t.query(ctx, conn, "set local lock_timeout = '10s';", sql)
 	t.future = err == nil && isTrue(rows[0][0])
-	if state := sqlState(err); state == "22P02" || state == "22001" || state == "22003" {
+	if match.SQLState("22P02", "22001", "22003")(err) {
 		return hint.Errorf("correct progress.pending and progress.sent", "column %s of table %s has type %s: %v",
 			t.Progress.Column, t.SQLName(), t.Columns[t.Progress.Column].Type, err)
 	}
@@ -127,7 +128,7 @@ func (t *Table) refresh(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	if !t.Progress.Marks() && !t.Stamped {
-		return hint.Errorf("`walferry init` creates it, or: "+strings.ReplaceAll(t.StampSQL(), "\n", " "),
+		return hint.Errorf("`walferry init` creates it, or: "+strings.ReplaceAll(t.DDL().StampSQL(), "\n", " "),
 			"table %s has no enabled trigger %s: a row that is inserted with an old value in %s would never be published", t.SQLName(), stampTrigger, t.Progress.Column)
 	}
 	return nil
@@ -218,7 +219,7 @@ func (t *Table) explain(conn *pgx.Conn, err error) error {
 			Hint: "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS, or use a DSN whose role may see every row",
 		}
 	case e.Code == insufficientPrivilege:
-		return &hint.Error{Err: table.ErrForbidden, Reason: "walferry's role may not poll table " + t.SQLName() + ": " + e.Message, Hint: t.GrantSQL(role)}
+		return &hint.Error{Err: table.ErrForbidden, Reason: "walferry's role may not poll table " + t.SQLName() + ": " + e.Message, Hint: t.DDL().GrantSQL(role)}
 	case e.Code == "42P01", e.Code == "42703":
 		return fmt.Errorf("%w: %s", ErrChanged, e.Message)
 	case t.Progress.Where != "" && (strings.HasPrefix(e.Code, "21") || strings.HasPrefix(e.Code, "22") || strings.HasPrefix(e.Code, "P0")):

@@ -55,7 +55,7 @@ func (k *keeper) run(ctx, finishing context.Context) error {
 func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	rows, final := k.queue.take(k.db.Tables, k.lease.Progress)
+	rows, final := k.queue.take(k.db.Tables, k.lease.Places)
 	k.dirty, k.final = k.dirty || rows > 0, k.final || final
 	wait, left := watchEvery, false
 	for i := range k.db.Tables {
@@ -72,7 +72,7 @@ func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err er
 	flush := k.wantsFlush.Swap(false)
 	if time.Since(k.written) >= k.period() || now && k.dirty || k.noticed || flush {
 		if _, err := k.write(ctx, ""); err != nil {
-			return 0, k.db.explain(k.conn, err)
+			return 0, k.db.Entry.explain(k.conn, err)
 		}
 	}
 	if flush {
@@ -99,7 +99,7 @@ func (k *keeper) write(ctx context.Context, sql string) ([][][]byte, error) {
 		writes++
 	}
 	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
-	rows, err := run(ctx, k.conn, writing+k.lease.saving(k.lease.Progress, writes)+sql)
+	rows, err := run(ctx, k.conn, writing+k.lease.saving(k.lease.Places, writes)+sql)
 	if k.saving.end(); err != nil {
 		return nil, err
 	}

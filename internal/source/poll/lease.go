@@ -52,12 +52,12 @@ func (d *Database) take(ctx context.Context, conn *pgx.Conn, holder, condition s
 			where name = %s and version = %d and %s returning *),
 		noted as (insert into walferry_poll.running select name, epoch, pg_postmaster_start_time() from taken
 			on conflict (name) do update set epoch = excluded.epoch, server_started = excluded.server_started)
-		select to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Name), version, condition))
+		select to_jsonb(taken) from taken`, literal(holder), d.expires(), literal(d.Entry.Name), version, condition))
 	if err != nil {
-		return nil, d.explain(conn, err)
+		return nil, d.Entry.explain(conn, err)
 	}
 	if len(rows) == 0 {
-		r, err := d.Read(ctx, conn)
+		r, err := d.Entry.Read(ctx, conn)
 		return nil, cmp.Or(err, r.Ended(), ErrHeld)
 	}
 	l := &Lease{db: d}
@@ -71,21 +71,6 @@ func (d *Database) expires() string {
 
 // awaitEvery is how often AwaitFree looks at the lease.
 const awaitEvery = 250 * time.Millisecond
-
-// AwaitFree returns when Acquire is worth another attempt. It tells held of the holder each time that it finds one.
-func (d *Database) AwaitFree(ctx context.Context, conn *pgx.Conn, held func(holder string)) error {
-	for {
-		asking, cancel := context.WithTimeout(ctx, writeTimeout)
-		r, err := d.Read(asking, conn)
-		if cancel(); err != nil || !r.Held || r.Switched != "" {
-			return err
-		}
-		held(r.Holder)
-		if err := sleep(ctx, awaitEvery, nil); err != nil {
-			return err
-		}
-	}
-}
 
 // sleep waits for d, or for a signal.
 func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
@@ -103,7 +88,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 // held is an SQL condition: the lease is ours, and the server has run since we took it.
 func (l *Lease) held() string {
 	return fmt.Sprintf("exists (select from walferry_poll.running r where r.name = %s and r.epoch = %d and r.server_started = pg_postmaster_start_time())",
-		literal(l.db.Name), l.Epoch)
+		literal(l.db.Entry.Name), l.Epoch)
 }
 
 // update returns a statement that changes the record, and aborts its transaction unless the lease is ours. Until that ends, nobody can take the lease.
@@ -111,18 +96,18 @@ func (l *Lease) update(set string) string {
 	return "do " + literal(fmt.Sprintf(`begin
 		update walferry_poll.pollers set %s where name = %s and epoch = %d and %s;
 		if not found then raise 'the lease of walferry has ended' using errcode = '%s'; end if;
-	end`, set, literal(l.db.Name), l.Epoch, l.held(), lostState)) + ";"
+	end`, set, literal(l.db.Entry.Name), l.Epoch, l.held(), lostState)) + ";"
 }
 
 // saving returns the statement of Save.
-func (l *Lease) saving(p Progress, writes int64) string {
+func (l *Lease) saving(p Places, writes int64) string {
 	text, _ := json.Marshal(p) // marshaling strings and numbers cannot fail
 	return l.update(fmt.Sprintf("expires = %s, progress = %s, writes = %d", l.db.expires(), literal(string(text)), writes))
 }
 
 func (l *Lease) write(ctx context.Context, conn *pgx.Conn, sql string) error {
 	_, err := run(ctx, conn, writing+sql)
-	return l.db.explain(conn, err)
+	return l.db.Entry.explain(conn, err)
 }
 
 // Renew extends the lease. Like each write, it fails with ErrLost if the lease has ended.
@@ -147,9 +132,9 @@ func (l *Lease) Keep(ctx context.Context) error {
 	return err
 }
 
-// Save stores l.Progress, and extends the lease.
+// Save stores l.Places, and extends the lease.
 func (l *Lease) Save(ctx context.Context, conn *pgx.Conn) error {
-	return l.write(ctx, conn, l.saving(l.Progress, l.Writes))
+	return l.write(ctx, conn, l.saving(l.Places, l.Writes))
 }
 
 // Release lets another process take the lease at once.

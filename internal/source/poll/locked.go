@@ -15,7 +15,7 @@ var ErrLocked = errors.New("a polled table is locked")
 
 // explainRead is explain, but names who holds a lock that the read has waited for in vain.
 func (t *Table) explainRead(ctx context.Context, conn *pgx.Conn, err error) error {
-	if sqlState(err) != replication.LockNotAvailable {
+	if !isLocked(err) {
 		return t.explain(conn, err)
 	}
 	return &hint.Error{Err: ErrLocked, Reason: replication.LockedError(ctx, conn, t.SQLName()).Error(), Hint: "wait for the end of its transaction, or end it"}

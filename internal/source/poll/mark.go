@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
 )
@@ -27,6 +27,9 @@ const (
 // MarkFailures counts, by table, the marks that have failed since one succeeded. It outlives a Poller, because a mark may end the connection.
 type MarkFailures map[string]int
 
+// marker marks or deletes the delivered rows of a table, and says why that has failed.
+type marker struct{ table *Table }
+
 // marked is the result of markSQL.
 type marked struct {
 	Locked  []int   // the indexes of the rows that another transaction has locked
@@ -40,16 +43,23 @@ func parseMarked(rows [][][]byte) (m marked, err error) {
 	return m, err
 }
 
-func (t *Table) id() string { return t.Query.Table.Columns[decode.RoleID].Name }
-
-// idHash is an SQL expression for the row with the alias t.
-func (t *Table) idHash() string { return "hashtextextended(format('%s', " + column(t.id()) + "), 0)" }
+// set returns the assignments that mark a row.
+func (m marker) set() string {
+	p := &m.table.Progress
+	set := replication.QuoteIdentifier(p.Column) + " = " +
+		map[string]string{config.ByStatus: literal(p.Sent), config.ByBoolean: "true", config.ByTimestamp: "now()"}[p.By]
+	if p.SentAt != "" {
+		set += ", " + replication.QuoteIdentifier(p.SentAt) + " = now()"
+	}
+	return set
+}
 
 // markSQL marks the versions of rows that were read. If a trigger or a rule leaves one of them pending, also as a new version or as a new row with
 // the same id, the transaction fails with noEffectState. So no query ever finds such a version, which would be published again.
-func (t *Table) markSQL(rows []rowID) string {
+func (m marker) markSQL(rows []rowID) string {
+	t := m.table
 	const same = "t.ctid = g.place and t.xmin = g.writer and pg_relation_filenode(t.tableoid) = g.file"
-	lock, change, pending := "no key update", "update "+t.from()+" set "+t.set()+" from", t.unmarked("t.")
+	lock, change, pending := "no key update", "update "+t.from()+" set "+m.set()+" from", t.unmarked("t.")
 	if t.deletes() {
 		lock, change, pending = "update", "delete from "+t.from()+" using", "false"
 	}
@@ -86,11 +96,6 @@ func (t *Table) markSQL(rows []rowID) string {
 		do ` + literal(body) + "; select current_setting('walferry.marked')"
 }
 
-// tree is an item for FROM. Its column relid has the table and its partitions.
-func (t *Table) tree() string {
-	return fmt.Sprintf("(select %d::oid as relid union select relid from pg_partition_tree(%[1]d::oid)) tree", t.OID)
-}
-
 // mark marks or deletes the acknowledged rows of a table. Those that it cannot mark stay in the queue, so the reader leaves them out.
 func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 	t, rows := &k.db.Tables[table], k.queue.toMark(table)
@@ -100,7 +105,7 @@ func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
 		return err
 	}
-	result, err := k.write(ctx, t.markSQL(rows))
+	result, err := k.write(ctx, marker{t}.markSQL(rows))
 	if err != nil {
 		return k.markFailed(ctx, table, err)
 	}
@@ -146,7 +151,7 @@ func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 		}
 	}
 	k.markAt[table] = time.Now().Add(markAgain << k.Failures[t.Name()])
-	k.unmarkable[table].begin(t.describeFailure(cause))
+	k.unmarkable[table].begin(marker{t}.describeFailure(cause))
 	return nil
 }
 
@@ -154,8 +159,8 @@ func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 func isRaised(e *pgconn.PgError) bool { return e.Routine == "exec_stmt_raise" }
 
 // describeFailure says why a mark has failed. It quotes only those messages of the server that have names and no values.
-func (t *Table) describeFailure(cause error) string {
-	text := "delivered rows of table " + t.SQLName()
+func (m marker) describeFailure(cause error) string {
+	text := "delivered rows of table " + m.table.SQLName()
 	e, ok := errors.AsType[*pgconn.PgError](cause)
 	switch {
 	case !ok:
@@ -176,14 +181,14 @@ func (t *Table) describeFailure(cause error) string {
 func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
 	defer cancel()
-	reason := t.describeFailure(cause)
+	reason := marker{t}.describeFailure(cause)
 	if conn, err := k.db.Connect(ctx); err == nil {
 		defer closeConn(ctx, conn)
 		present := *t
 		if unfit, ok := errors.AsType[*hint.Error](present.Inspect(ctx, conn)); ok { // such as a missing right, for which it has a better hint
 			return unfit
 		}
-		if names := t.reactions(ctx, conn); names != "" {
+		if names := (marker{t}).reactions(ctx, conn); names != "" {
 			reason += "; a mark runs " + names
 		}
 	}
@@ -191,7 +196,8 @@ func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 }
 
 // reactions names the triggers and rules that a mark runs. It returns "" if there are none, or if they cannot be read.
-func (t *Table) reactions(ctx context.Context, conn *pgx.Conn) string {
+func (m marker) reactions(ctx context.Context, conn *pgx.Conn) string {
+	t := m.table
 	const onInsert, onDelete, onUpdate = 4, 8, 16 // bits of tgtype
 	events, ruleEvent := onUpdate, "2"
 	if t.deletes() {

@@ -5,9 +5,9 @@ import (
 	"github.com/walferry/walferry/internal/state"
 )
 
-// New returns the source of a database that has source: poll. It connects to nothing.
+// New returns the Database for db, which has source: poll. It connects to nothing.
 func New(db database.DB) *Database {
-	d := &Database{Poll: db.Database.Poll, Name: db.Database.Name, ConnConfig: db.ConnConfig, Store: db.Store, Key: db.CheckpointKey()}
+	d := &Database{Poll: db.Database.Poll, Entry: Entry{db.Database.Name}, ConnConfig: db.ConnConfig, Store: db.Store, Key: db.CheckpointKey()}
 	d.SaveEvery = db.Checkpoint.Interval
 	if db.Letters != nil && db.Letters.Place() != state.NoTopic {
 		d.Letters = db.Letters.Place()

@@ -50,8 +50,9 @@ var (
 	}
 )
 
-// Notices returns warnings about what the last poller has noticed in a table.
-func (t *Table) Notices(p Place) (found finding.List) {
+// Notices returns warnings about what the last poller has noticed in the table.
+func (r Rows) Notices() (found finding.List) {
+	t, p := r.table, r.place
 	for _, kind := range []*noticeKind{&ignoredRows, &changedRows} {
 		if n := kind.of(&p); n.Rows > 0 && time.Since(n.Last) < noticeFor {
 			text := fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ", the last at " + n.Last.Format(time.RFC3339)
@@ -67,10 +68,10 @@ func (k *keeper) notice(table int, kind *noticeKind, rows int64) {
 		return
 	}
 	t := &k.db.Tables[table]
-	p := k.lease.Progress[t.Name()]
+	p := k.lease.Places[t.Name()]
 	n := kind.of(&p)
 	n.Rows, n.Last = n.Rows+rows, time.Now().UTC()
-	k.lease.Progress[t.Name()], k.noticed = p, true
+	k.lease.Places[t.Name()], k.noticed = p, true
 	kind.counter(k.Poller).Add(float64(rows))
 	if k.mayLog(t.Name(), kind.name) {
 		k.Log.Warn().Str("table", t.Name()).Str("hint", kind.cure).Msg(fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ": " + kind.why)

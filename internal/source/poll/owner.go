@@ -1,6 +1,7 @@
 package poll
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/jackc/pgx/v5"
@@ -10,12 +11,12 @@ import (
 )
 
 // Owns implements source.Source. The evidence is the witness.
-func (d *Database) Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (bool, error) {
-	w := d.witness(values)
+func (s Source) Owns(ctx context.Context, conn *pgx.Conn, values state.Values) (bool, error) {
+	w := s.db.witness(values)
 	if w.Record == "" {
 		return false, nil
 	}
-	switch r, err := Find(ctx, conn, d.Name); {
+	switch r, err := s.db.Entry.Find(ctx, conn); {
 	case err != nil:
 		return false, err
 	case r == nil || r.ID != w.Record:
@@ -24,4 +25,9 @@ func (d *Database) Owns(ctx context.Context, conn *pgx.Conn, values state.Values
 		return false, &source.ForeignError{Reason: "they are ahead of this database, which was restored or is a copy"}
 	}
 	return true, nil
+}
+
+// Writer implements source.Source. It is the ID of the Record that the values are about.
+func (s Source) Writer(values state.Values) string {
+	return cmp.Or(s.db.witness(values).Record, "unknown")
 }

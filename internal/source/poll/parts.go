@@ -84,26 +84,6 @@ func (p *Place) simplified(parts Parts) Place {
 	return simple
 }
 
-// undone selects the rows that the closed windows of p have not delivered.
-func (t *Table) undone(p Place) string {
-	if p.Parts == nil || !t.partitioned() {
-		return t.unseen(p.Done)
-	}
-	cases := ""
-	for _, oid := range slices.Sorted(maps.Keys(p.Detached)) {
-		cases += fmt.Sprintf("when t.tableoid = %d::oid then %s ", oid, t.unseen(p.Detached[oid]))
-	}
-	return fmt.Sprintf("case %swhen t.tableoid = any(%s) then %s else true end", cases, p.Parts.array(), t.unseen(p.Done))
-}
-
-// inWindowParts selects the rows of the partitions that the open window of p reads.
-func (t *Table) inWindowParts(p Place) string {
-	if p.NextParts == nil || !t.partitioned() {
-		return "true"
-	}
-	return "t.tableoid = any(" + p.NextParts.array() + ")"
-}
-
 // closeWindow notes that all rows of the open window are delivered.
 func (p *Place) closeWindow() {
 	parts, detached := maps.Clone(p.NextParts), map[uint32]string{}
@@ -130,10 +110,11 @@ func (p *Place) triggerChanged(now Parts) bool {
 	return false
 }
 
-// whyDoubted says why rows that p covers may not be delivered, or returns "".
-func (t *Table) whyDoubted(p Place) string {
+// whyDoubted says why rows that the Place covers may not be delivered, or returns "".
+func (r Rows) whyDoubted() string {
+	t, p := r.table, r.place
 	switch {
-	case t.Progress.Marks() || t.moved(p):
+	case t.Progress.Marks() || r.moved():
 	case p.triggerChanged(t.Parts):
 		return "trigger " + stampTrigger + " of table " + t.SQLName() + " was disabled or created again: " +
 			"rows that were inserted with an old transaction ID meanwhile are not published"
@@ -149,8 +130,8 @@ func (d *Database) doubtParts(r *Record) (reasons []string) {
 	hash := fnv.New64a()
 	for i := range d.Tables {
 		t := &d.Tables[i]
-		p := r.Progress[t.Name()]
-		if why := t.whyDoubted(p); why != "" {
+		p := r.Places[t.Name()]
+		if why := t.At(p).whyDoubted(); why != "" {
 			reasons = append(reasons, why)
 			_, _ = fmt.Fprint(hash, t.Parts, p.Done) // a hash has no errors
 		}
@@ -216,6 +197,6 @@ func (r *reader) hasOlderRows(ctx context.Context, c *cursor, oid uint32) (bool,
 		return false, err
 	}
 	rows, err = c.query(ctx, r.conn, "", fmt.Sprintf("select %d::oid <> all(%s) or exists (select from %s where %s and t.tableoid = %[1]d::oid and not %[5]s)",
-		oid, table.Tree(fmt.Sprint(c.OID)), c.from(), cmp.Or(string(rows[0][0]), "true"), c.unseen(c.place.Done)))
+		oid, table.Tree(fmt.Sprint(c.OID)), c.from(), cmp.Or(string(rows[0][0]), "true"), c.xid().unseen(c.place.Done)))
 	return err == nil && isTrue(rows[0][0]), err
 }

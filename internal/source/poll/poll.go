@@ -22,26 +22,23 @@ package poll
 import (
 	"bufio"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
-// Database is a polled database. It implements source.Source.
+// Database is a polled database with its tables.
 type Database struct {
 	config.Poll
-	Name       string
+	Entry      Entry
 	Tables     []Table
 	ConnConfig func() (*pgx.ConnConfig, error)
 	Store      state.Store   // keeps the witness; may be nil
@@ -111,33 +108,6 @@ var literal = replication.QuoteLiteral
 
 func isTrue(value []byte) bool { return string(value) == "t" }
 
-func sqlState(err error) string {
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return e.Code
-	}
-	return ""
-}
-
 const insufficientPrivilege = "42501"
 
-// ErrNotSetUp is the cause of an error if `walferry init` has not prepared the database for polling.
-var ErrNotSetUp = errors.New("polling is not set up")
-
-func (d *Database) notSetUp() error {
-	return &hint.Error{Err: ErrNotSetUp, Reason: "schema walferry_poll has no progress for the name " + d.Name, Hint: "`walferry init` creates it"}
-}
-
-// explain turns an error of a statement about the schema walferry_poll into one for the user.
-func (d *Database) explain(conn *pgx.Conn, err error) error {
-	switch sqlState(err) {
-	case "42P01", "3F000":
-		return d.notSetUp()
-	case insufficientPrivilege:
-		return &hint.Error{Err: err, Reason: "the progress of polling cannot be used: " + err.Error(), Hint: GrantSQL(conn.Config().User)}
-	case "25006", "0A000": // read-only; a standby has no unlogged tables
-		return fmt.Errorf("%w: %s", replication.ErrInRecovery, err.Error())
-	case lostState:
-		return ErrLost
-	}
-	return err
-}
+var isLocked = match.SQLState(replication.LockNotAvailable)

@@ -106,7 +106,7 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	var readers, keepers, witnesses sync.WaitGroup
 	var readErr, keepErr error
 	k := &keeper{Poller: p, conn: conn, endReads: endReads, markAt: make([]time.Time, len(p.db.Tables))}
-	r := &reader{Poller: p, cursors: newCursors(p.db, p.lease.Progress)}
+	r := &reader{Poller: p, cursors: newCursors(p.db, p.lease.Places)}
 	readers.Go(func() {
 		defer close(p.batches)
 		if r.conn, readErr = p.db.connect(reads, &r.rows); readErr == nil {

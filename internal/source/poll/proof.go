@@ -12,17 +12,17 @@ import (
 )
 
 // Proof implements source.Source.
-func (d *Database) Proof(ctx context.Context) (source.Proof, error) {
-	conn, err := d.Connect(ctx)
+func (s Source) Proof(ctx context.Context) (source.Proof, error) {
+	conn, err := s.db.Connect(ctx)
 	if err != nil {
 		return source.Proof{}, err
 	}
 	defer closeConn(ctx, conn)
-	r, values, err := d.Look(ctx, conn)
+	r, values, err := s.db.Look(ctx, conn)
 	if err != nil {
 		return source.Proof{Rows: &source.RowProof{Problem: err}}, nil
 	}
-	return d.ProofOf(&r, values), nil
+	return s.db.ProofOf(&r, values), nil
 }
 
 // ProofOf is Proof for a database whose tables are described, and whose record has passed Check.
@@ -31,17 +31,17 @@ func (d *Database) ProofOf(r *Record, values state.Values) source.Proof {
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		rows.ID, rows.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID
-		rows.Tables[t.Name()] = source.TableProof{OID: t.OID, Class: t.Class(r.Progress[t.Name()]), Marks: t.Progress.Marks()}
+		rows.Tables[t.Name()] = source.TableProof{OID: t.OID, Class: t.At(r.Places[t.Name()]).Class(), Marks: t.Progress.Marks()}
 	}
 	return source.Proof{Values: values, Rows: rows}
 }
 
 // Passed implements source.Source.
-func (*Database) Passed(state.Values) (*checkpoint.Checkpoint, error) {
+func (Source) Passed(state.Values) (*checkpoint.Checkpoint, error) {
 	return &checkpoint.Checkpoint{}, nil
 }
 
 // ReadServer implements source.Source.
-func (*Database) ReadServer(ctx context.Context, conn *pgx.Conn) (replication.Server, error) {
+func (Source) ReadServer(ctx context.Context, conn *pgx.Conn) (replication.Server, error) {
 	return ReadServer(ctx, conn)
 }

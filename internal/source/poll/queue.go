@@ -79,7 +79,7 @@ func (q *queue) inFlight(table int) []rowID {
 
 // take removes the rows up to the first that is not acknowledged. It moves them to q.unmarked, or advances their table's progress. final says that
 // the final batch was among them.
-func (q *queue) take(tables []Table, progress Progress) (rows int, final bool) {
+func (q *queue) take(tables []Table, places Places) (rows int, final bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer signal(q.room)
@@ -96,7 +96,7 @@ func (q *queue) take(tables []Table, progress Progress) (rows int, final bool) {
 		case t.Progress.Marks():
 			q.unmarked[b.table] = append(q.unmarked[b.table], b.rows[from:b.passed]...)
 		default:
-			progress[t.Name()] = b.advance(progress[t.Name()])
+			places[t.Name()] = b.advance(places[t.Name()])
 		}
 		if b.passed < len(b.rows) {
 			break

@@ -3,6 +3,7 @@ package poll
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -104,7 +106,7 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	if table.Rewritten(err) { // it stays due
 		return nil
 	}
-	if sqlState(err) == replication.LockNotAvailable {
+	if isLocked(err) {
 		r.locked[c.index].begin(c.explainRead(ctx, r.conn, err).Error())
 		c.due = time.Now().Add(r.db.Interval)
 		return nil
@@ -156,7 +158,7 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 // readUnmarked reads the first pending rows that are not in flight.
 func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
 	const head = "t.xmin, t.ctid, pg_relation_filenode(t.tableoid)"
-	rest := " from " + c.from() + " where " + c.Pending(c.place)
+	rest := " from " + c.from() + " where " + c.At(c.place).Pending()
 	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
 		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in (select * from " + unnest(flying, "text") + ")" // xid has no order
 	}
@@ -164,17 +166,17 @@ func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bo
 	if c.walks {
 		plan = alongIndex
 	}
-	plan, rest = c.inLocalZone(plan, rest+c.orderBy(), c.limit)
+	plan, rest = c.inLocalZone(plan, rest+c.orderBy())
 	return r.fetch(ctx, c, b, plan, head, rest)
 }
 
 // orderBy sorts rows that are marked. A time is the same for the rows of one transaction, so ties are broken.
-func (t *Table) orderBy() string {
-	order, id := " order by "+column(t.order()), t.Query.Table.Columns[decode.RoleID].Name
+func (c *cursor) orderBy() string {
+	order, id := " order by "+column(c.order()), c.Query.Table.Columns[decode.RoleID].Name
 	switch {
-	case t.Columns[t.order()].Unique || t.order() == id:
+	case c.Columns[c.order()].Unique || c.order() == id:
 		return order
-	case t.countedID():
+	case c.countedID():
 		return order + ", " + column(id)
 	}
 	return order + ", t.cmin::text::bigint, t.ctid"
@@ -229,7 +231,7 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 	switch err := results.Close(); {
 	case err == nil:
 		more = sent == c.limit || sent > len(b.rows)
-	case guard == nil && sqlState(err) == "22012":
+	case guard == nil && match.SQLState("22012")(err):
 		return false, ErrLost
 	case guard == nil || !replication.CannotSend(err):
 		return false, err
@@ -283,14 +285,15 @@ func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, head
 	return sent, whole
 }
 
-// unsendable names the row that Postgres has failed to send. sql selects its place.
+// unsendable names the row that Postgres has failed to send. sql selects its place, and cause is an error of replication.CannotSend.
 func (r *reader) unsendable(ctx context.Context, c *cursor, plan, sql string, cause error) error {
 	rows, err := c.query(ctx, r.conn, plan, sql)
 	if err != nil || len(rows) == 0 {
 		return cmp.Or(err, ErrChanged)
 	}
+	refused, _ := errors.AsType[*pgconn.PgError](cause)
 	return hint.Errorf("correct the row or delete it, and start walferry again: no dead letter can be made of it",
-		"Postgres cannot send the row of table %s with tableoid %s and ctid '%s' (SQLSTATE %s)", c.SQLName(), rows[0][0], rows[0][1], sqlState(cause))
+		"Postgres cannot send the row of table %s with tableoid %s and ctid '%s' (SQLSTATE %s)", c.SQLName(), rows[0][0], rows[0][1], refused.Code)
 }
 
 // spare returns empty values, with the memory of earlier ones if there are any.
@@ -314,9 +317,9 @@ func (p *Poller) recycle(b *batch) {
 }
 
 // newCursors starts with small batches, because the size of the rows is not known.
-func newCursors(d *Database, progress Progress) (cursors []cursor) {
+func newCursors(d *Database, places Places) (cursors []cursor) {
 	for i, t := range d.Tables {
-		p := progress[t.Name()]
+		p := places[t.Name()]
 		cursors = append(cursors, cursor{Table: t, index: i, limit: min(16, d.Batch), place: p, resumed: p.Next != ""})
 	}
 	return cursors

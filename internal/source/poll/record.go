@@ -1,15 +1,11 @@
 package poll
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/table"
@@ -17,14 +13,14 @@ import (
 
 // Record is what a database stores about its polling: a row of walferry_poll.pollers.
 type Record struct {
-	Version  int      `json:"version"`
-	ID       string   `json:"id"`     // random; a record that is created again has another
-	Holder   string   `json:"holder"` // the last holder of the lease
-	Epoch    int64    `json:"epoch"`  // grows each time that the lease is taken
-	Held     bool     `json:"held"`   // its lease has not expired
-	Writes   int64    `json:"writes"` // grows with each write that covers events
-	Progress Progress `json:"progress"`
-	Switched string   `json:"switched"` // the note of Lease.Fence; "" unless polling has ended for good
+	Version  int    `json:"version"`
+	ID       string `json:"id"`     // random; a record that is created again has another
+	Holder   string `json:"holder"` // the last holder of the lease
+	Epoch    int64  `json:"epoch"`  // grows each time that the lease is taken
+	Held     bool   `json:"held"`   // its lease has not expired
+	Writes   int64  `json:"writes"` // grows with each write that covers events
+	Places   Places `json:"progress"`
+	Switched string `json:"switched"` // the note of Lease.Fence; "" unless polling has ended for good
 
 	Letters   string `json:"letters"`   // Database.Letters of the last configuration
 	Witnessed bool   `json:"witnessed"` // that had a Store, which has got a witness
@@ -32,8 +28,8 @@ type Record struct {
 	Doubt string `json:"doubt"`
 }
 
-// Progress has the Place of each table that was ever polled, by schema.table.
-type Progress map[string]Place
+// Places has the Place of each table that was ever polled, by schema.table.
+type Places map[string]Place
 
 // Place says how far polling has come in a table. With the zero Place, no row is delivered.
 type Place struct {
@@ -67,38 +63,12 @@ type Place struct {
 
 var snapshotForm = regexp.MustCompile(`^([1-9]\d*:[1-9]\d*:(\d+(,\d+)*)?)?$`)
 
-// Read returns the database's Record. It fails with ErrNotSetUp if there is none.
-func (d *Database) Read(ctx context.Context, conn *pgx.Conn) (Record, error) {
-	rows, err := conn.PgConn().Exec(ctx, `select to_jsonb(p) || jsonb_build_object('held', expires > clock_timestamp())
-		from walferry_poll.pollers p where name = `+literal(d.Name)).ReadAll()
-	switch {
-	case err != nil:
-		return Record{}, d.explain(conn, err)
-	case len(rows[0].Rows) == 0:
-		return Record{}, d.notSetUp()
-	}
-	return parseRecord(rows[0].Rows[0][0])
-}
-
-// Find returns the record of a name, or nil if the database is not polled under it.
-func Find(ctx context.Context, conn *pgx.Conn, name string) (*Record, error) {
-	rows, err := run(ctx, conn, "/* walferry:polled */ select 1 from pg_catalog.pg_tables where schemaname = 'walferry_poll' and tablename = 'pollers'")
-	if len(rows) == 0 {
-		return nil, err
-	}
-	r, err := (&Database{Name: name}).Read(ctx, conn)
-	if errors.Is(err, ErrNotSetUp) {
-		return nil, nil
-	}
-	return &r, err
-}
-
 func parseRecord(text []byte) (r Record, err error) {
 	err = json.Unmarshal(text, &r)
 	if r.Version > version {
 		return r, hint.Errorf("use the version of walferry that has written it", "the progress in walferry_poll.pollers has version %d, and this walferry knows %d", r.Version, version)
 	}
-	for name, p := range r.Progress {
+	for name, p := range r.Places {
 		for _, snapshot := range slices.AppendSeq([]string{p.Done, p.Next}, maps.Values(p.Detached)) {
 			if !snapshotForm.MatchString(snapshot) { // it becomes SQL
 				err = fmt.Errorf("table %s has no valid snapshot", name)
@@ -109,8 +79,8 @@ func parseRecord(text []byte) (r Record, err error) {
 		return r, hint.Errorf("find out who wrote it. `walferry drop` and `walferry init` start again, and publish all rows that are not marked",
 			"the progress in walferry_poll.pollers cannot be read: %v", err)
 	}
-	if r.Progress == nil {
-		r.Progress = Progress{}
+	if r.Places == nil {
+		r.Places = Places{}
 	}
 	return r, nil
 }
@@ -128,11 +98,11 @@ func (r *Record) Ended() error {
 
 // Queries returns a query for the rows of each table that are not delivered, in the order of polling. With table.Snapshot.ReadAll, they find all that
 // is pending in any snapshot, whatever progress.where says. Call Inspect and Check first. To keep the answer true, hold the lease.
-func (d *Database) Queries(p Progress) (queries []table.Query) {
+func (d *Database) Queries(p Places) (queries []table.Query) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		q := t.Query
-		q.Where, q.OrderColumn = t.unsent(p[t.Name()]), t.order()
+		q.Where, q.OrderColumn = t.At(p[t.Name()]).unsent(), t.order()
 		queries = append(queries, q)
 	}
 	return queries

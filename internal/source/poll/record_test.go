@@ -16,13 +16,13 @@ const (
 )
 
 func TestStoredRecordOpens(t *testing.T) {
-	want := Record{Version: 1, ID: "a", Holder: "h", Epoch: 3, Writes: 4, Progress: Progress{
+	want := Record{Version: 1, ID: "a", Holder: "h", Epoch: 3, Writes: 4, Places: Places{
 		"public.outbox": {SystemID: "7", OID: 16385, Done: "10:20:10,14", Next: "14:30:14", After: 5, High: 9}, "public.queue": {Marked: true},
 	}}
 	if got, err := parseRecord([]byte(storedRecord)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
-	if got, _ := json.Marshal(want.Progress); string(got) != storedProgress {
+	if got, _ := json.Marshal(want.Places); string(got) != storedProgress {
 		t.Errorf("got %s, want %s", got, storedProgress)
 	}
 	if _, err := parseRecord([]byte(strings.Replace(storedRecord, `"version": 1`, `"version": 2`, 1))); err == nil {
@@ -33,7 +33,7 @@ func TestStoredRecordOpens(t *testing.T) {
 func TestStoredConfigurationOpens(t *testing.T) {
 	const stored = `{"version":1,"letters":"topic d","witnessed":true,"doubt":"x","progress":{"t":{"way":
 		{"by":"status","column":"s","number":3,"pending":["new"],"null_is_pending":true,"sent":"done","order":"id"}}}}`
-	want := Record{Version: 1, Letters: "topic d", Witnessed: true, Doubt: "x", Progress: Progress{"t": {Way: &Way{"status", "s", 3, []string{"new"}, true, "done", "id", ""}}}}
+	want := Record{Version: 1, Letters: "topic d", Witnessed: true, Doubt: "x", Places: Places{"t": {Way: &Way{"status", "s", 3, []string{"new"}, true, "done", "id", ""}}}}
 	if got, err := parseRecord([]byte(stored)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
@@ -72,7 +72,7 @@ func FuzzParseRecord(f *testing.F) {
 	f.Add(`{"progress": {"t": {"done": "1:2:'"}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := parseRecord([]byte(text))
-		for _, p := range r.Progress {
+		for _, p := range r.Places {
 			if err == nil && strings.Trim(p.Done+p.Next, "0123456789:,") != "" {
 				t.Errorf("accepted %+v", p)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -59,14 +60,32 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 	return values, err
 }
 
-// Writer implements source.Source. It is the ID of the Record that the values are about.
-func (d *Database) Writer(values state.Values) string {
-	return cmp.Or(d.witness(values).Record, "unknown")
-}
-
 func (d *Database) testify(ctx context.Context, notes state.Notes, record string, writes int64) error {
 	value, _ := json.Marshal(witness{1, record, writes}) // marshaling strings and numbers cannot fail
 	return notes.Put(ctx, d.Key+WitnessKey, value)
+}
+
+// Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
+func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values state.Values, err error) {
+	if values, err = d.Values(ctx); err != nil {
+		return r, nil, err
+	}
+	if r, err = d.Entry.Read(ctx, conn); err != nil {
+		return r, values, err
+	}
+	if err := r.Ended(); err != nil {
+		return r, values, err
+	}
+	for i := range d.Tables {
+		if err := d.Tables[i].refresh(ctx, conn); err != nil {
+			return r, values, err
+		}
+		if err := d.Tables[i].checkWhere(ctx, conn); err != nil {
+			return r, values, err
+		}
+	}
+	err = d.Check(ctx, conn, &r, values)
+	return r, values, err
 }
 
 const ifCopy = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
@@ -82,16 +101,16 @@ func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values 
 }
 
 func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
-	d.follow(r.Progress)
+	d.follow(r.Places)
 	d.doubtParts(r)
-	left, err := d.checkLeft(ctx, conn, r.Progress)
+	left, err := d.checkLeft(ctx, conn, r.Places)
 	if err != nil {
 		return nil, err
 	}
 	gaps := []*GapError{d.restoreGap(r, values), left, d.LettersGap(r, values)}
 	for i := range d.Tables {
 		t := &d.Tables[i]
-		gap, err := t.checkWay(ctx, conn, r.Progress[t.Name()])
+		gap, err := t.At(r.Places[t.Name()]).checkWay(ctx, conn)
 		if err = cmp.Or(err, d.checkShared(ctx, conn, t)); err != nil {
 			return nil, err
 		}
@@ -112,7 +131,7 @@ func together(gaps []*GapError) *GapError {
 // restoreGap is not nil if the database was restored or moved.
 func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	for i := range d.Tables {
-		if t := &d.Tables[i]; t.moved(r.Progress[t.Name()]) {
+		if t := &d.Tables[i]; t.At(r.Places[t.Name()]).moved() {
 			return &GapError{
 				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
 				Hint: ifCopy + "polling needs no `walferry recover`: `walferry init --accept-gap` keeps what is delivered and publishes the rest. " +
@@ -132,7 +151,9 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 	return nil
 }
 
-func (t *Table) moved(p Place) bool {
+// moved reports whether the transaction IDs of the rows may not be those that the Place is about.
+func (r Rows) moved() bool {
+	t, p := r.table, r.place
 	return !t.Progress.Marks() && (t.future || p.bySnapshot() && !t.is(p))
 }
 
@@ -162,7 +183,7 @@ const acceptedWrites = 1 << 32
 
 // accept makes the progress that of this database. For a table that has moved, conn needs UPDATE on it.
 func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values, gap *GapError) error {
-	d, sql := l.db, l.saving(l.Progress, l.Writes) // restamp reads the progress again
+	d, sql := l.db, l.saving(l.Places, l.Writes) // restamp reads the progress again
 	if gap.doubts {
 		sql += l.update(newDoubt)
 	}
@@ -170,7 +191,7 @@ func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values,
 		return err
 	}
 	for i := range d.Tables {
-		if t := &d.Tables[i]; t.moved(l.Progress[t.Name()]) {
+		if t := &d.Tables[i]; t.At(l.Places[t.Name()]).moved() {
 			if err := l.restamp(ctx, conn, t); err != nil {
 				return err
 			}
@@ -200,63 +221,63 @@ func (l *Lease) testify(ctx context.Context) error {
 // A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
 // began again, the row's ID is that of its writer.
 func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
-	p, xid := l.Progress[t.Name()], column(t.Progress.Column)
+	p, xid := l.Places[t.Name()], column(t.Progress.Column)
 	if p.OID != t.OID { // its partitions have other OIDs too
 		p.Parts, p.NextParts, p.Detached = nil, nil, nil
 	}
-	pending := fmt.Sprintf("(%s or %s > %d or %t and %s::xid = t.xmin)", t.Pending(p), column(t.order()), p.High, p.OID != t.OID, xid)
+	pending := fmt.Sprintf("(%s or %s > %d or %t and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, p.OID != t.OID, xid)
 	const before = "current_setting('walferry.before')"
 	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
 		select set_config('walferry.before', pg_current_snapshot()::text, true);
 		update %s set %s = case when %s then pg_current_xact_id() else '1' end where %[4]s or not %s;`,
-		t.SQLName(), t.from(), replication.QuoteIdentifier(t.Progress.Column), pending, t.visible(before+"::pg_snapshot"))+
+		t.SQLName(), t.from(), replication.QuoteIdentifier(t.Progress.Column), pending, t.xid().visible(before+"::pg_snapshot"))+
 		l.update(fmt.Sprintf("progress = progress || jsonb_build_object(%s, jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
 			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
-	if sqlState(err) == insufficientPrivilege {
+	if match.SQLState(insufficientPrivilege)(err) {
 		return hint.Errorf("run `walferry init` with the same flags and --admin-dsn", "the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())
 	}
 	if err != nil {
 		return t.explain(conn, err)
 	}
-	r, err := l.db.Read(ctx, conn)
-	l.Progress = r.Progress
+	r, err := l.db.Entry.Read(ctx, conn)
+	l.Places = r.Places
 	return err
 }
 
 // Claim stores which tables are polled, and how, and where the dead letters are. Call Check first.
 func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
-	l.db.follow(l.Progress)
+	l.db.follow(l.Places)
 	doubt := ""
 	if l.doubts = l.db.doubtParts(&l.Record); len(l.doubts) > 0 {
 		doubt = l.update("doubt = " + literal(l.Doubt))
 	}
-	progress := maps.Clone(l.Progress)
-	for name, p := range progress {
+	places := maps.Clone(l.Places)
+	for name, p := range places {
 		p.Polled, p.Marked = false, false
-		progress[name] = p
+		places[name] = p
 	}
 	for i := range l.db.Tables {
 		t := &l.db.Tables[i]
-		p := progress[t.Name()]
+		p := places[t.Name()]
 		if t.Progress.Marks() {
 			p = Place{Marked: true, FirstMark: p.FirstMark}
 		} else {
 			p.claimParts(t.Parts)
 		}
 		p.Polled, p.Way, p.SystemID, p.OID = true, t.way(), t.SystemID, t.OID
-		progress[t.Name()] = p
+		places[t.Name()] = p
 	}
-	l.Progress = progress
-	return l.write(ctx, conn, l.saving(l.Progress, l.Writes)+l.update("letters = "+literal(l.db.Letters))+doubt)
+	l.Places = places
+	return l.write(ctx, conn, l.saving(l.Places, l.Writes)+l.update("letters = "+literal(l.db.Letters))+doubt)
 }
 
 // SkipOlder makes the present rows of tables without progress count as delivered, if progress is kept by snapshot. It tells kept of those with progress.
 // Call Begin after it.
 func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)) error {
-	l.db.follow(l.Progress)
+	l.db.follow(l.Places)
 	for i := range l.db.Tables {
 		t := &l.db.Tables[i]
-		p := l.Progress[t.Name()]
+		p := l.Places[t.Name()]
 		if p.bySnapshot() {
 			kept(t)
 		}
@@ -271,7 +292,7 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)
 		if rows[0][1] != nil {
 			p.Skipped = cmp.Or(p.High, 1) // 0 means that no row was skipped
 		}
-		l.Progress[t.Name()] = p
+		l.Places[t.Name()] = p
 	}
 	return nil
 }

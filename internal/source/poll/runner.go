@@ -100,7 +100,7 @@ func (r *Runner) takeLease(ctx context.Context, db *Database) (conn *pgx.Conn, l
 			return conn, lease, nil
 		}
 		if errors.Is(err, ErrHeld) {
-			err = db.AwaitFree(ctx, conn, func(holder string) { r.Monitor.StandBy(holder, "another instance has the lease, waiting for it") })
+			err = db.Entry.AwaitFree(ctx, conn, func(holder string) { r.Monitor.StandBy(holder, "another instance has the lease, waiting for it") })
 		}
 		if err != nil {
 			if conn != nil {
@@ -142,7 +142,7 @@ func (*Runner) Succeed(outlet.Runner) {}
 
 // CheckHandedOver fails with source.ErrStillPolled if the database with that name is polled, and `walferry switch-to-wal` has not ended that.
 func CheckHandedOver(ctx context.Context, conn *pgx.Conn, name string) error {
-	record, err := Find(ctx, conn, name)
+	record, err := Entry{name}.Find(ctx, conn)
 	if err == nil && record != nil && record.Switched == "" {
 		return source.ErrStillPolled
 	}

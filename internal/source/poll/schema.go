@@ -1,7 +1,6 @@
 package poll
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -43,40 +42,25 @@ func GrantSQL(role string) string {
 		replication.QuoteIdentifier(role))
 }
 
-// Register creates the database's Record, unless it exists.
-func (d *Database) Register(ctx context.Context, conn *pgx.Conn) (created bool, err error) {
-	rows, err := run(ctx, conn, writing+"insert into walferry_poll.pollers (name) values ("+literal(d.Name)+") on conflict do nothing returning name")
-	return len(rows) > 0, d.explain(conn, err)
-}
-
-// Remove deletes the database's Record, which stops its pollers. If that was the last, and the role owns the schema, it drops the schema.
-func (d *Database) Remove(ctx context.Context, conn *pgx.Conn) error {
-	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '5s';
-		delete from walferry_poll.pollers where name = %s; delete from walferry_poll.running where name = %[1]s;
-		do $$ begin
-			lock walferry_poll.pollers;
-			if not exists (select from walferry_poll.pollers) then
-				drop view walferry_poll.tables;
-				drop table walferry_poll.pollers, walferry_poll.running;
-				drop schema walferry_poll;
-			end if;
-		exception when insufficient_privilege or dependent_objects_still_exist or lock_not_available then
-		end $$`, literal(d.Name)))
-	return d.explain(conn, err)
-}
-
 // XIDColumnSQL is the type of the column that progress by snapshot needs. The function returns the top-level transaction, also after a savepoint.
 const XIDColumnSQL = "xid8 NOT NULL DEFAULT pg_current_xact_id()"
 
 // The names of the triggers, and of their functions.
 const stampTrigger, notifyTrigger = "walferry_xid", "walferry_notify"
 
+// DDL makes the statements that prepare a table for polling. `walferry init` runs them, and hints print them.
+type DDL struct{ table *Table }
+
+// DDL returns the statements for the table.
+func (t *Table) DDL() DDL { return DDL{t} }
+
 // StampSQL creates the trigger that corrects a transaction ID which an INSERT gives, for example in a copy of a row. With an old ID, the row would
 // count as delivered. The function does not run for other rows. pg_restore creates triggers after it has loaded the rows.
 //
 // The trigger also fires with session_replication_role = replica, except in a worker of logical replication, which has no query. So the rows keep
 // their IDs if a subscription moves the table to another cluster.
-func (t *Table) StampSQL() string {
+func (d DDL) StampSQL() string {
+	t := d.table
 	column := replication.QuoteIdentifier(t.Progress.Column)
 	function := pgx.Identifier{t.Query.Table.Schema, stampTrigger + "_" + t.Progress.Column}.Sanitize()
 	return fmt.Sprintf("CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql AS %s;\n"+
@@ -87,14 +71,16 @@ func (t *Table) StampSQL() string {
 }
 
 // NotifySQL creates a trigger that wakes the poller after each INSERT.
-func (t *Table) NotifySQL(channel string) string {
+func (d DDL) NotifySQL(channel string) string {
+	t := d.table
 	function := pgx.Identifier{t.Query.Table.Schema, notifyTrigger}.Sanitize()
 	return fmt.Sprintf("CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM pg_catalog.pg_notify(TG_ARGV[0], ''); RETURN NULL; END$$;\n"+
 		"CREATE OR REPLACE TRIGGER %s AFTER INSERT ON %s FOR EACH STATEMENT EXECUTE FUNCTION %[1]s(%[4]s);", function, notifyTrigger, t.SQLName(), literal(channel))
 }
 
 // IndexSQL creates the index that makes the cost of a poll independent of the number of delivered rows. how follows CREATE INDEX.
-func (t *Table) IndexSQL(how string) string {
+func (d DDL) IndexSQL(how string) string {
+	t := d.table
 	column, where := t.order(), ""
 	if !t.Progress.Marks() {
 		column = t.Progress.Column
@@ -105,25 +91,19 @@ func (t *Table) IndexSQL(how string) string {
 }
 
 // Rights returns the privileges that polling needs on the table. Locking a row needs UPDATE.
-func (t *Table) Rights() []string {
+func (d DDL) Rights() []string {
 	switch {
-	case t.deletes():
+	case d.table.deletes():
 		return []string{"SELECT", "UPDATE", "DELETE"}
-	case t.Progress.Marks():
+	case d.table.Progress.Marks():
 		return []string{"SELECT", "UPDATE"}
 	}
 	return []string{"SELECT"}
 }
 
 // GrantSQL gives a role the Rights.
-func (t *Table) GrantSQL(role string) string {
+func (d DDL) GrantSQL(role string) string {
+	t := d.table
 	return fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT %s ON %s TO %[2]s;",
-		replication.QuoteIdentifier(t.Query.Table.Schema), replication.QuoteIdentifier(role), strings.Join(t.Rights(), ", "), t.SQLName())
-}
-
-// CheckRights fails unless the role of conn may take the lease. It changes nothing.
-func (d *Database) CheckRights(ctx context.Context, conn *pgx.Conn) error {
-	_, err := run(ctx, conn, `explain update walferry_poll.pollers set epoch = epoch;
-		explain insert into walferry_poll.running select * from walferry_poll.running on conflict (name) do update set epoch = 0`)
-	return d.explain(conn, err)
+		replication.QuoteIdentifier(t.Query.Table.Schema), replication.QuoteIdentifier(role), strings.Join(d.Rights(), ", "), t.SQLName())
 }

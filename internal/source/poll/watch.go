@@ -102,7 +102,7 @@ func (p *Poller) Watch(ctx context.Context, conn *pgx.Conn) {
 func (p *Poller) look(ctx context.Context, conn *pgx.Conn, table int) int64 {
 	t := &p.db.Tables[table]
 	ignored, err := p.watches[table].look(ctx, conn, t)
-	if err != nil && ctx.Err() == nil && sqlState(err) != replication.LockNotAvailable && p.mayLog(t.Name(), "unwatched") {
+	if err != nil && ctx.Err() == nil && !isLocked(err) && p.mayLog(t.Name(), "unwatched") {
 		p.Log.Warn().Err(err).Str("table", t.Name()).Msg("the newest rows cannot be read: rows that polling ignores may go unnoticed")
 	}
 	return ignored

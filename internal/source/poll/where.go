@@ -30,16 +30,16 @@ func (t *Table) where() string {
 // heldBack selects the rows that would be pending without progress.where.
 func (t *Table) heldBack() string { return t.unmarked("t.") + " and " + t.where() + " is not true" }
 
-// inLocalZone takes the settings and the FROM clause of a query for up to limit pending rows. It returns those of a query that chooses the rows in
+// inLocalZone takes the settings and the FROM clause of a query for up to c.limit pending rows. It returns those of a query that chooses the rows in
 // localZone, and prints them as usual: count(*) makes Postgres choose all of them before the zone changes back, which is before it sends the first.
-func (t *Table) inLocalZone(plan, rest string, limit int) (_, _ string) {
-	if t.Progress.Where == "" {
+func (c *cursor) inLocalZone(plan, rest string) (_, _ string) {
+	if c.Progress.Where == "" {
 		return plan, rest
 	}
 	return plan + "select set_config('walferry.zone', current_setting('timezone'), true);" + localZone,
 		fmt.Sprintf(` from (with walferry_chosen as materialized (select t.xmin, t.cmin, t.ctid, t.tableoid, t.*%s limit %d) select * from walferry_chosen
 			where (select set_config('timezone', current_setting('walferry.zone'), true) from (select count(*) from walferry_chosen) n) is not null) as t%s`,
-			rest, limit, t.orderBy())
+			rest, c.limit, c.orderBy())
 }
 
 // checkWhere fails unless progress.where is one condition that Postgres can evaluate without a write. Postgres parses it with and without
@@ -53,7 +53,7 @@ func (t *Table) checkWhere(ctx context.Context, conn *pgx.Conn) error {
 		"select set_config('transaction_read_only', 'on', true), set_config('lock_timeout', '10s', true), set_config('jit', 'off', true)",
 		"select set_config('enable_seqscan', 'off', true)",
 		"explain select from " + t.from() + " where " + t.Progress.Where,
-		"select from " + t.from() + " where " + t.Pending(Place{}) + " limit 1",
+		"select from " + t.from() + " where " + t.At(Place{}).Pending() + " limit 1",
 	} {
 		batch.ExecParams(sql, nil, nil, nil, nil)
 	}

@@ -17,11 +17,11 @@ func (r *reader) readWindow(ctx context.Context, c *cursor, b *batch) (more bool
 	if c.rows > 0 {
 		// A small window is found by its transaction IDs, and sorted. A large one would be sorted again for each batch, so it is read along the
 		// order column.
-		plan, where := "", c.inWindow(*p, literal(p.Next)+"::pg_snapshot")+fmt.Sprintf(" and %s + 0::bigint >= %d order by %[1]s + 0::bigint", order, c.first)
+		plan, where := "", c.At(*p).inWindow(literal(p.Next)+"::pg_snapshot")+fmt.Sprintf(" and %s + 0::bigint >= %d order by %[1]s + 0::bigint", order, c.first)
 		if c.rows > int64(r.db.Batch) || !p.covers(p.NextParts) {
 			plan = alongIndex
 			where = fmt.Sprintf("%s and (%s and %s) is true and %s between %d and %d order by %[4]s",
-				c.visible(literal(p.Next)), c.undone(*p), c.inWindowParts(*p), order, c.first, c.last)
+				c.xid().visible(literal(p.Next)), c.At(*p).undone(), c.At(*p).inWindowParts(), order, c.first, c.last)
 		}
 		if more, err = r.fetch(ctx, c, b, plan, "t.xmin, "+order, " from "+c.from()+" where "+where); err != nil {
 			return false, err
@@ -41,14 +41,6 @@ func (r *reader) readWindow(ctx context.Context, c *cursor, b *batch) (more bool
 	return more, nil
 }
 
-// inWindow selects the rows of the window from p.Done to the snapshot next, which is an SQL expression.
-func (t *Table) inWindow(p Place, next string) string {
-	if p.covers(p.NextParts) {
-		return t.window(p.Done, next) + " and " + t.inWindowParts(p)
-	}
-	return t.visible(next) + " and " + t.undone(p) + " and " + t.inWindowParts(p)
-}
-
 // openWindow takes a snapshot, unless an earlier session has left one, and measures the rest of the window that ends there. If the table has other
 // parts than before, it only adopts those, and opens no window.
 func (r *reader) openWindow(ctx context.Context, c *cursor) (opened bool, err error) {
@@ -60,7 +52,7 @@ func (r *reader) openWindow(ctx context.Context, c *cursor) (opened bool, err er
 		p.NextParts = c.parts
 	}
 	rows, err := c.query(ctx, r.conn, "", fmt.Sprintf("select %s, %s::regclass::oid = %d, %s, %s, count(*), min(%s), max(%[6]s) from %s where %s%s",
-		r.held, literal(c.SQLName()), c.OID, c.partsSQL(), next, order, c.from(), c.inWindow(p, next), after))
+		r.held, literal(c.SQLName()), c.OID, c.partsSQL(), next, order, c.from(), c.At(p).inWindow(next), after))
 	switch {
 	case err != nil:
 		return false, err
