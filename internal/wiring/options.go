@@ -41,6 +41,7 @@ type Options struct {
 	others   bool                 // the configuration has more databases
 	topics   *kafkasink.Topics    // set by Audited
 	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
+	standIns *standIns            // set by WithStandIns
 }
 
 // New returns the options for one of the configuration's databases.

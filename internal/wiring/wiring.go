@@ -7,20 +7,38 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // Open returns the database that o describes. It connects to nothing.
 func Open(o Options) database.DB {
 	db := database.DB{Settings: o.settings(), Broker: brokerOf(o), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
 	db.Store, db.Letters = stateOf(o)
+	if s := o.standIns; s != nil {
+		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
+	}
 	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
 	return db
+}
+
+// standIns take the place of what the configuration chooses.
+type standIns struct {
+	broker  broker.Broker
+	store   state.Store
+	letters state.Letters
+}
+
+// WithStandIns returns options with which Open uses the given broker and state; for tests. store and letters may be nil.
+func WithStandIns(o Options, b broker.Broker, store state.Store, letters state.Letters) Options {
+	o.standIns = &standIns{b, store, letters}
+	return o
 }
 
 // sourceKind is one kind of source.

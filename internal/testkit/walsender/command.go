@@ -2,7 +2,9 @@ package walsender
 
 import (
 	"fmt"
+	"iter"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -155,8 +157,7 @@ func (c *Session) query(sql string) {
 	if len(list) == 0 {
 		c.Send(&pgproto3.EmptyQueryResponse{})
 	}
-	for _, stmt := range list {
-		result := c.execute(stmt)
+	for result := range c.results(list) {
 		if result.stream {
 			return
 		}
@@ -170,6 +171,26 @@ func (c *Session) query(sql string) {
 		}
 	}
 	c.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+}
+
+// results yields the answers of Config.OnQuery, or else executes one statement after another.
+func (c *Session) results(list []statement) iter.Seq[Result] {
+	if answer := c.server.config.OnQuery; answer != nil {
+		var texts []string
+		for _, stmt := range list {
+			texts = append(texts, strings.TrimSpace(stmt.comment+stmt.body))
+		}
+		if results := answer(c.Startup()["application_name"], texts); results != nil {
+			return slices.Values(results)
+		}
+	}
+	return func(yield func(Result) bool) {
+		for _, stmt := range list {
+			if !yield(c.execute(stmt)) {
+				return
+			}
+		}
+	}
 }
 
 func (c *Session) execute(stmt statement) Result {
