@@ -23,6 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/status"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -534,7 +535,7 @@ func TestReportsForPeople(t *testing.T) {
 	err := printReports(&b, []status.Report{
 		{
 			Database: "shop",
-			Slot: &status.Slot{
+			Slot: &source.SlotStatus{
 				Name: "walferry", Active: true, WALStatus: "reserved", RestartLSN: "0/1500000", ConfirmedFlushLSN: "0/1500100",
 				RestartLagBytes: 3 << 20, ConfirmedLagBytes: 2048, SafeWALSizeBytes: -1,
 			},

@@ -3,6 +3,7 @@ package database
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -13,6 +14,14 @@ import (
 // ReadPause returns the pause of the database, or nil.
 func (db DB) ReadPause(ctx context.Context) (*state.Pause, error) {
 	return state.ReadPause(ctx, db.Store, db.CheckpointKey())
+}
+
+// PeekPause is ReadPause for a report. It also returns nil if the store does not answer soon.
+func (db DB) PeekPause(ctx context.Context) *state.Pause {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	p, _ := db.ReadPause(ctx) // the report says elsewhere that the store cannot be read
+	return p
 }
 
 // AwaitBridge is source.Source.Await for a command. If the bridge is paused before, or by the time that fails, the error says so.

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -36,6 +37,11 @@ type Source interface {
 	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
 	// Hold says who holds the source, so that no other bridge can publish. It returns the zero Hold if nobody does.
 	Hold(ctx context.Context, conn *pgx.Conn) (Hold, error)
+	// Status judges whether events move, which may take seconds. running is the status of a bridge that answers, or nil. paused says that a pause
+	// is stored. After an error, the result has what was found until then.
+	Status(ctx context.Context, running *monitor.Status, paused bool) (Status, error)
+	// Removals returns what `walferry drop` removes of the source in Postgres, in order. It fails while a bridge holds the source.
+	Removals(ctx context.Context, d Drop) ([]Removal, error)
 }
 
 // Owner is the part of a Source that recognizes its stored values.

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/ops/status"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -45,7 +46,7 @@ func (p *postgres) checkRowProgress() {
 // checkProgress reports what a slot keeps, whether it moves, and the transaction that holds it back.
 func (p *postgres) checkProgress(ctx context.Context, slot *replication.Slot) {
 	running := p.running()
-	g, err := status.Judge(ctx, p.wiring, p.conn, slot, running)
+	g, err := wal.New(p.wiring, slot.Name).Assess(ctx, p.conn, slot, running)
 	if err != nil {
 		p.fail("catalog", "not everything could be checked", err)
 	}

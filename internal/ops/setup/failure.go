@@ -31,13 +31,14 @@ func (s *setup) rehearse(ctx context.Context) error {
 	})
 }
 
-// reachBroker has the broker create what it needs. If that is nothing and the store is elsewhere, it connects, because no other step does.
-func (s *setup) reachBroker(ctx context.Context) error {
+// reachBroker has the broker create what it needs. If that is nothing, the store is elsewhere and connects is true, it connects,
+// because no other step does.
+func (s *target) reachBroker(ctx context.Context, connects bool) error {
 	b := s.Broker
 	if prepared, ok := b.(broker.Prepared); ok {
 		return prepared.Prepare(ctx, s.UsedTopics(), s.did)
 	}
-	if _, remote := b.(broker.Readable); !remote || s.slot != nil || s.State.Store == "" {
+	if _, remote := b.(broker.Readable); !remote || !connects || s.State.Store == "" {
 		return nil
 	}
 	out, err := b.Open(ctx, s.Publishing())

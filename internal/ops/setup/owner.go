@@ -10,7 +10,7 @@ import (
 
 // AsOwner calls do with a connection as Run has it for tables: that of the administrator, or else of walferry's role.
 func AsOwner(ctx context.Context, o database.DB, do func(*pgx.Conn) error) error {
-	s := &setup{DB: o}
+	s := &target{DB: o}
 	defer s.close(ctx)
 	if err := s.connectOwner(ctx); err != nil {
 		return err

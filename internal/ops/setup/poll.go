@@ -9,29 +9,38 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/replication"
 )
 
 // pollSetup sets up a database with source: poll. Its connections may pass a pooler.
 type pollSetup struct {
-	*setup
+	target
 	db        *poll.Database
 	skipOlder bool
 }
 
 // Poll is Run for source: poll. It creates the tables of the outbox and of the progress. If skipOlder is true, the present rows of a table
 // whose progress is kept by snapshot count as delivered, unless it was polled before.
-func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) (err error) {
-	s := &pollSetup{&setup{DB: o, did: did}, poll.New(o), skipOlder}
-	defer func() { err = s.failure(ctx, err) }()
+func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
+	s := &pollSetup{target{DB: o, did: did}, poll.New(o), skipOlder}
 	defer s.close(ctx)
-	return ops.Steps(ctx, s.connect, s.ensureRole, s.reachBroker, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.begin, s.noteSuperuser)
+	err := ops.Steps(ctx, s.connect, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.begin, s.noteSuperuser)
+	return bridge.Explain(o.Database.Name, err)
+}
+
+// ensureAccess makes sure that walferry can use Postgres and the broker.
+func (s *pollSetup) ensureAccess(ctx context.Context) error {
+	if err := s.ensureRole(ctx, false); err != nil {
+		return err
+	}
+	return s.reachBroker(ctx, true)
 }
 
 func (s *pollSetup) ensureSchema(ctx context.Context) error {
@@ -156,7 +165,7 @@ func (s *pollSetup) begin(ctx context.Context) error {
 	}
 	for i := 0; err == nil && i < len(s.db.Tables); i++ {
 		t := &s.db.Tables[i]
-		var n poll.Count
+		var n source.RowCount
 		if n, err = t.At(lease.Places[t.Name()]).Waiting(ctx, s.conn); n > 0 {
 			s.did(fmt.Sprintf("%s rows of table %s are not delivered: `walferry run` publishes them", n, t.SQLName()))
 		}
@@ -231,50 +240,4 @@ func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
 		sql += t.DDL().GrantSQL(conn.User) + "\n"
 	}
 	return sql + "\n"
-}
-
-// findProgress schedules the progress of polling for removal.
-func (d *dropping) findProgress(ctx context.Context) error {
-	db := poll.New(d.DB)
-	r, err := db.Entry.Read(ctx, d.owner)
-	switch {
-	case errors.Is(err, poll.ErrNotSetUp):
-		return nil
-	case r.Switched != "": // the stored values may be those of the slot
-		return r.Ended()
-	case r.Held:
-		return hint.Errorf("stop `walferry run` first, every instance of it. After a kill, wait for poll.lease", "%s polls", r.Holder)
-	case err != nil && r.Version == 0:
-		return err
-	}
-	lost := "a later walferry publishes all rows that are not marked or deleted, and takes the others for delivered"
-	switch open, err := d.openLetters(ctx, db, &r); {
-	case errors.As(err, new(*poll.GapError)) && !d.tables:
-		return err
-	case err != nil:
-		lost += ". It is not known whether some of them are open dead letters"
-	case open > 0 && !d.tables:
-		return hint.Errorf("`walferry dlq list` shows them, and `walferry dlq retry` publishes or discards them",
-			"nothing was dropped: %d dead letters are open, and a later walferry may take their rows for delivered", open)
-	case open > 0:
-		lost = fmt.Sprintf("%d dead letters are open", open)
-	}
-	remove := func(ctx context.Context) error { return db.Entry.Remove(ctx, d.owner) }
-	d.removals = append(d.removals, removal{"the progress of polling in schema walferry_poll", lost, remove, true})
-	return nil
-}
-
-func (d *dropping) openLetters(ctx context.Context, db *poll.Database, r *poll.Record) (int64, error) {
-	if d.foreign() {
-		return 0, d.notOwned
-	}
-	values, err := db.Values(ctx)
-	if err != nil {
-		return 0, err
-	}
-	if gap := db.LettersGap(r, values); gap != nil {
-		return 0, gap
-	}
-	census, err := delivery.Count(ctx, d.DB, nil)
-	return census.Open, err
 }

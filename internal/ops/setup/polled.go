@@ -19,18 +19,18 @@ import (
 
 // BeforeSlot is Run up to the slot, for a database that is polled so far.
 func BeforeSlot(ctx context.Context, o database.DB, did func(string)) error {
-	s := &setup{DB: o, did: did}
+	s := &setup{target: target{DB: o, did: did}}
 	defer s.close(ctx)
-	return ops.Steps(ctx, s.connect, s.ensureRole, s.prepareState, s.ensureTables)
+	return ops.Steps(ctx, s.connect, s.ensureReplicationRole, s.prepareState, s.ensureTables)
 }
 
 // readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
-func (s *setup) readPolling(ctx context.Context) (*poll.Record, error) {
+func (s *target) readPolling(ctx context.Context) (*poll.Record, error) {
 	return poll.Entry{Name: s.Database.Name}.Find(ctx, s.owner)
 }
 
 // switchedSlot returns the name of the slot that `walferry switch-to-wal` makes.
-func (s *setup) switchedSlot() string {
+func (s *target) switchedSlot() string {
 	return (&config.Database{Name: s.Database.Name, Source: config.SourcePoll}).StateName()
 }
 
@@ -42,7 +42,7 @@ func (d *dropping) findBorder(ctx context.Context) error {
 	r, err := d.readPolling(ctx)
 	if err == nil && r != nil && r.Switched != "" {
 		remove := func(ctx context.Context) error { return (poll.Entry{Name: d.Database.Name}).Remove(ctx, d.owner) }
-		d.removals = append(d.removals, removal{"the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove, false})
+		d.add("the end of polling in schema walferry_poll", "polling can begin again, with all rows that are not marked", remove)
 	}
 	return err
 }

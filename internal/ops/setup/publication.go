@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -54,7 +55,7 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 		return err
 	}
 	if !exists {
-		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + replication.QuoteLiteral(createdBy)
+		sql := publicationSQL(name, s.tables) + "; COMMENT ON PUBLICATION " + quoted + " IS " + replication.QuoteLiteral(wal.CreatedByInit)
 		if err := s.publish(ctx, sql, s.tables); err != nil {
 			return s.explainPublish(ctx, fmt.Errorf("create publication %q: %w", name, err))
 		}
@@ -75,9 +76,6 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 	return nil
 }
 
-// createdBy is the COMMENT that marks a publication as created by `walferry init`. Drop removes only publications with this comment.
-const createdBy = "created by walferry init"
-
 // explainPublish adds a hint to a permission error from CREATE or ALTER PUBLICATION: the role needs table ownership, or CREATE on the database.
 func (s *setup) explainPublish(ctx context.Context, err error) error {
 	for _, t := range s.tables {
@@ -86,12 +84,6 @@ func (s *setup) explainPublish(ctx context.Context, err error) error {
 		}
 	}
 	return s.explain(err, "GRANT CREATE ON DATABASE "+replication.QuoteIdentifier(s.server.Database)+" TO "+s.ownerRole())
-}
-
-// owns reports whether the role that runs the setup has owner privileges on t. If the table does not exist, the error wraps pgx.ErrNoRows.
-func (s *setup) owns(ctx context.Context, t replication.Table) (bool, error) {
-	return s.ask(ctx, "the owner of table "+t.String(), `/* walferry:owner */ select pg_has_role(relowner, 'USAGE') from pg_catalog.pg_class
-		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1)`, t.Schema, t.Name)
 }
 
 // lockPause is the delay between attempts to lock the outbox tables. It lets the writers that the last attempt blocked proceed.

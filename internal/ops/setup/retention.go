@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -31,7 +32,7 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 		s.did("slot " + name + " exists")
 		return s.describeRetention(ctx, name)
 	case lost:
-		if err := s.dropSlot(ctx, name); err != nil {
+		if err := wal.DropSlot(ctx, s.conn, name); err != nil {
 			return fmt.Errorf("drop slot %q, which is lost: %w", name, err)
 		}
 		s.did("dropped slot " + name + ", which was lost")

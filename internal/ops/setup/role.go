@@ -17,59 +17,9 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// connect opens the connection that runs DDL, checks the server, and waits for an advisory lock, which is held until the connection ends.
-// The lock serializes `walferry init` and `walferry drop`, because every replica of a deployment may run init at startup.
-func (s *setup) connect(ctx context.Context) error {
-	err := s.connectOwner(ctx)
-	if err == nil {
-		s.server, err = s.Source().ReadServer(ctx, s.owner)
-	}
-	if err != nil || s.Pooled { // a pooler would keep the lock, so polling takes it in each transaction
-		return err
-	}
-	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
-	if err != nil && ctx.Err() != nil {
-		return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'", "another `walferry init` or `walferry drop` runs in this database")
-	}
-	return err
-}
-
-// connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
-func (s *setup) connectOwner(ctx context.Context) error {
-	own, err := s.ConnConfig()
-	if err != nil {
-		return err
-	}
-	s.role = replication.QuoteIdentifier(own.User)
-	if s.Admin == nil {
-		if s.conn, err = s.ConnectAs(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
-			err = &hint.Error{Reason: err.Error(), Hint: "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"}
-		}
-		s.owner = s.conn
-	} else {
-		admin := s.Admin.Copy()
-		admin.Database = own.Database
-		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
-			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
-		}
-	}
-	return err
-}
-
-func (s *setup) close(ctx context.Context) {
-	if s.conn != nil {
-		_ = s.conn.Close(context.WithoutCancel(ctx)) // safe to ignore: every statement is already committed
-	}
-	if s.owner != nil {
-		_ = s.owner.Close(context.WithoutCancel(ctx))
-	}
-}
-
-// ownerRole returns the quoted name of the role that creates tables and publication.
-func (s *setup) ownerRole() string { return replication.QuoteIdentifier(s.owner.Config().User) }
-
-// ensureRole creates walferry's role, grants its missing privileges, and connects as that role. Without --admin-dsn it does nothing.
-func (s *setup) ensureRole(ctx context.Context) error {
+// ensureRole creates walferry's role, grants its missing privileges, and connects as that role. replicates adds the right to
+// replicate. Without --admin-dsn it does nothing.
+func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 	if s.Admin == nil {
 		return nil
 	}
@@ -85,7 +35,7 @@ func (s *setup) ensureRole(ctx context.Context) error {
 	for _, right := range []struct{ missing, grant, did string }{
 		{"not exists(select from pg_catalog.pg_roles where rolname = $1)", create, "created role " + s.role},
 		{
-			fmt.Sprint(!s.Database.Polls()) + ` and not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
+			fmt.Sprint(replicates) + ` and not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
 				select from pg_catalog.pg_auth_members m join pg_catalog.pg_roles g on g.oid = roleid where member = r.oid and g.rolname = 'rds_replication')))`,
 			replication.GrantSQL(ctx, s.owner, own.User), "gave role " + s.role + " the right to replicate",
 		},
@@ -115,23 +65,10 @@ func (s *setup) ensureRole(ctx context.Context) error {
 	return s.connectOwn(ctx)
 }
 
-// connectOwn connects as walferry's role and checks that it reached the administrator's server. Without --admin-dsn, that connection is already open.
-func (s *setup) connectOwn(ctx context.Context) (err error) {
-	if s.Admin == nil {
-		return nil
-	}
-	if s.conn, err = s.ConnectSQL(ctx); err != nil {
-		return err
-	}
-	server, err := s.Source().ReadServer(ctx, s.conn)
-	if err == nil && !server.Same(&s.server) {
-		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.Database.Name)
-	}
-	return err
-}
+func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensureRole(ctx, true) }
 
 // noteSuperuser tells the user if walferry's role is a superuser, and so has more privileges than it needs.
-func (s *setup) noteSuperuser(context.Context) error {
+func (s *target) noteSuperuser(context.Context) error {
 	if s.conn.PgConn().ParameterStatus("is_superuser") == "on" {
 		s.did("note: the dsn names a superuser. For production, let it name a role of walferry's own, and run `walferry init` again with --admin-dsn")
 	}
@@ -161,17 +98,6 @@ func cannotLogIn(err error) bool {
 // refusesHash reports whether an error of CREATE ROLE may be that of a check which needs the password itself.
 func refusesHash(e *pgconn.PgError) bool {
 	return e.Code == "XX000" || e.Code == "22023" || e.Code == "0A000" || e.Code == "P0001"
-}
-
-// explain attaches do, a hint for the user, to an insufficient_privilege error from Postgres. It returns other errors unchanged.
-func (s *setup) explain(err error, do string) error {
-	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege {
-		return err
-	}
-	if s.Admin == nil {
-		do += "; -- or let an administrator do it: `walferry init --admin-dsn postgres://ADMIN@HOST/`"
-	}
-	return &hint.Error{Reason: err.Error(), Hint: do}
 }
 
 // insufficientPrivilege is the SQLSTATE for "permission denied".

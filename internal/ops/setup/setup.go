@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
@@ -16,16 +14,11 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// setup holds the connections and state used while setting up one database.
+// setup sets up a database whose source is a slot.
 type setup struct {
-	database.DB
-	did      func(string)                // reports each action to the user, one line per call
+	target
 	backfill func(context.Context) error // if not nil, publishes the existing outbox rows and creates the slot
 
-	owner           *pgx.Conn // creates the tables and the publication; logged in as the administrator, or else the same as conn
-	conn            *pgx.Conn // logged in as walferry's own role; creates the slot
-	role            string    // the quoted name of walferry's own role
-	server          replication.Server
 	slot            *replication.Slot // nil if the slot did not exist when the setup began
 	needsCheckpoint bool              // the slot's first checkpoint must be written to Kafka
 	unfinished      bool              // a failure from here on may leave a slot that no bridge reads
@@ -44,12 +37,12 @@ func Run(ctx context.Context, o database.DB, did func(string)) error {
 	if o.Database.Polls() {
 		return Poll(ctx, o, false, did)
 	}
-	return (&setup{DB: o, did: did}).run(ctx)
+	return (&setup{target: target{DB: o, did: did}}).run(ctx)
 }
 
 // Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.
 func Backfill(ctx context.Context, o recovery.Options) (report *recovery.Report, err error) {
-	err = (&setup{DB: o.DB, did: o.Say, backfill: func(ctx context.Context) error {
+	err = (&setup{target: target{DB: o.DB, did: o.Say}, backfill: func(ctx context.Context) error {
 		report, err = recovery.Backfill(ctx, o)
 		return err
 	}}).run(ctx)
@@ -60,7 +53,9 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer func() { err = s.failure(ctx, err) }()
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
-	if err := ops.Steps(ctx, s.connect, s.look, s.checkNotPolled, s.checkSources, s.ensureRole, s.checkStream, s.prepareState, s.ensureTables, s.checkSlotAge, s.warnOfTables); err != nil {
+	err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, s.checkStream, s.prepareState,
+		s.ensureTables, s.checkSlotAge, s.warnOfTables)
+	if err != nil {
 		return err
 	}
 	s.unfinished = s.unfinished || s.slot == nil
@@ -72,7 +67,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 
 func (s *setup) prepareState(ctx context.Context) error {
 	s.unfinished = s.slot != nil && s.needsCheckpoint // an earlier run has left it
-	if err := s.reachBroker(ctx); err != nil {
+	if err := s.reachBroker(ctx, s.slot == nil); err != nil {
 		return err
 	}
 	if err := s.PrepareCheckpoints(ctx, s.server.SystemID, s.did); err != nil {
@@ -120,14 +115,6 @@ func (s *setup) look(ctx context.Context) (err error) {
 		return s.checkUnread(ctx)
 	}
 	return nil
-}
-
-// ask runs a query that returns one boolean. what names the subject of the query in error messages.
-func (s *setup) ask(ctx context.Context, what, sql string, args ...any) (yes bool, err error) {
-	if err = s.owner.QueryRow(ctx, sql, args...).Scan(&yes); err != nil {
-		err = fmt.Errorf("look up %s: %w", what, err)
-	}
-	return yes, err
 }
 
 // ensureTables creates the outbox tables and the publication if they are missing, and then validates the publication.

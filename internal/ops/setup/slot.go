@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -29,16 +30,11 @@ func (s *setup) createSlot(ctx context.Context) error {
 		if err := s.checkPublication(ctx); err != nil || before.Changed(s.publication.Membership) == "" {
 			return err
 		}
-		if err := s.dropSlot(ctx, s.Database.Slot); err != nil {
+		if err := wal.DropSlot(ctx, s.conn, s.Database.Slot); err != nil {
 			return fmt.Errorf("drop slot %q, to create it again: %w", s.Database.Slot, err)
 		}
 		s.did("dropped slot " + s.Database.Slot + " again, because the publication was altered meanwhile")
 	}
-}
-
-func (s *setup) dropSlot(ctx context.Context, name string) error {
-	_, err := s.conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", name)
-	return err
 }
 
 // ensureSlot creates the named slot if it does not exist, which waits for all open transactions. Just before that, it stores a snapshot

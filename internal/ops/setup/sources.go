@@ -27,7 +27,7 @@ func (s *setup) checkSources(ctx context.Context) error {
 
 // checkNewTable fails if a table that is to be created cannot be what the user meant. Without a store, nothing remembers a table that was
 // renamed. So any table that the publication lists with the same columns may be that.
-func (s *setup) checkNewTable(ctx context.Context, t replication.Table) error {
+func (s *target) checkNewTable(ctx context.Context, t replication.Table) error {
 	if strings.Contains(t.Schema+t.Name, `"`) {
 		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
 	}

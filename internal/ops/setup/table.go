@@ -63,7 +63,7 @@ func withColumn(columns []string, name, kind string) []string {
 }
 
 // warnOfTables reports what is wrong with the outbox tables. It fails only if new rows would never be published.
-func (s *setup) warnOfTables(ctx context.Context) error {
+func (s *target) warnOfTables(ctx context.Context) error {
 	found, err := ops.InspectTables(ctx, s.DB, s.owner)
 	for _, f := range found {
 		if f.Err != nil {

@@ -1,13 +1,15 @@
-// Package status collects what `walferry status` shows: the slots, and the bridges of a running walferry.
+// Package status collects what `walferry status` shows: the sources, and the bridges of a running walferry.
 package status
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
@@ -15,36 +17,23 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wiring"
-	"github.com/walferry/walferry/replication"
 )
 
 // Report is what `walferry status` prints for a database.
 type Report struct {
-	Database string         `json:"database"`
-	Slot     *Slot          `json:"slot,omitempty"`
-	Polling  *Polling       `json:"polling,omitempty"` // instead of Slot, with source: poll
-	Bridge   *bridge.Status `json:"bridge,omitempty"`  // as reported by the admin server of a running walferry
-	Pause    *bridge.Pause  `json:"pause,omitempty"`
+	Database string                `json:"database"`
+	Slot     *source.SlotStatus    `json:"slot,omitempty"`
+	Polling  *source.PollingStatus `json:"polling,omitempty"` // instead of Slot, with source: poll
+	Bridge   *bridge.Status        `json:"bridge,omitempty"`  // as reported by the admin server of a running walferry
+	Pause    *bridge.Pause         `json:"pause,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
 	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
 	Errors      []string            `json:"errors,omitempty"`
-	Guard
-}
-
-// Slot is the state of the slot in Postgres.
-type Slot struct {
-	Name               string `json:"name"`
-	Active             bool   `json:"active"`
-	Holder             string `json:"holder,omitempty"` // the client that is streaming from the slot
-	WALStatus          string `json:"wal_status"`
-	InvalidationReason string `json:"invalidation_reason,omitempty"`
-	RestartLSN         string `json:"restart_lsn"`
-	ConfirmedFlushLSN  string `json:"confirmed_flush_lsn"`
-	RestartLagBytes    int64  `json:"restart_lag_bytes"`
-	ConfirmedLagBytes  int64  `json:"confirmed_lag_bytes"`
-	SafeWALSizeBytes   int64  `json:"safe_wal_size_bytes"` // -1: no limit
+	guard.Assessment
 }
 
 // SlotUnusable reports whether the slot is lost or cannot be read. With polling, that is the progress.
@@ -52,31 +41,34 @@ func (r Report) SlotUnusable() bool {
 	if r.Polling != nil {
 		return false
 	}
-	return r.Slot == nil || r.Slot.WALStatus == "lost" || r.Slot.InvalidationReason != ""
+	return r.Slot == nil || r.Slot.Lost()
 }
 
 // Collect returns a report for each database. bad counts those that have halted, or whose slot is lost or cannot be read.
 func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (reports []Report, bad int) {
 	running, runningErr := Running(cfg.Admin.Listen)
-	for _, db := range cfg.Databases {
-		o := wiring.Open(wiring.New(cfg, db, log))
-		r := Report{Database: db.Name}
-		for i := range running {
-			if running[i].Database == db.Name {
-				r.Bridge = &running[i]
-			}
+	reports, free := make([]Report, len(cfg.Databases)), make([]bool, len(cfg.Databases))
+	var databases []database.DB
+	var reads sync.WaitGroup // each may take seconds
+	for i, db := range cfg.Databases {
+		o, r := wiring.Open(wiring.New(cfg, db, log)), &reports[i]
+		databases = append(databases, o)
+		r.Database, r.Bridge = db.Name, Of(running, db.Name)
+		if r.Bridge != nil {
+			r.Pause = r.Bridge.Pause
+		} else {
+			r.Pause = o.PeekPause(ctx)
 		}
-		r.Pause = pauseOf(ctx, o, r.Bridge)
-		held, err := r.readSource(ctx, o)
-		if err != nil {
-			r.Errors = append(r.Errors, err.Error())
-		}
-		r.judgeLoss(ctx, o, err)
+		reads.Go(func() { free[i] = r.readSource(ctx, o) })
+	}
+	reads.Wait()
+	for i, o := range databases {
+		r := &reports[i]
 		if runningErr != nil {
 			r.Errors = append(r.Errors, "no running walferry answers: "+runningErr.Error())
 		}
 		halted := r.Bridge != nil && r.Bridge.State.Halted()
-		if err == nil && r.Bridge == nil && !held {
+		if r.Bridge == nil && free[i] {
 			if problem := haltedBefore(ctx, o); problem != "" {
 				halted = true
 				r.Errors = append(r.Errors, problem)
@@ -85,11 +77,22 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 		if halted || r.SlotUnusable() {
 			bad++
 		}
-		reports = append(reports, r)
 	}
-	judgeAll(ctx, cfg, reports)
 	countLetters(ctx, cfg, reports)
 	return reports, bad
+}
+
+// readSource adds what the source says of itself, and reports whether it is free. Call it when Bridge and Pause are set.
+func (r *Report) readSource(ctx context.Context, o database.DB) (free bool) {
+	s, err := o.Source().Status(ctx, r.Bridge, r.Pause != nil)
+	if err != nil {
+		r.Errors = append(r.Errors, err.Error())
+	}
+	r.Slot, r.Polling, r.Assessment = s.Slot, s.Polling, s.Assessment
+	if e, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle)); ok && e.Class == bridge.Gap {
+		r.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "there is a gap: " + s.Obstacle.Error(), Cure: e.Hint}
+	}
+	return s.Free
 }
 
 // countLetters sets Undelivered in each report. If reading the dead letters takes too long, it takes the last count of the running bridge.
@@ -117,17 +120,6 @@ func haltedBefore(ctx context.Context, o database.DB) string {
 	return ""
 }
 
-// pauseOf returns the pause that the running bridge knows of, or else the stored one, if the store answers soon.
-func pauseOf(ctx context.Context, o database.DB, running *bridge.Status) *bridge.Pause {
-	if running != nil {
-		return running.Pause
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	p, _ := o.ReadPause(ctx) // the dead letters are then shown as unknown
-	return p
-}
-
 // Running asks the walferry that answers at listen for the status of its bridges.
 func Running(listen string) (statuses []bridge.Status, err error) {
 	url, err := admin.URL(listen, "/status")
@@ -141,31 +133,10 @@ func Running(listen string) (statuses []bridge.Status, err error) {
 	return statuses, err
 }
 
-// readSource sets Slot or Polling, and reports whether an instance holds the source.
-func (r *Report) readSource(ctx context.Context, o database.DB) (held bool, err error) {
-	if o.Database.Polls() {
-		err = r.judgePolling(ctx, o)
-		return err == nil && r.Polling.Holder != "", err
+// Of returns the status of a database's bridge among those of Running, or nil.
+func Of(running []bridge.Status, database string) *bridge.Status {
+	if i := slices.IndexFunc(running, func(s bridge.Status) bool { return s.Database == database }); i >= 0 {
+		return &running[i]
 	}
-	r.Slot, err = readSlot(ctx, o)
-	return err == nil && r.Slot.Active, err
-}
-
-func readSlot(ctx context.Context, o database.DB) (report *Slot, err error) {
-	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		s, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
-		if err != nil {
-			return err
-		}
-		report = &Slot{
-			Name: s.Name, Active: s.Active, WALStatus: s.WALStatus, InvalidationReason: s.InvalidationReason,
-			RestartLSN: s.RestartLSN.String(), ConfirmedFlushLSN: s.ConfirmedFlush.String(),
-			RestartLagBytes: s.RestartLag(), ConfirmedLagBytes: s.ConfirmedLag(), SafeWALSizeBytes: s.SafeWALSize,
-		}
-		if s.Active {
-			report.Holder = s.Holder
-		}
-		return nil
-	})
-	return report, err
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,25 +31,12 @@ func ReadServer(ctx context.Context, conn *pgx.Conn) (s replication.Server, err 
 	return s, nil
 }
 
-// Count is a number of rows, of which at most MaxCount are counted.
-type Count int64
-
-// MaxCount limits the work of counting.
-const MaxCount = 100_000
-
-func (n Count) String() string {
-	if n >= MaxCount {
-		return "at least " + humanize.Comma(int64(n))
-	}
-	return humanize.Comma(int64(n))
-}
-
-func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (Count, error) {
-	rows, err := t.query(ctx, conn, localZone+settings, fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, MaxCount))
+func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (source.RowCount, error) {
+	rows, err := t.query(ctx, conn, localZone+settings, fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, source.MaxRowCount))
 	if err != nil {
 		return 0, t.explainRead(ctx, conn, err)
 	}
-	return Count(digits(rows[0][0])), nil
+	return source.RowCount(digits(rows[0][0])), nil
 }
 
 // Advise returns warnings about a table that can be polled. Call Inspect first.

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/match"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -151,7 +152,7 @@ func (r Rows) checkWhereChanged(ctx context.Context, conn *pgx.Conn) (*GapError,
 		return nil, nil
 	}
 	held, err := t.HeldBack(ctx, conn)
-	var due Count
+	var due source.RowCount
 	if err == nil && p.Way.Where != "" {
 		due, err = r.Waiting(ctx, conn)
 	}

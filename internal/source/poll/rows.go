@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source"
 )
 
 // Rows are the rows of a table, as a Place divides them into delivered ones and others.
@@ -98,6 +99,6 @@ func (r Rows) anyPending() string {
 }
 
 // Waiting counts the rows that are not delivered.
-func (r Rows) Waiting(ctx context.Context, conn *pgx.Conn) (Count, error) {
+func (r Rows) Waiting(ctx context.Context, conn *pgx.Conn) (source.RowCount, error) {
 	return r.table.count(ctx, conn, "", r.Pending())
 }

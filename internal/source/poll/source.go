@@ -15,10 +15,13 @@ import (
 )
 
 // Source answers what commands ask about a polled database. It implements source.Source.
-type Source struct{ db *Database }
+type Source struct {
+	of database.DB
+	db *Database
+}
 
 // NewSource returns the source of db, which has source: poll. It connects to nothing.
-func NewSource(db database.DB) Source { return Source{New(db)} }
+func NewSource(db database.DB) Source { return Source{db, New(db)} }
 
 // Verify implements source.Source. The moment has no LSN.
 func (s Source) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ state.Values, _ error) {

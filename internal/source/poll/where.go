@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -79,7 +80,7 @@ func passes(state string) bool {
 }
 
 // HeldBack counts the rows that progress.where holds back now.
-func (t *Table) HeldBack(ctx context.Context, conn *pgx.Conn) (Count, error) {
+func (t *Table) HeldBack(ctx context.Context, conn *pgx.Conn) (source.RowCount, error) {
 	if t.Progress.Where == "" {
 		return 0, nil
 	}

@@ -1,0 +1,11 @@
+package guard
+
+// Assessment is all that the guard says of a source. Only a slot has Room and HeldBackBy.
+type Assessment struct {
+	Progress   *Progress    `json:"progress,omitempty"`
+	Room       *Room        `json:"room,omitempty"`
+	HeldBackBy *Transaction `json:"held_back_by,omitempty"`
+}
+
+// Alarming reports whether events are stalled, or the slot will soon be lost.
+func (a Assessment) Alarming() bool { return a.Progress.Is(Stalled) || a.Room.Critical() }

@@ -1,0 +1,116 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+// target is the database that `walferry init` or `walferry drop` changes, with the connections to it. It knows nothing of slots.
+type target struct {
+	database.DB
+	did func(string) // reports each action to the user, one line per call
+
+	owner  *pgx.Conn // creates the tables and the publication; logged in as the administrator, or else the same as conn
+	conn   *pgx.Conn // logged in as walferry's own role; creates the slot
+	role   string    // the quoted name of walferry's own role
+	server replication.Server
+}
+
+// connect opens the connection that runs DDL, checks the server, and waits for an advisory lock, which is held until the connection ends.
+// The lock serializes `walferry init` and `walferry drop`, because every replica of a deployment may run init at startup.
+func (s *target) connect(ctx context.Context) error {
+	err := s.connectOwner(ctx)
+	if err == nil {
+		s.server, err = s.Source().ReadServer(ctx, s.owner)
+	}
+	if err != nil || s.Pooled { // a pooler would keep the lock, so polling takes it in each transaction
+		return err
+	}
+	_, err = s.owner.Exec(ctx, `/* walferry:lock */ select pg_advisory_lock(hashtextextended('walferry init', 0))`)
+	if err != nil && ctx.Err() != nil {
+		return hint.Errorf("wait for it, or end it: SELECT pid FROM pg_locks WHERE locktype = 'advisory'", "another `walferry init` or `walferry drop` runs in this database")
+	}
+	return err
+}
+
+// connectOwner opens the connection that runs DDL. It logs in as the administrator if --admin-dsn is given, and otherwise as walferry's role.
+func (s *target) connectOwner(ctx context.Context) error {
+	own, err := s.ConnConfig()
+	if err != nil {
+		return err
+	}
+	s.role = replication.QuoteIdentifier(own.User)
+	if s.Admin == nil {
+		if s.conn, err = s.ConnectAs(ctx, own); cannotLogIn(err) && !s.Database.AWSIAM {
+			err = &hint.Error{Reason: err.Error(), Hint: "check user, password and pg_hba.conf. If there is no role " + s.role + " yet, add --admin-dsn, and `walferry init` creates it"}
+		}
+		s.owner = s.conn
+	} else {
+		admin := s.Admin.Copy()
+		admin.Database = own.Database
+		if s.owner, err = s.ConnectAs(ctx, admin); err != nil {
+			err = fmt.Errorf("as administrator %q: %w", admin.User, err)
+		}
+	}
+	return err
+}
+
+// connectOwn connects as walferry's role and checks that it reached the administrator's server. Without --admin-dsn, that connection is already open.
+func (s *target) connectOwn(ctx context.Context) (err error) {
+	if s.Admin == nil {
+		return nil
+	}
+	if s.conn, err = s.ConnectSQL(ctx); err != nil {
+		return err
+	}
+	server, err := s.Source().ReadServer(ctx, s.conn)
+	if err == nil && !server.Same(&s.server) {
+		err = hint.Errorf("correct the host of one of them", "the administrator's DSN leads to another server than that of database %q", s.Database.Name)
+	}
+	return err
+}
+
+func (s *target) close(ctx context.Context) {
+	if s.conn != nil {
+		_ = s.conn.Close(context.WithoutCancel(ctx)) // safe to ignore: every statement is already committed
+	}
+	if s.owner != nil {
+		_ = s.owner.Close(context.WithoutCancel(ctx))
+	}
+}
+
+// ownerRole returns the quoted name of the role that creates tables and publication.
+func (s *target) ownerRole() string { return replication.QuoteIdentifier(s.owner.Config().User) }
+
+// ask runs a query that returns one boolean. what names the subject of the query in error messages.
+func (s *target) ask(ctx context.Context, what, sql string, args ...any) (yes bool, err error) {
+	if err = s.owner.QueryRow(ctx, sql, args...).Scan(&yes); err != nil {
+		err = fmt.Errorf("look up %s: %w", what, err)
+	}
+	return yes, err
+}
+
+// owns reports whether the role that runs the setup has owner privileges on t. If the table does not exist, the error wraps pgx.ErrNoRows.
+func (s *target) owns(ctx context.Context, t replication.Table) (bool, error) {
+	return s.ask(ctx, "the owner of table "+t.String(), `/* walferry:owner */ select pg_has_role(relowner, 'USAGE') from pg_catalog.pg_class
+		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1)`, t.Schema, t.Name)
+}
+
+// explain attaches do, a hint for the user, to an insufficient_privilege error from Postgres. It returns other errors unchanged.
+func (s *target) explain(err error, do string) error {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != insufficientPrivilege {
+		return err
+	}
+	if s.Admin == nil {
+		do += "; -- or let an administrator do it: `walferry init --admin-dsn postgres://ADMIN@HOST/`"
+	}
+	return &hint.Error{Reason: err.Error(), Hint: do}
+}
