@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/retryafter"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/sink"
@@ -66,7 +67,7 @@ func (e *Error) Error() string {
 func (e *Error) Unwrap() error { return e.Err }
 
 // RetainEvery is the default of Options.RetainEvery.
-const RetainEvery = time.Minute
+const RetainEvery = wal.RetainEvery
 
 // Explain wraps err in an *Error with the error class and operator hint that a running bridge would report. It returns nil and an *Error as they are.
 func Explain(database string, err error) error {

@@ -1,4 +1,4 @@
-// Package finding is how brokers and stores tell `walferry doctor` what they have checked.
+// Package finding is how sources, brokers and stores tell `walferry doctor` what they have checked.
 package finding
 
 import (
@@ -25,6 +25,7 @@ type Finding struct {
 	Cure       []string // each line is SQL, a shell command or prose
 	Guess      bool     // the Note suspects a fault. It is no Warning, because doctor fails on those, and the user cannot refute it
 	Err        error    // if not nil, it is what was found, and its hint replaces Cure
+	First      []string // steps that come before Cure or the hint
 }
 
 // Label returns the word with which a command other than doctor prints a finding.
@@ -65,6 +66,30 @@ func (l *List) Suspect(name, found, why string, cure ...string) {
 
 // Regrade changes the status of the last finding.
 func (l *List) Regrade(status Status) { (*l)[len(*l)-1].Status = status }
+
+// ReplaceCure gives the last finding another cure, also in the place of its error's hint.
+func (l *List) ReplaceCure(cure ...string) {
+	f := &(*l)[len(*l)-1]
+	if f.Err != nil {
+		f.Found, f.Err = Line(f.Err), nil
+	}
+	f.Cure = cure
+}
+
+// Take adds other findings.
+func (l *List) Take(other List) { *l = append(*l, other...) }
+
+// Line returns the text of an error as one line. Those of pgx have several.
+func Line(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
+
+// Some lists the first names.
+func Some(names []string) string {
+	const listed = 5
+	if len(names) > listed {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:listed], ", "), len(names)-listed)
+	}
+	return strings.Join(names, ", ")
+}
 
 // Broker is what a broker has found out about itself.
 type Broker struct {

@@ -10,10 +10,12 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/diagnosis"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/source/wal/checks"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -43,9 +45,10 @@ func WithStandIns(o Options, b broker.Broker, store state.Store, letters state.L
 
 // sourceKind is one kind of source.
 type sourceKind struct {
-	traits source.Traits
-	open   func(database.DB) source.Source
-	runner func(*outlet.Outlet) outlet.Runner
+	traits   source.Traits
+	open     func(database.DB) source.Source
+	runner   func(*outlet.Outlet) outlet.Runner
+	diagnose func(context.Context, *diagnosis.Database)
 }
 
 func sourceOf(db *config.Database) sourceKind {
@@ -54,17 +57,22 @@ func sourceOf(db *config.Database) sourceKind {
 			source.Traits{Pooled: true, ReadsTables: true},
 			func(db database.DB) source.Source { return poll.NewSource(db) },
 			func(out *outlet.Outlet) outlet.Runner { return poll.NewRunner(out) },
+			poll.Diagnose,
 		}
 	}
 	return sourceKind{
 		source.Traits{},
 		func(db database.DB) source.Source { return wal.New(db, db.Database.Slot) },
 		func(out *outlet.Outlet) outlet.Runner { return SlotRunner(out) },
+		checks.Diagnose,
 	}
 }
 
 // Runner returns the source of out's database, as a bridge runs it.
 func Runner(out *outlet.Outlet) outlet.Runner { return sourceOf(&out.DB.Database).runner(out) }
+
+// Diagnose runs the checks of the source of d's database.
+func Diagnose(ctx context.Context, d *diagnosis.Database) { sourceOf(&d.DB.Database).diagnose(ctx, d) }
 
 // SlotRunner is Runner for a caller that needs a slot.
 func SlotRunner(out *outlet.Outlet) *wal.Runner {

@@ -4,8 +4,8 @@ package doctor
 import (
 	"context"
 	"errors"
-	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -68,27 +68,20 @@ type Options struct {
 
 // Run checks the brokers and then each database.
 func Run(ctx context.Context, o Options) []Check {
-	all := report{on: "configuration"}
+	var own finding.List
 	for _, warning := range o.Config.Warnings() {
-		all.add(Note, "settings", warning, "")
+		own.Add(Note, "settings", warning, "")
 	}
-	all.checkTemporary()
+	checks := report("configuration", append(own, checkTemporary()...))
 	k := o.checkBroker(ctx)
-	all.on = k.Name
-	all.take(k.List)
-	checks := all.checks
+	checks = append(checks, report(k.Name, k.List)...)
 	for _, db := range o.Databases {
-		p := &postgres{Options: o, wiring: wiring.Open(wiring.New(o.Config, db, zerolog.Nop())), broker: k, report: report{on: "database " + db.Name}}
-		p.run(ctx)
-		p.checkSchemas(ctx)
-		p.checkPause(ctx)
-		p.checkMessages()
-		for _, c := range p.checks {
+		for _, c := range report("database "+db.Name, o.checkDatabase(ctx, db, k)) {
 			for i := range c.Cure {
 				c.Cure[i].Text = o.complete(c.Cure[i].Text, db)
 			}
+			checks = append(checks, c)
 		}
-		checks = append(checks, p.checks...)
 	}
 	if k.Complete == nil {
 		return checks
@@ -129,48 +122,30 @@ func (o *Options) complete(command string, db config.Database) string {
 	return command
 }
 
-// report collects the check results for the configuration, for Kafka, or for one database.
-type report struct {
-	on     string
-	checks []Check
-}
-
-func (r *report) ok(name, format string, args ...any) {
-	r.add(OK, name, fmt.Sprintf(format, args...), "")
-}
-
-func (r *report) add(status Status, name, found, why string, cure ...string) {
-	r.checks = append(r.checks, Check{r.on, name, status, found, why, steps(cure)})
-}
-
-// fail reports err as a failed check. The suggested fix is the hint that `walferry run` gives for err, or cure if there is no hint.
-func (r *report) fail(name, why string, err error, cure ...string) {
-	found := strings.Join(strings.Fields(err.Error()), " ") // pgx errors span several lines
-	if explained, ok := errors.AsType[*bridge.Error](bridge.Explain("", err)); ok && explained.Hint != "" {
-		cure = []string{explained.Hint}
-		// If the hint begins with a command in backquotes, also suggest that command as a separate step.
-		if rest, ok := strings.CutPrefix(explained.Hint, "`"); ok {
-			command, _, _ := strings.Cut(rest, "`")
-			cure = append(cure, command)
-		}
-	}
-	r.add(Failure, name, found, why, cure...)
-}
-
-// take reports what a broker or a store has found.
-func (r *report) take(findings finding.List) {
+// report turns the findings about the configuration, the broker or one database into results.
+func report(on string, findings finding.List) (checks []Check) {
 	for _, f := range findings {
-		if f.Err == nil {
-			r.add(f.Status, f.Name, f.Found, f.Why, f.Cure...)
-			continue
+		if f.Err != nil {
+			f.Found, f.Cure = finding.Line(f.Err), cureOf(f.Err, f.Cure)
 		}
-		r.fail(f.Name, f.Why, f.Err, f.Cure...)
-		r.checks[len(r.checks)-1].Status = f.Status
+		checks = append(checks, Check{on, f.Name, f.Status, f.Found, f.Why, steps(slices.Concat(f.First, f.Cure))})
 	}
+	return checks
 }
 
-// recure replaces the suggested fix of the most recently reported check.
-func (r *report) recure(lines ...string) { r.checks[len(r.checks)-1].Cure = steps(lines) }
+// cureOf returns the hint that `walferry run` gives for err, or else fallback.
+func cureOf(err error, fallback []string) []string {
+	explained, ok := errors.AsType[*bridge.Error](bridge.Explain("", err))
+	if !ok || explained.Hint == "" {
+		return fallback
+	}
+	// If the hint begins with a command in backquotes, also suggest that command as a separate step.
+	if rest, ok := strings.CutPrefix(explained.Hint, "`"); ok {
+		command, _, _ := strings.Cut(rest, "`")
+		return []string{explained.Hint, command}
+	}
+	return []string{explained.Hint}
+}
 
 var (
 	statement = regexp.MustCompile(`(?s)^[A-Z]+;? .*;( -- .*)?$`)

@@ -11,7 +11,7 @@ import (
 func (p *postgres) checkPause(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	if pause, _ := p.wiring.ReadPause(ctx); pause != nil {
-		p.add(Warning, "bridge", pause.String(), "no event is published, and all wait in Postgres", quote.Command("walferry resume --database %s", p.wiring.Database.Name))
+	if pause, _ := p.DB.ReadPause(ctx); pause != nil {
+		p.Add(Warning, "bridge", pause.String(), "no event is published, and all wait in Postgres", quote.Command("walferry resume --database %s", p.DB.Database.Name))
 	}
 }

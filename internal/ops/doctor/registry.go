@@ -13,17 +13,17 @@ func (p *postgres) checkSchemas(ctx context.Context) {
 		schema config.Schema
 		topic  string
 	}
-	routes, checked := p.wiring.RouteConfig().Sources, map[use]bool{}
-	for i, r := range p.wiring.Database.Sources() {
+	routes, checked := p.DB.RouteConfig().Sources, map[use]bool{}
+	for i, r := range p.DB.Database.Sources() {
 		for _, topic := range routes[i].Patterns() {
 			if r.Schema.Type == "" || checked[use{r.Schema, topic}] {
 				continue
 			}
 			checked[use{r.Schema, topic}] = true
-			if subjects, err := p.wiring.Schema(r.Schema).Check(ctx, topic); err != nil {
-				p.fail(name, "walferry stops at the first event for topic "+topic, err, "start the registry, or correct schema_registry.url")
+			if subjects, err := p.DB.Schema(r.Schema).Check(ctx, topic); err != nil {
+				p.Fail(name, "walferry stops at the first event for topic "+topic, err, "start the registry, or correct schema_registry.url")
 			} else {
-				p.ok(name, "subjects in the registry for topic %s: %d", topic, len(subjects))
+				p.OK(name, "subjects in the registry for topic %s: %d", topic, len(subjects))
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -87,8 +88,8 @@ func (r *recovery) checkKeptSlot(ctx context.Context) error {
 	if r.kept == nil {
 		return nil
 	}
-	err := ops.CheckSlotAge(ctx, r.DB, false)
-	if errors.Is(err, ops.ErrUnchecked) {
+	err := wal.CheckSlotAge(ctx, r.DB, false)
+	if errors.Is(err, wal.ErrUnchecked) {
 		r.Say("warning: " + err.Error())
 		return nil
 	}

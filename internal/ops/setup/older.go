@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -16,14 +16,14 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 	if s.slot == nil {
 		return nil
 	}
-	err := ops.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
-	switch unchecked := errors.Is(err, ops.ErrUnchecked); {
+	err := wal.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
+	switch unchecked := errors.Is(err, wal.ErrUnchecked); {
 	case unchecked && s.newPublication:
 		err = hint.Errorf(replication.OlderThanPublication, "slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
 	case unchecked:
 		s.did("warning: " + err.Error())
 		return nil
-	case !errors.Is(err, ops.ErrOlderSlot):
+	case !errors.Is(err, wal.ErrOlderSlot):
 		return err
 	}
 	if !s.needsCheckpoint {

@@ -94,11 +94,11 @@ func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	return !strings.Contains(found, filter), err
 }
 
-// bloated is the number of dead rows from which on Diagnose warns, if they are also a fifth of the table.
+// bloated is the number of dead rows from which on diagnoseTable warns, if they are also a fifth of the table.
 const bloated = 10_000
 
-// Diagnose is Advise with what takes longer, or passes.
-func (d *Database) Diagnose(ctx context.Context, conn *pgx.Conn, t *Table) finding.List {
+// diagnoseTable is Advise with what takes longer, or passes.
+func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) finding.List {
 	found, name := d.Advise(ctx, conn, t), t.SQLName()
 	var dead, live int64
 	err := conn.QueryRow(ctx, `select coalesce(sum(n_dead_tup), 0)::bigint, coalesce(sum(n_live_tup), 0)::bigint from pg_stat_all_tables

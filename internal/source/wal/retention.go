@@ -183,6 +183,9 @@ func sizeLimit(limits config.Retain, end event.LSN) event.LSN {
 	return 0
 }
 
+// RetainEvery is the default of outlet.Options.RetainEvery.
+const RetainEvery = time.Minute
+
 // RetentionRisk returns an error if server settings may invalidate the slot that retains WAL for replays. every is the time between its advances.
 func RetentionRisk(slot *replication.Slot, limits config.Retain, every time.Duration) error {
 	// The slot also keeps what is written between two advances, and the WAL back to its restart point.

@@ -1,4 +1,4 @@
-package ops
+package wal
 
 import (
 	"context"
@@ -93,7 +93,7 @@ func (p *probe) awaitTransactions(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(lockEvery):
+		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

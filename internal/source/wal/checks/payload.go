@@ -1,4 +1,4 @@
-package doctor
+package checks
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -27,20 +28,20 @@ const jsonbSQL = `with recursive a as (select attrelid, atttypid from pg_catalog
 	from a where 'jsonb'::regtype in (select oid from types)`
 
 // checkPayloads adds a note for each outbox table with a jsonb payload, because json costs Postgres less CPU.
-func (p *postgres) checkPayloads(ctx context.Context) error {
-	tables, _ := p.wiring.Tables()
+func (c *checker) checkPayloads(ctx context.Context) error {
+	tables, _ := c.DB.Tables()
 	for _, t := range tables {
-		c := jsonbColumn{table: replication.Table{Schema: t.Schema, Name: t.Name}, name: t.Columns[decode.RolePayload].Name}
-		err := p.conn.QueryRow(ctx, jsonbSQL, t.Schema, t.Name, c.name).Scan(&c.typeName, &c.users, &c.listed)
+		column := jsonbColumn{table: replication.Table{Schema: t.Schema, Name: t.Name}, name: t.Columns[decode.RolePayload].Name}
+		err := c.Conn.QueryRow(ctx, jsonbSQL, t.Schema, t.Name, column.name).Scan(&column.typeName, &column.users, &column.listed)
 		if errors.Is(err, pgx.ErrNoRows) {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("read the type of the payload of %s: %w", c.table, err)
+			return fmt.Errorf("read the type of the payload of %s: %w", column.table, err)
 		}
-		p.add(Note, "payload type", fmt.Sprintf("column %s of %s.%s holds jsonb", c.name, t.Schema, t.Name),
+		c.Add(finding.Note, "payload type", fmt.Sprintf("column %s of %s.%s holds jsonb", column.name, t.Schema, t.Name),
 			"json would save a tenth to a quarter of the walsender's CPU for each event. New payloads are then published as they were written: "+
-				"Postgres no longer normalizes spaces, key order and duplicate keys", c.stepsToJSON()...)
+				"Postgres no longer normalizes spaces, key order and duplicate keys", column.stepsToJSON()...)
 	}
 	return nil
 }

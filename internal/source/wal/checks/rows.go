@@ -1,15 +1,16 @@
-package doctor
+package checks
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -26,8 +27,8 @@ const rowsSQL = `select n::int - 1, row_security_active(c.oid),
 	join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name order by n`
 
 // checkRows reports outbox tables whose rows are updated, hidden from walferry's role, or open to the web.
-func (p *postgres) checkRows(ctx context.Context) error {
-	tables, published := p.wiring.Tables()
+func (c *checker) checkRows(ctx context.Context) error {
+	tables, published := c.DB.Tables()
 	var schemas, names, hidden []string
 	for _, t := range tables {
 		schemas, names = append(schemas, t.Schema), append(names, t.Name)
@@ -38,13 +39,13 @@ func (p *postgres) checkRows(ctx context.Context) error {
 		updates              int64
 		columns              []string
 	)
-	rows, _ := p.conn.Query(ctx, rowsSQL, schemas, names) // ForEachRow returns the error
+	rows, _ := c.Conn.Query(ctx, rowsSQL, schemas, names) // ForEachRow returns the error
 	_, err := pgx.ForEachRow(rows, []any{&i, &secured, &updates, &columns, &partitioned}, func() error {
 		if secured {
 			hidden = append(hidden, published[i].String())
 		}
 		if updates > 0 {
-			p.updated(published[i], updates, partitioned, slices.DeleteFunc(columns, func(c string) bool { return tables[i].Columns.Index(c) >= 0 }))
+			c.updated(published[i], updates, partitioned, slices.DeleteFunc(columns, func(name string) bool { return tables[i].Columns.Index(name) >= 0 }))
 		}
 		return nil
 	})
@@ -52,44 +53,44 @@ func (p *postgres) checkRows(ctx context.Context) error {
 		return fmt.Errorf("read the statistics of the outbox tables: %w", err)
 	}
 	if len(hidden) > 0 {
-		p.add(Note, "row-level security", fmt.Sprintf("applies to role %s in %s", p.settings.role, some(hidden)),
+		c.Add(finding.Note, "row-level security", fmt.Sprintf("applies to role %s in %s", c.settings.role, finding.Some(hidden)),
 			"`walferry run` gets all rows, but recover, reconcile, prune, init --backfill and replay --from-table refuse to work",
-			fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", replication.QuoteIdentifier(p.settings.role)))
+			fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", replication.QuoteIdentifier(c.settings.role)))
 	}
-	found, err := ops.InspectTables(ctx, p.wiring, p.conn)
-	p.take(found)
+	found, err := c.InspectTables(ctx, c.DB, c.Conn)
+	c.Take(found)
 	return err
 }
 
 // updated reports that rows of a table were updated. The statistics do not name the columns, so it warns only if no unpublished column explains them.
-func (p *postgres) updated(t replication.Table, updates int64, partitioned bool, unpublished []string) {
+func (c *checker) updated(t replication.Table, updates int64, partitioned bool, unpublished []string) {
 	const name, why = "updated rows", "an event has the values of the INSERT: a payload that an UPDATE sets is never published"
 	found := fmt.Sprintf("rows of %s were updated %d times", t, updates)
 	if len(unpublished) > 0 {
-		p.add(Note, name, found, "that is harmless if only "+some(unpublished)+" changed. Otherwise `walferry reconcile` finds records that differ from their rows")
+		c.Add(finding.Note, name, found, "that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise `walferry reconcile` finds records that differ from their rows")
 		return
 	}
 	reset := "SELECT pg_stat_reset_single_table_counters(%s::regclass);"
 	if partitioned {
 		reset = "SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s);"
 	}
-	p.add(Warning, name, found, why, "let the service write each row complete, in one INSERT. Find the records that differ from their rows:", "walferry reconcile",
+	c.Add(finding.Warning, name, found, why, "let the service write each row complete, in one INSERT. Find the records that differ from their rows:", "walferry reconcile",
 		"once the updated rows are deleted:", fmt.Sprintf(reset, replication.QuoteLiteral(t.String())))
 }
 
 // checkSlotAge reports a slot that is older than its publication.
-func (p *postgres) checkSlotAge(ctx context.Context) error {
-	if p.publication == nil || p.timelines == nil {
+func (c *checker) checkSlotAge(ctx context.Context) error {
+	if c.publication == nil || c.timelines == nil {
 		return nil // an earlier check has reported on them
 	}
 	const name, why = "slot and publication", "`walferry run` stops at the first change that is older than the publication"
-	ctx, cancel := context.WithTimeout(ctx, postgresTimeout/3)
+	ctx, cancel := context.WithTimeout(ctx, diagnosis.Timeout/3)
 	defer cancel()
-	switch err := ops.CheckSlotAge(ctx, p.wiring, false); {
-	case errors.Is(err, ops.ErrOlderSlot):
-		p.failToRecover(name, why, err)
+	switch err := wal.CheckSlotAge(ctx, c.DB, false); {
+	case errors.Is(err, wal.ErrOlderSlot):
+		c.failToRecover(name, why, err)
 	case err != nil:
-		p.add(Note, name, strings.Join(strings.Fields(err.Error()), " "), why)
+		c.Add(finding.Note, name, finding.Line(err), why)
 	}
 	return nil
 }

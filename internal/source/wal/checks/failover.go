@@ -1,4 +1,4 @@
-package doctor
+package checks
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -16,9 +17,9 @@ import (
 const standbyTimeout = 3 * time.Second
 
 // checkFailover checks that the slot would outlive the promotion of each standby in the DSN.
-func (p *postgres) checkFailover(ctx context.Context) error {
-	db := p.wiring.Database
-	failover, err := replication.ReadFailover(ctx, p.conn, db.Slot)
+func (c *checker) checkFailover(ctx context.Context) error {
+	db := c.DB.Database
+	failover, err := replication.ReadFailover(ctx, c.Conn, db.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
 		return nil // checkSlot has reported it
 	}
@@ -26,30 +27,30 @@ func (p *postgres) checkFailover(ctx context.Context) error {
 		return err
 	}
 	if failover.On && db.SlotWithoutFailover {
-		p.add(Warning, "failover", fmt.Sprintf("slot_without_failover is set, but slot %s has failover", db.Slot),
+		c.Add(finding.Warning, "failover", fmt.Sprintf("slot_without_failover is set, but slot %s has failover", db.Slot),
 			"Patroni does not copy such a slot to its standbys", "stop every walferry", "walferry init")
 	}
-	hosts := config.EachHost(p.cfg)
+	hosts := config.EachHost(c.Config)
 	if len(hosts) < 2 {
 		return nil
 	}
 	for _, cfg := range hosts {
 		host := fmt.Sprintf("%s:%d", cfg.Host, cfg.Port)
-		switch standby, lack, err := p.lackOn(ctx, cfg); {
+		switch standby, lack, err := c.lackOn(ctx, cfg); {
 		case err != nil:
-			p.add(Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
+			c.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
 		case lack != "":
-			p.add(Warning, "standby", host+" "+lack, "after its promotion walferry stops until `walferry recover` has run, and events whose rows are deleted are lost",
-				p.copyAdvice(failover)...)
+			c.Add(finding.Warning, "standby", host+" "+lack, "after its promotion walferry stops until `walferry recover` has run, and events whose rows are deleted are lost",
+				c.copyAdvice(failover)...)
 		case standby:
-			p.ok("standby", "%s has a copy of slot %s", host, db.Slot)
+			c.OK("standby", "%s has a copy of slot %s", host, db.Slot)
 		}
 	}
 	return nil
 }
 
 // lackOn reports whether a host is a standby, and if so, what is wrong with its copy of the slot, or "".
-func (p *postgres) lackOn(ctx context.Context, cfg *pgx.ConnConfig) (standby bool, lack string, err error) {
+func (c *checker) lackOn(ctx context.Context, cfg *pgx.ConnConfig) (standby bool, lack string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
 	conn, err := replication.ConnectSQL(ctx, cfg)
@@ -60,7 +61,7 @@ func (p *postgres) lackOn(ctx context.Context, cfg *pgx.ConnConfig) (standby boo
 	if err := conn.QueryRow(ctx, "select pg_is_in_recovery()").Scan(&standby); err != nil || !standby {
 		return false, "", err
 	}
-	name := p.wiring.Database.Slot
+	name := c.DB.Database.Slot
 	failover, err := replication.ReadFailover(ctx, conn, name)
 	switch {
 	case errors.Is(err, replication.ErrNoSlot):
@@ -76,14 +77,14 @@ func (p *postgres) lackOn(ctx context.Context, cfg *pgx.ConnConfig) (standby boo
 	if err != nil {
 		return true, "", err
 	}
-	if unusable := slot.Check(p.server.Database); unusable != nil {
+	if unusable := slot.Check(c.server.Database); unusable != nil {
 		lack = "has a useless copy: " + unusable.Error()
 	}
 	return true, lack, nil
 }
 
 // copyAdvice says how a standby gets a copy of a slot with this failover.
-func (p *postgres) copyAdvice(failover replication.Failover) []string {
+func (c *checker) copyAdvice(failover replication.Failover) []string {
 	const page = " (docs/high-availability.md)"
 	switch {
 	case failover.On:
@@ -91,7 +92,7 @@ func (p *postgres) copyAdvice(failover replication.Failover) []string {
 			"without Patroni: give the standby sync_replication_slots = on, and the settings that go with it" + page,
 			"with Patroni, which does not copy a slot that has failover: set slot_without_failover, run `walferry init`, and name the slot in Patroni's slots",
 		}
-	case p.server.Version >= 170000:
+	case c.server.Version >= 170000:
 		return []string{"name the slot in Patroni's slots" + page + ". Postgres itself copies only slots that have failover, and this one has not"}
 	}
 	return []string{"name the slot in Patroni's slots" + page + ". Postgres itself copies slots only from version 17 on"}
