@@ -149,13 +149,21 @@ func (r *race) publishesNothing() {
 	}
 }
 
-const segments, eventsPerSegment = 8, 200
+// segment is the only transaction with events in one segment of WAL.
+type segment struct {
+	start string // the LSN before it
+	last  int    // its last event
+}
 
-// writeSegments fills 128 MB of WAL. Each segment begins with a restart point, and has more events than a socket holds.
+// writeSegments fills 128 MB of WAL. Each segment begins with a restart point.
+//
+// A walsender ignores restart points while an earlier one waits for its confirmation, and Linux lets a connection buffer up to 36 MB. So a
+// walsender can be far enough ahead to ignore them all. The third segment has 42 MB of events, which holds it back until the second is confirmed.
 func (r *race) writeSegments() {
-	for range segments {
-		r.starts = append(r.starts, r.Query("SELECT pg_current_wal_insert_lsn()"))
-		r.Exec(r.insert(eventsPerSegment, 30_000))
+	for _, events := range []int{100, 100, 1400, 100, 100, 100, 200, 200} {
+		start := r.Query("SELECT pg_current_wal_insert_lsn()")
+		r.Exec(r.insert(events, 30_000))
+		r.segments = append(r.segments, segment{start, r.seq})
 		r.nextSegment()
 	}
 }
@@ -177,10 +185,9 @@ func (r *race) fillTheSlots() {
 }
 
 func (r *race) readMostSegments() {
-	// A walsender ignores restart points while an earlier one waits for its confirmation, so it must not get far ahead of that.
-	for i, start := range r.starts[:segments-2] {
-		r.readTo((i+1)*eventsPerSegment + eventsPerSegment/4) // the sink acknowledges whole batches
-		r.AwaitQuery("2", "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND confirmed_flush_lsn > $1", start)
+	for _, s := range r.segments[:len(r.segments)-2] {
+		r.readTo(s.last + 50) // the sink acknowledges whole batches
+		r.AwaitQuery("2", "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND confirmed_flush_lsn > $1", s.start)
 	}
 }
 

@@ -27,7 +27,7 @@ type scenario struct {
 type race struct {
 	*lab
 	off, auto *stalled
-	starts    []string // the LSN before the events of each segment, after writeSegments
+	segments  []segment // after writeSegments
 }
 
 func TestNeverWorseThanTheStream(t *testing.T)                 { runScenarios(t, true) }
