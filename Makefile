@@ -47,7 +47,11 @@ unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE
 # The folders of `make integration`: each one in test and test/integration that has no other target, and the examples.
 OTHER_TARGETS := $(addprefix test/,compat helm integration/faults rabbitmq scenarios sequences sim traces)
 folders_in = $(patsubst %/,%,$(sort $(dir $(wildcard $(1)/*/*_test.go))))
-FOLDERS = $(filter-out $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test) $(call folders_in,test/integration)) $(addprefix examples/,shop/test nats orm service)
+other_folders = $(filter-out $(LONGEST) $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test/integration) $(call folders_in,test))
+FOLDERS = $(LONGEST) $(other_folders) $(addprefix examples/,shop/test nats orm service)
+
+# These start first, so that none of them runs alone at the end.
+LONGEST := $(addprefix test/,integration/outage integration/setup integration/poison polling integration/connection services catchup)
 
 # So many folders run side by side, each with servers of its own: their tests wait for much of their time.
 JOBS ?= 3
