@@ -31,27 +31,26 @@ const Bucket = "walferry_consumers"
 //
 // After a crash, another instance takes over after ten times Config.CommitInterval, but at least 2 and at most 10 seconds.
 func New(cfg subscribe.Config, handle subscribe.Handler, js jetstream.JetStream) (subscribe.Consumer, error) {
-	return newConsumer(&consumer{cfg: engine.Config{Config: cfg}, handle: handle, js: js})
+	return newConsumer(&consumer{cfg: engine.Config{Config: cfg}, handlers: engine.Handlers{One: handle}, js: js})
 }
 
 // NewBatch is [New] for a handler of batches.
 func NewBatch(cfg subscribe.Config, handle subscribe.BatchHandler, js jetstream.JetStream) (subscribe.Consumer, error) {
-	return newConsumer(&consumer{cfg: engine.Config{Config: cfg, Batches: true}, handleBatch: handle, js: js})
+	return newConsumer(&consumer{cfg: engine.Config{Config: cfg, Batches: true}, handlers: engine.Handlers{Batch: handle}, js: js})
 }
 
 type consumer struct {
-	cfg         engine.Config
-	handle      subscribe.Handler
-	handleBatch subscribe.BatchHandler // instead of handle
-	js          jetstream.JetStream
-	id          string // of this instance
-	engine      *engine.Engine[*record]
-	topics      []*topic      // ordered by subject
-	look        chan struct{} // readiness may have changed
+	cfg      engine.Config
+	handlers engine.Handlers
+	js       jetstream.JetStream
+	id       string // of this instance
+	engine   *engine.Engine[*record]
+	topics   []*topic      // ordered by subject
+	look     chan struct{} // readiness may have changed
 }
 
 func newConsumer(c *consumer) (subscribe.Consumer, error) {
-	if err := c.cfg.Complete(c.handle != nil || c.handleBatch != nil); err != nil {
+	if err := c.cfg.Complete(c.handlers.One != nil || c.handlers.Batch != nil); err != nil {
 		return nil, err
 	}
 	if c.js == nil {
@@ -72,6 +71,7 @@ func newConsumer(c *consumer) (subscribe.Consumer, error) {
 		}
 		c.topics = append(c.topics, &topic{consumer: c, subject: subject, key: keyOf(c.cfg.Group, subject), trouble: errConnecting})
 	}
+	c.handlers.Broker = "nats"
 	c.id, c.engine, c.look = rand.Text(), engine.New[*record](c.cfg), make(chan struct{}, 1)
 	return c, nil
 }

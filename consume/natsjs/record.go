@@ -1,7 +1,6 @@
 package natsjs
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/internal/engine"
-	"github.com/walferry/walferry/consume/internal/scope"
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
@@ -53,27 +51,7 @@ func (*assignment) Origin(r *record) engine.Origin {
 }
 
 func (a *assignment) Call(call *engine.Call[*record]) error {
-	c, ctx := a.consumer, call.Ctx
-	messages := make([]event.Message, len(call.Items))
-	for i, it := range call.Items {
-		m := it.Record.message
-		m.Key, m.Value, m.Headers = bytes.Clone(m.Key), bytes.Clone(m.Value), maps.Clone(m.Headers)
-		messages[i] = m
-	}
-	if call.Scope != nil {
-		about := subscribe.Call{Broker: "nats", Group: c.cfg.Group, Messages: messages, Offset: call.Items[0].Record.sequence}
-		var hooks []scope.Hook
-		for _, h := range c.cfg.Hooks {
-			if h.Call != nil {
-				hooks = append(hooks, func(ctx context.Context) (context.Context, func(error)) { return h.Call(ctx, about) })
-			}
-		}
-		ctx = call.Scope.Begin(ctx, hooks)
-	}
-	if c.handleBatch != nil {
-		return c.handleBatch(ctx, messages)
-	}
-	return c.handle(ctx, messages[0])
+	return engine.CallWithMessages(&a.consumer.cfg, a.consumer.handlers, call, func(r *record) event.Message { return r.message })
 }
 
 // tooLarge is the server's error for a message above the max_msg_size of its stream.

@@ -145,5 +145,13 @@ func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 
 // About returns the attributes of a log line about a record.
 func About(at Origin, attempts int, err error) []any {
-	return []any{"topic", at.Topic, "partition", at.Partition, "offset", at.Offset, "attempts", attempts, "error", err}
+	return append(at.attributes(), "attempts", attempts, "error", err)
+}
+
+func (at Origin) attributes() []any {
+	all := []any{"topic", at.Topic, "partition", at.Partition, "offset", at.Offset}
+	if at.ID != "" {
+		all = append(all, "id", at.ID)
+	}
+	return all
 }

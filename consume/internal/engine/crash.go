@@ -154,7 +154,7 @@ func (e *Engine[R]) examine(p *Partition[R], it *Item[R], before *setback) {
 		}
 	}
 	e.Log.log.InfoContext(p.ctx, "consume: a record is handled alone, because the process has ended repeatedly without an orderly stop",
-		"topic", at.Topic, "partition", at.Partition, "offset", at.Offset, "record", name)
+		append(at.attributes(), "record", name)...)
 	e.mu.Lock()
 	p.recovery.note.Calling = name
 	e.mu.Unlock()

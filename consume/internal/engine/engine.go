@@ -50,7 +50,8 @@ type Origin struct {
 	Partition int32
 	Offset    int64
 	Time      time.Time
-	Attempts  int // used up before it came to its retry topic
+	Attempts  int    // used up before it came to its retry topic
+	ID        string // of the event, for logs, if the broker has no offsets that last
 }
 
 // Engine runs the handlers of one consumer.
