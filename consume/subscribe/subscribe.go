@@ -2,8 +2,9 @@
 //
 // Write a [Handler], usually with a [Router], and give it with a [Config] to the constructor of your broker:
 //
-//	consumer, err := kafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...)) // consume/kafka
-//	consumer, err := natsjs.New(cfg, router.Handle, js)                         // consume/natsjs
+//	consumer, err := kafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...))   // consume/kafka
+//	consumer, err := natsjs.New(cfg, router.Handle, js)                           // consume/natsjs
+//	consumer, err := rabbitmq.New(cfg, router.Handle, rabbitmq.Options{URL: url}) // consume/rabbitmq
 //
 // With another broker, call [Router.Handle] from the loop of your client, and ask [IsUnavailable],
 // [IsPermanent] and [Delay] what to do after an error.
@@ -63,7 +64,7 @@ type Config struct {
 	// or handlers need different groups.
 	Group string
 
-	// Topics are the topics to read. A new group begins with their oldest records.
+	// Topics are the topics to read. A new group begins with their oldest records, or on RabbitMQ with the next ones.
 	Topics []string
 
 	// Concurrency is how many handlers run at the same time, each with another key. If they use a pool of connections, make the pool
@@ -75,7 +76,7 @@ type Config struct {
 
 	// MaxRecords and MaxBytes limit what the consumer holds in memory of each partition. Records of keys that wait for another attempt have
 	// one half, all others the other half. If a half is full, the consumer fetches no more of the partition until there is room. Up to one
-	// fetch more may arrive. Defaults: 20,000 and 16 MiB.
+	// fetch more may arrive. Defaults: 20,000 and 16 MiB. RabbitMQ has other limits: see consume/rabbitmq.
 	MaxRecords, MaxBytes int
 
 	// MinBackoff and MaxBackoff are the pauses before a record is handled again, the first and the longest. The pause doubles each time,

@@ -4,6 +4,8 @@ go 1.26.0
 
 replace (
 	github.com/walferry/walferry => ../../
+	github.com/walferry/walferry/consume => ../../consume
+	github.com/walferry/walferry/consume/rabbitmq => ../../consume/rabbitmq
 	github.com/walferry/walferry/inbox => ../../inbox
 )
 
@@ -11,6 +13,8 @@ require (
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/rabbitmq/amqp091-go v1.17.0
 	github.com/walferry/walferry v0.0.0
+	github.com/walferry/walferry/consume v0.0.0
+	github.com/walferry/walferry/consume/rabbitmq v0.0.0
 	github.com/walferry/walferry/inbox v0.0.0
 )
 

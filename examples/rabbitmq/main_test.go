@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -59,28 +60,12 @@ sink: {rabbitmq: {url: %q}}`, rabbit.URL()))
 			bridge.Kill()
 			bridge = s.Run()
 		case 5:
+			s.Check(rabbit.Settle(t.Context()))
 			s.Check(rabbit.Restart(t.Context()))
 			progress()
 		}
 		kill()
 	}
-
-	// The same messages are prefetched more often than RabbitMQ allows by default.
-	load.Stop()
-	s.Exec(site.InsertOutbox, "last", `"no object"`)
-	s.CaughtUp()
-	for range 25 {
-		with(s, rabbit, func(channel *amqp.Channel) {
-			deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
-			s.Check(err)
-			<-deliveries
-		})
-	}
-	with(s, rabbit, func(channel *amqp.Channel) {
-		if q, err := channel.QueueDeclarePassive(deadLetters, true, false, false, false, nil); err != nil || q.Messages != 1 {
-			t.Errorf("got %d dead letters and %v, want only the event that always fails", q.Messages, err)
-		}
-	})
 
 	start()
 	proof := load.Prove(func() [][]byte {
@@ -89,14 +74,20 @@ sink: {rabbitmq: {url: %q}}`, rabbit.URL()))
 	if len(proof.Duplicated) > 0 {
 		t.Errorf("%v, want no duplicate", proof)
 	}
-}
 
-// with calls f on a connection of its own.
-func with(s *site.Site, rabbit *servers.Rabbit, f func(*amqp.Channel)) {
 	conn, err := amqp.Dial(rabbit.URL())
 	s.Check(err)
 	defer conn.Close()
 	channel, err := conn.Channel()
 	s.Check(err)
-	f(channel)
+	site.Await(t, "the dead letter", func() error {
+		letter, ok, err := channel.Get(deadLetters, true)
+		if s.Check(err); !ok {
+			return errors.New("the queue is empty")
+		}
+		if string(letter.Body) != `"no object"` {
+			t.Errorf("got the dead letter %s, want the event that always fails", letter.Body)
+		}
+		return nil
+	})
 }

@@ -3,34 +3,30 @@
 package services
 
 import (
+	"context"
 	"strings"
 	"testing"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/consume/subscribe"
 )
 
+// The events are read with the bare client, and with a consumer.
 func TestSameEventsFromRabbitMQ(t *testing.T) {
 	t.Parallel()
-	rabbit, err := servers.RabbitMQ(t.Context(), servers.RabbitOptions{})
-	must(t, err)
-	defer rabbit.Close()
+	q := newRabbitHost(t)
 	db, sources := oddDatabase(t)
-	bridge := db.initWith(sources, "sink: {rabbitmq: {url: '"+rabbit.URL()+"'}}, state: {store: postgres}")
-	conn, err := amqp.Dial(rabbit.URL())
+	bridge := db.initWith(sources, "sink: {rabbitmq: {url: '"+q.url+"'}}, state: {store: postgres}")
+	_, err := q.channel.QueueDeclare("all", true, false, false, false, nil)
 	must(t, err)
-	defer conn.Close()
-	channel, err := conn.Channel()
-	must(t, err)
-	_, err = channel.QueueDeclare("all", true, false, false, false, nil)
-	must(t, err)
-	must(t, channel.QueueBind("all", "#", "walferry", false, nil))
+	must(t, q.channel.QueueBind("all", "#", "walferry", false, nil))
+	handled := make(chan event.Message, 3*len(brokerFormats))
+	cfg := subscribe.Config{Group: "billing", Topics: []string{"#"}, Concurrency: 1, MaxRecords: 1}
+	newSubscription(t, q).run(q.consumer(cfg, func(_ context.Context, m event.Message) error { handled <- m; return nil })).awaitReady(true)
 	bridge.publishOddRows()
-	messages := map[string][]event.Message{}
+	bare, consumed := map[string][]event.Message{}, map[string][]event.Message{}
 	for {
-		d, ok, err := channel.Get("all", true)
+		d, ok, err := q.channel.Get("all", true)
 		if must(t, err); !ok {
 			break
 		}
@@ -40,7 +36,13 @@ func TestSameEventsFromRabbitMQ(t *testing.T) {
 			t.Errorf("%s without its content type: got %v, want an error only for a CloudEvent in structured mode", name, err)
 		}
 		m.Headers["content-type"] = d.ContentType
-		messages[name] = append(messages[name], m)
+		bare[name] = append(bare[name], m)
 	}
-	equalToKafka(t, messages)
+	eventually(t, "all are handled", func() bool { return len(handled) == cap(handled) })
+	for range cap(handled) {
+		m := <-handled
+		name := strings.TrimPrefix(m.Topic, db.name+".")
+		consumed[name] = append(consumed[name], m)
+	}
+	equalToKafka(t, bare, consumed)
 }

@@ -69,17 +69,19 @@ func shown(t *testing.T, m event.Message) string {
 }
 
 // equalToKafka publishes the same rows to Kafka, and compares the events with those of the messages, which are by format.
-func equalToKafka(t *testing.T, messages map[string][]event.Message) {
+func equalToKafka(t *testing.T, readings ...map[string][]event.Message) {
 	t.Helper()
 	db, sources := oddDatabase(t)
 	db.init(sources).publishOddRows()
 	for name := range brokerFormats {
 		records := db.records(db.name + "." + name)
-		if len(records) != 3 || len(messages[name]) != 3 {
-			t.Fatalf("%s: got %d records and %d messages, want 3", name, len(records), len(messages[name]))
-		}
-		for i, r := range records {
-			equal(t, name, shown(t, messages[name][i]), shown(t, consume.Message(r)))
+		for _, messages := range readings {
+			if len(records) != 3 || len(messages[name]) != 3 {
+				t.Fatalf("%s: got %d records and %d messages, want 3", name, len(records), len(messages[name]))
+			}
+			for i, r := range records {
+				equal(t, name, shown(t, messages[name][i]), shown(t, consume.Message(r)))
+			}
 		}
 	}
 }

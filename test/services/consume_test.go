@@ -176,23 +176,6 @@ func TestSlowHandlers(t *testing.T) {
 	}
 }
 
-// A stop ends at every step of the loop.
-func TestStopAtAnyTime(t *testing.T) {
-	t.Parallel()
-	s := newStream(t, 2)
-	s.produce(0, 2000, 10)
-	for i := range 20 {
-		m := s.start(consume.Config{}, func(_ context.Context, r *kgo.Record) error { s.note(r, 10); return nil })
-		<-time.After(time.Duration(i*i) * time.Millisecond)
-		if took := m.stop(t); took > 10*time.Second {
-			t.Errorf("a stop after %d ms took %v", i*i, took)
-		}
-	}
-	if _, duplicates := s.count(); duplicates > 0 {
-		t.Errorf("%d duplicates", duplicates)
-	}
-}
-
 // Brokers may accept less metadata than Kafka's default. Then it is shortened until they take it.
 func TestSmallMetadata(t *testing.T) {
 	t.Parallel()

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/consume"
@@ -22,25 +21,6 @@ func (m *member) mustFail(t *testing.T, text string) {
 		}
 	case <-time.After(patience):
 		t.Fatalf("Run does not end: %+v", m.Status())
-	}
-}
-
-// Records that the group has not handled were deleted. Run ends, instead of skipping them in silence.
-func TestDeletedBeforeHandled(t *testing.T) {
-	s := newStream(t, 1)
-	s.produce(0, 10, 1)
-	handle := func(_ context.Context, r *kgo.Record) error { s.note(r, 1); return nil }
-	m := s.start(consume.Config{}, handle)
-	eventually(t, "all records are handled", func() bool { n, _ := s.count(); return n == 10 })
-	m.stop(t)
-	s.produce(10, 30, 1)
-	if _, err := s.admin.DeleteRecords(t.Context(), kadm.Offsets{s.name: {0: {Topic: s.name, At: 20}}}); err != nil {
-		t.Fatal(err)
-	}
-	m = s.start(consume.Config{}, handle)
-	m.mustFail(t, "deleted before it was handled")
-	if n, _ := s.count(); n != 10 {
-		t.Errorf("%d records were handled, want 10", n)
 	}
 }
 

@@ -8,6 +8,7 @@ replace (
 	github.com/walferry/walferry => ../../
 	github.com/walferry/walferry/consume => ../../consume
 	github.com/walferry/walferry/consume/natsjs => ../../consume/natsjs
+	github.com/walferry/walferry/consume/rabbitmq => ../../consume/rabbitmq
 	github.com/walferry/walferry/inbox => ../../inbox
 	github.com/walferry/walferry/outbox => ../../outbox
 )
@@ -21,6 +22,7 @@ require (
 	github.com/walferry/walferry v0.0.0
 	github.com/walferry/walferry/consume v0.0.0
 	github.com/walferry/walferry/consume/natsjs v0.0.0
+	github.com/walferry/walferry/consume/rabbitmq v0.0.0
 	github.com/walferry/walferry/inbox v0.0.0
 	github.com/walferry/walferry/outbox v0.0.0
 	go.opentelemetry.io/otel/trace v1.48.0

@@ -80,7 +80,7 @@ type process struct{ cmd *exec.Cmd }
 
 // processes are what the binary of these tests runs instead of them, if CONSUME_AS has the name.
 var processes = map[string]func(ctx context.Context, topic string) error{
-	"consumer": consumerProcess, "runner": runnerProcess, "crashing": crashingProcess, "crashing-nats": crashingOnJetStream,
+	"consumer": consumerProcess, "runner": runnerProcess, "crashing": crashingProcess,
 }
 
 // startConsumer starts one of processes, and returns when it has its first events.

@@ -11,7 +11,7 @@ func TestOnlyOneClientIsLinked(t *testing.T) {
 	t.Parallel()
 	const common = "consume/event consume/subscribe consume/subscribe/subscribetest consume/telemetry/prommetrics consume/telemetry/oteltraces " +
 		"inbox outbox outbox/outboxtest"
-	clients := map[string]string{"consume/kafka": "github.com/twmb/", "consume/natsjs": "github.com/nats-io/"}
+	clients := map[string]string{"consume/kafka": "github.com/twmb/", "consume/natsjs": "github.com/nats-io/", "consume/rabbitmq": "github.com/rabbitmq/"}
 	for constructor := range clients {
 		args := []string{"list", "-deps"}
 		for _, name := range strings.Fields(constructor + " " + common) {

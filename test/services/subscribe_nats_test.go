@@ -3,8 +3,6 @@ package services
 import (
 	"context"
 	"errors"
-	"os"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -21,13 +19,13 @@ import (
 
 // jetStream is a carrier. Its stream also takes other subjects.
 type jetStream struct {
-	t            *testing.T
+	t            testing.TB
 	cluster      *servers.NATSCluster
 	js           jetstream.JetStream
 	events, dead jetstream.Stream
 }
 
-func newJetStream(t *testing.T, nodes int) *jetStream {
+func newJetStream(t testing.TB, nodes int) *jetStream {
 	t.Helper()
 	cluster, err := servers.NATS(t.Context(), servers.NATSOptions{Nodes: nodes})
 	must(t, err)
@@ -36,7 +34,8 @@ func newJetStream(t *testing.T, nodes int) *jetStream {
 	must(t, err)
 	t.Cleanup(conn.Close)
 	j := &jetStream{t: t, cluster: cluster}
-	j.js, err = jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
+	j.js, err = jetstream.New(conn, jetstream.WithDefaultTimeout(patience), jetstream.WithPublishAsyncTimeout(patience),
+		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) { t.Error(err) }))
 	must(t, err)
 	j.events = j.create(jetstream.StreamConfig{Name: "events", Subjects: []string{"events.>"}, Replicas: nodes})
 	j.dead = j.create(jetstream.StreamConfig{Name: "dead", MaxMsgSize: 8 << 10})
@@ -50,9 +49,38 @@ func (j *jetStream) create(cfg jetstream.StreamConfig) jetstream.Stream {
 	return stream
 }
 
-func (*jetStream) names() (string, string)  { return "events.order", "dead" }
-func (j *jetStream) expire()                { must(j.t, j.events.Purge(j.t.Context())) }
-func (j *jetStream) send(key, value string) { j.publish("events.order", key, value) }
+func ownJetStream(t *testing.T) server {
+	t.Helper()
+	cluster, err := servers.NATS(t.Context(), servers.NATSOptions{})
+	must(t, err)
+	t.Cleanup(func() { cluster.Close() })
+	return server{cluster.URL(), "sink: {nats: {url: '" + cluster.URL() + "'}}", cluster.Kill, cluster.Start}
+}
+
+func joinOnJetStream(url string, cfg subscribe.Config, handle subscribe.Handler) (subscribe.Consumer, error) {
+	conn, err := nats.Connect(url, nats.MaxReconnects(-1), nats.RetryOnFailedConnect(true))
+	if err != nil {
+		return nil, err
+	}
+	js, err := jetstream.New(conn)
+	if err != nil {
+		return nil, err
+	}
+	return natsjs.New(cfg, handle, js)
+}
+
+func (j *jetStream) address() address {
+	return address{"nats", j.cluster.URL(), "billing", "events.order", "dead"}
+}
+
+func (j *jetStream) expire() { must(j.t, j.events.Purge(j.t.Context())) }
+func (j *jetStream) flush()  { <-j.js.PublishAsyncComplete() }
+
+func (j *jetStream) send(key, value string) {
+	m := &nats.Msg{Subject: "events.order", Data: []byte(value), Header: nats.Header{"walferry-key": {key}, "type": {key[len(key)-1:]}}}
+	_, err := j.js.PublishMsgAsync(m, jetstream.WithStallWait(patience))
+	must(j.t, err)
+}
 
 func (j *jetStream) consumer(cfg subscribe.Config, handle subscribe.Handler) (subscribe.Consumer, error) {
 	return natsjs.New(cfg, handle, j.js)
@@ -229,57 +257,4 @@ func TestJetStreamDeadLetterTooLarge(t *testing.T) {
 	eventually(t, "a dead letter", func() bool { return len(j.deadLetters()) == 1 })
 	letter := j.deadLetters()[0]
 	equal(t, "omitted, at", letter.Headers[subscribe.HeaderOmitted]+" "+letter.Headers[subscribe.HeaderOffset], "true 1")
-}
-
-func TestJetStreamRecordThatEndsTheProcess(t *testing.T) {
-	j, s := onJetStream(t)
-	s.produce(20, 20)
-	for crashes := 0; ; crashes++ {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		cmd := exec.CommandContext(ctx, os.Args[0])
-		cmd.Env = append(os.Environ(), "CONSUME_AS=crashing-nats", "CONSUME_TOPIC=events.order", "CONSUME_NATS="+j.cluster.URL())
-		output, err := cmd.CombinedOutput()
-		cancel()
-		if err == nil {
-			break
-		}
-		if crashes > 8 {
-			t.Fatalf("the consumer keeps crashing:\n%s", output)
-		}
-	}
-	if letters := j.deadLetters(); len(letters) != 1 || string(letters[0].Key) != "5" {
-		t.Errorf("got the dead letters %v, want only that of key 5", letters)
-	}
-}
-
-// crashingOnJetStream ends when it has finished all records.
-func crashingOnJetStream(ctx context.Context, topic string) error {
-	conn, err := nats.Connect(os.Getenv("CONSUME_NATS"))
-	if err != nil {
-		return err
-	}
-	js, err := jetstream.New(conn)
-	if err != nil {
-		return err
-	}
-	cfg := subscribe.Config{Group: "billing", Topics: []string{topic}, Attempts: 2, DeadLetters: "dead", CommitInterval: 300 * time.Millisecond}
-	consumer, err := natsjs.New(cfg, func(_ context.Context, m event.Message) error {
-		if string(m.Key) == "5" {
-			os.Exit(2)
-		}
-		return nil
-	}, js)
-	if err != nil {
-		return err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	go func() {
-		defer stop()
-		for range time.Tick(10 * time.Millisecond) {
-			if all := consumer.Status(); len(all) == 1 && all[0].Frontier > 20 {
-				return
-			}
-		}
-	}()
-	return consumer.Run(ctx)
 }

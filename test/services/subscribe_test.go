@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,152 +11,6 @@ import (
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
 )
-
-// carrier is a broker with an empty topic, and a place for dead letters.
-type carrier interface {
-	names() (topic, deadLetters string)
-	consumer(cfg subscribe.Config, handle subscribe.Handler) (subscribe.Consumer, error)
-	batchConsumer(cfg subscribe.Config, handle subscribe.BatchHandler) (subscribe.Consumer, error)
-	send(key, value string)
-	deadLetters() []event.Message
-	// expire deletes all records of the topic, as retention does.
-	expire()
-}
-
-var carriers = map[string]func(*testing.T) carrier{"nats": func(t *testing.T) carrier { t.Helper(); return newJetStream(t, 1) }}
-
-// subscription checks what the instances of one group handle. The value of a record is its number.
-type subscription struct {
-	t *testing.T
-	carrier
-	sent int
-
-	mu      sync.Mutex
-	last    map[string]int // by key
-	handled map[int]int    // how often
-}
-
-func newSubscription(t *testing.T, c carrier) *subscription {
-	t.Helper()
-	return &subscription{t: t, carrier: c, last: map[string]int{}, handled: map[int]int{}}
-}
-
-func onCarriers(t *testing.T, test func(*subscription)) {
-	t.Helper()
-	t.Parallel()
-	for name, open := range carriers {
-		t.Run(name, func(t *testing.T) { test(newSubscription(t, open(t))) })
-	}
-}
-
-// produce sends more records. The key of each is its number modulo keys.
-func (s *subscription) produce(records, keys int) {
-	for range records {
-		s.send(strconv.Itoa(s.sent%keys), strconv.Itoa(s.sent))
-		s.sent++
-	}
-}
-
-// note is a handler that fails the test if the first deliveries of a key are out of order.
-func (s *subscription) note(_ context.Context, m event.Message) error {
-	n, err := strconv.Atoi(string(m.Value))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.handled[n]++; s.handled[n] > 1 {
-		return nil
-	}
-	if last, ok := s.last[string(m.Key)]; err != nil || m.Key == nil || ok && n < last {
-		s.t.Errorf("key %q: got %q after %d", m.Key, m.Value, last)
-	}
-	s.last[string(m.Key)] = n
-	return nil
-}
-
-func (s *subscription) await(records int) {
-	s.t.Helper()
-	eventually(s.t, fmt.Sprint(records, " records are handled"), func() bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return len(s.handled) >= records
-	})
-}
-
-// once checks that so many records were handled, and none twice.
-func (s *subscription) once(records int) {
-	s.t.Helper()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	calls := 0
-	for _, times := range s.handled {
-		calls += times
-	}
-	equal(s.t, "records and calls", [2]int{len(s.handled), calls}, [2]int{records, records})
-}
-
-func (s *subscription) config(cfg subscribe.Config) subscribe.Config {
-	topic, dead := s.names()
-	cfg.Group, cfg.Topics, cfg.Log = "billing", []string{topic}, new(logbook).logger()
-	if cfg.Attempts > 0 {
-		cfg.DeadLetters = dead
-	}
-	return cfg
-}
-
-// instance is a running consumer.
-type instance struct {
-	subscribe.Consumer
-	t      *testing.T
-	cancel context.CancelFunc
-	ended  chan struct{}
-	err    error
-}
-
-func (s *subscription) start(cfg subscribe.Config, handle subscribe.Handler) *instance {
-	s.t.Helper()
-	return s.run(s.consumer(s.config(cfg), handle))
-}
-
-func (s *subscription) run(c subscribe.Consumer, err error) *instance {
-	s.t.Helper()
-	must(s.t, err)
-	ctx, cancel := context.WithCancel(s.t.Context())
-	i := &instance{Consumer: c, t: s.t, cancel: cancel, ended: make(chan struct{})}
-	go func() {
-		defer close(i.ended)
-		i.err = c.Run(ctx)
-	}()
-	s.t.Cleanup(func() { <-i.ended })
-	return i
-}
-
-func (i *instance) result() error {
-	i.t.Helper()
-	select {
-	case <-i.ended:
-	case <-time.After(patience):
-		i.t.Fatal("Run has not returned")
-	}
-	return i.err
-}
-
-func (i *instance) stop() {
-	i.t.Helper()
-	i.cancel()
-	must(i.t, i.result())
-}
-
-func (i *instance) awaitReady(want bool) {
-	i.t.Helper()
-	eventually(i.t, fmt.Sprint("ready is ", want), func() bool { return (i.Ready() == nil) == want })
-}
-
-func (i *instance) awaitStatus(what string, check func(subscribe.Status) bool) {
-	i.t.Helper()
-	eventually(i.t, what, func() bool {
-		all := i.Status()
-		return len(all) == 1 && check(all[0])
-	})
-}
 
 // No handler returns before 50 run at the same time.
 func TestSubscribeKeysInOrderAndInParallel(t *testing.T) {
@@ -230,7 +82,7 @@ func TestSubscribeRetriesAndDeadLetters(t *testing.T) {
 		}
 		letters := s.deadLetters()
 		equal(s.t, "dead letters", len(letters), 2)
-		topic, _ := s.names()
+		topic := s.address().Topic
 		for _, m := range letters {
 			equal(s.t, "key", string(m.Key), string(m.Value))
 			equal(s.t, "origin", m.Headers[subscribe.HeaderTopic]+" "+m.Headers[subscribe.HeaderAttempts], topic+" 3")
@@ -284,10 +136,11 @@ func TestSubscribeWithTwoInstances(t *testing.T) {
 	onCarriers(t, func(s *subscription) {
 		active := s.start(subscribe.Config{}, s.note)
 		for range 3 {
-			active.awaitStatus("assigned", func(subscribe.Status) bool { return true })
+			s.produce(20, 20)
+			s.await(s.sent)
 			other := s.start(subscribe.Config{}, s.note)
 			other.awaitReady(true)
-			s.produce(200, 20)
+			s.produce(180, 20)
 			active.stop()
 			active = other
 		}
@@ -308,5 +161,134 @@ func TestSubscribeEndsIfUnreadRecordsHaveExpired(t *testing.T) {
 		s.produce(1, 1)
 		says(s.t, s.start(subscribe.Config{}, s.note).result(), "deleted")
 		s.once(5)
+	})
+}
+
+func TestSubscribeStopsAtAnyTime(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		for n := range 20 {
+			s.produce(100, 10)
+			i := s.start(subscribe.Config{}, s.note)
+			<-time.After(time.Duration(n*n) * time.Millisecond)
+			began := time.Now()
+			i.stop()
+			if took := time.Since(began); took > 10*time.Second {
+				s.t.Errorf("a stop after %d ms took %v", n*n, took)
+			}
+		}
+		i := s.start(subscribe.Config{}, s.note)
+		s.await(2000)
+		i.stop()
+		s.once(2000)
+	})
+}
+
+// Each stop comes while thousands of records are being finished.
+func TestSubscribeStopsAtFullSpeed(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		const records = 5000
+		s.produce(records, 500)
+		var calls atomic.Int32
+		for calls.Load() < records {
+			enough := make(chan struct{}, records)
+			i := s.start(subscribe.Config{}, func(ctx context.Context, m event.Message) error {
+				if calls.Add(1)%1000 == 0 {
+					enough <- struct{}{}
+				}
+				return s.note(ctx, m)
+			})
+			select {
+			case <-enough:
+			case <-time.After(patience):
+				s.t.Fatalf("got only %d calls", calls.Load())
+			}
+			i.stop()
+		}
+		s.once(records)
+	})
+}
+
+// The handler is interrupted by more stops than it has attempts.
+func TestSubscribeStopsUseNoAttempts(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		s.produce(2, 1)
+		cfg := subscribe.Config{Attempts: 2, DrainTimeout: time.Millisecond}
+		var calls atomic.Int32
+		for n := range int32(3) {
+			i := s.start(cfg, func(ctx context.Context, _ event.Message) error {
+				calls.Add(1)
+				<-ctx.Done()
+				equal(s.t, "cause", context.Cause(ctx), subscribe.ErrDraining)
+				return ctx.Err()
+			})
+			eventually(s.t, "the handler runs", func() bool { return calls.Load() > n })
+			i.stop()
+		}
+		i := s.start(cfg, func(ctx context.Context, m event.Message) error {
+			if calls.Add(1) == 4 {
+				return errors.New("once")
+			}
+			return s.note(ctx, m)
+		})
+		s.await(2)
+		i.stop()
+		equal(s.t, "dead letters", len(s.deadLetters()), 0)
+	})
+}
+
+// The second instance gets nothing while the first one waits for a handler at its stop.
+func TestSubscribeKeepsAKeyDuringTheStop(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		s.produce(1, 1)
+		release := make(chan struct{})
+		first := s.start(subscribe.Config{}, func(ctx context.Context, m event.Message) error { <-release; return s.note(ctx, m) })
+		first.awaitStatus("the handler runs", func(status subscribe.Status) bool { return status.Unfinished == 1 })
+		s.start(subscribe.Config{}, s.note).awaitReady(true)
+		first.cancel()
+		s.produce(10, 1)
+		<-time.After(time.Second)
+		close(release)
+		first.stop()
+		s.await(11)
+		s.once(11)
+	})
+}
+
+// Enough keys meet the outage to pause their type, which is the last digit of the key.
+func TestSubscribeAnOutageHoldsOnlyItsType(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		var router subscribe.Router
+		router.On("0", func(context.Context, event.Event) error {
+			return subscribe.Unavailable(errors.New("the mail server is away"))
+		})
+		router.Unknown = func(ctx context.Context, e event.Event) error {
+			return s.note(ctx, event.Message{Key: e.Key, Value: e.Data})
+		}
+		i := s.start(subscribe.Config{Attempts: 1}, router.Handle)
+		for n := 1; n <= 2; n++ {
+			s.produce(200, 200)
+			s.await(180 * n)
+			i.awaitStatus("one type waits", func(status subscribe.Status) bool { return status.Waiting == 20*n && status.Lag == int64(20*n) })
+		}
+		i.stop()
+		equal(s.t, "dead letters", len(s.deadLetters()), 0)
+	})
+}
+
+func TestSubscribeCallsTheHooks(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		s.produce(1, 1)
+		seen, at := new(logbook), s.address()
+		i := s.start(subscribe.Config{Hooks: []subscribe.Hooks{{
+			Call: func(ctx context.Context, call subscribe.Call) (context.Context, func(error)) {
+				fmt.Fprintln(seen, call.Broker, call.Group, call.Messages[0].Topic)
+				return ctx, func(err error) { fmt.Fprintln(seen, err) }
+			},
+			Result:    func(r subscribe.Result) { fmt.Fprintln(seen, r.Topic, r.Outcome) },
+			Rebalance: func(r subscribe.Rebalance) { fmt.Fprintln(seen, r.Change) },
+		}}}, s.note)
+		s.await(1)
+		i.stop()
+		equal(s.t, "hooks", seen.String(), fmt.Sprintf("assigned\n%s %s %s\n<nil>\n%[3]s handled\nrevoked\n", at.Broker, at.Group, at.Topic))
 	})
 }

@@ -1,0 +1,136 @@
+package rabbitmq
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// ackTimeout replaces the server's consumer_timeout of 30 minutes, because a key may wait for its next attempt for much longer.
+const ackTimeout = 30 * 24 * time.Hour
+
+// state is the one message of a group's state queue, as JSON. Later versions may add fields.
+type state struct {
+	// Prefetch is the most messages that an instance may have left unacknowledged. RabbitMQ puts such messages behind those that were
+	// returned earlier, so the order is kept only if the next instance takes all of them at once.
+	Prefetch int `json:"prefetch,omitempty"`
+
+	// An orderly end removes these.
+	Owner string `json:"owner,omitempty"`
+	Note  string `json:"note,omitempty"` // of the engine
+}
+
+func stateQueue(group string) string { return group + ".state" }
+
+// readState replaces s, unless the queue is empty or another instance is reading it. The message returns when the channel is closed.
+func (c *consumer) readState(conn *amqp.Connection, s *state) error {
+	return withChannel(conn, func(channel *amqp.Channel) error {
+		d, ok, err := channel.Get(stateQueue(c.cfg.Group), false)
+		if err != nil {
+			return fmt.Errorf("read queue %s: %w", stateQueue(c.cfg.Group), err)
+		}
+		if !ok {
+			return nil
+		}
+		*s = state{}
+		if json.Unmarshal(d.Body, s) != nil {
+			return fatalError{fmt.Errorf("queue %s has a message that no consumer has written; use another Config.Group", stateQueue(c.cfg.Group))}
+		}
+		return nil
+	})
+}
+
+// declare creates what is missing. The state queue comes last, so it proves that the group's queue has existed.
+func (c *consumer) declare(conn *amqp.Connection) error {
+	queue, dead := c.cfg.Group, c.cfg.DeadLetters
+	known, err := exists(conn, stateQueue(queue))
+	if err != nil {
+		return err
+	}
+	found, err := exists(conn, queue)
+	if err != nil {
+		return err
+	}
+	if known && !found {
+		return fatalError{fmt.Errorf("the queue was deleted, with any events that the group had not handled; "+
+			"to continue with a new one, delete the queue %s too", stateQueue(queue))}
+	}
+	if dead != "" {
+		if found, err = exists(conn, dead); err == nil && !found {
+			err = declareQueue(conn, dead, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	arguments := amqp.Table{"x-consumer-timeout": ackTimeout.Milliseconds()}
+	maps.Copy(arguments, c.opts.QueueArguments)
+	arguments["x-single-active-consumer"] = true
+	if err := declareQueue(conn, queue, arguments); err != nil {
+		return err
+	}
+	if err := withChannel(conn, c.bind); err != nil {
+		return err
+	}
+	return declareQueue(conn, stateQueue(queue), amqp.Table{"x-max-length": 1})
+}
+
+func (c *consumer) bind(channel *amqp.Channel) error {
+	for _, topic := range c.cfg.Topics {
+		exchange := strings.ReplaceAll(c.opts.Exchange, "{topic}", topic)
+		if err := channel.QueueBind(c.cfg.Group, topic, exchange, false, nil); err != nil {
+			return fatalIfRefused(fmt.Errorf("bind %s to exchange %s: %w", topic, exchange, err))
+		}
+	}
+	return nil
+}
+
+// declareQueue creates a quorum queue, or checks that the one with that name has the same arguments.
+func declareQueue(conn *amqp.Connection, name string, more amqp.Table) error {
+	arguments := amqp.Table{}
+	// Since version 4, RabbitMQ drops a message after 20 deliveries, and each restart counts for all that are prefetched.
+	if !strings.HasPrefix(fmt.Sprint(conn.Properties["version"]), "3.") {
+		arguments["x-delivery-limit"] = -1
+	}
+	maps.Copy(arguments, more)
+	arguments["x-queue-type"] = "quorum"
+	return withChannel(conn, func(channel *amqp.Channel) error {
+		if _, err := channel.QueueDeclare(name, true, false, false, false, arguments); err != nil {
+			return fatalIfRefused(fmt.Errorf("declare queue %s: %w", name, err))
+		}
+		return nil
+	})
+}
+
+func inspect(conn *amqp.Connection, name string) (queue amqp.Queue, err error) {
+	err = withChannel(conn, func(channel *amqp.Channel) error {
+		queue, err = channel.QueueDeclarePassive(name, true, false, false, false, nil)
+		return err
+	})
+	return queue, err
+}
+
+func exists(conn *amqp.Connection, name string) (bool, error) {
+	_, err := inspect(conn, name)
+	// A queue whose node is down has the same code, with another text.
+	if refusal, ok := errors.AsType[*amqp.Error](err); ok && refusal.Code == amqp.NotFound && strings.HasPrefix(refusal.Reason, "NOT_FOUND - no queue") {
+		return false, nil
+	}
+	if err != nil {
+		return false, fatalIfRefused(fmt.Errorf("look for queue %s: %w", name, err))
+	}
+	return true, nil
+}
+
+// fatalIfRefused marks missing permissions, and a queue with other arguments.
+func fatalIfRefused(err error) error {
+	if refusal, ok := errors.AsType[*amqp.Error](err); ok && (refusal.Code == amqp.AccessRefused || refusal.Code == amqp.PreconditionFailed) {
+		return fatalError{err}
+	}
+	return err
+}

@@ -1,0 +1,165 @@
+// Package rabbitmq runs the handlers of [subscribe] on RabbitMQ.
+//
+// A group has one quorum queue, whose name is Config.Group. Each of Config.Topics is a binding key, and may have the wildcards * and #.
+// The queue counts as one partition: RabbitMQ delivers to one instance of the group, and the others stand by. A message is retried in
+// memory and never requeued, so its key stays in order.
+//
+// A queue has no offsets. In logs, hooks and dead letters, the offset is the number of a delivery since the instance got the queue.
+// The log also has the ID of the message.
+package rabbitmq
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+const (
+	requestTimeout = 5 * time.Second
+	retryInterval  = 500 * time.Millisecond
+	longestName    = 255 // of a queue, and of a binding key
+)
+
+var errConnecting = errors.New("the consumer is connecting to RabbitMQ")
+
+// Options say where the events are. URL is required.
+type Options struct {
+	// URL is amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS.
+	URL string
+
+	// Exchange is the value of sink.rabbitmq.exchange, with {topic} if it has that. The consumer waits until it exists. Default: walferry.
+	Exchange string
+
+	// Client has further options of the connections, such as TLSClientConfig. Recovery must be nil: the consumer connects again by itself.
+	Client amqp.Config
+
+	// QueueArguments are added to those of the group's queue. If the queue exists, they must match it.
+	QueueArguments amqp.Table
+}
+
+// New returns a consumer. It declares the queues Config.Group and Config.Group + ".state", and the bindings. A new group gets only the
+// events that are published afterwards. Config.DeadLetters is the name of a queue, which is declared if it is missing.
+//
+// Config.MaxRecords is the prefetch count, by default 2,000. RabbitMQ cannot limit bytes, so Config.MaxBytes must be 0. A record is
+// acknowledged as soon as it is finished.
+func New(cfg subscribe.Config, handle subscribe.Handler, opts Options) (subscribe.Consumer, error) {
+	return newConsumer(engine.Config{Config: cfg}, engine.Handlers{One: handle}, opts)
+}
+
+// NewBatch is [New] for a handler of batches.
+func NewBatch(cfg subscribe.Config, handle subscribe.BatchHandler, opts Options) (subscribe.Consumer, error) {
+	return newConsumer(engine.Config{Config: cfg, Batches: true}, engine.Handlers{Batch: handle}, opts)
+}
+
+type consumer struct {
+	cfg        engine.Config
+	handlers   engine.Handlers
+	opts       Options
+	maxRecords int
+	id         string // of this instance
+	engine     *engine.Engine[*record]
+	publisher  *publisher
+	assigned   atomic.Pointer[assignment]
+	look       chan struct{} // readiness may have changed
+
+	mu      sync.Mutex
+	trouble error // why no records can arrive
+}
+
+func newConsumer(cfg engine.Config, handlers engine.Handlers, opts Options) (subscribe.Consumer, error) {
+	maxRecords, maxBytes := cmp.Or(cfg.MaxRecords, 2000), cfg.MaxBytes
+	if err := cfg.Complete(handlers.One != nil || handlers.Batch != nil); err != nil {
+		return nil, err
+	}
+	_, badURL := amqp.ParseURI(opts.URL) // its error may show the password
+	switch {
+	case badURL != nil:
+		return nil, errors.New("consume: Options.URL must be such as amqp://USER:PASSWORD@HOST:5672/VHOST")
+	case opts.Client.Recovery != nil:
+		return nil, errors.New("consume: Options.Client.Recovery must be nil, because the consumer connects again by itself")
+	case maxBytes != 0:
+		return nil, errors.New("consume: RabbitMQ cannot limit the bytes that it delivers; set Config.MaxRecords instead of Config.MaxBytes")
+	case maxRecords > math.MaxUint16:
+		return nil, fmt.Errorf("consume: Config.MaxRecords is RabbitMQ's prefetch count, which can be at most %d", math.MaxUint16)
+	case cfg.DeadLetters == cfg.Group || cfg.DeadLetters == stateQueue(cfg.Group):
+		return nil, fmt.Errorf("consume: Config.DeadLetters needs a queue of its own, but the group uses %q", cfg.DeadLetters)
+	}
+	for _, name := range append([]string{stateQueue(cfg.Group), cfg.DeadLetters, opts.Exchange}, cfg.Topics...) {
+		if len(name) > longestName {
+			return nil, fmt.Errorf("consume: the name %q has more than %d bytes", name, longestName)
+		}
+	}
+	for _, topic := range cfg.Topics {
+		if topic == "" || slices.Contains(strings.Split(topic, "."), ">") {
+			return nil, fmt.Errorf("consume: %q in Config.Topics is not a binding key; RabbitMQ's wildcards are * and #", topic)
+		}
+	}
+	// The prefetch count is the only limit. The engine reports a partition as full when half of its own limit waits.
+	cfg.MaxRecords, cfg.MaxBytes = 2*maxRecords, math.MaxInt
+	handlers.Broker, opts.Exchange = "rabbitmq", cmp.Or(opts.Exchange, "walferry")
+	return &consumer{
+		cfg: cfg, handlers: handlers, opts: opts, maxRecords: maxRecords, id: rand.Text(),
+		engine: engine.New[*record](cfg), look: make(chan struct{}, 1), trouble: errConnecting,
+	}, nil
+}
+
+// fatalError ends Run. After any other error the consumer connects again.
+type fatalError struct{ error }
+
+func (c *consumer) Run(ctx context.Context) error {
+	work, end := context.WithCancel(context.WithoutCancel(ctx)) // handlers keep the values of ctx, and may finish after its end
+	defer c.engine.Log.Flush(work, 0)
+	c.publisher = &publisher{opts: c.opts, requests: make(chan publication)}
+	watching, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer end()
+	defer stop()
+	running.Go(func() { c.publisher.run(work) })
+	running.Go(func() { c.engine.Watch(watching, "RabbitMQ", c.look, c.check) })
+	for ctx.Err() == nil {
+		err := c.consume(ctx, work)
+		if _, fatal := errors.AsType[fatalError](err); fatal {
+			return fmt.Errorf("consume: queue %s: %w", c.cfg.Group, err)
+		}
+		c.report(cmp.Or(err, errConnecting))
+		engine.Wait(ctx, retryInterval)
+	}
+	return nil
+}
+
+// report sets why no records can arrive, or nil.
+func (c *consumer) report(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.trouble = err
+	engine.Signal(c.look)
+}
+
+func (c *consumer) check(context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.trouble
+}
+
+func (c *consumer) Ready() error { return c.engine.Ready() }
+
+func (c *consumer) Status() []subscribe.Status {
+	if a := c.assigned.Load(); a != nil {
+		return []subscribe.Status{a.status()}
+	}
+	return nil
+}

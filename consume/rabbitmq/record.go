@@ -1,0 +1,90 @@
+package rabbitmq
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/internal/engine"
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+// record never changes. Handlers get a copy of its message.
+type record struct {
+	message  event.Message
+	delivery amqp.Delivery
+}
+
+func newRecord(d amqp.Delivery) *record {
+	delete(d.Headers, "x-delivery-count") // the queue has added these
+	delete(d.Headers, "x-acquired-count")
+	m := event.Message{Topic: d.RoutingKey, Time: d.Timestamp, Value: d.Body, Headers: event.Headers(d.Headers)}
+	if m.Value == nil { // only a header makes a tombstone
+		m.Value = []byte{}
+	}
+	if topic := m.Headers[subscribe.HeaderTopic]; topic != "" && d.Exchange == "" { // a dead letter that was replayed to this group
+		m.Topic = topic
+	}
+	if d.ContentType != "" && (m.Headers["cloudEvents_specversion"] != "" || !isDefaultType(d.ContentType)) {
+		m.Headers["content-type"] = d.ContentType
+	}
+	return &record{event.Normalize(m), d}
+}
+
+// isDefaultType reports whether walferry gives this content type to events that have no such header with other brokers.
+func isDefaultType(contentType string) bool {
+	return contentType == "application/json" || contentType == "application/octet-stream" || contentType == "text/plain"
+}
+
+func (*assignment) Describe(r *record) ([]byte, int64, int) {
+	return r.message.Key, int64(r.delivery.DeliveryTag), len(r.delivery.Body)
+}
+
+// Name is a hash, because the delivery tag is another one in each assignment.
+func (*assignment) Name(r *record) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %s", r.delivery.MessageId, r.message.Topic, r.message.Key, r.delivery.Body))
+	return hex.EncodeToString(sum[:8])
+}
+
+func (*assignment) Clone(r *record) *record { return r }
+
+// Resume has nothing to do: each acknowledgement lets RabbitMQ deliver another message.
+func (*assignment) Resume() {}
+
+// Finish ignores an error, which also closes the connection and so ends the assignment.
+func (a *assignment) Finish(r *record) {
+	_ = a.channel.Ack(r.delivery.DeliveryTag, false)
+	a.unacked.Add(-1)
+}
+
+func (*assignment) Origin(r *record) engine.Origin {
+	return engine.Origin{Topic: r.message.Topic, Offset: int64(r.delivery.DeliveryTag), Time: r.message.Time, ID: r.delivery.MessageId}
+}
+
+func (a *assignment) Call(call *engine.Call[*record]) error {
+	return engine.CallWithMessages(&a.cfg, a.handlers, call, func(r *record) event.Message { return r.message })
+}
+
+// Forward writes a dead letter. It leaves out what RabbitMQ would act on: an expiration, a user, and further routing keys.
+func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
+	d, at := &r.delivery, a.Origin(r)
+	letter := amqp.Publishing{
+		Headers: amqp.Table{}, Body: d.Body, MessageId: d.MessageId, Type: d.Type, Timestamp: d.Timestamp, AppId: d.AppId,
+		ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo,
+	}
+	maps.Copy(letter.Headers, d.Headers)
+	maps.DeleteFunc(letter.Headers, func(name string, _ any) bool { return engine.IsOwnHeader(name) || name == "CC" || name == "BCC" })
+	if at.Time.IsZero() {
+		at.Time = time.Now()
+	}
+	for _, h := range v.Headers(at) {
+		letter.Headers[h[0]] = h[1]
+	}
+	return a.publisher.publish(ctx, v.Topic, letter)
+}
