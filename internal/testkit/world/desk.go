@@ -15,14 +15,14 @@ import (
 func CompactedDesk(t *testing.T, routing, kafka string) *Desk {
 	t.Helper()
 	d := NewDesk(t, routing, kafka)
-	d.NewTopic("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0", "delete.retention.ms=1", "segment.bytes=1048576")
+	d.Kafka().NewTopic("t", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0", "delete.retention.ms=1", "segment.bytes=1048576")
 	return d
 }
 
 // CompactTo fills segments until the broker has compacted the topic to these values.
 func (d *Desk) CompactTo(want string) {
 	d.T.Helper()
-	p, filler := d.Publisher(), make([]byte, 600<<10)
+	p, filler := d.Kafka().Publisher(), make([]byte, 600<<10)
 	_, _ = rand.Read(filler)
 	tick := time.Tick(500 * time.Millisecond)
 	Await(d.T, "compaction", func() error {
@@ -59,7 +59,7 @@ func DeskOf(w *World, routing, kafka string) *Desk {
 	w.T.Helper()
 	d := &Desk{World: w}
 	d.Exec("CREATE SCHEMA a; CREATE SCHEMA b; CREATE TABLE a.outbox " + DeskTable + "; CREATE TABLE b.outbox " + DeskTable)
-	w.T.Cleanup(func() { w.DropSlot(w.Prefix + "_retain") })
+	w.T.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 	d.Configure(routing, kafka)
 	d.Do(0, "init")
 	return d
@@ -106,7 +106,7 @@ func (d *Desk) Stop() {
 	d.T.Helper()
 	if d.Bridge != nil {
 		d.Bridge.Terminate()
-		d.AwaitNoWalsender()
+		d.Postgres().AwaitNoWalsender()
 	}
 	d.Bridge = nil
 }
@@ -114,7 +114,7 @@ func (d *Desk) Stop() {
 func (d *Desk) LoseTheSlot() {
 	d.T.Helper()
 	d.Stop()
-	d.DropOwnSlot()
+	d.Postgres().DropOwnSlot()
 }
 
 // Unpublished inserts rows into a.outbox while the publication does not have it.
@@ -175,11 +175,11 @@ func (d *Desk) PruneUntil(schema, want string, commands ...string) (said string)
 	return said
 }
 
-func (d *Desk) FirstLetter() string { return string(d.DeadLetters()[0].Key) }
+func (d *Desk) FirstLetter() string { return string(d.Kafka().DeadLetters()[0].Key) }
 
 // Drain runs a bridge up to the end of WAL.
 func (d *Desk) Drain(code int, parts ...string) {
 	d.T.Helper()
-	d.Do(code, "run --until-lsn "+d.WALEnd(), parts...)
-	d.AwaitNoWalsender()
+	d.Do(code, "run --until-lsn "+d.Postgres().WALEnd(), parts...)
+	d.Postgres().AwaitNoWalsender()
 }

@@ -1,6 +1,8 @@
 // Package world is the harness of test/integration: a database with an outbox, a slot and topics of its own, and a bridge that runs in the
 // test's process or as the binary. Package site is for tests that need only the binary.
 //
+// A World has the configuration, writes events and runs bridges. The rest is grouped by subject: [World.Postgres], [World.Kafka] and [World.Commands].
+//
 // The servers are Postgres 14 to 18 and Apache Kafka, fetched by `make servers`, or those that WALFERRY_TEST_POSTGRES (DSNs, separated by
 // commas) and WALFERRY_TEST_KAFKA (brokers) name. Each starts when the first test needs it. A missing server is a failure.
 //

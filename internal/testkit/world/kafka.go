@@ -21,13 +21,18 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
+// Kafka is the world's topics and records.
+type Kafka struct{ w *World }
+
+func (w *World) Kafka() Kafka { return Kafka{w} }
+
 // DeadLetters returns the world's records in the dead-letter topic, which all worlds share, those of one letter as one.
-func (w *World) DeadLetters() (letters []*kgo.Record) {
-	w.T.Helper()
-	brokers.ReadKafka(w.T, SharedKafka(), brokers.Topic(w.Cfg.Kafka.DeadLetterTopic), func(r *kgo.Record) {
+func (k Kafka) DeadLetters() (letters []*kgo.Record) {
+	k.w.T.Helper()
+	brokers.ReadKafka(k.w.T, SharedKafka(), brokers.Topic(k.w.Cfg.Kafka.DeadLetterTopic), func(r *kgo.Record) {
 		part := Header(r, "walferry-part")
 		switch {
-		case Header(r, "walferry-slot") != w.Prefix:
+		case Header(r, "walferry-slot") != k.w.Prefix:
 		case part == "" || strings.HasPrefix(part, "1/"):
 			letters = append(letters, r)
 		default:
@@ -74,22 +79,22 @@ func (w *World) WithSources(sources, kafka string) (path string) {
 }
 
 // NewTopic creates a topic of the world. Each of configs is key=value.
-func (w *World) NewTopic(name string, partitions int32, configs ...string) {
-	w.T.Helper()
+func (k Kafka) NewTopic(name string, partitions int32, configs ...string) {
+	k.w.T.Helper()
 	values := map[string]*string{}
 	for _, c := range configs {
 		key, value, _ := strings.Cut(c, "=")
 		values[key] = &value
 	}
-	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), partitions, 1, values, w.Prefix+"."+name); err != nil {
-		w.T.Fatal(err)
+	if _, err := k.Admin().CreateTopic(k.w.T.Context(), partitions, 1, values, k.w.Prefix+"."+name); err != nil {
+		k.w.T.Fatal(err)
 	}
 }
 
 // CaughtUp waits until a running bridge has confirmed everything that is written so far.
 func (w *World) CaughtUp() {
 	w.T.Helper()
-	end := w.WALEnd()
+	end := w.Postgres().WALEnd()
 	Await(w.T, "the bridge to catch up", func() error {
 		const behind = "SELECT greatest($1::pg_lsn - coalesce(confirmed_flush_lsn, '0/0'), 0)::text FROM pg_replication_slots WHERE slot_name = $2"
 		if bytes := w.Query(behind, end, w.Prefix); bytes != "0" {
@@ -100,13 +105,13 @@ func (w *World) CaughtUp() {
 }
 
 // MustHaveRecords compares the world's records, in the order of their ids. A line has topic, key, value and headers; nil is <nil>.
-func (w *World) MustHaveRecords(want ...string) []*kgo.Record {
-	w.T.Helper()
-	records := w.Records()
+func (k Kafka) MustHaveRecords(want ...string) []*kgo.Record {
+	k.w.T.Helper()
+	records := k.w.Records()
 	slices.SortFunc(records, func(a, b *kgo.Record) int { return cmp.Compare(Header(a, "id"), Header(b, "id")) })
 	var got []string
 	for _, r := range records {
-		line := strings.TrimPrefix(r.Topic, w.Prefix+".")
+		line := strings.TrimPrefix(r.Topic, k.w.Prefix+".")
 		for _, b := range [][]byte{r.Key, r.Value} {
 			if line += " " + string(b); b == nil {
 				line += "<nil>"
@@ -120,7 +125,7 @@ func (w *World) MustHaveRecords(want ...string) []*kgo.Record {
 		got = append(got, line)
 	}
 	if !slices.Equal(got, want) {
-		w.T.Fatalf("got\n%.2000s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		k.w.T.Fatalf("got\n%.2000s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	return records
 }
@@ -156,13 +161,13 @@ func ToFile(t *testing.T) func(*config.Config) {
 	}
 }
 
-// KafkaAdmin returns an admin client of the world's brokers.
-func (w *World) KafkaAdmin() *kadm.Client {
-	w.T.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
+// Admin returns an admin client of the world's brokers.
+func (k Kafka) Admin() *kadm.Client {
+	k.w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(k.w.Cfg.Kafka.Brokers...))
 	if err != nil {
-		w.T.Fatal(err)
+		k.w.T.Fatal(err)
 	}
-	w.T.Cleanup(client.Close)
+	k.w.T.Cleanup(client.Close)
 	return kadm.NewClient(client)
 }

@@ -52,7 +52,7 @@ func NewSeed(t *testing.T) *rand.Rand {
 func (w *World) StartLoad(random *rand.Rand) *Load {
 	w.T.Helper()
 	if w.Cfg.Sink.File == "" {
-		w.createLedgerTopics()
+		w.Kafka().createLedgerTopics()
 	}
 	l := &Load{W: w, Ledger: NewLedger(loadKeys)}
 	l.Start(random)
@@ -74,16 +74,16 @@ func (l *Load) Start(random *rand.Rand) {
 }
 
 // createLedgerTopics creates a ledger's topics, each with several partitions and with the brokers' default of replicas.
-func (w *World) createLedgerTopics() {
-	w.T.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
+func (k Kafka) createLedgerTopics() {
+	k.w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(k.w.Cfg.Kafka.Brokers...))
 	if err != nil {
-		w.T.Fatal(err)
+		k.w.T.Fatal(err)
 	}
 	defer client.Close()
 	for _, kind := range LedgerTypes {
-		if _, err := kadm.NewClient(client).CreateTopic(w.T.Context(), 3, -1, nil, w.Prefix+"."+kind); err != nil {
-			w.T.Fatal(err)
+		if _, err := kadm.NewClient(client).CreateTopic(k.w.T.Context(), 3, -1, nil, k.w.Prefix+"."+kind); err != nil {
+			k.w.T.Fatal(err)
 		}
 	}
 }
@@ -120,9 +120,9 @@ func (l *Load) Audit() int {
 func (l *Load) Inspect(also func(*kgo.Record)) *Audit {
 	l.W.T.Helper()
 	l.Stop()
-	l.W.Reconnect()
+	l.W.Postgres().Reconnect()
 	l.W.AwaitCaughtUp()
-	if err := l.Ledger.Resolve(l.W.ids()); err != nil {
+	if err := l.Ledger.Resolve(l.W.Postgres().ids()); err != nil {
 		l.W.T.Fatalf("the ledger is wrong: %v", err)
 	}
 	a := l.Ledger.Audit(l.W.Prefix)
@@ -145,22 +145,22 @@ func (l *Load) Inspect(also func(*kgo.Record)) *Audit {
 }
 
 // Reconnect replaces the world's connection, which may have died with the server.
-func (w *World) Reconnect() {
-	w.T.Helper()
-	_ = w.Conn.Close(context.Background())
-	Await(w.T, "Postgres to accept connections", func() (err error) {
-		w.Conn, err = pgx.Connect(w.T.Context(), w.DSN()+"&client_encoding=UTF8")
+func (pg Postgres) Reconnect() {
+	pg.w.T.Helper()
+	_ = pg.w.Conn.Close(context.Background())
+	Await(pg.w.T, "Postgres to accept connections", func() (err error) {
+		pg.w.Conn, err = pgx.Connect(pg.w.T.Context(), pg.w.DSN()+"&client_encoding=UTF8")
 		return err
 	})
 }
 
 // ids returns what the outbox table holds.
-func (w *World) ids() map[string]bool {
-	w.T.Helper()
-	rows, _ := w.Conn.Query(w.T.Context(), "SELECT id::text FROM outbox")
+func (pg Postgres) ids() map[string]bool {
+	pg.w.T.Helper()
+	rows, _ := pg.w.Conn.Query(pg.w.T.Context(), "SELECT id::text FROM outbox")
 	list, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
 	ids := make(map[string]bool, len(list))
 	for _, id := range list {

@@ -122,35 +122,35 @@ func (e Content) String() string {
 }
 
 // Confirmed returns the slot's confirmed_flush_lsn.
-func (w *World) Confirmed() event.LSN {
-	w.T.Helper()
-	return w.LSN("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Cfg.Databases[0].Slot)
+func (pg Postgres) Confirmed() event.LSN {
+	pg.w.T.Helper()
+	return pg.LSN("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", pg.w.Cfg.Databases[0].Slot)
 }
 
-func (w *World) LSN(sql string, args ...any) event.LSN {
-	w.T.Helper()
-	lsn, err := event.ParseLSN(w.Query(sql, args...))
+func (pg Postgres) LSN(sql string, args ...any) event.LSN {
+	pg.w.T.Helper()
+	lsn, err := event.ParseLSN(pg.w.Query(sql, args...))
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
 	return lsn
 }
 
 // InsertLSN returns the present end of WAL: what is written from now on lies after it.
-func (w *World) InsertLSN() event.LSN {
-	w.T.Helper()
-	return w.LSN("SELECT pg_current_wal_insert_lsn()::text")
+func (pg Postgres) InsertLSN() event.LSN {
+	pg.w.T.Helper()
+	return pg.LSN("SELECT pg_current_wal_insert_lsn()::text")
 }
 
 // AwaitCaughtUp waits until a running bridge has confirmed everything so far.
 func (w *World) AwaitCaughtUp() {
 	w.T.Helper()
-	end, err := event.ParseLSN(w.WALEnd())
+	end, err := event.ParseLSN(w.Postgres().WALEnd())
 	if err != nil {
 		w.T.Fatal(err)
 	}
 	Await(w.T, "everything to be confirmed", func() error {
-		if confirmed := w.Confirmed(); confirmed < end {
+		if confirmed := w.Postgres().Confirmed(); confirmed < end {
 			return fmt.Errorf("%s of %s is confirmed", confirmed, end)
 		}
 		return nil
@@ -158,25 +158,25 @@ func (w *World) AwaitCaughtUp() {
 }
 
 // DropRole drops a role that owns nothing, which belongs to the whole server.
-func (w *World) DropRole(role string) {
+func (pg Postgres) DropRole(role string) {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	conn, err := pgx.Connect(ctx, DSNOf(w.T, w.Admin, w.Prefix)+"&default_transaction_read_only=off")
+	conn, err := pgx.Connect(ctx, DSNOf(pg.w.T, pg.w.Admin, pg.w.Prefix)+"&default_transaction_read_only=off")
 	if err != nil {
 		return // the test has stopped its server
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	if _, err := conn.Exec(ctx, fmt.Sprintf("DROP OWNED BY %s; DROP ROLE %[1]s", role)); err != nil {
-		w.T.Error(err)
+		pg.w.T.Error(err)
 	}
 }
 
 // ServerVersion returns the major version of the world's Postgres.
-func (w *World) ServerVersion() int {
-	w.T.Helper()
-	version, err := strconv.Atoi(w.Query("SELECT (current_setting('server_version_num')::int / 10000)::text"))
+func (pg Postgres) ServerVersion() int {
+	pg.w.T.Helper()
+	version, err := strconv.Atoi(pg.w.Query("SELECT (current_setting('server_version_num')::int / 10000)::text"))
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
 	return version
 }

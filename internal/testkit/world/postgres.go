@@ -17,14 +17,19 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
+// Postgres is the world's side of the server: its slot, its WAL and more connections.
+type Postgres struct{ w *World }
+
+func (w *World) Postgres() Postgres { return Postgres{w} }
+
 func RetainsAnHour(c *config.Config) { c.Databases[0].Retain.MaxAge = time.Hour }
 
 // AwaitStandby waits until a standby streams from the world's server, and has everything that is committed by now.
-func (w *World) AwaitStandby() {
-	w.T.Helper()
-	end := w.WALEnd()
-	Await(w.T, "the standby to have everything", func() error {
-		if w.Query("SELECT count(*)::text FROM pg_stat_replication WHERE application_name !~ '^walferry' AND replay_lsn >= $1::pg_lsn", end) == "0" {
+func (pg Postgres) AwaitStandby() {
+	pg.w.T.Helper()
+	end := pg.WALEnd()
+	Await(pg.w.T, "the standby to have everything", func() error {
+		if pg.w.Query("SELECT count(*)::text FROM pg_stat_replication WHERE application_name !~ '^walferry' AND replay_lsn >= $1::pg_lsn", end) == "0" {
 			return errors.New("it lags")
 		}
 		return nil
@@ -32,16 +37,16 @@ func (w *World) AwaitStandby() {
 }
 
 // Walsender returns the pid of the backend that serves the world's slot.
-func (w *World) Walsender() string {
-	w.T.Helper()
-	return w.Query("SELECT coalesce(max(active_pid)::text, '') FROM pg_replication_slots WHERE slot_name = $1", w.Prefix)
+func (pg Postgres) Walsender() string {
+	pg.w.T.Helper()
+	return pg.w.Query("SELECT coalesce(max(active_pid)::text, '') FROM pg_replication_slots WHERE slot_name = $1", pg.w.Prefix)
 }
 
 // AwaitNoWalsender waits until the walsender has ended, and so has taken the last status update.
-func (w *World) AwaitNoWalsender() {
-	w.T.Helper()
-	Await(w.T, "the walsender to end", func() error {
-		if pid := w.Walsender(); pid != "" {
+func (pg Postgres) AwaitNoWalsender() {
+	pg.w.T.Helper()
+	Await(pg.w.T, "the walsender to end", func() error {
+		if pid := pg.Walsender(); pid != "" {
 			return errors.New("it lives")
 		}
 		return nil
@@ -49,10 +54,10 @@ func (w *World) AwaitNoWalsender() {
 }
 
 // AwaitWalsender waits for a walsender that is not the one before, and returns its pid.
-func (w *World) AwaitWalsender(before string) (pid string) {
-	w.T.Helper()
-	Await(w.T, "a new walsender", func() error {
-		if pid = w.Walsender(); pid == "" || pid == before {
+func (pg Postgres) AwaitWalsender(before string) (pid string) {
+	pg.w.T.Helper()
+	Await(pg.w.T, "a new walsender", func() error {
+		if pid = pg.Walsender(); pid == "" || pid == before {
 			return fmt.Errorf("the slot's is %q", pid)
 		}
 		return nil
@@ -95,7 +100,7 @@ func (d *Disks) Start(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, w := range d.Worlds {
-		w.Reconnect()
+		w.Postgres().Reconnect()
 	}
 }
 
@@ -157,18 +162,18 @@ func (w *World) As(role string) {
 }
 
 // SetupError returns the error of `walferry init`.
-func (w *World) SetupError() *bridge.Error {
-	w.T.Helper()
-	return AsError(w.T, setup.Run(w.T.Context(), w.Open(), func(string) {}))
+func (cmds Commands) SetupError() *bridge.Error {
+	cmds.w.T.Helper()
+	return AsError(cmds.w.T, setup.Run(cmds.w.T.Context(), cmds.w.Open(), func(string) {}))
 }
 
 // LoseSlot writes WAL until the server has thrown away what the slot needs.
-func (w *World) LoseSlot() {
-	w.T.Helper()
-	Await(w.T, "the slot to be lost", func() error {
-		w.Exec("INSERT INTO filler SELECT n, repeat('x', 500) FROM generate_series(1, 5000) n")
-		w.Exec("CHECKPOINT")
-		if status := w.Query("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", w.Prefix); status != "lost" {
+func (pg Postgres) LoseSlot() {
+	pg.w.T.Helper()
+	Await(pg.w.T, "the slot to be lost", func() error {
+		pg.w.Exec("INSERT INTO filler SELECT n, repeat('x', 500) FROM generate_series(1, 5000) n")
+		pg.w.Exec("CHECKPOINT")
+		if status := pg.w.Query("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", pg.w.Prefix); status != "lost" {
 			return fmt.Errorf("wal_status is %s", status)
 		}
 		return nil
@@ -184,34 +189,34 @@ func StateInPostgres(t *testing.T) func(*config.Config) {
 }
 
 // FillDisk makes each write to the state fail as on a full disk. A real one would need a file system of its own, and so root.
-func (w *World) FillDisk() (free func()) {
-	w.Exec(`CREATE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE disk_full; END $$`)
+func (pg Postgres) FillDisk() (free func()) {
+	pg.w.Exec(`CREATE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE disk_full; END $$`)
 	for _, table := range []string{"writers", "checkpoints", "dead_letters"} {
-		w.Exec("CREATE TRIGGER full_disk BEFORE INSERT OR UPDATE ON walferry_state." + table + " EXECUTE FUNCTION full_disk()")
+		pg.w.Exec("CREATE TRIGGER full_disk BEFORE INSERT OR UPDATE ON walferry_state." + table + " EXECUTE FUNCTION full_disk()")
 	}
 	return func() {
-		w.Exec("CREATE OR REPLACE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$")
+		pg.w.Exec("CREATE OR REPLACE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$")
 	}
 }
 
 // Snapshot opens a snapshot of the world's tables.
-func (w *World) Snapshot(exported string) *table.Snapshot {
-	w.T.Helper()
-	cfg, err := w.Cfg.Databases[0].ConnConfig()
+func (pg Postgres) Snapshot(exported string) *table.Snapshot {
+	pg.w.T.Helper()
+	cfg, err := pg.w.Cfg.Databases[0].ConnConfig()
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
-	s, err := table.Open(w.T.Context(), cfg, exported)
+	s, err := table.Open(pg.w.T.Context(), cfg, exported)
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
-	w.T.Cleanup(func() { s.Close(w.T.Context()) })
+	pg.w.T.Cleanup(func() { s.Close(pg.w.T.Context()) })
 	return s
 }
 
 // Querying returns the query of the i-th outbox table.
-func (w *World) Querying(i int) table.Query {
-	return table.Query{Table: w.Wiring().Table(w.Cfg.Databases[0].Outbox[i]), Source: i}
+func (pg Postgres) Querying(i int) table.Query {
+	return table.Query{Table: pg.w.Wiring().Table(pg.w.Cfg.Databases[0].Outbox[i]), Source: i}
 }
 
 // Windows1252 are the options of a database that takes characters which have no UTF-8 form, chr(129) for one. Postgres cannot send a

@@ -235,16 +235,16 @@ func TerminateUnderLoad(t *testing.T, edit func(*config.Config)) {
 }
 
 // Delivered returns how many records are in the topics of a type.
-func (w *World) Delivered(kind string) int64 {
-	w.T.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
+func (k Kafka) Delivered(kind string) int64 {
+	k.w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(k.w.Cfg.Kafka.Brokers...))
 	if err != nil {
-		w.T.Fatal(err)
+		k.w.T.Fatal(err)
 	}
 	defer client.Close()
-	ends, err := kadm.NewClient(client).ListEndOffsets(w.T.Context(), w.Prefix+"."+kind)
+	ends, err := kadm.NewClient(client).ListEndOffsets(k.w.T.Context(), k.w.Prefix+"."+kind)
 	if err != nil {
-		w.T.Fatal(err)
+		k.w.T.Fatal(err)
 	}
 	var n int64
 	ends.Each(func(o kadm.ListedOffset) { n += max(0, o.Offset) }) // -1: there is no such topic yet
@@ -269,7 +269,7 @@ const MaxRSS = 128 << 20
 func (w *World) DrainWithBinary(events int) {
 	w.T.Helper()
 	began := time.Now()
-	c := Walferry(w.T, "run", "--config", w.ConfigFile(""), "--until-lsn", w.WALEnd())
+	c := Walferry(w.T, "run", "--config", w.ConfigFile(""), "--until-lsn", w.Postgres().WALEnd())
 	peak := c.PeakRSS()
 	c.Exit(0)
 	took := time.Since(began)

@@ -20,45 +20,45 @@ import (
 )
 
 // IndexNow adds an entry to the index of the checkpoint, as a bridge does each minute: that of a minute in the future.
-func (w *World) IndexNow(minute int) {
-	w.T.Helper()
-	e := checkpoint.Entry{Pos: w.lsnOf("SELECT pg_current_wal_insert_lsn()::text"), Time: time.Now(), Timeline: 1}
-	e.SystemID = w.Query("SELECT system_identifier::text FROM pg_control_system()")
-	e.Snapshot = w.Query("SELECT pg_snapshot_xmin(s) || ':' || pg_snapshot_xmax(s) || ':' FROM pg_current_snapshot() s")
+func (k Kafka) IndexNow(minute int) {
+	k.w.T.Helper()
+	e := checkpoint.Entry{Pos: k.w.Postgres().lsnOf("SELECT pg_current_wal_insert_lsn()::text"), Time: time.Now(), Timeline: 1}
+	e.SystemID = k.w.Query("SELECT system_identifier::text FROM pg_control_system()")
+	e.Snapshot = k.w.Query("SELECT pg_snapshot_xmin(s) || ':' || pg_snapshot_xmax(s) || ':' FROM pg_current_snapshot() s")
 	value, err := json.Marshal(&e)
 	if err != nil {
-		w.T.Fatal(err)
+		k.w.T.Fatal(err)
 	}
-	p := w.Publisher()
-	key := fmt.Sprintf("shop/%s/t/9999-01-01T00:%02dZ", w.Prefix, minute)
-	p.Append(&kgo.Record{Topic: w.Cfg.Checkpoint.Topic, Key: []byte(key), Value: value})
+	p := k.Publisher()
+	key := fmt.Sprintf("shop/%s/t/9999-01-01T00:%02dZ", k.w.Prefix, minute)
+	p.Append(&kgo.Record{Topic: k.w.Cfg.Checkpoint.Topic, Key: []byte(key), Value: value})
 	p.Flush()
 }
 
-func (w *World) lsnOf(sql string) event.LSN {
-	w.T.Helper()
+func (pg Postgres) lsnOf(sql string) event.LSN {
+	pg.w.T.Helper()
 	var l event.LSN
-	if err := l.UnmarshalText([]byte(w.Query(sql))); err != nil {
-		w.T.Fatal(err)
+	if err := l.UnmarshalText([]byte(pg.w.Query(sql))); err != nil {
+		pg.w.T.Fatal(err)
 	}
 	return l
 }
 
 // Update runs SQL on a connection that ends, and so tells the statistics.
-func (w *World) Update(sql string) {
-	w.T.Helper()
-	conn, err := pgx.Connect(w.T.Context(), w.DSN())
+func (pg Postgres) Update(sql string) {
+	pg.w.T.Helper()
+	conn, err := pgx.Connect(pg.w.T.Context(), pg.w.DSN())
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
-	if _, err := conn.Exec(w.T.Context(), sql); err != nil {
-		w.T.Error(err)
+	if _, err := conn.Exec(pg.w.T.Context(), sql); err != nil {
+		pg.w.T.Error(err)
 	}
-	if err := conn.Close(w.T.Context()); err != nil {
-		w.T.Error(err)
+	if err := conn.Close(pg.w.T.Context()); err != nil {
+		pg.w.T.Error(err)
 	}
-	Await(w.T, "the statistics", func() error {
-		if w.Query("SELECT sum(n_tup_upd)::text FROM pg_stat_user_tables WHERE relname LIKE 'outbox%'") == "0" {
+	Await(pg.w.T, "the statistics", func() error {
+		if pg.w.Query("SELECT sum(n_tup_upd)::text FROM pg_stat_user_tables WHERE relname LIKE 'outbox%'") == "0" {
 			return errors.New("no update is counted")
 		}
 		return nil
@@ -66,36 +66,36 @@ func (w *World) Update(sql string) {
 }
 
 // DeadLetterTopic makes sure that the topic exists and returns its name.
-func (w *World) DeadLetterTopic() string {
-	w.T.Helper()
-	topic := w.Cfg.Kafka.DeadLetterTopic
-	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), 1, -1, nil, topic); err != nil && !strings.Contains(err.Error(), "already exists") {
-		w.T.Fatal(err)
+func (k Kafka) DeadLetterTopic() string {
+	k.w.T.Helper()
+	topic := k.w.Cfg.Kafka.DeadLetterTopic
+	if _, err := k.Admin().CreateTopic(k.w.T.Context(), 1, -1, nil, topic); err != nil && !strings.Contains(err.Error(), "already exists") {
+		k.w.T.Fatal(err)
 	}
 	return topic
 }
 
 // Agrees fails unless table and topics agree in everything and nothing is unknown.
-func (w *World) Agrees(rows int64) *reconcile.Result {
-	w.T.Helper()
-	r, report := w.Reconcile(false)
+func (cmds Commands) Agrees(rows int64) *reconcile.Result {
+	cmds.w.T.Helper()
+	r, report := cmds.Reconcile(false)
 	c := r.Total
 	if !r.Agree || len(report) != 0 || c.Rows < rows || c.Missing+c.Duplicated+c.Different+c.OutOfOrder+c.Unknown+c.OrderUnknown+c.Unpublishable != 0 {
-		w.T.Errorf("%+v\n%+v", r, report)
+		cmds.w.T.Errorf("%+v\n%+v", r, report)
 	}
 	return r
 }
 
 // PublishMostOf100 writes 100 rows, each by a command of one transaction, appends the records of most of them to their topic, and returns the
 // ids of the others.
-func (w *World) PublishMostOf100() (missing []string) {
-	w.T.Helper()
-	topic := w.CreateTopic("order", 1, nil)
-	w.Exec("ALTER TABLE outbox ALTER id TYPE text")
-	w.Exec(`DO $$ BEGIN FOR n IN 0..99 LOOP
+func (k Kafka) PublishMostOf100() (missing []string) {
+	k.w.T.Helper()
+	topic := k.CreateTopic("order", 1, nil)
+	k.w.Exec("ALTER TABLE outbox ALTER id TYPE text")
+	k.w.Exec(`DO $$ BEGIN FOR n IN 0..99 LOOP
 		INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES (n, 'order', 'k', 'T', to_jsonb(n));
 	END LOOP; END $$`)
-	p := w.Publisher()
+	p := k.Publisher()
 	for n := range 100 {
 		if n%10 == 3 {
 			missing = append(missing, fmt.Sprint(n))
@@ -131,38 +131,38 @@ func ParseReport(t *testing.T, text io.Reader) (lines []Reported) {
 }
 
 // Reconcile compares the world's table with its topics.
-func (w *World) Reconcile(repair bool) (*reconcile.Result, []Reported) {
-	w.T.Helper()
+func (cmds Commands) Reconcile(repair bool) (*reconcile.Result, []Reported) {
+	cmds.w.T.Helper()
 	var report bytes.Buffer
-	r, err := reconcile.Run(w.T.Context(), reconcile.Options{
-		DB: w.Open(), Repair: repair, MaxRepair: 30, Report: &report,
-		Memory: 1 << 20, Dir: w.T.TempDir(), Timeout: Patience,
+	r, err := reconcile.Run(cmds.w.T.Context(), reconcile.Options{
+		DB: cmds.w.Open(), Repair: repair, MaxRepair: 30, Report: &report,
+		Memory: 1 << 20, Dir: cmds.w.T.TempDir(), Timeout: Patience,
 	})
 	if err != nil {
-		w.T.Fatal(err)
+		cmds.w.T.Fatal(err)
 	}
-	return r, ParseReport(w.T, &report)
+	return r, ParseReport(cmds.w.T, &report)
 }
 
 // CreateTopic creates one of the world's topics.
-func (w *World) CreateTopic(name string, partitions int32, configs map[string]*string) string {
-	w.T.Helper()
-	topic := w.Prefix + "." + name
-	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), partitions, -1, configs, topic); err != nil {
-		w.T.Fatal(err)
+func (k Kafka) CreateTopic(name string, partitions int32, configs map[string]*string) string {
+	k.w.T.Helper()
+	topic := k.w.Prefix + "." + name
+	if _, err := k.Admin().CreateTopic(k.w.T.Context(), partitions, -1, configs, topic); err != nil {
+		k.w.T.Fatal(err)
 	}
 	return topic
 }
 
 // ConfirmAll has the slot confirm everything, as if a bridge published it, until the function that it returns is called or the
 // test ends.
-func (w *World) ConfirmAll() (stop func()) {
-	w.T.Helper()
+func (pg Postgres) ConfirmAll() (stop func()) {
+	pg.w.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	conn, err := pgx.Connect(ctx, w.DSN())
+	conn, err := pgx.Connect(ctx, pg.w.DSN())
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
 	go func() {
 		defer close(done)
@@ -171,8 +171,8 @@ func (w *World) ConfirmAll() (stop func()) {
 		defer tick.Stop()
 		for {
 			// Without ctx: the server would finish a statement that is cancelled, after stop has returned.
-			if _, err := conn.Exec(context.Background(), "SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", w.Prefix); err != nil {
-				w.T.Error(err)
+			if _, err := conn.Exec(context.Background(), "SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", pg.w.Prefix); err != nil {
+				pg.w.T.Error(err)
 				return
 			}
 			select {
@@ -186,7 +186,7 @@ func (w *World) ConfirmAll() (stop func()) {
 		cancel()
 		<-done
 	}
-	w.T.Cleanup(stop)
+	pg.w.T.Cleanup(stop)
 	return stop
 }
 
@@ -197,14 +197,15 @@ type Publisher struct {
 	position int
 }
 
-func (w *World) Publisher() *Publisher {
-	w.T.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)), kgo.ProducerLinger(5*time.Millisecond))
+func (k Kafka) Publisher() *Publisher {
+	k.w.T.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(k.w.Cfg.Kafka.Brokers...), kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)),
+		kgo.ProducerLinger(5*time.Millisecond))
 	if err != nil {
-		w.T.Fatal(err)
+		k.w.T.Fatal(err)
 	}
-	w.T.Cleanup(client.Close)
-	return &Publisher{w: w, client: client}
+	k.w.T.Cleanup(client.Close)
+	return &Publisher{w: k.w, client: client}
 }
 
 // Record returns the record of an event with the next position.
@@ -234,22 +235,22 @@ func (p *Publisher) Flush() {
 	}
 }
 
-func (w *World) Reconciled() *reconcile.Result {
-	w.T.Helper()
-	r, _ := w.Reconcile(false)
+func (cmds Commands) Reconciled() *reconcile.Result {
+	cmds.w.T.Helper()
+	r, _ := cmds.Reconcile(false)
 	return r
 }
 
 // Repairs publishes what is missing.
-func (w *World) Repairs(n int64) {
-	w.T.Helper()
-	r, report := w.Reconcile(true)
+func (cmds Commands) Repairs(n int64) {
+	cmds.w.T.Helper()
+	r, report := cmds.Reconcile(true)
 	if r.Total.Repaired != n || r.Total.Missing != n {
-		w.T.Errorf("%d of %d are repaired, want %d", r.Total.Repaired, r.Total.Missing, n)
+		cmds.w.T.Errorf("%d of %d are repaired, want %d", r.Total.Repaired, r.Total.Missing, n)
 	}
 	for _, l := range report {
 		if l.Repaired != (l.Kind == "missing") {
-			w.T.Errorf("%+v", l)
+			cmds.w.T.Errorf("%+v", l)
 		}
 	}
 }

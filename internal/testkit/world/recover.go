@@ -14,10 +14,10 @@ import (
 )
 
 // TransactionalID is what the checkpoints of a world are written with.
-func (w *World) TransactionalID() string {
-	w.T.Helper()
-	db := w.Cfg.Databases[0]
-	return "walferry/" + w.Query("SELECT system_identifier::text FROM pg_control_system()") + "/" + db.Name + "/" + db.Slot
+func (k Kafka) TransactionalID() string {
+	k.w.T.Helper()
+	db := k.w.Cfg.Databases[0]
+	return "walferry/" + k.w.Query("SELECT system_identifier::text FROM pg_control_system()") + "/" + db.Name + "/" + db.Slot
 }
 
 func (w *World) Order2(id string) []Content {
@@ -26,11 +26,11 @@ func (w *World) Order2(id string) []Content {
 }
 
 // PositionOfPoison returns the position that the bridge halted before.
-func (w *World) PositionOfPoison() string {
-	w.T.Helper()
-	p, err := bridge.ReadPoison(w.T.Context(), w.Wiring())
+func (cmds Commands) PositionOfPoison() string {
+	cmds.w.T.Helper()
+	p, err := bridge.ReadPoison(cmds.w.T.Context(), cmds.w.Wiring())
 	if err != nil || p.Note == nil {
-		w.T.Fatalf("no note of poison: %v", err)
+		cmds.w.T.Fatalf("no note of poison: %v", err)
 	}
 	return p.Note.Position
 }
@@ -43,10 +43,10 @@ type Recovered struct {
 }
 
 // Recovering runs a recovery of the world, or its backfill, in this process.
-func (w *World) Recovering(ctx context.Context, run func(context.Context, recovery.Options) (*recovery.Report, error), edit func(*recovery.Options)) (r Recovered, err error) {
-	w.T.Helper()
+func (cmds Commands) Recovering(ctx context.Context, run func(context.Context, recovery.Options) (*recovery.Report, error), edit func(*recovery.Options)) (r Recovered, err error) {
+	cmds.w.T.Helper()
 	o := recovery.Options{
-		DB:  w.Open(),
+		DB:  cmds.w.Open(),
 		Say: func(line string) { r.Said = append(r.Said, line) },
 		Sent: func(s recovery.Sent) error {
 			r.SentIDs = append(r.SentIDs, s.ID)
@@ -61,11 +61,11 @@ func (w *World) Recovering(ctx context.Context, run func(context.Context, recove
 }
 
 // Recover runs `walferry recover`, which must succeed.
-func (w *World) Recover() Recovered {
-	w.T.Helper()
-	r, err := w.Recovering(w.T.Context(), recovery.Run, nil)
+func (cmds Commands) Recover() Recovered {
+	cmds.w.T.Helper()
+	r, err := cmds.Recovering(cmds.w.T.Context(), recovery.Run, nil)
 	if err != nil {
-		w.T.Fatalf("recover: %v; it said:\n%s", err, strings.Join(r.Said, "\n"))
+		cmds.w.T.Fatalf("recover: %v; it said:\n%s", err, strings.Join(r.Said, "\n"))
 	}
 	return r
 }
@@ -98,25 +98,25 @@ func (r Recovered) MustSay(t *testing.T, parts ...string) {
 }
 
 // DropOwnSlot drops the world's slot as soon as nobody holds it.
-func (w *World) DropOwnSlot() { w.DropSlot(w.Prefix) }
+func (pg Postgres) DropOwnSlot() { pg.DropSlot(pg.w.Prefix) }
 
 // Another opens another connection to the world's database.
-func (w *World) Another() *pgx.Conn {
-	w.T.Helper()
-	conn, err := pgx.Connect(w.T.Context(), DSNOf(w.T, w.Admin, w.Prefix))
+func (pg Postgres) Another() *pgx.Conn {
+	pg.w.T.Helper()
+	conn, err := pgx.Connect(pg.w.T.Context(), DSNOf(pg.w.T, pg.w.Admin, pg.w.Prefix))
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
-	w.T.Cleanup(func() { _ = conn.Close(context.Background()) })
+	pg.w.T.Cleanup(func() { _ = conn.Close(context.Background()) })
 	return conn
 }
 
 // On runs statements on another connection.
-func (w *World) On(conn *pgx.Conn, statements ...string) {
-	w.T.Helper()
+func (pg Postgres) On(conn *pgx.Conn, statements ...string) {
+	pg.w.T.Helper()
 	for _, sql := range statements {
-		if _, err := conn.Exec(w.T.Context(), sql); err != nil {
-			w.T.Fatalf("%s: %v", sql, err)
+		if _, err := conn.Exec(pg.w.T.Context(), sql); err != nil {
+			pg.w.T.Fatalf("%s: %v", sql, err)
 		}
 	}
 }

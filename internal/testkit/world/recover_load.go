@@ -29,11 +29,11 @@ func LosingSlots(t *testing.T, version string, n int, random *rand.Rand) (events
 	})
 	w := New(t, pg.DSN("postgres"), func(c *config.Config) { c.Checkpoint.Interval = 200 * time.Millisecond })
 	w.Exec("CREATE TABLE filler (id int, filler text)")
-	if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 3, 1, nil, w.Prefix+".order"); err != nil {
+	if _, err := w.Kafka().Admin().CreateTopic(t.Context(), 3, 1, nil, w.Prefix+".order"); err != nil {
 		t.Fatal(err)
 	}
 	path := w.ConfigFile("")
-	l := w.startLateWriters(6, random)
+	l := w.Postgres().startLateWriters(6, random)
 	defer l.stop()
 	lost, first, killed := map[string]int{}, random.IntN(3), 0
 	for round := range n {
@@ -49,7 +49,7 @@ func LosingSlots(t *testing.T, version string, n int, random *rand.Rand) (events
 			}
 			<-c.Done
 		}
-		r, err := w.Recovering(t.Context(), recovery.Run, nil)
+		r, err := w.Commands().Recovering(t.Context(), recovery.Run, nil)
 		if err != nil && strings.Contains(err.Error(), "there is nothing to recover") {
 			t.Logf("round %d: %s, recovered before it was killed", round, how)
 			continue
@@ -58,7 +58,7 @@ func LosingSlots(t *testing.T, version string, n int, random *rand.Rand) (events
 			t.Fatalf("round %d: %v", round, err)
 		}
 		resent += len(r.SentIDs)
-		seen := w.copies()
+		seen := w.Kafka().copies()
 		for _, id := range r.SentIDs {
 			if seen[id] != 1 {
 				t.Errorf("round %d: event %s was sent, and is %d times in the topics", round, id, seen[id])
@@ -89,10 +89,10 @@ func LosingSlots(t *testing.T, version string, n int, random *rand.Rand) (events
 }
 
 // copies returns how often each event is in the world's topics.
-func (w *World) copies() map[string]int {
-	w.T.Helper()
+func (k Kafka) copies() map[string]int {
+	k.w.T.Helper()
 	seen := map[string]int{}
-	w.EachRecord(func(r *kgo.Record) { seen[Header(r, "id")]++ })
+	k.w.EachRecord(func(r *kgo.Record) { seen[Header(r, "id")]++ })
 	return seen
 }
 
@@ -107,22 +107,22 @@ type lateWriters struct {
 }
 
 // startLateWriters starts n writers.
-func (w *World) startLateWriters(n int, random *rand.Rand) *lateWriters {
-	w.T.Helper()
+func (pg Postgres) startLateWriters(n int, random *rand.Rand) *lateWriters {
+	pg.w.T.Helper()
 	ctx, halt := context.WithCancel(context.Background())
-	l := &lateWriters{w: w, halt: halt, outcomes: map[string]Outcome{}}
+	l := &lateWriters{w: pg.w, halt: halt, outcomes: map[string]Outcome{}}
 	for i := range n {
-		conn, own := w.Another(), rand.New(rand.NewPCG(random.Uint64(), uint64(i)))
+		conn, own := pg.Another(), rand.New(rand.NewPCG(random.Uint64(), uint64(i)))
 		l.writers.Go(func() {
 			for txn := 0; ctx.Err() == nil; txn++ {
 				if err := l.transaction(conn, i, txn, own); err != nil {
-					w.T.Errorf("writer %d: %v", i, err)
+					pg.w.T.Errorf("writer %d: %v", i, err)
 					return
 				}
 			}
 		})
 	}
-	w.T.Cleanup(l.stop)
+	pg.w.T.Cleanup(l.stop)
 	return l
 }
 
@@ -223,7 +223,7 @@ func (l *lateWriters) loseSlot(how, path string, random *rand.Rand) {
 	w.T.Helper()
 	c := Walferry(w.T, "run", "--config", path)
 	Await(w.T, "the bridge to stream", func() error {
-		if w.Walsender() == "" {
+		if w.Postgres().Walsender() == "" {
 			return errors.New("nobody holds the slot")
 		}
 		return nil
@@ -231,7 +231,7 @@ func (l *lateWriters) loseSlot(how, path string, random *rand.Rand) {
 	l.more(20 + random.IntN(200))
 	switch {
 	case how == "dropped below a bridge":
-		w.dropBelow()
+		w.Postgres().dropBelow()
 		c.Exit(67)
 		l.more(20 + random.IntN(100))
 		return
@@ -243,14 +243,14 @@ func (l *lateWriters) loseSlot(how, path string, random *rand.Rand) {
 	default:
 		c.Terminate()
 	}
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	l.more(20 + random.IntN(100))
 	if how == "dropped" {
-		w.DropOwnSlot()
+		w.Postgres().DropOwnSlot()
 	} else {
 		w.Exec("ALTER SYSTEM SET max_slot_wal_keep_size = '2MB'")
 		w.Exec("SELECT pg_reload_conf()")
-		w.LoseSlot()
+		w.Postgres().LoseSlot()
 		w.Exec("ALTER SYSTEM RESET max_slot_wal_keep_size")
 		w.Exec("SELECT pg_reload_conf()")
 	}
@@ -258,11 +258,11 @@ func (l *lateWriters) loseSlot(how, path string, random *rand.Rand) {
 }
 
 // dropBelow drops the slot although a bridge holds it.
-func (w *World) dropBelow() {
-	w.T.Helper()
-	Await(w.T, "the slot to be dropped", func() error {
-		w.Exec("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1", w.Prefix)
-		_, err := w.Conn.Exec(w.T.Context(), "SELECT pg_drop_replication_slot($1)", w.Prefix)
+func (pg Postgres) dropBelow() {
+	pg.w.T.Helper()
+	Await(pg.w.T, "the slot to be dropped", func() error {
+		pg.w.Exec("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1", pg.w.Prefix)
+		_, err := pg.w.Conn.Exec(pg.w.T.Context(), "SELECT pg_drop_replication_slot($1)", pg.w.Prefix)
 		return err
 	})
 }

@@ -30,7 +30,7 @@ func ReplayingUnderLoad(t *testing.T, admin string, n int, random *rand.Rand) (e
 	l := w.StartLoad(random)
 	c := Walferry(t, "run", "--config", w.ConfigFile(""))
 	Await(t, "a checkpoint after the start of the retention slot", func() error {
-		if span := w.Window(); span.To <= span.From {
+		if span := w.Commands().Window(); span.To <= span.From {
 			return fmt.Errorf("from %s to %s can be replayed", span.From, span.To)
 		}
 		return nil
@@ -45,31 +45,31 @@ func ReplayingUnderLoad(t *testing.T, admin string, n int, random *rand.Rand) (e
 		}
 		l.More(50)
 		Await(t, "a later checkpoint", func() error {
-			if to := w.Window().To; to <= saved.Pos {
+			if to := w.Commands().Window().To; to <= saved.Pos {
 				return fmt.Errorf("it is at %s, as %s was saved", to, saved.Pos)
 			}
 			return nil
 		})
 		r := replayedRange{prefix: fmt.Sprintf("r%d.", round), killed: random.IntN(3) == 0}
 		ask := replay.Request{FromName: fmt.Sprintf("save-%d", random.IntN(round+1))}
-		if to := w.Window().To; random.IntN(2) == 0 {
+		if to := w.Commands().Window().To; random.IntN(2) == 0 {
 			ask.ToLSN = to
 		}
-		confirmed := w.Confirmed()
+		confirmed := w.Postgres().Confirmed()
 		if r.killed {
-			r.rng = w.killReplay(r.prefix, ask.FromName, random)
+			r.rng = w.Commands().killReplay(r.prefix, ask.FromName, random)
 		} else {
-			report, err := w.Replaying(func(o *replay.Options) { o.Request, o.Target.Prefix = ask, r.prefix })
+			report, err := w.Commands().Replaying(func(o *replay.Options) { o.Request, o.Target.Prefix = ask, r.prefix })
 			if err != nil {
 				t.Fatalf("round %d, %+v: %v", round, ask, err)
 			}
 			r.rng = report.Range
 		}
-		if now := w.Confirmed(); now < confirmed {
+		if now := w.Postgres().Confirmed(); now < confirmed {
 			t.Errorf("round %d: the slot of the bridge stood at %s, and stands at %s", round, confirmed, now)
 		}
 		ranges = append(ranges, r)
-		w.MustRefuse(replay.Request{FromLSN: w.Window().From - 1}, "outside of what can be replayed")
+		w.Commands().MustRefuse(replay.Request{FromLSN: w.Commands().Window().From - 1}, "outside of what can be replayed")
 	}
 	l.Audit()
 	if sessions := len(c.LogLines("streaming")); sessions != 1 {
@@ -85,41 +85,41 @@ func ReplayingUnderLoad(t *testing.T, admin string, n int, random *rand.Rand) (e
 	live := map[walPosition]*kgo.Record{}
 	w.EachRecord(func(r *kgo.Record) { live[positionOf(t, r)] = r })
 	for _, r := range ranges {
-		copies += w.compareReplay(r, live)
+		copies += w.Kafka().compareReplay(r, live)
 	}
 	return len(live), copies
 }
 
 // killReplay kills a replay, and resumes it until it has come to its end.
-func (w *World) killReplay(prefix, from string, random *rand.Rand) replay.Range {
-	w.T.Helper()
-	c := Walferry(w.T, "replay", "--config", w.ConfigFile(""), "--from", from, "--topic-prefix", prefix, "--rate", "2000")
+func (cmds Commands) killReplay(prefix, from string, random *rand.Rand) replay.Range {
+	cmds.w.T.Helper()
+	c := Walferry(cmds.w.T, "replay", "--config", cmds.w.ConfigFile(""), "--from", from, "--topic-prefix", prefix, "--rate", "2000")
 	<-time.After(time.Duration(500+random.IntN(2500)) * time.Millisecond)
 	_ = c.Cmd.Process.Kill() // it may have come to its end
 	<-c.Done
 	var interrupted *replay.State
-	for _, s := range w.Window().Interrupted {
+	for _, s := range cmds.Window().Interrupted {
 		if s.Target.Prefix == prefix {
 			interrupted = s
 		}
 	}
 	if interrupted == nil { // killed before it began, or after its end
-		report, err := w.Replaying(func(o *replay.Options) { o.Request.FromName, o.Target.Prefix = from, prefix })
+		report, err := cmds.Replaying(func(o *replay.Options) { o.Request.FromName, o.Target.Prefix = from, prefix })
 		if err != nil {
-			w.T.Fatal(err)
+			cmds.w.T.Fatal(err)
 		}
 		return report.Range
 	}
 	var err error
-	AwaitWithin(w.T, Patience, "the replay to be resumed", func() error { // Postgres may not have noticed yet that the other is gone
-		_, err = w.Replaying(func(o *replay.Options) { o.Resume, o.Request = interrupted.ID, replay.Request{} })
+	AwaitWithin(cmds.w.T, Patience, "the replay to be resumed", func() error { // Postgres may not have noticed yet that the other is gone
+		_, err = cmds.Replaying(func(o *replay.Options) { o.Resume, o.Request = interrupted.ID, replay.Request{} })
 		if err != nil && strings.Contains(err.Error(), "already exists") {
 			return err
 		}
 		return nil
 	})
 	if err != nil {
-		w.T.Fatal(err)
+		cmds.w.T.Fatal(err)
 	}
 	return interrupted.Range
 }
@@ -134,25 +134,25 @@ func positionOf(t *testing.T, r *kgo.Record) walPosition {
 }
 
 // compareReplay fails unless a replay has all events of its range, each as it was published first, and nothing else.
-func (w *World) compareReplay(r replayedRange, live map[walPosition]*kgo.Record) (copies int) {
-	w.T.Helper()
-	replays := *w
-	replays.Prefix = r.prefix + w.Prefix
+func (k Kafka) compareReplay(r replayedRange, live map[walPosition]*kgo.Record) (copies int) {
+	k.w.T.Helper()
+	replays := *k.w
+	replays.Prefix = r.prefix + k.w.Prefix
 	seen, last := map[walPosition]bool{}, map[string]walPosition{}
 	replays.EachRecord(func(rec *kgo.Record) {
 		copies++
-		at := positionOf(w.T, rec)
+		at := positionOf(k.w.T, rec)
 		original := live[at]
 		switch {
 		case original == nil || at.commit < r.rng.From || at.commit >= r.rng.To:
-			w.T.Errorf("%s: event %v is not of %s to %s", r.prefix, at, r.rng.From, r.rng.To)
+			k.w.T.Errorf("%s: event %v is not of %s to %s", r.prefix, at, r.rng.From, r.rng.To)
 			return
 		case rec.Topic != r.prefix+original.Topic, string(rec.Key) != string(original.Key), string(rec.Value) != string(original.Value), Header(rec, "id") != Header(original, "id"):
-			w.T.Errorf("%s: event %v is not as it was published", r.prefix, at)
+			k.w.T.Errorf("%s: event %v is not as it was published", r.prefix, at)
 		}
 		where := fmt.Sprintf("%s/%d", rec.Topic, rec.Partition)
 		if !seen[at] && at.compare(last[where]) <= 0 {
-			w.T.Errorf("%s: event %v came behind %v", r.prefix, at, last[where])
+			k.w.T.Errorf("%s: event %v came behind %v", r.prefix, at, last[where])
 		}
 		if !seen[at] {
 			last[where] = at
@@ -166,9 +166,9 @@ func (w *World) compareReplay(r replayedRange, live map[walPosition]*kgo.Record)
 		}
 	}
 	if len(seen) != want || copies != want && !r.killed {
-		w.T.Errorf("%s: %d events in %d records from %s to %s, want %d (killed %t)", r.prefix, len(seen), copies, r.rng.From, r.rng.To, want, r.killed)
+		k.w.T.Errorf("%s: %d events in %d records from %s to %s, want %d (killed %t)", r.prefix, len(seen), copies, r.rng.From, r.rng.To, want, r.killed)
 	}
-	w.T.Logf("%s%d events from %s to %s, %d of them again after a kill", r.prefix, len(seen), r.rng.From, r.rng.To, copies-len(seen))
+	k.w.T.Logf("%s%d events from %s to %s, %d of them again after a kill", r.prefix, len(seen), r.rng.From, r.rng.To, copies-len(seen))
 	return copies
 }
 
@@ -184,51 +184,51 @@ func Retained(t *testing.T, admin string, edit func(*config.Config)) *World {
 			edit(c)
 		}
 	})
-	t.Cleanup(func() { w.DropSlot(w.Prefix + "_retain") })
+	t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 	return w
 }
 
 // Replaying runs a replay of the world in this process.
-func (w *World) Replaying(edit func(*replay.Options)) (*replay.Report, error) {
-	w.T.Helper()
-	o := replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}}
+func (cmds Commands) Replaying(edit func(*replay.Options)) (*replay.Report, error) {
+	cmds.w.T.Helper()
+	o := replay.Options{DB: cmds.w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}}
 	edit(&o)
-	return replay.Run(w.T.Context(), o)
+	return replay.Run(cmds.w.T.Context(), o)
 }
 
 // Replayed returns what is in the topics that a replay has written to, in each partition's order.
-func (w *World) Replayed() []*kgo.Record {
-	w.T.Helper()
-	replays := *w
-	replays.Prefix = "replay." + w.Prefix
+func (k Kafka) Replayed() []*kgo.Record {
+	k.w.T.Helper()
+	replays := *k.w
+	replays.Prefix = "replay." + k.w.Prefix
 	return replays.Records()
 }
 
 // Window is what can be replayed of the world.
-func (w *World) Window() *replay.Window {
-	w.T.Helper()
-	window, err := replay.ReadWindow(w.T.Context(), w.Open())
+func (cmds Commands) Window() *replay.Window {
+	cmds.w.T.Helper()
+	window, err := replay.ReadWindow(cmds.w.T.Context(), cmds.w.Open())
 	if err != nil {
-		w.T.Fatal(err)
+		cmds.w.T.Fatal(err)
 	}
 	return window
 }
 
 // MustRefuse fails unless a replay ends with an error that says this, before it has published anything.
-func (w *World) MustRefuse(ask replay.Request, parts ...string) {
-	w.T.Helper()
-	before := len(w.Replayed())
-	_, err := w.Replaying(func(o *replay.Options) { o.Request = ask })
+func (cmds Commands) MustRefuse(ask replay.Request, parts ...string) {
+	cmds.w.T.Helper()
+	before := len(cmds.w.Kafka().Replayed())
+	_, err := cmds.Replaying(func(o *replay.Options) { o.Request = ask })
 	if err == nil {
-		w.T.Fatalf("%+v was replayed", ask)
+		cmds.w.T.Fatalf("%+v was replayed", ask)
 	}
 	for _, part := range parts {
 		if !strings.Contains(err.Error(), part) {
-			w.T.Errorf("it does not say %q, but: %v", part, err)
+			cmds.w.T.Errorf("it does not say %q, but: %v", part, err)
 		}
 	}
-	if after := len(w.Replayed()); after != before {
-		w.T.Errorf("%d records were published all the same", after-before)
+	if after := len(cmds.w.Kafka().Replayed()); after != before {
+		cmds.w.T.Errorf("%d records were published all the same", after-before)
 	}
 }
 

@@ -114,7 +114,7 @@ func (k *StandIn) MustNotSay(output string, texts ...string) {
 // CatchUp publishes everything that was written so far.
 func (k *StandIn) CatchUp(texts ...string) string {
 	k.T.Helper()
-	return k.Ends("run --until-lsn "+k.WALEnd(), 0, texts...)
+	return k.Ends("run --until-lsn "+k.Postgres().WALEnd(), 0, texts...)
 }
 
 // AwaitValues waits until the topics of events have exactly these values, separated by spaces. A value that is repeated at once counts once.

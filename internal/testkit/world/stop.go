@@ -79,32 +79,32 @@ func MustSay(t *testing.T, e *bridge.Error, class bridge.Class, parts ...string)
 func (r *Running) MustStopBefore(w *World, written event.LSN, parts ...string) {
 	r.T.Helper()
 	r.MustStop(bridge.Poison, parts...)
-	w.MustNotConfirm(written, r.Err.Error())
+	w.Postgres().MustNotConfirm(written, r.Err.Error())
 }
 
 // MustNotConfirm checks that the transaction of an event that a text names, and that was
 // written after an LSN, is not confirmed.
-func (w *World) MustNotConfirm(written event.LSN, text string) {
-	w.T.Helper()
+func (pg Postgres) MustNotConfirm(written event.LSN, text string) {
+	pg.w.T.Helper()
 	match := regexp.MustCompile(`event \d+/1/([0-9A-F]+/[0-9A-F]+)/\d+ `).FindStringSubmatch(text)
 	if match == nil {
-		w.T.Fatalf("the error does not name the event: %s", text)
+		pg.w.T.Fatalf("the error does not name the event: %s", text)
 	}
 	commit, err := event.ParseLSN(match[1])
 	if err != nil {
-		w.T.Fatal(err)
+		pg.w.T.Fatal(err)
 	}
 	// What begins at its commit record or before is sent again.
-	if confirmed := w.Confirmed(); commit < written || confirmed > commit {
-		w.T.Errorf("%s is confirmed, the transaction at %s, which was written behind %s, must not be", confirmed, commit, written)
+	if confirmed := pg.Confirmed(); commit < written || confirmed > commit {
+		pg.w.T.Errorf("%s is confirmed, the transaction at %s, which was written behind %s, must not be", confirmed, commit, written)
 	}
 }
 
 // MustNotReach checks that what ends before an LSN is not confirmed. WAL that others write meanwhile may be: an LSN from
 // before the event would not do.
-func (w *World) MustNotReach(written event.LSN) {
-	w.T.Helper()
-	if confirmed := w.Confirmed(); confirmed >= written {
-		w.T.Errorf("%s is confirmed, the event before %s must not be", confirmed, written)
+func (pg Postgres) MustNotReach(written event.LSN) {
+	pg.w.T.Helper()
+	if confirmed := pg.Confirmed(); confirmed >= written {
+		pg.w.T.Errorf("%s is confirmed, the event before %s must not be", confirmed, written)
 	}
 }

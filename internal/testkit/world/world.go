@@ -154,19 +154,19 @@ func (w *World) drop() {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	_ = w.Conn.Close(ctx)
-	w.DropSlot(w.Prefix)
+	w.Postgres().DropSlot(w.Prefix)
 }
 
 // DropSlot drops a slot, if there is one, as soon as nobody holds it.
-func (w *World) DropSlot(slot string) {
+func (pg Postgres) DropSlot(slot string) {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	root, err := pgx.Connect(ctx, w.Admin)
+	root, err := pgx.Connect(ctx, pg.w.Admin)
 	if err != nil {
 		return // the test has stopped its server
 	}
 	defer func() { _ = root.Close(ctx) }()
-	Await(w.T, "the slot to be dropped", func() error {
+	Await(pg.w.T, "the slot to be dropped", func() error {
 		_, err := root.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", slot)
 		return err
 	})
@@ -318,18 +318,18 @@ func (r *Running) AwaitState(state bridge.State) {
 // DrainAll runs a bridge up to the present end of WAL.
 func (w *World) DrainAll() {
 	w.T.Helper()
-	if err := w.Run(w.WALEnd()).Wait(); err != nil {
+	if err := w.Run(w.Postgres().WALEnd()).Wait(); err != nil {
 		w.T.Fatal(err)
 	}
 }
 
 // WALEnd returns the end of a commit record that is younger than everything so far.
-func (w *World) WALEnd() string {
-	w.T.Helper()
+func (pg Postgres) WALEnd() string {
+	pg.w.T.Helper()
 	// A transaction of its own, because WAL may end in a page header that no record ever
 	// ends behind.
-	w.Exec("SELECT pg_logical_emit_message(true, 'wal-end', '')")
-	return w.Query("SELECT pg_current_wal_flush_lsn()::text")
+	pg.w.Exec("SELECT pg_logical_emit_message(true, 'wal-end', '')")
+	return pg.w.Query("SELECT pg_current_wal_flush_lsn()::text")
 }
 
 // Records returns everything in the world's topics, in each partition's order.

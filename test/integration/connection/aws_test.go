@@ -21,7 +21,7 @@ func onAWS(t *testing.T) (*world.StandIn, *awsAccount) {
 func TestEveryCommandLogsInByIAM(t *testing.T) {
 	k, account := onAWS(t)
 	k.Database += ", retain: {max_bytes: 1GiB}"
-	t.Cleanup(func() { k.DropSlot(k.Prefix + "_retain") })
+	t.Cleanup(func() { k.Postgres().DropSlot(k.Prefix + "_retain") })
 	k.Ends("init", 0)
 	k.Ends("checkpoint save start", 0)
 	k.Insert("k", "1")
@@ -34,7 +34,7 @@ func TestEveryCommandLogsInByIAM(t *testing.T) {
 	k.Ends("replay --from start", 0, "1 to replay.")
 	k.Ends("dlq list", 0)
 	k.Insert("k", "2")
-	k.DropSlot(k.Prefix)
+	k.Postgres().DropSlot(k.Prefix)
 	k.Ends("recover", 0)
 	k.AwaitValues("1 2")
 	run := k.Cli("run")
@@ -53,7 +53,7 @@ func TestIAMKeysAreRotatedWhileItRuns(t *testing.T) {
 
 	account.rotate()
 	world.Await(t, "open connections to Kafka to log in again", func() error {
-		k.WALEnd() // a checkpoint follows
+		k.Postgres().WALEnd() // a checkpoint follows
 		return account.hasSeen("kafka")
 	})
 
@@ -94,9 +94,9 @@ func TestInitPreparesARoleForIAM(t *testing.T) {
 	role := k.Prefix + "_role"
 	k.Exec("CREATE ROLE rds_iam")
 	t.Cleanup(func() {
-		k.DropSlot(k.Prefix)
-		k.DropRole(role)
-		k.DropRole("rds_iam")
+		k.Postgres().DropSlot(k.Prefix)
+		k.Postgres().DropRole(role)
+		k.Postgres().DropRole("rds_iam")
 	})
 	k.DSN = strings.Replace(k.DSN, "postgres@", role+"@", 1)
 	k.Env = append(k.Env, "PGPASSWORD="+world.SecretPassword)

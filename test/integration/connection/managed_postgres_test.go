@@ -23,7 +23,7 @@ func asReplicator(w *world.World) string {
 	w.T.Helper()
 	role := w.Prefix + "_role"
 	w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION; GRANT SELECT ON outbox TO " + role)
-	w.T.Cleanup(func() { w.DropRole(role) })
+	w.T.Cleanup(func() { w.Postgres().DropRole(role) })
 	w.As(role)
 	return role
 }
@@ -49,16 +49,16 @@ func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
 	w.AwaitCaughtUp()
 	r.Drain()
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
-	w.DropOwnSlot()
-	_, recovered := w.Recovering(t.Context(), recovery.Run, nil)
-	_, backfilled := w.Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+	w.Postgres().DropOwnSlot()
+	_, recovered := w.Commands().Recovering(t.Context(), recovery.Run, nil)
+	_, backfilled := w.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
 	for command, err := range map[string]error{"recover": recovered, "init --backfill": backfilled, "reconcile": reconciled} {
 		if !strings.Contains(fmt.Sprint(err), "row-level security") {
 			t.Errorf("%s: got %v, want a refusal that names row-level security", command, err)
 		}
 	}
 	w.Exec("ALTER ROLE " + role + " BYPASSRLS")
-	w.Recover().MustSend(t, want)
+	w.Commands().Recover().MustSend(t, want)
 }
 
 // The database's own formats reach no event, neither from the slot nor from the table.
@@ -74,8 +74,8 @@ func TestFormatsBehindAProxyThatDropsSettings(t *testing.T) {
 	w.Exec(insert)
 	w.DrainAll()
 	w.Exec(insert)
-	w.DropOwnSlot()
-	w.Recover()
+	w.Postgres().DropOwnSlot()
+	w.Commands().Recover()
 	got := w.Published("order")
 	if len(got) != 2 {
 		t.Errorf("%d events, want 2", len(got))
@@ -91,7 +91,7 @@ func TestSettingsThatDoNotHoldAreRefused(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec("ALTER DATABASE " + w.Prefix + " SET timezone = 'Asia/Tokyo'")
 	behind(w, &relay{Ignores: "set_config("})
-	world.MustSay(t, world.AsError(t, w.Run(w.WALEnd()).Wait()), bridge.Fatal, "does not keep its settings", "TimeZone")
+	world.MustSay(t, world.AsError(t, w.Run(w.Postgres().WALEnd()).Wait()), bridge.Fatal, "does not keep its settings", "TimeZone")
 }
 
 // Neon's proxy gives each client a process ID of its own, and reports an outage as an internal error.
@@ -99,7 +99,7 @@ func TestBehindAProxyWithItsOwnPIDsAndErrors(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	proxy := behind(w, &relay{InventsPID: true})
 	w.Setup()
-	w.MustBeHealthy()
+	w.Commands().MustBeHealthy()
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
 	want := w.Order("k", "1")
@@ -140,7 +140,7 @@ func TestProviderThatTakesNoHashedPassword(t *testing.T) {
 		t.Errorf("the error shows the password or its hash: %v", e)
 	}
 	w.Exec("CREATE ROLE " + role + " LOGIN PASSWORD '" + password + "'")
-	t.Cleanup(func() { w.DropRole(role) })
+	t.Cleanup(func() { w.Postgres().DropRole(role) })
 	if err := setup.Run(t.Context(), wiring.Open(o), func(string) {}); err != nil {
 		t.Fatal(err)
 	}
@@ -156,9 +156,9 @@ func TestLogicalReplicationIsOffAtAProvider(t *testing.T) {
 			if name == "Aurora" {
 				shadow(w, "pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS $$ BEGIN RAISE 'wal_level must be logical' USING ERRCODE = '55000'; END $$")
 			}
-			world.MustSay(t, w.SetupError(), bridge.Fatal, "wal_level is replica", setting)
+			world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "wal_level is replica", setting)
 			w.MustStop(bridge.Fatal, "wal_level is replica", setting)
-			if all := w.DoctorSays("wal_level is replica", setting); strings.Contains(all, "ALTER SYSTEM SET wal_level") {
+			if all := w.Commands().DoctorSays("wal_level is replica", setting); strings.Contains(all, "ALTER SYSTEM SET wal_level") {
 				t.Errorf("doctor advises what the provider forbids:\n%s", all)
 			}
 		})
@@ -173,7 +173,7 @@ func TestReplicaIsEnoughFromPostgres19(t *testing.T) {
 	w.Setup()
 	want := w.Order("k", "1")
 	w.DrainAll()
-	w.MustBeHealthy()
+	w.Commands().MustBeHealthy()
 	w.MustPublish("order", want)
 }
 
@@ -184,7 +184,7 @@ func TestRevokedRightsAreNamed(t *testing.T) {
 		w.Exec("REVOKE " + right + " ON " + object + " FROM PUBLIC")
 		grant := "GRANT " + right + " ON " + object + ` TO "` + role + `";`
 		w.MustStop(bridge.Fatal, grant)
-		w.DoctorSays("GRANT", strings.TrimSuffix(object[strings.Index(object, ".")+1:], "()"))
+		w.Commands().DoctorSays("GRANT", strings.TrimSuffix(object[strings.Index(object, ".")+1:], "()"))
 		w.Exec(grant)
 		w.DrainAll()
 	}
@@ -202,23 +202,23 @@ func TestWithoutTimelineHistory(t *testing.T) {
 	want := w.Order("k", "1")
 	w.DrainAll()
 	missing := w.Order("k", "2")
-	w.AwaitStandby()
+	w.Postgres().AwaitStandby()
 	if err := errors.Join(primary.Stop("immediate"), standby.Promote(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	w.Admin = standby.DSN("postgres")
 	w.Cfg.Databases[0].DSN = config.Secret(w.DSN())
-	w.Reconnect()
+	w.Postgres().Reconnect()
 	direct := w.Cfg.Databases[0].DSN
 	refusing := func() { behind(w, &relay{Refuses: "TIMELINE_HISTORY", RefusesWith: "42501"}) }
 	refusing()
 
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
 	w.MustStop(bridge.Gap, "does not tell where it left timeline 1", "`walferry recover`")
-	w.Recover().MustSend(t, missing)
+	w.Commands().Recover().MustSend(t, missing)
 	want = world.Concat(want, missing, w.Order("k", "3"))
 	w.DrainAll()
-	w.DoctorSays("does not tell the history of timeline 2")
+	w.Commands().DoctorSays("does not tell the history of timeline 2")
 
 	// A checkpoint that knows where the timeline began holds without the history too.
 	w.Cfg.Databases[0].DSN = direct
@@ -229,8 +229,8 @@ func TestWithoutTimelineHistory(t *testing.T) {
 	w.DrainAll()
 
 	missing = w.Order("k", "6")
-	w.DropOwnSlot()
-	w.Recover().MustSend(t, missing)
+	w.Postgres().DropOwnSlot()
+	w.Commands().Recover().MustSend(t, missing)
 	w.MustPublish("order", world.Concat(want, missing))
 
 	fresh := world.Bare(t, w.Admin, "", nil)

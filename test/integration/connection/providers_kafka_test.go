@@ -37,7 +37,7 @@ func TestBrokersWithoutCompression(t *testing.T) {
 	k.Ends("init", 0)
 	k.Insert("k", compressible)
 	k.Kafka = ""
-	k.Ends("run --until-lsn "+k.WALEnd(), 1, "set kafka.compression")
+	k.Ends("run --until-lsn "+k.Postgres().WALEnd(), 1, "set kafka.compression")
 	k.Kafka = "compression: none"
 	k.CatchUp()
 	k.AwaitValues(compressible)
@@ -77,7 +77,7 @@ func TestBrokersThatTakeSmallRequests(t *testing.T) {
 	k.Exec(rows, 911<<10, 3)
 	k.CatchUp()
 	k.Exec(rows, 1000, 5000)
-	k.DropSlot(k.Prefix)
+	k.Postgres().DropSlot(k.Prefix)
 	k.Ends("recover", 0)
 	if got := len(k.Records()); got != 10_003 || hungUp.Load() > 0 {
 		t.Errorf("got %d records and %d requests that were too large, want 10003 and none", got, hungUp.Load())
@@ -179,7 +179,7 @@ func TestBrokersWithoutADefaultOfPartitions(t *testing.T) {
 	k.Ends("init", 0)
 	k.MustNotSay(k.Ends("doctor", 1, "set kafka.topics.partitions"), ".doctor", "outbox.event.")
 	k.Insert("k", "1")
-	k.Ends("run --until-lsn "+k.WALEnd(), 1, "set kafka.topics.partitions")
+	k.Ends("run --until-lsn "+k.Postgres().WALEnd(), 1, "set kafka.topics.partitions")
 	k.Kafka = "topics: {partitions: 1}"
 	k.CatchUp()
 	k.AwaitValues("1")
@@ -200,6 +200,6 @@ func TestRightsThatAreMissing(t *testing.T) {
 	k.Ends("init", 0)
 	k.Ends("doctor", 0)
 	deny("walferry.dead-letters")
-	k.DropSlot(k.Prefix)
+	k.Postgres().DropSlot(k.Prefix)
 	k.Ends("recover", 1, grant)
 }

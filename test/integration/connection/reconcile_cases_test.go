@@ -17,15 +17,15 @@ func testReconcileWithACLs(t *testing.T, broker *servers.Broker) {
 		c.Kafka.Brokers = []string{broker.Addr()}
 		c.Kafka.DeadLetterTopic, c.Checkpoint.Topic = "dead-letters-of-reconcile", "checkpoints-of-reconcile" // of which nobody has granted anything
 	})
-	topic := w.CreateTopic("order", 1, nil)
-	w.DeadLetterTopic()
+	topic := w.Kafka().CreateTopic("order", 1, nil)
+	w.Kafka().DeadLetterTopic()
 	for _, key := range []string{"1", "2"} {
 		w.Insert(key, "{}")
 	}
-	p := w.Publisher()
+	p := w.Kafka().Publisher()
 	p.Append(p.Record(topic, "of something else", "1", "")) // of an empty topic nothing is read
 	p.Flush()
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	own := w.Cfg.Kafka
 	w.Cfg.Kafka = limited(t, broker)
 	w.Cfg.Kafka.DeadLetterTopic = own.DeadLetterTopic
@@ -49,13 +49,13 @@ func testReconcileWithACLs(t *testing.T, broker *servers.Broker) {
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpDescribe))
 	refused(topic)
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpRead))
-	if r := w.Reconciled(); r.Total.Unknown != 2 || !strings.Contains(strings.Join(r.Hints, " "), "grant the client DESCRIBE_CONFIGS") {
+	if r := w.Commands().Reconciled(); r.Total.Unknown != 2 || !strings.Contains(strings.Join(r.Hints, " "), "grant the client DESCRIBE_CONFIGS") {
 		t.Errorf("without DESCRIBE_CONFIGS: %+v", r)
 	}
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpDescribeConfigs))
-	if r := w.Reconciled(); r.Total.Missing != 2 {
+	if r := w.Commands().Reconciled(); r.Total.Missing != 2 {
 		t.Errorf("with all that it needs: %+v", r)
 	}
 	grantLimited(t, admin, kadm.NewACLs().Topics(topic).Operations(kadm.OpWrite))
-	w.Repairs(2)
+	w.Commands().Repairs(2)
 }

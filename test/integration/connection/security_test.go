@@ -28,7 +28,7 @@ func emitSecret(w *world.World, aggregateType string) string {
 func deliversIn(w *world.World, aggregateType string, plain []string) {
 	w.T.Helper()
 	id := emitSecret(w, aggregateType)
-	r := w.RunVerbosely(w.WALEnd())
+	r := w.RunVerbosely(w.Postgres().WALEnd())
 	if err := r.Wait(); err != nil {
 		w.T.Fatal(err)
 	}

@@ -115,9 +115,9 @@ func TestSynchronousStandby(t *testing.T) {
 				return nil
 			})
 			world.Await(t, "a commit that returns before walferry has confirmed it", func() error {
-				before := w.InsertLSN()
+				before := w.Postgres().InsertLSN()
 				want = world.Concat(want, w.Order("k", "1"))
-				if w.Confirmed() > before {
+				if w.Postgres().Confirmed() > before {
 					return errors.New("commits wait for Kafka")
 				}
 				return nil

@@ -38,7 +38,7 @@ func TestConnectionStringsOfOtherDriversLogIn(t *testing.T) {
 		{npgsql, "    password_file: " + world.WriteFile(t, "\ufeff"+password+"\r\n\r\n")},
 	} {
 		want = world.Concat(want, w.Order("k", "1"))
-		run(test[0], test[1], 0, "run", "--until-lsn", w.WALEnd())
+		run(test[0], test[1], 0, "run", "--until-lsn", w.Postgres().WALEnd())
 	}
 	w.MustPublish("order", want)
 	run("'postgres://known:"+escaped+"@"+place+"?sslmode=require", "", 78, "run")

@@ -257,11 +257,11 @@ func everyErrorOfKafka(f *faultRun) {
 // caughtUpOrStopped waits until a bridge has confirmed everything so far, or has stopped, and returns why.
 func caughtUpOrStopped(w *world.World, r *world.Running) *bridge.Error {
 	w.T.Helper()
-	end := w.LSN("SELECT $1", w.WALEnd())
+	end := w.Postgres().LSN("SELECT $1", w.Postgres().WALEnd())
 	deadline := time.After(world.Patience)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for w.Confirmed() < end {
+	for w.Postgres().Confirmed() < end {
 		select {
 		case <-r.Done:
 			return world.AsError(w.T, r.Err)

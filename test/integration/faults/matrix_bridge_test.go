@@ -22,7 +22,7 @@ func killBridge(f *faultRun) {
 	// Linger, so that a killed process takes events with it.
 	w := world.New(f.T, world.Newest(f.T), func(cfg *config.Config) { cfg.Kafka.Linger = 20 * time.Millisecond })
 	l := f.load(w)
-	began, fault, target := time.Now(), time.Now(), w.InsertLSN()
+	began, fault, target := time.Now(), time.Now(), w.Postgres().InsertLSN()
 	for round := range kills {
 		c := w.Daemon("")
 		if round%2 == 0 {
@@ -32,7 +32,7 @@ func killBridge(f *faultRun) {
 			l.More(f.random.IntN(30))
 		}
 		c.Kill()
-		fault, target = time.Now(), w.InsertLSN()
+		fault, target = time.Now(), w.Postgres().InsertLSN()
 		mustBeCheckpointed(w)
 	}
 	w.Daemon("")
@@ -94,16 +94,16 @@ func adjacentCommits(f *faultRun) {
 		want = world.Concat(want, w.Order("k", strconv.Itoa(pair)))
 		w.Exec("COMMIT")
 		f.onSecond(second, "COMMIT")
-		first := w.InsertLSN()
-		before := w.Confirmed()
+		first := w.Postgres().InsertLSN()
+		before := w.Postgres().Confirmed()
 		world.Await(f.T, "the first of two to be confirmed", func() error {
-			if w.Confirmed() == before {
+			if w.Postgres().Confirmed() == before {
 				return errors.New("nothing is")
 			}
 			return nil
 		})
 		c.Kill()
-		if confirmed := w.Confirmed(); confirmed < first {
+		if confirmed := w.Postgres().Confirmed(); confirmed < first {
 			adjacent++
 		}
 	}
@@ -145,9 +145,9 @@ func groupCommits(f *faultRun) {
 	l := f.load(w)
 	for range 15 {
 		c := w.Daemon("")
-		before := w.Confirmed()
+		before := w.Postgres().Confirmed()
 		world.Await(f.T, "an acknowledgement", func() error {
-			if w.Confirmed() == before {
+			if w.Postgres().Confirmed() == before {
 				return errors.New("nothing is confirmed")
 			}
 			return nil

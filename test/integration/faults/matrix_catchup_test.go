@@ -21,7 +21,7 @@ func killPostgresInCatchUp(f *faultRun) {
 		}
 		return func() {
 			f.start(pg)
-			w.Reconnect()
+			w.Postgres().Reconnect()
 		}
 	})
 }
@@ -53,7 +53,7 @@ func (f *faultRun) strikeCatchUps(w *world.World, strike func() (mend func())) {
 			hits++
 		}
 		mend()
-		f.recovered(w, time.Now(), w.InsertLSN())
+		f.recovered(w, time.Now(), w.Postgres().InsertLSN())
 		if hits == 2 {
 			f.note("%d of %d strikes in a catch-up", hits, round)
 			break

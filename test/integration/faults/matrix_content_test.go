@@ -51,7 +51,7 @@ func largeTransactions(f *faultRun) {
 		c.write(w, c.rows)
 		killed := w.Daemon("")
 		world.AwaitWithin(f.T, 4*world.Patience, "a third of the events", func() error {
-			if n := w.Delivered("bulk"); n < int64(c.rows/3) {
+			if n := w.Kafka().Delivered("bulk"); n < int64(c.rows/3) {
 				return fmt.Errorf("%d are there", n)
 			}
 			return nil
@@ -62,7 +62,7 @@ func largeTransactions(f *faultRun) {
 			mustBeInside(w)
 		}
 		began := time.Now()
-		last := world.Walferry(f.T, "run", "--config", w.ConfigFile(""), "--until-lsn", w.WALEnd())
+		last := world.Walferry(f.T, "run", "--config", w.ConfigFile(""), "--until-lsn", w.Postgres().WALEnd())
 		world.AwaitWithin(f.T, 4*world.Patience, "the rest", func() error {
 			peak = max(peak, world.HighWater(last.Cmd.Process.Pid))
 			select {
@@ -249,12 +249,12 @@ func hugeValue(t *testing.T) {
 	w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
 	w.Setup()
 	want := w.Emit("INSERT INTO outbox VALUES ('1', 'order', 'k', 'T', 'small')" + world.Returning)
-	before := w.InsertLSN()
+	before := w.Postgres().InsertLSN()
 	w.Exec("INSERT INTO outbox VALUES ('2', 'order', 'k', 'T', repeat('x', 200000000))")
-	c := world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", w.ConfigFile(""))
+	c := world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", w.ConfigFile(""))
 	peak := c.PeakRSS()
 	_, stderr := c.Exit(65)
 	t.Logf("peak memory %d MiB", peak>>20)
-	w.MustNotConfirm(before, stderr)
+	w.Postgres().MustNotConfirm(before, stderr)
 	w.MustPublish("order", want)
 }

@@ -70,7 +70,7 @@ func loseDisk(f *faultRun) {
 	lose()
 	write(1) // has the offset of the first event
 	says(r, "offsets 0 to ")
-	w.Repairs(3)
+	w.Commands().Repairs(3)
 
 	w.AwaitCaughtUp()
 	r.Drain()
@@ -80,8 +80,8 @@ func loseDisk(f *faultRun) {
 	if log := r.Log.String(); strings.Count(log, "may lose events") != 1 || !strings.Contains(log, `"topics":["`+weak+`: one replica"]`) {
 		f.Errorf("want one warning of %s alone:\n%s", weak, log)
 	}
-	w.Repairs(4)
-	w.Agrees(8)
+	w.Commands().Repairs(4)
+	w.Commands().Agrees(8)
 
 	all := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "min.insync.replicas", Value: new("3")}}
 	if _, err := f.adminOf(cluster.Addrs()...).AlterTopicConfigs(f.Context(), all, w.Prefix+".order"); err != nil {

@@ -68,7 +68,7 @@ func (p *pair) follow(order ...*servers.PG) *followed {
 	w.Admin = world.Hosts(order...) // not before the standby has the database: pgx asks nobody else when one host does not know it
 	w.Cfg.Databases[0].DSN = config.Secret(w.DSN())
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput', false, false, true)", truthSlot(w.World))
-	p.f.Cleanup(func() { w.DropSlot(truthSlot(w.World)) })
+	p.f.Cleanup(func() { w.Postgres().DropSlot(truthSlot(w.World)) })
 	w.bridge = w.Daemon(w.address)
 	w.bridge.AwaitStreaming()
 	p.awaitSynced(w)
@@ -113,7 +113,7 @@ func (p *pair) promote() (promoted time.Time) {
 	}
 	promoted = time.Now()
 	for _, w := range p.worlds {
-		w.Reconnect()
+		w.Postgres().Reconnect()
 	}
 	return promoted
 }
@@ -123,7 +123,7 @@ func (p *pair) promote() (promoted time.Time) {
 func (p *pair) goesOn(since time.Time) (audits []*world.Audit) {
 	p.f.Helper()
 	for _, w := range p.worlds {
-		p.f.recovered(w.World, since, w.InsertLSN())
+		p.f.recovered(w.World, since, w.Postgres().InsertLSN())
 	}
 	for _, w := range p.worlds {
 		w.load.More(200)
@@ -197,7 +197,7 @@ func loseStandby(f *faultRun) {
 		f.note("stop of the primary %s", short(f.stop(p.primary, "fast", 6*time.Second)))
 		f.start(p.primary)
 		f.start(p.standby)
-		w.Reconnect()
+		w.Postgres().Reconnect()
 		p.goesOn(time.Now())
 	}
 }
@@ -222,7 +222,7 @@ func (f *faultRun) mustNameTheStandby(w *followed) {
 func deliveredAll(w *world.World) (n int64) {
 	w.T.Helper()
 	for _, kind := range world.LedgerTypes {
-		n += w.Delivered(kind)
+		n += w.Kafka().Delivered(kind)
 	}
 	return n
 }
@@ -293,7 +293,7 @@ func (f *faultRun) lostWAL(w *followed) (lost world.LostWAL) {
 // database that it does not know yet it says that there is none.
 func (p *pair) awaitReplay(w *followed) {
 	p.f.Helper()
-	end := w.WALEnd()
+	end := w.Postgres().WALEnd()
 	world.Await(p.f.T, "the standby to have all", func() error {
 		if behind := w.Query("SELECT coalesce(sum(pg_wal_lsn_diff($1, replay_lsn)), 1)::text FROM pg_stat_replication WHERE application_name = $2", end, world.PhysicalSlot); !strings.HasPrefix(behind, "-") && behind != "0" {
 			return fmt.Errorf("%s bytes are missing", behind)
@@ -353,20 +353,20 @@ func returnOfThePrimary(f *faultRun) {
 	f.start(p.primary)
 	old := p.besides(w, p.primary)
 	old.Order("old", "1")
-	confirmed := old.Confirmed()
+	confirmed := old.Postgres().Confirmed()
 	want = world.Concat(want, w.Order("new", "2"))
 	w.AwaitCaughtUp()
 	if n := len(w.bridge.LogLines("streaming")); n != 2 {
 		f.Errorf("%d sessions, want 2: one of each primary", n)
 	}
 
-	w.Query("SELECT pg_terminate_backend($1::int)::text", w.Walsender())
+	w.Query("SELECT pg_terminate_backend($1::int)::text", w.Postgres().Walsender())
 	_, stderr := w.bridge.Exit(exitGap)
 	const says = "the checkpoint was written on timeline 2, the server is on timeline 1"
 	mustSayAll(f.T, stderr, says, "shut this server down or take it out of the DSN")
 	old.Order("old", "2")
 	refuses(w.World, exitGap, says)
-	if now := old.Confirmed(); now != confirmed {
+	if now := old.Postgres().Confirmed(); now != confirmed {
 		f.Errorf("%s is confirmed to the old primary, it was %s", now, confirmed)
 	}
 	if err := p.primary.Stop("fast"); err != nil {

@@ -193,7 +193,7 @@ func (f *faultRun) verifyBut(l *world.Load, kind string) *world.Audit {
 func (f *faultRun) recovered(w *world.World, fault time.Time, target event.LSN) time.Duration {
 	f.Helper()
 	world.Await(f.T, "recovery", func() error {
-		if confirmed := w.Confirmed(); confirmed < target {
+		if confirmed := w.Postgres().Confirmed(); confirmed < target {
 			return fmt.Errorf("%s of %s is confirmed", confirmed, target)
 		}
 		return nil

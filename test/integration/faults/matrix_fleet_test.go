@@ -85,7 +85,7 @@ type arrival struct {
 // startTrickle writes an event each pause until stop.
 func startTrickle(w *world.World, pause time.Duration) *trickle {
 	w.T.Helper()
-	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), 1, 1, nil, w.Prefix+".trickle"); err != nil {
+	if _, err := w.Kafka().Admin().CreateTopic(w.T.Context(), 1, 1, nil, w.Prefix+".trickle"); err != nil {
 		w.T.Fatal(err)
 	}
 	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.ConsumeTopics(w.Prefix+".trickle"),

@@ -35,7 +35,7 @@ func refuses(w *world.World, code int, parts ...string) {
 func goesOn(w *world.World, flag string, before []world.Content) {
 	w.T.Helper()
 	late := w.Order("k", `"late"`)
-	args := []string{"run", "--config", w.ConfigFile(""), "--until-lsn", w.WALEnd()}
+	args := []string{"run", "--config", w.ConfigFile(""), "--until-lsn", w.Postgres().WALEnd()}
 	if flag != "" {
 		args = append(args, flag)
 	}
@@ -48,14 +48,14 @@ func deliver(w *world.World) []world.Content {
 	w.T.Helper()
 	e := w.Order("k", "1")
 	w.DrainAll()
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	return e
 }
 
 // mustBeCheckpointed fails if more is confirmed than the checkpoint says.
 func mustBeCheckpointed(w *world.World) {
 	w.T.Helper()
-	confirmed := w.Confirmed()
+	confirmed := w.Postgres().Confirmed()
 	c, err := w.Wiring().ReadCheckpoint(w.T.Context())
 	if err != nil || c == nil {
 		w.T.Fatalf("no checkpoint: %v", err)
@@ -135,13 +135,13 @@ func withoutPublication(t *testing.T, admin string) {
 	before := deliver(w)
 	w.Exec("DROP PUBLICATION walferry")
 	w.Order("k", `"in the gap"`)
-	written := w.InsertLSN()
+	written := w.Postgres().InsertLSN()
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox WITH (publish = 'insert')")
 	w.Order("k", `"late"`)
 	refuses(w, exitGap, "publication")
 	// A gap can be accepted; what cannot be decoded stops it all the same.
 	world.MustExit(t, exitFailed, []string{"run", "--config", w.ConfigFile(""), "--accept-gap"}, "publication")
-	w.MustNotReach(written)
+	w.Postgres().MustNotReach(written)
 	w.MustPublish("order", before)
 }
 
@@ -194,14 +194,14 @@ func loseCheckpoint(f *faultRun) {
 			t.Fatal("it goes on without checkpoints")
 		}
 		t.Logf("it ended with %s", c.Cmd.ProcessState)
-		confirmed := w.Confirmed()
+		confirmed := w.Postgres().Confirmed()
 		refuses(w, exitFailed, "checkpoint")
-		if now := w.Confirmed(); now != confirmed {
+		if now := w.Postgres().Confirmed(); now != confirmed {
 			t.Errorf("%s is confirmed without checkpoints, it was %s", now, confirmed)
 		}
 		w.Cfg.Kafka.Brokers = world.SharedKafka()
 		l.Stop()
-		world.Walferry(t, "run", "--adopt-slot", "--config", w.ConfigFile(""), "--until-lsn", w.WALEnd()).Exit(0)
+		world.Walferry(t, "run", "--adopt-slot", "--config", w.ConfigFile(""), "--until-lsn", w.Postgres().WALEnd()).Exit(0)
 		w.Daemon("")
 		l.Audit()
 	})
@@ -227,11 +227,11 @@ func loseCheckpoint(f *faultRun) {
 
 func deleteCheckpoints(w *world.World) {
 	w.T.Helper()
-	if _, err := w.KafkaAdmin().DeleteTopic(w.T.Context(), w.Cfg.Checkpoint.Topic); err != nil {
+	if _, err := w.Kafka().Admin().DeleteTopic(w.T.Context(), w.Cfg.Checkpoint.Topic); err != nil {
 		w.T.Fatal(err)
 	}
 	world.Await(w.T, "the checkpoints to be gone", func() error {
-		topics, err := w.KafkaAdmin().ListTopics(context.Background(), w.Cfg.Checkpoint.Topic)
+		topics, err := w.Kafka().Admin().ListTopics(context.Background(), w.Cfg.Checkpoint.Topic)
 		if err == nil && topics.Has(w.Cfg.Checkpoint.Topic) && topics[w.Cfg.Checkpoint.Topic].Err == nil {
 			err = errors.New("the topic is there")
 		}

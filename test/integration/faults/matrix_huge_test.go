@@ -16,7 +16,7 @@ func hugeValues(f *faultRun) {
 		f.Run(version, func(t *testing.T) {
 			pg := world.OwnPostgres(t, version, servers.PostgresOptions{})
 			w := world.HugeWorld(t, pg.DSN("postgres"), nil)
-			want := w.WriteHuge(size)
+			want := w.Postgres().WriteHuge(size)
 			for i, event := range []struct {
 				sql     string
 				payload int
@@ -24,18 +24,18 @@ func hugeValues(f *faultRun) {
 				{"INSERT INTO outbox VALUES ('huge', 'order', 'k', NULL, 'T', repeat('x', $1))", size},
 				{`SELECT pg_logical_emit_message(true, 'outbox', '{"payload":"' || repeat('\n', $1 / 2) || '","id":"huge","aggregatetype":"order","aggregateid":"k"}')`, size / 2},
 			} {
-				position := w.HaltOnHuge(event.sql, size, event.payload)
-				w.AwaitNoWalsender() // it may be in the middle of a value
+				position := w.Commands().HaltOnHuge(event.sql, size, event.payload)
+				w.Postgres().AwaitNoWalsender() // it may be in the middle of a value
 				world.Walferry(t, "dlq", "add", "--config", w.ConfigFile(""), position).Exit(0)
-				c := world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", w.ConfigFile(""))
+				c := world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", w.ConfigFile(""))
 				if peak := c.PeakRSS(); peak > size+2*world.HugeRSS {
 					t.Errorf("the dead letter took %d bytes for an event of %d", peak, size)
 				}
 				c.Exit(0)
-				if letters := w.DeadLetters(); len(letters) != i+1 || len(letters[i].Value) < size {
+				if letters := w.Kafka().DeadLetters(); len(letters) != i+1 || len(letters[i].Value) < size {
 					t.Errorf("%d dead letters, want %d, the last with the whole event", len(letters), i+1)
 				}
-				want = append(want, w.Small()...)
+				want = append(want, w.Postgres().Small()...)
 			}
 			w.DrainAll()
 			w.MustPublish("order", want)

@@ -73,7 +73,7 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 	awaitArrivals(t, trickles, time.Now(), 100)
 
 	// A session that begins anew is not held up either, not even by what the stuck one has in Kafka.
-	before := healthy.Walsender()
+	before := healthy.Postgres().Walsender()
 	again := time.Now()
 	healthy.Query("SELECT pg_terminate_backend($1::int)::text", before)
 	awaitArrivals(t, trickles, again, 100)
@@ -130,7 +130,7 @@ func testIsolation(t *testing.T, delivery string, brokers []string) {
 func refuseEvents(w *world.World) {
 	w.T.Helper()
 	all := "3"
-	if _, err := w.KafkaAdmin().CreateTopic(w.T.Context(), 1, 3, map[string]*string{"min.insync.replicas": &all}, w.Prefix+".order"); err != nil {
+	if _, err := w.Kafka().Admin().CreateTopic(w.T.Context(), 1, 3, map[string]*string{"min.insync.replicas": &all}, w.Prefix+".order"); err != nil {
 		w.T.Fatal(err)
 	}
 }

@@ -99,7 +99,7 @@ func (f *faultRun) withoutBroker(l *world.Load, cluster *servers.Cluster, broker
 	f.Helper()
 	gap := f.longestGap(l.W)
 	end := world.Outage(f.T, broker)
-	f.recovered(l.W, time.Now(), l.W.InsertLSN())
+	f.recovered(l.W, time.Now(), l.W.Postgres().InsertLSN())
 	l.More(200)
 	end()
 	f.awaitReplicas(l.W, cluster)
@@ -129,7 +129,7 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	c := w.Daemon(admin)
 	c.AwaitStreaming()
 	l.More(200)
-	pid := w.Walsender()
+	pid := w.Postgres().Walsender()
 	end := world.Outage(f.T, lost...)
 	f.awaitStalled(admin)
 	began, lag, middle := time.Now(), f.statusOf(admin).ConfirmedLag, int64(0)
@@ -156,11 +156,11 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	if peak > world.MaxRSS || peak > middle+24<<20 {
 		f.Errorf("peak memory %d bytes, want at most %d, and what it was at a third of the outage, %d, and 24 MiB", peak, world.MaxRSS, middle)
 	}
-	if !f.exactlyOnce() && w.Walsender() != pid {
+	if !f.exactlyOnce() && w.Postgres().Walsender() != pid {
 		f.Error("another walsender serves the slot")
 	}
 	end()
-	took := f.recovered(w, time.Now(), w.InsertLSN())
+	took := f.recovered(w, time.Now(), w.Postgres().InsertLSN())
 	f.note("outage %s, VmHWM %d MiB at a third and %d at the end, lag %d MiB", short(time.Since(began)-took), middle>>20, peak>>20, s.ConfirmedLag>>20)
 	f.within("to catch up", took, 60*time.Second)
 	if duplicates := f.verify(l); !f.exactlyOnce() && !f.fellSilent(c) {
@@ -198,7 +198,7 @@ func recreateTopic(f *faultRun) {
 	f.also("stream", "TestDeletedTopicIsNotCreatedAgain")
 	w := world.New(f.T, world.Newest(f.T), nil)
 	l := f.load(w)
-	admin := w.KafkaAdmin()
+	admin := w.Kafka().Admin()
 	topic := w.Prefix + ".order"
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
@@ -265,12 +265,12 @@ func missingTopic(f *faultRun) {
 	w := world.New(f.T, world.Newest(f.T), nil)
 	w.Cfg.Kafka.Topics.Create = false
 	w.Insert("k", "1")
-	written := w.InsertLSN()
+	written := w.Postgres().InsertLSN()
 	if stderr := awaitHalt(world.Walferry(f.T, "run", "--config", w.ConfigFile(""))); !strings.Contains(stderr, "--create --topic "+w.Prefix+".order") {
 		f.Errorf("it does not say how to create the topic:\n%s", stderr)
 	}
-	w.MustNotReach(written)
-	if _, err := w.KafkaAdmin().CreateTopic(f.Context(), 1, 1, nil, w.Prefix+".order"); err != nil {
+	w.Postgres().MustNotReach(written)
+	if _, err := w.Kafka().Admin().CreateTopic(f.Context(), 1, 1, nil, w.Prefix+".order"); err != nil {
 		f.Fatal(err)
 	}
 	w.AwaitCaughtUp()
@@ -280,7 +280,7 @@ func missingTopic(f *faultRun) {
 func messageTooLarge(f *faultRun) {
 	w := world.New(f.T, world.Newest(f.T), nil)
 	l := f.load(w)
-	admin := w.KafkaAdmin()
+	admin := w.Kafka().Admin()
 	const neighbours, limit = 20, "102400"
 	small := limit
 	if _, err := admin.CreateTopic(f.Context(), 1, -1, map[string]*string{"max.message.bytes": &small}, w.Prefix+".big"); err != nil {
@@ -298,7 +298,7 @@ func messageTooLarge(f *faultRun) {
 	c := w.Daemon("")
 	c.AwaitStreaming()
 	l.More(50)
-	before := w.InsertLSN()
+	before := w.Postgres().InsertLSN()
 	for i := range neighbours {
 		keep(big(fmt.Sprint("before ", i)))
 	}
@@ -308,8 +308,8 @@ func messageTooLarge(f *faultRun) {
 		keep(big(fmt.Sprint("behind ", i)))
 	}
 	// What is refused is a batch: the error names its first event, which is the large one or before it.
-	w.MustNotConfirm(before, halts(c, 65))
-	w.MustNotConfirm(before, halts(w.Daemon(""), 65))
+	w.Postgres().MustNotConfirm(before, halts(c, 65))
+	w.Postgres().MustNotConfirm(before, halts(w.Daemon(""), 65))
 	l.More(50)
 	raised := "1048588"
 	if _, err := admin.AlterTopicConfigs(f.Context(), []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "max.message.bytes", Value: &raised}}, w.Prefix+".big"); err != nil {
@@ -408,17 +408,17 @@ func loseACL(f *faultRun) {
 		began := time.Now()
 		r.MustStop(bridge.Fatal, lost.error, lost.hint)
 		f.note("%s: stopped after %s", lost.error, short(time.Since(began)))
-		w.AwaitNoWalsender()
-		confirmed := w.Confirmed()
+		w.Postgres().AwaitNoWalsender()
+		confirmed := w.Postgres().Confirmed()
 		l.More(50)
 		run().MustStop(bridge.Fatal, "AUTHORIZATION_FAILED", lost.hint)
-		if now := w.Confirmed(); now != confirmed {
+		if now := w.Postgres().Confirmed(); now != confirmed {
 			f.Errorf("%s is confirmed without the right to write, it was %s", now, confirmed)
 		}
 		f.grant(admin, lost.acls)
 		granted := time.Now()
 		r = run()
-		f.recovered(w, granted, w.InsertLSN())
+		f.recovered(w, granted, w.Postgres().InsertLSN())
 	}
 	f.verify(l)
 }
@@ -431,7 +431,7 @@ func loseCoordinator(f *faultRun) {
 	l := f.load(w)
 	c := w.Daemon("")
 	c.AwaitStreaming()
-	admin, id := f.adminOf(cluster.Addrs()...), w.TransactionalID()
+	admin, id := f.adminOf(cluster.Addrs()...), w.Kafka().TransactionalID()
 	for range 3 {
 		l.More(f.random.IntN(200))
 		coordinators := admin.FindTxnCoordinators(f.Context(), id)
@@ -452,7 +452,7 @@ func loseCoordinator(f *faultRun) {
 		}
 	}
 	signal(c, syscall.SIGCONT)
-	f.recovered(w, time.Now(), w.InsertLSN())
+	f.recovered(w, time.Now(), w.Postgres().InsertLSN())
 	f.note("frozen for %s, which held committed readers up for %s", short(time.Since(frozen)), short(held))
 	f.within("readers of what is committed were held up", held, 42*time.Second)
 	f.verify(l)
@@ -471,12 +471,12 @@ func loseMarkers(f *faultRun) {
 		l.More(30)
 		end := world.Outage(f.T, broker)
 		f.awaitStalled(admin)
-		if pid := w.Walsender(); pid != "" {
+		if pid := w.Postgres().Walsender(); pid != "" {
 			w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
 		}
 		<-time.After(time.Duration(f.random.IntN(2000)) * time.Millisecond) // what the controller knows of the broker then differs
 		end()
-		f.recovered(w, time.Now(), w.InsertLSN())
+		f.recovered(w, time.Now(), w.Postgres().InsertLSN())
 	}
 	f.verify(l)
 	f.note("%d transactions hung", len(c.LogLines("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")))

@@ -55,7 +55,7 @@ func TestTwentyDatabasesInOneProcess(t *testing.T) {
 			t.Errorf("%s: peak RSS %d bytes, idle %d, want at most %d and %d", delivery, peak, idle, fleetRSS, idleRSS)
 		}
 		for _, w := range f {
-			if got, want := w.Delivered("order"), int64((i+1)*rows); got < want {
+			if got, want := w.Kafka().Delivered("order"), int64((i+1)*rows); got < want {
 				t.Errorf("%s: %d events of %s are delivered, want %d", delivery, got, w.Cfg.Databases[0].Name, want)
 			}
 		}

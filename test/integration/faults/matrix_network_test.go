@@ -143,7 +143,7 @@ func networkBeforePostgres(f *faultRun) {
 		postgres.Heal()
 		healed := time.Now()
 		r.AwaitState(bridge.Streaming)
-		f.recovered(l.W, healed, l.W.InsertLSN())
+		f.recovered(l.W, healed, l.W.Postgres().InsertLSN())
 	})
 }
 
@@ -188,7 +188,7 @@ func networkBeforeKafka(f *faultRun) {
 		<-time.After(10 * time.Second)
 		kafka.Heal()
 		healed := time.Now()
-		f.recovered(l.W, healed, l.W.InsertLSN())
+		f.recovered(l.W, healed, l.W.Postgres().InsertLSN())
 	})
 }
 

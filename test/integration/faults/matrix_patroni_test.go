@@ -79,17 +79,17 @@ func (p underPatroni) apply(begins string) {
 // switchTo makes a node the primary, as soon as Patroni agrees.
 func (p underPatroni) switchTo(node int) {
 	p.T.Helper()
-	p.AwaitStandby() // Patroni also promotes one that has not reconnected yet, and so loses transactions
+	p.Postgres().AwaitStandby() // Patroni also promotes one that has not reconnected yet, and so loses transactions
 	world.Await(p.T, "a switchover", func() error {
 		return p.cluster.Control(p.T.Context(), "", "switchover", fmt.Sprint("--candidate=node", node))
 	})
-	p.Reconnect()
+	p.Postgres().Reconnect()
 }
 
 // awaitCopies waits until a standby has both slots, and has advanced the bridge's to where it is now.
 func (p underPatroni) awaitCopies(node int) {
 	p.T.Helper()
-	now := p.Confirmed()
+	now := p.Postgres().Confirmed()
 	world.Await(p.T, "copies of the slots", func() error {
 		conn, err := pgx.Connect(p.T.Context(), "postgres://postgres@"+p.cluster.Addr(node)+"/postgres?sslmode=disable")
 		if err != nil {
@@ -104,7 +104,7 @@ func (p underPatroni) awaitCopies(node int) {
 		}
 		return err
 	})
-	p.DoctorSays("ok standby: " + p.cluster.Addr(node) + " has a copy")
+	p.Commands().DoctorSays("ok standby: " + p.cluster.Addr(node) + " has a copy")
 }
 
 // patroniSwitchesOver follows the recipe with permanent slots. On Postgres 17 it begins with slots that have failover.
@@ -115,7 +115,7 @@ func patroniSwitchesOver(f *faultRun) {
 			p.apply("ignore_slots:")
 			p.Setup()
 			world.Await(t, "doctor to miss the copy", func() error {
-				if _, all := p.Doctor(0); !strings.Contains(all, "warning standby: "+p.cluster.Addr(1)+" lacks slot") {
+				if _, all := p.Commands().Doctor(0); !strings.Contains(all, "warning standby: "+p.cluster.Addr(1)+" lacks slot") {
 					return errors.New(all)
 				}
 				return nil
@@ -129,13 +129,13 @@ func patroniSwitchesOver(f *faultRun) {
 				l.More(200)
 				p.awaitCopies(node)
 				p.switchTo(node)
-				f.recovered(p.World, time.Now(), p.InsertLSN())
+				f.recovered(p.World, time.Now(), p.Postgres().InsertLSN())
 			}
 			l.More(200)
 			a := l.Inspect(func(*kgo.Record) {})
 			f.events, f.duplicates = f.events+len(a.First), f.duplicates+a.Duplicates()
 			r.Drain()
-			p.DoctorSays("ok retention slot")
+			p.Commands().DoctorSays("ok retention slot")
 		})
 	}
 }
@@ -148,7 +148,7 @@ func patroniIgnoresSlots(f *faultRun) {
 	want := p.Order("k", "1")
 	p.Exec("SELECT pg_create_logical_replication_slot('unknown', 'pgoutput')")
 	p.patronictl("", "restart", "test", "node0")
-	p.Reconnect()
+	p.Postgres().Reconnect()
 	world.Await(f.T, "Patroni to drop the slot that it does not know, and no other", func() error {
 		got := p.Query("SELECT coalesce(string_agg(slot_name, ' ' ORDER BY slot_name), '') FROM pg_replication_slots WHERE slot_type = 'logical'")
 		if got != p.Prefix+" "+p.Prefix+"_retain" {
@@ -160,7 +160,7 @@ func patroniIgnoresSlots(f *faultRun) {
 	missing := p.Order("k", "2")
 	p.switchTo(1)
 	p.MustStop(bridge.Gap, "does not exist any more", "Patroni")
-	p.Recover().MustSend(f.T, missing)
+	p.Commands().Recover().MustSend(f.T, missing)
 	want = world.Concat(want, missing, p.Order("k", "3"))
 	p.DrainAll()
 	p.MustPublish("order", want)

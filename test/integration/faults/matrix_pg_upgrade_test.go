@@ -37,7 +37,7 @@ func upgradePostgres(f *faultRun) {
 			t.Cleanup(func() { _ = upgraded.Close() })
 			w.Admin = upgraded.DSN("postgres")
 			w.Cfg.Databases[0].DSN = config.Secret(w.DSN())
-			w.Reconnect()
+			w.Postgres().Reconnect()
 			if got := w.Query("SELECT count(*)::text FROM pg_replication_slots"); got != slots {
 				t.Errorf("pg_upgrade has copied %s slots, want %s", got, slots)
 			}
@@ -48,7 +48,7 @@ func upgradePostgres(f *faultRun) {
 			want = world.Concat(want, w.Order("k", `"upgraded"`))
 			w.DrainAll()
 			w.MustPublish("order", want)
-			w.DoctorSays("ok retention slot", "ok checkpoint")
+			w.Commands().DoctorSays("ok retention slot", "ok checkpoint")
 			f.events += len(want)
 		})
 	}

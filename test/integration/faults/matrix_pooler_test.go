@@ -125,7 +125,7 @@ func sharedSessionsAreRefused(p pooled) {
 
 	world.StateInPostgres(t)(p.Cfg)
 	p.Cfg.State.DSN = config.Secret(p.through)
-	world.MustSay(t, p.SetupError(), bridge.Fatal, "state.dsn", isAPooler)
+	world.MustSay(t, p.Commands().SetupError(), bridge.Fatal, "state.dsn", isAPooler)
 	p.mustBeUntouched("init with state.dsn")
 }
 
@@ -137,9 +137,9 @@ func ownSessionsWork(p pooled) {
 	p.DrainAll()
 	p.MustPublish("order", want)
 
-	p.DropOwnSlot()
+	p.Postgres().DropOwnSlot()
 	p.Cfg.Databases[0].DSN = config.Secret(p.through)
-	_, err := p.TryInit(true)
+	_, err := p.Commands().TryInit(true)
 	slots := p.Query("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()")
 	switch {
 	case err == nil: // PgBouncer passes replication connections on since 1.23

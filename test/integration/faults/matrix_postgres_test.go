@@ -51,8 +51,8 @@ func restartPostgres(f *faultRun) {
 			longest = max(longest, f.stop(pg, "fast", 2*time.Second))
 			f.start(pg)
 			back := time.Now()
-			w.Reconnect()
-			f.recovered(w, back, w.InsertLSN())
+			w.Postgres().Reconnect()
+			f.recovered(w, back, w.Postgres().InsertLSN())
 		}
 		duplicates := f.verify(l)
 		f.note("%s: %d duplicates", version, duplicates)
@@ -80,8 +80,8 @@ func crashPostgres(f *faultRun) {
 			f.start(pg)
 			if round%5 == 4 { // else the next crash may come before it
 				back := time.Now()
-				w.Reconnect()
-				f.recovered(w, back, w.InsertLSN())
+				w.Postgres().Reconnect()
+				f.recovered(w, back, w.Postgres().InsertLSN())
 			}
 		}
 		f.verify(l)
@@ -104,8 +104,8 @@ func stopPostgresWithoutKafka(f *faultRun) {
 		f.start(pg)
 		end()
 		back := time.Now()
-		w.Reconnect()
-		f.recovered(w, back, w.InsertLSN())
+		w.Postgres().Reconnect()
+		f.recovered(w, back, w.Postgres().InsertLSN())
 		f.verify(l)
 	}
 	f.note("longest stop %s", short(longest))
@@ -144,7 +144,7 @@ func terminateWalsender(f *faultRun) {
 	defer tick.Stop()
 	for range 60 {
 		<-tick.C
-		if pid := w.Walsender(); pid != "" {
+		if pid := w.Postgres().Walsender(); pid != "" {
 			w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
 			terminated++
 		}
@@ -210,7 +210,7 @@ func idleTimeout(f *faultRun) {
 func filler(w *world.World, bytes int64) {
 	w.T.Helper()
 	w.Exec("CREATE TABLE IF NOT EXISTS filler (id int, filler text)")
-	for start := w.InsertLSN(); int64(w.InsertLSN()-start) < bytes; {
+	for start := w.Postgres().InsertLSN(); int64(w.Postgres().InsertLSN()-start) < bytes; {
 		w.Exec("INSERT INTO filler SELECT n, repeat('x', 1500) FROM generate_series(1, 40000) n")
 		w.Exec("TRUNCATE filler")
 	}
@@ -219,7 +219,7 @@ func filler(w *world.World, bytes int64) {
 // kept returns how much WAL the slot holds back.
 func kept(w *world.World) int64 {
 	w.T.Helper()
-	return int64(w.InsertLSN() - w.LSN("SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix))
+	return int64(w.Postgres().InsertLSN() - w.Postgres().LSN("SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix))
 }
 
 // walPerRow is how much WAL rows 35 and 42 write.
@@ -262,7 +262,7 @@ func coldStart(f *faultRun) {
 		filler(w, walPerRow/4)
 		want = world.Concat(want, w.Order("k", fmt.Sprint(i+1)))
 	}
-	behind := int64(w.InsertLSN() - w.Confirmed())
+	behind := int64(w.Postgres().InsertLSN() - w.Postgres().Confirmed())
 	began := time.Now()
 	c := w.Daemon("")
 	w.AwaitCaughtUp()
@@ -333,7 +333,7 @@ func TestWalsenderIsTerminatedAgainAndAgain(t *testing.T) {
 	r := w.Run("")
 	began := time.Now()
 	for pid, round := "", 0; round < rounds; round++ {
-		pid = w.AwaitWalsender(pid)
+		pid = w.Postgres().AwaitWalsender(pid)
 		if round%2 == 0 { // else it may be too early for any progress
 			w.AwaitCaughtUp()
 		}

@@ -64,7 +64,7 @@ func refuseTopics(f *faultRun) {
 	for listener, advertised := range map[string]string{"NAMELESS": "kafka.internal.invalid:9092", "CLOSED": "127.0.0.1:1"} {
 		w.Cfg.Kafka.Brokers = []string{broker.ListenerAddr(listener)}
 		began := time.Now()
-		did, err := w.TryInit(false)
+		did, err := w.Commands().TryInit(false)
 		if took := time.Since(began); took > 15*time.Second || len(did) != 0 || err == nil || !strings.Contains(err.Error(), "the brokers answer, but advertise "+advertised) {
 			t.Errorf("init did %q in %s: %v, want it to name advertised.listeners", did, took, err)
 		}
@@ -72,11 +72,11 @@ func refuseTopics(f *faultRun) {
 	w.Cfg.Kafka.Brokers = []string{broker.Addr()}
 
 	w.Cfg.Kafka.Topics.Create = false
-	_, err := w.TryInit(false)
+	_, err := w.Commands().TryInit(false)
 	create(err)
 	w.Cfg.Kafka.Topics.Create = true
 	w.Cfg.Checkpoint.Topic = w.Prefix + ".others" // without segment.bytes
-	did, err := w.TryInit(false)
+	did, err := w.Commands().TryInit(false)
 	if err == nil || len(did) != 0 || !strings.Contains(err.Error(), "set transaction.state.log.replication.factor, which is 3 by default, to 1") {
 		t.Errorf("init did %q: %v, want it to name the setting", did, err)
 	}

@@ -57,7 +57,7 @@ func changePassword(f *faultRun) {
 	l.More(100)
 	changed := time.Now()
 	world.ReplacePassword(f.T, file, world.WrongPassword)
-	f.recovered(w, changed, w.InsertLSN())
+	f.recovered(w, changed, w.Postgres().InsertLSN())
 	f.verify(l)
 	r.Drain()
 	r.KeepsSecrets()

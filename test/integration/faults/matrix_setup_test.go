@@ -33,7 +33,7 @@ func addTables(f *faultRun) {
 			writers := startTableWriters(w, table, 4)
 			r.AwaitState("streaming")
 			w.Configure(tables...)
-			w.Init()
+			w.Commands().Init()
 			r.Drain()
 			writers.late.Store(true)
 			r = w.Run("")
@@ -77,7 +77,7 @@ func startTableWriters(w *world.World, table string, n int) *tableWriters {
 	ctx, end := context.WithCancel(w.T.Context())
 	t := &tableWriters{end: end, ids: map[string]bool{}}
 	for range n {
-		conn := w.Another()
+		conn := w.Postgres().Another()
 		t.wg.Go(func() {
 			for ctx.Err() == nil {
 				late, ids := t.late.Load(), []string(nil)

@@ -118,7 +118,7 @@ func (s *soak) settle(whole bool) {
 	default:
 	}
 	if whole {
-		s.recovered(s.w, time.Now(), s.w.InsertLSN())
+		s.recovered(s.w, time.Now(), s.w.Postgres().InsertLSN())
 	}
 	s.l.More(s.random.IntN(100))
 }
@@ -136,7 +136,7 @@ func (s *soak) terminateBridge() {
 func (s *soak) restartPostgres() {
 	s.stop(s.pg, "fast", 6*time.Second)
 	s.start(s.pg)
-	s.w.Reconnect()
+	s.w.Postgres().Reconnect()
 }
 
 func (s *soak) killPostgres() {
@@ -144,7 +144,7 @@ func (s *soak) killPostgres() {
 		s.Fatal(err)
 	}
 	s.start(s.pg)
-	s.w.Reconnect()
+	s.w.Postgres().Reconnect()
 }
 
 func (s *soak) terminateWalsender() {

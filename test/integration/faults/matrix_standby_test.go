@@ -72,7 +72,7 @@ func twoBridges(f *faultRun) {
 		killed := time.Now()
 		streams()
 		longest = max(longest, time.Since(killed))
-		f.recovered(w, killed, w.InsertLSN())
+		f.recovered(w, killed, w.Postgres().InsertLSN())
 		p.leader, p.standby = p.standby, w.Daemon("")
 		world.Await(f.T, "the new process to wait", func() error {
 			if len(p.standby.LogLines(waiting)) == 0 {
@@ -101,7 +101,7 @@ func freezeLeader(f *faultRun) {
 		frozen := time.Now()
 		streams()
 		longest = max(longest, time.Since(frozen))
-		f.recovered(w, frozen, w.InsertLSN())
+		f.recovered(w, frozen, w.Postgres().InsertLSN())
 		l.More(f.random.IntN(100))
 		resigns := f.logsAgain(p.leader, waiting)
 		signal(p.leader, syscall.SIGCONT)

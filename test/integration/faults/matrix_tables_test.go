@@ -48,8 +48,8 @@ func manyTables(f *faultRun) {
 // lockedTable wants who holds the lock to be named, instead of a wait without a word.
 func lockedTable(f *faultRun) {
 	w := world.PartitionedWorld(f.T, world.Newest(f.T))
-	lock := w.Another()
-	w.On(lock, "BEGIN", "LOCK TABLE ONLY outbox_1 IN ACCESS EXCLUSIVE MODE")
+	lock := w.Postgres().Another()
+	w.Postgres().On(lock, "BEGIN", "LOCK TABLE ONLY outbox_1 IN ACCESS EXCLUSIVE MODE")
 	_, err := replay.FromTable(f.Context(), replay.Options{DB: w.Open(), Target: replay.Target{Prefix: "replay."}, Say: func(string) {}})
 	pid := fmt.Sprintf("is locked by pid %d", lock.PgConn().PID())
 	world.MustSay(f.T, world.AsError(f.T, err), bridge.Fatal, pid)

@@ -35,7 +35,7 @@ func truthSlot(w *world.World) string { return w.Prefix + "_truth" }
 func (f *faultRun) watchWAL(w *world.World) {
 	f.Helper()
 	w.Exec("SELECT pg_copy_logical_replication_slot($1, $2)", w.Prefix, truthSlot(w))
-	f.Cleanup(func() { w.DropSlot(truthSlot(w)) })
+	f.Cleanup(func() { w.Postgres().DropSlot(truthSlot(w)) })
 }
 
 // compareWithWAL fails unless the first copies of all events are exactly what the WAL holds.
@@ -78,7 +78,7 @@ func eachTruth(w *world.World, visit func(id string, d delivery)) {
 // switchpoint returns where timeline 2 began, by the server's own history, 0 on timeline 1.
 func switchpoint(w *world.World) event.LSN {
 	w.T.Helper()
-	return w.LSN(`SELECT coalesce(split_part(pg_read_file('pg_wal/00000002.history', 0, 1000, true), E'\t', 2), '0/0')`)
+	return w.Postgres().LSN(`SELECT coalesce(split_part(pg_read_file('pg_wal/00000002.history', 0, 1000, true), E'\t', 2), '0/0')`)
 }
 
 // walReader decodes what a slot's pgoutput sends about a ledger's events.

@@ -27,11 +27,11 @@ func unsendable(f *faultRun) {
 	w.Exec(write("6"))
 	for _, why := range []string{"22P05", "XX000"} {
 		w.MustStop(bridge.Poison, why)
-		at, err := event.ParsePosition(w.PositionOfPoison())
+		at, err := event.ParsePosition(w.Commands().PositionOfPoison())
 		if err != nil {
 			f.Fatal(err)
 		}
-		r, err := w.Recovering(f.Context(), func(ctx context.Context, o recovery.Options) (*recovery.Report, error) {
+		r, err := w.Commands().Recovering(f.Context(), func(ctx context.Context, o recovery.Options) (*recovery.Report, error) {
 			return recovery.Skip(ctx, o, at)
 		}, nil)
 		if err != nil {

@@ -40,12 +40,12 @@ func skipRewrites(f *faultRun) {
 		r.AwaitState(bridge.Streaming)
 		w.Exec(rewrite)
 		want, began, said := w.Order("k", "1"), time.Now(), false
-		end := w.InsertLSN()
+		end := w.Postgres().InsertLSN()
 		world.AwaitWithin(f.T, 10*time.Minute, "the event behind "+rewrite, func() error {
 			if s := r.Bridge.Status(); s.WaitsFor == "walsender" && !s.Ready {
 				said = true
 			}
-			if w.Confirmed() < end {
+			if w.Postgres().Confirmed() < end {
 				return errors.New("not confirmed")
 			}
 			return nil

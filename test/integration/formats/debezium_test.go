@@ -30,7 +30,7 @@ func writesGolden(w *world.World, all []goldenLine, preset, table string) (lines
 	if err != nil {
 		w.T.Fatal(err)
 	}
-	topic := w.CreateTopic("order", goldenPartitions, map[string]*string{"retention.ms": new("-1")})
+	topic := w.Kafka().CreateTopic("order", goldenPartitions, map[string]*string{"retention.ms": new("-1")})
 	for _, l := range all {
 		if l.Preset == preset && l.Table == table && l.Then == "" && l.Record.Topic == "outbox.event.order" {
 			l.Record.Topic, lines = topic, append(lines, l)
@@ -49,7 +49,7 @@ func TestDebeziumGoldenRowsThroughKafka(t *testing.T) {
 			o := w.Options("", zerolog.InfoLevel)
 			o.AdoptSlot = true
 			bridge := w.Start(o)
-			result, defects := w.Reconcile(false) // waits for the bridge, and builds each record again from the table
+			result, defects := w.Commands().Reconcile(false) // waits for the bridge, and builds each record again from the table
 			if bridge.Drain(); len(defects) > 0 || result.Total.Records != int64(len(lines)) || len(lines) < 10 {
 				t.Errorf("%d rows: %+v, %+v", len(lines), result.Total, defects)
 			}
@@ -132,7 +132,7 @@ func TestShadowFindsEachDifference(t *testing.T) {
 	if got := len(w.Records()); got != len(records) {
 		t.Errorf("Debezium's topic has %d records, before %d", got, len(records))
 	}
-	w.Exec("SELECT pg_replication_slot_advance($1, $2::text::pg_lsn)", w.Prefix, w.WALEnd())
+	w.Exec("SELECT pg_replication_slot_advance($1, $2::text::pg_lsn)", w.Prefix, w.Postgres().WALEnd())
 	if _, stderr := world.Walferry(t, append(args, "1", "--duration", "200ms")...).Exit(1); !strings.Contains(stderr, "no event to compare") {
 		t.Errorf("without events: %s", stderr)
 	}
@@ -150,7 +150,7 @@ func TestDebeziumRecordsOfRetryAndRecover(t *testing.T) {
 	world.Walferry(t, "dlq", "retry", "-c", path).Exit(0)
 	w.Insert("k", "{}")
 	w.DrainAll()
-	w.DropSlot(w.Prefix)
+	w.Postgres().DropSlot(w.Prefix)
 	w.Exec("UPDATE outbox SET type = type") // so that recover looks for the published rows too
 	w.Insert("k", "{}")
 	world.Walferry(t, "recover", "-c", path, "--report", filepath.Join(t.TempDir(), "report")).Exit(0)

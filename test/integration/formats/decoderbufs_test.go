@@ -111,7 +111,7 @@ func TestSwitchFromDecoderbufs(t *testing.T) {
 
 func testSwitchFromDecoderbufs(t *testing.T, admin string) {
 	w := world.Bare(t, admin, "", nil)
-	t.Cleanup(func() { w.DropSlot(w.Prefix + "_walferry") })
+	t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_walferry") })
 	w.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text NOT NULL, aggregateid text NOT NULL, type text, payload text)")
 	w.Exec("SELECT pg_create_logical_replication_slot($1, $2)", w.Prefix, *otherPlugin)
 	steps, path := switchSteps(w), importWithoutPlugin(w)
@@ -160,7 +160,7 @@ func testSwitchFromDecoderbufs(t *testing.T, admin string) {
 	first.Terminate()
 	more()
 	end()
-	command("walferry run", "--until-lsn", w.WALEnd()).Exit(0)
+	command("walferry run", "--until-lsn", w.Postgres().WALEnd()).Exit(0)
 	command("walferry doctor").Exit(0)
 	checkSwitched(w, confirmed, unconfirmed)
 }

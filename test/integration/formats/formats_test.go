@@ -55,7 +55,7 @@ func TestReconcileOfFormats(t *testing.T) {
 	}
 	expect := func(repair bool, want string) {
 		t.Helper()
-		_, report := w.Reconcile(repair)
+		_, report := w.Commands().Reconcile(repair)
 		got := map[string]int{}
 		for _, line := range report {
 			got[line.Kind+" "+line.ID]++
@@ -77,7 +77,7 @@ func TestReconcileOfFormats(t *testing.T) {
 		}
 	}
 	w.Cfg.Databases[0].Outbox[0].Schema.Version = 2
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	each("INSERT INTO %s (payload) VALUES ('5')")
 	expect(true, "map[missing 5:3]")
 	each(`UPDATE %s SET payload = '9' WHERE id = 1; UPDATE %[1]s SET type = 'Other' WHERE id = 2; UPDATE %[1]s SET meta = '{}' WHERE id = 3`)
@@ -111,7 +111,7 @@ func testSchemaRegistry(t *testing.T, delivery string) {
 	w.Exec(`INSERT INTO a (version, payload) VALUES (1, '\x02'), (2, '\x04'), (3, '\x06'), (1, '\x08')`)
 	diagnose := func(w *world.World, want string) {
 		t.Helper()
-		if _, all := w.Doctor(0); !strings.Contains(all, want) {
+		if _, all := w.Commands().Doctor(0); !strings.Contains(all, want) {
 			t.Errorf("doctor does not say %q:\n%s", want, all)
 		}
 	}

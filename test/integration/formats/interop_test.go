@@ -69,7 +69,7 @@ func TestInterop(t *testing.T) {
 	w.Exec(`INSERT INTO avro (version, payload) VALUES (9, '')`)
 	w.Refused("has no subject") // later it is a dead letter, for its version
 	w.Exec(python("write"))
-	if _, all := w.Doctor(0); strings.Count(all, "ok schemas") != 3 {
+	if _, all := w.Commands().Doctor(0); strings.Count(all, "ok schemas") != 3 {
 		t.Error(all)
 	}
 	w.DrainAll()

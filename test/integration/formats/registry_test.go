@@ -49,7 +49,7 @@ func TestManagedSchemaRegistry(t *testing.T) {
 	if want := "map[.a:0000000008c601 .b:0000000008c601]"; fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
-	if _, all := w.Doctor(0); strings.Count(all, "ok schemas") != 2 || strings.Contains(all, world.SecretPassword) {
+	if _, all := w.Commands().Doctor(0); strings.Count(all, "ok schemas") != 2 || strings.Contains(all, world.SecretPassword) {
 		t.Errorf("doctor says:\n%s", all)
 	}
 }

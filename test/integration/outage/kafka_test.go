@@ -50,7 +50,7 @@ func TestKafkaIsDownForLong(t *testing.T) {
 	c := w.Daemon("")
 	w.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('bulk', 'k', 'T', '{"n": 0, "pad": ""}')`)
 	w.AwaitCaughtUp() // the topic is known now: to look it up, a session waits for Kafka for 15 s only
-	end, pid := world.Outage(t, broker), w.Walsender()
+	end, pid := world.Outage(t, broker), w.Postgres().Walsender()
 	bulk(w)
 	world.Await(t, "the walsender to hear from us long after its timeout", func() error {
 		heard := w.Query(`SELECT (reply_time - backend_start > $2::text::interval)::text || ' ' || pid
@@ -67,8 +67,8 @@ func TestKafkaIsDownForLong(t *testing.T) {
 	if peak > maxPeak {
 		t.Errorf("peak memory %d bytes, want at most %d", peak, maxPeak)
 	}
-	if w.Walsender() != pid || len(c.LogLines("streaming")) != 1 {
-		t.Errorf("walsender %s instead of %s, %d sessions: the stream did not survive", w.Walsender(), pid, len(c.LogLines("streaming")))
+	if w.Postgres().Walsender() != pid || len(c.LogLines("streaming")) != 1 {
+		t.Errorf("walsender %s instead of %s, %d sessions: the stream did not survive", w.Postgres().Walsender(), pid, len(c.LogLines("streaming")))
 	}
 	if n := checkBulk(w); n != 0 {
 		t.Errorf("%d duplicates", n)

@@ -69,7 +69,7 @@ func terminateInBulk(w *world.World) *world.Command {
 	bulk(w)
 	c := w.Daemon("")
 	world.Await(w.T, "the first events", func() error {
-		if n := w.Delivered("bulk"); n < 1000 {
+		if n := w.Kafka().Delivered("bulk"); n < 1000 {
 			return fmt.Errorf("%d are there", n)
 		}
 		return nil
@@ -77,7 +77,7 @@ func terminateInBulk(w *world.World) *world.Command {
 	if err := c.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		w.T.Fatal(err)
 	}
-	began, n := time.Now(), w.Delivered("bulk")
+	began, n := time.Now(), w.Kafka().Delivered("bulk")
 	c.Exit(0)
 	w.T.Logf("SIGTERM before event %d of %d, exit 0 %s later", n, bulkRows, time.Since(began).Round(time.Millisecond))
 	if n == bulkRows {
@@ -92,7 +92,7 @@ func TestTerminateReadsABigTransactionToItsCommit(t *testing.T) {
 	if strings.Contains(c.Stderr(), "second time") {
 		t.Errorf("a drain that was complete warns of duplicates:\n%s", c.Stderr())
 	}
-	if n := w.Delivered("bulk"); n != bulkRows {
+	if n := w.Kafka().Delivered("bulk"); n != bulkRows {
 		t.Errorf("%d of %d events are in the topic", n, bulkRows)
 	}
 	w.DrainAll()
@@ -108,7 +108,7 @@ func TestDrainTimeoutInABigTransaction(t *testing.T) {
 	if len(reports) != 1 || reports[0]["open_transaction"] != true || reports[0]["confirmed_lsn"] == nil || reports[0]["unacknowledged_events"] == nil {
 		t.Errorf("report %v, want one with the open transaction", reports)
 	}
-	if n := w.Delivered("bulk"); n == bulkRows {
+	if n := w.Kafka().Delivered("bulk"); n == bulkRows {
 		t.Error("the transaction was not cut")
 	}
 	w.DrainAll()

@@ -82,7 +82,7 @@ func TestPostgresStopsWithoutKafka(t *testing.T) {
 	}
 	end()
 	for _, p := range pairs {
-		p.w.Reconnect()
+		p.w.Postgres().Reconnect()
 		p.w.AwaitCaughtUp()
 		var got []string
 		for _, r := range p.w.Records() {
@@ -114,7 +114,7 @@ func TestSentinelIsTerminated(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	l := w.StartLoad(world.NewSeed(t))
 	r := w.Run("")
-	pid := w.AwaitWalsender("")
+	pid := w.Postgres().AwaitWalsender("")
 	sentinel := ""
 	for range 3 {
 		before := sentinel
@@ -132,8 +132,8 @@ func TestSentinelIsTerminated(t *testing.T) {
 	if n := l.Audit(); n != 0 {
 		t.Errorf("%d duplicates, want 0", n)
 	}
-	if s := r.Bridge.Status(); s.Sessions != 1 || w.Walsender() != pid {
-		t.Errorf("%d sessions, walsender %s instead of %s: %s", s.Sessions, w.Walsender(), pid, s.LastError)
+	if s := r.Bridge.Status(); s.Sessions != 1 || w.Postgres().Walsender() != pid {
+		t.Errorf("%d sessions, walsender %s instead of %s: %s", s.Sessions, w.Postgres().Walsender(), pid, s.LastError)
 	}
 }
 
@@ -147,8 +147,8 @@ func TestStandbyTakesOverFromAKilledLeader(t *testing.T) {
 	r.AwaitState(bridge.OnStandby)
 	l.More(50)
 	s := r.Bridge.Status()
-	if s.Role != "standby" || !s.Ready || !strings.Contains(s.Holder, "pid "+w.Walsender()) || !strings.Contains(s.Holder, "walferry/"+w.Prefix) {
-		t.Errorf("role %q, ready %t, holder %q, want a ready standby that names walsender %s", s.Role, s.Ready, s.Holder, w.Walsender())
+	if s.Role != "standby" || !s.Ready || !strings.Contains(s.Holder, "pid "+w.Postgres().Walsender()) || !strings.Contains(s.Holder, "walferry/"+w.Prefix) {
+		t.Errorf("role %q, ready %t, holder %q, want a ready standby that names walsender %s", s.Role, s.Ready, s.Holder, w.Postgres().Walsender())
 	}
 	leader.Kill()
 	r.AwaitState(bridge.Streaming)
@@ -176,13 +176,13 @@ func TestRestartsOfSessionsLeaveNothingBehind(t *testing.T) {
 	for round := range rounds {
 		w.Insert("k", fmt.Sprint(round))
 		w.AwaitCaughtUp()
-		pid := w.AwaitWalsender("")
+		pid := w.Postgres().AwaitWalsender("")
 		if round == 0 {
 			running, open = runtime.NumGoroutine(), descriptors()
 		}
 		w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
 		world.Await(t, "the session to end", func() error {
-			if w.Walsender() == pid {
+			if w.Postgres().Walsender() == pid {
 				return fmt.Errorf("walsender %s lives", pid)
 			}
 			return nil

@@ -20,12 +20,12 @@ func TestAQuotaOfTheBrokersIsTold(t *testing.T) {
 		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: new("throttled")}},
 		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1}},
 	}
-	if _, err := w.KafkaAdmin().AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{quota}); err != nil {
+	if _, err := w.Kafka().Admin().AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{quota}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		quota.Ops[0].Remove = true
-		_, _ = w.KafkaAdmin().AlterClientQuotas(context.Background(), []kadm.AlterClientQuotaEntry{quota}) // or a second run starts with it
+		_, _ = w.Kafka().Admin().AlterClientQuotas(context.Background(), []kadm.AlterClientQuotaEntry{quota}) // or a second run starts with it
 	})
 	world.Await(t, "an event that waits", func() error { // the broker answers the first request at once, and delays the next one
 		w.Order("k", "1")

@@ -22,12 +22,12 @@ func TestAdviceClosesADeadLetter(t *testing.T) {
 		return stdout
 	}
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('not/a/topic', 'k', 'T', '1')")
-	world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", path).Exit(65)
+	world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(65)
 	shown, _ := world.Walferry(t, "dlq", "show", "--config", path).Exit(0)
 	added := paste(shown, "dlq add")
 
 	w.Order("k", "1")
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	w.Run("")
 	world.Walferry(t, "reconcile", "--config", path).Exit(68)
 	paste(added, "dlq retry")

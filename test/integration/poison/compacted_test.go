@@ -13,7 +13,7 @@ func TestNoCommandBringsAnOlderValueBack(t *testing.T) {
 	d.Stream()
 	d.Do(0, "checkpoint save start")
 	d.Write("a", "1, 'k', 'old'", "2, 'gone', 'x'")
-	middle := d.WALEnd()
+	middle := d.Postgres().WALEnd()
 	d.Write("a", "3, 'k', 'new'", "4, 'gone', NULL")
 	d.Stream()
 	d.Do(0, "reconcile --repair")
@@ -78,12 +78,12 @@ func TestAReplayRestoresAValueThatItHasOvertaken(t *testing.T) {
 // The transaction with the lower ID commits later, and the slot is lost in between.
 func TestRecoverDoesNotTakeALateCommitForSuperseded(t *testing.T) {
 	d := world.CompactedDesk(t, "on_poison: halt", "")
-	late := d.Another()
-	d.On(late, "BEGIN", "SELECT pg_current_xact_id()")
+	late := d.Postgres().Another()
+	d.Postgres().On(late, "BEGIN", "SELECT pg_current_xact_id()")
 	d.Write("a", "1, 'k', 'old'")
 	d.Stream()
 	d.LoseTheSlot()
-	d.On(late, "INSERT INTO a.outbox VALUES (2, 'k', 'new')", "COMMIT")
+	d.Postgres().On(late, "INSERT INTO a.outbox VALUES (2, 'k', 'new')", "COMMIT")
 	d.Do(0, "recover")
 	d.MustHave("old new")
 }
@@ -93,10 +93,10 @@ func TestReconcileRefillsACompactedTopic(t *testing.T) {
 	d.Write("a", "1, 'k', 'old'", "2, 'k', 'new'")
 	d.Stream()
 	d.Stop()
-	if _, err := d.KafkaAdmin().DeleteTopics(t.Context(), d.Prefix+".t"); err != nil {
+	if _, err := d.Kafka().Admin().DeleteTopics(t.Context(), d.Prefix+".t"); err != nil {
 		t.Fatal(err)
 	}
-	d.NewTopic("t", 1, "cleanup.policy=compact")
+	d.Kafka().NewTopic("t", 1, "cleanup.policy=compact")
 	d.Stream()
 	d.Do(68, "reconcile --json", `"missing": 2`)
 	d.PruneUntil("a", "1 2")
@@ -109,7 +109,7 @@ func TestAnUpdatedRowDoesNotPassForTheNewestValue(t *testing.T) {
 		d := world.CompactedDesk(t, "on_poison: halt", "")
 		d.LateTenant("1, 'k', 'old'")
 		d.Write("c", "2, 'k', 'new'")
-		d.Update("UPDATE c.outbox SET at = at WHERE id = 1")
+		d.Postgres().Update("UPDATE c.outbox SET at = at WHERE id = 1")
 		d.Stream()
 		d.Do(68, "reconcile --repair")
 		d.Do(0, "replay --in-place --from-table")
@@ -119,7 +119,7 @@ func TestAnUpdatedRowDoesNotPassForTheNewestValue(t *testing.T) {
 		d := world.CompactedDesk(t, "on_poison: halt", "")
 		d.LoseTheSlot()
 		d.Write("a", "1, 'k', 'old'", "2, 'k', 'new'")
-		d.Update("UPDATE a.outbox SET at = at WHERE id = 1")
+		d.Postgres().Update("UPDATE a.outbox SET at = at WHERE id = 1")
 		d.Do(65, "recover", "Set outbox.order_column")
 		d.Configure("order_column: id", "")
 		d.Do(0, "recover")

@@ -55,7 +55,7 @@ func writeConsumerLetters(w *world.World, n, keys int) (topic string) {
 func TestConsumerLettersAreReplayedInTheOrderOfTheirKeys(t *testing.T) {
 	const letters, keys = 3000, 100
 	w := world.Bare(t, world.Newest(t), "", nil)
-	w.NewTopic("replay", 2, "max.message.bytes=2000")
+	w.Kafka().NewTopic("replay", 2, "max.message.bytes=2000")
 	world.Walferry(t, "dlq", "replay", writeConsumerLetters(w, letters, keys), "--group", w.Prefix, "-c", w.ConfigFile("")).Exit(0)
 	records, seen := w.Records(), map[int]int{}
 	for _, r := range records {
@@ -73,7 +73,7 @@ func TestConsumerLettersAreReplayedInTheOrderOfTheirKeys(t *testing.T) {
 
 func TestSIGTERMEndsTheReplayOfConsumerLetters(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
-	w.NewTopic("replay", 1)
+	w.Kafka().NewTopic("replay", 1)
 	topic := writeConsumerLetters(w, 20_000, 1)
 	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
 	if err != nil {
@@ -110,7 +110,7 @@ func (f whenBuffered) OnProduceRecordPartitioned(r *kgo.Record, _ int32) { f(r) 
 // If the Kafka client's context ends after it has buffered a record and before it sends it, it may never answer.
 func TestTheReplayOfConsumerLettersEndsWithABufferedLetter(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
-	w.NewTopic("replay", 1)
+	w.Kafka().NewTopic("replay", 1)
 	topic := writeConsumerLetters(w, 3, 1)
 	for range 10 {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -42,9 +42,9 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 		w.Setup()
 		second := w.Prefix + "_second"
 		w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", second)
-		defer w.DropSlot(second)
+		defer w.Postgres().DropSlot(second)
 		small := "2000"
-		if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": &small}, w.Prefix+".small"); err != nil {
+		if _, err := w.Kafka().Admin().CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": &small}, w.Prefix+".small"); err != nil {
 			t.Fatal(err)
 		}
 		path := w.ConfigFile("")
@@ -85,7 +85,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 			if !test.last {
 				want = append(want, good()...)
 			}
-			mustHoldNoSecret(w, world.MustExit(t, 65, []string{"run", "--until-lsn", w.WALEnd(), "--config", path}, "dlq show"))
+			mustHoldNoSecret(w, world.MustExit(t, 65, []string{"run", "--until-lsn", w.Postgres().WALEnd(), "--config", path}, "dlq show"))
 
 			shown := show()
 			position := regexp.MustCompile(`halted before event (\S+) at `).FindStringSubmatch(shown)
@@ -96,7 +96,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				t.Errorf("the status does not say that it has halted:\n%s", status)
 			}
 			if i == 0 {
-				w.AwaitNoWalsender()
+				w.Postgres().AwaitNoWalsender()
 				if found, _ := world.Walferry(t, "doctor", "--config", path).Exit(1); !strings.Contains(found, "halted before event "+position[1]) {
 					t.Errorf("the doctor does not say that it has halted:\n%s", found)
 				}
@@ -106,9 +106,9 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 					t.Errorf("show does not say %q:\n%s", part, shown)
 				}
 			}
-			confirmed := w.Confirmed()
+			confirmed := w.Postgres().Confirmed()
 			move(0, position[1], "continues within seconds")
-			if got := w.Confirmed(); got != confirmed {
+			if got := w.Postgres().Confirmed(); got != confirmed {
 				t.Errorf("the slot went from %s to %s", confirmed, got)
 			}
 			if got := show(); !strings.Contains(got, "event "+position[1]+" becomes a dead letter") || strings.Contains(got, "halted") {
@@ -117,12 +117,12 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 			if test.last {
 				want = append(want, good()...)
 			}
-			_, stderr := world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", path).Exit(0)
+			_, stderr := world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(0)
 			mustHoldNoSecret(w, stderr)
 			if !strings.Contains(stderr, position[1]) || !strings.Contains(stderr, "is a dead letter") {
 				t.Errorf("the log does not say what became a dead letter:\n%s", stderr)
 			}
-			letters := w.DeadLetters()
+			letters := w.Kafka().DeadLetters()
 			if len(letters) != i+1 {
 				t.Fatalf("%d dead letters, want %d", len(letters), i+1)
 			}
@@ -199,7 +199,7 @@ func TestADeadLetterWithAHugeID(t *testing.T) {
 	} {
 		w.Exec(write)
 		w.MustStop(bridge.Poison)
-		at, err := event.ParsePosition(w.PositionOfPoison())
+		at, err := event.ParsePosition(w.Commands().PositionOfPoison())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,7 +209,7 @@ func TestADeadLetterWithAHugeID(t *testing.T) {
 	}
 	want := w.Order2("a")
 	w.DrainAll()
-	letters := w.DeadLetters()
+	letters := w.Kafka().DeadLetters()
 	for _, letter := range letters {
 		if id := world.Header(letter, "walferry-id"); len(id) != 1024 {
 			t.Errorf("the id has %d bytes", len(id))
@@ -218,8 +218,8 @@ func TestADeadLetterWithAHugeID(t *testing.T) {
 	if len(letters) != 2 {
 		t.Errorf("%d dead letters, want 2", len(letters))
 	}
-	w.DropOwnSlot()
-	if _, err := w.Recovering(t.Context(), recovery.Run, nil); err != nil {
+	w.Postgres().DropOwnSlot()
+	if _, err := w.Commands().Recovering(t.Context(), recovery.Run, nil); err != nil {
 		t.Error(err) // it would halt at the row, if that were no dead letter
 	}
 	w.MustPublish("order", want)
@@ -234,7 +234,7 @@ func TestEventsThatAreBrokenAlikeAreMovedTogether(t *testing.T) {
 			w.Exec(insert + "SELECT CASE WHEN n % 10 = 0 THEN 'order' ELSE 'order/created' END, n::text, 'T', '1' FROM generate_series(1, 3000) n")
 			w.Exec(insert + "VALUES ('order/created', 'a', 'T', '1'), (repeat('x', 250), 'b', 'T', '1')")
 			w.MustStop(bridge.Poison, "legal topic name")
-			at, err := event.ParsePosition(w.PositionOfPoison())
+			at, err := event.ParsePosition(w.Commands().PositionOfPoison())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -242,7 +242,7 @@ func TestEventsThatAreBrokenAlikeAreMovedTogether(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.MustStop(bridge.Poison, "characters")
-			if n := len(w.DeadLetters()); n != 2701 {
+			if n := len(w.Kafka().DeadLetters()); n != 2701 {
 				t.Errorf("%d dead letters, want 2701", n)
 			}
 			if got := w.Published("order"); len(got) != 300 || got[0].Key != "10" || got[299].Key != "3000" {
@@ -290,7 +290,7 @@ func TestAHaltedWalferryContinuesAfterADecision(t *testing.T) {
 	}
 	c.Exit(0)
 	w.MustPublish("order", want)
-	if n := len(w.DeadLetters()); n != 1 {
+	if n := len(w.Kafka().DeadLetters()); n != 1 {
 		t.Errorf("%d dead letters, want 1", n)
 	}
 }
@@ -305,7 +305,7 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 			w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
 			w.Setup()
 			limit := "2000"
-			if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": &limit}, w.Prefix+".small"); err != nil {
+			if _, err := w.Kafka().Admin().CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": &limit}, w.Prefix+".small"); err != nil {
 				t.Fatal(err)
 			}
 			r := w.Run("")
@@ -318,7 +318,7 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 				w.AwaitCaughtUp()
 				w.Exec(fmt.Sprintf("INSERT INTO outbox VALUES ('bad-%d', %s)", i, bad))
 				w.AwaitCaughtUp()
-				letters := w.DeadLetters()
+				letters := w.Kafka().DeadLetters()
 				if len(letters) != i+1 || world.Header(letters[i], "walferry-id") != fmt.Sprint("bad-", i) {
 					t.Fatalf("%d dead letters, want %d, the last of bad-%[2]d", len(letters), i+1)
 				}
@@ -328,7 +328,7 @@ func TestDeadLettersWithoutADecision(t *testing.T) {
 			world.MustExit(t, 1, []string{"dlq", "list", "--config", w.ConfigFile(""), w.Prefix + ".missing"}, "does not exist")
 			world.MustExit(t, 1, []string{"dlq", "replay", "--config", w.ConfigFile(""), "--group", "shop", w.Cfg.Kafka.DeadLetterTopic}, "INSERT a correct row")
 			listed, _ := world.Walferry(t, "dlq", "list", "--config", w.ConfigFile("")).Exit(0)
-			for _, letter := range w.DeadLetters() { // one of them has several parts
+			for _, letter := range w.Kafka().DeadLetters() { // one of them has several parts
 				line := fmt.Sprintf("shop  public.outbox %s  id %q", letter.Key, world.Header(letter, "walferry-id"))
 				if n := strings.Count(listed, line); n != 1 {
 					t.Errorf("dlq list has %q %d times, want once", line, n)

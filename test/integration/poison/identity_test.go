@@ -63,7 +63,7 @@ func TestADiscardedIDCanBeWrittenAgain(t *testing.T) {
 	d := world.NewDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'k', "+world.TooBig, "3, 'k', "+world.TooBig)
 	d.Stream()
-	letters := d.DeadLetters()
+	letters := d.Kafka().DeadLetters()
 	d.Do(0, fmt.Sprintf("dlq retry --discard %s,%s,%s", letters[0].Key, letters[1].Key, letters[2].Key))
 	d.Configure("on_poison: dead_letter", "")
 	d.LoseTheSlot()
@@ -101,17 +101,17 @@ func TestRowsOfSeveralTablesKeepTheirOrder(t *testing.T) {
 func TestRecoverFindsRecordsWithATimeOfTheirOwn(t *testing.T) {
 	d := world.NewDesk(t, "columns: {timestamp: at}", "")
 	for minute := range 4 { // as if the bridge had run for minutes
-		d.WALEnd()
-		d.IndexNow(minute)
+		d.Postgres().WALEnd()
+		d.Kafka().IndexNow(minute)
 	}
 	d.LoseTheSlot()
 	d.Do(0, "recover") // its checkpoint has a snapshot after these
-	open := d.Another()
-	d.On(open, "BEGIN", "SELECT pg_current_xact_id()")
+	open := d.Postgres().Another()
+	d.Postgres().On(open, "BEGIN", "SELECT pg_current_xact_id()")
 	d.Write("a", "1, 'k', 1", "2, 'k', 2")
 	d.Stream()
 	d.LoseTheSlot()
-	d.On(open, "COMMIT")
+	d.Postgres().On(open, "COMMIT")
 	d.Write("a", "3, 'k', 3")
 	d.Do(0, "recover")
 	d.MustHave("1 2 3")

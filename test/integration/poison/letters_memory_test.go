@@ -68,7 +68,8 @@ func (p peaks) measure(t *testing.T, n int) {
 			SELECT 'forbidden', i / 10, 'T', to_json((SELECT string_agg(md5((i * 31 + j)::text), '') FROM generate_series(1, 31) j))
 			FROM generate_series($1::int + 1, $2::int) i`, from, min(n, from+1000))
 	}
-	world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "-c", configure("allowed_topics: ['@.order']")).Exit(0) // park_keys would wait for Kafka at each key
+	world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "-c",
+		configure("allowed_topics: ['@.order']")).Exit(0) // park_keys would wait for Kafka at each key
 	ofConsumers := writeConsumerLetters(w, n, n/10)
 
 	open := n
@@ -87,14 +88,14 @@ func (p peaks) measure(t *testing.T, n int) {
 		}
 		peak("dlq list", fmt.Sprintf(": %d\n", open), "-c", path).Exit(0)
 		w.Insert("healthy", "1")
-		peak("run", `"events":1,`, "--until-lsn", w.WALEnd(), "-c", path).Exit(0)
+		peak("run", `"events":1,`, "--until-lsn", w.Postgres().WALEnd(), "-c", path).Exit(0)
 
 		run := world.Walferry(t, "run", "-c", path)
 		run.AwaitStreaming()
 		peak("reconcile --memory 1MiB", `"rows": `+w.Query("SELECT count(*)::text FROM outbox")+",", "--json", "-c", path) // with any verdict
 		run.Terminate()
 
-		w.DropSlot(w.Prefix)
+		w.Postgres().DropSlot(w.Prefix)
 		w.Insert("healthy", "1")
 		peak("recover", "", "-c", path).Exit(0)
 		peak("dlq replay", fmt.Sprintf(": %d sent", open), ofConsumers, "--group", w.Prefix, "-c", path).Exit(0)

@@ -48,7 +48,7 @@ func TestPoison(t *testing.T) {
 				return w.Emit("INSERT INTO outbox VALUES (gen_random_uuid()::text, '" + w.Prefix + ".order', 'k', 'T', '1')" + world.Returning)
 			}
 			want := good()
-			before := w.InsertLSN()
+			before := w.Postgres().InsertLSN()
 			w.Exec("BEGIN; " + strings.ReplaceAll(test.write, "PREFIX", w.Prefix) + "; COMMIT")
 			good()
 			r := w.Run("")

@@ -19,7 +19,7 @@ func TestARetryPlacesLateRowsByTheOrderColumn(t *testing.T) {
 		}
 	}
 	rewrite := func(d *world.Desk) { d.Exec("ALTER TABLE c.outbox ALTER id TYPE bigint") }
-	update := func(d *world.Desk) { d.Update("UPDATE c.outbox SET at = at WHERE id = 2") }
+	update := func(d *world.Desk) { d.Postgres().Update("UPDATE c.outbox SET at = at WHERE id = 2") }
 	for name, c := range map[string]struct {
 		write func(*world.Desk)
 		want  string

@@ -47,7 +47,7 @@ func poisonUnderCrashes(t *testing.T, delivery string, park bool, events int) {
 	path := configure("topic: '@.{aggregatetype}', allowed_topics: ['@.order'], columns: {headers: meta}", "max_record: 64KiB")
 	w.Exec("CREATE TABLE outbox (id int, aggregatetype text, aggregateid text, payload text, meta text)")
 	w.Setup()
-	w.NewTopic("order", 6, "max.message.bytes=50000")
+	w.Kafka().NewTopic("order", 6, "max.message.bytes=50000")
 	written, kills := 0, 0
 	write := func(n int) {
 		w.Exec(poisonedLoad, written, written+n-1, keys, rand.N(2) == 0)
@@ -96,7 +96,7 @@ func poisonUnderCrashes(t *testing.T, delivery string, park bool, events int) {
 		return times, distinct
 	}
 	inTopic, published := count(w.Records(), "id")
-	inQueue, dead := count(w.DeadLetters(), "walferry-id")
+	inQueue, dead := count(w.Kafka().DeadLetters(), "walferry-id")
 	parked := map[int]bool{}
 	for n := range written {
 		poison := n%100 == 0
@@ -111,7 +111,7 @@ func poisonUnderCrashes(t *testing.T, delivery string, park bool, events int) {
 	path = configure("topic: '@.order', allow_null_key: true", "")
 	c = run()
 	retry := world.Walferry(t, "dlq", "retry", "-c", path)
-	for before, began := w.Delivered("order"), time.Now(); w.Delivered("order") == before && time.Since(began) < world.Patience; {
+	for before, began := w.Kafka().Delivered("order"), time.Now(); w.Kafka().Delivered("order") == before && time.Since(began) < world.Patience; {
 		<-time.After(5 * time.Millisecond)
 	}
 	_ = retry.Cmd.Process.Kill() // it may have finished
@@ -141,7 +141,7 @@ func TestInnocentsOfARejectedBatch(t *testing.T) {
 			w := world.Bare(t, world.Newest(t), "", func(c *config.Config) { c.Delivery = delivery })
 			w.WithSources("messages: {prefix: outbox, topic: '@.a', on_poison_kind: {refused: dead_letter}}", "compression: none")
 			w.Setup()
-			w.NewTopic("a", 1)
+			w.Kafka().NewTopic("a", 1)
 			const emit = `SELECT pg_logical_emit_message(true, 'outbox', array_send(array_agg(
 				ARRAY[n::text, 'a', $3, 'T', repeat('x', CASE n WHEN 5 THEN 9000 ELSE 1 END)]))) FROM generate_series($1::int, $2::int) n`
 			r := w.Run("")
@@ -152,7 +152,7 @@ func TestInnocentsOfARejectedBatch(t *testing.T) {
 			w.CaughtUp()
 			got := ""
 			w.EachRecord(func(r *kgo.Record) { got += world.Header(r, "id") })
-			if letters := w.DeadLetters(); got != "012346789" || len(letters) != 1 || world.Header(letters[0], "walferry-id") != "5" {
+			if letters := w.Kafka().DeadLetters(); got != "012346789" || len(letters) != 1 || world.Header(letters[0], "walferry-id") != "5" {
 				t.Errorf("events %s, and %d dead letters", got, len(letters))
 			}
 			w.Exec(emit, 10, 10, nil)
@@ -173,7 +173,7 @@ func TestDiscardingADeadLetterFreesItsKey(t *testing.T) {
 	if _, stderr := world.Walferry(t, "dlq", "retry", "-c", path).Exit(1); !strings.Contains(stderr, "1 dead letters still cannot be published, and 1 are parked") {
 		t.Error(stderr)
 	}
-	w.MustHaveRecords("b k p id=1")
+	w.Kafka().MustHaveRecords("b k p id=1")
 	r.Drain()
 
 	// The key stays parked although its topic has changed.
@@ -182,9 +182,9 @@ func TestDiscardingADeadLetterFreesItsKey(t *testing.T) {
 	const emit = "SELECT pg_logical_emit_message(true, 'outbox', array_send(ARRAY[$1, 'a', 'k', 'T', 'p']))"
 	w.Exec(emit, "3")
 	w.CaughtUp()
-	world.Walferry(t, "dlq", "retry", "-c", path, "--discard", string(w.DeadLetters()[0].Key)).Exit(0)
+	world.Walferry(t, "dlq", "retry", "-c", path, "--discard", string(w.Kafka().DeadLetters()[0].Key)).Exit(0)
 	w.Exec(emit, "4")
 	w.CaughtUp()
-	w.MustHaveRecords("b k p id=1", "new k p id=2 walferry-replay-id=dlq-retry", "new k p id=3 walferry-replay-id=dlq-retry", "new k p id=4")
+	w.Kafka().MustHaveRecords("b k p id=1", "new k p id=2 walferry-replay-id=dlq-retry", "new k p id=3 walferry-replay-id=dlq-retry", "new k p id=4")
 	r.Drain()
 }

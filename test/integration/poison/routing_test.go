@@ -12,7 +12,7 @@ import (
 // allowBytes sets max.message.bytes of a topic of the world, and waits until it applies.
 func allowBytes(w *world.World, name, size string) {
 	w.T.Helper()
-	admin, topic := w.KafkaAdmin(), w.Prefix+"."+name
+	admin, topic := w.Kafka().Admin(), w.Prefix+"."+name
 	if _, err := admin.AlterTopicConfigs(w.T.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: &size}}, topic); err != nil {
 		w.T.Fatal(err)
 	}

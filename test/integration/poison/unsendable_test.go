@@ -26,10 +26,10 @@ func TestWhatPrecedesAFatalEndIsPublished(t *testing.T) {
 				w := world.Bare(t, world.Newest(t), world.Windows1252, edit)
 				w.Setup()
 				want := w.Emit("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', n::text, 'T', '1' FROM generate_series(1, 3000) n" + world.Returning)
-				end := w.InsertLSN()
+				end := w.Postgres().InsertLSN()
 				w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'T', to_jsonb(chr(129)))")
 				w.MustStop(bridge.Poison, "22P05")
-				if confirmed := w.Confirmed(); confirmed < end {
+				if confirmed := w.Postgres().Confirmed(); confirmed < end {
 					t.Errorf("%s is confirmed, what precedes the error ends at %s", confirmed, end)
 				}
 				w.MustStop(bridge.Poison, "22P05")
@@ -55,8 +55,8 @@ func TestRowsThatPostgresCannotSendAreNamed(t *testing.T) {
 		w := world.Bare(t, admin, world.Windows1252, nil)
 		w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
 		w.Exec(`INSERT INTO outbox SELECT n, 'order', 'k', 'T', CASE WHEN n IN (1, 600, 601, 1200) THEN chr(129) ELSE '1' END FROM generate_series(1, 1200) n`)
-		s := w.Snapshot("")
-		q, broken, last := w.Querying(0), []string{}, 0
+		s := w.Postgres().Snapshot("")
+		q, broken, last := w.Postgres().Querying(0), []string{}, 0
 		q.Broken = func(e *table.RowError) error {
 			broken = append(broken, w.Query("SELECT id FROM outbox WHERE tableoid = $1 AND ctid = $2::text::tid", e.TableOID, e.CTID))
 			if !strings.Contains(e.Error(), "22P05") {
@@ -80,11 +80,11 @@ func TestRowsThatPostgresCannotSendAreNamed(t *testing.T) {
 		}
 
 		w.Exec("DELETE FROM outbox WHERE id::int > 10; CREATE PUBLICATION walferry FOR TABLE outbox")
-		_, err := w.Recovering(t.Context(), recovery.Backfill, nil)
+		_, err := w.Commands().Recovering(t.Context(), recovery.Backfill, nil)
 		world.MustSay(t, world.AsError(t, err), bridge.Poison, "ctid '(0,1)'", "22P05", "delete it")
 		w.Setup()
-		w.ConfirmAll()
-		if r, _ := w.Reconcile(false); r.Total.Missing+r.Total.Unknown != 9 || r.Total.Unpublishable != 1 {
+		w.Postgres().ConfirmAll()
+		if r, _ := w.Commands().Reconcile(false); r.Total.Missing+r.Total.Unknown != 9 || r.Total.Unpublishable != 1 {
 			t.Errorf("%+v, want 9 rows that are in no topic and 1 that cannot be", r.Total)
 		}
 	})
@@ -111,7 +111,7 @@ func TestATransactionThatPostgresCannotSendIsSkipped(t *testing.T) {
 				w.Exec("BEGIN;" + write("2", "'x'") + write("bad", "'secret' || chr(129)") + write("3", "'x'") + write("deleted", "'x'") +
 					"DELETE FROM outbox WHERE id = 'deleted'; SAVEPOINT s;" + write("savepoint", "'x'") + "COMMIT")
 				w.Exec(write("4", "'x'"))
-				mustHoldNoSecret(w, world.MustExit(t, 65, []string{"run", "--until-lsn", w.WALEnd(), "--config", path}, "dlq show", "22P05"))
+				mustHoldNoSecret(w, world.MustExit(t, 65, []string{"run", "--until-lsn", w.Postgres().WALEnd(), "--config", path}, "dlq show", "22P05"))
 
 				shown, _ := world.Walferry(t, "dlq", "show", "--config", path).Exit(0)
 				next := regexp.MustCompile(`walferry (dlq skip .*)`).FindStringSubmatch(shown)
@@ -135,8 +135,8 @@ func TestATransactionThatPostgresCannotSendIsSkipped(t *testing.T) {
 				if got, _ := world.Walferry(t, "dlq", "show", "--config", path).Exit(0); !strings.Contains(got, "no event is known") {
 					t.Errorf("in the end: %s", got)
 				}
-				w.ConfirmAll()
-				if r, _ := w.Reconcile(true); r.Total.Missing != 1 {
+				w.Postgres().ConfirmAll()
+				if r, _ := w.Commands().Reconcile(true); r.Total.Missing != 1 {
 					t.Errorf("%+v, want the row of the savepoint to be missing", r.Total)
 				}
 				if got := strings.Join(world.IdsOf(w.Records()), " "); got != "1 2 3 4 savepoint" {
@@ -157,11 +157,11 @@ func TestTwoTransactionsThatPostgresCannotSend(t *testing.T) {
 	}
 	skip := func() {
 		t.Helper()
-		at, err := event.ParsePosition(w.PositionOfPoison())
+		at, err := event.ParsePosition(w.Commands().PositionOfPoison())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.Recovering(t.Context(), func(ctx context.Context, o recovery.Options) (*recovery.Report, error) {
+		if _, err := w.Commands().Recovering(t.Context(), func(ctx context.Context, o recovery.Options) (*recovery.Report, error) {
 			return recovery.Skip(ctx, o, at)
 		}, nil); err != nil {
 			t.Fatal(err)
@@ -172,9 +172,9 @@ func TestTwoTransactionsThatPostgresCannotSend(t *testing.T) {
 	before := w.Prefix + "_before"
 	w.Exec("SELECT pg_copy_logical_replication_slot($1, $2)", w.Prefix, before)
 	w.MustStop(bridge.Poison, "22P05")
-	w.DropOwnSlot()
+	w.Postgres().DropOwnSlot()
 	w.Exec("SELECT pg_copy_logical_replication_slot($1, $2)", before, w.Prefix)
-	w.DropSlot(before)
+	w.Postgres().DropSlot(before)
 	skip()
 	w.DrainAll()
 	if got := strings.Join(world.IdsOf(w.Records()), " "); got != "1 3 5" {
@@ -185,33 +185,33 @@ func TestTwoTransactionsThatPostgresCannotSend(t *testing.T) {
 // A replay says how to go on after such a transaction, and has published what precedes it.
 func TestAReplayOfWhatPostgresCannotSend(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), world.Windows1252, world.Retaining)
-	t.Cleanup(func() { w.DropSlot(w.Prefix + "_retain") })
+	t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 	w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
 	w.Setup()
-	start := w.InsertLSN()
+	start := w.Postgres().InsertLSN()
 	for _, payload := range []string{"'x'", "chr(129)", "'x'"} {
 		w.Exec("INSERT INTO outbox SELECT count(*) + 1, 'order', 'k', 'T', " + payload + " FROM outbox")
 	}
 	w.MustStop(bridge.Poison, "22P05")
-	at, err := event.ParsePosition(w.PositionOfPoison())
+	at, err := event.ParsePosition(w.Commands().PositionOfPoison())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Recovering(t.Context(), func(ctx context.Context, o recovery.Options) (*recovery.Report, error) {
+	if _, err := w.Commands().Recovering(t.Context(), func(ctx context.Context, o recovery.Options) (*recovery.Report, error) {
 		return recovery.Skip(ctx, o, at)
 	}, nil); err != nil {
 		t.Fatal(err)
 	}
 	w.DrainAll()
-	_, err = w.Replaying(func(o *replay.Options) { o.Request.FromLSN = start })
+	_, err = w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN = start })
 	next := regexp.MustCompile(`--from-lsn ([0-9A-F/]+)`).FindStringSubmatch(fmt.Sprint(err))
-	if got := world.IdsOf(w.Replayed()); next == nil || !slices.Equal(got, []string{"1"}) {
+	if got := world.IdsOf(w.Kafka().Replayed()); next == nil || !slices.Equal(got, []string{"1"}) {
 		t.Fatalf("replayed %v, and it says %v", got, err)
 	}
-	if _, err := w.Replaying(func(o *replay.Options) { o.Request.FromLSN = world.LSNOf(t, next[1]) }); err != nil {
+	if _, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN = world.LSNOf(t, next[1]) }); err != nil {
 		t.Fatal(err)
 	}
-	if got := world.IdsOf(w.Replayed()); !slices.Equal(got, []string{"1", "3"}) {
+	if got := world.IdsOf(w.Kafka().Replayed()); !slices.Equal(got, []string{"1", "3"}) {
 		t.Errorf("replayed %v", got)
 	}
 }
@@ -227,8 +227,8 @@ func TestARowFilterThatFails(t *testing.T) {
 	w.Exec("INSERT INTO outbox VALUES ('3', 'order', 'k', 'T', '1')")
 	w.MustStop(bridge.Fatal, "22012", "cannot send the change at", "walferry recover")
 	w.MustPublish("order", want)
-	w.DropOwnSlot()
-	if _, err := w.Recovering(t.Context(), recovery.Run, nil); err != nil {
+	w.Postgres().DropOwnSlot()
+	if _, err := w.Commands().Recovering(t.Context(), recovery.Run, nil); err != nil {
 		t.Fatal(err)
 	}
 	w.DrainAll()

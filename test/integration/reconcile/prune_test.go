@@ -54,11 +54,11 @@ func TestPrune(t *testing.T) {
 		}
 		return nil
 	})
-	if got := w.OutboxContent(); got != "old young/" {
+	if got := w.Postgres().OutboxContent(); got != "old young/" {
 		t.Errorf("after a dry run the outbox has %q", got)
 	}
 	w.Exec(insertWithID(uuidOf(8, 4), "random"))
-	world.MustSay(t, world.AsError(t, w.PruneTo(w.PruneOptions(), "random young/")), bridge.Fatal, "1 rows", "outbox.time_column")
+	world.MustSay(t, world.AsError(t, w.Commands().PruneTo(w.Commands().PruneOptions(), "random young/")), bridge.Fatal, "1 rows", "outbox.time_column")
 	if n := len(w.Records()); n != 3002 {
 		t.Errorf("%d records, want 3002", n)
 	}
@@ -91,23 +91,23 @@ func TestPrunePartitions(t *testing.T) {
 		}
 		write("BEGIN; SAVEPOINT s;" + row(15, "late"))
 		var r *world.Running
-		o := w.PruneOptions()
+		o := w.Commands().PruneOptions()
 		o.Say = func(string) { // at first, that it waits for the bridge: so it has its snapshot
 			if r == nil {
 				write("COMMIT")
 				r = w.Run("")
 			}
 		}
-		if err := prune.Run(t.Context(), o); err != nil || !strings.Contains(w.OutboxContent(), "late") {
-			t.Errorf("the outbox has %q, %v, want the row that committed after the snapshot", w.OutboxContent(), err)
+		if err := prune.Run(t.Context(), o); err != nil || !strings.Contains(w.Postgres().OutboxContent(), "late") {
+			t.Errorf("the outbox has %q, %v, want the row that committed after the snapshot", w.Postgres().OutboxContent(), err)
 		}
 		write("BEGIN;" + row(5, "young")) // an open writer holds up the drop, and nothing else
-		w.WALEnd()                        // flushes the WAL of that writer, which prune would wait for
-		if err := prune.Run(t.Context(), o); err != nil || !strings.Contains(w.OutboxContent(), "p2") {
-			t.Errorf("beside a writer the outbox has %q, %v", w.OutboxContent(), err)
+		w.Postgres().WALEnd()             // flushes the WAL of that writer, which prune would wait for
+		if err := prune.Run(t.Context(), o); err != nil || !strings.Contains(w.Postgres().OutboxContent(), "p2") {
+			t.Errorf("beside a writer the outbox has %q, %v", w.Postgres().OutboxContent(), err)
 		}
 		write("COMMIT")
-		if err := w.PruneTo(o, "young/p3 rest"); err != nil {
+		if err := w.Commands().PruneTo(o, "young/p3 rest"); err != nil {
 			t.Error(err)
 		}
 		writer.Close(t.Context())
@@ -126,12 +126,12 @@ func TestPruneKeepsTheRowsOfAGap(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec(insertWithID(uuidOf(8, 7), "missing"))
 	w.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", w.Prefix)
-	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.PruneOptions())), bridge.Gap, "walferry recover")
-	w.Accept(false)
-	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.PruneOptions())), bridge.Fatal, "walferry recover --from gap-", "checkpoint forget")
+	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Gap, "walferry recover")
+	w.Commands().Accept(false)
+	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, "walferry recover --from gap-", "checkpoint forget")
 	world.WithoutCheckpoints(w.Cfg)
-	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.PruneOptions())), bridge.Fatal, "without checkpoints")
-	if got := w.OutboxContent(); got != "missing/" {
+	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, "without checkpoints")
+	if got := w.Postgres().OutboxContent(); got != "missing/" {
 		t.Errorf("the outbox has %q", got)
 	}
 }

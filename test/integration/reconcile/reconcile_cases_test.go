@@ -24,7 +24,7 @@ func deleteRecords(w *world.World, topic string, partition int32, before int64) 
 	w.T.Helper()
 	offsets := kadm.Offsets{}
 	offsets.Add(kadm.Offset{Topic: topic, Partition: partition, At: before})
-	responses, err := w.KafkaAdmin().DeleteRecords(w.T.Context(), offsets)
+	responses, err := w.Kafka().Admin().DeleteRecords(w.T.Context(), offsets)
 	if err == nil {
 		err = responses.Error()
 	}
@@ -38,12 +38,12 @@ func deleteRecords(w *world.World, topic string, partition int32, before int64) 
 func published(t *testing.T, configs map[string]*string) (w *world.World, topic string) {
 	t.Helper()
 	w = world.New(t, world.Newest(t), nil)
-	topic = w.CreateTopic("order", 1, configs)
+	topic = w.Kafka().CreateTopic("order", 1, configs)
 	w.Exec("ALTER TABLE outbox ALTER id TYPE text")
-	p := w.Publisher()
+	p := w.Kafka().Publisher()
 	for n := range 30 {
 		if n == 10 || n == 20 {
-			w.IndexNow(n)
+			w.Kafka().IndexNow(n)
 		}
 		w.Exec("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ($1::int, 'order', 'k', 'T', to_jsonb($1::int))", n)
 		if n != 5 && n != 12 && n != 25 {
@@ -51,7 +51,7 @@ func published(t *testing.T, configs map[string]*string) (w *world.World, topic 
 		}
 	}
 	p.Flush()
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	return w, topic
 }
 
@@ -59,7 +59,7 @@ func TestReconcileDoesNotCallMissingWhatMayHaveExpired(t *testing.T) {
 	w, topic := published(t, nil)
 	check := func(when string, want []string, unknown int64) {
 		t.Helper()
-		r, report := w.Reconcile(false)
+		r, report := w.Commands().Reconcile(false)
 		if got := found(report); !slices.Equal(got, want) || r.Total.Unknown != unknown || r.Total.Missing != int64(len(want)) {
 			t.Errorf("%s: %q and %d unknown, want %q and %d", when, got, r.Total.Unknown, want, unknown)
 		}
@@ -69,29 +69,29 @@ func TestReconcileDoesNotCallMissingWhatMayHaveExpired(t *testing.T) {
 	check("the first has expired", []string{"missing 12", "missing 25"}, 2) // 0, and 5 that nothing tells from it
 	deleteRecords(w, topic, 0, 10)
 	check("11 is the first", []string{"missing 25"}, 12) // up to 10, and 12
-	w.Repairs(1)
+	w.Commands().Repairs(1)
 	check("25 is repaired", nil, 12)
 	deleteRecords(w, topic, 0, 27)
 	check("only the repair is held", nil, 12) // it has recorded the rows that it found
 	deleteRecords(w, topic, 0, 28)
 	check("all have expired", nil, 12)
-	if r := w.Reconciled(); r.Total.Recorded != 18 || r.Agree {
+	if r := w.Commands().Reconciled(); r.Total.Recorded != 18 || r.Agree {
 		t.Errorf("after all have expired: %+v", r)
 	}
-	if _, err := w.KafkaAdmin().DeleteTopics(t.Context(), topic); err != nil {
+	if _, err := w.Kafka().Admin().DeleteTopics(t.Context(), topic); err != nil {
 		t.Fatal(err)
 	}
 	world.Await(t, "the topic to be gone", func() error {
-		if r := w.Reconciled(); r.Topics[0].Partitions > 0 {
+		if r := w.Commands().Reconciled(); r.Topics[0].Partitions > 0 {
 			return errors.New("it is there")
 		}
 		return nil
 	})
-	if r := w.Reconciled(); r.Total.Missing != 30 || r.Agree {
+	if r := w.Commands().Reconciled(); r.Total.Missing != 30 || r.Agree {
 		t.Errorf("without the topic: %+v", r)
 	}
-	w.Repairs(30)
-	if r := w.Reconciled(); !r.Agree || r.Total.Records != 30 || r.Total.Missing+r.Total.OutOfOrder != 0 {
+	w.Commands().Repairs(30)
+	if r := w.Commands().Reconciled(); !r.Agree || r.Total.Records != 30 || r.Total.Missing+r.Total.OutOfOrder != 0 {
 		t.Errorf("after all were repaired: %+v", r)
 	}
 }
@@ -100,8 +100,8 @@ func TestReconcileDoesNotCallMissingWhatMayHaveExpired(t *testing.T) {
 func TestReconcileDoesNotCallMissingARowThatWasUpdated(t *testing.T) {
 	w, topic := published(t, nil)
 	deleteRecords(w, topic, 0, 10)
-	w.Update("UPDATE outbox SET type = 'U' WHERE id = '3'")
-	r, report := w.Reconcile(true)
+	w.Postgres().Update("UPDATE outbox SET type = 'U' WHERE id = '3'")
+	r, report := w.Commands().Reconcile(true)
 	if len(report) != 0 || r.Total.Unknown != 13 || r.Total.Repaired != 0 || !strings.Contains(strings.Join(r.Hints, " "), "rows of table public.outbox were updated (1 times") {
 		t.Errorf("%+v, %+v", r, report)
 	}
@@ -112,7 +112,7 @@ func TestReconcileDoesNotCallMissingARowThatWasUpdated(t *testing.T) {
 	}
 	w.Exec("DELETE FROM outbox WHERE id = '3'")
 	w.Exec(reset + ")")
-	if r, report = w.Reconcile(false); !slices.Equal(found(report), []string{"missing 25"}) || r.Total.Unknown != 11 {
+	if r, report = w.Commands().Reconcile(false); !slices.Equal(found(report), []string{"missing 25"}) || r.Total.Unknown != 11 {
 		t.Errorf("once it is deleted: %+v, %+v", r, report)
 	}
 }
@@ -120,7 +120,7 @@ func TestReconcileDoesNotCallMissingARowThatWasUpdated(t *testing.T) {
 func TestReconcileOfACompactedTopic(t *testing.T) {
 	for _, policy := range []string{"compact", "compact,delete"} {
 		w, _ := published(t, map[string]*string{"cleanup.policy": &policy})
-		r, report := w.Reconcile(true)
+		r, report := w.Commands().Reconcile(true)
 		if !r.Agree || len(report) != 0 || r.Total.Superseded != 3 || r.Total.Unknown != 0 || r.Total.Repaired != 0 || !r.Topics[0].Compacted {
 			t.Errorf("%+v", r)
 		}
@@ -132,13 +132,13 @@ func TestReconcileOfRecordsOfEveryKind(t *testing.T) { world.OnEveryPostgres(t, 
 
 func reconcileEveryKind(t *testing.T, admin string) {
 	w := world.New(t, admin, func(c *config.Config) { c.Databases[0].Outbox[0].Headers = map[string]string{"eventType": "type"} })
-	topic := w.CreateTopic("order", 1, nil)
+	topic := w.Kafka().CreateTopic("order", 1, nil)
 	w.Exec("ALTER TABLE outbox ALTER id TYPE text, ALTER payload TYPE text, ALTER payload DROP NOT NULL, ALTER type DROP NOT NULL")
 	insert := func(id, kind, eventType string, payload any) {
 		t.Helper()
 		w.Exec("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ($1, $2, 'k', nullif($3, ''), $4)", id, kind, eventType, payload)
 	}
-	p := w.Publisher()
+	p := w.Kafka().Publisher()
 	typed := func(name string) kgo.RecordHeader { return kgo.RecordHeader{Key: "eventType", Value: []byte(name)} }
 	replayed := kgo.RecordHeader{Key: "walferry-replay-id", Value: []byte("1")}
 	repaired := kgo.RecordHeader{Key: "walferry-source", Value: []byte("table")}
@@ -187,52 +187,52 @@ func reconcileEveryKind(t *testing.T, admin string) {
 	insert("no topic", "with spaces", "T", "1")
 	insert("too large", "order", "T", strings.Repeat("x", 2<<20))
 	insert("dead", "order", "T", "1")
-	p.Append(&kgo.Record{Topic: w.DeadLetterTopic(), Key: []byte("a position"), Headers: []kgo.RecordHeader{
+	p.Append(&kgo.Record{Topic: w.Kafka().DeadLetterTopic(), Key: []byte("a position"), Headers: []kgo.RecordHeader{
 		{Key: "walferry-database", Value: []byte("shop")},
 		{Key: "walferry-slot", Value: []byte(w.Prefix)},
 		{Key: "walferry-where", Value: []byte("public.outbox")},
 		{Key: "walferry-id", Value: []byte("dead")},
 	}})
 	insert("dead elsewhere", "order", "T", "1")
-	p.Append(&kgo.Record{Topic: w.DeadLetterTopic(), Key: []byte("a position"), Headers: []kgo.RecordHeader{
+	p.Append(&kgo.Record{Topic: w.Kafka().DeadLetterTopic(), Key: []byte("a position"), Headers: []kgo.RecordHeader{
 		{Key: "walferry-database", Value: []byte("shop")},
 		{Key: "walferry-slot", Value: []byte("another")},
 		{Key: "walferry-where", Value: []byte("public.outbox")},
 		{Key: "walferry-id", Value: []byte("dead elsewhere")},
 	}})
 	p.Flush()
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 
 	want := []string{
 		"different as long", "different empty, not a tombstone", "different of another key", "different of another type", "different of no type",
 		"different tombstone, not empty", "duplicated twice", "duplicated twice", "missing dead elsewhere", "missing never",
 	}
-	r, report := w.Reconcile(false)
+	r, report := w.Commands().Reconcile(false)
 	missed(t, found(report), want)
 	c := r.Total
 	if c.Replayed != 3 || c.Pruned != 1 || c.Foreign != 1 || c.Unpublishable != 3 || c.Unknown != 0 || c.OutOfOrder != 0 || c.Rows != 18 {
 		t.Errorf("%+v", c)
 	}
-	w.Repairs(2)
-	if _, report := w.Reconcile(false); len(report) != len(want)-2 {
+	w.Commands().Repairs(2)
+	if _, report := w.Commands().Reconcile(false); len(report) != len(want)-2 {
 		t.Errorf("after the repair: %+v", report)
 	}
 }
 
 func TestReconcileReadsWhatIsCommitted(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
-	topic := w.CreateTopic("order", 1, nil)
+	topic := w.Kafka().CreateTopic("order", 1, nil)
 	w.Exec("ALTER TABLE outbox ALTER id TYPE text")
 	for n := range 3 {
 		w.Exec("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ($1::int, 'order', 'k', 'T', '1')", n)
 	}
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.TransactionalID(w.Prefix), kgo.TransactionTimeout(world.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	p := w.Publisher()
+	p := w.Kafka().Publisher()
 	in := func(id string, end func()) {
 		t.Helper()
 		if err := client.BeginTransaction(); err != nil {
@@ -261,7 +261,7 @@ func TestReconcileReadsWhatIsCommitted(t *testing.T) {
 			t.Errorf("behind an open transaction: %v", err)
 		}
 		time.AfterFunc(time.Second, finish(kgo.TryCommit))
-		r, report := w.Reconcile(false)
+		r, report := w.Commands().Reconcile(false)
 		if len(report) != 0 || !r.Agree || r.Total.Records != 3 {
 			t.Errorf("%+v, %+v", r, report)
 		}
@@ -277,9 +277,9 @@ func TestReconcileOfTwoTablesWithOrders(t *testing.T) {
 		db.Outbox = append(db.Outbox, second)
 		c.Kafka.PositionHeader = "" // so it is the column that says what the order is
 	})
-	topic := w.CreateTopic("order", 2, nil)
+	topic := w.Kafka().CreateTopic("order", 2, nil)
 	w.Exec("ALTER TABLE outbox ALTER id TYPE text; ALTER TABLE outbox2 ALTER id TYPE text, DROP n, ADD COLUMN n int")
-	p := w.Publisher()
+	p := w.Kafka().Publisher()
 	for i, n := range []int{0, 1, 3, 2, 4} {
 		w.Exec("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ('a' || $1::int, 'order', 'k', 'T', '1')", n)
 		w.Exec("INSERT INTO outbox2 (id, n, aggregatetype, aggregateid, type, payload) VALUES ('b' || $1::int, $1, 'order', 'k', 'T', '1')", i)
@@ -290,8 +290,8 @@ func TestReconcileOfTwoTablesWithOrders(t *testing.T) {
 		}
 	}
 	p.Flush()
-	w.ConfirmAll()
-	r, report := w.Reconcile(false)
+	w.Postgres().ConfirmAll()
+	r, report := w.Commands().Reconcile(false)
 	missed(t, found(report), []string{"out_of_order b2"})
 	if c := r.Total; c.OrderUnknown != 5 || c.Rows != 10 || c.Missing != 0 || len(r.Tables) != 2 { // those of the first table
 		t.Errorf("%+v", r)
@@ -317,9 +317,9 @@ func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
 			o.Database.Slot = "absent"
 			o.DB = wiring.Open(wiring.OptionsOf(o.Settings))
 		}, "the slot does not exist"},
-		{"no bridge", func(o *reconcile.Options) { w.WALEnd() }, "nobody reads it (hint: start `walferry run`"},
+		{"no bridge", func(o *reconcile.Options) { w.Postgres().WALEnd() }, "nobody reads it (hint: start `walferry run`"},
 		{"no table", func(o *reconcile.Options) {
-			w.ConfirmAll()
+			w.Postgres().ConfirmAll()
 			o.Timeout = world.Patience
 			o.Database.Outbox = []config.Outbox{{Table: "public.absent", Routing: o.Database.Outbox[0].Routing}}
 		}, `table "public"."absent" does not exist`},
@@ -349,7 +349,7 @@ func TestReconcileOfABridgeThatIsKilled(t *testing.T) {
 				<-c.Done
 			}
 			world.Walferry(t, "run", "--config", file)
-			r, report := w.Reconcile(false)
+			r, report := w.Commands().Reconcile(false)
 			c := r.Total
 			t.Logf("%d rows, %d duplicates", c.Rows, c.Duplicated)
 			if !r.Agree || c.Missing+c.Different+c.OutOfOrder+c.Unknown+c.OrderUnknown != 0 || c.Duplicated != int64(len(report)) ||

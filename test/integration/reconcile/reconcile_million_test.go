@@ -50,10 +50,10 @@ func reconcileWithBinary(w *world.World, code int) (reconcile.Counts, []world.Re
 func TestReconcileFindsAThousandDefectsAmongAMillion(t *testing.T) {
 	const rows, keys, each = 1_000_000, 1000, 250
 	w := world.New(t, world.Newest(t), nil)
-	topic := w.CreateTopic("order", 3, nil)
+	topic := w.Kafka().CreateTopic("order", 3, nil)
 	fillOutbox(w, rows, keys)
 	want := plantDefects(w, topic, rows, keys, each, world.NewSeed(t))
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	c, report := reconcileWithBinary(w, 68)
 	missed(t, found(report), want)
 	if c.Rows != rows || c.Records != rows || c.Missing != each || c.Duplicated != each || c.Different != each || c.OutOfOrder != each ||
@@ -68,7 +68,7 @@ func TestReconcileFindsNothingInAHealthyMillion(t *testing.T) {
 			const rows = 1_000_000
 			w := world.New(t, world.Newest(t), nil)
 			w.Cfg.Delivery = delivery
-			w.CreateTopic("order", 3, nil)
+			w.Kafka().CreateTopic("order", 3, nil)
 			fillOutbox(w, rows, 1000)
 			w.DrainWithBinary(rows)
 			world.Walferry(t, "run", "--config", w.ConfigFile("")) // what is confirmed has to follow the WAL
@@ -88,19 +88,19 @@ func TestReconcileWhileRecordsExpire(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = broker.Close() })
 	w := world.New(t, world.Newest(t), world.On(broker.Addr()))
-	topic := w.CreateTopic("order", 3, map[string]*string{"retention.ms": new("3000"), "segment.ms": new("500"), "file.delete.delay.ms": new("100")})
+	topic := w.Kafka().CreateTopic("order", 3, map[string]*string{"retention.ms": new("3000"), "segment.ms": new("500"), "file.delete.delay.ms": new("100")})
 	w.Exec("ALTER TABLE outbox ALTER id TYPE text, ADD COLUMN n serial")
 	r := w.Run("")
 	unknown := int64(0)
 	for began := time.Now(); time.Since(began) < 30*time.Second; {
 		w.Exec(`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) SELECT gen_random_uuid(), 'order', 'k' || n % 10, 'T', to_jsonb(repeat(md5(n::text), 20)) FROM generate_series(1, 200) n`)
-		found := w.Reconciled()
+		found := w.Commands().Reconciled()
 		if !found.Agree || found.Total.Missing+found.Total.Different+found.Total.OutOfOrder+found.Total.Duplicated != 0 {
 			t.Fatalf("%+v", found)
 		}
 		unknown = max(unknown, found.Total.Unknown)
 	}
-	starts, err := w.KafkaAdmin().ListStartOffsets(t.Context(), topic)
+	starts, err := w.Kafka().Admin().ListStartOffsets(t.Context(), topic)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,13 +123,13 @@ func TestReconcileOfAHealthyPairUnderLoad(t *testing.T) {
 			r := w.Run("")
 			for range 3 {
 				load.More(200)
-				found := w.Agrees(200)
+				found := w.Commands().Agrees(200)
 				if found.Total.Pruned == 0 { // the messages
 					t.Errorf("%+v", found.Total)
 				}
 			}
 			load.Stop()
-			w.Agrees(600)
+			w.Commands().Agrees(600)
 			r.Drain()
 		})
 	}

@@ -49,20 +49,20 @@ func TestReconcileDoesNotFloodATopic(t *testing.T) {
 		t.Errorf("the report is %+v", report)
 	}
 	refusesToRepair(w, func(o *reconcile.Options) { o.MaxRepair, o.Report = 2, nil }, "3 rows are missing")
-	w.Repairs(3)
+	w.Commands().Repairs(3)
 }
 
 func TestReconcileRepairsOnceAtATime(t *testing.T) {
 	w, _ := published(t, nil)
-	lock := w.Another()
-	w.On(lock, "SELECT pg_advisory_lock(hashtextextended('walferry recover "+w.Prefix+"', 0))")
+	lock := w.Postgres().Another()
+	w.Postgres().On(lock, "SELECT pg_advisory_lock(hashtextextended('walferry recover "+w.Prefix+"', 0))")
 	refusesToRepair(w, func(*reconcile.Options) {}, "another walferry recovers slot", "or repairs")
-	if r := w.Reconciled(); r.Total.Missing != 3 { // which changes nothing
+	if r := w.Commands().Reconciled(); r.Total.Missing != 3 { // which changes nothing
 		t.Errorf("%+v", r)
 	}
-	w.On(lock, "SELECT pg_advisory_unlock_all()")
-	w.Repairs(3)
-	w.Repairs(0)
+	w.Postgres().On(lock, "SELECT pg_advisory_unlock_all()")
+	w.Commands().Repairs(3)
+	w.Commands().Repairs(0)
 }
 
 // writing is an io.Writer of a function.
@@ -85,7 +85,7 @@ func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
 	}
 	t.Log(err)
 	kafka.Heal()
-	if r, _ := w.Reconcile(true); !r.Agree || r.Total.Repaired < 2 {
+	if r, _ := w.Commands().Reconcile(true); !r.Agree || r.Total.Repaired < 2 {
 		t.Errorf("run again: %+v", r)
 	}
 }
@@ -93,13 +93,13 @@ func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
 // Two hosts of one DSN may be two servers, in a failover.
 func TestReconcileRefusesTwoServers(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	root, err := pgx.Connect(t.Context(), world.OwnPostgres(t, "14", servers.PostgresOptions{}).DSN("postgres"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = root.Close(context.Background()) }()
-	w.On(root, "CREATE DATABASE "+w.Prefix)
+	w.Postgres().On(root, "CREATE DATABASE "+w.Prefix)
 	connections := 0
 	w.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if connections++; connections == 2 {
@@ -115,10 +115,10 @@ func TestReconcileRefusesTwoServers(t *testing.T) {
 func TestReconcileRepairsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	var want []string
-	for _, id := range w.PublishMostOf100() {
+	for _, id := range w.Kafka().PublishMostOf100() {
 		want = append(want, "missing "+id)
 	}
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 	var report bytes.Buffer
 	deleted := false
 	r, err := reconcile.Run(t.Context(), reconcile.Options{

@@ -64,7 +64,7 @@ func plantDefects(w *world.World, topic string, rows, keys, each int, random *ra
 			planted++
 		}
 	}
-	p := w.Publisher()
+	p := w.Kafka().Publisher()
 	later := map[int]*kgo.Record{} // the first of two that change places, by the number of the second
 	eachOutboxRow(w, func(n int, key, payload string) {
 		r := p.Record(topic, fmt.Sprint(n), key, payload)
@@ -129,20 +129,20 @@ func missed(t *testing.T, got, want []string) {
 func TestReconcileFindsPlantedDefects(t *testing.T) {
 	const rows, keys, each = 20_000, 100, 25
 	w := world.New(t, world.Newest(t), nil)
-	topic := w.CreateTopic("order", 3, nil)
+	topic := w.Kafka().CreateTopic("order", 3, nil)
 	fillOutbox(w, rows, keys)
 	want := plantDefects(w, topic, rows, keys, each, world.NewSeed(t))
-	w.ConfirmAll()
+	w.Postgres().ConfirmAll()
 
-	r, report := w.Reconcile(false)
+	r, report := w.Commands().Reconcile(false)
 	missed(t, found(report), want)
 	c := r.Total
 	if r.Agree || c.Rows != rows || c.Records != rows || c.Missing != each || c.Duplicated != each || c.Different != each || c.OutOfOrder != each ||
 		c.Unknown+c.OrderUnknown+c.Pruned+c.Foreign+c.Replayed+c.Repaired+c.Unpublishable != 0 {
 		t.Errorf("%+v", r)
 	}
-	w.Repairs(each)
-	c = w.Reconciled().Total
+	w.Commands().Repairs(each)
+	c = w.Commands().Reconciled().Total
 	if c.Missing != 0 || c.Duplicated != each || c.Different != each || c.OutOfOrder != each || c.OrderUnknown != 0 {
 		t.Errorf("after the repair: %+v", c)
 	}
@@ -150,10 +150,10 @@ func TestReconcileFindsPlantedDefects(t *testing.T) {
 
 func TestReconcileCommand(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
-	topic := w.CreateTopic("order", 3, nil)
+	topic := w.Kafka().CreateTopic("order", 3, nil)
 	fillOutbox(w, 300, 10)
 	plantDefects(w, topic, 300, 10, 3, world.NewSeed(t))
-	stop := w.ConfirmAll()
+	stop := w.Postgres().ConfirmAll()
 	dir := t.TempDir()
 	report, metrics := filepath.Join(dir, "report"), filepath.Join(dir, "walferry.prom")
 	file := w.ConfigFile("")
@@ -216,7 +216,7 @@ func TestReconcileCommand(t *testing.T) {
 		t.Errorf("%s", stdout)
 	}
 	stop()
-	w.WALEnd()
+	w.Postgres().WALEnd()
 	if stdout, stderr = world.Walferry(t, "reconcile", "--config", file, "--timeout", "1s").Exit(1); stdout != "" || !strings.Contains(stderr, "nobody reads it (hint: start `walferry run`") {
 		t.Errorf("%s%s", stdout, stderr)
 	}

@@ -17,7 +17,7 @@ func TestPruneKeepsRowsFromBeforeTheirPublication(t *testing.T) {
 	// Both give the row the ID of a transaction that was streamed.
 	d.Exec("ALTER TABLE c.outbox ALTER id TYPE bigint")
 	d.PruneUntil("c", "1")
-	d.Update("UPDATE c.outbox SET at = at")
+	d.Postgres().Update("UPDATE c.outbox SET at = at")
 	d.PruneUntil("c", "1")
 	d.PruneUntil("c", "", "reconcile --repair")
 	d.MustHave("2 1")
@@ -39,9 +39,9 @@ func TestPruneKeepsTheRowsOfAnAttachedPartition(t *testing.T) {
 func TestPruneKeepsWhatASkipHasLeftOut(t *testing.T) {
 	d := world.DeskOf(world.Bare(t, world.Newest(t), world.Windows1252, nil), "on_poison: halt", "")
 	d.Exec("BEGIN; INSERT INTO b.outbox VALUES (1, 'k', chr(129)); SAVEPOINT s; INSERT INTO a.outbox VALUES (2, 'k', 2); COMMIT")
-	d.Do(65, "run --until-lsn "+d.WALEnd())
-	d.AwaitNoWalsender()
-	d.Do(0, "dlq skip "+d.PositionOfPoison())
+	d.Do(65, "run --until-lsn "+d.Postgres().WALEnd())
+	d.Postgres().AwaitNoWalsender()
+	d.Do(0, "dlq skip "+d.Commands().PositionOfPoison())
 	d.Write("a", "3, 'k', 3")
 	d.PruneUntil("a", "2")
 	d.Do(68, "reconcile --repair", "Postgres cannot send it")
@@ -85,7 +85,7 @@ func TestPruneKeepsWhatReconcileHasFoundMissing(t *testing.T) {
 	d.Write("a", "1, 'k', 1")
 	d.Stream()
 	d.Stop()
-	if _, err := d.KafkaAdmin().DeleteTopics(t.Context(), d.Prefix+".t"); err != nil {
+	if _, err := d.Kafka().Admin().DeleteTopics(t.Context(), d.Prefix+".t"); err != nil {
 		t.Fatal(err)
 	}
 	d.Stream()
@@ -99,7 +99,7 @@ func TestPruneKeepsTheRowOfAnExpiredDeadLetter(t *testing.T) {
 	d := world.NewDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'l', 2")
 	d.PruneUntil("a", "1")
-	letters := d.DeadLetters()
+	letters := d.Kafka().DeadLetters()
 	deleteRecords(d.World, letters[0].Topic, 0, letters[len(letters)-1].Offset+1)
 	d.PruneUntil("a", "1")
 	d.Configure("on_poison: dead_letter", "")

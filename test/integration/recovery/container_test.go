@@ -83,23 +83,23 @@ func TestAContainerNeedsOnlyItsTemporaryDirectory(t *testing.T) {
 	want := w.Order("k", "0")
 	c.run("init --backfill", 0)
 	want = world.Concat(want, w.Order("k", "1"))
-	w.DropOwnSlot()
+	w.Postgres().DropOwnSlot()
 	c.run("recover", 0, "published 1 rows")
 	want = world.Concat(want, w.Order("k", "2"))
-	w.DropOwnSlot()
-	c.run("run --recover --until-lsn "+w.WALEnd(), 0)
+	w.Postgres().DropOwnSlot()
+	c.run("run --recover --until-lsn "+w.Postgres().WALEnd(), 0)
 	w.MustPublish("order", want)
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	c.run("doctor", 1, "TMPDIR", "mount a volume at /tmp")
 
 	// Many rows need the volume.
-	w.DropOwnSlot()
+	w.Postgres().DropOwnSlot()
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'T', '1' FROM generate_series(1, 90000)")
 	c.run("recover", 1, "permission denied", "set TMPDIR")
 	w.MustPublish("order", want)
 	c.chmod("tmp", 0o777)
 	c.run("recover", 0, "published 90000 rows")
-	if _, all := w.Doctor(0); !strings.Contains(all, "ok TMPDIR") {
+	if _, all := w.Commands().Doctor(0); !strings.Contains(all, "ok TMPDIR") {
 		t.Errorf("with a temporary directory, doctor says:\n%s", all)
 	}
 

@@ -43,11 +43,11 @@ func TestGapsWhileDown(t *testing.T) {
 				w.MustStop(bridge.Gap, test.says, "--accept-gap")
 				w.MustPublish("order", want)
 				if name == "slot dropped" {
-					if _, err := w.TryInit(true); err != nil {
+					if _, err := w.Commands().TryInit(true); err != nil {
 						t.Fatal(err)
 					}
 				} else {
-					o := w.Options(w.WALEnd(), zerolog.InfoLevel)
+					o := w.Options(w.Postgres().WALEnd(), zerolog.InfoLevel)
 					o.AcceptGap = true
 					r := w.Start(o)
 					if err := r.Wait(); err != nil {
@@ -106,7 +106,7 @@ func TestServerIsRestoredFromAnOlderCopy(t *testing.T) {
 // acceptGap publishes what there is with --accept-gap.
 func acceptGap(w *world.World) {
 	w.T.Helper()
-	o := w.Options(w.WALEnd(), zerolog.InfoLevel)
+	o := w.Options(w.Postgres().WALEnd(), zerolog.InfoLevel)
 	o.AcceptGap = true
 	if err := w.Start(o).Wait(); err != nil {
 		w.T.Fatal(err)
@@ -162,13 +162,13 @@ func TestACopyOfTheServerWritesCheckpoints(t *testing.T) {
 	}
 
 	// Without a slot only the rows can tell: by the checkpoint of the copy the first of them are no candidates.
-	least.DropSlot(least.Prefix)
+	least.Postgres().DropSlot(least.Prefix)
 	least.Orders(400)
-	least.Recover()
+	least.Commands().Recover()
 	d.Swap(t)
-	least.DropSlot(least.Prefix)
+	least.Postgres().DropSlot(least.Prefix)
 	ours = least.Orders(400)
-	r := least.Recover()
+	r := least.Commands().Recover()
 	if int(r.Sent) >= len(ours) {
 		t.Errorf("%d of %d rows were sent: this tests nothing", r.Sent, len(ours))
 	}

@@ -24,7 +24,7 @@ func successorOf(w *world.World, admin string) *world.World {
 		c.Databases = append([]config.Database(nil), w.Cfg.Databases...)
 		c.Databases[0].DSN = dsn
 	})
-	w.T.Cleanup(func() { other.DropSlot(w.Prefix) })
+	w.T.Cleanup(func() { other.Postgres().DropSlot(w.Prefix) })
 	return other
 }
 
@@ -36,9 +36,9 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	production.AwaitCaughtUp()
 	staging := successorOf(production, world.Oldest(t))
 	for _, backfill := range []bool{false, true} {
-		_, err := staging.TryInit(false)
+		_, err := staging.Commands().TryInit(false)
 		if backfill {
-			_, err = staging.Recovering(t.Context(), setup.Backfill, nil)
+			_, err = staging.Commands().Recovering(t.Context(), setup.Backfill, nil)
 		}
 		world.MustSay(t, world.AsError(t, err), bridge.Gap, "the checkpoint is of the cluster with system identifier", "`name` or a `checkpoint.topic` of its own", "walferry init")
 	}
@@ -48,7 +48,7 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	staging.MustStop(bridge.Fatal, "publication")
 	staging.Cfg.Databases[0].Name = "staging"
 	staging.Cfg.Databases[0].Outbox[0].Topic = "staging." + staging.Cfg.Databases[0].Outbox[0].Topic
-	staging.Init()
+	staging.Commands().Init()
 	staging.Order("k", `"of staging"`)
 	staging.DrainAll()
 	want = world.Concat(want, production.Order("k", "2"))
@@ -81,7 +81,7 @@ func TestMovingWithoutABackfill(t *testing.T) {
 	missing := from.Order("a", "2")
 	to := successorOf(from, world.Newest(t))
 	dumpAndRestore(from, to)
-	if _, err := to.TryInit(true); err != nil {
+	if _, err := to.Commands().TryInit(true); err != nil {
 		t.Fatal(err)
 	}
 	late := to.Order("k", `"late"`)
@@ -90,7 +90,7 @@ func TestMovingWithoutABackfill(t *testing.T) {
 	if err != nil || len(p.Saved) != 1 {
 		t.Fatalf("saved checkpoints: %+v, %v, want that of the other server", p, err)
 	}
-	r, err := to.Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.From = p.Saved[0].Name })
+	r, err := to.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.From = p.Saved[0].Name })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,10 +131,10 @@ func TestMovingToAnotherServer(t *testing.T) {
 			missing := world.Concat(from.Order("a", "3"), from.Order("b", "4"), from.Order("a", "5"))
 			to := successorOf(from, world.Newest(t))
 			move(from, to)
-			if _, err := to.TryInit(false); !strings.Contains(fmt.Sprint(err), "walferry init --backfill --accept-gap") {
+			if _, err := to.Commands().TryInit(false); !strings.Contains(fmt.Sprint(err), "walferry init --backfill --accept-gap") {
 				t.Errorf("%v: it does not name the way out", err)
 			}
-			moved, err := to.Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+			moved, err := to.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -68,7 +68,7 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	published := w.Order("k", "1")
 	w.DrainAll()
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	second, missing := w.Order("k", "2"), w.Order("k", "3")
 	produce(w, w.Prefix+".order", second[0])
 	produce(w, w.Prefix+".order", world.Content{ID: "of somebody else", Key: missing[0].Key})
@@ -76,10 +76,10 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 	finish := leaveOpen(w, "somebody", world.Content{ID: "open"})
 	again := w.Order("k", "4")
 	produce(w, w.Prefix+".order", again[0])
-	leaveOpen(w, w.TransactionalID(), missing[0])
-	w.DropOwnSlot()
+	leaveOpen(w, w.Kafka().TransactionalID(), missing[0])
+	w.Postgres().DropOwnSlot()
 	finishSoon := sync.OnceFunc(func() { time.AfterFunc(2*time.Second, finish) })
-	r, err := w.Recovering(t.Context(), recovery.Run, func(o *recovery.Options) {
+	r, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) {
 		say := o.Say
 		o.Say = func(line string) {
 			if say(line); strings.Contains(line, "waiting for an open transaction") {
@@ -110,11 +110,11 @@ func TestRecoverIsInterrupted(t *testing.T) {
 			for i := range 7 {
 				want = world.Concat(want, w.Order("k", fmt.Sprint(i+1)))
 			}
-			w.LoseSlot()
+			w.Postgres().LoseSlot()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			sent, meanwhile := 0, []world.Content(nil)
-			_, err := w.Recovering(ctx, recovery.Run, func(o *recovery.Options) {
+			_, err := w.Commands().Recovering(ctx, recovery.Run, func(o *recovery.Options) {
 				o.Kafka.MaxBuffered, o.Kafka.MaxRecord = 4<<10, 1<<10 // so that not all is sent at once
 				o.DB = wiring.Open(wiring.OptionsOf(o.Settings))
 				say, note := o.Say, o.Sent
@@ -138,7 +138,7 @@ func TestRecoverIsInterrupted(t *testing.T) {
 			}
 			between := w.Order("k", `"between"`)
 			if at != "created slot" {
-				r := w.Recover()
+				r := w.Commands().Recover()
 				if at == "wrote the checkpoint" || at == "dropped the lost slot" {
 					r.MustSend(t, world.Concat(meanwhile, between))
 				}
@@ -160,18 +160,18 @@ func TestRecoverWhatASlotHasSkipped(t *testing.T) {
 			w := world.New(t, world.Newest(t), nil)
 			want := w.Order("k", "1")
 			w.DrainAll()
-			w.AwaitNoWalsender()
+			w.Postgres().AwaitNoWalsender()
 			skipped := w.Order("k", "2")
 			for statement := range strings.SplitSeq(strings.ReplaceAll(change, "SLOT", w.Prefix), "; ") {
 				w.Exec(statement)
 			}
 			w.Exec(`SELECT pg_logical_emit_message(true, 'outbox', '{"id":"m","aggregatetype":"order","aggregateid":"k","payload":1}')`)
 			ahead := w.Order("k", "3")
-			before := w.Confirmed()
-			r := w.Recover()
+			before := w.Postgres().Confirmed()
+			r := w.Commands().Recover()
 			r.MustSend(t, skipped)
 			r.MustSay(t, "ahead of the checkpoint", "keeps the slot", "1 of these are left to the slot")
-			if w.Confirmed() != before {
+			if w.Postgres().Confirmed() != before {
 				t.Error("the slot has moved")
 			}
 			w.DrainAll()
@@ -189,7 +189,7 @@ func TestRecoverWhatAPublicationHasLeftOut(t *testing.T) {
 	missing := w.Order("k", "2")
 	w.Exec("ALTER PUBLICATION walferry ADD TABLE outbox")
 	w.MustStop(bridge.Gap, "walferry recover")
-	r := w.Recover()
+	r := w.Commands().Recover()
 	r.MustSend(t, missing)
 	r.MustSay(t, "every row is a candidate", "taken out of the publication", "from the beginning")
 	late := w.Order("k", "3")
@@ -221,14 +221,14 @@ func TestRecoverTablesOfAnyKind(t *testing.T) {
 	}
 	insert(5, 8)
 	w.DrainAll()
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	insert(8, 12)
 	// What another table has published under this id is another event: in another topic, or of another key.
 	w.Exec("INSERT INTO outbox_2 VALUES ('6', 'order', '8', 'T', '1')")
 	w.Exec("INSERT INTO outbox_1 VALUES (7, 'order', '9', NULL, 'text 7')")
 	w.Exec("INSERT INTO outbox_3 VALUES ($1, 5, 'order', '9', 'T', NULL)", world.NumberedID(6))
-	w.DropOwnSlot()
-	r := w.Recover()
+	w.Postgres().DropOwnSlot()
+	r := w.Commands().Recover()
 	if r.Report.Sent != 19 || !maps.Equal(r.Topics, map[string]int64{w.Prefix + ".order": 10, w.Prefix + ".second": 5, w.Prefix + ".invoice": 4}) {
 		t.Errorf("sent %+v", r.Report)
 	}
@@ -264,18 +264,19 @@ func TestRecoverInTheOrderOfCommits(t *testing.T) {
 	pg := world.OwnPostgres(t, "14", servers.PostgresOptions{Settings: map[string]string{"track_commit_timestamp": "on"}})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	w.DrainAll()
-	w.AwaitNoWalsender()
-	first := w.Another()
-	w.On(first, "BEGIN", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(2), 2), "RELEASE a", fmt.Sprintf(insertOrder, world.NumberedID(3), 3))
+	w.Postgres().AwaitNoWalsender()
+	first := w.Postgres().Another()
+	w.Postgres().On(first, "BEGIN", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(2), 2),
+		"RELEASE a", fmt.Sprintf(insertOrder, world.NumberedID(3), 3))
 	w.Exec(fmt.Sprintf(insertOrder, world.NumberedID(4), 4))
-	w.On(first, fmt.Sprintf(insertOrder, world.NumberedID(5), 5), "COMMIT")
+	w.Postgres().On(first, fmt.Sprintf(insertOrder, world.NumberedID(5), 5), "COMMIT")
 	w.Exec(fmt.Sprintf(insertOrder, world.NumberedID(6), 6))
 	var want []world.Content
 	for _, i := range []int{4, 1, 2, 3, 5, 6} {
 		want = append(want, world.Content{ID: world.NumberedID(i), Key: "k", Value: fmt.Sprint(i)})
 	}
-	w.DropOwnSlot()
-	r := w.Recover()
+	w.Postgres().DropOwnSlot()
+	r := w.Commands().Recover()
 	r.MustSend(t, want)
 	r.MustSay(t, "by the time of the commit")
 	w.MustPublish("order", want)
@@ -289,14 +290,14 @@ func TestRecoverHaltsBeforePoison(t *testing.T) {
 	w.Exec("INSERT INTO outbox VALUES ('moved', 'order', NULL, 'T', 'secret'), ('moved too', 'no/topic', 'k', 'T', 'secret')")
 	for range 2 {
 		w.MustStop(bridge.Poison, "walferry dlq show")
-		world.Walferry(t, "dlq", "add", "--config", w.ConfigFile(""), w.PositionOfPoison()).Exit(0)
+		world.Walferry(t, "dlq", "add", "--config", w.ConfigFile(""), w.Commands().PositionOfPoison()).Exit(0)
 	}
 	w.DrainAll()
 	w.Exec("INSERT INTO outbox VALUES ('secret-id', 'order', NULL, 'T', 'secret'), ('other', 'no/topic', 'k', 'T', 'secret')")
 	good := w.Order2("good")
-	w.DropOwnSlot()
+	w.Postgres().DropOwnSlot()
 	for _, dry := range []bool{true, false} {
-		_, err := w.Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.DryRun = dry })
+		_, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.DryRun = dry })
 		e := world.AsError(t, err)
 		world.MustSay(t, e, bridge.Poison, "aggregateid: is NULL", "ctid '(", "(and 1 more)")
 		if strings.Contains(e.Error(), "secret") {
@@ -307,7 +308,7 @@ func TestRecoverHaltsBeforePoison(t *testing.T) {
 		t.Errorf("%d records", n)
 	}
 	w.Exec("DELETE FROM outbox WHERE id IN ('secret-id', 'other')")
-	r := w.Recover()
+	r := w.Commands().Recover()
 	r.MustSend(t, good)
 	late := w.Order2("late")
 	w.DrainAll()
@@ -318,12 +319,12 @@ func TestRecoverHaltsBeforePoison(t *testing.T) {
 func TestRowThatTheBrokersRefuse(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	small := "2000"
-	topic := w.CreateTopic("order", 1, map[string]*string{"max.message.bytes": &small})
+	topic := w.Kafka().CreateTopic("order", 1, map[string]*string{"max.message.bytes": &small})
 	w.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 		SELECT 'order', 'k', 'T', to_jsonb(string_agg(md5(n::text), '')) FROM generate_series(1, 200) n`) // which cannot be compressed
 	// The error names the first row of a batch. Timing decides whether this row shares the batch, so it comes second.
 	w.Insert("k", "1")
-	stop := w.ConfirmAll()
+	stop := w.Postgres().ConfirmAll()
 	where := w.Query("SELECT format('the row of public.outbox with tableoid %s and ctid ''(0,1)'', or one that shares its batch', 'outbox'::regclass::oid)")
 	mustSay := func(err error) {
 		t.Helper()
@@ -337,8 +338,8 @@ func TestRowThatTheBrokersRefuse(t *testing.T) {
 	stop()
 	_, err = replay.FromTable(t.Context(), replay.Options{DB: w.Open(), Target: replay.Target{InPlace: true}, Say: func(string) {}})
 	mustSay(err)
-	w.DropOwnSlot()
-	_, err = w.Recovering(t.Context(), recovery.Run, nil)
+	w.Postgres().DropOwnSlot()
+	_, err = w.Commands().Recovering(t.Context(), recovery.Run, nil)
 	mustSay(err)
 }
 
@@ -348,7 +349,7 @@ func TestRecoverRefuses(t *testing.T) {
 	w.Order("k", "1")
 	refused := func(what string, w *world.World, parts ...string) {
 		t.Helper()
-		_, err := w.Recovering(t.Context(), recovery.Run, nil)
+		_, err := w.Commands().Recovering(t.Context(), recovery.Run, nil)
 		e, ok := errors.AsType[*bridge.Error](err)
 		if !ok {
 			t.Fatalf("%s: got %v, want a refusal", what, err)
@@ -365,8 +366,8 @@ func TestRecoverRefuses(t *testing.T) {
 	refused("a slot in use", w, "is in use by pid", "stop that process")
 	w.AwaitCaughtUp()
 	r.Drain()
-	w.AwaitNoWalsender()
-	w.DropOwnSlot()
+	w.Postgres().AwaitNoWalsender()
+	w.Postgres().DropOwnSlot()
 	other := *w
 	other.Cfg = &config.Config{Databases: slices.Clone(w.Cfg.Databases), Kafka: w.Cfg.Kafka, Checkpoint: w.Cfg.Checkpoint, Delivery: w.Cfg.Delivery}
 	other.Cfg.Databases[0].Name = "another"
@@ -374,13 +375,13 @@ func TestRecoverRefuses(t *testing.T) {
 	other.Cfg.Databases[0].Name = "shop"
 	other.Cfg.Checkpoint.Topic = ""
 	refused("without checkpoints", &other, "checkpoint.topic is empty")
-	lock := w.Another()
-	w.On(lock, "SELECT pg_advisory_lock(hashtextextended('walferry recover "+w.Prefix+"', 0))")
+	lock := w.Postgres().Another()
+	w.Postgres().On(lock, "SELECT pg_advisory_lock(hashtextextended('walferry recover "+w.Prefix+"', 0))")
 	refused("beside another", w, "another walferry recovers")
-	w.On(lock, "SELECT pg_advisory_unlock_all()")
-	_, err := w.Recovering(t.Context(), setup.Backfill, nil)
+	w.Postgres().On(lock, "SELECT pg_advisory_unlock_all()")
+	_, err := w.Commands().Recovering(t.Context(), setup.Backfill, nil)
 	world.MustSay(t, world.AsError(t, err), bridge.Gap, "there is a checkpoint")
-	w.Recover().MustSend(t, nil)
+	w.Commands().Recover().MustSend(t, nil)
 }
 
 // The command says what it does, reports what it has sent, and ends with the exit codes of the others.
@@ -388,9 +389,9 @@ func TestRecoverCommand(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	first := w.Order("k", "1")
 	w.DrainAll()
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	want := world.Concat(w.Order("k", "2"), w.Order("k2", "3"))
-	w.DropOwnSlot()
+	w.Postgres().DropOwnSlot()
 	path, report := w.ConfigFile(""), filepath.Join(t.TempDir(), "report")
 	world.MustExit(t, 67, []string{"run", "--config", path}, "walferry recover")
 	slots := func() string {
@@ -462,7 +463,7 @@ func TestRecoverAfterAPromotionThatLosesWAL(t *testing.T) {
 	w := world.New(t, world.Hosts(primary, standby), nil)
 	published := w.Order("k", `"both have it"`)
 	w.DrainAll()
-	end := w.WALEnd()
+	end := w.Postgres().WALEnd()
 	world.Await(t, "the standby to have all", func() error {
 		if n := w.Query("SELECT count(*)::text FROM pg_stat_replication WHERE replay_lsn >= $1::text::pg_lsn", end); n != "1" {
 			return errors.New("it has not")
@@ -494,10 +495,10 @@ func TestRecoverAfterAPromotionThatLosesWAL(t *testing.T) {
 	if err := errors.Join(primary.Kill(), standby.Start(t.Context()), standby.Promote(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	w.Reconnect()
+	w.Postgres().Reconnect()
 	missing := world.Concat(w.Order("k", `"new"`), w.Order("k", `"new"`))
 	w.MustStop(bridge.Gap, "walferry recover")
-	rec := w.Recover()
+	rec := w.Commands().Recover()
 	rec.MustSend(t, missing)
 	if said := strings.Join(rec.Said, "\n"); strings.Contains(said, "by the checkpoint at") {
 		t.Errorf("it goes by a snapshot that is not true here:\n%s", said) // an index of minutes may have nothing better
@@ -524,7 +525,7 @@ func TestBackfillCommand(t *testing.T) {
 	}
 	world.MustExit(t, 1, []string{"init", "--backfill", "--config", path}, "exists already", "walferry recover")
 	want = world.Concat(want, w.Order("k", "3"))
-	world.Walferry(t, "run", "--config", path, "--until-lsn", w.WALEnd()).Exit(0)
+	world.Walferry(t, "run", "--config", path, "--until-lsn", w.Postgres().WALEnd()).Exit(0)
 	w.MustPublish("order", want)
 }
 
@@ -533,11 +534,11 @@ func TestBackfillCommand(t *testing.T) {
 func TestRecoverSendsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.DrainAll()
-	w.AwaitNoWalsender()
-	w.DropOwnSlot()
-	want := w.PublishMostOf100()
+	w.Postgres().AwaitNoWalsender()
+	w.Postgres().DropOwnSlot()
+	want := w.Kafka().PublishMostOf100()
 	deleted := false
-	r, err := w.Recovering(t.Context(), recovery.Run, func(o *recovery.Options) {
+	r, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) {
 		o.Progress = func(stage string, _, _ int64) {
 			if stage == "records read" && !deleted {
 				deleted = true

@@ -21,19 +21,20 @@ func TestRecoverADroppedSlot(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		before := w.Order("k", `"published"`)
-		long, other := w.Another(), w.Another()
-		w.On(long, "BEGIN", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "SAVEPOINT a")
+		long, other := w.Postgres().Another(), w.Postgres().Another()
+		w.Postgres().On(long, "BEGIN", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "SAVEPOINT a")
 		w.DrainAll()
-		w.AwaitNoWalsender()
+		w.Postgres().AwaitNoWalsender()
 		// Of a lower transaction ID than what is published, and of a higher one, in a savepoint of it.
-		w.On(other, "BEGIN", "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(2), 2), "SAVEPOINT b", fmt.Sprintf(insertOrder, world.NumberedID(3), 3), "ROLLBACK TO b", fmt.Sprintf(insertOrder, world.NumberedID(4), 4), "COMMIT")
+		w.Postgres().On(other, "BEGIN", "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(2), 2), "SAVEPOINT b",
+			fmt.Sprintf(insertOrder, world.NumberedID(3), 3), "ROLLBACK TO b", fmt.Sprintf(insertOrder, world.NumberedID(4), 4), "COMMIT")
 		missing := []world.Content{{ID: world.NumberedID(2), Key: "k", Value: "2"}, {ID: world.NumberedID(4), Key: "k", Value: "4"}}
 		missing = world.Concat(missing, w.Order("k", `"missing"`))
 		w.Exec(fmt.Sprintf(insertOrder, world.NumberedID(99), 99))
 		w.Exec("DELETE FROM outbox WHERE id = $1", world.NumberedID(99))
-		w.DropOwnSlot()
+		w.Postgres().DropOwnSlot()
 		w.MustStop(bridge.Gap, "does not exist any more", "walferry recover")
-		dry, err := w.Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.DryRun = true })
+		dry, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.DryRun = true })
 		if err != nil || dry.Missing != 3 || len(dry.SentIDs) != 0 {
 			t.Errorf("dry run: %+v, %v", dry, err)
 		}
@@ -41,9 +42,9 @@ func TestRecoverADroppedSlot(t *testing.T) {
 		w.MustPublish("order", before)
 
 		done := make(chan world.Recovered)
-		go func() { done <- w.Recover() }()
+		go func() { done <- w.Commands().Recover() }()
 		awaitSlotWaits(w)
-		w.On(long, fmt.Sprintf(insertOrder, world.NumberedID(5), 5), "COMMIT")
+		w.Postgres().On(long, fmt.Sprintf(insertOrder, world.NumberedID(5), 5), "COMMIT")
 		r := <-done
 		// The row of the savepoint has a transaction ID of its own, which is later.
 		sent := world.Concat([]world.Content{{ID: world.NumberedID(1), Key: "k", Value: "1"}}, missing, []world.Content{{ID: world.NumberedID(5), Key: "k", Value: "5"}})
@@ -51,7 +52,7 @@ func TestRecoverADroppedSlot(t *testing.T) {
 		late := w.Order("k", `"late"`)
 		w.DrainAll()
 		w.MustPublish("order", world.Concat(before, sent, late))
-		if w.ServerVersion() >= 17 && w.Query("SELECT failover::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix) != "true" {
+		if w.Postgres().ServerVersion() >= 17 && w.Query("SELECT failover::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix) != "true" {
 			t.Error("the new slot does not synchronize to standbys")
 		}
 		for _, e := range w.Records() {
@@ -59,7 +60,7 @@ func TestRecoverADroppedSlot(t *testing.T) {
 				t.Errorf("event %s has source %q and position %q", world.Header(e, "id"), source, position)
 			}
 		}
-		_, err = w.Recovering(t.Context(), recovery.Run, nil)
+		_, err = w.Commands().Recovering(t.Context(), recovery.Run, nil)
 		world.MustSay(t, world.AsError(t, err), bridge.Fatal, "there is nothing to recover", "walferry run")
 	})
 }
@@ -67,8 +68,8 @@ func TestRecoverADroppedSlot(t *testing.T) {
 // A snapshot lists no subtransactions: it takes the row of a savepoint for visible although its transaction is open.
 func TestRecoverTheRowOfASavepoint(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
-	long := w.Another()
-	w.On(long, "BEGIN", "SELECT pg_current_xact_id()", "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "RELEASE a")
+	long := w.Postgres().Another()
+	w.Postgres().On(long, "BEGIN", "SELECT pg_current_xact_id()", "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "RELEASE a")
 	var xid uint64
 	if err := long.QueryRow(t.Context(), "SELECT xmin::text::bigint FROM outbox").Scan(&xid); err != nil {
 		t.Fatal(err)
@@ -88,10 +89,10 @@ func TestRecoverTheRowOfASavepoint(t *testing.T) {
 	})
 	w.AwaitCaughtUp()
 	r.Drain()
-	w.AwaitNoWalsender()
-	w.On(long, "COMMIT")
-	w.DropOwnSlot()
-	w.Recover().MustSend(t, []world.Content{{ID: world.NumberedID(1)}})
+	w.Postgres().AwaitNoWalsender()
+	w.Postgres().On(long, "COMMIT")
+	w.Postgres().DropOwnSlot()
+	w.Commands().Recover().MustSend(t, []world.Content{{ID: world.NumberedID(1)}})
 	w.MustPublish("order", world.Concat(want, []world.Content{{ID: world.NumberedID(1), Key: "k", Value: "1"}}))
 }
 
@@ -115,9 +116,9 @@ func TestRecoverALostSlot(t *testing.T) {
 			before := w.Order("k", "1")
 			w.DrainAll()
 			missing := w.Order("k", "2")
-			w.LoseSlot()
+			w.Postgres().LoseSlot()
 			w.MustStop(bridge.Lost, "walferry recover")
-			r := w.Recover()
+			r := w.Commands().Recover()
 			r.MustSend(t, missing)
 			r.MustSay(t, "is lost", "dropped the lost slot")
 			late := w.Order("k", "3")
@@ -138,7 +139,7 @@ func TestBackfill(t *testing.T) {
 			want[world.NumberedID(i)] = true
 		}
 		writers := writeBeside(w, 4, 30, want)
-		r, err := w.Recovering(t.Context(), setup.Backfill, nil)
+		r, err := w.Commands().Recovering(t.Context(), setup.Backfill, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +149,7 @@ func TestBackfill(t *testing.T) {
 		}
 		w.DrainAll()
 		mustHold(w, want)
-		_, err = w.Recovering(t.Context(), setup.Backfill, nil)
+		_, err = w.Commands().Recovering(t.Context(), setup.Backfill, nil)
 		world.MustSay(t, world.AsError(t, err), bridge.Fatal, "exists already", "walferry recover")
 	})
 }
@@ -158,7 +159,7 @@ func writeBeside(w *world.World, writers, n int, want map[string]bool) (wait fun
 	w.T.Helper()
 	ids := make(chan string)
 	for i := range writers {
-		conn := w.Another()
+		conn := w.Postgres().Another()
 		go func() {
 			for j := range n {
 				id := world.NumberedID(1_000_000*(i+1) + j)

@@ -20,7 +20,7 @@ func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	want := w.Order("k", "1")
 	w.DrainAll()
-	dropper := w.Another()
+	dropper := w.Postgres().Another()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	dropped := make(chan struct{})
@@ -76,7 +76,7 @@ func TestTheSlotIsDroppedWhileASessionStarts(t *testing.T) {
 	var dials atomic.Int32
 	w.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if dials.Add(1) == 2 {
-			w.DropOwnSlot()
+			w.Postgres().DropOwnSlot()
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}

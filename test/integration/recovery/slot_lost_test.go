@@ -43,7 +43,7 @@ func TestSlotIsLost(t *testing.T) {
 				if _, err := holder.Exec(t.Context(), "BEGIN; INSERT INTO filler VALUES (0)"); err != nil {
 					t.Fatal(err)
 				}
-				w.LoseSlot()
+				w.Postgres().LoseSlot()
 				r.MustStop(bridge.Lost, says...)
 				if s := r.Bridge.Status(); s.Sessions != 1 {
 					t.Errorf("%d sessions, want 1", s.Sessions)
@@ -54,12 +54,12 @@ func TestSlotIsLost(t *testing.T) {
 				w := world.New(t, pg.DSN("postgres"), nil)
 				w.Exec("CREATE TABLE filler (id int, filler text)")
 				w.Order("k", "1")
-				w.LoseSlot()
+				w.Postgres().LoseSlot()
 				r := w.MustStop(bridge.Lost, says...)
 				if s := r.Bridge.Status(); s.Sessions != 0 {
 					t.Errorf("%d sessions, want none", s.Sessions)
 				}
-				world.MustSay(t, w.SetupError(), bridge.Lost, says...)
+				world.MustSay(t, w.Commands().SetupError(), bridge.Lost, says...)
 
 				config := w.ConfigFile(world.FreeAddr(t))
 				_, stderr := world.Walferry(t, "run", "--config", config).Exit(66)

@@ -45,7 +45,7 @@ func TestTutorialOfRecover(t *testing.T) {
 				w.AwaitCaughtUp()
 				if i < len(blocks)-2 { // reconcile comes while it runs
 					c.Terminate()
-					w.AwaitNoWalsender()
+					w.Postgres().AwaitNoWalsender()
 				}
 			}
 		}

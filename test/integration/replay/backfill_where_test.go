@@ -41,15 +41,15 @@ func mustHaveValues(w *world.World, want string) {
 
 func mustLeaveOut(w *world.World, rows int) {
 	w.T.Helper()
-	w.WALEnd()
-	if r, _ := w.Reconcile(true); r.Verdict != reconcile.Agree || r.Total.LeftOut != int64(rows) || r.Total.Repaired != 0 {
+	w.Postgres().WALEnd()
+	if r, _ := w.Commands().Reconcile(true); r.Verdict != reconcile.Agree || r.Total.LeftOut != int64(rows) || r.Total.Repaired != 0 {
 		w.T.Errorf("reconcile --repair: %s, %+v; want %d rows left out", r.Verdict, r.Total, rows)
 	}
 }
 
 func TestInitPointsToTheConditionOfABackfill(t *testing.T) {
 	w := polled(t, world.Newest(t), 4)
-	relay, topic := w.Publisher(), w.CreateTopic("order", 1, nil)
+	relay, topic := w.Kafka().Publisher(), w.Kafka().CreateTopic("order", 1, nil)
 	for range 4 {
 		relay.Append(&kgo.Record{Topic: topic, Value: []byte("relayed")})
 	}
@@ -95,23 +95,24 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 			w.Exec("ALTER PUBLICATION walferry DROP TABLE outbox") // a gap, after which every row is a candidate
 			w.Exec("INSERT INTO outbox (payload) VALUES ('3')")
 			w.Exec("ALTER PUBLICATION walferry ADD TABLE outbox")
-			w.Recover()
+			w.Commands().Recover()
 			r := w.Run("")
 			r.AwaitState(bridge.Streaming)
 			w.Exec("INSERT INTO outbox (payload) VALUES ('4')")
 			mustLeaveOut(w, c.sent)
 
-			w.WALEnd()
-			world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.PruneOptions())), bridge.Fatal, fmt.Sprintf("left out %d rows", c.sent), "settle --assume-delivered")
-			if _, all := w.Doctor(0); !strings.Contains(all, "note left-out rows: ") {
+			w.Postgres().WALEnd()
+			world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, fmt.Sprintf("left out %d rows", c.sent),
+				"settle --assume-delivered")
+			if _, all := w.Commands().Doctor(0); !strings.Contains(all, "note left-out rows: ") {
 				t.Errorf("doctor says %s", all)
 			}
-			w.WALEnd()
-			if err := prune.AssumeDelivered(t.Context(), w.PruneOptions()); err != nil {
+			w.Postgres().WALEnd()
+			if err := prune.AssumeDelivered(t.Context(), w.Commands().PruneOptions()); err != nil {
 				t.Fatal(err)
 			}
 			mustLeaveOut(w, c.sent)
-			if err := w.PruneTo(w.PruneOptions(), "/"); err != nil {
+			if err := w.Commands().PruneTo(w.Commands().PruneOptions(), "/"); err != nil {
 				t.Error(err)
 			}
 			mustHaveValues(w, "1 2 3 4")

@@ -19,7 +19,7 @@ import (
 func slowReplay(w *world.World, n int, meanwhile func(id string)) *replay.State {
 	w.T.Helper()
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'T', to_jsonb(n) FROM generate_series(1, $1) n", n)
 	w.DrainAll()
 	ctx, stop := context.WithCancel(w.T.Context())
@@ -32,10 +32,10 @@ func slowReplay(w *world.World, n int, meanwhile func(id string)) *replay.State 
 	}()
 	var state *replay.State
 	world.Await(w.T, "a part of it to be replayed", func() error {
-		if len(w.Replayed()) < 50 || len(w.Window().Interrupted) != 1 {
+		if len(w.Kafka().Replayed()) < 50 || len(w.Commands().Window().Interrupted) != 1 {
 			return errors.New("not yet")
 		}
-		state = w.Window().Interrupted[0]
+		state = w.Commands().Window().Interrupted[0]
 		return nil
 	})
 	meanwhile(state.ID)
@@ -43,7 +43,7 @@ func slowReplay(w *world.World, n int, meanwhile func(id string)) *replay.State 
 	if err := <-ended; err == nil {
 		w.T.Fatal("the replay came to its end")
 	}
-	return w.Window().Interrupted[0]
+	return w.Commands().Window().Interrupted[0]
 }
 
 // A replay at a low rate keeps what it has reached although no chunk of events is full, and is not disturbed by what becomes of the
@@ -55,7 +55,7 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 		w.Exec("ALTER PUBLICATION walferry ADD TABLE other")
 		w.Exec("ALTER PUBLICATION walferry DROP TABLE other")
 		world.Await(t, "what is reached to be kept", func() error {
-			if s := w.Window().Interrupted[0]; s.OpenIndex < 50 {
+			if s := w.Commands().Window().Interrupted[0]; s.OpenIndex < 50 {
 				return fmt.Errorf("it is %+v", s)
 			}
 			return nil
@@ -78,10 +78,10 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = w.Replaying(func(o *replay.Options) { o.Resume, o.Rate = s.ID, 0 })
+		_, err = w.Commands().Replaying(func(o *replay.Options) { o.Resume, o.Rate = s.ID, 0 })
 		return err
 	}
-	before := len(w.Replayed())
+	before := len(w.Kafka().Replayed())
 	for what, edit := range map[string]func(*replay.State){
 		"a cluster":  func(s *replay.State) { s.SystemID = "1" },
 		"a timeline": func(s *replay.State) { s.Timeline += 7 },
@@ -90,17 +90,17 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 			t.Errorf("resumed on %s that is another: %v", what, err)
 		}
 	}
-	if n := len(w.Replayed()); n != before {
+	if n := len(w.Kafka().Replayed()); n != before {
 		t.Errorf("%d events were replayed", n-before)
 	}
 	if err := resume(func(*replay.State) {}); err != nil {
 		t.Fatal(err)
 	}
 	seen := map[string]bool{}
-	for _, r := range w.Replayed() {
+	for _, r := range w.Kafka().Replayed() {
 		seen[world.Header(r, "walferry-position")] = true
 	}
-	if again := len(w.Replayed()) - len(seen); len(seen) != 3000 || again > 150 {
+	if again := len(w.Kafka().Replayed()) - len(seen); len(seen) != 3000 || again > 150 {
 		t.Errorf("%d events were replayed, want 3000, and %d again", len(seen), again)
 	}
 }
@@ -109,12 +109,12 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 func TestReplayLetsGoOfWAL(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	for n := range 120 { // the replay would take 30 s
 		w.Order("k", fmt.Sprint(n))
 	}
 	w.DrainAll()
-	to := w.Window().To
+	to := w.Commands().Window().To
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
@@ -143,19 +143,19 @@ func TestReplayLetsGoOfWAL(t *testing.T) {
 func TestReplayRefusesWhatCannotBe(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
-	first := w.Window().To
+	first := w.Commands().Window().To
 	w.Order("k", "1")
 	w.DrainAll()
-	last := w.Window().To
+	last := w.Commands().Window().To
 	w.Order("k", "2")
 	w.DrainAll()
-	w.MustRefuse(replay.Request{FromLSN: last, ToLSN: first}, "where the replay begins")
-	w.MustRefuse(replay.Request{FromLSN: first, ToTime: time.Now().Add(-48 * time.Hour)}, "outside of what can be replayed")
+	w.Commands().MustRefuse(replay.Request{FromLSN: last, ToLSN: first}, "where the replay begins")
+	w.Commands().MustRefuse(replay.Request{FromLSN: first, ToTime: time.Now().Add(-48 * time.Hour)}, "outside of what can be replayed")
 	for prefix, says := range map[string]string{
 		"my replay/":             "choose another --topic-prefix",
 		strings.Repeat("x", 240): "choose another --topic-prefix", // and the name of the topic is too long
 	} {
-		report, err := w.Replaying(func(o *replay.Options) { o.Request.FromLSN, o.Target.Prefix = first, prefix })
+		report, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN, o.Target.Prefix = first, prefix })
 		if err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("prefix %q: %v, %+v", prefix, err, report)
 		}
@@ -166,13 +166,13 @@ func TestReplayRefusesWhatCannotBe(t *testing.T) {
 	}
 	small := "1000"
 	topic := "replay." + w.Prefix + ".order"
-	if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": &small}, topic); err != nil {
+	if _, err := w.Kafka().Admin().CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": &small}, topic); err != nil {
 		t.Fatal(err)
 	}
 	w.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 		SELECT 'order', 'k', 'T', to_jsonb(string_agg(md5(n::text), '')) FROM generate_series(1, 200) n`)
 	w.DrainAll()
-	_, err := w.Replaying(func(o *replay.Options) { o.Request.FromLSN = first })
+	_, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN = first })
 	if err == nil || !strings.Contains(err.Error(), "set max.message.bytes") || strings.Contains(err.Error(), "poison") {
 		t.Errorf("a record that the brokers refuse: %v", err)
 	}
@@ -183,7 +183,7 @@ func TestReplayOfRowsWithoutAColumn(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.Order("k", "0")
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	w.Order("k", "1")
 	w.DrainAll()
 	w.Exec("ALTER TABLE outbox ADD COLUMN tenant text")
@@ -192,9 +192,9 @@ func TestReplayOfRowsWithoutAColumn(t *testing.T) {
 	outbox := &w.Cfg.Databases[0].Outbox[0]
 	topic := outbox.Topic
 	outbox.Topic += ".{tenant}"
-	w.MustRefuse(replay.Request{FromLSN: from}, "public.outbox.tenant: is not among the columns", "outbox.headers")
+	w.Commands().MustRefuse(replay.Request{FromLSN: from}, "public.outbox.tenant: is not among the columns", "outbox.headers")
 	outbox.Topic, outbox.Headers = topic, map[string]string{"tenant": "tenant"} // a header needs no value
-	if report, err := w.Replaying(func(o *replay.Options) { o.Request.FromLSN = from }); err != nil || report.Events != 2 {
+	if report, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN = from }); err != nil || report.Events != 2 {
 		t.Errorf("%+v, %v; want 2 events", report, err)
 	}
 }

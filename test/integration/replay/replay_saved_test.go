@@ -33,7 +33,7 @@ func TestACheckpointSavedRightAfterInitReplays(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		for _, way := range []string{"init", "init --backfill", "retain is added later"} {
 			w := world.Bare(t, admin, "", nil)
-			t.Cleanup(func() { w.DropSlot(w.Prefix + "_retain") })
+			t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 			if !strings.HasPrefix(way, "init") {
 				way = "init"
 				printsAll(w, way, "no WAL is kept for replays")
@@ -56,9 +56,9 @@ func TestInitWarnsOfWhatHindersAReplay(t *testing.T) {
 	w := world.Bare(t, pg.DSN("postgres"), "", world.Retaining)
 	w.Exec("SELECT pg_create_physical_replication_slot('a'), pg_create_physical_replication_slot('b')")
 	printsAll(w, "init", "wrote the first checkpoint", "warning: no WAL is kept for replays, because there is no spare slot")
-	w.DropSlot("a")
+	w.Postgres().DropSlot("a")
 	printsAll(w, "init", "created slot "+w.Prefix+"_retain", "warning: there is no spare slot", "warning: max_slot_wal_keep_size is 512 MiB")
-	w.DropSlot("b")
+	w.Postgres().DropSlot("b")
 	w.Cfg.Databases[0].Retain.MaxBytes = 128 << 20
 	if stdout := printsAll(w, "init", "reaches back 128MiB of WAL"); strings.Contains(stdout, "warning") {
 		t.Errorf("got a warning without a cause:\n%s", stdout)

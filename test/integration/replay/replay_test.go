@@ -46,17 +46,17 @@ func TestReplay(t *testing.T) {
 		want = world.Concat(want, w.Order("k", `"in a transaction"`), w.Order("k", `"with another"`))
 		w.Exec("COMMIT")
 		w.DrainAll()
-		middle := w.Window().To
+		middle := w.Commands().Window().To
 		last := w.Order("k", `"last"`)
 		w.DrainAll()
-		w.AwaitNoWalsender()
+		w.Postgres().AwaitNoWalsender()
 
 		slots, live := slotState(w), w.Records()
-		report, err := w.Replaying(func(o *replay.Options) { o.Request.FromName = "deploy" })
+		report, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromName = "deploy" })
 		if err != nil {
 			t.Fatal(err)
 		}
-		copies := w.Replayed()
+		copies := w.Kafka().Replayed()
 		if report.Events != 4 || report.Transactions != 3 || !report.Complete || len(copies) != 4 {
 			t.Errorf("the report is %+v, with %d records; want 4 events of 3 transactions", report, len(copies))
 		}
@@ -80,14 +80,14 @@ func TestReplay(t *testing.T) {
 			}
 			return nil
 		})
-		report, err = w.Replaying(func(o *replay.Options) {
+		report, err = w.Commands().Replaying(func(o *replay.Options) {
 			o.Request.FromLSN, o.DryRun = middle, true
 		})
-		if err != nil || report.Events != 1 || report.First != report.Last || len(w.Replayed()) != 4 {
+		if err != nil || report.Events != 1 || report.First != report.Last || len(w.Kafka().Replayed()) != 4 {
 			t.Errorf("a dry run from %s: %+v, %v; want 1 event and no record", middle, report, err)
 		}
 		var out bytes.Buffer
-		if _, err = w.Replaying(func(o *replay.Options) {
+		if _, err = w.Commands().Replaying(func(o *replay.Options) {
 			o.Request.FromName, o.Request.ToLSN, o.Lines, o.Target = "deploy", middle, &out, replay.Target{}
 		}); err != nil {
 			t.Fatal(err)
@@ -107,19 +107,20 @@ func TestReplay(t *testing.T) {
 			lines = append(lines, world.Content{ID: l.Headers["id"], Key: l.Key, Value: l.Value})
 		}
 		world.MustEqual(t, "lines", lines, want)
-		if _, err = w.Replaying(func(o *replay.Options) { o.Request.FromLSN, o.Target = middle, replay.Target{InPlace: true} }); err != nil {
+		if _, err = w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN, o.Target = middle, replay.Target{InPlace: true} }); err != nil {
 			t.Fatal(err)
 		}
 		if again := w.Records()[len(live):]; len(again) != 1 || world.Header(again[0], "id") != last[0].ID {
 			t.Errorf("in place came %q, want %q", world.IdsOf(again), last[0].ID)
 		}
 
-		window := w.Window()
-		w.MustRefuse(replay.Request{FromLSN: window.From - 1}, "outside of what can be replayed", "from "+window.From.String()+" to "+window.To.String(), "--from-table")
-		w.MustRefuse(replay.Request{FromLSN: window.To + 1}, "outside of what can be replayed")
-		w.MustRefuse(replay.Request{FromLSN: window.From, ToLSN: window.To + 1}, "outside of what can be replayed")
-		w.MustRefuse(replay.Request{FromTime: time.Now().Add(-time.Hour)}, "outside of what can be replayed")
-		w.MustRefuse(replay.Request{FromName: "nobody"}, `no checkpoint is saved as "nobody"`)
+		window := w.Commands().Window()
+		w.Commands().MustRefuse(replay.Request{FromLSN: window.From - 1}, "outside of what can be replayed",
+			"from "+window.From.String()+" to "+window.To.String(), "--from-table")
+		w.Commands().MustRefuse(replay.Request{FromLSN: window.To + 1}, "outside of what can be replayed")
+		w.Commands().MustRefuse(replay.Request{FromLSN: window.From, ToLSN: window.To + 1}, "outside of what can be replayed")
+		w.Commands().MustRefuse(replay.Request{FromTime: time.Now().Add(-time.Hour)}, "outside of what can be replayed")
+		w.Commands().MustRefuse(replay.Request{FromName: "nobody"}, `no checkpoint is saved as "nobody"`)
 		w.DrainAll() // the bridge goes on as if nothing had been
 		if n := w.Query("SELECT count(*)::text FROM pg_replication_slots WHERE slot_name LIKE 'walferry_replay_%' AND database = $1", w.Prefix); n != "0" {
 			t.Errorf("%s slots of replays are left", n)
@@ -179,7 +180,7 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 			want = world.Concat(want, w.Order("k", `"without it"`))
 			w.AwaitCaughtUp()
 			w.MustPublish("order", want)
-			w.MustRefuse(replay.Request{FromLSN: world.LSNOf(t, kept)}, "is lost", "walferry init")
+			w.Commands().MustRefuse(replay.Request{FromLSN: world.LSNOf(t, kept)}, "is lost", "walferry init")
 			w.Setup()
 			problem(t, r, "max_slot_wal_keep_size is 8.0 MiB")
 			if s := r.Bridge.Status(); s.Sessions != 1 {
@@ -250,14 +251,14 @@ func TestRetentionSlotThatIsLeft(t *testing.T) {
 	if gauges() == 0 {
 		t.Error("no metric shows it")
 	}
-	w.DropSlot(w.Prefix + "_retain")
+	w.Postgres().DropSlot(w.Prefix + "_retain")
 	world.Await(t, "nothing to be said any more", func() error {
 		if s := r.Bridge.Status().Retention; s != nil || gauges() > 0 {
 			return fmt.Errorf("%d metrics, status %+v", gauges(), s)
 		}
 		return nil
 	})
-	if did := strings.Join(w.Init(), "\n"); !strings.Contains(did, "restart `walferry run`") {
+	if did := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(did, "restart `walferry run`") {
 		t.Errorf("init does not say that the bridge must be restarted: %s", did)
 	}
 	awaitNoticed()
@@ -298,20 +299,20 @@ func TestRetentionSlot(t *testing.T) {
 			if end := world.LSNOf(t, w.Query("SELECT pg_current_wal_lsn()::text")); world.LSNOf(t, s.From) <= world.LSNOf(t, first) || end-world.LSNOf(t, s.From) > 9<<20 {
 				return fmt.Errorf("it begins at %s with WAL up to %s, and began at %s", s.From, end, first)
 			}
-			if confirmed := w.Confirmed(); world.LSNOf(t, s.From) > confirmed {
+			if confirmed := w.Postgres().Confirmed(); world.LSNOf(t, s.From) > confirmed {
 				return fmt.Errorf("it begins at %s, behind %s, which the bridge has confirmed", s.From, confirmed)
 			}
 			return nil
 		})
-		w.MustRefuse(replay.Request{FromLSN: world.LSNOf(t, first)}, "outside of what can be replayed")
-		w.DropSlot(w.Prefix + "_retain")
+		w.Commands().MustRefuse(replay.Request{FromLSN: world.LSNOf(t, first)}, "outside of what can be replayed")
+		w.Postgres().DropSlot(w.Prefix + "_retain")
 		status(func(s *bridge.RetentionStatus) error {
 			if !strings.Contains(s.Problem, "walferry init") {
 				return fmt.Errorf("its problem is %q", s.Problem)
 			}
 			return nil
 		})
-		w.MustRefuse(replay.Request{FromLSN: world.LSNOf(t, first)}, "does not exist", "run `walferry init` to create it")
+		w.Commands().MustRefuse(replay.Request{FromLSN: world.LSNOf(t, first)}, "does not exist", "run `walferry init` to create it")
 		if !strings.Contains(r.Log.String(), "the retention slot needs attention") {
 			t.Error("the log says nothing of a retention slot that is gone")
 		}
@@ -333,24 +334,24 @@ func TestRetentionSlot(t *testing.T) {
 func TestReplayIsKilledAndResumed(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'key-' || n % 50, 'T', to_jsonb(n) FROM generate_series(1, 30000) n")
 	w.DrainAll()
 	live := w.Records()
 	file := w.ConfigFile("")
 	c := world.Walferry(t, "replay", "--config", file, "--from-lsn", from.String(), "--rate", "1000")
 	world.Await(t, "a part of it to be replayed and kept", func() error {
-		if kept := w.Window().Interrupted; len(kept) == 0 || kept[0].OpenIndex < 3000 {
+		if kept := w.Commands().Window().Interrupted; len(kept) == 0 || kept[0].OpenIndex < 3000 {
 			return errors.New("not yet")
 		}
 		return nil
 	})
 	c.Kill()
-	interrupted := w.Window().Interrupted
+	interrupted := w.Commands().Window().Interrupted
 	if len(interrupted) != 1 || interrupted[0].Reached < from || interrupted[0].OpenIndex == 0 {
 		t.Fatalf("to be resumed are %+v, want one inside of the transaction", interrupted)
 	}
-	killed := len(w.Replayed())
+	killed := len(w.Kafka().Replayed())
 	stdout, _ := world.Walferry(t, "replay", "--config", file, "--resume", interrupted[0].ID).Exit(0) // also while the copy is still there
 	world.Await(t, "the copies of the slot to be gone", func() error {
 		if n := w.Query("SELECT count(*)::text FROM pg_replication_slots WHERE slot_name LIKE 'walferry_replay_%'"); n != "0" {
@@ -358,7 +359,7 @@ func TestReplayIsKilledAndResumed(t *testing.T) {
 		}
 		return nil
 	})
-	copies := w.Replayed()
+	copies := w.Kafka().Replayed()
 	seen := map[string]bool{}
 	for _, r := range copies {
 		seen[world.Header(r, "walferry-position")] = true
@@ -369,7 +370,7 @@ func TestReplayIsKilledAndResumed(t *testing.T) {
 	if again := len(copies) - len(live); again > 3000 {
 		t.Errorf("%d came again, more than three seconds' worth\n%s", again, stdout)
 	}
-	if left := w.Window().Interrupted; len(left) != 0 {
+	if left := w.Commands().Window().Interrupted; len(left) != 0 {
 		t.Errorf("%d replays can be resumed, want none", len(left))
 	}
 	world.Walferry(t, "replay", "--config", file, "--resume", interrupted[0].ID).Exit(1)
@@ -387,12 +388,12 @@ func TestReplayTopicsArePartitionedAlike(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	for n := range 30 {
 		w.Order(fmt.Sprintf("key-%d", n), `"x"`)
 	}
 	w.DrainAll()
-	if _, err := w.Replaying(func(o *replay.Options) { o.Request.FromLSN = from }); err != nil {
+	if _, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN = from }); err != nil {
 		t.Fatal(err)
 	}
 	place := func(records []*kgo.Record) (places []string) {
@@ -402,7 +403,7 @@ func TestReplayTopicsArePartitionedAlike(t *testing.T) {
 		slices.Sort(places)
 		return places
 	}
-	if live, copies := place(w.Records()), place(w.Replayed()); !slices.Equal(live, copies) {
+	if live, copies := place(w.Records()), place(w.Kafka().Replayed()); !slices.Equal(live, copies) {
 		t.Errorf("keys are %q, and of the replay %q", live, copies)
 	}
 }
@@ -422,7 +423,7 @@ func TestReplayFromTable(t *testing.T) {
 	if text := strings.Join(said, "\n"); !strings.Contains(text, "Deleted rows and logical messages are missing") || !strings.Contains(text, "not the order of their commits") {
 		t.Errorf("it says %q", text)
 	}
-	copies := w.Replayed()
+	copies := w.Kafka().Replayed()
 	if got := world.IdsOf(copies); !slices.Equal(got, []string{want[0].ID, want[1].ID}) {
 		t.Errorf("replayed are %q, want %q", got, want)
 	}
@@ -441,7 +442,7 @@ func TestReplayFromTable(t *testing.T) {
 func TestReplayIsInterrupted(t *testing.T) {
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'T', to_jsonb(n) FROM generate_series(1, 5000) n")
 	w.DrainAll()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -468,16 +469,16 @@ func TestReplayDoesNotHoldUpAShutdown(t *testing.T) {
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.Retained(t, pg.DSN("postgres"), nil)
 	w.DrainAll()
-	from := w.Window().To
+	from := w.Commands().Window().To
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'T', to_jsonb(n) FROM generate_series(1, 20000) n")
 	w.DrainAll()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := w.Replaying(func(o *replay.Options) { o.Request.FromLSN, o.Rate = from, 500 })
+		_, err := w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN, o.Rate = from, 500 })
 		ended <- err
 	}()
 	world.Await(t, "the replay to begin", func() error {
-		if len(w.Window().Interrupted) == 0 {
+		if len(w.Commands().Window().Interrupted) == 0 {
 			return errors.New("not yet")
 		}
 		return nil
@@ -494,7 +495,7 @@ func TestReplayDoesNotHoldUpAShutdown(t *testing.T) {
 	if err := pg.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.Reconnect()
+	w.Postgres().Reconnect()
 }
 
 // A saved checkpoint is of no use to a replay if nothing keeps the WAL after it: `checkpoint save` says so, and not the replay on the day when it
@@ -511,7 +512,7 @@ func TestCheckpointSaveWithoutRetain(t *testing.T) {
 			t.Errorf("with retain %t it says %q", retain, out)
 		}
 		if retain {
-			w.DropSlot(w.Prefix + "_retain")
+			w.Postgres().DropSlot(w.Prefix + "_retain")
 		}
 	}
 }

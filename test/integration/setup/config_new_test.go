@@ -35,6 +35,6 @@ func TestConfigNewForATableThatExists(t *testing.T) {
 	}
 	world.Walferry(t, "init", "--config", path, "--admin-dsn-file", world.WriteFile(t, w.Admin)).Exit(0)
 	want := w.Emit("INSERT INTO events (topic, message_key, body) VALUES ($1, 'k', '1') RETURNING event_id::text, message_key, body::text", w.Prefix+".order")
-	world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", path).Exit(0)
+	world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(0)
 	w.MustPublish("order", want)
 }

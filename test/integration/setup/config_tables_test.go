@@ -105,7 +105,7 @@ func TestConfigNewForCommonTables(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := world.Bare(t, world.Newest(t), "", nil)
-			t.Cleanup(func() { w.DropSlot(w.Prefix + "_retain") })
+			t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 			w.Exec(fmt.Sprintf("CREATE TABLE %q (%s); %s", c.table, c.columns, c.before))
 			if c.lacks != "" {
 				first, path := configNew(w, c.table)
@@ -130,7 +130,7 @@ func TestConfigNewForCommonTables(t *testing.T) {
 				t.Errorf("init says %s", stdout)
 			}
 			w.Exec(fmt.Sprintf("INSERT INTO %q VALUES (%s)", c.table, c.row))
-			world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--exit-on-poison", "--config", path).Exit(0)
+			world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--exit-on-poison", "--config", path).Exit(0)
 			var got []string
 			w.EachRecord(func(r *kgo.Record) { got = append(got, describeRecord(w, r)) })
 			if !slices.Equal(got, []string{c.record}) {

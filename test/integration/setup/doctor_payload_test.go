@@ -58,7 +58,7 @@ func TestDoctorChangesJSONBToJSON(t *testing.T) {
 			t.Errorf("%d duplicates, want none", duplicates)
 		}
 		r.Drain()
-		w.MustBeHealthy()
+		w.Commands().MustBeHealthy()
 		if note, _ := payloadNote(w); note != "" {
 			t.Errorf("after the change: got %q, want no note", note)
 		}

@@ -38,21 +38,21 @@ func TestDoctorOfAHealthyPair(t *testing.T) {
 		w.Setup()
 		role := w.Prefix + "_role"
 		w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION")
-		t.Cleanup(func() { w.DropRole(role) })
+		t.Cleanup(func() { w.Postgres().DropRole(role) })
 		w.As(role)
-		w.MustBeHealthy()
+		w.Commands().MustBeHealthy()
 		r := w.Run("")
 		r.AwaitState(bridge.Streaming)
 		w.Insert("k", "1")
 		w.AwaitCaughtUp()
-		w.MustBeHealthy()
+		w.Commands().MustBeHealthy()
 		var checks []doctor.Check
 		out, _ = world.Walferry(t, "doctor", "--json", "--config", w.ConfigFile("")).Exit(0)
 		if err := json.Unmarshal([]byte(out), &checks); err != nil || len(checks) < 8 {
 			t.Errorf("%v: %s", err, out)
 		}
 		r.Drain()
-		w.MustBeHealthy()
+		w.Commands().MustBeHealthy()
 	})
 }
 
@@ -68,14 +68,14 @@ func (p *patient) asWalferry() {
 	p.T.Helper()
 	role := p.Prefix + "_role"
 	p.Exec("CREATE ROLE " + role + " LOGIN REPLICATION")
-	p.T.Cleanup(func() { p.DropRole(role) })
+	p.T.Cleanup(func() { p.Postgres().DropRole(role) })
 	p.As(role)
 }
 
 // mustCure checks that doctor finds all of what was planted, by texts of what it says, and types what it prints until nothing is wrong.
 func (p *patient) mustCure(age time.Duration, found ...string) {
 	p.T.Helper()
-	problems, all := p.Doctor(age)
+	problems, all := p.Commands().Doctor(age)
 	for _, text := range found {
 		if !strings.Contains(all, text) {
 			p.T.Errorf("%q is not found:\n%s", text, all)
@@ -98,7 +98,7 @@ func (p *patient) mustCure(age time.Duration, found ...string) {
 				typed[step.Text] = true
 			}
 		}
-		problems, all = p.Doctor(age)
+		problems, all = p.Commands().Doctor(age)
 	}
 }
 
@@ -142,7 +142,7 @@ func (p *patient) typeInShell(line string) {
 	}
 	if args[0] == "run" {
 		p.Exec("CHECKPOINT") // from there on a slot can keep less WAL
-		args = append(args, "--until-lsn", p.WALEnd())
+		args = append(args, "--until-lsn", p.Postgres().WALEnd())
 	}
 	world.Walferry(p.T, args...).Exit(0)
 }
@@ -200,7 +200,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 		}, []string{"synchronous_standby_names: is *"}},
 		{"standby is down", func(p *patient) {
 			p.Exec("SELECT pg_create_physical_replication_slot('down')")
-			p.T.Cleanup(func() { p.DropSlot("down") })
+			p.T.Cleanup(func() { p.Postgres().DropSlot("down") })
 			p.Exec("ALTER SYSTEM SET synchronized_standby_slots = 'down'")
 			p.Exec("SELECT pg_reload_conf()")
 		}, []string{"synchronized_standby_slots: no standby uses down"}},
@@ -215,7 +215,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 		}, []string{"no walferry reads it", "warning max_slot_wal_keep_size: ", "note idle_replication_slot_timeout: "}},
 		{"slot was dropped", func(p *patient) {
 			p.Insert("k", "1")
-			p.DropSlot(p.Prefix)
+			p.Postgres().DropSlot(p.Prefix)
 		}, []string{"the slot does not exist any more"}},
 		{"no checkpoint", func(p *patient) { p.Cfg.Checkpoint.Topic = p.Prefix + ".checkpoints" }, []string{"has no checkpoint"}},
 		{"no checkpoint of a slot in use", func(p *patient) {
@@ -239,8 +239,8 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 		p := ill(t, nil)
 		p.Setup()
 		p.Exec("SELECT pg_create_physical_replication_slot($1, true)", p.Prefix+"_retain")
-		defer p.DropSlot(p.Prefix + "_retain")
-		p.MustBeHealthy()
+		defer p.Postgres().DropSlot(p.Prefix + "_retain")
+		p.Commands().MustBeHealthy()
 	})
 	t.Run("Amazon RDS", func(t *testing.T) {
 		p := ill(t, nil)
@@ -249,7 +249,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 		p.Exec("CREATE ROLE rds_replication")
 		defer p.Exec("DROP ROLE rds_replication")
 		p.Exec("ALTER ROLE " + p.Prefix + "_role NOREPLICATION")
-		if _, all := p.Doctor(0); !strings.Contains(all, "GRANT rds_replication TO \""+p.Prefix+"_role\";") {
+		if _, all := p.Commands().Doctor(0); !strings.Contains(all, "GRANT rds_replication TO \""+p.Prefix+"_role\";") {
 			t.Error(all)
 		}
 	})
@@ -303,7 +303,7 @@ func TestDoctorPrintsTheLineOfPgHBA(t *testing.T) {
 	w.As("stranger")
 	var problems []doctor.Check
 	world.Await(t, "pg_hba.conf to be read", func() error {
-		if problems, _ = w.Doctor(0); len(problems) == 0 || problems[0].Name != "connection" {
+		if problems, _ = w.Commands().Doctor(0); len(problems) == 0 || problems[0].Name != "connection" {
 			return fmt.Errorf("%+v", problems)
 		}
 		return nil
@@ -313,7 +313,7 @@ func TestDoctorPrintsTheLineOfPgHBA(t *testing.T) {
 	w.Exec("COPY (SELECT $walferry$" + line + "$walferry$) TO PROGRAM 'cat >> pg_hba.conf'")
 	w.Exec(problems[0].Cure[1].Text)
 	world.Await(t, "the connection to work", func() error {
-		if problems, _ = w.Doctor(0); slices.ContainsFunc(problems, func(c doctor.Check) bool { return c.Name == "connection" }) {
+		if problems, _ = w.Commands().Doctor(0); slices.ContainsFunc(problems, func(c doctor.Check) bool { return c.Name == "connection" }) {
 			return fmt.Errorf("%+v", problems)
 		}
 		return nil

@@ -72,7 +72,7 @@ func TestDoctorFindsAndCuresKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	world.Await(t, "the faults to be found", func() error {
-		_, all := p.Doctor(0)
+		_, all := p.Commands().Doctor(0)
 		for _, text := range []string{
 			p.Prefix + `.events" does not exist`, ".dead has retention.ms=604800000", ".others has max.message.bytes=1000",
 			".others has retention.ms=60000", "warning quota: producer_byte_rate is 1000",
@@ -89,7 +89,7 @@ func TestDoctorFindsAndCuresKafka(t *testing.T) {
 // find returns the problem with this name, an empty one if there is none.
 func (p *patient) find(name string) (found doctor.Check) {
 	p.T.Helper()
-	problems, _ := p.Doctor(0)
+	problems, _ := p.Commands().Doctor(0)
 	for _, c := range problems {
 		if c.Name == name {
 			found = c

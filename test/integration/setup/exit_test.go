@@ -63,12 +63,13 @@ func TestExitCodesOfRun(t *testing.T) {
 	t.Run("poison", func(t *testing.T) {
 		w := world.New(t, world.Newest(t), func(c *config.Config) { c.Kafka.MaxRecord = 1 << 10 })
 		want := w.Order("k", "1")
-		before := w.InsertLSN()
+		before := w.Postgres().InsertLSN()
 		w.Order("k", `"`+world.Noise(2000, 1)+`"`)
 		w.Order("k", "3")
 		for range 2 {
-			stderr := world.MustExit(t, 65, []string{"run", "--until-lsn", w.WALEnd(), "--config", w.ConfigFile("")}, "cannot be published", "max_record", w.Prefix+".order")
-			w.MustNotConfirm(before, stderr)
+			stderr := world.MustExit(t, 65, []string{"run", "--until-lsn", w.Postgres().WALEnd(), "--config", w.ConfigFile("")}, "cannot be published",
+				"max_record", w.Prefix+".order")
+			w.Postgres().MustNotConfirm(before, stderr)
 			w.MustPublish("order", want)
 		}
 	})
@@ -120,7 +121,7 @@ func TestExitCodeOfAWrongPassword(t *testing.T) {
 		}
 	}
 	want := w.Order("k", "1")
-	end := w.WALEnd()
+	end := w.Postgres().WALEnd()
 	w.Cfg.Databases[0].DSN = dsn + "&password=right%20one"
 	world.Walferry(t, "run", "--until-lsn", end, "--config", w.ConfigFile("")).Exit(0)
 	w.MustPublish("order", want)

@@ -19,7 +19,7 @@ import (
 func TestSlotWithoutFailover(t *testing.T) {
 	w := world.New(t, world.Newest(t), world.RetainsAnHour)
 	db := &w.Cfg.Databases[0]
-	t.Cleanup(func() { w.DropSlot(db.RetentionName()) })
+	t.Cleanup(func() { w.Postgres().DropSlot(db.RetentionName()) })
 	mustHave := func(after, want string) {
 		t.Helper()
 		if got := w.Query("SELECT string_agg(failover::text, ' ') FROM pg_replication_slots WHERE database = current_database() AND NOT temporary"); got != want {
@@ -29,14 +29,14 @@ func TestSlotWithoutFailover(t *testing.T) {
 	mustHave("init without the option", "true true")
 
 	db.SlotWithoutFailover = true
-	w.DoctorSays("slot_without_failover is set, but slot " + db.Slot + " has failover")
+	w.Commands().DoctorSays("slot_without_failover is set, but slot " + db.Slot + " has failover")
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
-	world.MustSay(t, w.SetupError(), bridge.Fatal, "cannot be turned off while it is read", "stop every walferry")
+	world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "cannot be turned off while it is read", "stop every walferry")
 	r.Drain()
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	want := w.Order("k", "1")
-	if did := w.Init(); !slices.Contains(did, "turned failover off for slot "+db.Slot) {
+	if did := w.Commands().Init(); !slices.Contains(did, "turned failover off for slot "+db.Slot) {
 		t.Errorf("init did %q, want it to turn failover off", did)
 	}
 	mustHave("init with the option", "false false")
@@ -45,23 +45,23 @@ func TestSlotWithoutFailover(t *testing.T) {
 
 	for command, run := range map[string]func() error{
 		"recover": func() error {
-			_, err := w.Recovering(t.Context(), recovery.Run, nil)
+			_, err := w.Commands().Recovering(t.Context(), recovery.Run, nil)
 			return err
 		},
 		"init --backfill": func() error {
-			_, err := w.Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
+			_, err := w.Commands().Recovering(t.Context(), setup.Backfill, func(o *recovery.Options) { o.AcceptGap = true })
 			return err
 		},
 		"init": func() error {
-			w.DropSlot(db.RetentionName())
-			did, err := w.TryInit(true)
+			w.Postgres().DropSlot(db.RetentionName())
+			did, err := w.Commands().TryInit(true)
 			if said := strings.Join(did, "\n"); strings.Contains(said, "turned failover off") {
 				t.Errorf("init has made a slot with failover first:\n%s", said)
 			}
 			return err
 		},
 	} {
-		w.DropOwnSlot()
+		w.Postgres().DropOwnSlot()
 		if err := run(); err != nil {
 			t.Fatalf("%s: %v", command, err)
 		}
@@ -85,7 +85,7 @@ func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
 			w.Exec("SELECT pg_log_standby_snapshot()")
 			w.DrainAll()
 			err := standby.SetConf(t.Context(), nil) // which makes it look at the primary's slots
-			if _, all := w.Doctor(0); !strings.Contains(all, part) {
+			if _, all := w.Commands().Doctor(0); !strings.Contains(all, part) {
 				return errors.New(all)
 			}
 			return err
@@ -93,13 +93,13 @@ func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
 	}
 	awaitReport("ok standby: " + host + " has a copy of slot " + w.Prefix)
 
-	w.AwaitNoWalsender()
+	w.Postgres().AwaitNoWalsender()
 	w.Cfg.Databases[0].SlotWithoutFailover = true
-	w.Init()
+	w.Commands().Init()
 	awaitReport("warning standby: " + host + " lacks slot " + w.Prefix)
 
 	if err := standby.Stop("fast"); err != nil {
 		t.Fatal(err)
 	}
-	w.DoctorSays("note standby: " + host + " is not checked")
+	w.Commands().DoctorSays("note standby: " + host + " is not checked")
 }

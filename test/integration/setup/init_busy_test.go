@@ -26,10 +26,10 @@ func initBeside(w *world.World, waits string, do func()) (did []string) {
 	}
 	done := make(chan result, 1)
 	go func() {
-		did, err := w.TryInit(false)
+		did, err := w.Commands().TryInit(false)
 		done <- result{did, err}
 	}()
-	world.Await(w.T, "init to wait", func() error { return w.WaitsForLock(waits) })
+	world.Await(w.T, "init to wait", func() error { return w.Postgres().WaitsForLock(waits) })
 	do()
 	r := <-done
 	if r.err != nil {
@@ -43,9 +43,9 @@ func TestPublicationIsAlteredWhileInitWaits(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec(world.OutboxTable)
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
-	migration := w.Another()
-	w.On(migration, "BEGIN", "ALTER PUBLICATION walferry SET (publish = 'insert')")
-	did := initBeside(w, "%pg_create_logical_replication_slot%", func() { w.On(migration, "COMMIT") })
+	migration := w.Postgres().Another()
+	w.Postgres().On(migration, "BEGIN", "ALTER PUBLICATION walferry SET (publish = 'insert')")
+	did := initBeside(w, "%pg_create_logical_replication_slot%", func() { w.Postgres().On(migration, "COMMIT") })
 	mustDo(t, did, `table "public"."outbox" exists`, `publication "walferry" exists`, "created slot "+w.Prefix,
 		"dropped slot "+w.Prefix+" again, because the publication was altered meanwhile", "created slot "+w.Prefix, world.FirstCheckpoint)
 	want := w.Order("k", "1")
@@ -97,9 +97,9 @@ func TestInitAddsATableBesideWriters(t *testing.T) {
 	insert := func(key string) string {
 		return "INSERT INTO added (aggregatetype, aggregateid, type, payload) VALUES ('order', '" + key + "', 'T', '1')"
 	}
-	early, other := w.Another(), w.Another()
-	w.On(early, "BEGIN", insert("a"))
-	w.On(other, "BEGIN", "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'x', 'T', '1')")
+	early, other := w.Postgres().Another(), w.Postgres().Another()
+	w.Postgres().On(early, "BEGIN", insert("a"))
+	w.Postgres().On(other, "BEGIN", "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', 'x', 'T', '1')")
 	ctx, interrupt := context.WithCancel(t.Context())
 	err := setup.Run(ctx, w.Open(), func(line string) {
 		if strings.HasPrefix(line, "waits for") {
@@ -109,11 +109,11 @@ func TestInitAddsATableBesideWriters(t *testing.T) {
 	world.MustSay(t, world.AsError(t, err), bridge.Fatal, `"public"."added" was not published in time`, "pg_prepared_xacts")
 	did := initBeside(w, "%LOCK TABLE%", func() {
 		w.Exec("SET lock_timeout = '10s'; " + insert("beside")) // which queues behind the lock
-		w.On(early, insert("b"), "COMMIT")
+		w.Postgres().On(early, insert("b"), "COMMIT")
 	})
 	mustDo(t, did, `table "public"."outbox" exists`, `table "public"."added" exists`, `publication "walferry" exists`, `waits for the transactions that have written to "public"."added"`,
 		`added "public"."added" to publication "walferry"`, "slot "+w.Prefix+" exists", olderRows(`"public"."added"`))
-	w.On(other, insert("c"), "COMMIT")
+	w.Postgres().On(other, insert("c"), "COMMIT")
 	w.Exec(insert("d"))
 	w.DrainAll()
 	keys := func() (keys string) {
@@ -125,8 +125,8 @@ func TestInitAddsATableBesideWriters(t *testing.T) {
 	if got := keys(); got != "x c d " {
 		t.Errorf("published %q, want x c d: all that was written after the table was added", got)
 	}
-	w.ConfirmAll()
-	if _, report := w.Reconcile(true); len(report) != 3 {
+	w.Postgres().ConfirmAll()
+	if _, report := w.Commands().Reconcile(true); len(report) != 3 {
 		t.Errorf("reconcile --repair says %+v, want the three rows that are older", report)
 	}
 	if got := strings.Fields(keys()); len(got) != 6 {
@@ -141,7 +141,7 @@ func TestInitOutlivesTimeoutsAndNamesPreparedTransactions(t *testing.T) {
 	w.Exec("CREATE TABLE other (id int)")
 	w.Exec("BEGIN; INSERT INTO other VALUES (1); PREPARE TRANSACTION 'forgotten'")
 	c := world.Walferry(t, "init", "--config", w.ConfigFile(""))
-	world.Await(t, "init to wait", func() error { return w.WaitsForLock("%pg_create_logical_replication_slot%") })
+	world.Await(t, "init to wait", func() error { return w.Postgres().WaitsForLock("%pg_create_logical_replication_slot%") })
 	if err := c.Cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
@@ -169,7 +169,7 @@ func TestInitFinishesWhatAnotherBegan(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	brokers := w.Cfg.Kafka.Brokers
 	w.Cfg.Kafka.Brokers = []string{world.FreeAddr(t)}
-	if did, err := w.TryInit(false); err == nil || len(did) != 0 {
+	if did, err := w.Commands().TryInit(false); err == nil || len(did) != 0 {
 		t.Errorf("init without brokers did %q: %v, want nothing", did, err)
 	}
 	w.Cfg.Kafka.Brokers = brokers
@@ -177,12 +177,13 @@ func TestInitFinishesWhatAnotherBegan(t *testing.T) {
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
 	want := w.Emit("INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'k', 'T', '1')" + world.Returning)
-	mustDo(t, w.Init(), `table "public"."outbox" exists`, `publication "walferry" exists`, "slot "+w.Prefix+" exists", olderRows(`"public"."outbox"`), world.FirstCheckpoint)
+	mustDo(t, w.Commands().Init(), `table "public"."outbox" exists`, `publication "walferry" exists`, "slot "+w.Prefix+" exists",
+		olderRows(`"public"."outbox"`), world.FirstCheckpoint)
 	w.DrainAll()
 	w.MustPublish("order", want)
 
 	w.Cfg.Checkpoint.Topic = w.Prefix + ".lost"
-	did, err := w.TryInit(false)
+	did, err := w.Commands().TryInit(false)
 	world.MustSay(t, world.AsError(t, err), bridge.Fatal, "it is not known what was published", "--adopt-slot", "walferry reconcile")
 	if len(did) != 0 {
 		t.Errorf("init did %q to a slot that was read", did)
@@ -201,11 +202,11 @@ func TestInitWaitsForKafkaOnceThereIsASlot(t *testing.T) {
 		}
 		return (&net.Dialer{}).DialContext(ctx, network, addr)
 	}
-	open := w.Another()
-	w.On(open, "BEGIN", "INSERT INTO other VALUES (1)")
+	open := w.Postgres().Another()
+	w.Postgres().On(open, "BEGIN", "INSERT INTO other VALUES (1)")
 	did := initBeside(w, "%pg_create_logical_replication_slot%", func() {
 		away.Store(true)
-		w.On(open, "COMMIT")
+		w.Postgres().On(open, "COMMIT")
 	})
 	if len(did) != 5 || did[4] != world.FirstCheckpoint || !strings.HasPrefix(did[3], "waits for topic "+w.Cfg.Checkpoint.Topic+": ") {
 		t.Errorf("init did %q, want it to wait for Kafka and then to write the first checkpoint", did)

@@ -23,7 +23,7 @@ func TestDropUndoesInit(t *testing.T) {
 		w := world.Bare(t, admin, "", func(c *config.Config) { c.Databases[0].Retain.MaxBytes = 1 << 30 })
 		role := w.Prefix + "_role"
 		w.As(role)
-		t.Cleanup(func() { w.DropRole(role) })
+		t.Cleanup(func() { w.Postgres().DropRole(role) })
 		path, dsn := w.ConfigFile(world.FreeAddr(t)), world.WriteFile(t, admin)
 		left := func(want string) {
 			t.Helper()
@@ -35,7 +35,7 @@ func TestDropUndoesInit(t *testing.T) {
 
 		bridge := world.Walferry(t, "run", "--config", path)
 		world.Await(t, "the bridge to hold the slot", func() error {
-			if w.Walsender() == "" {
+			if w.Postgres().Walsender() == "" {
 				return errors.New("it does not")
 			}
 			return nil
@@ -46,7 +46,7 @@ func TestDropUndoesInit(t *testing.T) {
 			}
 		}
 		bridge.Terminate()
-		w.WALEnd() // WAL that is not confirmed
+		w.Postgres().WALEnd() // WAL that is not confirmed
 
 		stdout, stderr := world.Walferry(t, "drop", "--config", path, "--admin-dsn-file", dsn).Exit(64)
 		if !strings.Contains(stdout, "\n  slot "+w.Prefix+": events in the last ") || !strings.Contains(stderr, "--yes") {
@@ -99,7 +99,7 @@ func TestDropWithoutKafka(t *testing.T) {
 // A person may take long to answer. If a bridge starts meanwhile, it keeps everything that it needs.
 func TestDropTakesNothingFromABridgeThatStartsMeanwhile(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
-	w.Init()
+	w.Commands().Init()
 	var r *world.Running
 	err := setup.Drop(t.Context(), w.Open(), false, func([]string) (bool, error) {
 		r = w.Run("")

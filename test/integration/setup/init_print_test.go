@@ -23,10 +23,10 @@ func TestPrintedSQLMakesALeastPrivilegeRole(t *testing.T) {
 		if stderr != "" {
 			t.Errorf("init --print warns: %s", stderr)
 		}
-		t.Cleanup(func() { w.DropRole(role) })
+		t.Cleanup(func() { w.Postgres().DropRole(role) })
 		psql(w, "BEGIN;\n"+sql+"\nCOMMIT;\n") // as psql -1 and Flyway do
 		psql(w, sql)
-		if _, err := w.Another().PgConn().Exec(t.Context(), sql).ReadAll(); err != nil { // as Alembic and Rails do
+		if _, err := w.Postgres().Another().PgConn().Exec(t.Context(), sql).ReadAll(); err != nil { // as Alembic and Rails do
 			t.Errorf("in one request: %v", err)
 		}
 		for _, not := range []string{"rolsuper", "rolcreaterole", "rolcreatedb", "rolbypassrls"} {
@@ -37,9 +37,9 @@ func TestPrintedSQLMakesALeastPrivilegeRole(t *testing.T) {
 		if w.Query("SELECT has_table_privilege($1, 'outbox', 'SELECT, INSERT, UPDATE, DELETE')::text", role) != "false" {
 			t.Error("the role may use the table")
 		}
-		mustDo(t, w.Init(), `table "public"."outbox" exists`, `publication "walferry" exists`, "created slot "+w.Prefix, world.FirstCheckpoint)
+		mustDo(t, w.Commands().Init(), `table "public"."outbox" exists`, `publication "walferry" exists`, "created slot "+w.Prefix, world.FirstCheckpoint)
 		want := w.Order("k", "1")
-		world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", path).Exit(0)
+		world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(0)
 		w.MustPublish("order", want)
 		stdout, _ := world.Walferry(t, "status", "--config", path).Exit(0)
 		if !strings.Contains(stdout, w.Prefix) {
@@ -54,7 +54,7 @@ func TestPrintedRightsToRead(t *testing.T) {
 	w.Exec(`CREATE SCHEMA "Sales"`)
 	role := w.Prefix + "_Role"
 	w.As(role)
-	t.Cleanup(func() { w.DropRole(`"` + role + `"`) })
+	t.Cleanup(func() { w.Postgres().DropRole(`"` + role + `"`) })
 	sql, _ := world.Walferry(t, "init", "--print", "--config", w.ConfigFile("")).Exit(0)
 	if !strings.Contains(sql, `\password "`+role+`"`+"\n") {
 		t.Errorf("psql would change the password of another role: %s", sql)
@@ -84,7 +84,7 @@ func TestPrintedSQLOfSeveralDatabases(t *testing.T) {
 		sql, _ := world.Walferry(t, "init", "--print", "--config", world.WriteFile(t, "databases:\n"+databases.String()+"kafka: {brokers: ['127.0.0.1:1']}\n")).Exit(0)
 		return sql
 	}
-	t.Cleanup(func() { worlds[0].DropRole(role) })
+	t.Cleanup(func() { worlds[0].Postgres().DropRole(role) })
 	for _, table := range []string{"second", "It's $1"} {
 		sql := printed(table)
 		psql(worlds[0], sql)
@@ -94,13 +94,13 @@ func TestPrintedSQLOfSeveralDatabases(t *testing.T) {
 			}
 		}
 	}
-	writer := worlds[1].Another()
-	worlds[1].On(writer, "BEGIN", "INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'k', 'T', '1')")
+	writer := worlds[1].Postgres().Another()
+	worlds[1].Postgres().On(writer, "BEGIN", "INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'k', 'T', '1')")
 	refused, ok := errors.AsType[*pgconn.PgError](tryPsql(worlds[0], printed("third")))
 	if !ok || refused.Code != "55P03" {
 		t.Errorf("beside a writer: %v, want a lock timeout", refused)
 	}
-	worlds[1].On(writer, "COMMIT")
+	worlds[1].Postgres().On(writer, "COMMIT")
 	psql(worlds[0], printed("third"))
 }
 
@@ -113,12 +113,12 @@ func psql(w *world.World, sql string) {
 }
 
 func tryPsql(w *world.World, sql string) error {
-	conn, statement, body := w.Another(), "", false
+	conn, statement, body := w.Postgres().Another(), "", false
 	for line := range strings.Lines(sql) {
 		if database, ok := strings.CutPrefix(line, `\connect `); ok {
 			other := *w
 			other.Prefix = strings.Trim(database, "\"\n")
-			conn = other.Another()
+			conn = other.Postgres().Another()
 			continue
 		}
 		if !strings.HasPrefix(line, "--") {

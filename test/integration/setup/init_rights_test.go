@@ -16,7 +16,7 @@ func roleWorld(t *testing.T, admin string) (w *world.World, role string) {
 	w = world.Bare(t, admin, "", nil)
 	role = w.Prefix + "_role"
 	w.As(role)
-	t.Cleanup(func() { w.DropRole(role) })
+	t.Cleanup(func() { w.Postgres().DropRole(role) })
 	return w, role
 }
 
@@ -38,7 +38,7 @@ func TestInitWithAnAdministrator(t *testing.T) {
 		if version := w.Query("SELECT substr(id::text, 15, 1) FROM outbox WHERE abs(extract(epoch FROM now()) - ('x' || translate(left(id::text, 13), '-', ''))::bit(48)::bigint / 1000) < 60"); version != "7" {
 			t.Errorf("the default of id is a UUID of version %s, want 7", version)
 		}
-		world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", path).Exit(0)
+		world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(0)
 		w.MustPublish("order", want)
 		stdout, _ = world.Walferry(t, "init", "--config", path, "--admin-dsn-file", dsn).Exit(0)
 		if strings.Contains(stdout, "created") || strings.Contains(stdout, "gave") {
@@ -54,7 +54,7 @@ func TestInitWithAnAdministratorFindsASlot(t *testing.T) {
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
 	path := w.ConfigFile("")
 	world.Walferry(t, "init", "--config", path, "--admin-dsn-file", world.WriteFile(t, w.Admin)).Exit(0)
-	world.Walferry(t, "run", "--until-lsn", w.WALEnd(), "--config", path).Exit(0)
+	world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", path).Exit(0)
 }
 
 func TestInitCreatesARoleWithItsPassword(t *testing.T) {
@@ -73,13 +73,13 @@ func TestInitCreatesARoleWithItsPassword(t *testing.T) {
 func TestInitNamesMissingRights(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w, role := roleWorld(t, admin)
-		_, err := w.TryInit(false)
+		_, err := w.Commands().TryInit(false)
 		world.MustSay(t, world.AsError(t, err), "fatal", "If there is no role \""+role+"\" yet, add --admin-dsn")
 		w.Exec("CREATE ROLE " + role + " LOGIN")
 		w.Exec("REVOKE CREATE ON SCHEMA public FROM PUBLIC") // as it is since Postgres 15
 		var granted []string
 		for {
-			_, err := w.TryInit(false)
+			_, err := w.Commands().TryInit(false)
 			if err == nil {
 				break
 			}
@@ -105,7 +105,7 @@ func TestInitCannotPublishTheTableOfAnother(t *testing.T) {
 	w, role := roleWorld(t, world.Newest(t))
 	w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION")
 	w.Exec(world.OutboxTable)
-	_, err := w.TryInit(false)
+	_, err := w.Commands().TryInit(false)
 	world.MustSay(t, world.AsError(t, err), "fatal", `create publication "walferry"`, `only the owner of "public"."outbox" can publish it`, "walferry init --print", "--admin-dsn")
 }
 

@@ -35,28 +35,29 @@ func TestInitMakesOnlyWhatIsMissing(t *testing.T) {
 			c.Databases[0].Outbox = append(c.Databases[0].Outbox, outbox)
 		})
 		slot := "slot " + w.Prefix
-		mustDo(t, w.Init(), `created table "public"."outbox"`, `created table "public"."Out Box"`, `created publication "walferry"`, "created "+slot, world.FirstCheckpoint)
+		mustDo(t, w.Commands().Init(), `created table "public"."outbox"`, `created table "public"."Out Box"`, `created publication "walferry"`,
+			"created "+slot, world.FirstCheckpoint)
 		catalog := func() string {
 			return w.Query(`SELECT concat_ws(' ', (SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_class WHERE relname IN ('outbox', 'Out Box')),
 				(SELECT oid FROM pg_publication), (SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = $1))`, w.Prefix)
 		}
 		before := catalog()
 		exists := []string{`table "public"."outbox" exists`, `table "public"."Out Box" exists`, `publication "walferry" exists`, slot + " exists"}
-		mustDo(t, w.Init(), exists...)
+		mustDo(t, w.Commands().Init(), exists...)
 		if after := catalog(); after != before {
 			t.Errorf("the second init changed %q to %q", before, after)
 		}
 
 		want := w.Order("k", "1")
-		mustDo(t, w.Init(), exists...)
+		mustDo(t, w.Commands().Init(), exists...)
 		w.Exec(`ALTER PUBLICATION walferry DROP TABLE "Out Box"`)
-		mustDo(t, w.Init(), exists[0], exists[1], exists[2], `added "public"."Out Box" to publication "walferry"`, exists[3])
+		mustDo(t, w.Commands().Init(), exists[0], exists[1], exists[2], `added "public"."Out Box" to publication "walferry"`, exists[3])
 		want = world.Concat(want, w.Emit(`INSERT INTO "Out Box" (aggregatetype, aggregateid, type, "Body") VALUES ('order', 'k', 'T', '2') RETURNING id::text, aggregateid, "Body"::text`))
 		w.Exec("SELECT pg_drop_replication_slot($1)", w.Prefix)
-		if did, err := w.TryInit(false); len(did) != 0 || world.AsError(t, err).Class != bridge.Gap {
+		if did, err := w.Commands().TryInit(false); len(did) != 0 || world.AsError(t, err).Class != bridge.Gap {
 			t.Errorf("init did %q: %v, want it to refuse a new slot in the place of one that had a checkpoint", did, err)
 		}
-		did, err := w.TryInit(true)
+		did, err := w.Commands().TryInit(true)
 		if err != nil {
 			t.Error(err)
 		}
@@ -71,7 +72,7 @@ func TestInitMakesOnlyWhatIsMissing(t *testing.T) {
 func TestInitWithMessagesOnly(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) { c.Databases[0].Outbox = nil })
-		mustDo(t, w.Init(), `created publication "walferry"`, "created slot "+w.Prefix, world.FirstCheckpoint)
+		mustDo(t, w.Commands().Init(), `created publication "walferry"`, "created slot "+w.Prefix, world.FirstCheckpoint)
 		w.Exec(`SELECT pg_logical_emit_message(true, 'outbox', '{"id":"m","aggregatetype":"order","aggregateid":"k","payload":1}')`)
 		w.DrainAll()
 		w.MustPublish("order", []world.Content{{ID: "m", Key: "k", Value: "1"}})
@@ -122,10 +123,10 @@ func TestInitWaitsForOpenTransactions(t *testing.T) {
 
 func TestCheckpointTopicWithAnotherPolicyIsToldAtInit(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", func(c *config.Config) { c.Checkpoint.Topic = "deleting.checkpoints" })
-	if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 1, 1, nil, w.Cfg.Checkpoint.Topic); err != nil {
+	if _, err := w.Kafka().Admin().CreateTopic(t.Context(), 1, 1, nil, w.Cfg.Checkpoint.Topic); err != nil {
 		t.Fatal(err)
 	}
-	did, err := w.TryInit(false)
+	did, err := w.Commands().TryInit(false)
 	if len(did) != 0 || !strings.Contains(world.AsError(t, err).Hint, "--add-config cleanup.policy=compact") {
 		t.Errorf("init did %q: %v, want it to say how to correct the topic", did, err)
 	}

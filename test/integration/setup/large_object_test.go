@@ -18,7 +18,7 @@ func TestInitRefusesLargeObjects(t *testing.T) {
 		w.Exec("CREATE DOMAIN lo AS oid; CREATE TABLE outbox (id serial, aggregatetype text, aggregateid text, type text, payload oid, note lo, unpublished oid)")
 		w.Exec(insertLargeObject)
 		for _, column := range []string{"payload", "note"} {
-			_, err := w.TryInit(false)
+			_, err := w.Commands().TryInit(false)
 			world.MustSay(t, world.AsError(t, err), bridge.Fatal, `column "`+column+`" of "public"."outbox" has the type oid`, "large object")
 			w.Exec(world.AsError(t, err).Hint)
 		}
@@ -41,7 +41,7 @@ func TestNoCommandPublishesTheNumberOfALargeObject(t *testing.T) {
 		}
 	}
 	w.Exec("ALTER TABLE outbox ALTER payload TYPE bytea USING lo_get(payload)") // the WAL still has the number
-	world.MustSay(t, world.AsError(t, w.Run(w.WALEnd()).Wait()), bridge.Poison, "payload has the type oid")
+	world.MustSay(t, world.AsError(t, w.Run(w.Postgres().WALEnd()).Wait()), bridge.Poison, "payload has the type oid")
 	if n := len(w.Records()); n != 0 {
 		t.Errorf("%d records were published, want none", n)
 	}

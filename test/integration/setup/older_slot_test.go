@@ -26,14 +26,14 @@ func TestInitRefusesASlotThatIsOlderThanThePublication(t *testing.T) {
 		w.Exec("INSERT INTO other VALUES (1)")
 		var err error
 		for range 2 { // the second init finds the publication, as after a migration
-			_, err = w.TryInit(false)
+			_, err = w.Commands().TryInit(false)
 			world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot)
 		}
-		if _, all := w.Doctor(0); !strings.Contains(all, "error slot and publication: ") {
+		if _, all := w.Commands().Doctor(0); !strings.Contains(all, "error slot and publication: ") {
 			t.Errorf("doctor says %s", all)
 		}
 		w.Exec(world.AsError(t, err).Hint)
-		w.Init()
+		w.Commands().Init()
 		want := w.Order("k", "1")
 		w.DrainAll()
 		w.MustPublish("order", want)
@@ -43,9 +43,9 @@ func TestInitRefusesASlotThatIsOlderThanThePublication(t *testing.T) {
 func TestInitKeepsAnOlderSlotThatCanBeRead(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := slotFirst(t, admin)
-		w.Init()
+		w.Commands().Init()
 		want := w.Order("k", "1")
-		w.Init()
+		w.Commands().Init()
 		w.DrainAll()
 		w.MustPublish("order", want)
 	})
@@ -53,16 +53,16 @@ func TestInitKeepsAnOlderSlotThatCanBeRead(t *testing.T) {
 
 func TestInitWaitsForAChangeThatIsOlderThanThePublication(t *testing.T) {
 	w := slotFirst(t, world.Newest(t))
-	open, failed := w.Another(), make(chan error, 1)
-	w.On(open, "BEGIN", "INSERT INTO other VALUES (1)")
+	open, failed := w.Postgres().Another(), make(chan error, 1)
+	w.Postgres().On(open, "BEGIN", "INSERT INTO other VALUES (1)")
 	go func() {
-		_, err := w.TryInit(false)
+		_, err := w.Commands().TryInit(false)
 		failed <- err
 	}()
 	world.Await(t, "init to wait", func() error {
 		return w.Conn.QueryRow(t.Context(), "SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE '/* walferry:open */%'").Scan()
 	})
-	w.On(open, "COMMIT")
+	w.Postgres().On(open, "COMMIT")
 	world.MustSay(t, world.AsError(t, <-failed), bridge.Fatal, unreadableSlot)
 }
 
@@ -71,12 +71,12 @@ func TestRecoverKeepsNoSlotThatCannotBeRead(t *testing.T) {
 		w := world.New(t, admin, nil)
 		w.Exec("DROP PUBLICATION walferry")
 		want := w.Order("k", "1")
-		_, err := w.TryInit(false)
+		_, err := w.Commands().TryInit(false)
 		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "walferry recover")
-		_, err = w.Recovering(t.Context(), recovery.Run, nil)
+		_, err = w.Commands().Recovering(t.Context(), recovery.Run, nil)
 		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "pg_drop_replication_slot")
-		w.DropOwnSlot()
-		w.Recover()
+		w.Postgres().DropOwnSlot()
+		w.Commands().Recover()
 		w.DrainAll()
 		w.MustPublish("order", want)
 	})

@@ -71,7 +71,7 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 			continue
 		}
 		if strings.HasPrefix(command[1], "walferry replay") { // a reader is slower than checkpoint.interval
-			end := w.WALEnd()
+			end := w.Postgres().WALEnd()
 			world.Await(t, "the next checkpoint", func() error {
 				return conn.QueryRow(ctx, "SELECT FROM pg_replication_slots WHERE active AND confirmed_flush_lsn >= $1::text::pg_lsn", end).Scan()
 			})

@@ -89,21 +89,21 @@ func TestSlotOfAnotherDatabase(t *testing.T) {
 		_, _ = root.Exec(context.Background(), "SELECT pg_drop_replication_slot($1)", w.Prefix+"_other")
 	}()
 	says := []string{`belongs to database "postgres"`, w.Prefix, "DSN"}
-	world.MustSay(t, w.SetupError(), bridge.Fatal, says...)
+	world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, says...)
 	w.MustStop(bridge.Fatal, says...)
 }
 
 func TestServersThatCannotServe(t *testing.T) {
 	t.Run("SQL_ASCII", func(t *testing.T) {
 		w := world.Bare(t, world.Newest(t), "ENCODING 'SQL_ASCII' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'", nil)
-		world.MustSay(t, w.SetupError(), bridge.Fatal, "SQL_ASCII", "UTF-8")
+		world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "SQL_ASCII", "UTF-8")
 		w.MustStop(bridge.Fatal, "SQL_ASCII", "UTF-8")
 	})
 	t.Run("wal_level", func(t *testing.T) {
 		pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
 		w := world.Bare(t, pg.DSN("postgres"), "", nil)
 		says := []string{"wal_level is replica", "ALTER SYSTEM SET wal_level = 'logical'"}
-		world.MustSay(t, w.SetupError(), bridge.Fatal, says...)
+		world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, says...)
 		w.MustStop(bridge.Fatal, says...)
 		w.Exec("ALTER SYSTEM SET wal_level = 'logical'")
 		if err := w.Conn.Close(t.Context()); err != nil {
@@ -121,7 +121,7 @@ func TestServersThatCannotServe(t *testing.T) {
 		w := world.Bare(t, world.Newest(t), "", func(c *config.Config) {
 			c.Databases[0].DSN = config.Secret(strings.Replace(string(c.Databases[0].DSN), "?", "_missing?", 1))
 		})
-		world.MustSay(t, w.SetupError(), bridge.Fatal, "3D000", "does not exist")
+		world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "3D000", "does not exist")
 		w.MustStop(bridge.Fatal, "3D000", "the database of the DSN does not exist")
 	})
 }
@@ -130,7 +130,7 @@ func TestRoleWithoutReplication(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		w.Exec(fmt.Sprintf("CREATE ROLE %s_role LOGIN", w.Prefix))
-		t.Cleanup(func() { w.DropRole(w.Prefix + "_role") })
+		t.Cleanup(func() { w.Postgres().DropRole(w.Prefix + "_role") })
 		w.As(w.Prefix + "_role")
 		w.Order("k", "1")
 		w.MustStop(bridge.Fatal, "42501", "REPLICATION", "walferry init --print")
@@ -146,18 +146,18 @@ func TestPublicationWasAwayForAWhile(t *testing.T) {
 		w := world.New(t, admin, world.WithoutCheckpoints)
 		want := w.Order("k", "1")
 		w.DrainAll()
-		before := w.Confirmed()
+		before := w.Postgres().Confirmed()
 		w.Exec("DROP PUBLICATION walferry")
 		w.Order("k", `"written without a publication"`)
-		written := w.InsertLSN()
+		written := w.Postgres().InsertLSN()
 		w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
 		w.Order("k", "3")
 		for range 2 {
 			w.MustStop(bridge.Fatal, "publication", "walferry recover")
-			if confirmed := w.Confirmed(); confirmed < before {
+			if confirmed := w.Postgres().Confirmed(); confirmed < before {
 				t.Errorf("%s is confirmed, %s was before", confirmed, before)
 			}
-			w.MustNotReach(written)
+			w.Postgres().MustNotReach(written)
 		}
 		w.MustPublish("order", want)
 	})

@@ -15,7 +15,7 @@ import (
 // cure runs the SQL that doctor prints for a check, which must warn before and not afterwards.
 func cure(w *world.World, check string) {
 	w.T.Helper()
-	problems, all := w.Doctor(0)
+	problems, all := w.Commands().Doctor(0)
 	if !strings.Contains(all, "warning "+check+": ") {
 		w.T.Fatalf("doctor does not warn of %s: %s", check, all)
 	}
@@ -26,7 +26,7 @@ func cure(w *world.World, check string) {
 			}
 		}
 	}
-	if _, all = w.Doctor(0); strings.Contains(all, check+": ") {
+	if _, all = w.Commands().Doctor(0); strings.Contains(all, check+": ") {
 		w.T.Errorf("after the cure, doctor says %s", all)
 	}
 }
@@ -35,8 +35,8 @@ func TestATableThatIsOpenToTheWeb(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec("CREATE ROLE anon; ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon")
-		t.Cleanup(func() { w.DropRole("anon") })
-		if said := strings.Join(w.Init(), "\n"); !strings.Contains(said, `warning: "public"."outbox" is open to anon`) {
+		t.Cleanup(func() { w.Postgres().DropRole("anon") })
+		if said := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(said, `warning: "public"."outbox" is open to anon`) {
 			t.Errorf("init says %s", said)
 		}
 		cure(w, "exposed table")
@@ -49,13 +49,13 @@ func TestDoctorNotesRowLevelSecurity(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	role := w.Prefix + "_role"
 	w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION; GRANT SELECT ON outbox TO " + role + "; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY")
-	t.Cleanup(func() { w.DropRole(role) })
+	t.Cleanup(func() { w.Postgres().DropRole(role) })
 	w.As(role)
-	if _, all := w.Doctor(0); !strings.Contains(all, "note row-level security: ") || !strings.Contains(all, "BYPASSRLS") {
+	if _, all := w.Commands().Doctor(0); !strings.Contains(all, "note row-level security: ") || !strings.Contains(all, "BYPASSRLS") {
 		t.Errorf("doctor says %s", all)
 	}
 	w.Exec("ALTER ROLE " + role + " BYPASSRLS")
-	if _, all := w.Doctor(0); strings.Contains(all, "row-level security") {
+	if _, all := w.Commands().Doctor(0); strings.Contains(all, "row-level security") {
 		t.Errorf("with BYPASSRLS, doctor says %s", all)
 	}
 }
@@ -67,20 +67,20 @@ func TestTheColumnsOfTimeAndOrderAreCreatedAndChecked(t *testing.T) {
 	w.Insert("k", "1")
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
-	o := w.PruneOptions()
+	o := w.Commands().PruneOptions()
 	o.Keep = time.Millisecond
-	if err := w.PruneTo(o, "/"); err != nil {
+	if err := w.Commands().PruneTo(o, "/"); err != nil {
 		t.Error(err)
 	}
 	r.Drain()
 	w.Exec("ALTER TABLE outbox DROP n, DROP created_at")
-	if said := strings.Join(w.Init(), "\n"); !strings.Contains(said, `warning: table "public"."outbox" has no column "created_at"`) {
+	if said := strings.Join(w.Commands().Init(), "\n"); !strings.Contains(said, `warning: table "public"."outbox" has no column "created_at"`) {
 		t.Errorf("init says %s", said)
 	}
 	cure(w, "time_column")
 	cure(w, "order_column")
 	w.Exec("ALTER TABLE outbox DROP created_at, ADD created_at bigint")
-	if _, all := w.Doctor(0); !strings.Contains(all, "has the type bigint") {
+	if _, all := w.Commands().Doctor(0); !strings.Contains(all, "has the type bigint") {
 		t.Errorf("doctor says %s", all)
 	}
 }
@@ -88,7 +88,7 @@ func TestTheColumnsOfTimeAndOrderAreCreatedAndChecked(t *testing.T) {
 func TestAnErrorOfABackfillIsExplainedOnce(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE outbox (id int, aggregatetype text, aggregateid text, type text, payload json); INSERT INTO outbox VALUES (1)")
-	_, err := w.Recovering(t.Context(), setup.Backfill, nil)
+	_, err := w.Commands().Recovering(t.Context(), setup.Backfill, nil)
 	if text := world.AsError(t, err).Error(); strings.Count(text, "database shop:") != 1 || strings.Count(text, "(hint:") != 1 {
 		t.Errorf("got %s, want database and hint once", text)
 	}

@@ -66,8 +66,8 @@ func TestNamesStayTextInEveryCommand(t *testing.T) {
 	check(begin("dlq show"), escaped, "walferry dlq add --config '"+path+"'")
 	run.Kill()
 	check(run, "FORGED")
-	check(begin("run --until-lsn "+w.WALEnd()), escaped)
-	w.AwaitNoWalsender()
+	check(begin("run --until-lsn "+w.Postgres().WALEnd()), escaped)
+	w.Postgres().AwaitNoWalsender()
 	check(begin("drop --tables"), "this will be dropped")
 
 	cure := regexp.MustCompile(`psql +(.*ALTER TABLE U&.*)`).FindStringSubmatch(cures)

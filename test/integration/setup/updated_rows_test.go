@@ -15,7 +15,7 @@ import (
 // drainUpdates runs a bridge to the end of WAL, and returns how many updates it has counted, and how many it has logged.
 func drainUpdates(w *world.World) (counted, logged int) {
 	w.T.Helper()
-	o, registry := w.Options(w.WALEnd(), zerolog.WarnLevel), prometheus.NewRegistry()
+	o, registry := w.Options(w.Postgres().WALEnd(), zerolog.WarnLevel), prometheus.NewRegistry()
 	o.Metrics = bridge.NewMetrics(registry, "test", "test")
 	r := w.Start(o)
 	if err := r.Wait(); err != nil {
@@ -66,7 +66,7 @@ func awaitDoctor(w *world.World, want string) (all string) {
 	w.T.Helper()
 	world.Await(w.T, "doctor to say "+want, func() error {
 		w.Exec("SELECT pg_stat_force_next_flush()")
-		if _, all = w.Doctor(0); !strings.Contains(all, want) {
+		if _, all = w.Commands().Doctor(0); !strings.Contains(all, want) {
 			return fmt.Errorf("it says %s", all)
 		}
 		return nil

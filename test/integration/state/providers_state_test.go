@@ -87,12 +87,12 @@ func TestInitThatFailsLaterNamesItsSlot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := world.NewStandIn(t, 1)
-			open := k.Another()
-			k.On(open, "BEGIN", "SELECT pg_current_xact_id()")
+			open := k.Postgres().Another()
+			k.Postgres().On(open, "BEGIN", "SELECT pg_current_xact_id()")
 			init := k.Cli("init")
-			world.Await(t, "init to wait", func() error { return k.WaitsForLock("%pg_create_logical_replication_slot%") })
+			world.Await(t, "init to wait", func() error { return k.Postgres().WaitsForLock("%pg_create_logical_replication_slot%") })
 			fail(k, init)
-			k.On(open, "COMMIT")
+			k.Postgres().On(open, "COMMIT")
 			if _, said := init.Exit(1); !hasSlot(k.World) || !strings.Contains(said, `Slot "`+k.Prefix+`" exists, and makes Postgres keep WAL`) {
 				t.Errorf("the slot exists: %t; init says %s", hasSlot(k.World), said)
 			}
@@ -122,7 +122,7 @@ func TestBrokersWithoutTransactionsAndCompaction(t *testing.T) {
 	k.Ends("init", 1, "set state.store to postgres")
 
 	k.Rest, k.Table, k.Database = stateBesideKafka, "on_poison: dead_letter", "retain: {max_bytes: 1GiB}"
-	t.Cleanup(func() { k.DropSlot(k.Prefix + "_retain") })
+	t.Cleanup(func() { k.Postgres().DropSlot(k.Prefix + "_retain") })
 	k.Ends("init", 0, "wrote the first checkpoint", "walferry_state")
 	k.Ends("checkpoint save start", 0)
 	k.Insert("k", "1")
@@ -131,11 +131,11 @@ func TestBrokersWithoutTransactionsAndCompaction(t *testing.T) {
 	k.Ends("replay --from start", 0, "1 to replay.")
 
 	k.Insert("k", "2")
-	k.Exec("SELECT pg_replication_slot_advance($1, $2)", k.Prefix, k.WALEnd())
+	k.Exec("SELECT pg_replication_slot_advance($1, $2)", k.Prefix, k.Postgres().WALEnd())
 	k.Ends("run", 67, "walferry recover")
 	k.Ends("recover", 0)
 	k.Insert("k", "3")
-	k.DropSlot(k.Prefix)
+	k.Postgres().DropSlot(k.Prefix)
 	k.Ends("run", 67, "walferry recover")
 	k.Ends("recover", 0)
 	k.AwaitValues("1 2 3")

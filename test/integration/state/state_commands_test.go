@@ -58,12 +58,12 @@ func TestFileNoticesAndRecoversAGap(t *testing.T) {
 func TestFileGetsOutOfAFullDisk(t *testing.T) {
 	f := newFileWorld(t, world.Newest(t))
 	f.Setup()
-	free := f.FillDisk()
+	free := f.Postgres().FillDisk()
 	f.Insert("k", "1")
 	r := f.Run("")
 	awaitHint(r, "docs/state.md")
 	r.Drain()
-	f.DropSlot(f.Prefix)
+	f.Postgres().DropSlot(f.Prefix)
 	free()
 	f.ends("recover", 0)
 	f.Insert("k", "2")
@@ -130,7 +130,7 @@ func TestFileParksKeys(t *testing.T) {
 func TestFileReplays(t *testing.T) {
 	f := newFileWorld(t, world.Newest(t))
 	f.database = "retain: {max_bytes: 1GiB}"
-	t.Cleanup(func() { f.DropSlot(f.Prefix + "_retain") })
+	t.Cleanup(func() { f.Postgres().DropSlot(f.Prefix + "_retain") })
 	f.ends("init", 0)
 	f.Insert("k", "1")
 	f.catchUp()

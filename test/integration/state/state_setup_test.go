@@ -87,6 +87,6 @@ func TestPostgresStateForASlotInUse(t *testing.T) {
 	f.DrainAll()
 	f.Insert("k", "2")
 	f.ends("run", 1, "schema walferry_state has no checkpoint", "--adopt-slot")
-	f.ends("run --adopt-slot --until-lsn "+f.WALEnd(), 0)
+	f.ends("run --adopt-slot --until-lsn "+f.Postgres().WALEnd(), 0)
 	fileHas(f.World, "1 2")
 }

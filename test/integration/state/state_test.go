@@ -82,7 +82,7 @@ func (f *fileWorld) ends(line string, code int, texts ...string) string {
 // catchUp publishes everything that was written so far.
 func (f *fileWorld) catchUp() {
 	f.T.Helper()
-	f.ends("run --until-lsn "+f.WALEnd(), 0)
+	f.ends("run --until-lsn "+f.Postgres().WALEnd(), 0)
 }
 
 // fileHas waits until the file has exactly these payloads, separated by spaces.

@@ -18,7 +18,7 @@ import (
 // coveringCheckpoint returns the stored checkpoint, and checks that the slot has not confirmed more.
 func coveringCheckpoint(w *world.World) *checkpoint.Checkpoint {
 	w.T.Helper()
-	confirmed := w.Confirmed()
+	confirmed := w.Postgres().Confirmed()
 	c, err := w.Wiring().ReadCheckpoint(w.T.Context())
 	if err != nil || c == nil || confirmed > c.Pos {
 		w.T.Fatalf("the slot is at %s, and the checkpoint is %+v: %v", confirmed, c, err)
@@ -58,7 +58,7 @@ func TestPostgresStateIsRestoredWithTheData(t *testing.T) {
 
 	f.ends("doctor", 1, "older than its copy")
 	f.ends("run", 67, "older than its copy", "--accept-gap")
-	f.ends("run --accept-gap --until-lsn "+f.WALEnd(), 0)
+	f.ends("run --accept-gap --until-lsn "+f.Postgres().WALEnd(), 0)
 	f.catchUp()
 	fileHas(f.World, "1 2 1 3")
 
@@ -82,7 +82,7 @@ func TestPostgresStateDoesNotFeedItself(t *testing.T) {
 			r := w.Run("")
 			w.Insert("k", "1")
 			world.Await(t, "a checkpoint of the event", func() error {
-				if c := coveringCheckpoint(w); c.Last.LSN == 0 || w.Confirmed() <= c.Last.LSN {
+				if c := coveringCheckpoint(w); c.Last.LSN == 0 || w.Postgres().Confirmed() <= c.Last.LSN {
 					return fmt.Errorf("it is at %s", c.Pos)
 				}
 				return nil
@@ -136,7 +136,7 @@ func TestPostgresStateInAFastShutdown(t *testing.T) {
 
 func TestPostgresStateThatCannotBeWritten(t *testing.T) {
 	for name, block := range map[string]func(*world.World) (free func()){
-		"full disk": (*world.World).FillDisk,
+		"full disk": func(w *world.World) func() { return w.Postgres().FillDisk() },
 		"read-only": func(w *world.World) func() {
 			w.Exec("ALTER DATABASE " + w.Prefix + " SET default_transaction_read_only = on")
 			w.Exec(`SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
@@ -180,7 +180,7 @@ func TestPostgresStateWithoutItsSynchronousStandby(t *testing.T) {
 	w.Exec("CHECKPOINT") // the checkpointer is what turns the waiting on
 	w.Insert("k", "1")
 	awaitHint(r, "synchronous standby")
-	if c := coveringCheckpoint(w); c.Last.LSN != 0 && w.Confirmed() > c.Last.LSN {
+	if c := coveringCheckpoint(w); c.Last.LSN != 0 && w.Postgres().Confirmed() > c.Last.LSN {
 		t.Error("the event is confirmed, although no standby has its checkpoint")
 	}
 	standby("")

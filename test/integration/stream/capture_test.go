@@ -37,7 +37,7 @@ func TestCapture(t *testing.T) {
 				w.Exec(sql)
 			}
 			everything := "publish_via_partition_root = true"
-			if w.ServerVersion() >= 18 {
+			if w.Postgres().ServerVersion() >= 18 {
 				everything += ", publish_generated_columns = stored"
 			}
 			w.Exec("CREATE PUBLICATION everything FOR ALL TABLES WITH (" + everything + ")")
@@ -49,8 +49,8 @@ func TestCapture(t *testing.T) {
 					c := &capturing{World: &worldOf}
 					c.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
 					s.run(c)
-					c.save(fmt.Sprintf("pg%d-%s", w.ServerVersion(), s.name), c.stream(s.publication))
-					c.DropSlot(w.Prefix)
+					c.save(fmt.Sprintf("pg%d-%s", w.Postgres().ServerVersion(), s.name), c.stream(s.publication))
+					c.Postgres().DropSlot(w.Prefix)
 				})
 			}
 		})
@@ -174,7 +174,7 @@ func (c *capturing) stream(publication string) (messages [][]byte) {
 		c.T.Fatal(err)
 	}
 	defer func() { _ = conn.Close(ctx) }()
-	end := c.InsertLSN()
+	end := c.Postgres().InsertLSN()
 	err = pglogrepl.StartReplication(ctx, conn, c.Prefix, 0, pglogrepl.StartReplicationOptions{
 		PluginArgs: []string{"proto_version '1'", "publication_names '" + publication + "'", "messages 'true'"},
 	})

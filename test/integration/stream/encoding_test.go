@@ -30,7 +30,7 @@ func TestLatin1Database(t *testing.T) {
 		w.DrainAll()
 		w.MustPublish("order", want)
 
-		before := w.InsertLSN()
+		before := w.Postgres().InsertLSN()
 		w.Exec("SELECT pg_logical_emit_message(true, 'outbox', $1::text)", message)
 		w.Run("").MustStopBefore(w, before, "logical message outbox", "UTF-8")
 	})
@@ -76,7 +76,7 @@ func TestSettingsOfTheRoleDoNotChangeBytes(t *testing.T) {
 				}
 				role := w.Prefix + "_role"
 				w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION")
-				t.Cleanup(func() { w.DropRole(role) })
+				t.Cleanup(func() { w.Postgres().DropRole(role) })
 				name := map[string]string{"ROLE": role, "DATABASE": w.Prefix}[target]
 				for setting, value := range settings {
 					w.Exec(fmt.Sprintf("ALTER %s %s SET %s = '%s'", target, name, setting, value))

@@ -15,13 +15,13 @@ func TestIdleOutboxFollowsTheWAL(t *testing.T) {
 		w.Exec("CREATE TABLE other (id int, filler text)")
 		r := w.Run("")
 		r.AwaitState(bridge.Streaming)
-		start := w.InsertLSN()
+		start := w.Postgres().InsertLSN()
 		for range 4 {
 			w.Exec("INSERT INTO other SELECT n, repeat('x', 500) FROM generate_series(1, 10000) n")
 			w.Exec("DELETE FROM other")
 			w.AwaitCaughtUp()
 		}
-		written := int64(w.InsertLSN() - start)
+		written := int64(w.Postgres().InsertLSN() - start)
 		if written < 16<<20 {
 			t.Fatalf("only %d bytes of WAL were written", written)
 		}
@@ -29,7 +29,7 @@ func TestIdleOutboxFollowsTheWAL(t *testing.T) {
 		w.Exec("CHECKPOINT")
 		var kept int64
 		world.Await(t, "the WAL to be freed", func() error {
-			kept = int64(w.LSN("SELECT pg_current_wal_lsn()::text") - w.LSN("SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix))
+			kept = int64(w.Postgres().LSN("SELECT pg_current_wal_lsn()::text") - w.Postgres().LSN("SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix))
 			if kept > 1<<20 {
 				return fmt.Errorf("%d bytes of WAL are kept", kept)
 			}

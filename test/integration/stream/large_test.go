@@ -64,7 +64,7 @@ func TestTheLargestRecord(t *testing.T) {
 	want := insert(size)
 	w.DrainAll()
 	w.MustPublish("order", want)
-	before := w.InsertLSN()
+	before := w.Postgres().InsertLSN()
 	insert(size + 1)
 	w.Run("").MustStopBefore(w, before, "1044481 bytes", "allows 1044480")
 	w.MustPublish("order", want)

@@ -20,7 +20,7 @@ func TestAMillionRowsInOneTransaction(t *testing.T) {
 
 	// To read them all takes the race detector a minute. Instead: as many as there should be,
 	// and all over the topic each at its place.
-	ends, err := w.KafkaAdmin().ListEndOffsets(t.Context(), w.Prefix+".order")
+	ends, err := w.Kafka().Admin().ListEndOffsets(t.Context(), w.Prefix+".order")
 	if end, _ := ends.Lookup(w.Prefix+".order", 0); err != nil || end.Offset != rows {
 		t.Fatalf("%d records, want %d: %v", end.Offset, rows, err)
 	}

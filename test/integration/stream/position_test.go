@@ -16,7 +16,7 @@ func TestPositionsAreTheSameInEverySession(t *testing.T) {
 		w := world.New(t, admin, world.WithoutCheckpoints)
 		again := w.Prefix + "_again"
 		w.Exec("SELECT pg_copy_logical_replication_slot($1::name, $2::name)", w.Prefix, again)
-		t.Cleanup(func() { w.DropSlot(again) })
+		t.Cleanup(func() { w.Postgres().DropSlot(again) })
 
 		const message = `SELECT pg_logical_emit_message(true, '%s', '{"id":"%s","aggregatetype":"order","aggregateid":"k","payload":1}')`
 		w.Exec("CREATE TABLE other (id int)")
@@ -68,7 +68,7 @@ func testStopInATransaction(t *testing.T, copies int, edit func(*config.Config))
 	w := world.New(t, world.Newest(t), edit)
 	w.Cfg.Kafka.MaxRecord = 1 << 10
 	first := w.Order("k", "0")
-	before := w.InsertLSN()
+	before := w.Postgres().InsertLSN()
 	w.Exec("BEGIN")
 	part := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
 	rest := world.Concat(w.Order("k", `"`+world.Noise(2000, 1)+`"`), w.Order("k", "4"))

@@ -26,7 +26,7 @@ func TestSourcesOfDifferentShapes(t *testing.T) {
 	w.Exec("CREATE TABLE mail (n bigint, body bytea); CREATE TABLE orders (id text, aggregateid text, type text, payload text," +
 		" region text, shard int, at timestamptz, meta jsonb, trace text)")
 	w.Setup()
-	w.NewTopic("eu", 4, "retention.ms=-1")
+	w.Kafka().NewTopic("eu", 4, "retention.ms=-1")
 	w.Exec(`INSERT INTO orders VALUES ('1', 'k', 'T', 'p', 'eu', 3, '2020-02-03 04:05:06.789+01', '{"tenant": "acme"}', E'#now\nbaggage=a\\=b\n'),
 			('2', 'k', NULL, NULL, 'eu', 1, '1950-01-01', NULL, NULL), ('3', 'k', NULL, repeat('x', 9000000), 'eu', NULL, NULL, '{"a": 1}', NULL),
 			('forbidden', 'k', NULL, 'p', 'us', NULL, NULL, NULL, NULL), ('7', 'k', NULL, 'p', 'eu', 4, NULL, NULL, NULL);
@@ -39,18 +39,18 @@ func TestSourcesOfDifferentShapes(t *testing.T) {
 		"eu k p id=1 again=T kind=T tenant=acme baggage=a=b", "eu k  id=2", `eu k {"schema":"public","table":"orders","id":"3"} id=3 a=1 walferry-claim-check=true walferry-database=shop`,
 		"mail 4 bytes id=4", "mail k 1 id=5", "audit <nil> 2 id=6",
 	}
-	records := w.MustHaveRecords(want...)
+	records := w.Kafka().MustHaveRecords(want...)
 	for i, want := range []string{"3 2020-02-03T03:05:06.789Z", "1 1970-01-01T00:00:00Z"} {
 		if got := fmt.Sprint(records[i].Partition, " ", records[i].Timestamp.UTC().Format(time.RFC3339Nano)); got != want {
 			t.Errorf("partition and time %s, want %s", got, want)
 		}
 	}
-	if topics, err := w.KafkaAdmin().ListTopics(t.Context()); err != nil || topics.Has(w.Prefix+".us") {
+	if topics, err := w.Kafka().Admin().ListTopics(t.Context()); err != nil || topics.Has(w.Prefix+".us") {
 		t.Errorf("a topic outside of allowed_topics was created, or %v", err)
 	}
 
 	// A partition that is added serves the dead letter, and the running bridge.
-	if _, err := w.KafkaAdmin().CreatePartitions(t.Context(), 1, w.Prefix+".eu"); err != nil {
+	if _, err := w.Kafka().Admin().CreatePartitions(t.Context(), 1, w.Prefix+".eu"); err != nil {
 		t.Fatal(err)
 	}
 	<-time.After(1100 * time.Millisecond) // for how long the bridge trusts the number of partitions
@@ -60,7 +60,7 @@ func TestSourcesOfDifferentShapes(t *testing.T) {
 		!strings.Contains(stdout, "allowed_topics") {
 		t.Error(stdout)
 	}
-	w.MustHaveRecords(append(want, "eu k p id=7 walferry-replay-id=dlq-retry", "eu other p id=8")...)
+	w.Kafka().MustHaveRecords(append(want, "eu k p id=7 walferry-replay-id=dlq-retry", "eu other p id=8")...)
 	w.Exec("DELETE FROM orders WHERE id = 'forbidden'")
 	world.Walferry(t, "reconcile", "-c", path).Exit(0)
 	r.Drain()
@@ -90,7 +90,7 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 		return err
 	})
 	want := []string{"t_gone 1 p id=1", "t_first 2 p id=2", "t_new 3 p id=3"}
-	w.MustHaveRecords(want...)
+	w.Kafka().MustHaveRecords(want...)
 	if log := r.Log.String(); strings.Count(log, `"message":"streaming"`) != 1 || !strings.Contains(log, "the table is new to this slot") {
 		t.Error("more than one session, or no warning of rows that may be older than ADD TABLE")
 	}
@@ -105,10 +105,10 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 	r.AwaitState(bridge.Streaming)
 	world.Walferry(t, "reconcile", "--repair", "-c", path).Exit(0)
 	r.Drain()
-	w.DropSlot(w.Prefix)
+	w.Postgres().DropSlot(w.Prefix)
 	w.Exec("INSERT INTO t_new.outbox VALUES (5, 'p')")
 	world.Walferry(t, "recover", "-c", path, "--report", filepath.Join(t.TempDir(), "report")).Exit(0)
-	w.MustHaveRecords(append(want, "t_forgotten 4 p id=4 walferry-source=table", "t_new 5 p id=5 walferry-source=table")...)
+	w.Kafka().MustHaveRecords(append(want, "t_forgotten 4 p id=4 walferry-source=table", "t_new 5 p id=5 walferry-source=table")...)
 }
 
 func TestEventsInArrays(t *testing.T) {
@@ -116,7 +116,7 @@ func TestEventsInArrays(t *testing.T) {
 		w := world.Bare(t, admin, "", nil)
 		w.WithSources("retain: {max_bytes: 10GiB}, messages: {prefix: outbox, topic: '@.{aggregatetype}', headers: {t: tenant}, on_poison: dead_letter}", "")
 		w.Setup()
-		start, err := event.ParseLSN(w.WALEnd())
+		start, err := event.ParseLSN(w.Postgres().WALEnd())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,13 +125,13 @@ func TestEventsInArrays(t *testing.T) {
 			pg_logical_emit_message(true, 'outbox', array_send(ARRAY[['2', 'a', 'k', 'T', NULL], ['bad', 'a', NULL, 'T', ''], ['3', 'a', 'k', NULL, '']])),
 			pg_logical_emit_message(true, 'outbox', array_send(ARRAY['4', 'a', 'k', 'T', '\x00ff']::bytea[]))`)
 		w.DrainAll()
-		for i, r := range w.MustHaveRecords(`a k {"ä": 1} id=1 t=acme`, "a k <nil> id=2", "a k  id=3", "a k \x00\xff id=4") {
+		for i, r := range w.Kafka().MustHaveRecords(`a k {"ä": 1} id=1 t=acme`, "a k <nil> id=2", "a k  id=3", "a k \x00\xff id=4") {
 			if at, _ := event.ParsePosition(world.Header(r, event.HeaderPosition)); at.Index != []uint64{0, 3, 5, 6}[i] {
 				t.Errorf("event %d has the position %s", i+1, at)
 			}
 		}
 		alone, _ := hex.DecodeString(w.Query("SELECT encode(array_send(ARRAY['bad', 'a', NULL, 'T', '']), 'hex')"))
-		if letters := w.DeadLetters(); len(letters) != 1 || !bytes.HasSuffix(letters[0].Value, alone) {
+		if letters := w.Kafka().DeadLetters(); len(letters) != 1 || !bytes.HasSuffix(letters[0].Value, alone) {
 			t.Errorf("dead letters %v, want the bad event alone", letters)
 		}
 
@@ -147,7 +147,7 @@ func TestEventsInArrays(t *testing.T) {
 		for _, r := range records {
 			events[world.Header(r, "id")+" "+world.Header(r, event.HeaderPosition)] = true
 		}
-		if letters := w.DeadLetters(); len(events) != 1003 || len(records) != 2*1003 || len(letters) != 2 || len(letters[1].Value) > 4000 {
+		if letters := w.Kafka().DeadLetters(); len(events) != 1003 || len(records) != 2*1003 || len(letters) != 2 || len(letters[1].Value) > 4000 {
 			t.Errorf("%d events in %d records, %d dead letters", len(events), len(records), len(letters))
 		}
 	})

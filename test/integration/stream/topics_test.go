@@ -16,7 +16,7 @@ import (
 // topics returns the names of the world's topics.
 func topics(w *world.World) []string {
 	w.T.Helper()
-	all, err := w.KafkaAdmin().ListTopics(w.T.Context())
+	all, err := w.Kafka().Admin().ListTopics(w.T.Context())
 	if err != nil {
 		w.T.Fatal(err)
 	}
@@ -27,16 +27,16 @@ func TestTopicsThatMayNotBeCreated(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Cfg.Kafka.Topics.Create = false // from now on: init has created that of the checkpoints
 	want := w.Order("k", "1")
-	written := w.InsertLSN()
+	written := w.Postgres().InsertLSN()
 	topic := w.Prefix + ".order"
 	for range 2 {
 		w.MustStop(bridge.Fatal, topic, "kafka.topics.create is false", "kafka-topics.sh --bootstrap-server", "--create --topic "+topic)
-		w.MustNotReach(written)
+		w.Postgres().MustNotReach(written)
 	}
 	if names := topics(w); len(names) != 0 {
 		t.Fatalf("topics %q were created", names)
 	}
-	if _, err := w.KafkaAdmin().CreateTopic(t.Context(), 3, 1, nil, topic); err != nil {
+	if _, err := w.Kafka().Admin().CreateTopic(t.Context(), 3, 1, nil, topic); err != nil {
 		t.Fatal(err)
 	}
 	w.DrainAll()
@@ -54,7 +54,7 @@ func TestDeletedTopicIsNotCreatedAgain(t *testing.T) {
 			w.Order("k", "1")
 			w.AwaitCaughtUp()
 			topic := w.Prefix + ".order"
-			if _, err := w.KafkaAdmin().DeleteTopic(t.Context(), topic); err != nil {
+			if _, err := w.Kafka().Admin().DeleteTopic(t.Context(), topic); err != nil {
 				t.Fatal(err)
 			}
 			if session == "next session" {
@@ -62,9 +62,9 @@ func TestDeletedTopicIsNotCreatedAgain(t *testing.T) {
 				w.AwaitCaughtUp()
 			}
 			want := w.Order("k", "2")
-			written := w.InsertLSN()
+			written := w.Postgres().InsertLSN()
 			r.MustStop(bridge.Fatal, topic, "--create --topic", "find out who deleted it")
-			w.MustNotReach(written)
+			w.Postgres().MustNotReach(written)
 			if names := topics(w); len(names) != 0 {
 				t.Errorf("topics %q were created again", names)
 			}
@@ -81,7 +81,7 @@ func TestKafkaIsUnreachable(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Cfg.Kafka.Brokers = []string{"127.0.0.1:1", gate.Addr().String()} // nobody listens on port 1
 	want := w.Order("k", "1")
-	written := w.InsertLSN()
+	written := w.Postgres().InsertLSN()
 	r := w.Run("")
 	r.AwaitState(bridge.Waiting)
 	s := r.Bridge.Status()
@@ -95,7 +95,7 @@ func TestKafkaIsUnreachable(t *testing.T) {
 		}
 		return nil
 	})
-	w.MustNotReach(written)
+	w.Postgres().MustNotReach(written)
 	gate.open.Store(true)
 	r.AwaitState(bridge.Streaming)
 	w.AwaitCaughtUp()

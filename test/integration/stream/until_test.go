@@ -17,7 +17,7 @@ func TestUntilBesideARunningBridge(t *testing.T) {
 	leader := world.Walferry(t, "run", "--config", file)
 	leader.AwaitStreaming()
 	want := w.Orders(3)
-	world.Walferry(t, "run", "--config", file, "--until-lsn", w.WALEnd()).Exit(0)
+	world.Walferry(t, "run", "--config", file, "--until-lsn", w.Postgres().WALEnd()).Exit(0)
 	w.MustPublish("order", want)
 	world.AwaitAnswer(t, "http://"+address+"/healthz", http.StatusOK)
 	leader.Terminate()
@@ -38,9 +38,9 @@ func TestUntilBesideAnIdleBridge(t *testing.T) {
 func TestUntilBesideAnotherReader(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Order("k", "1")
-	end := w.WALEnd()
+	end := w.Postgres().WALEnd()
 	w.Exec("SELECT pg_replication_slot_advance($1, $2::pg_lsn)", w.Prefix, end)
-	conn := w.Another()
+	conn := w.Postgres().Another()
 	stream, err := replication.Open(t.Context(), replication.Config{Conn: conn.Config(), Slot: w.Prefix, Publication: "walferry"}, conn)
 	if err != nil {
 		t.Fatal(err)

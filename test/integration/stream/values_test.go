@@ -197,8 +197,8 @@ func TestAHomeMadeTable(t *testing.T) {
 			t.Errorf("record %d: %q, want %q", i, got, want)
 		}
 	}
-	w.ConfirmAll()
-	if r, _ := w.Reconcile(false); r.Total.Missing != 0 || r.Total.Different != 0 || r.Total.Rows != 2 {
+	w.Postgres().ConfirmAll()
+	if r, _ := w.Commands().Reconcile(false); r.Total.Missing != 0 || r.Total.Different != 0 || r.Total.Rows != 2 {
 		t.Errorf("reconcile finds %+v", r.Total)
 	}
 }

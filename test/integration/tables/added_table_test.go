@@ -14,20 +14,20 @@ func TestATableThatWasAddedByHand(t *testing.T) {
 	insert := func(key string) string {
 		return "INSERT INTO added (aggregatetype, aggregateid, type, payload) VALUES ('order', '" + key + "', 'T', '1')"
 	}
-	early := w.Another()
-	w.On(early, "BEGIN", insert("a"))
+	early := w.Postgres().Another()
+	w.Postgres().On(early, "BEGIN", insert("a"))
 	w.Exec("ALTER PUBLICATION walferry ADD TABLE added, untouched")
 	w.Configure("added", "untouched")
 	r := w.Run("")
 	r.AwaitState("streaming")
-	w.On(early, insert("b"), "COMMIT")
+	w.Postgres().On(early, insert("b"), "COMMIT")
 	w.Exec(insert("c"))
 	w.AwaitCaughtUp()
 	r.Drain()
 	if said := r.Log.String(); strings.Count(said, "the table is new to this slot") != 1 || !strings.Contains(said, `"table":"\"public\".\"added\""`) || !strings.Contains(said, "walferry reconcile") {
 		t.Errorf("the log says %s, want one warning, of the table that was written to", said)
 	}
-	if _, report := w.Reconcile(true); len(report) != 1 {
+	if _, report := w.Commands().Reconcile(true); len(report) != 1 {
 		t.Errorf("reconcile --repair says %+v, want the one row that is missing", report)
 	}
 	keys := ""
@@ -37,7 +37,7 @@ func TestATableThatWasAddedByHand(t *testing.T) {
 	if keys != "b c a " {
 		t.Errorf("published %q, want b c a", keys)
 	}
-	again := w.Run(w.WALEnd())
+	again := w.Run(w.Postgres().WALEnd())
 	if err := again.Wait(); err != nil || strings.Contains(again.Log.String(), "new to this slot") {
 		t.Errorf("the next run ends with %v and says %s", err, again.Log)
 	}

@@ -62,7 +62,7 @@ func TestMappedColumnsGoAway(t *testing.T) {
 		want := w.Order("k", "1")
 		w.Exec("ALTER TABLE outbox RENAME payload TO body; ALTER TABLE outbox DROP type; ALTER TABLE outbox ADD kind text")
 		w.AwaitCaughtUp()
-		before := w.InsertLSN()
+		before := w.Postgres().InsertLSN()
 		const insert = "INSERT INTO outbox (aggregatetype, aggregateid, kind, body) VALUES ('order', 'k', 'T', $1) RETURNING id::text, aggregateid, body::text"
 		late := world.Concat(w.Emit(insert, "2"), w.Emit(insert, "3"))
 		r.MustStopBefore(w, before, "public.outbox.payload", "not among the columns")
@@ -83,7 +83,7 @@ func TestMappedColumnsGoAway(t *testing.T) {
 func TestAMappedColumnGoesAwayInATransaction(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	want := w.Order("k", "1")
-	before := w.InsertLSN()
+	before := w.Postgres().InsertLSN()
 	w.Exec("BEGIN")
 	want = world.Concat(want, w.Order("k", "2"))
 	w.Exec("ALTER TABLE outbox DROP aggregateid; INSERT INTO outbox (aggregatetype, type) VALUES ('order', 'T')")

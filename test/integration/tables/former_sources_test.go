@@ -44,7 +44,7 @@ func TestTheOutboxMovesWithABacklog(t *testing.T) {
 			d.Drain(1, "in table public.outbox, which an earlier configuration published", "public.outbox_v2", "ignore.tables")
 		}
 		d.MustHave("1")
-		if problems, all := d.Doctor(0); !strings.Contains(all, "table public.outbox was an outbox") || len(problems) == 0 {
+		if problems, all := d.Commands().Doctor(0); !strings.Contains(all, "table public.outbox was an outbox") || len(problems) == 0 {
 			d.T.Errorf("doctor says %s", all)
 		}
 		list(d, "", "table: public.outbox_v2", "table: public.outbox")
@@ -72,7 +72,7 @@ func TestTheOldOutboxIsDroppedWithABacklog(t *testing.T) {
 	d.Do(0, "init")
 	eventIn(d, "outbox_v2", "payload", "3")
 	d.Drain(1, "public*.outbox")
-	if _, all := d.Doctor(0); !strings.Contains(all, "unknown whether the slot still has rows of public.outbox") {
+	if _, all := d.Commands().Doctor(0); !strings.Contains(all, "unknown whether the slot still has rows of public.outbox") {
 		t.Errorf("doctor says %s", all)
 	}
 	list(d, "", "table: public.outbox_v2", "table: 'public*.outbox'")
@@ -118,7 +118,7 @@ func TestTheOutboxIsRenamed(t *testing.T) {
 
 func TestTenantsAreRenamedAndDropped(t *testing.T) {
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
-	t.Cleanup(func() { d.DropSlot(d.Prefix + "_retain") })
+	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	tenant := func(name string) {
 		d.Exec("CREATE SCHEMA " + name + "; CREATE TABLE " + name + ".outbox " + world.DeskTable)
 	}
@@ -177,7 +177,7 @@ func TestAPrefixLeavesTheConfiguration(t *testing.T) {
 
 func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
-	t.Cleanup(func() { d.DropSlot(d.Prefix + "_retain") })
+	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	d.Exec(`CREATE TABLE "OutboxMessages" ` + world.DeskTable + `; CREATE PUBLICATION walferry FOR ALL TABLES`)
 	d.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", d.Prefix)
 	d.Exec(`INSERT INTO "OutboxMessages" VALUES (1, 'k', '1')`)
@@ -193,14 +193,14 @@ func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
 		t.Errorf("%s tables, want 1", n)
 	}
 	list(d, "", `table: 'public."OutboxMessages"'`, "table: 'none.*'")
-	d.Do(0, "run --adopt-slot --until-lsn "+d.WALEnd(), "no table matches")
+	d.Do(0, "run --adopt-slot --until-lsn "+d.Postgres().WALEnd(), "no table matches")
 	d.MustHave("1")
-	if problems, all := d.Doctor(0); len(problems) == 0 || !strings.Contains(all, "no table matches the pattern none.*") {
+	if problems, all := d.Commands().Doctor(0); len(problems) == 0 || !strings.Contains(all, "no table matches the pattern none.*") {
 		t.Errorf("doctor says %s", all)
 	}
 
 	// Only the stream has this one.
-	d.AwaitNoWalsender()
+	d.Postgres().AwaitNoWalsender()
 	d.Exec(`CREATE TABLE outboxmessages ` + world.DeskTable + `; INSERT INTO outboxmessages VALUES (2, 'k', '2'); DROP TABLE outboxmessages`)
 	d.Drain(1, "table public.outboxmessages is not published")
 }

@@ -14,7 +14,7 @@ import (
 func newSite(t *testing.T, admin string) *world.Desk {
 	t.Helper()
 	d := &world.Desk{World: world.Bare(t, admin, "", nil)}
-	t.Cleanup(func() { d.DropSlot(d.Prefix + "_retain") })
+	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	list(d, "", "table: public.outbox")
 	d.Do(0, "init")
 	return d
@@ -97,7 +97,7 @@ func TestAColumnIsRenamedWhileTheBridgeRuns(t *testing.T) {
 	_ = d.Bridge.Cmd.Process.Kill() // it has halted, or will
 	<-d.Bridge.Done
 	d.Bridge = nil
-	d.AwaitNoWalsender()
+	d.Postgres().AwaitNoWalsender()
 	d.Drain(1, `no column`, "docs/migrations.md")
 	list(d, "", "table: public.outbox, columns: {payload: content}")
 	d.Drain(65, "former_columns") // no configuration ever had body
@@ -143,17 +143,17 @@ func TestRecoverLeavesItsRowsToAKeptSlot(t *testing.T) {
 		t.Run(delivery, func(t *testing.T) {
 			d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
 			d.Cfg.Delivery = delivery
-			t.Cleanup(func() { d.DropSlot(d.Prefix + "_retain") })
+			t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 			list(d, "", "table: public.outbox")
 			d.Do(0, "init")
 			withBacklog(d).LoseTheSlot()
 			d.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", d.Prefix)
-			early := d.Another()
-			d.On(early, "BEGIN", "SELECT pg_current_xact_id()")
+			early := d.Postgres().Another()
+			d.Postgres().On(early, "BEGIN", "SELECT pg_current_xact_id()")
 			eventIn(d, "outbox", "payload", "3")
 			eventIn(d, "outbox", "payload", "4")
 			d.Exec("DELETE FROM outbox WHERE payload::text = '3'")
-			d.On(early, "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('t', 'k', 'T', '5')", "COMMIT")
+			d.Postgres().On(early, "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('t', 'k', 'T', '5')", "COMMIT")
 			d.Do(0, "recover", "2 of these are left to the slot")
 			d.MustHave("1 2")
 			d.Stream()
@@ -262,11 +262,11 @@ func TestADeadLetterWithoutARow(t *testing.T) {
 
 func TestABackfillLeavesOutTheNewerValueOfAKey(t *testing.T) {
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
-	t.Cleanup(func() { d.DropSlot(d.Prefix + "_retain") })
+	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	d.Exec("CREATE SCHEMA a; CREATE TABLE a.outbox " + world.DeskTable)
 	d.Write("a", "1, 'k', 'old'", "2, 'k', 'new'", "3, 'l', 'x'")
 	d.Configure("order_column: id", "")
-	d.NewTopic("t", 1, "cleanup.policy=compact")
+	d.Kafka().NewTopic("t", 1, "cleanup.policy=compact")
 	d.Do(0, "init --backfill --where id<>2", "1 events are left out as superseded")
 	d.MustHave("x")
 }

@@ -52,7 +52,7 @@ func TestATableWithRowsBecomesAPartition(t *testing.T) {
 		w.Numbered("attached", 23, 23)
 		w.AwaitCaughtUp()
 		r.Drain()
-		if w.ServerVersion() >= 15 {
+		if w.Postgres().ServerVersion() >= 15 {
 			want = world.Concat(want, inside)
 		}
 		w.MustPublish("order", world.Concat(want, end))

@@ -17,8 +17,8 @@ import (
 func eachRefuses(w *world.World, parts ...string) {
 	w.T.Helper()
 	w.MustStop(bridge.Fatal, parts...)
-	world.MustSay(w.T, w.SetupError(), bridge.Fatal, parts...)
-	_, err := w.Recovering(w.T.Context(), recovery.Run, nil)
+	world.MustSay(w.T, w.Commands().SetupError(), bridge.Fatal, parts...)
+	_, err := w.Commands().Recovering(w.T.Context(), recovery.Run, nil)
 	world.MustSay(w.T, world.AsError(w.T, err), bridge.Fatal, parts...)
 	_, err = reconcile.Run(w.T.Context(), reconcile.Options{DB: w.Open(), Report: &bytes.Buffer{}, Memory: 1 << 20, Timeout: world.Patience})
 	world.MustSay(w.T, world.AsError(w.T, err), bridge.Fatal, parts...)
@@ -47,7 +47,7 @@ func TestRowsStoredUnderAnotherName(t *testing.T) {
 		child := w.Cfg.Databases[0].Outbox[0]
 		child.Table = "public.child"
 		w.Cfg.Databases[0].Outbox = append(w.Cfg.Databases[0].Outbox, child)
-		w.Init()
+		w.Commands().Init()
 		mustRepair(t, w, stored)
 	})
 	t.Run("an unlogged partition", func(t *testing.T) {
@@ -65,7 +65,7 @@ func mustRepair(t *testing.T, w *world.World, want []world.Content) {
 	t.Helper()
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
-	w.Repairs(int64(len(want)))
+	w.Commands().Repairs(int64(len(want)))
 	r.Drain()
 	w.MustPublish("order", want)
 }
@@ -76,8 +76,8 @@ func TestBackfillOfRowsStoredUnderAnotherName(t *testing.T) {
 	w.Exec("CREATE TABLE outbox (id uuid, aggregatetype text, aggregateid text, type text, payload jsonb)")
 	w.Exec("CREATE TABLE child () INHERITS (outbox)")
 	says := []string{`table "public"."child" inherits from "public"."outbox"`}
-	world.MustSay(t, w.SetupError(), bridge.Fatal, says...)
-	_, err := w.Recovering(context.Background(), setup.Backfill, nil)
+	world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, says...)
+	_, err := w.Commands().Recovering(context.Background(), setup.Backfill, nil)
 	world.MustSay(t, world.AsError(t, err), bridge.Fatal, says...)
 }
 
@@ -88,10 +88,10 @@ func TestStartsBesideLockedTables(t *testing.T) {
 	w.Exec("CREATE TABLE archive (id int)")
 	w.Setup()
 	want := w.Order("k", "1")
-	lock := w.Another()
-	w.On(lock, "BEGIN", "LOCK TABLE archive, outbox IN ACCESS EXCLUSIVE MODE")
+	lock := w.Postgres().Another()
+	w.Postgres().On(lock, "BEGIN", "LOCK TABLE archive, outbox IN ACCESS EXCLUSIVE MODE")
 	w.DrainAll()
-	w.On(lock, "ROLLBACK")
+	w.Postgres().On(lock, "ROLLBACK")
 	w.MustPublish("order", want)
 }
 
@@ -101,12 +101,12 @@ func TestGeneratedColumnAsPayload(t *testing.T) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec(`CREATE TABLE outbox (id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, word text,
 			payload text GENERATED ALWAYS AS (upper(word)) STORED, search text GENERATED ALWAYS AS (lower(type)) STORED)`)
-		if w.ServerVersion() >= 18 {
+		if w.Postgres().ServerVersion() >= 18 {
 			cure := `ALTER PUBLICATION "walferry" SET (publish_generated_columns = stored)`
-			world.MustSay(t, w.SetupError(), bridge.Fatal, `column "payload"`, "is generated", cure)
+			world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, `column "payload"`, "is generated", cure)
 			w.Exec(cure)
 		} else {
-			world.MustSay(t, w.SetupError(), bridge.Fatal, `column "payload"`, "is generated", "Postgres does not publish it", "a trigger")
+			world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, `column "payload"`, "is generated", "Postgres does not publish it", "a trigger")
 			w.Exec("ALTER TABLE outbox ALTER payload DROP EXPRESSION")
 			w.Exec("CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.payload := upper(NEW.word); RETURN NEW; END $$")
 			w.Exec("CREATE TRIGGER fill BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION fill()")

@@ -73,9 +73,9 @@ func TestRowsOfATableAreWhatTheWALCarries(t *testing.T) {
 		for _, r := range w.Records() {
 			published[world.Header(r, "id")] = fmt.Sprintf("%q %q %t %s", r.Key, r.Value, r.Value == nil, world.Header(r, "kind"))
 		}
-		s, found := w.Snapshot(""), 0
+		s, found := w.Postgres().Snapshot(""), 0
 		for i, typ := range types {
-			q := w.Querying(i)
+			q := w.Postgres().Querying(i)
 			q.OrderColumn = "n"
 			if err := s.Read(t.Context(), q, func(r *table.Row) error {
 				found++
@@ -140,12 +140,12 @@ func TestASnapshotReadsSinceATransaction(t *testing.T) {
 		if _, err := long.Exec(t.Context(), "RELEASE a; INSERT INTO outbox_0 (id, n) VALUES ('top', 6), ('top 2', 5)"); err != nil {
 			t.Fatal(err)
 		}
-		before := w.Snapshot("")
+		before := w.Postgres().Snapshot("")
 		if _, err := long.Exec(t.Context(), "COMMIT"); err != nil {
 			t.Fatal(err)
 		}
 		w.Exec("DELETE FROM outbox_0 WHERE id = 'first'")
-		s, q := w.Snapshot(""), w.Querying(0)
+		s, q := w.Postgres().Snapshot(""), w.Postgres().Querying(0)
 		if got, want := ids(t, before, q), "first meanwhile"; got != want {
 			t.Errorf("before the commit: %q, want %q", got, want)
 		}
@@ -164,7 +164,7 @@ func TestASnapshotReadsSinceATransaction(t *testing.T) {
 		}
 		w.Exec("INSERT INTO outbox_0 (id) VALUES ('later')")
 		w.Exec("VACUUM FREEZE outbox_0")
-		s = w.Snapshot("")
+		s = w.Postgres().Snapshot("")
 		q.OrderColumn = ""
 		if got, want := ids(t, s, q), "top top 2 meanwhile savepoint later"; got != want {
 			t.Errorf("frozen: %q, want %q", got, want)
@@ -181,7 +181,7 @@ func TestASnapshotReadsSinceATransaction(t *testing.T) {
 			t.Errorf("after a Read that was ended: %q", got)
 		}
 		w.Exec("INSERT INTO outbox_0 (id, aggregateid) VALUES ('bad', NULL)")
-		err = w.Snapshot("").Read(t.Context(), q, func(*table.Row) error { return nil })
+		err = w.Postgres().Snapshot("").Read(t.Context(), q, func(*table.Row) error { return nil })
 		if e, ok := errors.AsType[*table.RowError](err); !ok || e.Column != "aggregateid" || e.ID != "bad" || strings.Contains(err.Error(), "bad") {
 			t.Errorf("got %v, want a RowError", err)
 		}
@@ -193,20 +193,20 @@ func TestASnapshotOfARoot(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		events := w.Numbered("outbox", 5, 14)
-		q := w.Querying(0)
+		q := w.Postgres().Querying(0)
 		q.OrderColumn = "n"
 		var want []string
 		for _, e := range events {
 			want = append(want, e.ID)
 		}
-		if got := ids(t, w.Snapshot(""), q); got != strings.Join(want, " ") {
+		if got := ids(t, w.Postgres().Snapshot(""), q); got != strings.Join(want, " ") {
 			t.Errorf("of partitions: %s, want %s", got, want)
 		}
 		parent := world.New(t, admin, nil)
 		parent.Exec("CREATE TABLE child () INHERITS (outbox)")
 		parent.Exec("INSERT INTO child (aggregatetype, aggregateid, type) VALUES ('order', 'k', 'T')")
 		one := parent.Order("k", "1")
-		if got := ids(t, parent.Snapshot(""), parent.Querying(0)); got != one[0].ID {
+		if got := ids(t, parent.Postgres().Snapshot(""), parent.Postgres().Querying(0)); got != one[0].ID {
 			t.Errorf("with a table that inherits: %q, want %q", got, one[0].ID)
 		}
 	})
@@ -219,13 +219,13 @@ func TestASnapshotNeedsSELECT(t *testing.T) {
 		w.Order("k", "1")
 		role := w.Prefix + "_reader"
 		w.Exec("CREATE ROLE " + role + " LOGIN")
-		t.Cleanup(func() { w.DropRole(role) })
+		t.Cleanup(func() { w.Postgres().DropRole(role) })
 		super := w.Cfg.Databases[0].DSN
 		w.Cfg.Databases[0].DSN = config.Secret(strings.Replace(string(super), "user=postgres", "user="+role, 1))
 		refused := func(want string) {
 			t.Helper()
-			_, err := w.Snapshot("").Count(t.Context(), w.Querying(0))
-			read := w.Snapshot("").Read(t.Context(), w.Querying(0), func(*table.Row) error { return nil })
+			_, err := w.Postgres().Snapshot("").Count(t.Context(), w.Postgres().Querying(0))
+			read := w.Postgres().Snapshot("").Read(t.Context(), w.Postgres().Querying(0), func(*table.Row) error { return nil })
 			for _, err := range []error{err, read} {
 				if e, ok := errors.AsType[*hint.Error](err); !ok || !strings.HasPrefix(e.Hint, want) {
 					t.Errorf("got %v, want the hint %q", err, want)
@@ -237,7 +237,7 @@ func TestASnapshotNeedsSELECT(t *testing.T) {
 		w.Exec("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY")
 		refused(`ALTER ROLE "` + role + `" BYPASSRLS`)
 		w.Exec("ALTER TABLE outbox DISABLE ROW LEVEL SECURITY")
-		if n, err := w.Snapshot("").Count(t.Context(), w.Querying(0)); n != 1 || err != nil {
+		if n, err := w.Postgres().Snapshot("").Count(t.Context(), w.Postgres().Querying(0)); n != 1 || err != nil {
 			t.Errorf("%d rows, %v", n, err)
 		}
 	})
@@ -295,11 +295,11 @@ func TestUpdatesOfATableAreCounted(t *testing.T) {
 			count := func(want int64) (reset string) {
 				t.Helper()
 				world.Await(t, "the statistics", func() error { // those of Postgres 14 are late
-					s := w.Snapshot("")
+					s := w.Postgres().Snapshot("")
 					defer s.Close(t.Context())
 					var n int64
 					var err error
-					if n, reset, err = s.Updates(t.Context(), w.Querying(0)); err == nil && n != want {
+					if n, reset, err = s.Updates(t.Context(), w.Postgres().Querying(0)); err == nil && n != want {
 						err = fmt.Errorf("%d updates, want %d", n, want)
 					}
 					return err
@@ -315,7 +315,7 @@ func TestUpdatesOfATableAreCounted(t *testing.T) {
 			}
 			w.Exec("DELETE FROM outbox WHERE ctid = (SELECT max(ctid) FROM outbox)")
 			count(0)
-			w.Update("UPDATE outbox SET type = 'U'")
+			w.Postgres().Update("UPDATE outbox SET type = 'U'")
 			w.Exec(count(2))
 			count(0)
 		}
