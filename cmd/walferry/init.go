@@ -53,7 +53,7 @@ func initCommand() *cobra.Command {
 	noBackfill := cmd.Flags().Bool("no-backfill", false, "do not publish rows that are older than the slot")
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; creating a slot waits for open transactions. A backfill has no limit unless this is set")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if err := checkBackfillFlags(cmd, *backfill, *noBackfill, *where); err != nil {
 			return err
 		}
@@ -64,8 +64,12 @@ func initCommand() *cobra.Command {
 		if *onlyPrint {
 			return printSQL(cmd, cfg, databases)
 		}
-		ready := 0
-		defer func() { noteSlotsAfterFailure(cmd, databases, ready) }()
+		var slots []config.Database // those that are ready, and have a slot
+		defer func() {
+			if err != nil {
+				noteSlots(cmd, slots)
+			}
+		}()
 		for _, db := range databases {
 			o := options(cfg, db)
 			o.AcceptGap = *acceptGap
@@ -78,7 +82,6 @@ func initCommand() *cobra.Command {
 				if err := initPolled(cmd, o, *noBackfill, *where, *timeout); err != nil {
 					return err
 				}
-				ready++
 				continue
 			}
 			older := *backfill
@@ -90,11 +93,12 @@ func initCommand() *cobra.Command {
 			if err := initDatabase(cmd, cfg, o, older, *where, *report, *timeout); err != nil {
 				return err
 			}
-			if ready++; db.RetentionSlot() == "" {
+			slots = append(slots, db)
+			if db.RetentionSlot() == "" {
 				printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
 			}
 		}
-		printNextSteps(cmd, databases)
+		printNextSteps(cmd, len(slots) > 0)
 		return nil
 	}
 	return cmd
@@ -110,8 +114,9 @@ func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Databas
 	return nil
 }
 
-func printNextSteps(cmd *cobra.Command, databases []config.Database) {
-	if printf(cmd.OutOrStdout(), "\n"); slices.ContainsFunc(databases, func(db config.Database) bool { return !db.Polls() }) {
+func printNextSteps(cmd *cobra.Command, hasSlots bool) {
+	printf(cmd.OutOrStdout(), "\n")
+	if hasSlots {
 		printf(cmd.OutOrStdout(), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
 	}
 	printf(cmd.OutOrStdout(), "Next:\n\n  walferry run%s\n\n"+
@@ -143,15 +148,9 @@ func checkBackfillFlags(cmd *cobra.Command, backfill, noBackfill bool, where str
 
 const noRetention = "no WAL is kept for replays, because retain is not set: `walferry replay --from-table` replays the rows that the tables still hold"
 
-// noteSlotsAfterFailure names the slots of the first databases, which are ready, if a later one has failed.
-func noteSlotsAfterFailure(cmd *cobra.Command, databases []config.Database, ready int) {
-	if ready == len(databases) {
-		return
-	}
-	for _, db := range databases[:ready] {
-		if db.Polls() {
-			continue
-		}
+// noteSlots names the slots of the databases that were ready when a later one failed.
+func noteSlots(cmd *cobra.Command, ready []config.Database) {
+	for _, db := range ready {
 		printf(cmd.ErrOrStderr(), "%s: slot %s exists, and makes Postgres keep WAL until walferry runs. `walferry drop --database %[1]s%[3]s` removes it\n", db.Name, db.Slot, sameConfig(cmd))
 	}
 }

@@ -16,7 +16,9 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 	key := db.CheckpointKey()
 	switch {
 	case p.Rows == nil:
-		return Load(db, p.Values)
+		s := Load(db, p.Values)
+		s.Reach(p.Passed)
+		return s
 	case p.Rows.Problem != nil:
 		return &Streak{key: key, classes: map[string]string{}, changed: true}
 	}

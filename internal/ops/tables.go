@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -76,19 +75,17 @@ func reviewTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found fin
 	if err != nil {
 		return nil, err
 	}
-	began := time.Now()
+	began, source := time.Now(), o.Source()
 	for i, t := range tables {
 		outbox := &o.Database.Outbox[i]
 		use := shape.Use{
 			Read:  slices.Concat(published[i].Columns, outbox.Columns[:], []string{outbox.OrderColumn, outbox.TimeColumn}),
-			Order: outbox.OrderColumn, Kafka: o.Sink.IsKafka(), NoCounts: time.Since(began) > countingTime,
+			Kafka: o.Sink.IsKafka(), NoCounts: time.Since(began) > countingTime,
 		}
 		if !outbox.KeyIsBytes() && outbox.DebeziumOptions == nil {
 			use.TextKey = outbox.Columns[decode.RoleAggregateID]
 		}
-		if o.Database.Polls() {
-			use.Order, use.Progress = cmp.Or(use.Order, outbox.Columns[decode.RoleID]), outbox.Progress
-		}
+		use.Order, use.Progress = source.RowUse(outbox)
 		more, err := t.Review(ctx, use)
 		if err != nil {
 			return found, err

@@ -1,6 +1,13 @@
 package source
 
-import "github.com/walferry/walferry/internal/state"
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
+)
 
 // Proof is a source's evidence of which rows are delivered. Package delivery judges rows by it.
 type Proof struct {
@@ -8,6 +15,24 @@ type Proof struct {
 	Values state.Values
 	// Rows is not nil if each row shows whether it is delivered.
 	Rows *RowProof
+	// Passed, if not "", is a snapshot whose transactions the source has passed, although Values may not say so yet.
+	Passed string
+	// Polled says that the tables are polled, or were. Then some records have no position, and are not in the order of their commits.
+	Polled bool
+}
+
+// WitnessKey follows the key of the checkpoint in the key of polling's witness. It stays after a switch to the WAL.
+const WitnessKey = "/poll/1"
+
+// Empty reports whether there is no evidence at all, as with a slot and no store.
+func (p Proof) Empty() bool { return p.Values == nil && p.Rows == nil }
+
+// Err returns RowProof.Problem, if there is one.
+func (p Proof) Err() error {
+	if p.Rows == nil {
+		return nil
+	}
+	return p.Rows.Problem
 }
 
 // RowProof says how to tell from a row whether it is delivered.
@@ -27,4 +52,6 @@ type TableProof struct {
 	OID   uint32
 	Class string // for table.Query.Class
 	Marks bool   // delivery changes a row, and so its transaction ID
+	// HoldsBack reports whether a row of table.ClassHeld is held back at this moment. Otherwise it is pending.
+	HoldsBack func(context.Context, *pgx.Conn, *table.Row) (bool, error)
 }

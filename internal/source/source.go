@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/state"
@@ -30,6 +31,11 @@ type Source interface {
 	Target() guard.Target
 	// Proof reads the evidence of which rows are delivered.
 	Proof(ctx context.Context) (Proof, error)
+	// ProofAfter is Proof for a caller that has read the stored values. If passed is not "", it is a snapshot for which Await has returned,
+	// and the values are those of a later Verify.
+	ProofAfter(ctx context.Context, values state.Values, passed string) (Proof, error)
+	// RowUse returns the column that sorts the rows of a table, or "", and how the source records their delivery in the table.
+	RowUse(t *config.Outbox) (order string, progress config.Progress)
 	// Await waits until each transaction that was visible at a moment is delivered, or has become dead letters. It fails after w.Timeout.
 	Await(ctx context.Context, conn *pgx.Conn, m Moment, w Wait) error
 	// Verify fails if the source may have passed events without the bridge. Otherwise it returns the present moment, and the stored values

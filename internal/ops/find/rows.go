@@ -14,7 +14,6 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
@@ -33,7 +32,7 @@ type row struct {
 // readRows adds an event for each row with the id.
 func (r *run) readRows(ctx context.Context) error {
 	o := r.DB
-	book := r.openBook(ctx)
+	book, proof := r.openBook(ctx)
 	if book != nil {
 		defer book.Close()
 	}
@@ -78,15 +77,15 @@ func (r *run) readRows(ctx context.Context) error {
 			e.state, err = book.Row(t)
 		}
 		if err == nil && e.state == delivery.HeldBack {
-			e.state, err = r.heldOrWaiting(ctx, t)
+			e.state, err = r.heldOrWaiting(ctx, proof.Rows.Tables[t.Table()], t)
 		}
 		return err
 	})
 }
 
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.
-func (r *run) heldOrWaiting(ctx context.Context, row *table.Row) (delivery.State, error) {
-	s, t := delivery.HeldBack, &poll.New(r.DB).Tables[row.Event.Source]
+func (r *run) heldOrWaiting(ctx context.Context, t source.TableProof, row *table.Row) (delivery.State, error) {
+	s := delivery.HeldBack
 	err := r.WithSQL(ctx, func(conn *pgx.Conn) error {
 		held, err := t.HoldsBack(ctx, conn, row)
 		if err == nil && !held {
@@ -100,38 +99,44 @@ func (r *run) heldOrWaiting(ctx context.Context, row *table.Row) (delivery.State
 // catchUp is how long find waits for a running bridge if the broker cannot tell what it has. Checkpoints alone lag.
 const catchUp = 3 * time.Second
 
-// openBook returns the recorded states, or nil if they cannot be read.
-func (r *run) openBook(ctx context.Context) *delivery.Book {
+// openBook returns the recorded states and the proof that they rest on. The book is nil if they cannot be read.
+func (r *run) openBook(ctx context.Context) (book *delivery.Book, proof source.Proof) {
 	o := r.DB
-	if r.values == nil && (o.Store != nil || !o.Database.Polls()) {
-		return nil
+	if o.Store != nil && r.values == nil {
+		return nil, proof
 	}
-	streak := delivery.Load(o, r.values)
-	if _, readable := o.Broker.(broker.Readable); !readable && r.halt == nil && state.PauseOf(r.values, o.CheckpointKey()) == nil {
-		_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // if the bridge does not get there, the checkpoint tells
-			now, _, err := o.Source().Verify(ctx, conn)
-			if err == nil {
-				err = o.Source().Await(ctx, conn, now, source.Wait{Command: "find", Timeout: catchUp})
-			}
-			if err != nil {
-				return err
-			}
-			_, values, err := o.Source().Verify(ctx, conn) // somebody other than the bridge may have advanced the slot
-			if err == nil {
-				streak = delivery.Load(o, values)
-				streak.Reach(now.Snapshot)
-			}
-			return err
-		})
+	values, passed := r.awaitBridge(ctx)
+	proof, err := o.Source().ProofAfter(ctx, values, passed)
+	if err == nil && !proof.Empty() {
+		book, err = delivery.Open(ctx, o, delivery.StreakOf(o, proof))
 	}
-	if o.Database.Polls() {
-		streak = nil // Open reads the progress
-	}
-	book, err := delivery.Open(ctx, o, streak)
 	if err != nil {
 		r.note("it cannot be read what the bridge has passed", err)
 	}
-	return book
+	return book, proof
+}
+
+// awaitBridge returns the arguments of source.Source.ProofAfter. It waits only if the broker cannot be read back, and the bridge can continue.
+func (r *run) awaitBridge(ctx context.Context) (values state.Values, passed string) {
+	o, values := r.DB, r.values
+	if _, readable := o.Broker.(broker.Readable); readable || r.halt != nil || state.PauseOf(values, o.CheckpointKey()) != nil {
+		return values, ""
+	}
+	_ = o.WithSQL(ctx, func(conn *pgx.Conn) error { // if the bridge does not get there, the checkpoint tells
+		now, _, err := o.Source().Verify(ctx, conn)
+		if err == nil {
+			err = o.Source().Await(ctx, conn, now, source.Wait{Command: "find", Timeout: catchUp})
+		}
+		if err != nil {
+			return err
+		}
+		_, later, err := o.Source().Verify(ctx, conn) // somebody other than the bridge may have advanced the slot
+		if err == nil {
+			values, passed = later, now.Snapshot
+		}
+		return err
+	})
+	return values, passed
 }
 
 // endedAfter returns the time of the last checkpoint at which a transaction had not ended, or zero if none tells.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -29,13 +29,16 @@ func (r *run) obstacle(ctx context.Context) string {
 	})
 	_, gap := errors.AsType[*replication.GapError](err)
 	_, lost := errors.AsType[*replication.SlotLostError](err)
-	switch restored, isRestored := errors.AsType[*poll.GapError](err); {
+	switch {
 	case err == nil, errors.Is(err, state.ErrNone):
 		return ""
 	case gap, lost:
 		return "there is a gap, so it may never come without `walferry recover`: " + err.Error()
-	case isRestored:
-		return "there is a gap: " + restored.Reason + " (hint: " + restored.Hint + ")"
+	}
+	if e, ok := errors.AsType[source.Classified](err); ok {
+		if class, hint := e.Class(); class == source.Gap {
+			return "there is a gap: " + e.Error() + " (hint: " + hint + ")"
+		}
 	}
 	return "the bridge may never get it: " + withHint(err)
 }

@@ -49,19 +49,17 @@ func read(ctx context.Context, o database.DB) (state.Values, error) {
 	if err := database.RefuseForeign(ctx, o); err != nil {
 		return nil, err
 	}
-	store := o.Store
-	values, err := store.Read(ctx)
-	switch {
-	case err != nil || len(values) > 0:
-	case o.Database.Polls(): // it stores nothing there before its first session
-		err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
-			_, err := o.Source().Hold(ctx, conn)
-			return err
-		})
-	default:
-		err = hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", store.Place(), o.CheckpointKey())
+	values, err := o.Store.Read(ctx)
+	if err != nil || len(values) > 0 {
+		return values, err
 	}
-	return values, err
+	if passed, _ := o.Source().Passed(values); passed == nil { // there is no value that it could fail to parse
+		return nil, hint.Errorf("use the configuration of the running walferry, or run `walferry init`", "%s has nothing of %s", o.Store.Place(), o.CheckpointKey())
+	}
+	return values, o.WithSQL(ctx, func(conn *pgx.Conn) error { // the source needs no stored value, so Postgres tells whether it is set up
+		_, err := o.Source().Hold(ctx, conn)
+		return err
+	})
 }
 
 // AwaitEffect waits until no bridge publishes. Call it after Begin.

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -9,7 +10,6 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
@@ -46,15 +46,15 @@ func (w *run) openBook(ctx context.Context) (err error) {
 		}
 	}
 	w.history = snapshots(checkpoint.Index(values, o.CheckpointKey()), w.server)
-	if w.streak, w.unbroken = delivery.Load(o, values), doubt == nil; w.unbroken {
-		w.streak.Reach(w.snapshot.XIDs)
+	passed := ""
+	if doubt == nil {
+		passed = w.snapshot.XIDs
 	}
-	if o.Database.Polls() {
-		if w.streak, err = delivery.ReadStreak(ctx, o); err != nil {
-			return err
-		}
+	proof, err := o.Source().ProofAfter(ctx, values, passed)
+	if err = cmp.Or(err, proof.Err()); err != nil {
+		return err
 	}
-	w.polled = o.Database.Polls() || values[o.CheckpointKey()+poll.WitnessKey] != nil
+	w.streak, w.unbroken, w.polled = delivery.StreakOf(o, proof), doubt == nil, proof.Polled
 	for i := range w.comparison.sources {
 		w.comparison.sources[i].polled = w.polled
 	}

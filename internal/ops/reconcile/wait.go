@@ -15,8 +15,8 @@ import (
 // waitForSlot waits until the slot's confirmed_flush_lsn reaches the LSN of the table snapshot. By then Kafka should have every visible row.
 func (w *run) waitForSlot(ctx context.Context) error {
 	wait := source.Wait{Command: "reconcile", Timeout: w.o.Timeout, Say: w.o.Say}
-	if !w.o.Database.Polls() {
-		wait.Progress = w.progress(StageWait)
+	if w.o.Progress != nil {
+		wait.Progress = func(done, total int64) { w.o.Progress(StageWait, done, total) }
 	}
 	return database.AwaitBridge(ctx, w.o.DB, w.conn, source.Moment{Snapshot: w.snapshot.XIDs, LSN: w.lsn}, wait)
 }

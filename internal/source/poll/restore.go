@@ -31,9 +31,6 @@ func (e *GapError) Error() string { return e.Reason }
 // Class implements source.Classified.
 func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
 
-// WitnessKey follows Database.Key in the key of the witness.
-const WitnessKey = "/poll/1"
-
 // witness is a copy of how far the Record has come. It is written after the record, so it is ahead only if Postgres has lost commits.
 type witness struct {
 	Version int    `json:"version"`
@@ -43,7 +40,7 @@ type witness struct {
 
 // witness returns the stored witness. One that is missing or cannot be read is zero.
 func (d *Database) witness(values state.Values) (w witness) {
-	if json.Unmarshal(values[d.Key+WitnessKey], &w) != nil {
+	if json.Unmarshal(values[d.Key+source.WitnessKey], &w) != nil {
 		return witness{}
 	}
 	return w
@@ -62,7 +59,7 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 
 func (d *Database) testify(ctx context.Context, notes state.Notes, record string, writes int64) error {
 	value, _ := json.Marshal(witness{1, record, writes}) // marshaling strings and numbers cannot fail
-	return notes.Put(ctx, d.Key+WitnessKey, value)
+	return notes.Put(ctx, d.Key+source.WitnessKey, value)
 }
 
 // Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.

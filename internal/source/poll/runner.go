@@ -34,6 +34,9 @@ type Runner struct {
 
 // NewRunner returns the runner of out's database, which has source: poll. It connects to nothing.
 func NewRunner(out *outlet.Outlet) *Runner {
+	if out.AdoptSlot {
+		out.DB.Log.Warn().Msg("--adopt-slot has no effect on this database: with source: poll there is no slot")
+	}
 	host, _ := os.Hostname() // the rest makes it unique
 	return &Runner{Outlet: out, holder: fmt.Sprintf("walferry on %s, pid %d (%s)", host, os.Getpid(), rand.Text()[:8]), failures: MarkFailures{}}
 }

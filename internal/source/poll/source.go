@@ -1,12 +1,15 @@
 package poll
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/source"
@@ -87,4 +90,9 @@ func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Places, snapsho
 		}
 	}
 	return nil, nil
+}
+
+// RowUse implements source.Source.
+func (Source) RowUse(t *config.Outbox) (order string, progress config.Progress) {
+	return cmp.Or(t.OrderColumn, t.Columns[decode.RoleID]), t.Progress
 }

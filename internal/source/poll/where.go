@@ -87,8 +87,8 @@ func (t *Table) HeldBack(ctx context.Context, conn *pgx.Conn) (source.RowCount, 
 	return t.count(ctx, conn, "", t.heldBack())
 }
 
-// HoldsBack reports whether progress.where holds a row back now.
-func (t *Table) HoldsBack(ctx context.Context, conn *pgx.Conn, row *table.Row) (bool, error) {
+// holdsBack reports whether progress.where holds a row back now.
+func (t *Table) holdsBack(ctx context.Context, conn *pgx.Conn, row *table.Row) (bool, error) {
 	n, err := t.count(ctx, conn, "", fmt.Sprintf("t.tableoid = %d and t.ctid = %s and %s", row.TableOID, literal(row.CTID), t.heldBack()))
 	return n > 0, err
 }

@@ -12,11 +12,20 @@ import (
 )
 
 // Proof implements source.Source. The evidence is the stored streak.
-func (s Slot) Proof(ctx context.Context) (p source.Proof, err error) {
-	if s.db.Store != nil {
-		p.Values, err = s.db.Store.Read(ctx)
+func (s Slot) Proof(ctx context.Context) (source.Proof, error) {
+	if s.db.Store == nil {
+		return source.Proof{}, nil
 	}
-	return p, err
+	values, err := s.db.Store.Read(ctx)
+	if err != nil {
+		return source.Proof{}, err
+	}
+	return s.ProofAfter(ctx, values, "")
+}
+
+// ProofAfter implements source.Source.
+func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) (source.Proof, error) {
+	return source.Proof{Values: values, Passed: passed, Polled: values[s.db.CheckpointKey()+source.WitnessKey] != nil}, nil
 }
 
 // Passed implements source.Source.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/hint"
@@ -101,6 +102,9 @@ func (s Slot) staysFree(ctx context.Context, conn *pgx.Conn) bool {
 
 // Await implements source.Source.
 func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w source.Wait) error {
+	if w.Progress != nil {
+		w.Progress(0, 0)
+	}
 	server, err := replication.ReadServer(ctx, conn)
 	if err != nil {
 		return err
@@ -151,4 +155,9 @@ func (s Slot) Target() guard.Target {
 		Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
 		Connect: s.db.ConnectSQL, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
 	}
+}
+
+// RowUse implements source.Source. A slot records nothing in the table.
+func (Slot) RowUse(t *config.Outbox) (order string, progress config.Progress) {
+	return t.OrderColumn, config.Progress{}
 }
