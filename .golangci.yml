@@ -379,8 +379,15 @@ linters:
             - ${base-path}/internal/database/**
             - ${base-path}/internal/deadletter/**
             - ${base-path}/internal/delivery/**
+            - ${base-path}/internal/diagnosis/**
             - ${base-path}/internal/halt/**
             - ${base-path}/internal/monitor/**
+            - ${base-path}/internal/ops/doctor/**
+            - ${base-path}/internal/ops/find/**
+            - ${base-path}/internal/ops/pause/**
+            - ${base-path}/internal/ops/prune/**
+            - ${base-path}/internal/ops/reconcile/**
+            - ${base-path}/internal/ops/status/**
             - ${base-path}/internal/outlet/**
             - ${base-path}/internal/publish/**
             - "!$test"
