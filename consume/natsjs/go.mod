@@ -3,12 +3,12 @@ module github.com/walferry/walferry/consume/natsjs
 
 go 1.26.0
 
-// The version of consume that is required below lacks consume/subscribe, so `go get` raises it to the latest. Require a tag when there is one.
+// Users get the version of consume that is required below. Raise it with each change of consume/internal that this module needs.
 replace github.com/walferry/walferry/consume => ../
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/walferry/walferry/consume v0.0.0-20261226144734-985516362677
+	github.com/walferry/walferry/consume v0.0.0-20261227044559-809712479835
 )
 
 require (

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -22,23 +23,28 @@ func TestGoGet(t *testing.T) {
 		"GIT_ALLOW_PROTOCOL=file", "GONOPROXY="+module, "GOSUMDB=off", "GOWORK=off", "GOFLAGS=-modcacherw -mod=mod -trimpath -buildvcs=false",
 		// The usual cache must not keep versions that were never published, but it saves the downloads.
 		"GOMODCACHE="+t.TempDir(), "GOPROXY=file://"+filepath.Join(ask("go", "env", "GOMODCACHE"), "cache", "download")+","+ask("go", "env", "GOPROXY"))
-	for _, dir := range []string{"consume", "consume/natsjs", "consume/telemetry", "inbox", "inbox/redisinbox", "outbox"} {
-		outside, name := t.TempDir(), path.Join(module, dir)
-		use := "list"                   // resolves all imports, and takes less time
-		if dir == "consume/telemetry" { // it must also compile with the version of consume that it requires
-			use = "build"
-		}
-		get := []string{"get", name + "@" + commit}
-		if dir == "consume/natsjs" { // it uses internal packages of consume, so users get both together
-			get = append(get, module+"/consume@"+commit)
-		}
-		for _, args := range [][]string{{"mod", "init", "example.com/service"}, get, {use, name + "/..."}} {
+	for _, file := range strings.Fields(ask("git", "-C", "../..", "ls-files", "consume/*go.mod", "inbox/*go.mod", "outbox/*go.mod")) {
+		outside, name := t.TempDir(), path.Join(module, path.Dir(file))
+		use := func(args ...string) string {
 			cmd := exec.CommandContext(t.Context(), "go", args...)
 			cmd.Dir, cmd.Env = outside, env
-			if out, err := cmd.CombinedOutput(); err != nil || strings.Contains(string(out), "matched no packages") {
-				t.Errorf("go %s: %v\n%s", strings.Join(args, " "), err, out)
-				break
+			out, err := cmd.CombinedOutput()
+			if err != nil || strings.Contains(string(out), "matched no packages") {
+				t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
 			}
+			return strings.TrimSpace(string(out))
+		}
+		use("mod", "init", "example.com/service")
+		use("get", name+"@"+commit)
+		required := regexp.MustCompile(module + `/consume v\S+`).FindString(ask("git", "show", commit+":"+file))
+		if required == "" {
+			use("list", name+"/...") // resolves all imports, and takes less time
+			continue
+		}
+		// It must compile with the version of consume that it requires. Go would hide a missing package by taking the latest one.
+		use("build", name+"/...")
+		if got := use("list", "-m", module+"/consume"); got != required {
+			t.Errorf("%s requires %s, but needs %s", file, required, got)
 		}
 	}
 }
