@@ -151,13 +151,13 @@ compat: servers ## Compare API, commands and stored data with the releases, whic
 	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
 
 .PHONY: rabbitmq
-rabbitmq: servers build ## Test the sink, the reading of its events and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
+rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
-	$(in_memory); cd test/services && $(TEST) -tags rabbitmq -count=1 -run RabbitMQ .
+	$(in_memory); cd test/services && $(TEST) -tags rabbitmq -count=1 -run 'RabbitMQ|TestSubscribe/rabbitmq' .
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
@@ -218,8 +218,13 @@ fuzz: ## Fuzz each target for TIME (60s)
 		$(GO) test -C "$$(dirname "$$file")" -run '^$$' -vet=off -fuzz "^$$name\$$" -fuzztime $(TIME) -fuzzminimizetime 1s . </dev/null || exit 1; \
 	done
 
+.PHONY: consumer-kills
+consumer-kills: servers ## Kill one of two consumers 30 times and the broker 5 times, with each broker
+	sh test/servers/rabbitmq.sh
+	$(in_memory); cd test/services && $(GO) test -tags faults,rabbitmq -count=1 -timeout 0 -v -run TestConsumerKills . -consumer-kills 30 -broker-kills 5
+
 .PHONY: broker-kills
-broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with each source and broker
+broker-kills: servers consumer-kills ## Also kill walferry 30 times and the broker 10 times, with each source and broker
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 0 -v -run TestKills ./test/scenarios -bridge-kills 30 -broker-kills 10
 
@@ -324,8 +329,9 @@ bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=
 	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
 
 .PHONY: speed
-speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Batch|WithoutWork': only these)
-	cd test/services && $(GO) test -tags speed -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x
+speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Subscribe|Release': only these)
+	sh test/servers/rabbitmq.sh
+	cd test/services && $(GO) test -tags speed,rabbitmq -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x
 
 .PHONY: benchmarks
 benchmarks: ## Run the Go benchmarks of single packages (RUN=Decode: only these)
