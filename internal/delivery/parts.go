@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/walferry/walferry/internal/table"
 )
@@ -30,8 +31,10 @@ type part struct {
 	Link uint32 `json:"link,omitempty"`
 
 	Added     change `json:"added,omitzero"`     // it may have got rows that the slot did not send
-	Rewritten change `json:"rewritten,omitzero"` // its rows have got new transaction IDs
-	Updated   bool   `json:"updated,omitempty"`  // Postgres' statistics have counted an UPDATE; a crash resets them
+	Rewritten change `json:"rewritten,omitzero"` // its rows may have got new transaction IDs
+	Updated   bool   `json:"updated,omitempty"`  // Postgres' statistics have counted an UPDATE, or cannot show that there was none
+	// Counting is when these statistics were last reset, in microseconds since 1970. A crash resets them, and a promoted standby has its own.
+	Counting int64 `json:"counting,omitempty"`
 }
 
 // change says which rows of a part a change concerns.
@@ -68,14 +71,18 @@ type sighting struct {
 	Moved             bool   // it has another file than the one that it was created with
 	Listed            bool   // the publication names it, so Postgres refuses to make it unlogged
 	Updated           bool
+	Counting          int64
 	Created           uint32   // the transaction that created it
 	Rewriters         []uint32 // transactions that have changed a column or made a TOAST table, and so may have rewritten all rows
 	Next              uint64   // the next transaction ID
 	Version           int      // of the server
 }
 
-// differences are the changes of a part that are not noted yet. Each is change.By, or 0.
-type differences struct{ attached, rewritten uint64 }
+// differences are the changes of a part that are not noted yet.
+type differences struct {
+	attached, rewritten uint64 // change.By, or 0
+	recounted           bool   // the statistics may have lost an update
+}
 
 // compare returns how each part differs from what is known of it. Parents must precede their partitions.
 func compare(known map[uint32]part, now []sighting) map[uint32]differences {
@@ -92,6 +99,7 @@ func compare(known map[uint32]part, now []sighting) map[uint32]differences {
 		if seen && v.File != p.File || !seen && (!v.Original || followed && v.Moved) {
 			d.rewritten = v.Altered
 		}
+		d.recounted = p.Counting != v.Counting
 		if d != (differences{}) {
 			all[v.OID] = d
 		}
@@ -106,6 +114,13 @@ func (s *Streak) note(p part, v *sighting, d differences) part {
 		if !v.Listed || v.Parent != 0 { // the rewrite may have been SET LOGGED
 			p.Added = s.after(p.Added, d.rewritten, v.Next)
 		}
+	}
+	if d.recounted {
+		until := v.Next
+		if p.Counting == 0 { // the reset may be long ago
+			until = min(until, s.aboveEnded(time.UnixMicro(v.Counting)))
+		}
+		p.Rewritten = change{By: max(p.Rewritten.By, until-1), Until: max(p.Rewritten.Until, until)}
 	}
 	if d.attached != 0 {
 		p.Added = s.after(p.Added, d.attached, v.Next)
@@ -126,6 +141,16 @@ func (s *Streak) after(c change, by, next uint64) change {
 		}
 	}
 	return change{By: max(c.By, by), Until: max(c.Until, next)}
+}
+
+// aboveEnded returns an ID above those of all transactions that had ended at a time, or forever if no checkpoint tells.
+func (s *Streak) aboveEnded(at time.Time) uint64 {
+	for _, e := range s.index {
+		if _, xmax, ok := table.SnapshotLimits(e.Snapshot); ok && e.Time.After(at) && e.SystemID == s.SystemID && e.Timeline == s.Timeline {
+			return xmax
+		}
+	}
+	return forever
 }
 
 // loadParts returns the stored parts of a cluster. Without them, each part is judged by what the catalog still shows.

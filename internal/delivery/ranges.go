@@ -17,6 +17,9 @@ func (r ranges) has(xid uint64) bool { return r.upTo(xid)%2 == 1 }
 
 func (r ranges) open() bool { return len(r)%2 == 1 }
 
+// resumes reports whether an ID in the set follows one that is not in it.
+func (r ranges) resumes() bool { return len(r) > 2 || len(r) > 0 && r[0] > 0 }
+
 // upTo returns how many bounds are at most xid.
 func (r ranges) upTo(xid uint64) int {
 	return sort.Search(len(r), func(i int) bool { return r[i] > xid })

@@ -8,6 +8,7 @@
 //   - A range could cover an event whose dead letter was not read yet, and prune would delete its row. So Open reads the ranges first.
 //   - Running transactions may have IDs above a snapshot's xmax, and rows from before their table was published. So a range opens at nextSQL.
 //   - The xmin of a catalog row is replaced by the next change, and a savepoint has a higher ID than its transaction. So parts are stored.
+//   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Book.AwaitUpdates before they delete or settle.
 //   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics.
 //   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
 //   - Compaction removes tombstones too, and a deleted key would come back. So standing compares with the rows of a key, not only with its last

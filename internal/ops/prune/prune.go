@@ -56,6 +56,9 @@ func Run(ctx context.Context, o Options) error {
 		if err := book.Omission.CheckSettled(); err != nil {
 			return err
 		}
+		if _, err := book.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
+			return err
+		}
 		if why := book.WhyLost(); why != "" {
 			o.Say(why + ", so no row counts as delivered")
 		}

@@ -58,13 +58,14 @@ const (
 // run holds the state of one `walferry reconcile` for one database.
 type run struct {
 	account
-	o       Options
-	began   time.Time
-	queries []table.Query
-	rows    []TableResult // the row count and ordering of each outbox table
-	conn    *pgx.Conn
-	lock    *pgx.Conn // during a repair, holds the advisory lock that excludes other repairs and recoveries
-	server  replication.Server
+	o          Options
+	began      time.Time
+	awaitFirst bool // see awaitUpdatesLate
+	queries    []table.Query
+	rows       []TableResult // the row count and ordering of each outbox table
+	conn       *pgx.Conn
+	lock       *pgx.Conn // during a repair, holds the advisory lock that excludes other repairs and recoveries
+	server     replication.Server
 
 	snapshot     *table.Snapshot
 	lsn          event.LSN // the WAL position at which the table snapshot was taken
@@ -87,10 +88,16 @@ type run struct {
 // missing to repair, it returns both the result and an error. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Result, error) {
 	var w *run
-	err := table.Retry(func() error {
-		w = &run{o: o, began: time.Now(), hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}}
-		return w.run(ctx)
-	})
+	attempt := func(awaitFirst bool) error {
+		return table.Retry(func() error {
+			w = &run{o: o, began: time.Now(), awaitFirst: awaitFirst, hash: newHasher(), headers: map[uint64]bool{}, topicNumbers: map[string]uint32{}}
+			return w.run(ctx)
+		})
+	}
+	err := attempt(false)
+	if errors.Is(err, errUpdated) {
+		err = attempt(true)
+	}
 	if err != nil {
 		return nil, bridge.Explain(o.Database.Name, err)
 	}
@@ -121,7 +128,8 @@ func (w *run) run(ctx context.Context) (err error) {
 	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
-	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.readTables, w.readTopics, w.compare, w.reportDefects, w.settle)
+	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst,
+		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.settle)
 }
 
 // open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.

@@ -27,6 +27,9 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if r.book, err = delivery.Open(ctx, o, r.streak); err != nil {
 		return err
 	}
+	if _, err = r.book.AwaitUpdates(ctx, o, func(text string) { r.tell("%s", text) }); err != nil {
+		return err
+	}
 	if r.omission != nil {
 		r.book.Omission = nil // the new condition replaces an earlier one
 	}

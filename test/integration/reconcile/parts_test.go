@@ -174,7 +174,7 @@ func TestAPartitionThatTheWalsenderIgnores(t *testing.T) {
 		return nil
 	})
 	d.Write("c", "3, 'p', 3")
-	d.PruneUntil("c", "1 2")
+	d.PruneUntil("c", "1 2 3") // on Postgres 14, nothing shows that row 3 is no updated row
 	d.PruneUntil("c", "", "reconcile --repair")
 	if got := strings.Join(strings.Fields(strings.ReplaceAll(d.Values(), "-", "")), " "); got != "3 1 2" {
 		t.Errorf("the topic has %q, want 3 1 2", got)

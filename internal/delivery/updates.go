@@ -1,0 +1,103 @@
+package delivery
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/wait"
+)
+
+// An UPDATE gives a row that was never sent the ID of a transaction that was streamed. So in a table with unknown rows, a row counts as delivered
+// only if Postgres has counted no update. A session adds its counts to the statistics when it is outside a transaction: at once, or after 10 s
+// if it has done so in the last second (pgstat_report_stat). Until then, a count of 0 proves nothing.
+
+const (
+	reportDelay = 11 * time.Second
+	// A session must be outside a transaction in idleLooks successive looks, because a procedure that commits in a loop reports nothing.
+	idleLooks    = 3
+	maxLooks     = 100
+	betweenLooks = 50 * time.Millisecond
+)
+
+// busySQL returns the sessions of this database that are in a transaction. It needs no right. It leaves out autovacuum, which has no role,
+// and walferry's own sessions, which update no outbox row.
+const busySQL = `/* walferry:busy */ select array(select pid from pg_catalog.pg_stat_activity
+	where datname = current_database() and usesysid is not null and application_name !~ '^walferry'
+		and (usename, application_name) <> (session_user, current_setting('application_name'))
+		and pid in (select pid from pg_catalog.pg_locks where locktype = 'virtualxid' and granted)
+		and pid not in (select active_pid from pg_catalog.pg_replication_slots where active))`
+
+// AwaitUpdates makes sure that no state rests on statistics that are not complete yet. Call it after taking the snapshot of the rows, and before
+// deleting or settling any. It waits only if a table has unknown rows, and reports whether more rows are unknown afterwards.
+func (b *Book) AwaitUpdates(ctx context.Context, o database.DB, say func(string)) (changed bool, err error) {
+	before := b.restingOnCounts()
+	if len(before) == 0 {
+		return false, nil
+	}
+	wait.For(ctx, reportDelay)
+	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		busy, err := awaitIdle(ctx, conn)
+		if err != nil {
+			return fmt.Errorf("find out whether Postgres has counted all updates: %w", err)
+		}
+		if b.doubts, err = b.streak.inspect(ctx, conn); err != nil || len(busy) == 0 {
+			return err
+		}
+		say(fmt.Sprintf("process %d stays in a transaction, so Postgres may not have counted its updates. "+
+			"Until it ends, no new row of a table that has unknown rows counts as delivered", busy[0]))
+		b.distrustCounts()
+		return nil
+	})
+	return !maps.Equal(before, b.restingOnCounts()), err
+}
+
+// restingOnCounts returns the parts, by OID, whose rows count as delivered only because no update was counted.
+func (b *Book) restingOnCounts() map[uint32]part {
+	resting := map[uint32]part{}
+	for name, d := range b.doubts {
+		t := b.streak.Tables[name]
+		for oid, p := range d.parts {
+			if !p.Updated && (p.Added.unchecked(t) || t.XIDs.resumes()) {
+				resting[oid] = p
+			}
+		}
+	}
+	return resting
+}
+
+func (b *Book) distrustCounts() {
+	for _, d := range b.doubts {
+		for oid, p := range d.parts {
+			p.Updated = true
+			d.parts[oid] = p
+		}
+	}
+}
+
+// awaitIdle waits until it has seen each session outside a transaction. It returns those for which it has given up.
+func awaitIdle(ctx context.Context, conn *pgx.Conn) (busy []int32, err error) {
+	lastBusy := map[int32]int{} // by process ID, the number of the look
+	for look := range maxLooks {
+		var now []int32
+		if err := conn.QueryRow(ctx, busySQL).Scan(&now); err != nil {
+			return nil, err
+		}
+		for _, pid := range now {
+			if _, awaited := lastBusy[pid]; awaited || look < idleLooks {
+				lastBusy[pid] = look
+			}
+		}
+		maps.DeleteFunc(lastBusy, func(_ int32, last int) bool { return look-last >= idleLooks })
+		if len(lastBusy) == 0 && look >= idleLooks-1 {
+			break
+		}
+		wait.For(ctx, betweenLooks)
+	}
+	return slices.Sorted(maps.Keys(lastBusy)), nil
+}
