@@ -52,7 +52,7 @@ func (db *Database) logInByIAM(config *pgx.ConnConfig) error {
 	return nil
 }
 
-func (d *document) mskIAM(k *Kafka, loopback bool) {
+func (d kafkaRules) mskIAM(k *Kafka, loopback bool) {
 	s := &k.SASL
 	if s.Mechanism != MSKIAM {
 		if s.AWSRegion != "" {

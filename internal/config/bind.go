@@ -20,8 +20,11 @@ const (
 	theFile  = "the file" // what error messages call the YAML root, whose path is ""
 )
 
+// binder copies the values of a document into the fields of a Config.
+type binder struct{ *document }
+
 // bind decodes the YAML node n, found at path, into v. tag is the struct tag of the field that v represents.
-func (d *document) bind(n ast.Node, path string, v reflect.Value, tag reflect.StructTag) {
+func (d binder) bind(n ast.Node, path string, v reflect.Value, tag reflect.StructTag) {
 	switch v.Kind() {
 	case reflect.Struct, reflect.Array:
 		d.mapping(n, path, v)
@@ -36,7 +39,7 @@ func (d *document) bind(n ast.Node, path string, v reflect.Value, tag reflect.St
 	}
 }
 
-func (d *document) mapping(n ast.Node, path string, v reflect.Value) {
+func (d binder) mapping(n ast.Node, path string, v reflect.Value) {
 	var entries []*ast.MappingValueNode
 	switch n := n.(type) {
 	case *ast.MappingNode:
@@ -61,7 +64,7 @@ func (d *document) mapping(n ast.Node, path string, v reflect.Value) {
 }
 
 // entry decodes one key and value of the YAML mapping at path into the matching field of v. An unknown key is an error.
-func (d *document) entry(entry *ast.MappingValueNode, path string, v reflect.Value) {
+func (d binder) entry(entry *ast.MappingValueNode, path string, v reflect.Value) {
 	name, ok := scalarText(entry.Key)
 	if !ok {
 		name = entry.Key.GetToken().Value
@@ -88,7 +91,7 @@ func (d *document) entry(entry *ast.MappingValueNode, path string, v reflect.Val
 }
 
 // isFirst records the line and column of a YAML entry's value. If the key is a duplicate, it reports an error instead and returns false.
-func (d *document) isFirst(entry *ast.MappingValueNode, at, name, where string) bool {
+func (d binder) isFirst(entry *ast.MappingValueNode, at, name, where string) bool {
 	if first, present := d.nodes[at]; present {
 		d.errorAt(position(entry.Key), "duplicate key %q in %s: it is set already on line %d", name, where, first.line)
 		return false
@@ -101,7 +104,7 @@ func (d *document) isFirst(entry *ast.MappingValueNode, at, name, where string) 
 }
 
 // texts decodes a YAML mapping with arbitrary keys and string values into *all. If the mapping is empty, *all stays nil.
-func (d *document) texts(n ast.Node, path string, all *map[string]string) {
+func (d binder) texts(n ast.Node, path string, all *map[string]string) {
 	mapping, ok := n.(*ast.MappingNode)
 	if _, null := n.(*ast.NullNode); !ok && !null {
 		d.errorf(path, "must be %s, not %s", aMapping, kind(n))
@@ -122,7 +125,7 @@ func (d *document) texts(n ast.Node, path string, all *map[string]string) {
 	}
 }
 
-func (d *document) list(n ast.Node, path string, v reflect.Value) {
+func (d binder) list(n ast.Node, path string, v reflect.Value) {
 	if all, ok := v.Addr().Interface().(*[]Messages); ok && n.Type() != ast.SequenceType { // a single entry needs no list
 		*all = []Messages{defaults[Messages]()}
 		d.mapping(n, path, v.Index(0))
@@ -159,7 +162,7 @@ func (d *document) list(n ast.Node, path string, v reflect.Value) {
 	}
 }
 
-func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.StructTag) {
+func (d binder) scalar(n ast.Node, path string, v reflect.Value, tag reflect.StructTag) {
 	if _, null := n.(*ast.NullNode); null {
 		d.errorf(path, `has no value: give it one, or remove the key`)
 		return
@@ -179,7 +182,7 @@ func (d *document) scalar(n ast.Node, path string, v reflect.Value, tag reflect.
 		at.text = text
 		d.nodes[path] = at
 	}
-	if strings.HasSuffix(path, replacementKey) { // document.debezium expands it
+	if strings.HasSuffix(path, replacementKey) { // routingRules.debezium expands it
 		v.SetString(text)
 		return
 	}

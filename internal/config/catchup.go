@@ -18,7 +18,7 @@ const (
 	leastAfter, mostAfter Size = 256 << 10, 16 << 30
 )
 
-func (d *document) catchUp(path string, db *Database) {
+func (d validator) catchUp(path string, db *Database) {
 	c := db.CatchUp
 	d.must(1 <= c.Readers && c.Readers <= maxReaders, path+".catch_up_readers", "be from 1 to %d", maxReaders)
 	d.must(leastAfter <= c.After && c.After <= mostAfter, path+".catch_up_after", "be from %v to %v", leastAfter, mostAfter)

@@ -107,7 +107,7 @@ func TestExampleShowsEveryKeyAndItsDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := &document{nodes: map[string]node{}, failed: map[string]bool{}, env: noEnv}
-	d.bind(d.parse(data), "", reflect.ValueOf(new(Config)).Elem(), "")
+	binder{d}.bind(d.parse(data), "", reflect.ValueOf(new(Config)).Elem(), "")
 	for _, key := range keys("", reflect.ValueOf(new(Config)).Elem()) {
 		if _, ok := d.nodes[key]; !ok && !isShared(key) {
 			t.Errorf("%s does not show %s", path, key)

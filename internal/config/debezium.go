@@ -13,7 +13,7 @@ import (
 const replacementKey = ".debezium." + debezium.TopicReplacement
 
 // debezium checks the block debezium of a source, and sets the options that follow from it.
-func (d *document) debezium(path string, c *Config, r *Routing) {
+func (d routingRules) debezium(path string, c *Config, r *Routing) {
 	if len(r.Debezium) == 0 {
 		return
 	}
@@ -48,7 +48,7 @@ func (d *document) debezium(path string, c *Config, r *Routing) {
 }
 
 // debeziumKeys reports the keys of a block that are no options.
-func (d *document) debeziumKeys(prefix string, block map[string]string) {
+func (d routingRules) debeziumKeys(prefix string, block map[string]string) {
 	var names, former []string
 	for _, o := range debezium.Known() {
 		names, former = append(names, o.Name), append(former, o.Former)

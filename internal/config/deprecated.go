@@ -3,7 +3,7 @@ package config
 import "github.com/walferry/walferry/decode"
 
 // typeHeader turns the deprecated key type_header into an entry of r.Headers.
-func (d *document) typeHeader(path string, c *Config, r *Routing) {
+func (d routingRules) typeHeader(path string, c *Config, r *Routing) {
 	name, column := r.TypeHeader, r.Columns[decode.RoleType]
 	d.header(path, name)
 	switch other, taken := r.Headers[name]; {

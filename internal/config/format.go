@@ -94,7 +94,7 @@ func (d *document) registry(r *SchemaRegistry) {
 }
 
 // format checks the options that decide what the value of a record looks like.
-func (d *document) format(path string, r *Routing, table bool) {
+func (d routingRules) format(path string, r *Routing, table bool) {
 	if r.ContentType != "" {
 		name, _, err := mime.ParseMediaType(r.ContentType)
 		d.must(err == nil && strings.Contains(name, "/") && !strings.HasPrefix(name, "application/cloudevents"), path+".content_type",
@@ -123,7 +123,7 @@ func (d *document) format(path string, r *Routing, table bool) {
 	}
 }
 
-func (d *document) schema(path string, c *Config, r *Routing) {
+func (d routingRules) schema(path string, c *Config, r *Routing) {
 	s, at := r.Schema, path+".schema"
 	if s.Type == "" {
 		if s != defaults[Schema]() {

@@ -22,7 +22,7 @@ func (s *Secrets) all() Secrets {
 }
 
 // secrets is texts for a mapping of secrets.
-func (d *document) secrets(n ast.Node, path string, into **Secrets) {
+func (d binder) secrets(n ast.Node, path string, into **Secrets) {
 	var texts map[string]string
 	if d.texts(n, path, &texts); len(texts) == 0 {
 		return

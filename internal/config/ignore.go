@@ -15,7 +15,7 @@ type Ignore struct {
 }
 
 // ignore refuses an entry that has no effect, because it is published all the same.
-func (d *document) ignore(path string, db *Database) {
+func (d routingRules) ignore(path string, db *Database) {
 	for i := range db.Ignore.Tables {
 		at, t := fmt.Sprintf("%s.tables[%d]", path, i), Outbox{Table: db.Ignore.Tables[i]}
 		d.table(at, &t)

@@ -67,7 +67,10 @@ const (
 	maxRequest  = Size(100 << 20)
 )
 
-func (d *document) requests(k *Kafka) {
+// kafkaRules checks the options of Kafka's client.
+type kafkaRules struct{ *document }
+
+func (d kafkaRules) requests(k *Kafka) {
 	d.must(time.Second <= k.RequestTimeout && k.RequestTimeout <= 2*time.Minute, "kafka.request_timeout", "be from 1s to 2m")
 	switch {
 	case k.MaxRequest == 0:

@@ -3,7 +3,6 @@ package config
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net/url"
 	"strings"
 	"time"
@@ -149,8 +148,11 @@ func (n *NATS) LoadTLS() (*tls.Config, error) {
 	return n.TLS.load(natsPath + ".tls")
 }
 
-// nats checks sink.nats, and refuses the options that JetStream cannot honour.
-func (d *document) nats(c *Config) {
+// natsRules checks the options of JetStream.
+type natsRules struct{ *document }
+
+// check checks sink.nats.
+func (d natsRules) check(c *Config) {
 	n := &c.Sink.NATS
 	if !n.IsSet() {
 		if *n != defaults[NATS]() {
@@ -161,17 +163,17 @@ func (d *document) nats(c *Config) {
 	d.natsLogin(n)
 	d.natsTLS(n)
 	d.natsStreams(c)
-	partition := decode.Role("partition")
-	for i, db := range c.Databases {
-		for _, r := range db.Sources() {
-			if r.Columns[partition] != "" {
-				d.errorf(fmt.Sprintf("databases[%d]", i), "must not have columns.partition with %s: JetStream has no partitions; put the column into topic", natsPath)
-			}
-		}
+}
+
+// routing implements sinkRules.
+func (d natsRules) routing(path string, _ *Config, r *Routing) {
+	if r.Columns[decode.Role("partition")] != "" {
+		database, _, _ := strings.Cut(path, ".")
+		d.errorf(database, "must not have columns.partition with %s: JetStream has no partitions; put the column into topic", natsPath)
 	}
 }
 
-func (d *document) natsLogin(n *NATS) {
+func (d natsRules) natsLogin(n *NATS) {
 	var inURL NATSLogin
 	_ = inURL.parse(n.URL) // Load reports it
 	first := ""
@@ -207,7 +209,7 @@ func (d *document) natsLogin(n *NATS) {
 	}
 }
 
-func (d *document) natsTLS(n *NATS) {
+func (d natsRules) natsTLS(n *NATS) {
 	const path = natsPath + ".tls"
 	if n.TLS != (TLS{}) && !n.TLS.Enabled {
 		d.errorf(path+".enabled", "must be true for the other keys of %s to have an effect", path)
@@ -220,7 +222,7 @@ func (d *document) natsTLS(n *NATS) {
 	}
 }
 
-func (d *document) natsStreams(c *Config) {
+func (d natsRules) natsStreams(c *Config) {
 	n := &c.Sink.NATS
 	for _, name := range [][2]string{{"stream.name", n.Stream.Name}, {"checkpoint_bucket", n.CheckpointBucket}, {"dead_letter_stream", n.DeadLetterStream}} {
 		path := natsPath + "." + name[0]

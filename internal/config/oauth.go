@@ -42,7 +42,7 @@ func (o *OAuth) Load() (client *http.Client, secret string, err error) {
 	return client, secret, err
 }
 
-func (d *document) oauth(s *SASL) {
+func (d kafkaRules) oauth(s *SASL) {
 	o := &s.OAuth
 	if s.Username != "" || s.Password != "" || s.PasswordFile != "" {
 		d.errorf("kafka.sasl.mechanism", "is OAUTHBEARER, which has no username and password: use kafka.sasl.oauth")

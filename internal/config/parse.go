@@ -35,8 +35,8 @@ func Parse(name string, data []byte, env func(string) (string, bool)) (*Config, 
 	config := new(Config)
 	if root := d.parse(data); root != nil {
 		setDefaults(reflect.ValueOf(config).Elem())
-		d.bind(root, "", reflect.ValueOf(config).Elem(), "")
-		d.validate(config)
+		binder{d}.bind(root, "", reflect.ValueOf(config).Elem(), "")
+		validator{d}.validate(config)
 	}
 	if len(d.errs) > 0 {
 		slices.SortStableFunc(d.errs, func(a, b *Error) int {

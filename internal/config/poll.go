@@ -83,7 +83,7 @@ const (
 )
 
 // source checks the options that depend on where events come from. Call it before the tables are checked.
-func (d *document) source(path string, c *Config, db *Database) {
+func (d validator) source(path string, c *Config, db *Database) {
 	if db.Polls() {
 		d.polling(path, c, db)
 		return
@@ -109,7 +109,7 @@ func (d *document) source(path string, c *Config, db *Database) {
 	}
 }
 
-func (d *document) polling(path string, c *Config, db *Database) {
+func (d validator) polling(path string, c *Config, db *Database) {
 	for _, key := range []struct {
 		name   string
 		given  bool
@@ -152,7 +152,7 @@ func (d *document) polling(path string, c *Config, db *Database) {
 }
 
 // progress checks how a polled table keeps its progress, and fills in the defaults.
-func (d *document) progress(path string, t *Outbox) {
+func (d validator) progress(path string, t *Outbox) {
 	p := &t.Progress
 	p.By = cmp.Or(p.By, BySnapshot)
 	p.Column = cmp.Or(p.Column, map[string]string{BySnapshot: "xid", ByStatus: "status", ByBoolean: "sent", ByTimestamp: "sent_at"}[p.By])

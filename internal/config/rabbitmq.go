@@ -116,8 +116,11 @@ func parseRabbitURL(text string, certificate bool) (login RabbitLogin, err error
 	return login, nil
 }
 
-// rabbitMQ checks sink.rabbitmq. RabbitMQ cannot keep the state, so Postgres does.
-func (d *document) rabbitMQ(c *Config) {
+// rabbitRules checks the options of RabbitMQ.
+type rabbitRules struct{ *document }
+
+// check checks sink.rabbitmq. RabbitMQ cannot keep the state, so Postgres does.
+func (d rabbitRules) check(c *Config) {
 	r := c.Sink.RabbitMQ
 	if !r.IsSet() && r == defaults[RabbitMQ]() || !d.oneOf(rabbitPath, "url", r.URL != "", "url_file", r.URLFile != "") {
 		return
@@ -135,17 +138,14 @@ func (d *document) rabbitMQ(c *Config) {
 	d.rabbitHeader("kafka.position_header", c.Kafka.PositionHeader)
 }
 
-func (d *document) rabbitHeader(path, name string) {
+func (d rabbitRules) rabbitHeader(path, name string) {
 	if IsRabbitHeader(name) || len(name) > MaxShortString {
 		d.errorf(path, "must have another name with %s: this one has a meaning of its own there, or more than %d bytes", rabbitPath, MaxShortString)
 	}
 }
 
-// rabbitRouting refuses the options of a source that RabbitMQ cannot honour, and gives the source the policy of on_unroutable.
-func (d *document) rabbitRouting(path string, c *Config, r *Routing) {
-	if !c.Sink.RabbitMQ.IsSet() {
-		return
-	}
+// routing refuses the options of a source that RabbitMQ cannot honour, and gives the source the policy of on_unroutable.
+func (d rabbitRules) routing(path string, c *Config, r *Routing) {
 	if r.Columns[decode.Role("partition")] != "" {
 		d.errorf(path+".columns.partition", "must be left out with %s: RabbitMQ has no partitions; put the column into the topic, or into a header", rabbitPath)
 	}

@@ -99,14 +99,17 @@ func (db *Database) ParksKeys() bool {
 	return slices.ContainsFunc(db.Sources(), func(r *Routing) bool { return r.ParkKeys })
 }
 
+// routingRules checks the sources of events of a database, and how their events become messages.
+type routingRules struct{ *document }
+
 // outboxes checks the outbox tables of db, and moves the patterns among them to db.Patterns.
-func (d *document) outboxes(path string, c *Config, db *Database) {
+func (d routingRules) outboxes(path string, c *Config, db *Database) {
 	all, tables := db.Outbox, make(map[string]string)
 	db.Outbox = nil
 	for i, outbox := range all {
 		path := fmt.Sprintf("%s[%d]", path, i)
 		d.table(path+".table", &outbox)
-		d.notState(path+".table", c, outbox.Table)
+		validator{d.document}.notState(path+".table", c, outbox.Table)
 		d.unique(tables, path+".table", outbox.Table, "its database")
 		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
 		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)
@@ -123,7 +126,7 @@ func (d *document) outboxes(path string, c *Config, db *Database) {
 }
 
 // messages checks the message prefixes of db.
-func (d *document) messages(database string, c *Config, db *Database) {
+func (d routingRules) messages(database string, c *Config, db *Database) {
 	path, prefixes := database+".messages", make(map[string]string)
 	_, section := d.nodes[path]
 	if _, list := d.nodes[path+"[0]"]; list {
@@ -155,7 +158,7 @@ func (d *document) messages(database string, c *Config, db *Database) {
 }
 
 // routing checks the options that tables and logical messages have in common.
-func (d *document) routing(path string, c *Config, r *Routing, table bool) {
+func (d routingRules) routing(path string, c *Config, r *Routing, table bool) {
 	d.debezium(path, c, r)
 	for role, name := range r.Columns {
 		unused := name == "" && role != decode.RoleID && role != decode.RolePayload
@@ -175,10 +178,12 @@ func (d *document) routing(path string, c *Config, r *Routing, table bool) {
 	d.format(path, r, table)
 	d.schema(path, c, r)
 	d.policies(path, c, r, table)
-	d.rabbitRouting(path, c, r)
+	for _, chosen := range c.Sink.destinations() {
+		chosen.rules(d.document).routing(path, c, r)
+	}
 }
 
-func (d *document) topic(path string, c *Config, r *Routing, table bool) {
+func (d routingRules) topic(path string, c *Config, r *Routing, table bool) {
 	columns := r.Columns.Decode()
 	template, err := route.ParseTemplate(r.Topic, &columns)
 	if err != nil {
@@ -199,7 +204,7 @@ func (d *document) topic(path string, c *Config, r *Routing, table bool) {
 
 func isTopicPattern(pattern string) bool { return isTopic(strings.ReplaceAll(pattern, "*", "x")) }
 
-func (d *document) policies(path string, c *Config, r *Routing, table bool) {
+func (d routingRules) policies(path string, c *Config, r *Routing, table bool) {
 	lacks := c.lacksState()
 	if r.OnPoison == DeadLetter && lacks != "" {
 		d.errorf(path+".on_poison", "must be halt without %s", lacks)

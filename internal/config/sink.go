@@ -22,21 +22,40 @@ type Sink struct {
 	SchemaRegistry SchemaRegistry `yaml:"schema_registry"`
 }
 
-// destination is a choice of Sink: its YAML path, and its name in a sentence.
-type destination struct{ key, name string }
+// destination is a choice of Sink.
+type destination struct {
+	key, name string // its YAML path, and its name in a sentence
+	chosen    bool
+	rules     func(*document) sinkRules
+}
+
+// sinkRules are the checks that a destination adds.
+type sinkRules interface {
+	// check checks the keys of the destination. It is called even if that is not chosen.
+	check(c *Config)
+	// routing refuses the options of a source of events that the chosen destination cannot honour.
+	routing(path string, c *Config, r *Routing)
+}
+
+// kinds has a row for each destination but Kafka. The rows name no fields, so that one that leaves a part out does not compile.
+func (s Sink) kinds() []destination {
+	return []destination{
+		{"sink.file", "the file", s.File != "", func(*document) sinkRules { return noRules{} }},
+		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }},
+		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }},
+	}
+}
+
+// noRules are those of a destination that has no keys to check, and honours every option.
+type noRules struct{}
+
+func (noRules) check(*Config) {}
+
+func (noRules) routing(string, *Config, *Routing) {}
 
 // destinations returns those that s chooses. A valid Sink has none, which means Kafka, or one.
-func (s Sink) destinations() (all []destination) {
-	if s.File != "" {
-		all = append(all, destination{"sink.file", "the file"})
-	}
-	if s.NATS.IsSet() {
-		all = append(all, destination{natsPath, "NATS"})
-	}
-	if s.RabbitMQ.IsSet() {
-		all = append(all, destination{rabbitPath, "RabbitMQ"})
-	}
-	return all
+func (s Sink) destinations() []destination {
+	return slices.DeleteFunc(s.kinds(), func(d destination) bool { return !d.chosen })
 }
 
 // IsKafka reports whether events go to Kafka.
@@ -62,11 +81,11 @@ func SinkKey(s Sink) string {
 var sharedKeys = []string{"max_record", "max_buffered", "position_header", "schema_registry"}
 
 // sink checks that there is exactly one destination, and that the other options fit it. Only Kafka has a checkpoint topic.
-func (d *document) sink(c *Config) {
-	share(d, "max_record", &c.Sink.MaxRecord, &c.Kafka.MaxRecord)
-	share(d, "max_buffered", &c.Sink.MaxBuffered, &c.Kafka.MaxBuffered)
-	share(d, "position_header", &c.Sink.PositionHeader, &c.Kafka.PositionHeader)
-	share(d, "schema_registry", &c.Sink.SchemaRegistry, &c.Kafka.SchemaRegistry)
+func (d validator) sink(c *Config) {
+	share(d.document, "max_record", &c.Sink.MaxRecord, &c.Kafka.MaxRecord)
+	share(d.document, "max_buffered", &c.Sink.MaxBuffered, &c.Kafka.MaxBuffered)
+	share(d.document, "position_header", &c.Sink.PositionHeader, &c.Kafka.PositionHeader)
+	share(d.document, "schema_registry", &c.Sink.SchemaRegistry, &c.Kafka.SchemaRegistry)
 	all := c.Sink.destinations()
 	if len(all) == 0 {
 		if len(c.Kafka.Brokers) == 0 {
@@ -117,7 +136,7 @@ func (d *document) written(path string) string {
 }
 
 // withoutKafka refuses the options of Kafka's client beside the broker at key, because they would have no effect.
-func (d *document) withoutKafka(key string) {
+func (d validator) withoutKafka(key string) {
 	for _, path := range slices.Sorted(maps.Keys(d.nodes)) {
 		if name, ok := strings.CutPrefix(path, "kafka."); ok && !strings.ContainsAny(name, ".[") && !slices.Contains(sharedKeys, name) {
 			d.errorf(path, "must be left out with %s, where it has no effect", key)

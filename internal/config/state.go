@@ -57,7 +57,7 @@ func (c *Config) lacksState() string {
 }
 
 // stateBesideKafka checks the options that need the state in Kafka. If it is elsewhere, there is no checkpoint topic.
-func (d *document) stateBesideKafka(c *Config) {
+func (d validator) stateBesideKafka(c *Config) {
 	if c.State.Store == "" || !c.Sink.IsKafka() {
 		return
 	}
@@ -70,7 +70,7 @@ func (d *document) stateBesideKafka(c *Config) {
 	c.Checkpoint.Topic = ""
 }
 
-func (d *document) state(c *Config) {
+func (d validator) state(c *Config) {
 	d.stateBesideKafka(c)
 	switch {
 	case c.State == State{}:
@@ -100,7 +100,7 @@ func isStream(path string) bool {
 }
 
 // notState checks that an outbox table or a pattern is none of the tables of the state, whose rows would become events.
-func (d *document) notState(path string, c *Config, table string) {
+func (d validator) notState(path string, c *Config, table string) {
 	schema, name, _ := strings.Cut(table, ".")
 	for _, own := range []string{"checkpoints", "dead_letters", "version", "writers"} {
 		if c.State.Store != "" && (decode.Table{Schema: schema, Name: name}).Matches("walferry_state", own) {

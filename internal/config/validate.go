@@ -36,11 +36,15 @@ const (
 	bufferRecords = 4 // kafka.max_buffered must hold at least this many Kafka records of the maximum size
 )
 
+// validator checks a bound Config. It leaves routing and each broker to their own rules.
+type validator struct{ *document }
+
 // validate checks the configuration rules that field types cannot express. It also adds the schema public to unqualified table names.
-func (d *document) validate(c *Config) {
+func (d validator) validate(c *Config) {
 	d.sink(c)
-	d.nats(c)
-	d.rabbitMQ(c)
+	for _, kind := range c.Sink.kinds() {
+		kind.rules(d.document).check(c)
+	}
 	d.state(c)
 	names, slots := make(map[string]string), make(map[string]string)
 	for i := range c.Databases {
@@ -55,7 +59,7 @@ func (d *document) validate(c *Config) {
 		}
 		d.retain(path+".retain", c, db)
 	}
-	d.kafka(&c.Kafka)
+	kafkaRules{d.document}.kafka(&c.Kafka)
 	d.must(isTopic(c.Kafka.DeadLetterTopic), "kafka.dead_letter_topic", "be "+topicName)
 	if c.Kafka.DeadLetterTopic == c.Checkpoint.Topic && c.Checkpoint.Topic != "" {
 		d.errorf("kafka.dead_letter_topic", "must differ from checkpoint.topic")
@@ -72,17 +76,17 @@ func (d *document) must(ok bool, path, format string, args ...any) bool {
 	return ok
 }
 
-func (d *document) database(path string, c *Config, db *Database) {
+func (d validator) database(path string, c *Config, db *Database) {
 	d.must(consistsOf(db.Name, lower+digits+"_-") && len(db.Name) <= maxIdentifier, path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
 	d.source(path, c, db)
-	d.outboxes(path+".outbox", c, db)
-	d.messages(path, c, db)
-	d.ignore(path+".ignore", db)
+	routingRules{d.document}.outboxes(path+".outbox", c, db)
+	routingRules{d.document}.messages(path, c, db)
+	routingRules{d.document}.ignore(path+".ignore", db)
 }
 
 // connection checks the connection string of db and the files that it refers to. It returns the server's host:port, so that the caller can check that
 // slot names are unique per server.
-func (d *document) connection(path string, db *Database) string {
+func (d validator) connection(path string, db *Database) string {
 	if !d.oneOf(path, "dsn", db.DSN != "", "dsn_file", db.DSNFile != "") {
 		return ""
 	}
@@ -108,7 +112,7 @@ func (d *document) connection(path string, db *Database) string {
 	return fmt.Sprintf("%s:%d", strings.ToLower(config.Host), config.Port)
 }
 
-func (d *document) table(path string, outbox *Outbox) {
+func (d routingRules) table(path string, outbox *Outbox) {
 	schema, table, ok := input.Table(outbox.Table)
 	d.must(ok && isIdentifier(schema) && isIdentifier(table), path, "be schema.table such as public.outbox, each part 1 to 63 bytes")
 	outbox.Table = schema + "." + table
@@ -120,7 +124,7 @@ func (d *document) header(path, name string) {
 	}
 }
 
-func (d *document) kafka(k *Kafka) {
+func (d kafkaRules) kafka(k *Kafka) {
 	loopback := true
 	for i, broker := range k.Brokers {
 		host, port, err := net.SplitHostPort(broker)
@@ -146,7 +150,7 @@ func (d *document) kafka(k *Kafka) {
 	}
 }
 
-func (d *document) checkpoint(c *Config) {
+func (d validator) checkpoint(c *Config) {
 	unnoticed, repeats := "if events are skipped because the slot was recreated or moved", "; a crash of Postgres repeats more events"
 	if !slices.ContainsFunc(c.Databases, func(db Database) bool { return !db.Polls() }) {
 		unnoticed, repeats = "if the database is restored from a physical backup", ""
@@ -176,7 +180,7 @@ func (d *document) checkpoint(c *Config) {
 	d.must(minInterval <= interval && interval <= maxInterval, "checkpoint.interval", "be from %v to %v", minInterval, maxInterval)
 }
 
-func (d *document) retain(path string, c *Config, db *Database) {
+func (d validator) retain(path string, c *Config, db *Database) {
 	age := db.Retain.MaxAge
 	switch {
 	case db.RetentionSlot() == "":
@@ -192,7 +196,7 @@ func (d *document) retain(path string, c *Config, db *Database) {
 
 func isTopic(name string) bool { return route.IllegalTopic(name) == "" }
 
-func (d *document) tls(t *TLS) {
+func (d kafkaRules) tls(t *TLS) {
 	if *t != (TLS{}) && !t.Enabled {
 		d.errorf("kafka.tls.enabled", "must be true for the other keys of kafka.tls to have an effect")
 		return
@@ -211,7 +215,7 @@ func (d *document) unusable(err error) {
 	}
 }
 
-func (d *document) sasl(s *SASL) {
+func (d kafkaRules) sasl(s *SASL) {
 	if s.Mechanism == "" {
 		if !reflect.ValueOf(*s).IsZero() {
 			d.errorf("kafka.sasl.mechanism", "is required for the other keys of kafka.sasl to have an effect")
