@@ -10,31 +10,18 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/sink"
 )
 
-// Error is an error of NATS, with its class and a hint for the operator.
-type Error struct {
-	Class sink.Class
-	Hint  string
-	Err   error
-}
-
-func (e *Error) Error() string { return e.Err.Error() }
-
-func (e *Error) Unwrap() error { return e.Err }
-
 // Fatalf returns an error that a person has to correct.
 func Fatalf(hint, format string, args ...any) error {
-	return &Error{sink.Fatal, hint, fmt.Errorf(format, args...)}
+	return broker.NewError(sink.Fatal, hint, fmt.Errorf(format, args...))
 }
 
 // Classify implements broker.Broker.
 func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
-	if e, ok := errors.AsType[*Error](err); ok {
-		return e.Class, e.Hint, true
-	}
-	return "", "", false
+	return broker.Classify(err)
 }
 
 // IsBadLogin reports whether a server has rejected a login.
@@ -83,10 +70,10 @@ func passes(err error) bool {
 
 // explain gives an error of the client or of a server its class. Whatever has broken a connection is worth another one, unless it is listed here.
 func explain(err error) error {
-	if _, done := errors.AsType[*Error](err); done || err == nil {
+	if _, done := errors.AsType[*broker.Error](err); done || err == nil {
 		return err
 	}
-	fatal := func(hint string) error { return &Error{sink.Fatal, hint, err} }
+	fatal := func(hint string) error { return broker.NewError(sink.Fatal, hint, err) }
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	alert, _ := errors.AsType[*net.OpError](err)
 	switch {
@@ -103,9 +90,9 @@ func explain(err error) error {
 	}
 	switch code := Code(err); {
 	case code == jetstream.JSErrCodeJetStreamNotEnabled, code == jetstream.JSErrCodeJetStreamNotEnabledForAccount: // also while a server starts or stops
-		return &Error{sink.Retry, "start nats-server with --jetstream, and enable JetStream for the account", err}
+		return broker.NewError(sink.Retry, "start nats-server with --jetstream, and enable JetStream for the account", err)
 	case errors.Is(err, errUnanswered):
-		return &Error{sink.Retry, "JetStream must be enabled, and a majority of its servers must run: `nats server report jetstream` shows them", err}
+		return broker.NewError(sink.Retry, "JetStream must be enabled, and a majority of its servers must run: `nats server report jetstream` shows them", err)
 	case code == codeNoStorage, code == codeNoPeers:
 		return fatal("lower sink.nats.stream.max_bytes or sink.nats.replicas, or give JetStream more servers or a higher max_file_store")
 	case code == codeNoCluster:
@@ -113,11 +100,11 @@ func explain(err error) error {
 	case code == codeSealed:
 		return fatal("a sealed stream never takes a message again: delete it, and run `walferry init`")
 	case code == codeAccountFull, code == codeServerFull, code == codeNotStored:
-		return &Error{sink.Retry, "give the stream, the account or the server more room", err}
+		return broker.NewError(sink.Retry, "give the stream, the account or the server more room", err)
 	case code == jetstream.JSErrCodeStreamMessageExceedsMaximum: // the next sink knows the new limit, and finds the event before it is sent
-		return &Error{sink.Retry, "raise max_msg_size of the stream", err}
+		return broker.NewError(sink.Retry, "raise max_msg_size of the stream", err)
 	case code == 0, passes(err), code == jetstream.JSErrCodeStreamNotFound:
-		return &Error{sink.Retry, "check that nats-server runs, and that sink.nats.url leads to it", err}
+		return broker.NewError(sink.Retry, "check that nats-server runs, and that sink.nats.url leads to it", err)
 	}
 	return fatal("see the server's log, and `walferry doctor`")
 }

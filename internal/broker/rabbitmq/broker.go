@@ -17,7 +17,6 @@ package rabbitmq
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -63,13 +62,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 
 // Classify implements broker.Broker.
 func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
-	if f, ok := errors.AsType[*failure](err); ok {
-		return f.class, f.hint, true
-	}
-	if errors.Is(err, window.ErrUnanswered) {
-		return sink.Retry, "", true
-	}
-	return "", "", false
+	return broker.Classify(err)
 }
 
 // Traits implements broker.Broker.
@@ -100,10 +93,10 @@ func (b Broker) Prepare(ctx context.Context, topics []string, did func(string)) 
 			continue
 		}
 		if err := c.declare(ctx, t.exchange, amqp.ExchangeTopic); code(err) == amqp.AccessRefused {
-			return &failure{
+			return broker.NewError(
 				sink.Fatal, "give the user the permission configure on it, or let an administrator create it as a durable topic exchange",
 				fmt.Errorf("create exchange %q: %w", t.exchange, reason(err)),
-			}
+			)
 		} else if err != nil {
 			return c.explain(err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/sink"
 )
@@ -50,16 +51,16 @@ func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
 	case !protocol:
 		return nil, at(err)
 	case errors.Is(err, amqp.ErrCredentials), code(err) == amqp.AccessRefused:
-		return nil, &failure{sink.Fatal, "check user and password in sink.rabbitmq.url, or the name in the client certificate; " +
-			"the user guest may only connect from RabbitMQ's own host", at(ErrLogin)}
+		return nil, broker.NewError(sink.Fatal, "check user and password in sink.rabbitmq.url, or the name in the client certificate; "+
+			"the user guest may only connect from RabbitMQ's own host", at(ErrLogin))
 	case errors.Is(err, amqp.ErrSASL):
-		return nil, &failure{sink.Fatal, "a login by password needs the mechanism PLAIN in auth_mechanisms; " +
-			"one by certificate needs EXTERNAL, and the plugin rabbitmq_auth_mechanism_ssl", at(ErrLogin)}
+		return nil, broker.NewError(sink.Fatal, "a login by password needs the mechanism PLAIN in auth_mechanisms; "+
+			"one by certificate needs EXTERNAL, and the plugin rabbitmq_auth_mechanism_ssl", at(ErrLogin))
 	case code(err) == amqp.NotAllowed && !strings.Contains(e.Reason, "limit"):
-		return nil, &failure{sink.Fatal, "check the virtual host at the end of sink.rabbitmq.url, and give the user permissions in it: " +
-			"`rabbitmqctl set_permissions`", at(reason(err))}
+		return nil, broker.NewError(sink.Fatal, "check the virtual host at the end of sink.rabbitmq.url, and give the user permissions in it: "+
+			"`rabbitmqctl set_permissions`", at(reason(err)))
 	}
-	return nil, &failure{sink.Retry, "if this lasts, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err))}
+	return nil, broker.NewError(sink.Retry, "if this lasts, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err)))
 }
 
 func dial(ctx context.Context, login config.RabbitLogin) (*connection, error) {

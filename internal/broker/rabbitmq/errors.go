@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -16,15 +17,6 @@ var (
 	// ErrForbidden reports an exchange or a routing key that the user may not publish to.
 	ErrForbidden = errors.New("RabbitMQ forbids it")
 )
-
-// failure is an error with its class, and a hint for the operator.
-type failure struct {
-	class sink.Class
-	hint  string
-	error
-}
-
-func (f *failure) Unwrap() error { return f.error }
 
 // code returns the reply code with which the server has closed a channel or a connection, or 0.
 func code(err error) int {
@@ -48,12 +40,12 @@ func (c *connection) explain(err error) error {
 		return fmt.Errorf("RabbitMQ at %s: %w", c.login.Addr, err)
 	}
 	if code(err) == amqp.AccessRefused {
-		return &failure{
+		return broker.NewError(
 			sink.Fatal, "the user needs the permission write on the exchange, and any topic permission must allow the routing key; an internal exchange takes no events",
 			fmt.Errorf("%w: %w", ErrForbidden, reason(err)),
-		}
+		)
 	}
-	return &failure{sink.Retry, "", fmt.Errorf("the connection to RabbitMQ at %s has ended: %w", c.login.Addr, reason(err))}
+	return broker.NewError(sink.Retry, "", fmt.Errorf("the connection to RabbitMQ at %s has ended: %w", c.login.Addr, reason(err)))
 }
 
 // blame returns the failure of a message that was alone on a channel when the server closed it, or nil if the message is not the cause.
@@ -62,16 +54,16 @@ func (c *connection) blame(exchange string, err error) error {
 	case amqp.AccessRefused:
 		return c.explain(err)
 	case amqp.NotFound:
-		return &failure{
+		return broker.NewError(
 			sink.Fatal, "`walferry init` creates the exchanges whose names it knows; create any other yourself, as a durable exchange",
 			fmt.Errorf("exchange %q does not exist in virtual host %q", exchange, c.login.VHost),
-		}
+		)
 	case amqp.PreconditionFailed, amqp.ContentTooLarge:
 		if text := reason(err); strings.Contains(text.Error(), "message size") {
-			return &failure{sink.Poison, "raise max_message_size in rabbitmq.conf, or lower sink.max_record to it", text}
+			return broker.NewError(sink.Poison, "raise max_message_size in rabbitmq.conf, or lower sink.max_record to it", text)
 		}
 		// Other reasons may quote a header.
-		return &failure{sink.Poison, "RabbitMQ's log says why", errors.New("it violates a precondition of RabbitMQ")}
+		return broker.NewError(sink.Poison, "RabbitMQ's log says why", errors.New("it violates a precondition of RabbitMQ"))
 	}
 	return nil
 }

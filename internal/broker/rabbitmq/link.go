@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/route"
@@ -126,7 +127,7 @@ func (l *link) Send(m *message) error {
 	}
 	var err error
 	if f.confirm, err = l.channel.PublishWithDeferredConfirm(m.Data.exchange, m.Topic, true, false, l.layout.publishing(m)); err != nil {
-		return &failure{sink.Retry, "", l.explain(err)}
+		return broker.NewError(sink.Retry, "", l.explain(err))
 	}
 	if l.flights <- f; f.alone {
 		return l.awaitIdle()
@@ -209,7 +210,7 @@ func (l *link) land(f *flight) {
 	}
 	l.mu.Unlock()
 	if !known {
-		l.sink.Abort(&failure{sink.Retry, "", errors.New("RabbitMQ has returned a message with a routing key or an ID that was not sent")})
+		l.sink.Abort(broker.NewError(sink.Retry, "", errors.New("RabbitMQ has returned a message with a routing key or an ID that was not sent")))
 	}
 	l.answer(f)
 	l.mu.Lock()
@@ -239,7 +240,7 @@ func (l *link) answer(f *flight) {
 	case m.Data.trial:
 		l.sink.Drop(m, &route.PoisonError{EventRef: m.Ref, Kind: route.Unroutable, Reason: unbound(exchange, m.Topic)})
 	case l.layout.config.OnUnroutable == config.DeadLetter: // the next sink tries the topic again
-		l.sink.Fail(m, &failure{sink.Retry, "", errors.New(unbound(exchange, m.Topic))})
+		l.sink.Fail(m, broker.NewError(sink.Retry, "", errors.New(unbound(exchange, m.Topic))))
 	default:
 		l.refused(m, unbound(exchange, m.Topic), maxReturnPause)
 	}
