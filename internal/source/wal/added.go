@@ -17,20 +17,20 @@ import (
 )
 
 // matched takes note of tables that have begun or ceased to match a pattern. The decoder needs no notice: it matches names itself.
-func (s *session) matched(ctx context.Context, before, now *replication.Publication) error {
-	if err := s.warnOfAdded(ctx, before.Membership, now); err != nil {
+func (c *coverage) matched(ctx context.Context, before, now *replication.Publication) error {
+	if err := c.warnOfAdded(ctx, before.Membership, now); err != nil {
 		return err
 	}
-	s.publication.Store(now)
-	s.DB.Memory().See(now)
-	s.DB.Log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
-	return s.followTables(ctx, false)
+	c.publication.Store(now)
+	c.DB.Memory().See(now)
+	c.DB.Log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
+	return c.followTables(ctx, false)
 }
 
 // warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
 // omits rows written before their table joined the publication, even if they commit later.
-func (s *session) warnOfAdded(ctx context.Context, known replication.Membership, now *replication.Publication) error {
-	_, tables := s.DB.Tables()
+func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership, now *replication.Publication) error {
+	_, tables := c.DB.Tables()
 	for _, m := range now.Matches {
 		tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
 	}
@@ -45,7 +45,7 @@ func (s *session) warnOfAdded(ctx context.Context, known replication.Membership,
 	if len(added) == 0 {
 		return nil
 	}
-	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+	return c.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
 		var next uint64
 		_, err := conn.Exec(ctx, `/* walferry:set */ set lock_timeout = '1s'`)
 		if err == nil {
@@ -62,10 +62,10 @@ func (s *session) warnOfAdded(ctx context.Context, known replication.Membership,
 			if !written {
 				continue
 			}
-			s.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
+			c.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
 				"`walferry reconcile` finds them as soon as the transactions that are open now have ended, and `--repair` publishes them")
-			if s.stream.Server.SkipsAddedTables() {
-				s.staleUntil.Store(next)
+			if c.skipsAdded {
+				c.staleUntil.Store(next)
 			}
 		}
 		return nil
@@ -92,15 +92,15 @@ func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (writt
 var errStaleWalsender = source.Restart(errors.New("this minor version of Postgres may have left out every row of the table that was added or attached, up to now: " +
 	"`walferry reconcile --repair` publishes them; a new session gets the later ones"))
 
-// replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once checkpoint
-// c covers every transaction that was open when the table was added.
-func (s *session) replaceStaleWalsender(c *checkpoint.Checkpoint) {
-	until := s.staleUntil.Load()
+// replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once a written
+// checkpoint covers every transaction that was open when the table was added.
+func (c *coverage) replaceStaleWalsender(written *checkpoint.Checkpoint) {
+	until := c.staleUntil.Load()
 	if until == 0 {
 		return
 	}
-	xmin, _, _ := strings.Cut(c.Snapshot, ":")
+	xmin, _, _ := strings.Cut(written.Snapshot, ":")
 	if oldest, err := strconv.ParseUint(xmin, 10, 64); err == nil && oldest >= until {
-		s.Fail(errStaleWalsender)
+		c.fail(errStaleWalsender)
 	}
 }

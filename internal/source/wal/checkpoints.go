@@ -67,3 +67,10 @@ func (s *session) reopenStore(ctx context.Context, k *checkpoint.Keeper) error {
 	}
 	return nil
 }
+
+// observe offers a snapshot to the next checkpoints. The publication was intact after it, so the slot sends every row that it sees.
+func (s *session) observe() {
+	if k, slot := s.keeper.Load(), s.checked.Load(); k != nil && slot != nil {
+		k.Observe(slot)
+	}
+}

@@ -33,7 +33,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 		return err
 	}
 	if s.MakesLetters() {
-		s.stream.OnLargeMessage(s.keepLarge)
+		s.stream.OnLargeMessage(s.wire.keepLarge)
 	}
 	if s.txn() != nil {
 		return nil

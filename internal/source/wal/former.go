@@ -24,18 +24,18 @@ func (s *session) formerSources() *known.Guard {
 }
 
 // checkNames fails if a table differs from an entry of outbox only by case or quotes. It warns once of patterns without a table.
-func (s *session) checkNames(ctx context.Context, conn *pgx.Conn) error {
-	unmatched, err := s.DB.Sources().CheckNames(ctx, conn)
-	if len(unmatched) > 0 && !s.named {
-		s.named = true
-		s.DB.Log.Warn().Strs("patterns", unmatched).Msg("no table matches these patterns of outbox, so nothing is published for them until there is one")
+func (r *Runner) checkNames(ctx context.Context, conn *pgx.Conn) error {
+	unmatched, err := r.DB.Sources().CheckNames(ctx, conn)
+	if len(unmatched) > 0 && !r.named {
+		r.named = true
+		r.DB.Log.Warn().Strs("patterns", unmatched).Msg("no table matches these patterns of outbox, so nothing is published for them until there is one")
 	}
 	return err
 }
 
 // checkNotPolled is for a slot without a checkpoint. It fails if the slot would take the place of polling, whose pending rows it does not have.
-func (s *session) checkNotPolled(ctx context.Context) error {
-	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.notPolled(ctx, conn) })
+func (r *Runner) checkNotPolled(ctx context.Context) error {
+	return r.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.notPolled(ctx, conn) })
 }
 
 // explainMissingTable returns err, or what has become of the table that err says is missing.

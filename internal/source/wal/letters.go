@@ -1,20 +1,31 @@
 package wal
 
 import (
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
+// wireCopy has the bytes that Postgres sent for the event that is being published, in case that becomes a dead letter.
+type wireCopy struct {
+	outlet  *outlet.Session
+	decoder *decode.Decoder
+	message *replication.Message
+	large   largeEvent // the latest oversized event
+}
+
 // save implements publish.Rules.Save.
-func (s *session) save(l *state.Letter) bool {
-	l.Where, l.WAL = s.decoder.Where(), s.message.Data
-	switch single := s.decoder.Single(l.WAL); {
+func (w *wireCopy) save(l *state.Letter) bool {
+	l.Where, l.WAL = w.decoder.Where(), w.message.Data
+	switch single := w.decoder.Single(l.WAL); {
 	case single != nil:
 		l.WAL = single
-	case s.large.at == l.Position:
-		l.WAL, s.large.wal = s.large.wal, nil // nil if the bytes were not kept: an event this large needs its own dead-letter decision
+	case w.large.at == l.Position:
+		l.WAL, w.large.wal = w.large.wal, nil // nil if the bytes were not kept: an event this large needs its own dead-letter decision
 	}
-	l.Columns, l.Types = s.decoder.Attributes(l.WAL)
+	l.Columns, l.Types = w.decoder.Attributes(l.WAL)
 	return l.WAL != nil
 }
 
@@ -28,20 +39,20 @@ type largeEvent struct {
 // keepLarge passes one part of an oversized event to Decoder.Abridge, and saves the original bytes for a possible dead letter. Because any role can
 // write a 1 GB message, it saves only events that fit the database's share of kafka.max_buffered. That limit does not apply if the operator has
 // decided to dead-letter this particular event.
-func (s *session) keepLarge(part []byte, rest int) []byte {
-	if s.large.rest == 0 { // this is the first part of a new message
-		t, _ := s.decoder.Transaction()
-		s.large = largeEvent{at: t.Next}
-		if size := len(part) + rest; size <= s.DB.Limits().Buffered || s.Poison.Decided[t.Next] != nil {
-			s.large.wal = make([]byte, 0, size)
+func (w *wireCopy) keepLarge(part []byte, rest int) []byte {
+	if w.large.rest == 0 { // this is the first part of a new message
+		t, _ := w.decoder.Transaction()
+		w.large = largeEvent{at: t.Next}
+		if size := len(part) + rest; size <= w.outlet.DB.Limits().Buffered || w.outlet.Poison.Decided[t.Next] != nil {
+			w.large.wal = make([]byte, 0, size)
 		}
-		s.decoder.KeepCompleteIDs(s.large.wal != nil) // a dead letter is identified by the untruncated event ID
+		w.decoder.KeepCompleteIDs(w.large.wal != nil) // a dead letter is identified by the untruncated event ID
 	}
-	if s.large.wal != nil {
-		s.large.wal = append(s.large.wal, part...)
+	if w.large.wal != nil {
+		w.large.wal = append(w.large.wal, part...)
 	}
-	s.large.rest = rest
-	return s.decoder.Abridge(part, rest)
+	w.large.rest = rest
+	return w.decoder.Abridge(part, rest)
 }
 
 // isDecided implements publish.Rules.Decided.

@@ -52,7 +52,8 @@ func (s *session) open(ctx context.Context) error {
 		return err
 	}
 	s.walsender = s.stream.PID()
-	s.publication.Store(s.stream.Publication)
+	s.coverage.skipsAdded = s.stream.Server.SkipsAddedTables()
+	s.coverage.publication.Store(s.stream.Publication)
 	s.decode.Unread = func(prefix []byte) { s.ignore(string(prefix), prefixUnknown) }
 	s.decode.Updated = nil
 	if s.stream.Publication.Updates { // to notice one, the decoder hashes each row
@@ -60,13 +61,14 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.decode.Guard = s.formerSources()
 	s.decoder = NewDecoder(s.stream, s.decode)
+	s.wire.decoder = s.decoder
 	s.inflight = replication.NewInflight(s.stream.Start, s.DB.Limits().Chunks, replication.Hooks{Failed: s.Fail, Finished: s.finished})
 	s.feedback = &replication.Feedback{Stream: s.stream, Confirmable: s.confirmable, Tick: s.tick}
 	s.lastCheck = time.Now()
 	s.watch = &replication.Watch{
 		Conn: sql, Stream: s.stream, Connect: s.DB.ConnectSQL, Interval: WatchInterval, Grace: s.DB.Database.ShutdownGrace,
-		Report: s.reportSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.matched,
-		Verified: s.watchParts,
+		Report: s.reportSlot, Checked: s.updateChecks, Connected: func(yes bool) { s.disconnected.Store(!yes) }, Matched: s.coverage.matched,
+		Verified: s.coverage.watchParts,
 	}
 	return nil
 }

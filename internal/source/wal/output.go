@@ -30,4 +30,6 @@ func (f feed) Separate(ctx context.Context) error { return f.s.out.settle(ctx) }
 
 func (f feed) Atomic() bool { return f.s.txn() != nil }
 
-func (f feed) Doubt(ctx context.Context, since event.LSN) error { return f.s.doubtSince(ctx, since) }
+func (f feed) Doubt(ctx context.Context, since event.LSN) error {
+	return f.s.coverage.doubtSince(ctx, since)
+}

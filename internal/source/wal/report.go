@@ -31,7 +31,7 @@ func (s *session) tick(confirmed event.LSN) {
 
 // checkpointed is called after checkpoint c has been written, and updates the status.
 func (s *session) checkpointed(c *checkpoint.Checkpoint) {
-	s.replaceStaleWalsender(c)
+	s.coverage.replaceStaleWalsender(c)
 	s.index.add(c)
 	s.Monitor.Update(func(r *monitor.Record) {
 		r.Checkpoint, r.Checkpointed, r.Stored = c.Pos.String(), c.Time, c.Progress()

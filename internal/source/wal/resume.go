@@ -44,7 +44,7 @@ func (s *session) resume(ctx context.Context) error {
 		Ends: s.Ends, Store: s.Store, Key: key, Interval: s.DB.Checkpoint.Interval,
 		Progress: s.inflight.Progress, Written: s.checkpointed, Kept: s.DB.IndexKept(), Hurry: s.hurries,
 		Waiting:            func() bool { return s.inflight.Pending() > 0 },
-		ConfiguredMessages: s.DB.Database.PrefixGiven, Membership: func() replication.Membership { return s.publication.Load().Membership },
+		ConfiguredMessages: s.DB.Database.PrefixGiven, Membership: func() replication.Membership { return s.coverage.publication.Load().Membership },
 	}
 	if s.txn() != nil {
 		s.txn().attach(k)
@@ -57,7 +57,7 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.checkSources(s.Store.Values()[key]); err != nil {
 		return err
 	}
-	streak, err := s.resumeStreak(ctx, found)
+	streak, err := s.coverage.resumeStreak(ctx, s.Store.Values(), found, s.trustsSlot)
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 		return r, true, nil
 	}
 	if err == nil {
-		err = s.warnOfAdded(ctx, c.Membership, s.stream.Publication)
+		err = s.coverage.warnOfAdded(ctx, c.Membership, s.stream.Publication)
 	}
 	return r, rewrite || c.Timeline != found.Timelines.Current() || !maps.Equal(c.Membership, found.Membership), err
 }

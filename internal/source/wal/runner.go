@@ -86,9 +86,9 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 
 // begin returns a session that has opened nothing yet.
 func (r *Runner) begin(fail context.CancelCauseFunc, renew context.CancelFunc) *session {
-	s := &session{Runner: r}
+	s := &session{Runner: r, coverage: coverage{DB: &r.DB, fail: fail}}
 	s.Session = r.Begin(feed{s}, fail, renew)
-	s.Outlet = r.Outlet
+	s.Outlet, s.wire.outlet = r.Outlet, s.Session
 	return s
 }
 

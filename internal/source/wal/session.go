@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/publish"
@@ -28,25 +27,22 @@ type session struct {
 	stream   *replication.Stream
 	supply   supply
 	decoder  *decode.Decoder
-	message  *replication.Message // has the event that is being published
+	wire     wireCopy
 	out      mode
 	inflight *replication.Inflight
 	feedback *replication.Feedback
 	watch    *replication.Watch
 	keeper   atomic.Pointer[checkpoint.Keeper] // nil if checkpoints are disabled
 	checked  atomic.Pointer[replication.Slot]  // the slot's state before the last successful check of the publication
-	streak   atomic.Pointer[delivery.Streak]
+	coverage coverage
 
 	doubt   checkpoint.Resume    // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server
 	resumed replication.Progress // what earlier sessions have published: if Postgres sends it again, it is skipped
 
-	noPrefix   bool       // no logical message is published
-	asksPrefix bool       // it is not known whether messages with the former prefix are events
-	large      largeEvent // the latest oversized event, saved for a possible dead letter
+	noPrefix   bool // no logical message is published
+	asksPrefix bool // it is not known whether messages with the former prefix are events
 
-	publication atomic.Pointer[replication.Publication] // with the tables that match patterns now
-	staleUntil  atomic.Uint64                           // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
-	index       timeIndex
+	index timeIndex
 
 	draining     atomic.Bool      // the session receives nothing more, and waits for the last acknowledgements
 	disconnected atomic.Bool      // the monitoring SQL connection is down: the server may be shutting down
@@ -76,7 +72,7 @@ func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.
 	case s.noPrefix && ev.Layout.Table == "":
 		return s.unconfigured(ev.Position)
 	}
-	s.message = m
+	s.wire.message = m
 	_, err := s.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
 	return err
 }
@@ -122,7 +118,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 		return cmp.Or(context.Cause(ctx), stop.Err(), err)
 	}
 	defer s.CloseSink()
-	s.Prepare(s.save, s.isDecided)
+	s.Prepare(s.wire.save, s.isDecided)
 	s.Streamed = true
 	defer s.keepCheckpoints(ctx)()
 	defer s.Watch(ctx, retention{s.Runner, s}.run)()

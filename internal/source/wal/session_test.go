@@ -37,6 +37,7 @@ kafka:
 func TestLargeMessagesDoNotPileUp(t *testing.T) {
 	s := newSession(t)
 	s.decoder = decode.NewDecoder(s.decode)
+	s.wire.decoder = s.decoder
 	for _, wal := range [][]byte{pgoutput.AppendBegin(nil, 0x1000, time.Now(), 7), pgoutput.AppendCommit(nil, 0, 0x1000, 0x1030, time.Now())} {
 		if _, err := s.decoder.Decode(wal); err != nil {
 			t.Fatal(err)
@@ -44,11 +45,11 @@ func TestLargeMessagesDoNotPileUp(t *testing.T) {
 	}
 	message := pgoutput.AppendMessage(nil, false, 0x1000, "other", make([]byte, 1<<20))
 	for range 3 {
-		s.keepLarge(message[:1000], len(message)-1000)
-		s.keepLarge(message[1000:], 0)
+		s.wire.keepLarge(message[:1000], len(message)-1000)
+		s.wire.keepLarge(message[1000:], 0)
 	}
-	if !bytes.Equal(s.large.wal, message) {
-		t.Errorf("%d bytes are kept of a message of %d", len(s.large.wal), len(message))
+	if !bytes.Equal(s.wire.large.wal, message) {
+		t.Errorf("%d bytes are kept of a message of %d", len(s.wire.large.wal), len(message))
 	}
 }
 

@@ -78,7 +78,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 		return err
 	}
 	s.out = &lookout{atLeastOnce{stream: s.stream}, at}
-	s.Prepare(s.save, s.isDecided)
+	s.Prepare(s.wire.save, s.isDecided)
 	err = s.pump(ctx, ctx)
 	e, ok := errors.AsType[*halt.TransactionError](err)
 	switch {
@@ -90,8 +90,8 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	if err := rescue(ctx, e.Transaction); err != nil {
 		return err
 	}
-	s.streak.Load().Skipped(e.XID) // rescue may not have found every row
-	if err := s.followTables(ctx, false); err != nil {
+	s.coverage.streak.Load().Skipped(e.XID) // rescue may not have found every row
+	if err := s.coverage.followTables(ctx, false); err != nil {
 		return err
 	}
 	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
