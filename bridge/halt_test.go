@@ -14,8 +14,8 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -82,7 +82,7 @@ func TestANoteThatCannotBeStoredIsWrittenLater(t *testing.T) {
 		var accepts atomic.Bool
 		r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
 			r.kafka.KeepControl()
-			if produce := request.(*kmsg.ProduceRequest); !accepts.Load() && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(halt.NoteKey)) {
+			if produce := request.(*kmsg.ProduceRequest); !accepts.Load() && bytes.Contains(produce.Topics[0].Partitions[0].Records, []byte(state.HaltKey)) {
 				return refusal.Of(produce, kerr.NotEnoughReplicas.Code, -1), nil, true
 			}
 			return nil, nil, false

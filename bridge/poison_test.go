@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/kafka"
 	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -209,7 +210,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 				r.commit(good(2))
 				r.finishAfter(5 * time.Second)
 				cfg, _ := r.options.Checkpoints("7000")
-				if got := r.stored(cfg.Key + halt.DecisionKey + at.String()); got != nil {
+				if got := r.stored(state.Decisions.Key(at.String()).Of(cfg.Key)); got != nil {
 					t.Errorf("the decision is kept: %s", got)
 				}
 				if got := r.delivered(); !slices.Equal(got, ids(0, 2)) {

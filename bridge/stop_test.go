@@ -15,7 +15,7 @@ func TestAStopBetweenSessionsWarnsOnlyOfUndrainedEvents(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			r := newCheckpointedRig(t, time.Second)
 			put := func(value []byte) {
-				if err := state.Put(t.Context(), wiring.Open(r.options.Options).Store, r.options.CheckpointKey()+state.PauseKey, value); err != nil {
+				if err := state.Put(t.Context(), wiring.Open(r.options.Options).Store, state.PauseKey.Of(r.options.CheckpointKey()), value); err != nil {
 					t.Fatal(err)
 				}
 				sleep(10 * time.Second)

@@ -14,8 +14,6 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-const omissionKey = "/left-out/1"
-
 // MaxNamed is how many rows an Omission knows by their content, so that it fits into one record.
 const MaxNamed = 20_000
 
@@ -96,7 +94,7 @@ func (m *Omission) Values(o database.DB) state.Values {
 	if m.Rows > 0 {
 		value, _ = json.Marshal(m) // marshaling strings and numbers cannot fail
 	}
-	return state.Values{o.CheckpointKey() + omissionKey: value}
+	return state.Values{state.LeftOutKey.Of(o.CheckpointKey()): value}
 }
 
 // Omission returns what a backfill has left out, or nil.
@@ -107,7 +105,7 @@ func (s *Streak) Omission() (*Omission, error) {
 	m := &Omission{}
 	if json.Unmarshal(s.omission, m) != nil || m.Version != version || slices.Contains(m.Tables, nil) {
 		return nil, hint.Errorf("find out who wrote it. If the rows are deleted, delete the value too",
-			"the stored value %s cannot be read, so it is not known which rows `walferry init --backfill --where` has left out", s.key+omissionKey)
+			"the stored value %s cannot be read, so it is not known which rows `walferry init --backfill --where` has left out", state.LeftOutKey.Of(s.key))
 	}
 	return m, nil
 }
@@ -151,6 +149,6 @@ func (s *Streak) SettleOmission(ctx context.Context, o database.DB) error {
 		return err
 	}
 	m.Settled = true
-	key := o.CheckpointKey() + omissionKey
+	key := state.LeftOutKey.Of(o.CheckpointKey())
 	return state.Put(ctx, o.Store, key, m.Values(o)[key])
 }

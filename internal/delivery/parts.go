@@ -10,8 +10,6 @@ import (
 // The xmin of a row proves that the slot has sent it only if the row was inserted into the outbox table, and has kept that xmin. The catalog keeps
 // no history that would tell. So the Streak stores what each part of a table looked like, and notes each difference when it first sees it.
 
-const partsKey = "/parts/1" // written with checkpoints. It is not in the record, from which an earlier version would remove it
-
 // WhyAdded continues the name of a part that Streak.Look or Book.Added returns.
 const WhyAdded = "may have rows that the slot did not send: it was attached as a partition, or rewritten as by SET LOGGED"
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -27,7 +28,7 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 	for name, t := range p.Rows.Tables {
 		s.marked[name], s.classes[name], s.Tables[name] = t.Marks, t.Class, &streamed{OID: t.OID, XIDs: ranges{0}}
 	}
-	settled := s.apply(p.Values[key+settledKey])
+	settled := s.apply(state.SettledKey.In(p.Values, key))
 	for _, t := range s.Tables {
 		// A table that the Settlement lacks may have had another name then.
 		if t.Checked == 0 && (p.Rows.Doubted || settled.owesOthers(s.Tables)) {

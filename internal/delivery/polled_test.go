@@ -41,7 +41,7 @@ func TestWhatTheClassOfARowProves(t *testing.T) {
 		proof := source.Proof{Values: state.Values{}, Rows: &c.rows}
 		c.rows.Tables = map[string]source.TableProof{outbox: {OID: 1, Class: "'d'"}}
 		if c.settled {
-			proof.Values[db.CheckpointKey()+settledKey] = []byte(settlement)
+			proof.Values[state.SettledKey.Of(db.CheckpointKey())] = []byte(settlement)
 		}
 		book := &Book{streak: StreakOf(db, proof), unproven: c.lostTopic}
 		var got []State

@@ -56,7 +56,7 @@ func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) er
 	}
 	s.Streak = streak.ID
 	value, _ := json.Marshal(s) // marshaling strings and numbers cannot fail
-	return state.Put(ctx, store, o.CheckpointKey()+settledKey, value)
+	return state.Put(ctx, store, state.SettledKey.Of(o.CheckpointKey()), value)
 }
 
 // apply adds a stored Settlement to the record, and returns it if it counts.

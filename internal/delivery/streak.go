@@ -17,12 +17,8 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-// The keys end with the version of their format, so that a later format leaves these values to the versions that can read them.
-const (
-	streakKey  = "/streak/1"  // written with checkpoints
-	settledKey = "/settled/1" // written by commands beside the running bridge
-	version    = 1
-)
+// version is that of the stored forms.
+const version = 1
 
 // record is the stored form of a Streak.
 type record struct {
@@ -77,12 +73,12 @@ type Streak struct {
 // Load returns the Streak in values, up to their checkpoint. If there is none, it proves nothing.
 func Load(o database.DB, values state.Values) *Streak {
 	s := &Streak{key: o.CheckpointKey(), values: maps.Clone(values), publication: o.Database.Publication}
-	s.index, s.omission = checkpoint.Index(values, s.key), values[s.key+omissionKey]
-	if stored := values[s.key+streakKey]; json.Unmarshal(stored, &s.record) != nil || !s.valid() {
+	s.index, s.omission = checkpoint.Index(values, s.key), state.LeftOutKey.In(values, s.key)
+	if stored := state.StreakKey.In(values, s.key); json.Unmarshal(stored, &s.record) != nil || !s.valid() {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
 	}
-	s.apply(values[s.key+settledKey])
-	s.parts = loadParts(values[s.key+partsKey], s.SystemID)
+	s.apply(state.SettledKey.In(values, s.key))
+	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	place := ""
 	if letters := o.Letters; letters != nil {
 		place = letters.Place()
@@ -113,7 +109,7 @@ func (r *record) valid() bool {
 func Resume(o database.DB, values state.Values, server checkpoint.ServerState) *Streak {
 	s := Load(o, values)
 	s.SystemID, s.Timeline = server.SystemID, server.Timelines.Current()
-	s.parts = loadParts(values[s.key+partsKey], s.SystemID)
+	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	c, err := checkpoint.Parse(values[s.key])
 	if err != nil {
 		return s
@@ -221,12 +217,12 @@ func (s *Streak) Beside(c *checkpoint.Checkpoint) state.Values {
 	if s.encoded == nil || c.Time.Sub(s.encodedAt) >= time.Minute {
 		s.Reached = max(s.Reached, oldest(c.Snapshot))
 		value, _ := json.Marshal(&s.record) // marshaling strings and numbers cannot fail
-		s.encoded, s.encodedAt = state.Values{s.key + streakKey: value}, c.Time
+		s.encoded, s.encodedAt = state.Values{state.StreakKey.Of(s.key): value}, c.Time
 		if len(s.parts) > 0 {
-			s.encoded[s.key+partsKey], _ = json.Marshal(storedParts{version, s.SystemID, s.parts})
+			s.encoded[state.PartsKey.Of(s.key)], _ = json.Marshal(storedParts{version, s.SystemID, s.parts})
 		}
 		if s.unreadable != nil {
-			s.encoded[s.key+state.AsideKey+state.Hash(s.unreadable)[:16]] = s.unreadable
+			s.encoded[state.AsideKey(s.unreadable).Of(s.key)] = s.unreadable
 		}
 	}
 	return s.encoded

@@ -124,7 +124,7 @@ func FuzzStreak(f *testing.F) {
 		if got := states(bookOf(Load(o, values), doubts{})); got != want {
 			t.Errorf("%s, and %s after it was written", want, got)
 		}
-		if len(streak) > 0 && !json.Valid(streak) && !bytes.Equal(values["shop/s"+state.AsideKey+state.Hash(streak)[:16]], streak) {
+		if len(streak) > 0 && !json.Valid(streak) && !bytes.Equal(values[state.AsideKey(streak).Of("shop/s")], streak) {
 			t.Error("the unreadable value is gone")
 		}
 	})

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
@@ -18,12 +17,9 @@ import (
 // An acknowledgement proves delivery only while the topic that gave it exists. The identities of those topics are stored in two places: in the
 // ends that the bridge writes with its progress, and in a note for each topic that has got events in another way.
 
-// topicKey is part of the key of such a note: checkpoint key + topicKey + hash. Each identity has its own, so no writer replaces another's.
-const topicKey = "/topic/1/"
-
 func topicNote(key string, t broker.Identity) (string, []byte) {
 	value, _ := json.Marshal(t) // marshaling strings cannot fail
-	return key + topicKey + state.Hash(value)[:16], value
+	return state.Topics.Key(state.Hash(value)[:16]).Of(key), value
 }
 
 // Noting returns cfg for a sink that notes each topic before it sends an event there. Use it if the sink's events count as delivered, and its ends
@@ -81,9 +77,9 @@ func Title(t broker.Identity) string {
 
 // notedTopics returns the topics of which values has a note.
 func notedTopics(key string, values state.Values) (topics []broker.Identity) {
-	for k, value := range values {
+	for _, value := range state.Topics.In(values, key) {
 		var t broker.Identity
-		if strings.HasPrefix(k, key+topicKey) && json.Unmarshal(value, &t) == nil && t.ID != "" {
+		if json.Unmarshal(value, &t) == nil && t.ID != "" {
 			topics = append(topics, t)
 		}
 	}
@@ -97,10 +93,8 @@ func usedTopics(o database.DB, values state.Values) []broker.Identity {
 		return nil
 	}
 	topics := notedTopics(o.CheckpointKey(), values)
-	for key, value := range values {
-		if name, ok := strings.CutPrefix(key, o.CheckpointKey()+checkpoint.EndKey); ok {
-			topics = append(topics, b.Acknowledged(name, value)...)
-		}
+	for name, value := range state.Ends.In(values, o.CheckpointKey()) {
+		topics = append(topics, b.Acknowledged(name, value)...)
 	}
 	slices.SortFunc(topics, func(a, b broker.Identity) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	return slices.Compact(topics)
@@ -158,7 +152,7 @@ func DeletedTopics(ctx context.Context, o database.DB, values state.Values) ([]b
 		s Settlement
 	)
 	key := o.CheckpointKey()
-	_, _ = json.Unmarshal(values[key+streakKey], &r), json.Unmarshal(values[key+settledKey], &s) // if one is unreadable, it settles nothing
+	_, _ = json.Unmarshal(state.StreakKey.In(values, key), &r), json.Unmarshal(state.SettledKey.In(values, key), &s) // if one is unreadable, it settles nothing
 	lost, err := missing(ctx, o, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }

@@ -24,7 +24,7 @@ func Decide(ctx context.Context, o database.DB, at event.Position, scope Scope) 
 		return nil, hint.Errorf("`walferry dlq show` says how to skip it", "Postgres cannot send event %s, so there is nothing to make a dead letter of", at)
 	}
 	n.Time, n.Scope = time.Now().UTC(), scope
-	return n, Write(ctx, o, DecisionKey+n.Position, n)
+	return n, Write(ctx, o, state.Decisions.Key(n.Position), n)
 }
 
 // At returns the PoisonNote of the event at the given position. It fails unless the bridge has halted at that event.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -51,8 +50,6 @@ type Poisoned struct {
 
 // The keys of notes follow the key of the checkpoint.
 const (
-	NoteKey     = "/poison"
-	DecisionKey = "/dead/" // a dead-letter decision is stored under checkpoint key + DecisionKey + event position
 	// MaxID is the maximum size in bytes of the event ID in a PoisonNote. The ID is untrusted input.
 	MaxID = 100
 )
@@ -83,11 +80,11 @@ func Parse(values map[string][]byte, key, systemID string, progress replication.
 	p.Decided, passed = map[event.Position]*PoisonNote{}, map[string][]byte{}
 	p.Unreadable = state.Unreadable(values, key)
 	for k, value := range values {
-		decision := strings.HasPrefix(k, key+DecisionKey)
-		if k != key+NoteKey && !decision {
+		position, decision := state.Decisions.Name(k, key)
+		if k != state.HaltKey.Of(key) && !decision {
 			continue
 		}
-		n, moved := readNote(value, strings.TrimPrefix(k, key+DecisionKey))
+		n, moved := readNote(value, position)
 		if n == nil {
 			p.Unreadable = append(p.Unreadable, k)
 			continue
@@ -142,8 +139,8 @@ func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
 	return n, moved
 }
 
-// Write stores n beside the checkpoint. Its key is the checkpoint's key followed by key.
-func Write(ctx context.Context, o database.DB, key string, n any) error {
+// Write stores n beside the checkpoint.
+func Write(ctx context.Context, o database.DB, key state.Key, n any) error {
 	value, _ := json.Marshal(n) // marshaling strings and a time cannot fail
-	return state.Put(ctx, o.Store, o.CheckpointKey()+key, value)
+	return state.Put(ctx, o.Store, key.Of(o.CheckpointKey()), value)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -25,7 +26,7 @@ func TestADecisionHoldsForItsEvent(t *testing.T) {
 			if want == 0 {
 				progress.Last.Commit = at.CommitLSN
 			}
-			if p, _ := Parse(map[string][]byte{key + DecisionKey + at.String(): value}, key, at.SystemID, progress); len(p.Decided) != want {
+			if p, _ := Parse(map[string][]byte{state.Decisions.Key(at.String()).Of(key): value}, key, at.SystemID, progress); len(p.Decided) != want {
 				t.Errorf("%s: %d decisions at %s, want %d", name, len(p.Decided), flushed, want)
 			}
 		}

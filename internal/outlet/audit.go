@@ -2,13 +2,13 @@ package outlet
 
 import (
 	"context"
+	"maps"
 	"slices"
-	"strings"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // Audited returns cfg with what a broker.Audited sink needs. ctx need last only while the sink is opened.
@@ -19,16 +19,10 @@ func (s *Session) Audited(ctx context.Context, cfg broker.Config) broker.Config 
 
 // storedEnds returns the ends that are stored beside the checkpoint, by name.
 func (s *Session) storedEnds() map[string][]byte {
-	ends := map[string][]byte{}
 	if s.Store == nil {
-		return ends
+		return map[string][]byte{}
 	}
-	for key, value := range s.Store.Values() {
-		if name, ok := strings.CutPrefix(key, s.DB.CheckpointKey()+checkpoint.EndKey); ok {
-			ends[name] = value
-		}
-	}
-	return ends
+	return maps.Collect(state.Ends.In(s.Store.Values(), s.DB.CheckpointKey()))
 }
 
 // Ends implements checkpoint.Keeper.Ends.

@@ -71,7 +71,7 @@ type Outlet struct {
 
 	decisions map[event.Position]*halt.PoisonNote // the operator's dead-letter decisions, as loaded by the last session
 	requested time.Time                           // the last request to retry dead letters that a session has seen
-	lettered  string                              // the last value of publish.LettersKey that a session has seen
+	lettered  string                              // the last value of state.LettersKey that a session has seen
 	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
 	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
 }

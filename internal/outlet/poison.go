@@ -106,7 +106,7 @@ func (s *Session) NotePoison(ctx context.Context, err error) error {
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}
 	n.ID = n.ID[:min(len(n.ID), halt.MaxID)]
-	noteErr := halt.Write(ctx, s.DB, halt.NoteKey, n)
+	noteErr := halt.Write(ctx, s.DB, state.HaltKey, n)
 	s.Unnoted = noteErr != nil
 	if s.Unnoted {
 		s.DB.Log.Warn().Err(noteErr).Msg("the halt could not be noted beside the checkpoint: `walferry dlq show` does not know of it yet")

@@ -12,18 +12,12 @@ import (
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
 )
 
 // With park_keys, the bridge adds to the dead letters of a key for as long as one of them is open. Another process could never be sure that it
 // has published the last one. So `walferry dlq retry` only leaves a request in the checkpoint topic. The bridge then drains its session, and the
 // next session retries the dead letters before it publishes anything else (docs/adr/0009).
-
-const (
-	requestKey = "/retry"
-	answerKey  = "/retried"
-)
 
 // retryNote is a request to retry dead letters, or the bridge's answer.
 type retryNote struct {
@@ -51,11 +45,11 @@ func RetryDeadLetters(ctx context.Context, o database.DB, discard []string) (res
 		return result, cmp.Or(err, p.Err())
 	}
 	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
-	if err := halt.Write(ctx, o, requestKey, request); err != nil {
+	if err := halt.Write(ctx, o, state.RetryKey, request); err != nil {
 		return result, err
 	}
 	err = o.Store.Await(ctx, func(values map[string][]byte) bool {
-		answer = readRetryNote(values[o.CheckpointKey()+answerKey])
+		answer = readRetryNote(state.RetriedKey.In(values, o.CheckpointKey()))
 		return answer.Requested.Equal(request.Requested)
 	})
 	switch {
@@ -75,15 +69,15 @@ func readRetryNote(value []byte) (n retryNote) {
 
 // retryRequested reports whether values, the contents of the checkpoint topic, have a request that this bridge has not seen yet.
 func (o *Outlet) retryRequested(values map[string][]byte) bool {
-	return !readRetryNote(values[o.DB.CheckpointKey()+requestKey]).Requested.Equal(o.requested)
+	return !readRetryNote(state.RetryKey.In(values, o.DB.CheckpointKey())).Requested.Equal(o.requested)
 }
 
 // answerRetry retries the dead letters if a person has asked for it. If that fails, the person gets the error, and the session goes on.
 func (s *Session) answerRetry(ctx context.Context) (err error) {
 	key, values := s.DB.CheckpointKey(), s.Store.Values()
-	s.lettered = string(values[key+publish.LettersKey])
-	n := readRetryNote(values[key+requestKey])
-	if s.requested = n.Requested; n.Requested.IsZero() || n.Requested.Equal(readRetryNote(values[key+answerKey]).Requested) {
+	s.lettered = string(state.LettersKey.In(values, key))
+	n := readRetryNote(state.RetryKey.In(values, key))
+	if s.requested = n.Requested; n.Requested.IsZero() || n.Requested.Equal(readRetryNote(state.RetriedKey.In(values, key)).Requested) {
 		return nil
 	}
 	s.DB.Log.Info().Msg("retrying dead letters; new events wait")
@@ -92,13 +86,13 @@ func (s *Session) answerRetry(ctx context.Context) (err error) {
 	}
 	s.DB.Log.Info().Err(err).Int("published", n.Result.Published).Int("discarded", n.Result.Discarded).Int("open", n.Result.Open).Msg("retried dead letters")
 	answer, _ := json.Marshal(n) // marshaling strings, numbers and a time cannot fail
-	return s.Store.Write(ctx, map[string][]byte{key + answerKey: answer})
+	return s.Store.Write(ctx, map[string][]byte{state.RetriedKey.Of(key): answer})
 }
 
 // awaitRetry drains the session when a person asks for a retry, or a command has parked keys. It runs until ctx ends.
 func (s *Session) awaitRetry(ctx context.Context) error {
 	asked := func(values state.Values) bool {
-		return s.retryRequested(values) || string(values[s.DB.CheckpointKey()+publish.LettersKey]) != s.lettered
+		return s.retryRequested(values) || string(state.LettersKey.In(values, s.DB.CheckpointKey())) != s.lettered
 	}
 	if s.DB.Store != nil && (s.DB.Database.ParksKeys() || s.DB.Broker.Traits().OneWriter) && s.AwaitNotes(ctx, asked) {
 		s.Renew()

@@ -158,9 +158,6 @@ func SaveRow(l *state.Letter, row *table.Row) {
 	l.Where, l.WAL = row.Table(), pgoutput.AppendInsert(nil, row.TableOID, values)
 }
 
-// LettersKey follows the checkpoint's key. Its value changes when a command has made dead letters, so that the bridge reads the parked keys again.
-const LettersKey = "/letters/1"
-
 // Finish waits until everything is acknowledged.
 func (c *Command) Finish(ctx context.Context) error {
 	o := c.out.Options.DB
@@ -169,7 +166,7 @@ func (c *Command) Finish(ctx context.Context) error {
 		err = c.Guard.Restore(ctx)
 	}
 	if err == nil && c.out.letters != nil && o.Database.ParksKeys() {
-		err = state.Put(ctx, o.Store, o.CheckpointKey()+LettersKey, fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
+		err = state.Put(ctx, o.Store, state.LettersKey.Of(o.CheckpointKey()), fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }

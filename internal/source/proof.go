@@ -21,9 +21,6 @@ type Proof struct {
 	Polled bool
 }
 
-// WitnessKey follows the key of the checkpoint in the key of polling's witness. It stays after a switch to the WAL.
-const WitnessKey = "/poll/1"
-
 // Empty reports whether there is no evidence at all, as with a slot and no store.
 func (p Proof) Empty() bool { return p.Values == nil && p.Rows == nil }
 

@@ -9,9 +9,6 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// PauseKey follows the key of the checkpoint in the key of a Pause.
-const PauseKey = "/pause/1"
-
 // Pause is a person's request that no bridge publishes the events of a database. It lasts while its key has any value.
 type Pause struct {
 	Since  time.Time `json:"since,omitzero"`
@@ -20,7 +17,7 @@ type Pause struct {
 
 // PauseOf returns the pause among values, or nil. key is that of the checkpoint.
 func PauseOf(values Values, key string) *Pause {
-	value := values[key+PauseKey]
+	value := PauseKey.In(values, key)
 	if value == nil {
 		return nil
 	}

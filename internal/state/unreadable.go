@@ -10,9 +10,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 )
 
-// AsideKey is part of the key of a value that could not be read, and whose own key was needed: checkpoint key + AsideKey + hash.
-const AsideKey = "/unreadable/"
-
 // Unreadable returns the sorted keys of the values that are not what this version stores there. walferry ignores such values, and never
 // deletes them. key is that of the checkpoint. Kinds of keys that this version does not know belong to a later one.
 func Unreadable(values Values, key string) (keys []string) {
@@ -25,17 +22,17 @@ func Unreadable(values Values, key string) (keys []string) {
 			Requested time.Time
 		}
 		ok := json.Unmarshal(values[k], &fields) == nil
-		switch "/" + kind + "/" {
+		switch Family("/" + kind + "/") {
 		case "/t/":
 			_, err := time.Parse("2006-01-02T15:04Z", name)
 			ok = err == nil && len(checkpoint.Index(Values{k: values[k]}, key)) > 0
 		case "/saved/":
 			_, err := checkpoint.Parse(values[k])
 			ok = err == nil
-		case "/replay/":
+		case Replays:
 			ok = ok && fields.ID == name
-		case checkpoint.EndKey, "/retry/", "/retried/", "/streak/", "/settled/", "/sources/":
-		case AsideKey:
+		case Ends, "/retry/", "/retried/", "/streak/", "/settled/", "/sources/":
+		case Asides:
 			ok = false
 		default:
 			ok = true

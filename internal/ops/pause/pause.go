@@ -31,7 +31,7 @@ func Begin(ctx context.Context, o database.DB, reason string) error {
 	if reason != "" {
 		p.Reason = reason
 	}
-	return state.Put(ctx, o.Store, o.CheckpointKey()+state.PauseKey, p.Bytes())
+	return state.Put(ctx, o.Store, state.PauseKey.Of(o.CheckpointKey()), p.Bytes())
 }
 
 // End removes the pause, and reports whether there was one.
@@ -40,7 +40,7 @@ func End(ctx context.Context, o database.DB) (bool, error) {
 	if err != nil || state.PauseOf(values, o.CheckpointKey()) == nil {
 		return false, err
 	}
-	return true, state.Put(ctx, o.Store, o.CheckpointKey()+state.PauseKey, nil)
+	return true, state.Put(ctx, o.Store, state.PauseKey.Of(o.CheckpointKey()), nil)
 }
 
 // read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.

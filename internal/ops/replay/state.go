@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // State holds what is needed to resume an interrupted replay. It is stored in the checkpoint topic.
@@ -31,15 +31,12 @@ type State struct {
 	OpenIndex  uint64    `json:"open_index,omitempty"`
 }
 
-// replayKey is the middle part of the Kafka record key that stores a replay's state: <checkpoint key>/replay/<replay ID>.
-const replayKey = "/replay/"
-
 // saveInterval is how often a replay saves its progress. If it is killed and resumed, events published since the last save are duplicated.
 const saveInterval = time.Second
 
 // state returns the state of an interrupted replay.
 func (p *positions) state(id string) (*State, error) {
-	value := p.values[p.key+replayKey+id]
+	value := p.values[state.Replays.Key(id).Of(p.key)]
 	if value == nil {
 		return nil, hint.Errorf("`walferry replay window` lists the replays that can be resumed", "there is no interrupted replay %q: it is complete, or never started", id)
 	}
@@ -65,7 +62,7 @@ func (s *State) checkResumable(w *Window, found checkpoint.ServerState) error {
 // states returns all interrupted replays, the oldest first.
 func (p *positions) states() (states []*State) {
 	for _, key := range slices.Sorted(maps.Keys(p.values)) {
-		if id, ok := strings.CutPrefix(key, p.key+replayKey); ok {
+		if id, ok := state.Replays.Name(key, p.key); ok {
 			if s, err := p.state(id); err == nil {
 				states = append(states, s)
 			}
@@ -99,7 +96,7 @@ func (r *run) saveState(ctx context.Context) (err error) {
 			return fmt.Errorf("encode the state of the replay: %w", err)
 		}
 	}
-	return r.notes.Put(ctx, r.positions.key+replayKey+id, value)
+	return r.notes.Put(ctx, state.Replays.Key(id).Of(r.positions.key), value)
 }
 
 // saveRegularly saves the replay's progress every saveInterval until ctx is done.

@@ -33,7 +33,7 @@ func TestWindow(t *testing.T) {
 		}
 		put("/t/"+entry.Format("2006-01-02T15:04Z"), checkpoint.Entry{SystemID: "7", Timeline: 1, Pos: 500, Time: entry})
 		for id, reached := range map[string]event.LSN{"passed": 399, "kept": 400} {
-			put(replayKey+id, State{ID: id, SystemID: "7", Timeline: 1, Reached: reached, Range: Range{From: 300, To: 800}})
+			put("/replay/"+id, State{ID: id, SystemID: "7", Timeline: 1, Reached: reached, Range: Range{From: 300, To: 800}})
 		}
 		w, err := p.window(400, server)
 		if err != nil {

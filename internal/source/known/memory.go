@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	storeKey = "/sources/1" // follows the checkpoint's key, and ends with the version of the format
-	version  = 1
+	version = 1
 	// kept limits each list of former sources. The oldest go first, but never those that leave together with the newest.
 	kept = 1000
 )
@@ -75,7 +74,7 @@ func (m *Memory) Load(values state.Values) {
 	defer m.mu.Unlock()
 	m.stored, _ = checkpoint.Parse(values[m.key]) // without a checkpoint there is less to know
 	m.record, m.unreadable, m.encoded, m.changed, m.used = record{}, nil, nil, false, false
-	if value := values[m.key+storeKey]; json.Unmarshal(value, &m.record) != nil || !m.valid() {
+	if value := state.SourcesKey.In(values, m.key); json.Unmarshal(value, &m.record) != nil || !m.valid() {
 		m.record, m.unreadable = record{Version: version}, value
 	}
 	m.index()
@@ -226,9 +225,9 @@ func (m *Memory) Beside(other func(*checkpoint.Checkpoint) state.Values) func(*c
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.changed = false; m.encoded == nil {
-			m.encoded = state.Values{m.key + storeKey: m.encode()}
+			m.encoded = state.Values{state.SourcesKey.Of(m.key): m.encode()}
 			if m.unreadable != nil {
-				m.encoded[m.key+state.AsideKey+state.Hash(m.unreadable)[:16]] = m.unreadable
+				m.encoded[state.AsideKey(m.unreadable).Of(m.key)] = m.unreadable
 			}
 		}
 		maps.Copy(values, m.encoded)

@@ -93,7 +93,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`{"version":1,"tables":[null]}`))
 	f.Add([]byte(`{"version":2}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		m, stored := session(state.Values{"k" + storeKey: value}, outbox("s.t", "id", "id"), "1", 10, map[uint32]string{8: "s.t"})
+		m, stored := session(state.Values{state.SourcesKey.Of("k"): value}, outbox("s.t", "id", "id"), "1", 10, map[uint32]string{8: "s.t"})
 		refuses(m, 7, "x")
 		if aside := len(stored) == 2; aside != (m.unreadable != nil) {
 			t.Errorf("stored %q: a value that cannot be read must be kept, and no other", stored)

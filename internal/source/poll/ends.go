@@ -6,10 +6,10 @@ import (
 	"maps"
 	"time"
 
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wait"
 )
 
@@ -46,7 +46,7 @@ func (s *session) keepEnds(ctx context.Context) error {
 		writing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		safe := !s.runner.doubts.Load() || s.Doubt(writing, 0) == nil
 		for name, end := range s.runner.ends {
-			if safe && !bytes.Equal(end, stored[name]) && notes.Put(writing, s.DB.CheckpointKey()+checkpoint.EndKey+name, end) == nil {
+			if safe && !bytes.Equal(end, stored[name]) && notes.Put(writing, state.Ends.Key(name).Of(s.DB.CheckpointKey()), end) == nil {
 				stored[name] = end
 			}
 		}

@@ -40,7 +40,7 @@ type witness struct {
 
 // witness returns the stored witness. One that is missing or cannot be read is zero.
 func (d *Database) witness(values state.Values) (w witness) {
-	if json.Unmarshal(values[d.Key+source.WitnessKey], &w) != nil {
+	if json.Unmarshal(state.WitnessKey.In(values, d.Key), &w) != nil {
 		return witness{}
 	}
 	return w
@@ -59,7 +59,7 @@ func (d *Database) Values(ctx context.Context) (values state.Values, err error) 
 
 func (d *Database) testify(ctx context.Context, notes state.Notes, record string, writes int64) error {
 	value, _ := json.Marshal(witness{1, record, writes}) // marshaling strings and numbers cannot fail
-	return notes.Put(ctx, d.Key+source.WitnessKey, value)
+	return notes.Put(ctx, state.WitnessKey.Of(d.Key), value)
 }
 
 // Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.

@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/publish"
@@ -152,10 +151,10 @@ func (s *session) Separate(ctx context.Context) error {
 func (s *session) follow(ctx context.Context) error {
 	passed := map[string][]byte{}
 	if s.Poison.Note != nil {
-		passed[s.DB.CheckpointKey()+halt.NoteKey] = nil
+		passed[state.HaltKey.Of(s.DB.CheckpointKey())] = nil
 	}
 	for at := range s.Poison.Decided {
-		passed[s.DB.CheckpointKey()+halt.DecisionKey+at.String()] = nil
+		passed[state.Decisions.Key(at.String()).Of(s.DB.CheckpointKey())] = nil
 	}
 	for last := false; !last; wait.For(ctx, 100*time.Millisecond) {
 		last = ctx.Err() != nil

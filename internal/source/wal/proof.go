@@ -25,7 +25,7 @@ func (s Slot) Proof(ctx context.Context) (source.Proof, error) {
 
 // ProofAfter implements source.Source.
 func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) (source.Proof, error) {
-	return source.Proof{Values: values, Passed: passed, Polled: values[s.db.CheckpointKey()+source.WitnessKey] != nil}, nil
+	return source.Proof{Values: values, Passed: passed, Polled: state.WitnessKey.In(values, s.db.CheckpointKey()) != nil}, nil
 }
 
 // Passed implements source.Source.

@@ -98,9 +98,9 @@ func (w *writer) rank(key string, value []byte) int {
 		return 4
 	case value == nil:
 		return 3
-	case strings.HasPrefix(rest, checkpoint.EndKey):
+	case strings.HasPrefix(rest, string(state.Ends)):
 		return 2
-	case strings.HasPrefix(rest, state.AsideKey): // a copy of a value that this Write replaces
+	case strings.HasPrefix(rest, string(state.Asides)): // a copy of a value that this Write replaces
 		return 0
 	}
 	return 1

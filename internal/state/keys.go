@@ -1,0 +1,68 @@
+package state
+
+import (
+	"iter"
+	"strings"
+
+	"github.com/walferry/walferry/checkpoint"
+)
+
+// Key names a value beside a checkpoint. In a Store, it follows the key of that checkpoint, which the methods call base.
+//
+// A key ends with the version of its format, so that a later format leaves the value to the versions that can read it. The oldest keys have none.
+type Key string
+
+// The values of which a database has at most one.
+const (
+	StreakKey  Key = "/streak/1"   // the transactions that were streamed without a break; written with checkpoints
+	PartsKey   Key = "/parts/1"    // partitions and their files. It is not in the streak, from which an earlier version would remove it
+	SettledKey Key = "/settled/1"  // what a command has found out about all rows
+	LeftOutKey Key = "/left-out/1" // the rows that a backfill has left out
+	SourcesKey Key = "/sources/1"  // the tables, columns and prefixes of earlier configurations
+	WitnessKey Key = "/poll/1"     // reveals a restore of a polled database. It stays after a switch to the WAL
+	PauseKey   Key = "/pause/1"    // a Pause
+	LettersKey Key = "/letters/1"  // changes when a command has made dead letters, so that the bridge reads the parked keys again
+	HaltKey    Key = "/poison"     // the note about the event before which the bridge has halted
+	RetryKey   Key = "/retry"      // asks the running bridge to retry dead letters
+	RetriedKey Key = "/retried"    // the answer to that
+)
+
+// Of returns the key in a Store.
+func (k Key) Of(base string) string { return base + string(k) }
+
+// In returns the value, or nil.
+func (k Key) In(values Values, base string) []byte { return values[k.Of(base)] }
+
+// Family is the beginning of keys that end with a name.
+type Family string
+
+// The values of which a database has many. Package checkpoint also keeps its index and saved checkpoints.
+const (
+	Decisions Family = "/dead/"          // by the position of the event that is to become a dead letter
+	Ends      Family = checkpoint.EndKey // by topic: how far it has acknowledged events
+	Topics    Family = "/topic/1/"       // by the hash of a topic's identity, so that no writer replaces the note of another
+	Replays   Family = "/replay/"        // by the ID of a replay
+	Asides    Family = "/unreadable/"    // by hash: values that could not be read, and whose own key was needed
+)
+
+// Key returns the key of a member.
+func (f Family) Key(name string) Key { return Key(string(f) + name) }
+
+// Name returns the name of a member by its key in a Store. ok is false for other keys.
+func (f Family) Name(key, base string) (name string, ok bool) {
+	return strings.CutPrefix(key, base+string(f))
+}
+
+// In returns the names and values of the members, in no order.
+func (f Family) In(values Values, base string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for key, value := range values {
+			if name, ok := f.Name(key, base); ok && !yield(name, value) {
+				return
+			}
+		}
+	}
+}
+
+// AsideKey returns the key that keeps a value which could not be read.
+func AsideKey(value []byte) Key { return Asides.Key(Hash(value)[:16]) }
