@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
 )
@@ -29,12 +29,8 @@ func (r *recovery) finish(ctx context.Context) error {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
-	if err := database.UseSources(ctx, r.DB, r.store.Values(), r.server, r.publication); err != nil {
-		return err
-	}
-	beside := r.Memory().Beside(r.streak.Beside)
-	k := &checkpoint.Keeper{Store: r.store, Key: r.CheckpointKey(), Kept: r.IndexKept(), ConfiguredMessages: r.Database.PrefixGiven, Beside: beside}
-	if err := k.Begin(ctx, r.server, resume, true); err != nil {
+	first := delivery.FirstCheckpoint{Server: r.server, Publication: r.publication, Resume: resume, Streak: r.streak}
+	if err := first.Write(ctx, r.DB, r.store); err != nil {
 		return err
 	}
 	r.report.Start = resume.From.Flushed

@@ -8,7 +8,6 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/replication"
 )
@@ -69,12 +68,9 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	if err := streak.Follow(ctx, s.DB, server.Membership); err != nil {
 		return err
 	}
-	if err := database.UseSources(ctx, s.DB, store.Values(), server, s.publication); err != nil {
-		return err
-	}
-	beside := s.Memory().Beside(streak.Beside)
-	k := &checkpoint.Keeper{Store: store, Key: key, Kept: s.IndexKept(), ConfiguredMessages: s.Database.PrefixGiven, Beside: beside}
-	if err := k.Begin(ctx, server, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}, true); err != nil {
+	resume := checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}
+	first := delivery.FirstCheckpoint{Server: server, Publication: s.publication, Resume: resume, Streak: streak}
+	if err := first.Write(ctx, s.DB, store); err != nil {
 		return err
 	}
 	if kept != "" {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/replication"
@@ -116,11 +115,10 @@ func (s *switchover) writeCheckpoint(ctx context.Context) error {
 	if err := store.Write(ctx, values); err != nil {
 		return fmt.Errorf("record the rows that polling has left alone: %w", err)
 	}
-	if err := database.UseSources(ctx, o, store.Values(), server, s.publication); err != nil {
-		return err
-	}
-	k := &checkpoint.Keeper{Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: true, Beside: o.Memory().Beside(streak.Beside)}
-	if err := k.Begin(ctx, server, checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot.XIDs}, true); err != nil {
+	o.Database.PrefixGiven = true // polling has published no logical messages, so none is published by default
+	resume := checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot.XIDs}
+	first := delivery.FirstCheckpoint{Server: server, Publication: s.publication, Resume: resume, Streak: streak}
+	if err := first.Write(ctx, o, store); err != nil {
 		return err
 	}
 	s.tell("wrote the first checkpoint to %s", place.Place())

@@ -1,0 +1,28 @@
+package delivery
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/replication"
+)
+
+// FirstCheckpoint is where a command lets the bridge begin on a slot that it has prepared.
+type FirstCheckpoint struct {
+	Server      checkpoint.ServerState
+	Publication *replication.Publication
+	Resume      checkpoint.Resume
+	Streak      *Streak
+}
+
+// Write stores the checkpoint, together with the streak and the sources of o's configuration.
+func (f FirstCheckpoint) Write(ctx context.Context, o database.DB, store checkpoint.Store) error {
+	if err := database.UseSources(ctx, o, store.Values(), f.Server, f.Publication); err != nil {
+		return err
+	}
+	k := &checkpoint.Keeper{
+		Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: o.Database.PrefixGiven, Beside: o.Memory().Beside(f.Streak.Beside),
+	}
+	return k.Begin(ctx, f.Server, f.Resume, true)
+}
