@@ -55,7 +55,7 @@ func (p *part) hides(t *streamed, xid uint64) bool {
 		return true
 	}
 	renumbered := p.Updated || p.Rewritten.unchecked(t) && xid < p.Rewritten.Until
-	return renumbered && xid >= t.Checked && (added || !t.whole())
+	return renumbered && xid >= t.Checked && (added || t.XIDs.resumes()) // before the first break, there was no unsent row to renumber
 }
 
 // sighting is a part as the catalog shows it now.
