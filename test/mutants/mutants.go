@@ -30,7 +30,7 @@ var mutants = []mutant{
 			},
 			{
 				"internal/source/wal/session.go",
-				"s.message = m\n",
+				"s.wire.message = m\n",
 				"s.message, replication.Change = m, m.WALEnd\n",
 			},
 			{
@@ -148,11 +148,11 @@ var mutants = []mutant{
 		repeats: "what comes after a restart inside of a transaction is counted anew: debezium/debezium#7531, redpanda-data/connect#4677",
 		edits: []edit{{
 			"internal/source/wal/session.go",
-			"s.message = m",
+			"s.wire.message = m",
 			`if p := &ev.Position; p.CommitLSN == s.resumed.Commit {
 				p.Index -= s.resumed.Index
 			}
-			s.message = m`,
+			s.wire.message = m`,
 		}},
 		checker: checker{"./bridge", "TestPositionsAreTheSameAfterARestartInATransaction"},
 		says:    "has position",
