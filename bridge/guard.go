@@ -58,7 +58,7 @@ var (
 
 // collectGuard reports the guard's gauges.
 func collectGuard(s *Status, set func(gauge *prometheus.Desc, value float64, label ...string)) {
-	p := cmp.Or(s.Progress, &guard.Progress{Verdict: guard.Unknown})
+	p := cmp.Or(s.Progress, &guard.Judgement{Verdict: guard.Unknown})
 	for _, v := range guard.Verdicts() {
 		set(progressGauge, oneIf(p.Verdict == v), string(v))
 	}

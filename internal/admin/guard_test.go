@@ -14,7 +14,7 @@ import (
 )
 
 func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
-	stalled := &guard.Progress{Verdict: guard.Stalled, Side: guard.Other, Reason: "it does not move", Cure: "`SELECT pg_terminate_backend(7)`"}
+	stalled := &guard.Judgement{Verdict: guard.Stalled, Side: guard.Other, Reason: "it does not move", Cure: "`SELECT pg_terminate_backend(7)`"}
 	for name, test := range map[string]struct {
 		edit func(*bridge.Status)
 		want []string
@@ -26,11 +26,11 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 		},
 		"blind": {
 			func(s *bridge.Status) {
-				s.Progress = &guard.Progress{Verdict: guard.Unknown, Reason: "the slot cannot be read"}
+				s.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "the slot cannot be read"}
 			},
 			[]string{`class="busy"`, "Unknown whether events move", "the slot cannot be read"},
 		},
-		"decoding": {func(s *bridge.Status) { s.Progress = &guard.Progress{Verdict: guard.Decoding} }, []string{`class="busy"`, "large transaction"}},
+		"decoding": {func(s *bridge.Status) { s.Progress = &guard.Judgement{Verdict: guard.Decoding} }, []string{`class="busy"`, "large transaction"}},
 		"blocked": {
 			func(s *bridge.Status) { s.State, s.Reason = bridge.Blocked, "no queue is bound" },
 			[]string{`class="busy"`, "The broker does not take an event", "no queue is bound"},
@@ -57,7 +57,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := &told{status: bridge.Status{
-				Database: "shop", State: bridge.Streaming, Role: "leader", Ready: true, WALStatus: "reserved", Progress: &guard.Progress{Verdict: guard.Flowing},
+				Database: "shop", State: bridge.Streaming, Role: "leader", Ready: true, WALStatus: "reserved", Progress: &guard.Judgement{Verdict: guard.Flowing},
 			}}
 			b.tell(test.edit)
 			mustShow(t, read(t, admin.Handler(t.Context(), b.statuses, prometheus.NewRegistry(), "")), test.want...)

@@ -45,18 +45,18 @@ const (
 
 // retry is one call of Retry.
 type retry struct {
-	o       database.DB
-	from    *checkpoint.Checkpoint
-	owner   string // retries with different owners do not fence each other
-	opener  *delivery.Opener
-	guard   *delivery.Guard
-	types   catalog
-	places  *places
-	discard []string
-	refused map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
-	batch   int                       // maximum number of dead letters in a commit
-	sent    event.Position            // the last dead letter that was published
-	result  Result
+	o          database.DB
+	from       *checkpoint.Checkpoint
+	owner      string // retries with different owners do not fence each other
+	opener     *delivery.Opener
+	lastValues *delivery.LastValues
+	types      catalog
+	places     *places
+	discard    []string
+	refused    map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
+	batch      int                       // maximum number of dead letters in a commit
+	sent       event.Position            // the last dead letter that was published
+	result     Result
 
 	// The following fields belong to one attempt.
 	letters state.Retry
@@ -78,7 +78,7 @@ func Retry(ctx context.Context, o database.DB, discard []string) (Result, error)
 	o = o.Remember(values)
 	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
 	r.owner = o.Source().Writer(values)
-	r.guard = &delivery.Guard{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
+	r.lastValues = &delivery.LastValues{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
 	r.places, err = r.findPlaces(ctx, o.Letters)
 	defer r.places.close()
 	if err != nil {
@@ -130,7 +130,7 @@ func (r *retry) permanent(err error) bool {
 func (r *retry) attempt(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	defer r.guard.Close()
+	defer r.lastValues.Close()
 	cfg, queue := delivery.Noting(r.o, r.o.Publishing()), r.o.Letters
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
 	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
@@ -140,7 +140,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	r.out, r.closing, r.due = nil, Result{}, time.Time{}
 	r.result.Open, r.result.Parked, r.result.Reasons = 0, 0, nil
 	r.out, err = publish.Start(ctx, publish.Options{
-		DB: r.o, Rules: publish.Rules{Guard: r.guard, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
+		DB: r.o, Rules: publish.Rules{LastValues: r.lastValues, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
 		Fail: func(err error) {
 			if _, ofEvent := errors.AsType[sink.EventError](err); !ofEvent { // the next commit reports an event, and its client can then still abort
 				fail(err)

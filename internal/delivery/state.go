@@ -1,7 +1,7 @@
 // Package delivery says which event is which, and what has become of it. prune, recover, reconcile, replay, status and doctor all ask it.
 //
 // Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed without a break, and the dead
-// letters are the exceptions. A Book puts the two together. Where the topics were read, State.Given adds that evidence. A Guard knows
+// letters are the exceptions. A Book puts the two together. Where the topics were read, State.Given adds that evidence. LastValues knows
 // whether a compacted topic has a newer value. See docs/adr/0013.
 //
 // Its traps:

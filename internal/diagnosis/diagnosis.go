@@ -45,7 +45,7 @@ func (d *Database) InspectStore(ctx context.Context, systemID string) (found fin
 }
 
 // ReportProgress reports a verdict, which may be nil, unless events move.
-func (d *Database) ReportProgress(v *guard.Progress, running *monitor.Status) {
+func (d *Database) ReportProgress(v *guard.Judgement, running *monitor.Status) {
 	const name, why = "progress", "no event is published meanwhile"
 	switch {
 	case v.Is(guard.Stalled) && v.Cure == "": // only a bridge knows that it has halted

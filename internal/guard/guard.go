@@ -52,8 +52,8 @@ func Sides() []Side {
 	return []Side{Walsender, OldWalsender, Other, Standby, Postgres, Broker, Store, Bridge}
 }
 
-// Progress is the judgement of whether events move.
-type Progress struct {
+// Judgement says whether events move.
+type Judgement struct {
 	Verdict Verdict `json:"verdict"`
 	Side    Side    `json:"side,omitempty"`  // if stalled
 	Seconds float64 `json:"waiting_seconds"` // for how long something has waited, and nothing has moved
@@ -64,26 +64,26 @@ type Progress struct {
 }
 
 // Lost returns the judgement of a slot that is invalidated, or else dropped.
-func Lost(invalidated bool) Progress {
+func Lost(invalidated bool) Judgement {
 	why := "it has a checkpoint, but does not exist any more"
 	if invalidated {
 		why = "Postgres has invalidated it, and keeps no WAL for it"
 	}
-	return Progress{
+	return Judgement{
 		Verdict: Stalled, Side: Postgres, SlotLost: true, Reason: "the slot is lost: " + why,
 		Cure: "`walferry recover` publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then",
 	}
 }
 
 // Lost reports whether p, which may be nil, says that the slot is lost.
-func (p *Progress) Lost() bool { return p != nil && p.SlotLost }
+func (p *Judgement) Lost() bool { return p != nil && p.SlotLost }
 
 // Is reports whether p, which may be nil, has the verdict.
-func (p *Progress) Is(v Verdict) bool { return p != nil && p.Verdict == v }
+func (p *Judgement) Is(v Verdict) bool { return p != nil && p.Verdict == v }
 
 // Report is all that the guard says about a slot.
 type Report struct {
-	Progress     Progress
+	Progress     Judgement
 	Room         *Room        // nil without a limit
 	HeldBackBy   *Transaction // nil if no transaction holds the slot back
 	WALStatus    string       // "" if the slot cannot be read

@@ -14,14 +14,14 @@ const observeFor = 5 * time.Second
 
 // Observe judges an active slot for a command, which cannot watch for long. The age of the checkpoint stands in for earlier samples: a healthy
 // holder has written one lately, or writes one as soon as there is new WAL.
-func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Progress {
+func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Judgement {
 	first := Sample{Slot: *slot}
 	if !first.waits() {
-		return Progress{Verdict: Flowing}
+		return Judgement{Verdict: Flowing}
 	}
 	c := t.checkpoint(ctx)
 	if c != nil && time.Since(c.Time) < t.Patience {
-		return Progress{Verdict: Flowing}
+		return Judgement{Verdict: Flowing}
 	}
 	samples := []Sample{first}
 	for began := time.Now(); time.Since(began) < observeFor; {
@@ -34,7 +34,7 @@ func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.S
 			return unknown("the slot cannot be read: " + err.Error()).Progress
 		}
 		if now.ConfirmedFlush != slot.ConfirmedFlush {
-			return Progress{Verdict: Flowing}
+			return Judgement{Verdict: Flowing}
 		}
 		samples = append(samples, Sample{At: time.Now(), Slot: *now})
 	}
@@ -43,7 +43,7 @@ func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.S
 		return unknown("WAL waits, and none was confirmed within " + observeFor.String()).Progress
 	}
 	if again := t.checkpoint(ctx); again != nil && again.Progress() != c.Progress() {
-		return Progress{Verdict: Flowing}
+		return Judgement{Verdict: Flowing}
 	}
 	if last := &samples[len(samples)-1]; last.Slot.Busy {
 		yes, err := works(ctx, conn, last.Slot.ActivePID)
@@ -54,12 +54,12 @@ func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.S
 }
 
 // Unread judges a slot that nobody reads, for a command. It is stalled only if a bridge has read it before, WAL waits, and the checkpoint is old.
-func (t Target) Unread(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Progress {
+func (t Target) Unread(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Judgement {
 	const (
 		restart      = 20 * time.Second // on top of Patience
 		storeTimeout = 2 * time.Second
 	)
-	nobody := Progress{Verdict: Unknown, Reason: "no walferry reads the slot now", Cure: "`walferry run`"}
+	nobody := Judgement{Verdict: Unknown, Reason: "no walferry reads the slot now", Cure: "`walferry run`"}
 	if first := (Sample{Slot: *slot}); !first.waits() {
 		return nobody
 	}
@@ -82,7 +82,7 @@ func (t Target) Unread(ctx context.Context, conn *pgx.Conn, slot *replication.Sl
 		}
 	}
 	age := time.Since(c.Time)
-	return Progress{
+	return Judgement{
 		Verdict: Stalled, Side: Bridge, Seconds: age.Seconds(), Cure: nobody.Cure,
 		Reason: size(slot.ConfirmedLag()) + " of WAL wait, no walferry reads the slot, and its checkpoint is " + rough(age.Seconds()) + " old",
 	}

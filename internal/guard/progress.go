@@ -35,26 +35,26 @@ func stillSince(samples []Sample) int {
 	return i
 }
 
-func progress(samples []Sample, patience time.Duration) Progress {
+func progress(samples []Sample, patience time.Duration) Judgement {
 	last, first := &samples[len(samples)-1], stillSince(samples)
 	switch {
 	case last.Own.Idle && (last.Slot.WALStatus == "lost" || last.Slot.InvalidationReason != ""):
 		return Lost(true)
 	case last.rests(), last.Own.Paused && last.At.Sub(samples[first].At) < patience:
-		return Progress{Verdict: Paused}
+		return Judgement{Verdict: Paused}
 	case !last.waits():
-		return Progress{Verdict: Flowing}
+		return Judgement{Verdict: Flowing}
 	}
 	waited := last.At.Sub(samples[first].At)
 	if waited < patience {
 		if last.locked() {
-			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: last.Rows.Locked}
+			return Judgement{Verdict: Unknown, Seconds: waited.Seconds(), Reason: last.Rows.Locked}
 		}
 		unseen := first == 0 || samples[first-1].rests() && samples[first-1].place() == last.place()
 		if unseen && (last.Rows != nil || !last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
-			return Progress{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "something waits, and nothing has been seen to move yet"}
+			return Judgement{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "something waits, and nothing has been seen to move yet"}
 		}
-		return Progress{Verdict: Flowing, Seconds: waited.Seconds()}
+		return Judgement{Verdict: Flowing, Seconds: waited.Seconds()}
 	}
 	if last.Rows != nil {
 		return rowsStalled(last, waited)
@@ -63,7 +63,7 @@ func progress(samples []Sample, patience time.Duration) Progress {
 	p := blame(recent)
 	large := waited.Seconds() < float64(samples[first].Slot.RestartLag())/slowestDecoding
 	if large && mayDecode(p.Side, recent) {
-		p = Progress{
+		p = Judgement{
 			Verdict: Decoding, Reason: fmt.Sprintf("the walsender, pid %s, seems to work on a large transaction", last.Slot.ActivePID),
 			Cure: "wait. If that process uses no CPU, it hangs: " + terminate(last.Slot.ActivePID),
 		}
@@ -85,11 +85,11 @@ const (
 )
 
 // blame names who stalls.
-func blame(recent []Sample) Progress {
+func blame(recent []Sample) Judgement {
 	last := &recent[len(recent)-1]
 	pid := last.Slot.ActivePID
-	stalled := func(side Side, reason, cure string) Progress {
-		return Progress{Verdict: Stalled, Side: side, Reason: reason, Cure: cure}
+	stalled := func(side Side, reason, cure string) Judgement {
+		return Judgement{Verdict: Stalled, Side: side, Reason: reason, Cure: cure}
 	}
 	// Sessions come and go while a broker or a store is away, so what counts is the last that was seen.
 	var waits Side

@@ -14,8 +14,8 @@ type Rows struct {
 }
 
 // rowsStalled names who keeps rows waiting.
-func rowsStalled(s *Sample, waited time.Duration) Progress {
-	p := Progress{Verdict: Stalled, Seconds: waited.Seconds()}
+func rowsStalled(s *Sample, waited time.Duration) Judgement {
+	p := Judgement{Verdict: Stalled, Seconds: waited.Seconds()}
 	switch {
 	case s.Own.Halted:
 		p.Side, p.Reason = Bridge, "the bridge has halted"

@@ -125,7 +125,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 }
 
 func unknown(reason string) *Report {
-	return &Report{Progress: Progress{Verdict: Unknown, Reason: reason}, blind: true}
+	return &Report{Progress: Judgement{Verdict: Unknown, Reason: reason}, blind: true}
 }
 
 // look takes a sample, and judges. If slot is nil, it reads it.

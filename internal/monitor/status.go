@@ -67,7 +67,7 @@ type Status struct {
 	// Pause is not nil while a pause is stored. The state may be another, such as that of a halted bridge.
 	Pause *state.Pause `json:"pause,omitempty"`
 	// Progress says whether events move, also if another instance publishes them. It is nil while nothing watches.
-	Progress *guard.Progress `json:"progress,omitempty"`
+	Progress *guard.Judgement `json:"progress,omitempty"`
 	// Room is nil if the slot has no limit, or cannot be read.
 	Room *guard.Room `json:"room,omitempty"`
 	// HeldBackBy is the open transaction that makes the slot keep WAL, or nil.
@@ -158,15 +158,15 @@ func (s *Status) addGuard(r *guard.Report) {
 	switch {
 	case !r.Progress.SlotLost:
 	case s.Role == "leader": // the slot has been recovered since
-		s.Progress = &guard.Progress{Verdict: guard.Unknown, Reason: "the new slot has not been looked at yet"}
+		s.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "the new slot has not been looked at yet"}
 	case s.State != SlotLost && s.State != InGap: // nothing else helps before that is fixed
 		s.Hint = r.Progress.Cure
 	}
 	if s.State == Paused && s.Progress.Is(guard.Flowing) { // the report is older than the pause
-		s.Progress = &guard.Progress{Verdict: guard.Paused}
+		s.Progress = &guard.Judgement{Verdict: guard.Paused}
 	}
 	if s.State.Halted() && !s.Progress.Is(guard.Stalled) { // that needs no patience
-		s.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Seconds: r.Progress.Seconds, Reason: "the bridge has halted"}
+		s.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Seconds: r.Progress.Seconds, Reason: "the bridge has halted"}
 	}
 	if !s.Progress.Is(guard.Stalled) {
 		return

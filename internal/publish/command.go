@@ -162,8 +162,8 @@ func SaveRow(l *state.Letter, row *table.Row) {
 func (c *Command) Finish(ctx context.Context) error {
 	o := c.out.Options.DB
 	err := c.out.Settle(ctx)
-	if err == nil && c.Guard != nil {
-		err = c.Guard.Restore(ctx)
+	if err == nil && c.LastValues != nil {
+		err = c.LastValues.Restore(ctx)
 	}
 	if err == nil && c.out.letters != nil && o.Database.ParksKeys() {
 		err = state.Put(ctx, o.Store, state.LettersKey.Of(o.CheckpointKey()), fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))

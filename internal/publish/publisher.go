@@ -28,8 +28,8 @@ type Output interface {
 
 // Rules say what a Publisher does with an event that it must not send. Either Save or LeftOut is set.
 type Rules struct {
-	Parked delivery.ParkedKeys // may be nil; the Publisher adds to it
-	Guard  *delivery.Guard     // nil if each event is the newest of its key
+	Parked     delivery.ParkedKeys  // may be nil; the Publisher adds to it
+	LastValues *delivery.LastValues // nil if each event is the newest of its key
 
 	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
 	Save func(l *state.Letter) bool
@@ -107,7 +107,7 @@ func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) 
 	if it.Known == delivery.Waiting && len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, it.Event), delivery.SinceEvent(it.Event)) {
 		return delivery.Waiting, nil
 	}
-	if p.Guard != nil {
+	if p.LastValues != nil {
 		if older, err := p.superseded(ctx, it); older || err != nil {
 			return delivery.Superseded, err
 		}
@@ -129,20 +129,20 @@ func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if guards, err := p.Guard.Guards(ctx, topic); !guards {
+	if compacts, err := p.LastValues.Compacts(ctx, topic); !compacts {
 		return false, err
 	}
 	if err := p.router.Fill(ctx, &p.message, it.Event); err != nil {
 		return false, err
 	}
-	standing, err := p.Guard.Judge(ctx, it.Event, &p.message, it.Known)
+	standing, err := p.LastValues.Judge(ctx, it.Event, &p.message, it.Known)
 	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
 	switch {
 	case err != nil:
 	case standing == delivery.Undecided && !held, standing == delivery.Vanished && (p.Partial || it.Orphan && !held):
 		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
 	case standing == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
-		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.Guard.WhyUnordered(topic)}
+		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.LastValues.WhyUnordered(topic)}
 	}
 	return standing == delivery.Older, err
 }
@@ -184,7 +184,7 @@ func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delive
 	}
 	if it.Known == delivery.Waiting { // the bridge will park its key, or halt
 		p.hold(it.Event)
-		if p.Guard != nil && !Diverts(p.sources[it.Event.Source], KindOf(p.db, cause)) {
+		if p.LastValues != nil && !Diverts(p.sources[it.Event.Source], KindOf(p.db, cause)) {
 			p.halting.Add(delivery.KeyOf(p.router, it.Event), delivery.Since{})
 		}
 	}

@@ -164,7 +164,7 @@ func frozenBroker(d *drill, b broker) {
 	d.write("order")
 	var witness *site.Process // if sessions fail, the instances take turns
 	site.Await(d.T, "the side", func() error {
-		var got []guard.Progress
+		var got []guard.Judgement
 		for _, witness = range all {
 			if p := statusOf(witness).Progress; p != nil {
 				if got = append(got, *p); p.Side == guard.Broker || p.Side == guard.Store && b.keepsState {

@@ -17,13 +17,13 @@ import (
 
 // account is what walferry has recorded about the rows, and what the comparison adds to that.
 type account struct {
-	streak   *delivery.Streak
-	book     *delivery.Book
-	guard    *delivery.Guard
-	lost     []broker.Identity // see delivery.Settlement.Lost
-	unnoted  error             // why the repair could not note the identity of a topic
-	polled   bool              // the tables are polled, or were
-	unbroken bool              // the bridge itself has passed all rows of the snapshot
+	streak     *delivery.Streak
+	book       *delivery.Book
+	lastValues *delivery.LastValues
+	lost       []broker.Identity // see delivery.Settlement.Lost
+	unnoted    error             // why the repair could not note the identity of a topic
+	polled     bool              // the tables are polled, or were
+	unbroken   bool              // the bridge itself has passed all rows of the snapshot
 
 	// found has the rows that are owed, and left those of them that a repair does not publish.
 	found, left  *delivery.Settlement
@@ -66,7 +66,7 @@ func (w *run) openBook(ctx context.Context) (err error) {
 		return err
 	}
 	w.book.Classify(w.queries)
-	w.guard = &delivery.Guard{DB: o, Book: w.book}
+	w.lastValues = &delivery.LastValues{DB: o, Book: w.book}
 	w.found, w.left = delivery.NewSettlement(o, w.snapshot.XIDs, expired), delivery.NewSettlement(o, w.snapshot.XIDs, expired)
 	w.comparison.owed = func(r *row, missing bool) {
 		w.contradicted = w.contradicted || r.state == delivery.Delivered
@@ -92,15 +92,15 @@ func (a *account) state(t *table.Row) (delivery.State, error) {
 
 // compacted returns the state that a row has if its compacted topic has no record of it.
 func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message, known delivery.State) (delivery.State, error) {
-	if guards, err := a.guard.Guards(ctx, m.Topic); !guards {
+	if compacts, err := a.lastValues.Compacts(ctx, m.Topic); !compacts {
 		return known, err
 	}
 	if known == delivery.Delivered {
-		lost, err := a.guard.NeverHad(ctx, m)
+		lost, err := a.lastValues.NeverHad(ctx, m)
 		a.contradicted = a.contradicted || lost
 		return known.Given(lost), err
 	}
-	standing, err := a.guard.Judge(ctx, &t.Event, m, known)
+	standing, err := a.lastValues.Judge(ctx, &t.Event, m, known)
 	return map[delivery.Standing]delivery.State{delivery.Newer: delivery.NeverSent, delivery.Last: delivery.Delivered, delivery.Older: delivery.Superseded}[standing], err
 }
 

@@ -178,7 +178,7 @@ func (w *run) open(ctx context.Context) (err error) {
 func (w *run) close(ctx context.Context) error {
 	w.closeSnapshot(ctx)
 	if w.book != nil {
-		w.guard.Close()
+		w.lastValues.Close()
 		w.book.Close()
 	}
 	if w.reader != nil {

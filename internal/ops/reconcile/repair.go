@@ -23,7 +23,7 @@ func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command
 	o := w.o.DB
 	cfg := delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
 	return publish.Start(ctx, publish.Options{
-		DB: o, Rules: publish.Rules{Parked: w.book.Keys, Guard: w.guard}, Server: w.server, Late: true, Book: w.book,
+		DB: o, Rules: publish.Rules{Parked: w.book.Keys, LastValues: w.lastValues}, Server: w.server, Late: true, Book: w.book,
 		Open: publish.To(o.Broker, cfg), Fail: fail, Timeout: w.o.Timeout,
 	})
 }

@@ -26,19 +26,19 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 			fail(err)
 		}
 	}
-	guard, late := &delivery.Guard{DB: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
-	defer guard.Close()
+	lastValues, late := &delivery.LastValues{DB: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
+	defer lastValues.Close()
 	if r.omission != nil {
-		guard.Book = r.book.With(r.omission)
+		lastValues.Book = r.book.With(r.omission)
 	}
 	if !late {
-		guard.Tail = &r.bound.from
+		lastValues.Tail = &r.bound.from
 	}
 	if !late && r.reader != nil { // what was before a dead letter is in its topic, so a missing row follows it, whatever its transaction ID is
 		r.book.Keys.Passed()
 	}
 	out, err := publish.Start(ctx, publish.Options{
-		DB: o, Rules: publish.Rules{Parked: r.book.Keys, Guard: guard}, Server: r.primary, Late: late, Book: r.book,
+		DB: o, Rules: publish.Rules{Parked: r.book.Keys, LastValues: lastValues}, Server: r.primary, Late: late, Book: r.book,
 		Open: publish.To(o.Broker, delivery.Noting(o, cfg)), Fail: fail, Timeout: publish.Timeout,
 	})
 	if err != nil {

@@ -84,8 +84,8 @@ func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err err
 	}
 	o.Book, o.Parked = r.book, r.book.Keys
 	if r.Target.InPlace {
-		r.guard = &delivery.Guard{DB: o.DB, Book: r.book, Say: r.Say, Before: r.checkSlot}
-		o.Guard, o.Partial = r.guard, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil
+		r.lastValues = &delivery.LastValues{DB: o.DB, Book: r.book, Say: r.Say, Before: r.checkSlot}
+		o.LastValues, o.Partial = r.lastValues, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func (r *run) flush(ctx context.Context) error {
 	if r.DryRun {
 		return nil
 	}
-	if r.guard != nil && r.report.Events > 0 {
+	if r.lastValues != nil && r.report.Events > 0 {
 		r.Say("consumers get these events now: " + publish.Late)
 	}
 	return r.out.Finish(ctx)
@@ -159,8 +159,8 @@ func (r *run) closeOutput() {
 	if r.out != nil {
 		r.out.Close()
 	}
-	if r.guard != nil {
-		r.guard.Close()
+	if r.lastValues != nil {
+		r.lastValues.Close()
 	}
 	if r.book != nil {
 		r.book.Close()

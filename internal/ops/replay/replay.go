@@ -52,22 +52,22 @@ type Target struct {
 // run holds the state of one replay.
 type run struct {
 	Options
-	started   time.Time
-	positions *positions
-	notes     state.Notes // stores the replay's progress
-	span      Range
-	resumed   *State               // the saved state of the replay being resumed; nil for a new replay
-	from      replication.Progress // how far a resumed replay got before it was interrupted
-	stream    *replication.Stream  // nil if events are read from the outbox tables instead of the WAL
-	copy      *wal.Copy            // reads stream
-	inflight  *replication.Inflight
-	router    *route.Router // maps events to the replay's target topics
-	out       *publish.Command
-	book      *delivery.Book  // nil if the events are only printed
-	guard     *delivery.Guard // nil unless they go to their own topics
-	report    Report
-	fail      context.CancelCauseFunc
-	at        event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
+	started    time.Time
+	positions  *positions
+	notes      state.Notes // stores the replay's progress
+	span       Range
+	resumed    *State               // the saved state of the replay being resumed; nil for a new replay
+	from       replication.Progress // how far a resumed replay got before it was interrupted
+	stream     *replication.Stream  // nil if events are read from the outbox tables instead of the WAL
+	copy       *wal.Copy            // reads stream
+	inflight   *replication.Inflight
+	router     *route.Router // maps events to the replay's target topics
+	out        *publish.Command
+	book       *delivery.Book       // nil if the events are only printed
+	lastValues *delivery.LastValues // nil unless they go to their own topics
+	report     Report
+	fail       context.CancelCauseFunc
+	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
 }
 
 // Run replays events from the WAL. If it fails, the report says how far it got. Its errors are *bridge.Error.
@@ -164,7 +164,7 @@ func (r *run) prepare() error {
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 	o := r.DB
 	cfg := o.Decoding(r.FormerMessages(r.positions.current))
-	cfg.Guard = &known.Guard{
+	cfg.Guard = &known.FormerSources{
 		Memory: o.Memory(), Passed: r.outside, Lenient: true,
 		Warn: func(source, why string) { r.Say("warning: " + source + ": " + why) },
 	}

@@ -90,7 +90,7 @@ func (r *Report) readSource(ctx context.Context, o database.DB) (free bool) {
 	}
 	r.Slot, r.Polling, r.Assessment = s.Slot, s.Polling, s.Assessment
 	if e, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle)); ok && e.Class == bridge.Gap {
-		r.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "there is a gap: " + s.Obstacle.Error(), Cure: e.Hint}
+		r.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "there is a gap: " + s.Obstacle.Error(), Cure: e.Hint}
 	}
 	return s.Free
 }

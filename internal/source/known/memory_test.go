@@ -63,7 +63,7 @@ func TestANewTableMayLackANewHeader(t *testing.T) {
 }
 
 func refuses(m *Memory, oid uint32, name string) bool {
-	g := &Guard{Memory: m, Passed: func(event.Position) bool { return false }, Warn: func(string, string) {}}
+	g := &FormerSources{Memory: m, Passed: func(event.Position) bool { return false }, Warn: func(string, string) {}}
 	r := decode.Relation{OID: oid, Schema: "elsewhere", Name: name}
 	return g.Watches(r, false) && g.Row(r, event.Position{}) != nil
 }

@@ -75,7 +75,8 @@ func (e Entry) AwaitFree(ctx context.Context, conn *pgx.Conn, held func(holder s
 	for {
 		asking, cancel := context.WithTimeout(ctx, writeTimeout)
 		r, err := e.Read(asking, conn)
-		if cancel(); err != nil || !r.Held || r.Switched != "" {
+		cancel()
+		if err != nil || !r.Held || r.Switched != "" {
 			return err
 		}
 		held(r.Holder)

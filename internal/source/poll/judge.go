@@ -14,7 +14,7 @@ import (
 
 // Status implements source.Source.
 func (s Source) Status(ctx context.Context, running *monitor.Status, paused bool) (status source.Status, err error) {
-	var told *guard.Progress
+	var told *guard.Judgement
 	if running != nil {
 		told = running.Progress
 	}
@@ -30,14 +30,14 @@ func (s Source) Status(ctx context.Context, running *monitor.Status, paused bool
 		status.Free = status.Polling.Holder == ""
 		switch waits := status.Polling.Waiting > 0; {
 		case paused:
-			status.Progress = &guard.Progress{Verdict: guard.Paused}
+			status.Progress = &guard.Judgement{Verdict: guard.Paused}
 		case told != nil && !told.Is(guard.Unknown):
 			status.Progress = told
 		case status.Free && waits:
-			status.Progress = &guard.Progress{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "rows wait, and no instance polls", Cure: "`walferry run`"}
+			status.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "rows wait, and no instance polls", Cure: "`walferry run`"}
 		case status.Free:
 		case !waits:
-			status.Progress = &guard.Progress{Verdict: guard.Flowing}
+			status.Progress = &guard.Judgement{Verdict: guard.Flowing}
 		default:
 			status.Progress = s.observe(ctx, conn, &r)
 		}
@@ -83,17 +83,17 @@ func (s Source) count(ctx context.Context, conn *pgx.Conn, r *Record) (*source.P
 const observed = 5 * time.Second
 
 // observe waits for the instance that holds the lease in first to store progress.
-func (s Source) observe(ctx context.Context, conn *pgx.Conn, first *Record) *guard.Progress {
+func (s Source) observe(ctx context.Context, conn *pgx.Conn, first *Record) *guard.Judgement {
 	for end, tick := time.Now().Add(observed), time.Tick(100*time.Millisecond); time.Now().Before(end); <-tick {
 		now, err := s.db.Entry.Read(ctx, conn)
 		if err != nil {
-			return &guard.Progress{Verdict: guard.Unknown, Reason: err.Error()}
+			return &guard.Judgement{Verdict: guard.Unknown, Reason: err.Error()}
 		}
 		if now.Writes != first.Writes {
-			return &guard.Progress{Verdict: guard.Flowing}
+			return &guard.Judgement{Verdict: guard.Flowing}
 		}
 	}
-	p := &guard.Progress{
+	p := &guard.Judgement{
 		Verdict: guard.Stalled, Side: guard.Other, Seconds: observed.Seconds(),
 		Reason: "rows wait, and " + first.Holder + " has stored no progress for " + observed.String(), Cure: "the log and the status page of that instance say why",
 	}

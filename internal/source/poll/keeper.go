@@ -100,7 +100,8 @@ func (k *keeper) write(ctx context.Context, sql string) ([][][]byte, error) {
 	}
 	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
 	rows, err := run(ctx, k.conn, writing+k.lease.saving(k.lease.Places, writes)+sql)
-	if k.saving.end(); err != nil {
+	k.saving.end()
+	if err != nil {
 		return nil, err
 	}
 	k.lease.Writes, k.written, k.dirty, k.noticed = writes, began, false, false

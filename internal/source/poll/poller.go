@@ -141,7 +141,8 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 		_ = p.lease.Release(finishing, conn) // else it expires
 	}
 	endWitness()
-	if witnesses.Wait(); k.handsOver && stop.Err() == nil {
+	witnesses.Wait()
+	if k.handsOver && stop.Err() == nil {
 		keepErr = cmp.Or(keepErr, ErrHeld)
 	}
 	return cmp.Or(err, keepErr)
@@ -173,7 +174,8 @@ func (p *Poller) publish(ctx, reads context.Context, out Output, fail func(error
 				return err
 			}
 		}
-		if p.recycle(b); len(p.batches) == 0 {
+		p.recycle(b)
+		if len(p.batches) == 0 {
 			out.FlushLinger()
 		}
 	}
@@ -188,7 +190,8 @@ func (p *Poller) done(b *batch, row int, fail func(error)) func(error) {
 			return
 		}
 		b.acked[row].Store(true)
-		if p.unacknowledged.Add(-1); b.open.Add(-1) == 0 {
+		p.unacknowledged.Add(-1)
+		if b.open.Add(-1) == 0 {
 			signal(p.queue.acked)
 		}
 	}

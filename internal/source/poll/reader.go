@@ -123,7 +123,8 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 	}
 	b.acked = make([]atomic.Bool, len(b.rows))
 	b.open.Store(int64(len(b.rows)))
-	if r.queue.push(b); len(b.rows) == 0 {
+	r.queue.push(b)
+	if len(b.rows) == 0 {
 		return nil
 	}
 	select {

@@ -58,7 +58,8 @@ func (h *hurry) receive(ctx context.Context) (*replication.Message, error) {
 			}
 			return m, err
 		}
-		if h.leg.Close(); ctx.Err() != nil {
+		h.leg.Close()
+		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
 		if why := h.leg.Refusal(); why != nil {

@@ -15,8 +15,8 @@ import (
 )
 
 // formerSources returns what keeps the session's decoder from skipping the events of a former source.
-func (s *session) formerSources() *known.Guard {
-	return &known.Guard{
+func (s *session) formerSources() *known.FormerSources {
+	return &known.FormerSources{
 		Memory: s.DB.Memory(),
 		Passed: func(at event.Position) bool { return s.resumed.Covers(at.CommitLSN, at.Index) },
 		Warn:   func(source, why string) { s.DB.Log.Warn().Str("source", source).Msg(why) },

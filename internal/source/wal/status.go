@@ -35,7 +35,7 @@ func (s Slot) Status(ctx context.Context, running *monitor.Status, paused bool) 
 			return err
 		}
 		if paused {
-			status.Progress = &guard.Progress{Verdict: guard.Paused}
+			status.Progress = &guard.Judgement{Verdict: guard.Paused}
 		}
 		status.Obstacle = s.obstacle(ctx, conn)
 		return nil
@@ -86,7 +86,7 @@ func (s Slot) Assess(ctx context.Context, conn *pgx.Conn, slot *replication.Slot
 	if g.Progress == nil {
 		g.Progress = new(s.Target().Unread(ctx, conn, slot))
 		if g.Progress.Is(guard.Stalled) && s.db.PeekPause(ctx) != nil {
-			g.Progress = &guard.Progress{Verdict: guard.Paused}
+			g.Progress = &guard.Judgement{Verdict: guard.Paused}
 		}
 	}
 	watched := g

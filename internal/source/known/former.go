@@ -10,8 +10,8 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 )
 
-// Guard implements decode.Guard for one stream. It refuses to skip what was an event by an earlier configuration, or under an earlier name.
-type Guard struct {
+// FormerSources implements decode.Guard for one stream. It refuses to skip what was an event by an earlier configuration, or under an earlier name.
+type FormerSources struct {
 	*Memory
 	// Passed reports whether the event at a position was dealt with before, so that it may be skipped.
 	Passed func(event.Position) bool
@@ -24,7 +24,7 @@ type Guard struct {
 }
 
 // Watches implements decode.Guard.
-func (g *Guard) Watches(r decode.Relation, source bool) bool {
+func (g *FormerSources) Watches(r decode.Relation, source bool) bool {
 	if source {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -37,7 +37,7 @@ func (g *Guard) Watches(r decode.Relation, source bool) bool {
 }
 
 // Row implements decode.Guard.
-func (g *Guard) Row(r decode.Relation, at event.Position) error {
+func (g *FormerSources) Row(r decode.Relation, at event.Position) error {
 	if g.warned[r.OID] || g.Passed(at) {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (g *Guard) Row(r decode.Relation, at event.Position) error {
 }
 
 // refuse returns err, unless the events of the source may be skipped.
-func (g *Guard) refuse(oid uint32, source string, ignored bool, err error) error {
+func (g *FormerSources) refuse(oid uint32, source string, ignored bool, err error) error {
 	switch {
 	case ignored:
 		g.Warn(source, "its events are left out, because the option ignore has it")
@@ -67,7 +67,7 @@ func (g *Guard) refuse(oid uint32, source string, ignored bool, err error) error
 	return nil
 }
 
-func (g *Guard) markWarned(oid uint32) {
+func (g *FormerSources) markWarned(oid uint32) {
 	if g.warned == nil {
 		g.warned = map[uint32]bool{}
 	}
@@ -75,7 +75,7 @@ func (g *Guard) markWarned(oid uint32) {
 }
 
 // refusal returns the error for a row of a table that was a source, or is meant to be one. For other tables it returns nil.
-func (g *Guard) refusal(r decode.Relation, at event.Position) error {
+func (g *FormerSources) refusal(r decode.Relation, at event.Position) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	name := r.Schema + "." + r.Name
@@ -93,7 +93,7 @@ func (g *Guard) refusal(r decode.Relation, at event.Position) error {
 }
 
 // looksLikeOutbox reports whether a table has all columns that an entry of outbox needs.
-func (g *Guard) looksLikeOutbox(r decode.Relation) bool {
+func (g *FormerSources) looksLikeOutbox(r decode.Relation) bool {
 	return slices.ContainsFunc(g.cfg.Tables, func(e Entry) bool {
 		for _, column := range e.Uses {
 			if !slices.Contains(r.Columns, column) {
@@ -105,7 +105,7 @@ func (g *Guard) looksLikeOutbox(r decode.Relation) bool {
 }
 
 // Message implements decode.Guard.
-func (g *Guard) Message(prefix []byte, at event.Position) error {
+func (g *FormerSources) Message(prefix []byte, at event.Position) error {
 	g.mu.Lock()
 	former := len(prefix) <= decode.MaxPrefix && hasPrefix(g.Prefixes, string(prefix))
 	g.mu.Unlock()

@@ -16,18 +16,18 @@ const restoreID = "restored"
 
 // Restore must be called when the events that were judged are acknowledged. The bridge may have published a newer value of a key after its topic
 // was read, and before the command's event arrived. Restore finds such records, and appends them once more.
-func (g *Guard) Restore(ctx context.Context) error {
-	for name, t := range g.topics {
+func (v *LastValues) Restore(ctx context.Context) error {
+	for name, t := range v.topics {
 		for again := t.records != nil; again; { // the bridge may overtake a repeated record too
-			since := broker.Range{Topics: []string{name}, From: maps.Clone(g.ends)}
-			hidden, err := g.overwritten(ctx, since)
+			since := broker.Range{Topics: []string{name}, From: maps.Clone(v.ends)}
+			hidden, err := v.overwritten(ctx, since)
 			if again = len(hidden) > 0; err == nil && again {
-				err = g.reader.Read(ctx, since, func(s *broker.Stored) error {
+				err = v.reader.Read(ctx, since, func(s *broker.Stored) error {
 					if !hidden[[2]int64{int64(s.Partition), s.Offset}] {
 						return nil
 					}
 					s.Add(event.HeaderReplay, []byte(restoreID))
-					return g.reader.Repeat(ctx, s)
+					return v.reader.Repeat(ctx, s)
 				})
 			}
 			if err != nil {
@@ -39,7 +39,7 @@ func (g *Guard) Restore(ctx context.Context) error {
 }
 
 // overwritten returns partition and offset of each key's last streamed record in a range, if a command's record follows it.
-func (g *Guard) overwritten(ctx context.Context, r broker.Range) (map[[2]int64]bool, error) {
+func (v *LastValues) overwritten(ctx context.Context, r broker.Range) (map[[2]int64]bool, error) {
 	var entry struct {
 		Key       Digest
 		Partition int32
@@ -48,8 +48,8 @@ func (g *Guard) overwritten(ctx context.Context, r broker.Range) (map[[2]int64]b
 	}
 	records := spill.New("", binary.Size(entry), 2<<20)
 	defer func() { _ = records.Close() }() // it holds only temporary data
-	err := g.reader.Read(ctx, r, func(s *broker.Stored) error {
-		g.ends[s.Place()] = s.Offset + 1
+	err := v.reader.Read(ctx, r, func(s *broker.Stored) error {
+		v.ends[s.Place()] = s.Offset + 1
 		entry.Key, entry.Partition, entry.NotOffset, entry.Streamed = keyOf(&s.Message), s.Partition, ^uint64(s.Offset), isStreamed(s)
 		b, _ := binary.Append(nil, binary.BigEndian, &entry) // the type has a fixed size
 		return records.Add(b)

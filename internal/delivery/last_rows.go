@@ -37,17 +37,17 @@ func delivered(key Digest) Digest { return digest(key[:]) }
 // oldestOf returns the name of the first rewritten row of a key.
 func oldestOf(key Digest) Digest { return digest(key[:], nil) }
 
-// readRows fills g.rows.
-func (g *Guard) readRows(ctx context.Context) (err error) {
-	o, book := g.DB, g.Book
+// readRows fills v.rows.
+func (v *LastValues) readRows(ctx context.Context) (err error) {
+	o, book := v.DB, v.Book
 	if book == nil {
 		if book, err = Open(ctx, o, nil); err != nil {
 			return err
 		}
 		defer book.Close()
 	}
-	g.rows = &rowIndex{Table: newTable[ranked](), ownTimes: o.OwnTimes(), updated: map[string]string{}}
-	g.rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
+	v.rows = &rowIndex{Table: newTable[ranked](), ownTimes: o.OwnTimes(), updated: map[string]string{}}
+	v.rows.index = slices.DeleteFunc(slices.Clone(book.streak.index), func(e checkpoint.Entry) bool {
 		return e.SystemID != book.streak.SystemID || e.Timeline != book.streak.Timeline
 	})
 	snapshot, err := o.OpenTables(ctx)
@@ -56,7 +56,7 @@ func (g *Guard) readRows(ctx context.Context) (err error) {
 	}
 	defer snapshot.Close(ctx)
 	queries, router, m, rank := book.Classify(o.Queries()), route.New(o.RouteConfig()), &route.Message{}, uint64(0)
-	g.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
+	v.rows.byXID = slices.ContainsFunc(queries, func(q table.Query) bool { return snapshot.Order(q) == table.ByXID })
 	updated, err := whyUpdated(ctx, snapshot, queries)
 	if err != nil {
 		return err
@@ -65,16 +65,16 @@ func (g *Guard) readRows(ctx context.Context) (err error) {
 		if rank++; broken != nil {
 			return nil
 		}
-		if guarded, err := g.message(ctx, router, m, &row.Event); !guarded {
+		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {
 			return err
 		}
-		g.rows.updated[m.Topic] = cmp.Or(g.rows.updated[m.Topic], updated[row.Table()])
+		v.rows.updated[m.Topic] = cmp.Or(v.rows.updated[m.Topic], updated[row.Table()])
 		s, err := book.Row(row)
 		if err != nil {
 			return err
 		}
 		rewritten := snapshot.Order(queries[row.Event.Source]) != table.ByColumn && book.Rewritten(row)
-		return g.rows.add(keyOf(m), g.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil, rewritten})
+		return v.rows.add(keyOf(m), v.names(m), s, ranked{^rank, rank, row.XID, m.Value == nil, rewritten})
 	})
 }
 
@@ -98,12 +98,12 @@ func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Q
 }
 
 // message fills m if ev goes to a compacted topic. A row that is poison today may have been delivered, so it gets its plain key and id.
-func (g *Guard) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (guarded bool, _ error) {
+func (v *LastValues) message(ctx context.Context, router *route.Router, m *route.Message, ev *decode.Event) (compacted bool, _ error) {
 	name, _ := router.Topic(ev)
 	if name == "" {
 		return false, nil
 	}
-	if t, err := g.topic(ctx, name); err != nil || !t.Compacted {
+	if t, err := v.topic(ctx, name); err != nil || !t.Compacted {
 		return false, err
 	}
 	err := router.Fill(ctx, m, ev)

@@ -31,26 +31,26 @@ const (
 	Unordered                 // its key has other events, and their order is not known because rows were updated
 )
 
-// Guard keeps commands that publish past events from giving a key of a compacted topic an older value. It compares an event with the last record of
+// LastValues keeps commands that publish past events from giving a key of a compacted topic an older value. It compares an event with the last record of
 // its key, and with the rows of that key, because compaction removes tombstones too. For other topics it reads nothing. It is not safe for concurrent use.
-type Guard struct {
+type LastValues struct {
 	DB   database.DB
-	Book *Book // if nil, the Guard opens one
+	Book *Book // if nil, it opens one
 	Say  func(string)
-	// Before, if not nil, is called before the Guard reads a compacted topic.
+	// Before, if not nil, is called before it reads a compacted topic.
 	Before func(context.Context) error
 	// Tail, if not nil, says that the bridge has published events in the state Waiting only in order, and none with a time before this.
 	Tail *time.Time
 
 	reader broker.Reader
 	namer  *Namer
-	topics map[string]*guarded
+	topics map[string]*compactedTopic
 	ends   broker.Offsets // from before the rows were read, and then of what was read
 	rows   *rowIndex
 }
 
-// guarded is what a Guard knows of a topic.
-type guarded struct {
+// compactedTopic is what LastValues knows of a topic.
+type compactedTopic struct {
 	broker.Topic
 	records *spill.Table // a lastRecord for each record, by key; nil until the topic is read
 	warned  bool
@@ -70,72 +70,72 @@ type lastRecord struct {
 }
 
 // topic describes a topic. A broker that cannot be read back compacts nothing.
-func (g *Guard) topic(ctx context.Context, name string) (t *guarded, err error) {
-	if g.topics == nil {
-		if g.reader, err = g.DB.NewReader(ctx, broker.Patience{Timeout: time.Minute}); err != nil {
+func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic, err error) {
+	if v.topics == nil {
+		if v.reader, err = v.DB.NewReader(ctx, broker.Patience{Timeout: time.Minute}); err != nil {
 			return nil, err
 		}
-		g.topics, g.namer = map[string]*guarded{}, NewNamer(g.DB)
+		v.topics, v.namer = map[string]*compactedTopic{}, NewNamer(v.DB)
 	}
-	if t = g.topics[name]; t != nil {
+	if t = v.topics[name]; t != nil {
 		return t, nil
 	}
-	t = &guarded{}
-	if g.reader != nil {
-		if t.Topic, err = g.reader.Describe(ctx, name); err != nil {
-			if class, _, _ := g.DB.Classify(err); class != sink.Fatal { // the sink reports a topic that is forbidden
+	t = &compactedTopic{}
+	if v.reader != nil {
+		if t.Topic, err = v.reader.Describe(ctx, name); err != nil {
+			if class, _, _ := v.DB.Classify(err); class != sink.Fatal { // the sink reports a topic that is forbidden
 				return nil, err
 			}
 		}
 	}
-	t.Compacted, g.topics[name] = t.Compacted && !t.Assumed, t
+	t.Compacted, v.topics[name] = t.Compacted && !t.Assumed, t
 	return t, nil
 }
 
-// Guards reports whether a topic is known to be compacted.
-func (g *Guard) Guards(ctx context.Context, topic string) (bool, error) {
-	t, err := g.topic(ctx, topic)
+// Compacts reports whether a topic is known to be compacted.
+func (v *LastValues) Compacts(ctx context.Context, topic string) (bool, error) {
+	t, err := v.topic(ctx, topic)
 	if err != nil {
 		return false, err
 	}
-	if t.Assumed && !t.warned && g.Say != nil {
+	if t.Assumed && !t.warned && v.Say != nil {
 		t.warned = true
-		g.Say(fmt.Sprintf("warning: if topic %s is compacted, a key may get an older value. To let walferry prevent that, grant it DESCRIBE_CONFIGS and READ there", topic))
+		v.Say(fmt.Sprintf("warning: if topic %s is compacted, a key may get an older value. To let walferry prevent that, grant it DESCRIBE_CONFIGS and READ there", topic))
 	}
 	return t.Compacted, nil
 }
 
 // Judge returns the standing of ev, whose message is m and whose state is known.
-func (g *Guard) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known State) (Standing, error) {
-	t, err := g.topic(ctx, m.Topic)
+func (v *LastValues) Judge(ctx context.Context, ev *decode.Event, m *route.Message, known State) (Standing, error) {
+	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
 		return Newer, err
 	}
-	if err := g.read(ctx, m.Topic, t); err != nil {
+	if err := v.read(ctx, m.Topic, t); err != nil {
 		return Newer, err
 	}
-	e := evidence{ev: ev, known: known, own: g.names(m), expires: t.Expires, index: g.rows.index, ownTimes: g.rows.ownTimes, updated: g.rows.updated[m.Topic] != ""}
+	e := evidence{ev: ev, known: known, own: v.names(m), expires: t.Expires, index: v.rows.index, ownTimes: v.rows.ownTimes, updated: v.rows.updated[m.Topic] != ""}
 	var until time.Time
-	until, e.thinned = g.reader.Thinned(m.Topic)
-	e.inOrder = g.Tail != nil && known == Waiting && g.rows.byXID && (!e.thinned || until.Before(*g.Tail))
+	until, e.thinned = v.reader.Thinned(m.Topic)
+	e.inOrder = v.Tail != nil && known == Waiting && v.rows.byXID && (!e.thinned || until.Before(*v.Tail))
 	key := keyOf(m)
 	if e.last, err = first[lastRecord](t.records, key); err != nil {
 		return Newer, err
 	}
-	err = g.rows.look(key, &e)
+	err = v.rows.look(key, &e)
 	return e.standing(), err
 }
 
 // NeverHad reports whether a compacted topic certainly never had a record with the key of m, for example because it was created again.
-func (g *Guard) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
-	t, err := g.topic(ctx, m.Topic)
+func (v *LastValues) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
+	t, err := v.topic(ctx, m.Topic)
 	if err != nil || !t.Compacted || m.Key == nil {
 		return false, err
 	}
-	if err := g.read(ctx, m.Topic, t); err != nil {
+	if err := v.read(ctx, m.Topic, t); err != nil {
 		return false, err
 	}
-	if _, thinned := g.reader.Thinned(m.Topic); thinned {
+	if _, thinned := v.reader.Thinned(m.Topic); thinned {
 		return false, nil
 	}
 	last, err := first[lastRecord](t.records, keyOf(m))
@@ -143,8 +143,8 @@ func (g *Guard) NeverHad(ctx context.Context, m *route.Message) (bool, error) {
 }
 
 // WhyUnordered explains the standing Unordered in a topic, and says what helps.
-func (g *Guard) WhyUnordered(topic string) string {
-	return cmp.Or(g.rows.updated[topic], "its topic is compacted, and ALTER TABLE has rewritten several rows of its key, so the newest value is not known. "+
+func (v *LastValues) WhyUnordered(topic string) string {
+	return cmp.Or(v.rows.updated[topic], "its topic is compacted, and ALTER TABLE has rewritten several rows of its key, so the newest value is not known. "+
 		"Set outbox.order_column, or delete the older rows")
 }
 
@@ -153,8 +153,8 @@ func keyOf(m *route.Message) Digest { return digest([]byte(m.Topic), m.Key) }
 // names are two ways to find the row of a record. If the configuration has changed, only the second does.
 type names struct{ Identity, ID Digest }
 
-func (g *Guard) names(m *route.Message) names {
-	return names{g.namer.Identity(m), Named(m)}
+func (v *LastValues) names(m *route.Message) names {
+	return names{v.namer.Identity(m), Named(m)}
 }
 
 // isStreamed reports whether a record is from a running bridge or another writer, and not from a command.
@@ -165,52 +165,52 @@ func isStreamed(s *broker.Stored) bool {
 }
 
 // read indexes the records of a topic once, and before the first topic the rows.
-func (g *Guard) read(ctx context.Context, name string, t *guarded) (err error) {
+func (v *LastValues) read(ctx context.Context, name string, t *compactedTopic) (err error) {
 	if t.records != nil {
 		return nil
 	}
-	if g.Before != nil {
-		if err := g.Before(ctx); err != nil {
+	if v.Before != nil {
+		if err := v.Before(ctx); err != nil {
 			return err
 		}
 	}
-	if g.rows == nil {
-		if g.ends, err = g.reader.Ends(ctx, g.DB.TopicPatterns()); err != nil {
+	if v.rows == nil {
+		if v.ends, err = v.reader.Ends(ctx, v.DB.TopicPatterns()); err != nil {
 			return err
 		}
-		err := table.Retry(func() error { return g.readRows(ctx) })
+		err := table.Retry(func() error { return v.readRows(ctx) })
 		if err != nil && !errors.Is(err, table.ErrForbidden) { // then only the topics are evidence
 			return err
 		}
 	}
 	t.records = newTable[lastRecord]()
-	return g.reader.Read(ctx, broker.Range{Topics: []string{name}}, func(s *broker.Stored) error {
-		r := lastRecord{NotOffset: ^uint64(s.Offset), Time: s.Time.UnixMilli(), Streamed: isStreamed(s), Fresh: s.Offset >= g.ends[s.Place()]}
-		if g.namer.Ours(&s.Message) {
-			r.Names = g.names(&s.Message)
+	return v.reader.Read(ctx, broker.Range{Topics: []string{name}}, func(s *broker.Stored) error {
+		r := lastRecord{NotOffset: ^uint64(s.Offset), Time: s.Time.UnixMilli(), Streamed: isStreamed(s), Fresh: s.Offset >= v.ends[s.Place()]}
+		if v.namer.Ours(&s.Message) {
+			r.Names = v.names(&s.Message)
 		}
-		if at, ok := s.Position(cmp.Or(g.DB.Kafka.PositionHeader, event.HeaderPosition)); ok {
+		if at, ok := s.Position(cmp.Or(v.DB.Kafka.PositionHeader, event.HeaderPosition)); ok {
 			r.Cluster, r.Timeline, r.Commit, r.Index = digest([]byte(at.SystemID)), at.Timeline, at.CommitLSN, at.Index
 		}
-		g.ends[s.Place()] = max(g.ends[s.Place()], s.Offset+1)
+		v.ends[s.Place()] = max(v.ends[s.Place()], s.Offset+1)
 		return put(t.records, keyOf(&s.Message), &r)
 	})
 }
 
-// Close closes the connections, and removes the temporary files. If the Guard is used again, it reads everything again.
-func (g *Guard) Close() {
-	for _, t := range g.topics {
+// Close closes the connections, and removes the temporary files. If it is used again, it reads everything again.
+func (v *LastValues) Close() {
+	for _, t := range v.topics {
 		if t.records != nil {
 			t.records.Close()
 		}
 	}
-	if g.rows != nil {
-		g.rows.Close()
+	if v.rows != nil {
+		v.rows.Close()
 	}
-	if g.reader != nil {
-		g.reader.Close()
+	if v.reader != nil {
+		v.reader.Close()
 	}
-	g.topics, g.rows, g.reader = nil, nil, nil
+	v.topics, v.rows, v.reader = nil, nil, nil
 }
 
 // newTable returns a table with values of the fixed-size type T under digests.
