@@ -226,6 +226,9 @@ func (h *history) read(raw []byte) *batch {
 
 // settle finds out whether the batches that are pending have been appended; mu is held.
 func (h *history) settle() {
+	if h.kafka == nil { // the broker of a window tells at once
+		return
+	}
 	if h.world.profile.exactlyOnce {
 		h.settleTransaction()
 		h.settleCheckpoint()
@@ -469,6 +472,9 @@ func (h *history) complete(confirmed lsn) {
 		if t.EndLSN <= confirmed && t.missing > 0 {
 			h.world.violate("loss: of the transaction %s to %s %d of %d events are not in Kafka", t.CommitLSN, t.EndLSN, t.missing, len(t.events))
 		}
+	}
+	if h.kafka == nil {
+		return
 	}
 	for _, topic := range topics {
 		for _, p := range h.kafka.PartitionInfos(topic) {

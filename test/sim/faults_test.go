@@ -21,6 +21,8 @@ type fault struct {
 	name string
 	// breaks says that a process which meets it may have to end without an orderly stop.
 	breaks bool
+	// only has the paths on which it can strike; 0: all.
+	only path
 	// plan makes it strike now or soon; nil: it lies in the load.
 	plan func(*world, *rand.Rand, *fault)
 }
@@ -28,22 +30,22 @@ type fault struct {
 // The faults. A fault counts when it has had an effect, not when it was planned.
 var (
 	cutPostgres      = fault{name: "connection to Postgres cut", breaks: true, plan: planCut(toPostgres)}
-	cutKafka         = fault{name: "connection to a broker cut", breaks: true, plan: planCut(toKafka)}
-	lostResponse     = fault{name: "produce response lost after the write", breaks: true, plan: planLostResponse}
-	lostCommit       = fault{name: "answer to the end of a transaction lost", breaks: true, plan: planLostCommit}
-	notLeader        = fault{name: "leader of a partition moved", breaks: true, plan: planNotLeader}
-	batchFailed      = fault{name: "batch failed for good", breaks: true, plan: planBatchFailed}
-	batchRefused     = fault{name: "batch failed, retriable", breaks: true, plan: planBatchRefused}
-	errorAfterAppend = fault{name: "batch appended, then reported as failed", breaks: true, plan: planErrorAfterAppend}
+	cutKafka         = fault{name: "connection to a broker cut", breaks: true, only: slotToKafka, plan: planCut(toKafka)}
+	lostResponse     = fault{name: "produce response lost after the write", breaks: true, only: slotToKafka, plan: planLostResponse}
+	lostCommit       = fault{name: "answer to the end of a transaction lost", breaks: true, only: slotToKafka, plan: planLostCommit}
+	notLeader        = fault{name: "leader of a partition moved", breaks: true, only: slotToKafka, plan: planNotLeader}
+	batchFailed      = fault{name: "batch failed for good", breaks: true, only: slotToKafka, plan: planBatchFailed}
+	batchRefused     = fault{name: "batch failed, retriable", breaks: true, only: slotToKafka, plan: planBatchRefused}
+	errorAfterAppend = fault{name: "batch appended, then reported as failed", breaks: true, only: slotToKafka, plan: planErrorAfterAppend}
 	slowAcks         = fault{name: "acknowledgement slow", plan: planSlowAcks}
 	brokersDown      = fault{name: "brokers unreachable", breaks: true, plan: planBrokersDown}
-	keepalive        = fault{name: "keepalive at any point", plan: planKeepalive}
+	keepalive        = fault{name: "keepalive at any point", only: slots, plan: planKeepalive}
 	crash            = fault{name: "Postgres crashed", breaks: true, plan: planCrash}
 	wentBack         = fault{name: "confirmed LSN went back", breaks: true}
 	shutdown         = fault{name: "Postgres shut down", breaks: true, plan: planShutdown}
 	partition        = fault{name: "network to Postgres swallowed packets", breaks: true, plan: planPartition}
-	terminated       = fault{name: "walsender terminated", breaks: true, plan: planTerminated}
-	slotTaken        = fault{name: "slot taken by another client", breaks: true, plan: planSlotTaken}
+	terminated       = fault{name: "walsender terminated", breaks: true, only: slots, plan: planTerminated}
+	slotTaken        = fault{name: "slot taken by another client", breaks: true, only: slots, plan: planSlotTaken}
 	sigterm          = fault{name: "SIGTERM", plan: planSigterm}
 	sigkill          = fault{name: "SIGKILL", plan: planSigkill}
 	huge             = fault{name: "huge transaction"}
@@ -65,13 +67,15 @@ var faults = []*fault{
 	&brokersDown, &keepalive, &crash, &wentBack, &shutdown, &partition, &terminated, &slotTaken, &sigterm, &sigkill,
 	&huge, &ballast, &equalLSNs, &lostCommit, &freeze, &takenOver, &lateTaken, &lateRefused, &lateEnd, &lateInit,
 	&leg, &legEnded, &legBroken,
+	&linkCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks, &overtaken, &lateMessage, &writeUnanswered,
+	&hiddenCrash, &commitUnanswered, &markFailed, &rowLocked, &tableLocked, &commitLost, &writeFenced, &leaseTakenOver, &lateCommit, &deadLetter,
 }
 
 // swarm chooses the faults of a run: few kinds of them, so that each run is unkind in its
 // own way.
-func swarm(r *rand.Rand) (chosen []*fault) {
+func swarm(r *rand.Rand, on path) (chosen []*fault) {
 	for _, f := range faults {
-		if f.plan != nil && f != &freeze && r.IntN(4) == 0 { // the profile says how many times one freezes
+		if f.plan != nil && (f.only == 0 || f.only&on != 0) && f != &freeze && r.IntN(4) == 0 { // the profile says how many times one freezes
 			chosen = append(chosen, f)
 		}
 	}
@@ -253,6 +257,7 @@ func planCrash(w *world, r *rand.Rand, f *fault) {
 	w.history.crash(s)
 	w.struck(f)
 	w.pg.Crash()
+	w.restartTable(true)
 	older := lsn(0)
 	if r.IntN(2) == 0 {
 		older = w.history.olderConfirmed(r.IntN)
@@ -269,6 +274,7 @@ func planShutdown(w *world, r *rand.Rand, f *fault) {
 	}
 	w.struck(f)
 	w.pg.Shutdown()
+	w.restartTable(false)
 	down := upTo(r, 2*time.Second)
 	w.healing.Go(func() {
 		began := time.Now()

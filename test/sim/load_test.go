@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 	"github.com/walferry/walferry/replication"
@@ -17,6 +19,7 @@ import (
 
 // profile is what a seed chooses once for its whole run.
 type profile struct {
+	path          path
 	keys          int
 	transactions  int // at least
 	huge          int // rows of one huge transaction, 0: there is none
@@ -37,6 +40,49 @@ type profile struct {
 	freezes       int           // how many times a process is frozen
 	pace          time.Duration // factor of the time between two transactions
 	catchUp       catchUp
+	window        window.Limits
+	polling       polling
+}
+
+// path is a source with a sink, or a set of such.
+type path int
+
+const (
+	slotToKafka path = 1 << iota
+	slotToWindow
+	pollToWindow
+
+	slots   = slotToKafka | slotToWindow
+	windows = slotToWindow | pollToWindow
+)
+
+// choosePath leaves two thirds of the seeds to the slot and Kafka, unless a path is given.
+func (p *profile) choosePath(r *rand.Rand, given path) {
+	p.path = cmp.Or(given, pick(r, slotToKafka, slotToKafka, slotToKafka, slotToKafka, slotToWindow, pollToWindow))
+	if p.path == slotToKafka {
+		return
+	}
+	p.exactlyOnce = false
+	p.window = window.Limits{Pending: pick(r, 4, 64, 8192), Sent: pick(r, 1, 3, 2048), Answer: 5 * time.Second}
+	p.latency = min(p.latency, 20*time.Millisecond) // each message of a key waits for the answer to the last
+	if p.huge > 0 {
+		p.latency = min(p.latency, 5*time.Millisecond)
+	}
+	if p.interval == 0 && (p.path == pollToWindow || r.IntN(2) == 0) {
+		p.interval = pick(r, 100*time.Millisecond, time.Second)
+	}
+	if p.path == pollToWindow {
+		p.polling, p.catchUp, p.maxRecord = newPolling(r), catchUp{late: upTo(r, time.Second)}, "1KiB"
+		p.senderTimeout = p.polling.lease // it decides how long a process is frozen
+	}
+}
+
+// source is the part of the configuration.
+func (p profile) source() string {
+	if p.path == pollToWindow {
+		return p.polling.keys()
+	}
+	return "slot: walferry, publication: walferry, outbox: [{table: public.outbox}], messages: {prefix: outbox}, " + p.catchUp.keys()
 }
 
 const (
@@ -183,6 +229,9 @@ func newLoad(r *rand.Rand, p profile, struck func(*fault)) *load {
 		k := key{id: "k-" + strconv.Itoa(n), kind: types[t], topic: topics[t]}
 		partitioner := kgo.StickyKeyPartitioner(nil).ForTopic(k.topic)
 		k.partition = int32(partitioner.Partition(&kgo.Record{Key: []byte(k.id)}, partitions))
+		if p.path != slotToKafka { // only a key has an order
+			k.partition = int32(n)
+		}
 		l.keys = append(l.keys, k)
 	}
 	return l

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -18,11 +19,18 @@ const settleWithin = 60 * time.Second
 // run runs a seed.
 func (w *world) run() {
 	go w.open()
-	w.storm()
-	w.calm()
-	w.finish()
+	if w.table != nil {
+		w.runPolled()
+	} else {
+		w.storm()
+		w.calm()
+		w.finish()
+	}
 	w.pg.Close()
-	w.kafka.Close()
+	w.messages.Wait()
+	if w.kafka != nil {
+		w.kafka.Close()
+	}
 }
 
 // open starts the operators and waits until they have gone home.
@@ -41,19 +49,9 @@ func (w *world) open() {
 // storm is the load with the faults in it.
 func (w *world) storm() {
 	r, padding := w.random(streamFaults), w.random(streamPadding)
-	kinds := swarm(r)
+	kinds := swarm(r, w.profile.path)
 	steps := w.profile.transactions * 2 / 3 // at least, unless nearly all commit in groups
-	strikes := map[int][]*fault{}
-	for range w.profile.faults {
-		if len(kinds) > 0 {
-			at := r.IntN(steps)
-			strikes[at] = append(strikes[at], pick(r, kinds...))
-		}
-	}
-	for range w.profile.freezes {
-		at := r.IntN(steps)
-		strikes[at] = append(strikes[at], &freeze)
-	}
+	strikes := w.planStrikes(r, kinds, steps)
 	hugeAt := r.IntN(steps)
 	if w.profile.huge > 0 && len(kinds) > 0 {
 		strikes[hugeAt] = append(strikes[hugeAt], pick(r, kinds...))
@@ -73,21 +71,49 @@ func (w *world) storm() {
 			w.history.advance(w.load.r.IntN(4000))
 		}
 		w.history.pad(padding)
-		for _, f := range strikes[step] {
-			w.note("planned: " + f.name)
-			f.plan(w, r, f)
+		w.strike(r, strikes[step])
+	}
+}
+
+// planStrikes returns the faults for each of so many steps.
+func (w *world) planStrikes(r *rand.Rand, kinds []*fault, steps int) map[int][]*fault {
+	strikes := map[int][]*fault{}
+	for range w.profile.faults {
+		if len(kinds) > 0 {
+			at := r.IntN(steps)
+			strikes[at] = append(strikes[at], pick(r, kinds...))
 		}
+	}
+	for range w.profile.freezes {
+		at := r.IntN(steps)
+		strikes[at] = append(strikes[at], &freeze)
+	}
+	return strikes
+}
+
+func (w *world) strike(r *rand.Rand, faults []*fault) {
+	for _, f := range faults {
+		w.note("planned: " + f.name)
+		f.plan(w, r, f)
 	}
 }
 
 // calm lets the last fault pass, and judges that everything arrives.
 func (w *world) calm() {
+	w.heal()
+	w.settled("after the last fault")
+	w.history.complete(w.pg.Confirmed())
+}
+
+// heal waits for the end of the faults that have struck, and withdraws the others.
+func (w *world) heal() {
 	w.mu.Lock()
 	w.freezeAt = nil
 	w.mu.Unlock()
 	w.healing.Wait()
 	w.mu.Lock()
 	clear(w.nextCut)
+	clear(w.planned)
 	w.lose, w.loseEnds = 0, 0
 	w.readersHealed.Store(true)
 	for _, p := range w.processes {
@@ -99,8 +125,6 @@ func (w *world) calm() {
 	}
 	w.tracef("the last fault is over")
 	w.mu.Unlock()
-	w.settled("after the last fault")
-	w.history.complete(w.pg.Confirmed())
 }
 
 // settled judges that everything is confirmed within the time that is promised.
@@ -135,6 +159,12 @@ func (w *world) finish() {
 		w.history.commit(w.load.group())
 		<-time.After(pause(w.load.r) / 20)
 	}
+	w.stopAll()
+	w.history.complete(w.pg.Confirmed())
+}
+
+// stopAll stops the last processes, and waits for the end of all.
+func (w *world) stopAll() {
 	close(w.over)
 	last := w.running()
 	for _, p := range last {
@@ -155,7 +185,6 @@ func (w *world) finish() {
 			w.violate("what is left of process %d has not ended: %+v", p.n, p.bridge.Status())
 		}
 	}
-	w.history.complete(w.pg.Confirmed())
 }
 
 func (w *world) note(what string) {

@@ -5,6 +5,10 @@
 // takes over when the first one dies or is frozen. A third have backlogs, which the catch-up
 // reads. The promises of README are judged at every step.
 //
+// A sixth of the seeds publish through the window of JetStream and RabbitMQ instead, to a broker that loses, refuses and reorders
+// messages, and keep their checkpoints in memory. Another sixth do that with polling as their source. Their Postgres is the model
+// of a table, which evaluates the conditions of polling's queries, and only imitates the statement that marks rows.
+//
 // What a seed fixes is the load, the faults, and when in fake time or at which byte they
 // strike. It does not fix the order in which goroutines run that are ready at the same time,
 // nor the jitter of the two clients' and the bridge's own backoff: a seed that has failed
@@ -67,9 +71,12 @@ func (s *summary) add(w *world) {
 	s.seeds++
 	s.violations += len(w.faults)
 	s.events += len(w.history.byID)
-	s.transactions += len(w.history.txns)
+	s.transactions += w.transactions()
 	s.records += w.history.records
 	s.duplicates += w.history.duplicates
+	if t := w.table; t != nil {
+		s.events, s.records, s.duplicates = s.events+len(t.rows), s.records+t.records, s.duplicates+t.duplicates
+	}
 	s.checkpoints += w.history.written
 	s.processes += len(w.processes)
 	s.streams += len(w.streams)
@@ -77,6 +84,14 @@ func (s *summary) add(w *world) {
 	for f, n := range w.strikes {
 		s.strikes[f] += n
 	}
+}
+
+// transactions returns how many were committed in a run that is over.
+func (w *world) transactions() int {
+	if w.table != nil {
+		return w.table.transactions
+	}
+	return len(w.history.txns)
 }
 
 // bubbleStart is when fake time begins in every bubble.
@@ -93,7 +108,7 @@ func (s *summary) print() {
 }
 
 func TestSimulation(t *testing.T) {
-	if simulateAll(t, *seeds, false) {
+	if simulateAll(t, *seeds, focus{}) {
 		for _, f := range faults {
 			if *seeds >= 500 && total.strikes[f] == 0 {
 				t.Errorf("in %d seeds no fault was: %s", *seeds, f.name)
@@ -104,13 +119,29 @@ func TestSimulation(t *testing.T) {
 
 // TestZombies runs half as many seeds, which all have a standby, and processes that freeze and go on after their successor.
 func TestZombies(t *testing.T) {
-	simulateAll(t, *seeds/2, true)
+	simulateAll(t, *seeds/2, focus{path: slotToKafka, zombies: true})
+}
+
+// TestWindow runs a quarter as many seeds, which all lead from the slot to a window.
+func TestWindow(t *testing.T) {
+	simulateAll(t, *seeds/4, focus{path: slotToWindow})
+}
+
+// TestPolling runs a quarter as many seeds, which all poll.
+func TestPolling(t *testing.T) {
+	simulateAll(t, *seeds/4, focus{path: pollToWindow})
+}
+
+// focus is what a test chooses for all of its seeds.
+type focus struct {
+	path    path // 0: each seed chooses
+	zombies bool
 }
 
 // simulateAll runs n seeds, or the one that was asked for, and reports whether every promise was kept.
-func simulateAll(t *testing.T, n int, zombies bool) bool {
+func simulateAll(t *testing.T, n int, f focus) bool {
 	if *oneSeed != 0 {
-		simulate(t, *oneSeed, zombies)
+		simulate(t, *oneSeed, f)
 		return false
 	}
 	if *first == 0 {
@@ -121,7 +152,7 @@ func simulateAll(t *testing.T, n int, zombies bool) bool {
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for seed := next.Add(1) - 1; seed < int64(n) && failed.Load() < int64(*failures); seed = next.Add(1) - 1 {
-				if !simulate(t, *first+uint64(seed), zombies) {
+				if !simulate(t, *first+uint64(seed), f) {
 					failed.Add(1)
 				}
 			}
@@ -132,7 +163,7 @@ func simulateAll(t *testing.T, n int, zombies bool) bool {
 }
 
 // simulate runs one seed and reports whether every promise was kept.
-func simulate(t *testing.T, seed uint64, zombies bool) bool {
+func simulate(t *testing.T, seed uint64, f focus) bool {
 	test := t.Name()
 	return t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -141,10 +172,10 @@ func simulate(t *testing.T, seed uint64, zombies bool) bool {
 			if *oneSeed != 0 && testing.Verbose() {
 				log = zerolog.New(zerolog.ConsoleWriter{Out: t.Output(), NoColor: true, TimeFormat: "04:05.000000"}).With().Timestamp().Logger()
 			}
-			w := newWorld(t, seed, zombies, log)
+			w := newWorld(t, seed, f, log)
 			w.run()
 			total.add(w)
-			if n := len(w.history.txns); n < minTransactions {
+			if n := w.transactions(); n < minTransactions {
 				t.Errorf("seed %d has %d transactions, want %d at least", seed, n, minTransactions)
 			}
 			if len(w.faults) > 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/testkit/memstate"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -29,7 +32,10 @@ type world struct {
 	profile profile
 	config  *config.Config
 	pg      *walsender.Server
-	kafka   *kfake.Cluster
+	kafka   *kfake.Cluster // nil on the paths with a window
+	store   *memstate.Store
+	letters *memstate.Letters
+	table   *table // nil unless it is polled; history then stays empty
 	network *kfake.VirtualNetwork
 	history *history
 	load    *load
@@ -37,9 +43,10 @@ type world struct {
 
 	readersHealed atomic.Bool // no reader of a catch-up fails any more
 
-	healing sync.WaitGroup // faults that are not over
-	over    chan struct{}  // closed when no process is to be started any more
-	gone    chan struct{}  // closed when the operators have gone home
+	healing  sync.WaitGroup // faults that are not over
+	messages sync.WaitGroup // of windows, on their way
+	over     chan struct{}  // closed when no process is to be started any more
+	gone     chan struct{}  // closed when the operators have gone home
 
 	mu        sync.Mutex // guards the following; nothing is called while it is held
 	current   []*process // of each operator, nil: none yet
@@ -50,6 +57,7 @@ type world struct {
 	freezeAt  *freezing       // the next process that writes a request like that
 	wires     uint64          // so far
 	nextCut   map[side]*cutAt // for the next wire
+	planned   map[*fault]int  // see planNext
 	slow      time.Duration   // added to every answer to a produce request
 	lose      int             // answers to produce requests
 	loseEnds  int             // answers to requests that end a transaction
@@ -115,6 +123,7 @@ const (
 	streamStandby
 	streamCatchUp
 	streamPadding
+	streamPath
 	streamWire uint64 = 1 << 16
 )
 
@@ -128,34 +137,37 @@ var metrics = sync.OnceValue(func() *bridge.Metrics { return bridge.NewMetrics(p
 
 const walStart lsn = 0x1500000
 
-func newWorld(t *testing.T, seed uint64, zombies bool, log zerolog.Logger) *world {
+func newWorld(t *testing.T, seed uint64, f focus, log zerolog.Logger) *world {
 	w := &world{
 		t: t, seed: seed, log: log, network: &kfake.VirtualNetwork{}, over: make(chan struct{}), gone: make(chan struct{}),
-		streams: map[uint32]*stream{}, nextCut: map[side]*cutAt{}, strikes: map[*fault]int{},
+		streams: map[uint32]*stream{}, nextCut: map[side]*cutAt{}, strikes: map[*fault]int{}, planned: map[*fault]int{},
 	}
-	w.profile = newProfile(w.random(streamProfile), zombies)
+	w.profile = newProfile(w.random(streamProfile), f.zombies)
 	w.profile.catchUp = newCatchUp(w.random(streamCatchUp))
+	w.profile.choosePath(w.random(streamPath), f.path)
 	w.current = make([]*process, w.profile.instances())
 	w.load = newLoad(w.random(streamLoad), w.profile, w.struck)
 	w.history = newHistory(w, walStart)
-	var err error
-	w.kafka, err = kfake.NewCluster(kfake.Ports(ports[:w.profile.brokers]...), kfake.ListenFn(w.network.Listen),
-		kfake.SeedTopics(partitions, topics...), kfake.MaxVersions(w.profile.versions))
-	if err != nil {
-		t.Fatal(err)
+	w.store = &memstate.Store{}
+	w.letters = &memstate.Letters{Store: w.store}
+	brokers := "127.0.0.1:9092" // a window dials none
+	if w.profile.path == slotToKafka {
+		brokers = w.startKafka()
 	}
-	w.history.kafka = w.kafka
-	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.EndTxn} {
-		w.kafka.ControlKey(int16(key), w.history.observe)
-	}
-	w.pg = walsender.New(walsender.Config{
+	server := walsender.Config{
 		Slot: "walferry", Start: walStart, SystemID: "7000", Timeline: 1, SenderTimeout: w.profile.senderTimeout,
 		KeepaliveAfterCommit: w.profile.keepalives, OnStatusUpdate: w.history.statusUpdate, OnStream: w.streaming, Copies: w.copies(),
-	})
+	}
+	if w.profile.path == pollToWindow {
+		w.table = newTable(w)
+		server.OnQuery = w.table.transact
+	}
+	w.pg = walsender.New(server)
 	w.answerSQL()
+	var err error
 	w.config, err = config.Parse("sim.yaml", []byte(fmt.Sprintf(`
 databases:
-  - {name: shop, dsn: "postgres://walferry@127.0.0.1:5432/shop", slot: walferry, publication: walferry, outbox: [{table: public.outbox}], messages: {prefix: outbox}, %s}
+  - {name: shop, dsn: "postgres://walferry@127.0.0.1:5432/shop", %s}
 kafka:
   brokers: %q
   compression: %s
@@ -164,11 +176,26 @@ kafka:
   max_buffered: %s
 checkpoint: %s
 delivery: %s
-`, w.profile.catchUp.keys(), strings.Join(w.kafka.ListenAddrs(), ","), w.profile.compression, w.profile.linger, w.profile.maxRecord, w.profile.maxBuffered, w.profile.checkpoint(), w.profile.delivery())), nil)
+`, w.profile.source(), brokers, w.profile.compression, w.profile.linger, w.profile.maxRecord, w.profile.maxBuffered, w.profile.checkpoint(), w.profile.delivery())), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return w
+}
+
+// startKafka starts the fake Kafka, and returns the addresses of its brokers.
+func (w *world) startKafka() string {
+	var err error
+	w.kafka, err = kfake.NewCluster(kfake.Ports(ports[:w.profile.brokers]...), kfake.ListenFn(w.network.Listen),
+		kfake.SeedTopics(partitions, topics...), kfake.MaxVersions(w.profile.versions))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.history.kafka = w.kafka
+	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.EndTxn} {
+		w.kafka.ControlKey(int16(key), w.history.observe)
+	}
+	return strings.Join(w.kafka.ListenAddrs(), ",")
 }
 
 // answerSQL answers the bridge's queries as a server does that is set up well.
@@ -239,6 +266,12 @@ func (p *process) latestStream() *stream {
 
 func (p *process) name() string { return fmt.Sprintf("process-%d", p.n) }
 
+func (w *world) processNamed(name string) *process {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.processes[slices.IndexFunc(w.processes, func(p *process) bool { return p.name() == name })]
+}
+
 func (p *process) isKilled() bool {
 	p.world.mu.Lock()
 	defer p.world.mu.Unlock()
@@ -265,6 +298,13 @@ func (w *world) start(operator int) *process {
 	database.DSN += config.Secret("?sslmode=disable&application_name=" + p.name())
 	o := bridge.Options{Options: wiring.New(w.config, database, w.log.With().Int("process", p.n).Logger()), Metrics: metrics(), AdoptSlot: !w.history.hasCheckpoint()}
 	o.Dial, o.DialPostgres = p.dialKafka, p.dialPostgres
+	if w.kafka == nil {
+		var values state.Store
+		if w.profile.interval > 0 {
+			values = store{w.store, p}
+		}
+		o.Options = wiring.WithStandIns(o.Options, windowBroker{p}, values, letters{w.letters, p})
+	}
 	p.bridge = bridge.New(o)
 	w.mu.Lock()
 	w.processes = append(w.processes, p)
@@ -347,8 +387,13 @@ func (w *world) judgeStop(p *process) {
 	inOrder := p.orderly && p.breaks == w.breaks && took < w.config.Databases[0].DrainTimeout
 	w.tracef("process %d has stopped after %s, in order: %t", p.n, took, inOrder)
 	w.mu.Unlock()
-	if inOrder {
-		orderlyStops.Add(1)
+	if !inOrder {
+		return
+	}
+	orderlyStops.Add(1)
+	if w.table != nil {
+		w.table.orderly(p)
+	} else {
 		w.history.orderly(p)
 	}
 }
