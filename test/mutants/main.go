@@ -38,6 +38,10 @@ func main() {
 	}
 }
 
+func allMutants() []mutant {
+	return slices.Concat(mutants, ofTransactions, ofRecovery, ofReconcile, ofCatchUp, ofDelivery, ofWindow, ofPolling)
+}
+
 // prove plants the mutants of this module that run selects.
 func prove(ctx context.Context, out *log.Logger, run string, verbose bool) error {
 	names, err := regexp.Compile(run)
@@ -45,7 +49,7 @@ func prove(ctx context.Context, out *log.Logger, run string, verbose bool) error
 		return err
 	}
 	var selected []mutant
-	for _, m := range slices.Concat(mutants, ofTransactions, ofRecovery, ofReconcile, ofCatchUp, ofDelivery) {
+	for _, m := range allMutants() {
 		if names.MatchString(m.name) {
 			selected = append(selected, m)
 		}

@@ -1,0 +1,50 @@
+package main
+
+// ofWindow are the bugs to plant in the window of JetStream and RabbitMQ.
+var ofWindow = []mutant{
+	{
+		name:    "window-acks-at-send",
+		repeats: "an event counts as delivered when it is sent",
+		edits:   []edit{{"internal/broker/window/window.go", "\t\t\t\ts.Abort(err)\n\t\t\t}\n", "\t\t\t\ts.Abort(err)\n\t\t\t}\n\t\t\tm.done(nil)\n\t\t\tm.done = func(error) {}\n"}},
+		checker: checker{"./internal/broker/window", "TestEachEventEndsOnceAndSucceedsOnlyByItsAcknowledgement"},
+		says:    "has ended with <nil>",
+	},
+	{
+		name:    "window-abort-as-ack",
+		repeats: "messages without an answer count as delivered when the connection breaks",
+		edits:   []edit{{"internal/broker/window/answers.go", "\t\tm.done(err)\n\t}\n", "\t\tm.done(map[bool]error{false: err}[all])\n\t}\n"}},
+		checker: checker{"./test/sim", "TestWindow"},
+		says:    "not in Kafka",
+	},
+	{
+		name:    "window-refusal-frees-key",
+		repeats: "the next message of a key is sent while a refused one waits for its next attempt",
+		edits: []edit{{
+			"internal/broker/window/answers.go", "\t\ts.waits.refuse(&m.refused, why)\n",
+			"\t\ts.waits.refuse(&m.refused, why)\n\t\tif m.next != nil {\n\t\t\ts.release(m.next)\n\t\t\tm.next = nil\n\t\t}\n",
+		}},
+		checker: checker{"./test/sim", "TestWindow"},
+		says:    "order:",
+	},
+	{
+		name:    "window-waits-for-ever",
+		repeats: "a lost answer holds its key up until the process is restarted",
+		edits:   []edit{{"internal/broker/window/window.go", "\ts.goroutines.Go(s.watch)\n", ""}},
+		checker: checker{"./test/sim", "TestWindow"},
+		says:    "liveness:",
+	},
+	{
+		name:    "window-failure-not-kept",
+		repeats: "later events of a key are sent after the broker has refused an earlier one",
+		edits:   []edit{{"internal/broker/window/answers.go", "\ts.fail(err, false)\n", "\ts.mu.Lock()\n\ts.pass(m)\n\ts.open--\n\ts.mu.Unlock()\n\tm.done(err)\n"}},
+		checker: checker{"./internal/broker/window", "TestEachEventEndsOnceAndSucceedsOnlyByItsAcknowledgement"},
+		says:    "is sent after a failure",
+	},
+	{
+		name:    "window-without-room",
+		repeats: "the window holds any number of bytes",
+		edits:   []edit{{"internal/broker/window/window.go", " || s.bytes+m.size > s.cfg.MaxBuffered", ""}},
+		checker: checker{"./internal/broker/window", "TestPublishWaitsForRoom"},
+		says:    "the limit of bytes does not hold",
+	},
+}
