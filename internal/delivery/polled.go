@@ -83,5 +83,5 @@ func (b *Book) Doubts(table string) bool { return b.unproven || !b.streak.Tables
 // Unproven reports whether no row of a polled table is known to be delivered until a command has settled it.
 func (b *Book) Unproven(table string) bool {
 	t := b.streak.Tables[table]
-	return t == nil || t.XIDs == nil || len(b.lost) > 0
+	return t == nil || t.XIDs == nil || b.unproven
 }

@@ -1,0 +1,99 @@
+package main
+
+const (
+	prune    = "internal/ops/prune/"
+	delivery = "internal/delivery/"
+)
+
+var (
+	bySlotsModel    = checker{"./internal/ops/prune", "TestOnlyDeliveredRowsOfASlotAreDeleted"}
+	byPollingsModel = checker{"./internal/ops/prune", "TestOnlyDeliveredRowsOfPollingAreDeleted"}
+)
+
+// ofPrune are the bugs to plant in `walferry prune`, and in the proof that it deletes by.
+var ofPrune = []mutant{
+	{
+		name:    "prune-unknown-rows",
+		repeats: "a row is deleted because it is old, and nothing says that it is not delivered",
+		edits:   []edit{{prune + "judge.go", "case !r.state.Settled():", "case false:"}},
+		checker: bySlotsModel,
+		says:    "is deleted, and is not delivered",
+	},
+	{
+		name:    "prune-ignores-letters",
+		repeats: "the row of an open dead letter is deleted",
+		edits:   []edit{{prune + "judge.go", "t.judge.Open > 0", "false"}},
+		checker: byPollingsModel,
+		says:    "is deleted, and is not delivered",
+	},
+	{
+		name:    "prune-drops-by-age",
+		repeats: "a partition is dropped with rows that must stay",
+		edits:   []edit{{prune + "table.go", "removable = removable && !keep", "removable = !keep"}},
+		checker: bySlotsModel,
+		says:    "is deleted, and is not delivered",
+	},
+	{
+		name:    "prune-dry-run-deletes",
+		repeats: "--dry-run deletes rows",
+		edits:   []edit{{prune + "table.go", "err != nil || t.dryRun || len(places) == 0", "err != nil || len(places) == 0"}},
+		checker: byPollingsModel,
+		says:    "is deleted by a dry run",
+	},
+	{
+		name:    "prune-deletes-evidence",
+		repeats: "on a compacted topic, the rows are deleted which show that an unsettled event is superseded",
+		edits:   []edit{{prune + "judge.go", "case j.held == nil:", "case true:"}},
+		checker: byPollingsModel,
+		says:    "another row of its key is not settled",
+	},
+	{
+		name:    "prune-other-status",
+		repeats: "a polled row is deleted whose status is neither pending nor sent",
+		edits:   []edit{{prune + "polled.go", "class == table.ClassOther || class == table.ClassHeld", "class == table.ClassHeld"}},
+		checker: byPollingsModel,
+		says:    "is deleted, and is not delivered",
+	},
+	{
+		name:    "proof-ignores-updates",
+		repeats: "an UPDATE gives a row that was never sent the ID of a streamed transaction",
+		edits:   []edit{{delivery + "parts.go", "renumbered := p.Updated || ", "renumbered := "}},
+		checker: bySlotsModel,
+		says:    "is deleted, and is not delivered",
+	},
+	{
+		name:    "proof-trusts-late-counts",
+		repeats: "prune does not wait until Postgres has counted an update",
+		edits:   []edit{{delivery + "updates.go", "\twait.For(ctx, reportDelay)\n", ""}},
+		checker: bySlotsModel,
+		says:    "is deleted, and is not delivered",
+	},
+	{
+		name:    "proof-ignores-expiry",
+		repeats: "the row of a dead letter looks delivered once the letter has expired",
+		edits:   []edit{{delivery + "book.go", "expired != b.streak.Expired || ", "expired < 0 || "}},
+		checker: checker{"./internal/delivery", "TestAnAcknowledgementCountsOnlyWhileItsTopicExists"},
+		says:    "a dead letter has expired",
+	},
+	{
+		name:    "proof-by-topic-name",
+		repeats: "a topic that was created again counts as the one that has acknowledged the events",
+		edits:   []edit{{delivery + "topics.go", "id != t.ID {", `id == broker.Deleted || id == "" {`}},
+		checker: checker{"./internal/delivery", "TestAnAcknowledgementCountsOnlyWhileItsTopicExists"},
+		says:    "created again",
+	},
+	{
+		name:    "proof-settles-what-is-owed",
+		repeats: "a settlement covers the rows that it lists as not accounted for",
+		edits:   []edit{{delivery + "settle.go", "t.XIDs.setAll(owed, false)", "t.XIDs.setAll(owed, true)"}},
+		checker: checker{"./internal/delivery", "TestASettlementNeverCoversWhatItOwes"},
+		says:    "is owed: true",
+	},
+	{
+		name:    "proof-omits-too-much",
+		repeats: "the ranges of left-out rows are joined across transactions that the slot sends",
+		edits:   []edit{{delivery + "omission.go", "case row.XID >= m.ended:", "case false:"}},
+		checker: checker{"./internal/delivery", "TestAnOmissionKnowsItsRows"},
+		says:    "was left out: false",
+	},
+}
