@@ -8,6 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/sink"
 )
 
 // chaos answers the messages of a rig at random, and keeps its own account of them.
@@ -129,6 +132,17 @@ func TestCloseEndsAllEventsWithAnError(t *testing.T) {
 			if !errors.Is(r.ends[n], errClosed) {
 				t.Errorf("event %d has ended with %v, want %v", n, r.ends[n], errClosed)
 			}
+		}
+	})
+}
+
+func TestAnOverdueAnswerIsWorthANewSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Limits{Pending: 9, Sent: 9, Answer: time.Minute})
+		r.mustPublish("a")
+		err := r.Flush(t.Context())
+		if class, _, _ := broker.Classify(err); class != sink.Retry {
+			t.Errorf("got the class %q for %v, want %q", class, err, sink.Retry)
 		}
 	})
 }

@@ -40,7 +40,7 @@ type Limits struct {
 }
 
 // ErrUnanswered reports a message that the broker may or may not have stored.
-var ErrUnanswered = errors.New("the broker has not answered")
+var ErrUnanswered = broker.NewError(sink.Retry, "", errors.New("the broker has not answered"))
 
 var errClosed = errors.New("the sink was closed before the event was acknowledged")
 
