@@ -109,7 +109,7 @@ func (d routingRules) outboxes(path string, c *Config, db *Database) {
 	for i, outbox := range all {
 		path := fmt.Sprintf("%s[%d]", path, i)
 		d.table(path+".table", &outbox)
-		validator{d.document}.notState(path+".table", c, outbox.Table)
+		validator(d).notState(path+".table", c, outbox.Table)
 		d.unique(tables, path+".table", outbox.Table, "its database")
 		d.must(outbox.OrderColumn == "" || isIdentifier(outbox.OrderColumn), path+".order_column", columnName)
 		d.must(outbox.TimeColumn == "" || isIdentifier(outbox.TimeColumn), path+".time_column", columnName)

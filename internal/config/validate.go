@@ -59,7 +59,7 @@ func (d validator) validate(c *Config) {
 		}
 		d.retain(path+".retain", c, db)
 	}
-	kafkaRules{d.document}.kafka(&c.Kafka)
+	kafkaRules(d).kafka(&c.Kafka)
 	d.must(isTopic(c.Kafka.DeadLetterTopic), "kafka.dead_letter_topic", "be "+topicName)
 	if c.Kafka.DeadLetterTopic == c.Checkpoint.Topic && c.Checkpoint.Topic != "" {
 		d.errorf("kafka.dead_letter_topic", "must differ from checkpoint.topic")
@@ -79,9 +79,9 @@ func (d *document) must(ok bool, path, format string, args ...any) bool {
 func (d validator) database(path string, c *Config, db *Database) {
 	d.must(consistsOf(db.Name, lower+digits+"_-") && len(db.Name) <= maxIdentifier, path+".name", "be 1 to 63 of a-z, 0-9, _ and -")
 	d.source(path, c, db)
-	routingRules{d.document}.outboxes(path+".outbox", c, db)
-	routingRules{d.document}.messages(path, c, db)
-	routingRules{d.document}.ignore(path+".ignore", db)
+	routingRules(d).outboxes(path+".outbox", c, db)
+	routingRules(d).messages(path, c, db)
+	routingRules(d).ignore(path+".ignore", db)
 }
 
 // connection checks the connection string of db and the files that it refers to. It returns the server's host:port, so that the caller can check that
