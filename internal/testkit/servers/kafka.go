@@ -98,6 +98,8 @@ func (b *Broker) command(options []string, class string, args ...string) *exec.C
 	all := append([]string{
 		"-Xmx" + strconv.Itoa(b.heapMB) + "m",
 		"-XX:+UseSerialGC", // starts faster than G1 and needs fewer threads
+		"-XX:+IgnoreUnrecognizedVMOptions",
+		"-XX:+UseTransparentHugePages", // fewer page faults; only Linux has the option
 		"-XX:+ExitOnOutOfMemoryError",
 		// Else a killed JVM leaves files in the temporary directory of the system.
 		"-XX:-UsePerfData",

@@ -132,6 +132,7 @@ func (c *Cluster) properties(b *Broker, opts KafkaOptions) []byte {
 		"super.users":                      "User:ANONYMOUS",
 		"auto.create.topics.enable":        "false",
 		"group.initial.rebalance.delay.ms": "0",
+		"log.cleaner.dedupe.buffer.size":   "16777216", // enough for 600,000 keys; the default of 128 MiB is cleared for each compaction
 		"default.replication.factor":       strconv.Itoa(replicas),
 	}
 	// A killed broker's partitions get no new leader, and the broker itself cannot return, before its session is over:
