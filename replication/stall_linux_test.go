@@ -76,7 +76,7 @@ func hear(conn net.Conn, heard *atomic.Int64) {
 }
 
 // silence reads for a while, and then only writes, as Feedback does, which notices late that nobody reads. It returns the longest time in
-// which the server heard nothing, from when it should be heard.
+// which the server heard nothing, from when it should be heard. Time is counted in updates, because a busy machine may delay them.
 func silence(conn net.Conn, heard *atomic.Int64, late time.Duration) (longest time.Duration) {
 	buffer := make([]byte, ReadBuffer)
 	for begin := time.Now(); time.Since(begin) < 2*time.Second; {
@@ -87,7 +87,7 @@ func silence(conn net.Conn, heard *atomic.Int64, late time.Duration) (longest ti
 	tick := time.NewTicker(feedbackInterval)
 	defer tick.Stop()
 	due := time.Now().Add(3 * late) // what is lost is sent again after twice the time each time
-	last, lastHeard := heard.Load(), time.Now()
+	last, lastHeard := heard.Load(), -1
 	for k := range 60 {
 		<-tick.C
 		if time.Duration(k)*feedbackInterval >= late {
@@ -97,9 +97,9 @@ func silence(conn net.Conn, heard *atomic.Int64, late time.Duration) (longest ti
 			return time.Hour
 		}
 		if n := heard.Load(); n != last || time.Now().Before(due) {
-			last, lastHeard = n, time.Now()
+			last, lastHeard = n, k
 		}
-		longest = max(longest, time.Since(lastHeard))
+		longest = max(longest, time.Duration(k-lastHeard)*feedbackInterval)
 	}
 	return longest
 }

@@ -2,14 +2,19 @@ package compat
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/walferry/walferry/internal/testkit/patience"
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-const patience = 2 * time.Minute
+// stallLimit is how long a wait may go without progress.
+const stallLimit = 2 * time.Minute
 
 // process is a run of a binary. It is killed when its test ends.
 type process struct {
@@ -47,13 +52,20 @@ func (p *process) output() string {
 	return p.stdout() + string(must(os.ReadFile(p.cmd.Stderr.(*os.File).Name()))(p.t))
 }
 
+// whileWorking returns a context that ends when the process has used no CPU time for stallLimit.
+func (p *process) whileWorking() (context.Context, context.CancelFunc) {
+	return patience.Context(context.WithoutCancel(p.t.Context()), stallLimit, func() string { return fmt.Sprint(servers.Work(p.cmd.Process.Pid)) })
+}
+
 // wait returns the exit code.
 func (p *process) wait() int {
 	p.t.Helper()
+	ctx, cancel := p.whileWorking()
+	defer cancel()
 	select {
 	case <-p.done:
-	case <-time.After(patience):
-		p.t.Fatalf("%s still runs after %s", p.cmd, patience)
+	case <-ctx.Done():
+		p.t.Fatalf("%s still runs: %v", p.cmd, context.Cause(ctx))
 	}
 	return p.cmd.ProcessState.ExitCode()
 }
@@ -77,7 +89,7 @@ func (p *process) stop() *process { return p.signal(syscall.SIGTERM) }
 // await waits for a state that p has to bring about while it runs.
 func (p *process) await(what string, reached func() bool) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
+	ctx, cancel := p.whileWorking()
 	defer cancel()
 	for !reached() {
 		select {

@@ -17,7 +17,7 @@ import (
 func (w *world) records(topic string) (all []*kgo.Record) {
 	w.Helper()
 	topic = w.prefix + topic
-	ctx, cancel := context.WithTimeout(w.Context(), patience)
+	ctx, cancel := context.WithTimeout(w.Context(), stallLimit)
 	defer cancel()
 	client := must(kgo.NewClient(kgo.SeedBrokers(must(kafkaAddr())(w.T)), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100*time.Millisecond),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()))(w.T)

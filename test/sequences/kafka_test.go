@@ -46,7 +46,7 @@ func kafkaBrokers(t *testing.T) func(*world) broker {
 		server, err := start()
 		w.check(err)
 		client, err := kgo.NewClient(kgo.SeedBrokers(server.Addr()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(patience), kgo.MetadataMinAge(100*time.Millisecond))
+			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(stallLimit), kgo.MetadataMinAge(100*time.Millisecond))
 		w.check(err)
 		w.cleanups = append(w.cleanups, client.Close)
 		k := &kafka{w: w, server: server, client: client}

@@ -24,10 +24,10 @@ func natsBrokers(t *testing.T) func(*world) broker {
 	return func(w *world) broker {
 		server, err := start()
 		w.check(err)
-		conn, err := nats.Connect(server.URL(), nats.Timeout(patience))
+		conn, err := nats.Connect(server.URL(), nats.Timeout(stallLimit))
 		w.check(err)
 		w.cleanups = append(w.cleanups, conn.Close)
-		js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
+		js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(stallLimit))
 		w.check(err)
 		j := &jetStream{w: w, url: server.URL(), client: js}
 		j.createStream()

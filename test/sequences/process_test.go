@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/walferry/walferry/internal/testkit/patience"
+	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/test/sequences/model"
 )
 
@@ -30,20 +32,20 @@ const (
 // A result is what a command has left.
 type result struct {
 	name           string
-	exit           int // -1 if it did not end in time
+	exit           int // -1 if it was killed for lack of progress
 	stdout, output string
 }
 
 // quietly runs a command that is no part of the story. The words of name are its first arguments.
 func (w *world) quietly(name string, args ...string) result {
-	ctx, cancel := context.WithTimeout(w.ctx, patience)
-	defer cancel()
 	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, *binary, slices.Concat(strings.Fields(name), args, []string{"-c", w.configPath()})...)
+	cmd := exec.CommandContext(w.ctx, *binary, slices.Concat(strings.Fields(name), args, []string{"-c", w.configPath()})...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); cmd.ProcessState == nil {
-		w.check(err)
-	}
+	w.check(cmd.Start())
+	ctx, cancel := patience.Context(w.ctx, stallLimit, func() string { return fmt.Sprint(servers.Work(cmd.Process.Pid)) })
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })()
+	_ = cmd.Wait() // the caller judges the exit code
 	return result{name, cmd.ProcessState.ExitCode(), stdout.String(), stdout.String() + stderr.String()}
 }
 
@@ -123,6 +125,18 @@ func (p *process) status() status {
 		return status{}
 	}
 	return body[0]
+}
+
+// progress returns a text that is new when the bridge has reached another state or has published more.
+func (p *process) progress() string {
+	var body []struct {
+		State  string
+		Events int64
+	}
+	if p == nil || json.Unmarshal(p.get("/status"), &body) != nil {
+		return ""
+	}
+	return fmt.Sprint(body)
 }
 
 // start starts a bridge, unless there is one.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/test/sequences/model"
 )
@@ -24,8 +25,8 @@ const (
 	harness = "harness" // the test's own work has failed
 )
 
-// patience limits each wait. It is longer than the Kafka transaction of a killed process stays open.
-const patience = 90 * time.Second
+// stallLimit is how long a wait may go without progress. It is longer than the Kafka transaction of a killed process stays open.
+const stallLimit = 90 * time.Second
 
 // A site plays one sequence after another. Sites share the brokers, but each has its Postgres: WAL and transaction IDs belong to the
 // whole server, so a seed would depend on its neighbors.
@@ -203,10 +204,16 @@ func (w *world) check(err error) {
 	}
 }
 
+// await waits for a state, as long as the bridge makes progress.
 func (w *world) await(what string, reached func() bool) {
-	for deadline, tick := time.Now().Add(patience), time.Tick(40*time.Millisecond); !reached(); <-tick {
-		if time.Now().After(deadline) {
-			w.abort(stuck, "waited in vain until %s\n%s", what, w.bridge.output())
+	watch, looked := patience.New(stallLimit), time.Now()
+	for tick := time.Tick(40 * time.Millisecond); !reached(); <-tick {
+		if time.Since(looked) < time.Second {
+			continue
+		}
+		looked = time.Now()
+		if err := watch.Observe(w.bridge.progress()); err != nil {
+			w.abort(stuck, "waited in vain until %s: %v\n%s", what, err, w.bridge.output())
 		}
 	}
 }

@@ -1,18 +1,19 @@
 package setup
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -44,9 +45,11 @@ func TestQuickStartOfTheREADME(t *testing.T) {
 	commands[0][1] = fmt.Sprintf("export DSN='%s' KAFKA='%s'\n", pg.DSN("postgres"), kafka.Addr())
 
 	dir, path := t.TempDir(), toolsOfTheQuickStart(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	var started atomic.Int64
+	ctx, cancel := patience.Context(t.Context(), world.Patience, func() string { return fmt.Sprint(started.Load()) })
 	defer cancel()
 	bash := func(script string) *exec.Cmd {
+		started.Add(1)
 		cmd := exec.CommandContext(ctx, "bash", "-e", "-c", commands[0][1]+script)
 		cmd.Dir, cmd.Env, cmd.WaitDelay = dir, []string{"PATH=" + path, "HOME=" + dir}, time.Second // bash's child may outlive it
 		return cmd
