@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -153,15 +152,8 @@ func replaceStream(w *world, p *site.Process) *site.Process {
 
 // remakeStream deletes the stream of toJetStream, and creates it with these settings.
 func (w *world) remakeStream(cfg jetstream.StreamConfig) {
-	conn, err := nats.Connect(regexp.MustCompile(`nats://[^']+`).FindString(w.sink))
-	w.Check(err)
-	defer conn.Close()
-	js, err := jetstream.New(conn)
-	w.Check(err)
-	w.Check(js.DeleteStream(w.T.Context(), "events"))
-	cfg.Name, cfg.Subjects = "events", []string{w.Name}
-	_, err = js.CreateStream(w.T.Context(), cfg)
-	w.Check(err)
+	w.Check(w.jetStream().DeleteStream(w.T.Context(), "events"))
+	w.createStream(cfg)
 }
 
 func toKafkaWithTables(s *site.Site) *world {

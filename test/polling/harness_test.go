@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -43,48 +42,53 @@ func each(t *testing.T, ways []way, test func(*testing.T, way)) {
 	}
 }
 
-// world is a Site that polls, and its consumer.
+// world is a Deployment that polls. It writes its configuration itself, because the tests choose the tables and edit the text.
 type world struct {
-	*site.Site
-	sink     string // YAML
-	poll     string // the keys of poll
-	dsn      string // of walferry
-	received func() []site.Message
+	*site.Deployment
+	sink string // YAML
+	poll string // the keys of poll
+	dsn  string // of walferry
+}
+
+func newWorld(s *site.Site, broker site.Broker, sink string) *world {
+	return &world{&site.Deployment{Site: s, Source: site.Polling, Broker: broker}, sink, "interval: 20ms, lease: 2s", s.DSN}
 }
 
 // toFile publishes to a file, and keeps the state in Postgres.
 func toFile(s *site.Site) *world {
 	file := brokers.File(s)
-	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", received: file.Messages}
-	w.sink = "sink: {" + file.Keys().Sink + "}\nstate: {store: postgres}\ncheckpoint: {interval: 100ms}"
-	return w
+	return newWorld(s, file, "sink: {"+file.Keys().Sink+"}\nstate: {store: postgres}\ncheckpoint: {interval: 100ms}")
 }
 
-// toKafka publishes to the topic with the Site's name.
+// toKafka publishes to the topic with the Site's name, which has one partition.
 func toKafka(s *site.Site) *world {
-	seeds := site.Kafka(s.T)
-	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s"}
-	w.sink = "kafka: {brokers: '" + strings.Join(seeds, ",") + "', dead_letter_topic: $NAME.dead, topics: {partitions: 1}}\ncheckpoint: {topic: $NAME.state, interval: 100ms}"
-	w.received = func() (all []site.Message) {
-		brokers.ReadKafka(s.T, seeds, brokers.Topic(s.Name), func(r *kgo.Record) { all = append(all, brokers.MessageOf(r)) })
-		return all
-	}
-	return w
+	kafka := brokers.KafkaTopic(s, s.Name)
+	return newWorld(s, kafka, "kafka: {brokers: '"+kafka.Address()+"', dead_letter_topic: $NAME.dead, topics: {partitions: 1}}\n"+
+		"checkpoint: {topic: $NAME.state, interval: 100ms}")
 }
 
 // toJetStream publishes to a stream on a server of its own.
 func toJetStream(s *site.Site) *world {
 	server := brokers.JetStream(s)
-	conn, err := nats.Connect(server.Address())
-	s.Check(err)
-	s.T.Cleanup(conn.Close)
-	js, err := jetstream.New(conn)
-	s.Check(err)
-	_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "events", Subjects: []string{s.Name}})
-	s.Check(err)
-	w := &world{Site: s, dsn: s.DSN, poll: "interval: 20ms, lease: 2s", received: server.Messages}
-	w.sink = "sink: {nats: {url: '" + server.Address() + "', stream: {name: events}}}\ncheckpoint: {interval: 100ms}"
+	w := newWorld(s, server, "sink: {nats: {url: '"+server.Address()+"', stream: {name: events}}}\ncheckpoint: {interval: 100ms}")
+	w.createStream(jetstream.StreamConfig{})
 	return w
+}
+
+func (w *world) jetStream() jetstream.JetStream {
+	conn, err := nats.Connect(w.Broker.Address())
+	w.Check(err)
+	w.T.Cleanup(conn.Close)
+	js, err := jetstream.New(conn)
+	w.Check(err)
+	return js
+}
+
+// createStream creates the stream of toJetStream with these settings.
+func (w *world) createStream(cfg jetstream.StreamConfig) {
+	cfg.Name, cfg.Subjects = "events", []string{w.Name}
+	_, err := w.jetStream().CreateStream(w.T.Context(), cfg)
+	w.Check(err)
 }
 
 // configure writes the configuration. Each of tables has the keys of an entry of outbox; by default that is the table outbox.
@@ -140,15 +144,8 @@ func (s session) do(sql string) session {
 }
 
 func (w *world) values() (all []string) {
-	for _, r := range w.received() {
+	for _, r := range w.Broker.Messages() {
 		all = append(all, r.Value)
-	}
-	return all
-}
-
-func (w *world) payloads() (all [][]byte) {
-	for _, r := range w.received() {
-		all = append(all, []byte(r.Value))
 	}
 	return all
 }
@@ -172,7 +169,7 @@ func (w *world) expect(want string) {
 func (w *world) awaitCount(n int) (got []site.Message) {
 	w.T.Helper()
 	site.Await(w.T, "events", func() error {
-		if got = w.received(); len(got) < n {
+		if got = w.Broker.Messages(); len(got) < n {
 			return fmt.Errorf("got %d, want %d", len(got), n)
 		}
 		return nil

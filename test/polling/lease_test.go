@@ -31,7 +31,7 @@ func TestStandbyTakesOver(t *testing.T) {
 	first.Stop()
 	w.Exec(insert(2))
 	w.expect("1 2")
-	if got := w.received()[1].Headers; len(got) != 1 || got["id"] == "" {
+	if got := w.Broker.Messages()[1].Headers; len(got) != 1 || got["id"] == "" {
 		t.Errorf("got the headers %v, want only id", got)
 	}
 }
@@ -46,12 +46,12 @@ func TestFrozenInstanceBlocksAndSkipsNothing(t *testing.T) {
 		w.awaitCount(50)
 		frozen.Signal(syscall.SIGSTOP)
 		successor.AwaitState("streaming")
-		w.awaitCount(len(w.received()) + 100)
+		w.awaitCount(len(w.Broker.Messages()) + 100)
 		frozen.Signal(syscall.SIGCONT)
 		frozen.AwaitState("standby")
 		successor.Kill()
 		frozen.AwaitState("streaming")
-		load.Prove(w.payloads)
+		load.Prove(w.Payloads)
 	})
 }
 
@@ -67,7 +67,7 @@ func TestKillsLoseNothing(t *testing.T) {
 		p := w.setUp(way.keys).Run()
 		load := w.Load(site.InsertOutbox, 100)
 		for _, i := range rand.Perm(*bridgeKills + *postgresKills) {
-			w.awaitCount(len(w.received()) + 1)
+			w.awaitCount(len(w.Broker.Messages()) + 1)
 			<-time.After(rand.N(300 * time.Millisecond)) // only chooses the moment
 			if i < *bridgeKills {
 				p.Kill()
@@ -78,6 +78,6 @@ func TestKillsLoseNothing(t *testing.T) {
 			}
 			p.AwaitState("streaming")
 		}
-		load.Prove(w.payloads)
+		load.Prove(w.Payloads)
 	})
 }

@@ -79,7 +79,7 @@ func TestLargeTransactionIsResumed(t *testing.T) {
 		w.Exec(fmt.Sprintf("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'a', 'k', 't', to_json(n) FROM generate_series(1, %d) n", rows))
 		for range 3 {
 			p := w.run()
-			w.awaitCount(min(rows, len(w.received())+1))
+			w.awaitCount(min(rows, len(w.Broker.Messages())+1))
 			p.Stop()
 		}
 		w.run()
@@ -98,7 +98,7 @@ func TestLoadArrivesOnceAndInOrder(t *testing.T) {
 		w.setUp(way.keys).run()
 		load := w.Load(site.InsertOutbox, 400)
 		w.awaitCount(400)
-		if proof := load.Prove(w.payloads); len(proof.Duplicated) > 0 {
+		if proof := load.Prove(w.Payloads); len(proof.Duplicated) > 0 {
 			t.Error(proof)
 		}
 	})
@@ -117,7 +117,7 @@ func TestOldestPostgres(t *testing.T) {
 		w.setUp(way.keys).run()
 		load := w.Load(site.InsertOutbox, 400)
 		w.awaitCount(100)
-		load.Prove(w.payloads)
+		load.Prove(w.Payloads)
 		w.Do(0, "doctor")
 	}
 }

@@ -68,7 +68,7 @@ func TestHaltEndsByADecisionOrACorrection(t *testing.T) {
 		p.Stop()
 		w.configure(lenient+way.keys).Do(0, "dlq retry", "1 published")
 		w.expect("1 3 4 5 2")
-		if headers := w.received()[4].Headers; headers["walferry-position"] != "" || regexp.MustCompile(`\b0/0\b`).MatchString(w.Said()) {
+		if headers := w.Broker.Messages()[4].Headers; headers["walferry-position"] != "" || regexp.MustCompile(`\b0/0\b`).MatchString(w.Said()) {
 			t.Errorf("a position is shown or sent: %v", headers)
 		}
 	})

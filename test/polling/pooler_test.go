@@ -28,8 +28,8 @@ func TestThroughPgBouncer(t *testing.T) {
 		w.awaitCount(100)
 		w.Check(pg.Kill())
 		w.Check(pg.Start(t.Context()))
-		w.awaitCount(len(w.received()) + 100)
-		load.Prove(w.payloads)
+		w.awaitCount(len(w.Broker.Messages()) + 100)
+		load.Prove(w.Payloads)
 
 		w.Exec(strings.Replace(insert(0), "'0'", "to_json(repeat('x', 2000000))", 1))
 		w.AwaitQuery("1", "SELECT count(*) FROM walferry_state.dead_letters")

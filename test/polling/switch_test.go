@@ -38,7 +38,7 @@ func (w *world) toWAL() {
 }
 
 // awaitMore waits until more events have arrived.
-func (w *world) awaitMore() { w.awaitCount(len(w.received()) + 20) }
+func (w *world) awaitMore() { w.awaitCount(len(w.Broker.Messages()) + 20) }
 
 // eachSwitch calls test with a polled table under load, by turns with each way and broker.
 func eachSwitch(t *testing.T, test func(w *world, n int), mayRepeat bool) {
@@ -56,7 +56,7 @@ func eachSwitch(t *testing.T, test func(w *world, n int), mayRepeat bool) {
 			w.toWAL()
 			bridge := w.run()
 			w.awaitMore()
-			if proof := load.Prove(w.payloads); !mayRepeat && len(proof.Duplicated) > 0 {
+			if proof := load.Prove(w.Payloads); !mayRepeat && len(proof.Duplicated) > 0 {
 				t.Errorf("%v", proof)
 			}
 			if n%2 == 0 {

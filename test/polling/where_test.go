@@ -31,7 +31,7 @@ func TestConditionHoldsRowsBack(t *testing.T) {
 			w.Do(0, "find 4", "waiting")
 			w.run()
 			w.expect("a b")
-			if got, want := w.received()[0].Headers["at"], "2026-03-01 10:00:00+00"; got != want {
+			if got, want := w.Broker.Messages()[0].Headers["at"], "2026-03-01 10:00:00+00"; got != want {
 				t.Errorf("got the header %q, want %q", got, want)
 			}
 			w.AwaitQuery("3", "SELECT count(*) FROM outbox WHERE sent_at IS NULL")

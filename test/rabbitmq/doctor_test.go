@@ -50,7 +50,7 @@ func TestTheRightToWriteIsEnough(t *testing.T) {
 	w.configure(writer+", exchange: amq.topic", "", "on_poison: dead_letter")
 	w.Do(1, "doctor", "needs the permission write")
 	w.insert("order", "k", 2)
-	awaitReason(t, w.Run(), "failed", "needs the permission write")
+	w.Run().AwaitState("failed", "needs the permission write")
 }
 
 func TestBadLogins(t *testing.T) {
@@ -64,5 +64,5 @@ func TestBadLogins(t *testing.T) {
 		w.Do(1, "run", want)
 	}
 	w.configure(fmt.Sprintf("url: %q", w.at(servers.HeldAddr(t))), "", "")
-	awaitReason(t, w.Run(), "waiting", "connect to RabbitMQ")
+	w.Run().AwaitState("waiting", "connect to RabbitMQ")
 }

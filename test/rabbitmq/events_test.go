@@ -126,7 +126,7 @@ func TestExchangeOfEachTopic(t *testing.T) {
 	w.insert("typo", "k", 2)
 	w.insert("order", "k", 3)
 	p := w.Run()
-	awaitReason(t, p, "failed", `exchange "ex.typo" does not exist`)
+	p.AwaitState("failed", `exchange "ex.typo" does not exist`)
 	_, command, _ := strings.Cut(w.Do(0, "dlq show"), "--database shop ")
 	w.Do(0, "dlq add "+strings.Fields(command)[0])
 	w.CaughtUp()

@@ -232,17 +232,3 @@ func numbers(all []amqp.Delivery) string {
 	}
 	return strings.Join(texts, " ")
 }
-
-// awaitReason waits until /status has the state, with a reason that has all parts.
-func awaitReason(t *testing.T, p *site.Process, state string, parts ...string) {
-	t.Helper()
-	site.Await(t, "the state "+state, func() error {
-		status := p.Status()
-		for _, part := range parts {
-			if status["state"] != state || !strings.Contains(fmt.Sprint(status), part) {
-				return fmt.Errorf("got %v, want %q", status, part)
-			}
-		}
-		return nil
-	})
-}

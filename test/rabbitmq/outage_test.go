@@ -43,7 +43,7 @@ func TestAnAlarmIsAStateAndBlocksNoStop(t *testing.T) {
 	t.Cleanup(func() { check(t, w.server.Alarm(context.Background(), false)) })
 	w.Do(1, "doctor", "RabbitMQ blocks all publishers, because it is low on memory")
 	n := w.backlog()
-	awaitReason(t, p, "blocked", "low on memory")
+	p.AwaitState("blocked", "low on memory")
 	site.Await(t, "a bridge that is not ready", func() error { // this takes longer than confirm_timeout
 		if code, body := p.Get("/readyz"); code != 503 {
 			return fmt.Errorf("got %d: %s", code, body)

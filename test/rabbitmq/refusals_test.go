@@ -22,7 +22,7 @@ func TestAnEventWithoutAQueueWaitsWhateverOnPoisonSays(t *testing.T) {
 	}
 	written := w.Query("SELECT pg_current_wal_lsn()")
 	p := w.Run()
-	awaitReason(t, p, "blocked", missingBinding)
+	p.AwaitState("blocked", missingBinding)
 	p.AwaitOutput("bind a durable queue")
 	p.Stop()
 	if w.Query("SELECT confirmed_flush_lsn >= $2 FROM pg_replication_slots WHERE slot_name = $1", w.Name, written) != "false" {
@@ -94,7 +94,7 @@ func TestAlternateExchange(t *testing.T) {
 	w.Do(0, "init")
 	w.Do(0, "doctor", "has the alternate exchange rest")
 	w.insert("order", "k", 1)
-	awaitReason(t, w.Run(), "blocked", missingBinding)
+	w.Run().AwaitState("blocked", missingBinding)
 	w.do(func(c *amqp.Channel) error { return c.QueueBind("q", "", "rest", false, nil) })
 	w.await("q", 1)
 }
@@ -108,7 +108,7 @@ func TestAFullQueueKeepsTheOrderAndFloodsNoOther(t *testing.T) {
 	w.bind("q", orders)
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', n % $1, 't', to_jsonb(n) FROM generate_series(0, $2 - 1) n", keys, keys*each)
 	p := w.Run()
-	awaitReason(t, p, "blocked", "it is full or unavailable")
+	p.AwaitState("blocked", "it is full or unavailable")
 	first := w.length("q")
 	site.Await(t, "three more attempts", func() error {
 		if got := w.length("q"); got < first+3 {
@@ -142,7 +142,7 @@ func TestAMissingExchangeHaltsAndCostsNoDeadLetter(t *testing.T) {
 	w.CaughtUp()
 	w.do(func(c *amqp.Channel) error { return c.ExchangeDelete("walferry", false, false) })
 	w.insert("order", "k", 2)
-	awaitReason(t, p, "failed", `exchange "walferry" does not exist`, "walferry init")
+	p.AwaitState("failed", `exchange "walferry" does not exist`, "walferry init")
 	p.Kill()
 	w.Do(1, "doctor", "walferry does not exist")
 	w.Do(0, "init", "created the exchange")

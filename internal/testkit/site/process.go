@@ -119,13 +119,17 @@ func (s *Site) AwaitDo(code int, line string, parts ...string) (stdout string) {
 	s.T.Helper()
 	Await(s.T, "walferry "+line, func() error {
 		p := s.Start(strings.Fields(line)...)
-		if got := p.Wait(); got != code || slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(p.Output(), part) }) {
+		if got := p.Wait(); got != code || !hasAll(p.Output(), parts) {
 			return fmt.Errorf("got exit code %d, want %d and %q:\n%s", got, code, parts, p.Output())
 		}
 		stdout = p.Stdout()
 		return nil
 	})
 	return stdout
+}
+
+func hasAll(text string, parts []string) bool {
+	return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(text, part) })
 }
 
 // Run starts `walferry run`.
@@ -236,12 +240,13 @@ func (p *Process) AwaitStatus() (status map[string]any) {
 	return status
 }
 
-// AwaitState waits until /status has this state, and returns it.
-func (p *Process) AwaitState(state string) (status map[string]any) {
+// AwaitState waits until /status has this state and says each of the parts, and returns it.
+func (p *Process) AwaitState(state string, parts ...string) (status map[string]any) {
 	p.T.Helper()
 	p.await("the state "+state, func() error {
-		if status = p.Status(); status["state"] != state {
-			return fmt.Errorf("got %v", status)
+		status = p.Status()
+		if status["state"] != state || !hasAll(fmt.Sprint(status), parts) {
+			return fmt.Errorf("got %v, want %q", status, parts)
 		}
 		return nil
 	})
