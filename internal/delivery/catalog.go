@@ -22,7 +22,6 @@ const catalogSettings = `/* walferry:set */ set lock_timeout = '1s'; /* walferry
 // The row of a system column in pg_attribute is never updated, so it tells the transaction and the command that created the table. ATTACH and DETACH
 // update the rows of all other columns. So if that command has written an inherited column's row too, the table was a partition from the start.
 // A rewrite makes a new file and then a new TOAST table. VACUUM FULL, CLUSTER and TRUNCATE make only the file, which so has the higher number.
-// An idle session of Postgres 14 never reports its updates, so there the statistics prove nothing.
 func partsSQL() string {
 	return `/* walferry:parts */ ` + treesSQL + `select name, nspname || '.' || c.relname, root, relid, case when depth > 0 then inhparent else 0 end,
 		coalesce(nullif(c.reltoastrelid, 0), c.relfilenode),
@@ -32,10 +31,7 @@ func partsSQL() string {
 			where a.attrelid = relid and a.attnum > 0 and a.attinhcount > 0 and a.xmin = born.xmin and a.cmin = born.cmin and a.xmax = '0'),
 		c.relfilenode = 0 or c.relpersistence = 'p' and (c.relfilenode = relid or (toast.xmin = born.xmin and c.reltoastrelid < c.relfilenode) is true),
 		c.relfilenode not in (0, relid),
-		listed, pg_stat_get_tuples_updated(relid) > 0 or not current_setting('track_counts')::bool or current_setting('server_version_num')::int < 150000,
-		(extract(epoch from greatest(pg_stat_get_bgwriter_stat_reset_time(), pg_stat_get_db_stat_reset_time(
-			(select oid from pg_catalog.pg_database where datname = current_database())), 'epoch')) * 1000000)::bigint,
-		born.xmin::text::bigint,
+		listed, pg_stat_get_tuples_updated(relid) > 0 or ` + uncountedSQL + `, ` + countingSQL + `, born.xmin::text::bigint,
 		array(select xmin::text::bigint from pg_catalog.pg_attribute where attrelid = relid and depth = 0
 			union select toast.xmin::text::bigint where not toast.xmin = born.xmin),
 		x.n, current_setting('server_version_num')::int

@@ -25,6 +25,19 @@ const (
 	betweenLooks = 50 * time.Millisecond
 )
 
+const (
+	thisDatabase = `(select oid from pg_catalog.pg_database where datname = current_database())`
+
+	// uncountedSQL is true if a session may never report its updates. An idle one of Postgres 14 does not.
+	uncountedSQL = `(current_setting('server_version_num')::int < 150000 or not current_setting('track_counts')::bool
+		or exists (select from pg_catalog.pg_db_role_setting, unnest(setconfig) as setting
+			where setdatabase in (0, ` + thisDatabase + `) and setting like 'track\_counts=%'))`
+
+	// countingSQL is the value of part.Counting. A crash resets the statistics of the background writer too.
+	countingSQL = `(extract(epoch from greatest(pg_stat_get_bgwriter_stat_reset_time(), pg_stat_get_db_stat_reset_time(` + thisDatabase + `), 'epoch'))
+		* 1000000)::bigint`
+)
+
 // busySQL returns the sessions of this database that are in a transaction. It needs no right. It leaves out autovacuum, which has no role,
 // and walferry's own sessions, which update no outbox row.
 const busySQL = `/* walferry:busy */ select array(select pid from pg_catalog.pg_stat_activity

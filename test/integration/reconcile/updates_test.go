@@ -53,6 +53,14 @@ func TestAnUpdateThatPostgresHasNotCounted(t *testing.T) {
 	}
 }
 
+func TestAnUpdateByARoleThatIsNotCounted(t *testing.T) {
+	d := world.NewDesk(t, "on_poison: halt", "")
+	d.LateTenant("1, 'k', 1")
+	d.Exec("CREATE ROLE " + d.Prefix + "; ALTER ROLE " + d.Prefix + " IN DATABASE " + d.Prefix + " SET track_counts = off")
+	d.Exec("BEGIN; SET LOCAL track_counts = off; UPDATE c.outbox SET at = at; COMMIT") // as after a login of that role
+	d.PruneUntil("c", "1")
+}
+
 // Once records have expired, reconcile goes by what is recorded. It must not settle the updated row by that.
 func TestReconcileAwaitsUncountedUpdates(t *testing.T) {
 	d := world.NewDesk(t, "on_poison: halt", "")
