@@ -116,22 +116,25 @@ func (r *killRun) killConsumer() {
 	r.startConsumer()
 }
 
-// load writes about 100 rows a second, with 40 keys. Rows come in pairs with the same key.
+// load writes about 100 rows a second, with 40 keys. Rows come in pairs with the same key. It stays at most 1,000 rows ahead of the
+// consumers, so that the time to catch up does not depend on how long a server takes to start.
 func (r *killRun) load() (stop func()) {
 	conn, done := connect(r.t, r.db.dsn), make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() {
-		for n := 1; ; n += 4 {
+		for n := int64(1); ; {
 			select {
 			case <-done:
 				return
 			case <-time.After(40 * time.Millisecond):
 			}
-			const insert = "INSERT INTO outbox SELECT n, 'order', n / 2 % 40, 'Placed', n FROM generate_series($1::int, $1 + 3) AS n"
-			if _, err := conn.Exec(context.Background(), insert, n); err != nil {
+			inserted, err := conn.Exec(context.Background(), `INSERT INTO outbox SELECT n, 'order', n / 2 % 40, 'Placed', n
+				FROM generate_series($1::int, $1 + 3) AS n WHERE $1 < (SELECT last_value + 1000 FROM handled_place_seq)`, n)
+			if err != nil {
 				r.t.Error(err)
 				return
 			}
+			n += inserted.RowsAffected()
 		}
 	})
 	stop = sync.OnceFunc(func() { close(done); running.Wait() })
