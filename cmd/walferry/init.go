@@ -22,6 +22,18 @@ import (
 	"github.com/walferry/walferry/internal/quote"
 )
 
+const initLong = "Create what is missing, in this order: outbox tables, publication, slot, and the slot's first checkpoint in\n" +
+	"the broker or in state.store. Check what exists. `walferry drop` undoes it.\n\n" +
+	"Who may do this:\n" +
+	"  - An administrator, with --admin-dsn. It creates walferry's role, the tables and the publication. The role of the\n" +
+	"    configuration creates the rest, and needs no right on any table.\n" +
+	"  - Or a migration, which runs what --print prints. Then `walferry init` creates the slot.\n" +
+	"  - Or one role that owns the tables and has REPLICATION, such as a superuser on a test server.\n\n" +
+	"A new slot sends only rows that are written after it was created. If a table has rows already, choose --backfill,\n" +
+	"which publishes them first, or --no-backfill. In a terminal, walferry asks.\n\n" +
+	"With source: poll there is no publication and no slot. init creates the tables, and the schema walferry_poll for the\n" +
+	"progress. All rows that are not marked as sent will be published."
+
 const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
 	"  walferry init --print > outbox.sql   # for a migration; then: walferry init\n" +
 	"  walferry init --backfill             # publish also the rows that the tables already have\n" +
@@ -29,19 +41,9 @@ const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\
 
 func initCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "init",
-		Short: "Create outbox tables, publication, slot and first checkpoint where they are missing",
-		Long: "Create what is missing, in this order: outbox tables, publication, slot, and the slot's first checkpoint in\n" +
-			"the broker or in state.store. Check what exists. `walferry drop` undoes it.\n\n" +
-			"Who may do this:\n" +
-			"  - An administrator, with --admin-dsn. It creates walferry's role, the tables and the publication. The role of the\n" +
-			"    configuration creates the rest, and needs no right on any table.\n" +
-			"  - Or a migration, which runs what --print prints. Then `walferry init` creates the slot.\n" +
-			"  - Or one role that owns the tables and has REPLICATION, such as a superuser on a test server.\n\n" +
-			"A new slot sends only rows that are written after it was created. If a table has rows already, choose --backfill,\n" +
-			"which publishes them first, or --no-backfill. In a terminal, walferry asks.\n\n" +
-			"With source: poll there is no publication and no slot. init creates the tables, and the schema walferry_poll for the\n" +
-			"progress. All rows that are not marked as sent will be published.",
+		Use:     "init",
+		Short:   "Create outbox tables, publication, slot and first checkpoint where they are missing",
+		Long:    initLong,
 		Example: initExample,
 		Args:    noArgs,
 	}

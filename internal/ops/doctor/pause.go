@@ -12,6 +12,7 @@ func (p *postgres) checkPause(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	if pause, _ := p.DB.ReadPause(ctx); pause != nil {
-		p.Add(Warning, "bridge", pause.String(), "no event is published, and all wait in Postgres", quote.Command("walferry resume --database %s", p.DB.Database.Name))
+		p.Add(Warning, "bridge", pause.String(), "no event is published, and all wait in Postgres",
+			quote.Command("walferry resume --database %s", p.DB.Database.Name))
 	}
 }

@@ -32,7 +32,8 @@ func ReadServer(ctx context.Context, conn *pgx.Conn) (s replication.Server, err 
 }
 
 func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (source.RowCount, error) {
-	rows, err := t.query(ctx, conn, localZone+settings, fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, source.MaxRowCount))
+	rows, err := t.query(ctx, conn, localZone+settings,
+		fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, source.MaxRowCount))
 	if err != nil {
 		return 0, t.explainRead(ctx, conn, err)
 	}
@@ -49,7 +50,8 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 		if t.Kind == "p" { // Postgres refuses it for a partitioned table
 			how = ""
 		}
-		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered", "each poll reads the whole table, or sorts all rows that wait", t.DDL().IndexSQL(how))
+		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered",
+			"each poll reads the whole table, or sorts all rows that wait", t.DDL().IndexSQL(how))
 	}
 	if !t.Ordered() {
 		found.Add(finding.Warning, "order", "table "+name+" has no order_column, and its id is not a number",

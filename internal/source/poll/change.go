@@ -83,7 +83,8 @@ func (d *Database) checkShared(ctx context.Context, conn *pgx.Conn, t *Table) er
 		return nil
 	}
 	rows, err := run(ctx, conn, fmt.Sprintf(`select name from walferry_poll.pollers, jsonb_each(progress) where name <> %s and switched is null
-		and value ? 'marked' and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`, literal(d.Entry.Name), literal(t.Name()), literal(t.SystemID), t.OID))
+		and value ? 'marked' and (key = %s or value @> jsonb_build_object('system_id', %s, 'oid', %d))`,
+		literal(d.Entry.Name), literal(t.Name()), literal(t.SystemID), t.OID))
 	if err != nil || len(rows) == 0 {
 		return d.Entry.explain(conn, err)
 	}

@@ -94,7 +94,8 @@ func (c *checker) checkServer(good bool) {
 	version := fmt.Sprintf("Postgres %d.%d", c.server.Version/10000, c.server.Version%10000)
 	switch {
 	case c.server.SkipsAddedTables():
-		c.Add(finding.Note, "version", version, "it has a bug: rows of a table that is added to the publication may be left out. After you add one, run `walferry reconcile`",
+		c.Add(finding.Note, "version", version,
+			"it has a bug: rows of a table that is added to the publication may be left out. After you add one, run `walferry reconcile`",
 			"install the latest minor version of Postgres "+fmt.Sprint(c.server.Version/10000))
 	case good && c.server.Version >= 190000:
 		c.OK("server", "%s, wal_level allows logical decoding, role %s", version, s.role)
@@ -111,7 +112,8 @@ func (c *checker) checkServer(good bool) {
 	// Each walferry instance opens two connections per database, and commands such as `walferry status` need more.
 	if need := 4 * c.Databases; s.connections >= 0 && s.connections < need {
 		c.Add(finding.Warning, "connection limit", fmt.Sprintf("role %s may have %d connections", s.role, s.connections),
-			"a second instance and commands such as `walferry status` may get no connection", fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT -1;", replication.QuoteIdentifier(s.role)))
+			"a second instance and commands such as `walferry status` may get no connection",
+			fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT -1;", replication.QuoteIdentifier(s.role)))
 	}
 }
 
@@ -166,7 +168,8 @@ func (c *checker) checkStandbys(ctx context.Context) error {
 		}
 		c.ReplaceCure("ALTER SYSTEM SET "+name+" = "+replication.QuoteLiteral(others)+"; -- or the names of your standbys: 'FIRST 1 (standby1)'", reload)
 	case names != "":
-		c.Add(finding.Note, name, "is "+names, "an event may arrive before its transaction is visible: a consumer that reads the database and finds no row must try again")
+		c.Add(finding.Note, name, "is "+names,
+			"an event may arrive before its transaction is visible: a consumer that reads the database and finds no row must try again")
 	}
 	var down, up string
 	err := c.Conn.QueryRow(ctx, `select coalesce(string_agg(name, ', ') filter (where active is not true), ''), coalesce(string_agg(name, ', ') filter (where active), '')
@@ -176,7 +179,8 @@ func (c *checker) checkStandbys(ctx context.Context) error {
 		return fmt.Errorf("read synchronized_standby_slots: %w", err)
 	}
 	if down != "" {
-		c.Add(finding.Failure, "synchronized_standby_slots", "no standby uses "+down, "Postgres sends no event until these standbys have its WAL: start them, or take them out of the setting",
+		c.Add(finding.Failure, "synchronized_standby_slots", "no standby uses "+down,
+			"Postgres sends no event until these standbys have its WAL: start them, or take them out of the setting",
 			"ALTER SYSTEM SET synchronized_standby_slots = "+replication.QuoteLiteral(up)+";", reload)
 	}
 	return nil

@@ -40,7 +40,8 @@ func (c *checker) checkFailover(ctx context.Context) error {
 		case err != nil:
 			c.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
 		case lack != "":
-			c.Add(finding.Warning, "standby", host+" "+lack, "after its promotion walferry stops until `walferry recover` has run, and events whose rows are deleted are lost",
+			c.Add(finding.Warning, "standby", host+" "+lack,
+				"after its promotion walferry stops until `walferry recover` has run, and events whose rows are deleted are lost",
 				c.copyAdvice(failover)...)
 		case standby:
 			c.OK("standby", "%s has a copy of slot %s", host, db.Slot)

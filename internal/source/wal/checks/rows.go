@@ -67,14 +67,16 @@ func (c *checker) updated(t replication.Table, updates int64, partitioned bool, 
 	const name, why = "updated rows", "an event has the values of the INSERT: a payload that an UPDATE sets is never published"
 	found := fmt.Sprintf("rows of %s were updated %d times", t, updates)
 	if len(unpublished) > 0 {
-		c.Add(finding.Note, name, found, "that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise `walferry reconcile` finds records that differ from their rows")
+		c.Add(finding.Note, name, found,
+			"that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise `walferry reconcile` finds records that differ from their rows")
 		return
 	}
 	reset := "SELECT pg_stat_reset_single_table_counters(%s::regclass);"
 	if partitioned {
 		reset = "SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s);"
 	}
-	c.Add(finding.Warning, name, found, why, "let the service write each row complete, in one INSERT. Find the records that differ from their rows:", "walferry reconcile",
+	c.Add(finding.Warning, name, found, why,
+		"let the service write each row complete, in one INSERT. Find the records that differ from their rows:", "walferry reconcile",
 		"once the updated rows are deleted:", fmt.Sprintf(reset, replication.QuoteLiteral(t.String())))
 }
 

@@ -214,12 +214,14 @@ func (c *checker) checkRetention(ctx context.Context) error {
 	_, lost := errors.AsType[*replication.SlotLostError](err)
 	switch {
 	case wanted && (missing || lost):
-		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s does not exist, or is lost", name), "`walferry replay` needs the WAL that it keeps", "walferry init")
+		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s does not exist, or is lost", name),
+			"`walferry replay` needs the WAL that it keeps", "walferry init")
 	case wanted && err != nil:
 		return err
 	case err != nil || !wanted && slot.Active: // there is no usable retention slot, or another process is using it
 	case !wanted:
-		c.Add(finding.Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))), "nobody reads the slot, and its WAL fills the disk",
+		c.Add(finding.Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))),
+			"nobody reads the slot, and its WAL fills the disk",
 			fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))
 	default:
 		if err := wal.RetentionRisk(slot, c.DB.Database.Retain, wal.RetainEvery); err != nil {
