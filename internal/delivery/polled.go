@@ -1,8 +1,6 @@
 package delivery
 
 import (
-	"context"
-
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -36,15 +34,6 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 		}
 	}
 	return s
-}
-
-// ReadStreak asks the source for its proof, and fails if that is not about the database's present tables.
-func ReadStreak(ctx context.Context, db database.DB) (*Streak, error) {
-	p, err := db.Source().Proof(ctx)
-	if err == nil && p.Rows != nil {
-		err = p.Rows.Problem
-	}
-	return StreakOf(db, p), err
 }
 
 // ByRows reports whether each row shows if it is delivered, so that no ranges of transactions are stored.

@@ -34,6 +34,9 @@ type Source interface {
 	// ProofAfter is Proof for a caller that has read the stored values. If passed is not "", it is a snapshot for which Await has returned,
 	// and the values are those of a later Verify.
 	ProofAfter(ctx context.Context, values state.Values, passed string) (Proof, error)
+	// AwaitProof returns the present moment, and a proof by which its rows may be deleted. It waits for the bridge if the proof needs that.
+	// If all is true, it also waits until no row of the moment is pending.
+	AwaitProof(ctx context.Context, conn *pgx.Conn, w Wait, all bool) (Moment, Proof, error)
 	// RowUse returns the column that sorts the rows of a table, or "", and how the source records their delivery in the table.
 	RowUse(t *config.Outbox) (order string, progress config.Progress)
 	// Await waits until each transaction that was visible at a moment is delivered, or has become dead letters. It fails after w.Timeout.

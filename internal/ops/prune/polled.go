@@ -5,33 +5,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
-
-// readProgress is awaitBridge for polling. Each row says whether it is delivered, so prune needs no running bridge.
-func (o *Options) readProgress(ctx context.Context, conn *pgx.Conn, command string) (snapshot string, _ *delivery.Streak, _ error) {
-	now, _, err := o.Source().Verify(ctx, conn)
-	if err == nil && command == "settle" {
-		err = o.awaitPendingRows(ctx, conn, now)
-	}
-	if err != nil {
-		return "", nil, err
-	}
-	streak, err := delivery.ReadStreak(ctx, o.DB)
-	return now.Snapshot, streak, err
-}
-
-// awaitPendingRows waits until the rows of a moment are delivered. If they are already, it needs no bridge, and passes during a pause too.
-func (o *Options) awaitPendingRows(ctx context.Context, conn *pgx.Conn, m source.Moment) error {
-	if o.Source().Await(ctx, conn, m, source.Wait{}) == nil {
-		return nil
-	}
-	return database.AwaitBridge(ctx, o.DB, conn, m, source.Wait{Command: "settle", Timeout: o.Timeout, Say: o.Say})
-}
 
 // polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, also if another relay has sent it.
 // One with any other status stays, and so does one that is held back.

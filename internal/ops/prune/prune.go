@@ -5,16 +5,15 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
@@ -44,7 +43,7 @@ func Run(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		snapshot, streak, err := o.awaitBridge(ctx, conn, "prune")
+		snapshot, streak, err := o.awaitProof(ctx, conn, "prune", false)
 		if err != nil {
 			return err
 		}
@@ -74,7 +73,7 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		snapshot, streak, err := o.awaitBridge(ctx, conn, "settle")
+		snapshot, streak, err := o.awaitProof(ctx, conn, "settle", true)
 		if err != nil {
 			return err
 		}
@@ -95,55 +94,16 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 	}))
 }
 
-// awaitBridge resolves the patterns of o, takes a snapshot, and waits until the bridge has passed all that it sees.
-func (o *Options) awaitBridge(ctx context.Context, conn *pgx.Conn, command string) (snapshot string, _ *delivery.Streak, _ error) {
-	if o.Database.Polls() {
-		return o.readProgress(ctx, conn, command)
-	}
+// awaitProof resolves the patterns of o, and calls source.Source.AwaitProof. It returns the snapshot of the moment.
+func (o *Options) awaitProof(ctx context.Context, conn *pgx.Conn, command string, all bool) (snapshot string, _ *delivery.Streak, _ error) {
 	if err := o.Resolve(ctx, conn); err != nil {
 		return "", nil, err
 	}
-	now, _, err := o.verify(ctx, conn)
-	if err != nil {
+	now, proof, err := o.Source().AwaitProof(ctx, conn, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}, all)
+	if err = cmp.Or(err, proof.Err()); err != nil {
 		return "", nil, err
 	}
-	if now.Snapshot == "" {
-		return "", nil, hint.Errorf("connect to the primary", "the server returned no transaction snapshot")
-	}
-	if err := database.AwaitBridge(ctx, o.DB, conn, now, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}); err != nil {
-		return "", nil, err
-	}
-	_, values, err := o.verify(ctx, conn) // somebody other than the bridge may have advanced the slot
-	if err != nil {
-		return "", nil, err
-	}
-	streak := delivery.Load(o.DB, values)
-	streak.Reach(now.Snapshot)
-	return now.Snapshot, streak, nil
-}
-
-// verify is source.Source.Verify. It also fails while an accepted gap is not recovered, or the bridge has another configuration.
-func (o *Options) verify(ctx context.Context, conn *pgx.Conn) (source.Moment, state.Values, error) {
-	now, values, err := o.Source().Verify(ctx, conn)
-	if errors.Is(err, state.ErrNone) {
-		err = hint.Errorf("set checkpoint.topic, or delete old rows yourself", "without checkpoints it is not known whether the slot has skipped rows")
-	}
-	if err != nil {
-		return now, nil, err
-	}
-	for _, name := range checkpoint.SavedNames(values, o.CheckpointKey()) {
-		if strings.HasPrefix(name, checkpoint.GapPrefix) {
-			return now, nil, hint.Errorf(fmt.Sprintf("publish them with `walferry recover --from %s`, then run `walferry checkpoint forget %[1]s`", name),
-				"a gap was accepted, so the tables may hold rows that were never published")
-		}
-	}
-	c, err := checkpoint.Parse(values[o.CheckpointKey()])
-	for _, t := range o.Database.Outbox {
-		if err == nil && c.Membership[t.Table] == "" {
-			err = hint.Errorf("restart `walferry run` with this configuration, then run `walferry reconcile --repair`", "the bridge does not publish table %s yet", t.Table)
-		}
-	}
-	return now, values, err
+	return now.Snapshot, delivery.StreakOf(o.DB, proof), nil
 }
 
 // pruneTables removes old rows of transactions below the horizon. If one table fails, it continues with the others.

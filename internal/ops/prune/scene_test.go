@@ -18,6 +18,8 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/pgoutput"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/testkit/memstate"
@@ -199,6 +201,14 @@ func (s *scene) Proof(context.Context) (source.Proof, error) {
 		p.Rows = &s.proof
 	}
 	return p, nil
+}
+
+// AwaitProof is that of the real source, which calls the methods above.
+func (s *scene) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, all bool) (source.Moment, source.Proof, error) {
+	if s.polled() {
+		return poll.NewSource(s.db).AwaitProof(ctx, conn, w, all)
+	}
+	return wal.New(s.db, s.db.Database.Slot).AwaitProof(ctx, conn, w, all)
 }
 
 // The steps of a history.

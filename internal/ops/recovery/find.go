@@ -51,7 +51,11 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 	if err != nil {
 		return err
 	}
-	r.tell("%d of them are in no topic", r.report.Missing)
+	if r.reader != nil {
+		r.tell("%d of them are in no topic", r.report.Missing)
+	} else {
+		r.tell("%d of them are not known to be delivered: %s cannot be read back", r.report.Missing, o.Broker.Traits().Name)
+	}
 	if compacted && r.kept != nil && r.unpublished && !r.drained && !r.DryRun {
 		return errDrainFirst
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -28,6 +29,20 @@ func (s Source) Proof(ctx context.Context) (source.Proof, error) {
 // ProofAfter implements source.Source. The values must match the Record, so it reads both.
 func (s Source) ProofAfter(ctx context.Context, _ state.Values, _ string) (source.Proof, error) {
 	return s.Proof(ctx)
+}
+
+// AwaitProof implements source.Source. Each row shows whether it is delivered. So it needs a bridge, and fails during a pause, only if all
+// is true and rows are pending.
+func (s Source) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, all bool) (now source.Moment, p source.Proof, err error) {
+	from := s.of.Source()
+	now, _, err = from.Verify(ctx, conn)
+	if err == nil && all && from.Await(ctx, conn, now, source.Wait{}) != nil {
+		err = database.AwaitBridge(ctx, s.of, conn, now, w)
+	}
+	if err == nil {
+		p, err = from.Proof(ctx)
+	}
+	return now, p, err
 }
 
 // ProofOf is Proof for a database whose tables are described, and whose record has passed Check.
