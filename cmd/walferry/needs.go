@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
 // need says why a command cannot work with a configuration, or returns nil.
@@ -39,8 +41,13 @@ func needsKafkaFor(what string) need {
 	}
 }
 
-// needsConsumers asks for the broker of the package consume.
-var needsConsumers = needsKafkaFor("it reads the dead letters of the Go package consume. `walferry dlq list` and `walferry dlq retry` have those of the bridge")
+// needsConsumers asks for a broker of the package consume.
+func needsConsumers(o database.DB) error {
+	if _, ok := o.Broker.(broker.Consumed); !ok {
+		return cmp.Or(needsTopics(o), dlq.ErrNoConsumers)
+	}
+	return nil
+}
 
 // needsTopics asks for a broker that can be read back.
 func needsTopics(o database.DB) error {

@@ -27,7 +27,7 @@ import (
 const Bucket = "walferry_consumers"
 
 // New returns a consumer. The connection of js should have nats.MaxReconnects(-1), because Run ends when it is closed. Config.DeadLetters
-// is a subject, and a stream for it must exist.
+// is a subject, and a stream for it must exist. With it, the consumer also reads what `walferry dlq replay` sends back.
 //
 // After a crash, another instance takes over after ten times Config.CommitInterval, but at least 2 and at most 10 seconds.
 func New(cfg subscribe.Config, handle subscribe.Handler, js jetstream.JetStream) (subscribe.Consumer, error) {
@@ -70,6 +70,11 @@ func newConsumer(c *consumer) (subscribe.Consumer, error) {
 			return nil, fmt.Errorf("consume: %q overlaps another of Config.Topics, so records would be handled twice", subject)
 		}
 		c.topics = append(c.topics, &topic{consumer: c, subject: subject, key: keyOf(c.cfg.Group, subject), trouble: errConnecting})
+	}
+	if dead != "" {
+		subject := replaySubject(c.cfg.Group)
+		c.topics = append(c.topics, &topic{consumer: c, subject: subject, key: keyOf(c.cfg.Group, subject), replays: true, trouble: errConnecting})
+		slices.SortFunc(c.topics, func(a, b *topic) int { return cmp.Compare(a.subject, b.subject) })
 	}
 	c.handlers.Broker = "nats"
 	c.id, c.engine, c.look = rand.Text(), engine.New[*record](c.cfg), make(chan struct{}, 1)

@@ -151,7 +151,7 @@ func (r *reader) receive(ctx context.Context, messages []jetstream.Msg) error {
 		if err != nil {
 			return err
 		}
-		records[i], pending = newRecord(m, meta), meta.NumPending
+		records[i], pending = newRecord(m, meta, r.replays), meta.NumPending
 		if r.delivered++; meta.Sequence.Consumer != r.delivered || records[i].sequence < next {
 			return errDropped
 		}

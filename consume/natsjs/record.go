@@ -24,11 +24,19 @@ type record struct {
 	sequence int64
 	stored   time.Time
 	size     int
+	origin   engine.Origin // where the group first read it
 }
 
-func newRecord(m jetstream.Msg, meta *jetstream.MsgMetadata) *record {
-	message := event.Message{Topic: m.Subject(), Time: meta.Timestamp, Value: m.Data(), Headers: event.Headers(m.Headers())}
-	r := &record{message: event.Normalize(message), headers: m.Headers(), sequence: int64(meta.Sequence.Stream), stored: meta.Timestamp, size: len(m.Data())}
+func newRecord(m jetstream.Msg, meta *jetstream.MsgMetadata, replayed bool) *record {
+	r := &record{headers: m.Headers(), sequence: int64(meta.Sequence.Stream), stored: meta.Timestamp, size: len(m.Data())}
+	r.origin = engine.Origin{Topic: m.Subject(), Offset: r.sequence, Time: r.stored}
+	if replayed && r.headers.Get(subscribe.HeaderTopic) != "" {
+		offset, _ := strconv.ParseInt(r.headers.Get(subscribe.HeaderOffset), 10, 64)
+		millis, _ := strconv.ParseInt(r.headers.Get(subscribe.HeaderTimestamp), 10, 64)
+		r.origin = engine.Origin{Topic: r.headers.Get(subscribe.HeaderTopic), Offset: offset, Time: time.UnixMilli(millis)}
+	}
+	message := event.Message{Topic: r.origin.Topic, Time: r.origin.Time, Value: m.Data(), Headers: event.Headers(r.headers)}
+	r.message = event.Normalize(message)
 	for name, value := range message.Headers {
 		r.size += len(name) + len(value)
 	}
@@ -46,9 +54,7 @@ func (a *assignment) Resume()               { engine.Signal(a.room) }
 // Finish has nothing to do: the next commit asks the engine.
 func (*assignment) Finish(*record) {}
 
-func (*assignment) Origin(r *record) engine.Origin {
-	return engine.Origin{Topic: r.message.Topic, Offset: r.sequence, Time: r.stored}
-}
+func (*assignment) Origin(r *record) engine.Origin { return r.origin }
 
 func (a *assignment) Call(call *engine.Call[*record]) error {
 	return engine.CallWithMessages(&a.consumer.cfg, a.consumer.handlers, call, func(r *record) event.Message { return r.message })

@@ -20,7 +20,10 @@ const (
 	retryInterval  = 500 * time.Millisecond // after an error, and while another instance has the topic
 )
 
-var errConnecting = errors.New("the consumer is connecting to NATS")
+var (
+	errConnecting = errors.New("the consumer is connecting to NATS")
+	errNoStream   = errors.New("no stream has this subject")
+)
 
 // position is an entry of the bucket, stored as JSON. Later versions may add fields.
 type position struct {
@@ -35,25 +38,31 @@ type position struct {
 	Note        string `json:"note,omitempty"`     // of the engine
 }
 
-// keyOf returns GROUP.TOPIC. A byte that a key cannot have becomes =XX, and so does a dot in the group.
+// keyOf returns GROUP.TOPIC. Only the topic keeps its dots.
 func keyOf(group, subject string) string {
-	escape := func(text string) (escaped string) {
-		for _, b := range []byte(text) {
-			if 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '-' || b == '_' {
-				escaped += string(rune(b))
-			} else {
-				escaped += fmt.Sprintf("=%02X", b)
-			}
-		}
-		return escaped
-	}
 	return escape(group) + "." + strings.ReplaceAll(escape(subject), "=2E", ".")
+}
+
+// replaySubject returns where `walferry dlq replay` sends the dead letters of a group. The first replay creates its stream.
+func replaySubject(group string) string { return "__walferry.groups." + escape(group) + ".replay" }
+
+// escape writes a dot, and each byte that a key cannot have, as =XX.
+func escape(text string) (escaped string) {
+	for _, b := range []byte(text) {
+		if 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '-' || b == '_' {
+			escaped += string(rune(b))
+		} else {
+			escaped += fmt.Sprintf("=%02X", b)
+		}
+	}
+	return escaped
 }
 
 // topic takes the lease of one of Config.Topics whenever it is free.
 type topic struct {
 	consumer     *consumer
 	subject, key string
+	replays      bool // it is the replaySubject
 	assigned     atomic.Pointer[assignment]
 
 	// These belong to run.
@@ -69,12 +78,20 @@ type topic struct {
 
 // report sets why the topic is not read, or nil.
 func (t *topic) report(err error) {
+	if t.unused(err) {
+		err = nil
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err != nil || t.trouble != nil {
 		engine.Signal(t.consumer.look)
 	}
 	t.trouble = err
+}
+
+// unused reports whether the error only says that there are no replayed dead letters.
+func (t *topic) unused(err error) bool {
+	return t.replays && (errors.Is(err, errNoStream) || errors.Is(err, jetstream.ErrStreamNotFound))
 }
 
 func (t *topic) ready() error {
@@ -104,7 +121,11 @@ func (t *topic) run(ctx context.Context) error {
 			t.stream, t.seen = nil, 0
 		}
 		t.report(err)
-		engine.Wait(ctx, retryInterval)
+		if t.unused(err) {
+			engine.Wait(ctx, engine.WatchInterval)
+		} else {
+			engine.Wait(ctx, retryInterval)
+		}
 	}
 	if t.unsaved != nil {
 		return errors.New("the last commit failed, so finished records may be handled again")
@@ -184,7 +205,7 @@ func (t *topic) find(ctx context.Context) error {
 	case list.Err() != nil:
 		return fmt.Errorf("find the stream: %w", list.Err())
 	case len(names) == 0:
-		return errors.New("no stream has this subject")
+		return errNoStream
 	case len(names) > 1:
 		return fatalError{fmt.Errorf("several streams have this subject: %q; name a topic for each in Config.Topics", names)}
 	}

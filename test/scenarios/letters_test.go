@@ -111,6 +111,11 @@ func skip(c *cell) {
 
 func lettersOfConsumers(c *cell) {
 	c.SetUp()
+	c.Do(1, "dlq list missing", "Config.DeadLetters")
+	c.Do(1, "dlq replay missing --group billing", "Config.DeadLetters")
+	if !c.isKafka { // test/services has the letters of real consumers, on each broker
+		return
+	}
 	client, err := kgo.NewClient(kgo.SeedBrokers(site.Kafka(c.T)...), kgo.MetadataMinAge(100e6))
 	c.Check(err)
 	defer client.Close()

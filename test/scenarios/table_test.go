@@ -44,7 +44,7 @@ var table = []scenario{
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},
 	{"purge", []string{"dlq purge"}, nil, purge},
 	{"skip", []string{"dlq skip row/1"}, []need{transactions}, skip},
-	{"letters of consumers", []string{"dlq list billing", "dlq replay billing --group billing"}, []need{reading, kafka}, lettersOfConsumers},
+	{"letters of consumers", []string{"dlq list billing", "dlq replay billing --group billing"}, []need{consuming}, lettersOfConsumers},
 
 	{"checkpoints", []string{"checkpoint show", "checkpoint save a", "checkpoint list", "checkpoint forget a"}, []need{wal}, checkpoints},
 	{"replay", []string{
@@ -75,6 +75,8 @@ type need struct {
 
 func hasWAL(c *cell) bool { return !c.Source.Polls }
 
+func hasConsumers(c *cell) bool { return c.isKafka || c.name == "nats" || c.name == "rabbitmq" }
+
 var (
 	wal          = need{hasWAL, exitConfig, []string{"this needs the WAL", "hint: "}}
 	positions    = need{hasWAL, exitUsage, []string{"needs the WAL"}}
@@ -82,6 +84,7 @@ var (
 	polling      = need{func(c *cell) bool { return c.Source.Polls }, exitConfig, []string{"source: poll"}}
 	reading      = need{func(c *cell) bool { return c.readable }, exitConfig, []string{"reads events back"}}
 	kafka        = need{func(c *cell) bool { return c.isKafka }, exitConfig, []string{"this does not work with"}}
+	consuming    = need{hasConsumers, exitConfig, []string{"reads events back"}}
 	following    = need{func(c *cell) bool { return hasWAL(c) || c.readable }, 1, []string{"there is nothing to follow", "walferry find"}}
 )
 

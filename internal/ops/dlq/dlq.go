@@ -2,10 +2,12 @@
 package dlq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/kafka/consumers"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
@@ -16,24 +18,37 @@ import (
 type Letter struct {
 	Time   time.Time `json:"time"`   // when it became a dead letter
 	By     string    `json:"by"`     // the consumer group, or the bridge's database
-	Origin string    `json:"origin"` // topic/partition@offset, or the table or prefix with the position in the WAL
+	Origin string    `json:"origin"` // where the consumer read it, or the table or prefix with the position in the WAL
 	ID     string    `json:"id"`     // the event's ID, empty if it has none
 	Reason string    `json:"reason"`
 }
 
-// List visits the open dead letters of the bridge, and those of consumers, in a topic. A missing topic is an error, except for
-// kafka.dead_letter_topic: the bridge creates that for its first dead letter. If the bridge keeps its dead letters elsewhere, List visits only those.
-func List(ctx context.Context, o database.DB, topic string, visit func(Letter) error) error {
+// ErrNoConsumers reports a sink on which the package consume does not run.
+var ErrNoConsumers = errors.New("this reads the dead letters of the Go package consume, which needs Kafka, JetStream or RabbitMQ")
+
+// Replay sends a consumer group's dead letters from place back to that group. See broker.Consumed.
+func Replay(ctx context.Context, o database.DB, place, group string, expired func(origin string)) (broker.Replayed, error) {
+	b, ok := o.Broker.(broker.Consumed)
+	if !ok {
+		return broker.Replayed{}, ErrNoConsumers
+	}
+	return b.ReplayLetters(ctx, place, group, expired)
+}
+
+// List visits the dead letters of consumers in a place, or the open ones of the bridge if place is empty. A Kafka topic may have both kinds, and
+// List then visits both. A missing place is an error, except for kafka.dead_letter_topic: the bridge creates that for its first dead letter.
+func List(ctx context.Context, o database.DB, place string, visit func(Letter) error) error {
 	letters := o.Letters
-	if shared, ok := letters.(kafkastate.Letters); ok {
-		c, err := cluster(o)
-		if err == nil {
-			err = c.List(ctx, topic, func(l consumers.Letter) error { return visit(Letter(l)) })
+	shared, inTopic := letters.(kafkastate.Letters)
+	if place = cmp.Or(place, shared.Topic); place != "" {
+		err := ErrNoConsumers
+		if b, ok := o.Broker.(broker.Consumed); ok {
+			err = b.ListLetters(ctx, place, func(l broker.Letter) error { return visit(Letter(l)) })
 		}
-		if err != nil && (topic != shared.Topic || !errors.Is(err, consumers.ErrNoTopic)) {
+		if !inTopic || err != nil && (place != shared.Topic || !errors.Is(err, consumers.ErrNoTopic)) {
 			return err
 		}
-		shared.Topic, shared.Database = topic, ""
+		shared.Topic, shared.Database = place, ""
 		letters = shared
 	}
 	return letters.Scan(ctx, func(l *state.Letter) error {

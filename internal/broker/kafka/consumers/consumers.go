@@ -1,7 +1,4 @@
 // Package consumers lists and replays the dead letters of Kafka consumers.
-//
-// Consumers write them with the package consume, which defines the headers consume-*. The main module must not import it, so test/services checks
-// that both sides agree.
 package consumers
 
 import (
@@ -14,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/kafka"
 )
 
@@ -28,23 +26,16 @@ type Cluster struct {
 	MaxRequest int // the limit of requests that Client has, or 0
 }
 
-// Letter describes a consumer's dead letter, without its key and payload.
-type Letter struct {
-	Time   time.Time // when it became a dead letter
-	By     string    // the consumer group
-	Origin string    // topic/partition@offset
-	ID     string    // the event's ID, empty if it has none
-	Reason string
-}
-
 // ErrNoTopic reports a topic of dead letters that does not exist.
 var ErrNoTopic = errors.New("name the topic that the consumer has in Config.DeadLetters")
 
 // List visits the consumers' dead letters in a topic, in the order of each partition.
-func (c Cluster) List(ctx context.Context, topic string, visit func(Letter) error) error {
+func (c Cluster) List(ctx context.Context, topic string, visit func(broker.Letter) error) error {
 	return c.read(ctx, topic, func(r *kgo.Record) error {
-		if group := header(r, "consume-group"); group != "" {
-			return visit(Letter{r.Timestamp.UTC(), group, originOf(r).String(), header(r, event.HeaderID), header(r, "consume-error")})
+		if group := header(r, broker.LetterGroup); group != "" {
+			return visit(broker.Letter{
+				Time: r.Timestamp.UTC(), By: group, Origin: originOf(r).String(), ID: header(r, event.HeaderID), Reason: header(r, broker.LetterError),
+			})
 		}
 		return nil
 	})
@@ -79,9 +70,9 @@ type origin struct {
 }
 
 func originOf(r *kgo.Record) origin {
-	partition, _ := strconv.ParseInt(header(r, "consume-partition"), 10, 32)
-	offset, _ := strconv.ParseInt(header(r, "consume-offset"), 10, 64)
-	return origin{header(r, "consume-topic"), int32(partition), offset}
+	partition, _ := strconv.ParseInt(header(r, broker.LetterPartition), 10, 32)
+	offset, _ := strconv.ParseInt(header(r, broker.LetterOffset), 10, 64)
+	return origin{header(r, broker.LetterTopic), int32(partition), offset}
 }
 
 func (o origin) String() string { return fmt.Sprintf("%s/%d@%d", o.topic, o.partition, o.offset) }

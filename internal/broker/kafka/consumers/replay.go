@@ -11,18 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/internal/quote"
 )
-
-// Replayed is the result of a replay.
-type Replayed struct {
-	Topic   string // the group's replay topic
-	Sent    int    // dead letters that the brokers have acknowledged
-	Earlier int    // dead letters that were skipped, because an earlier replay has sent them
-	Expired int    // dead letters without a value, whose original record Kafka has deleted
-}
 
 // maxRecord is the client's limit for one record. It is high, so that the topic's max.message.bytes decides.
 const maxRecord = 64 << 20
@@ -33,8 +24,8 @@ const maxRecord = 64 << 20
 // Dead letters are sorted by their original offsets, because retry topics may have reordered them. At the end, Replay commits its
 // progress as the consumer group GROUP.replay. After an error nothing is committed, so the next replay may send duplicates.
 // expired gets the origin of each letter that Replayed.Expired counts.
-func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(origin string)) (Replayed, error) {
-	result := Replayed{Topic: group + ".replay"}
+func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(origin string)) (broker.Replayed, error) {
+	result := broker.Replayed{Topic: group + ".replay"}
 	client, err := kafka.NewClient(ctx, append(slices.Clone(c.Client),
 		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(int32(cmp.Or(c.MaxRequest, maxRecord))), kgo.RecordDeliveryTimeout(timeout),
 		kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.KeepControlRecords())...)
@@ -57,19 +48,18 @@ func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(o
 	defer letters.close()
 	err = c.read(ctx, topic, func(r *kgo.Record) error {
 		switch done, _ := committed.Lookup(topic, r.Partition); {
-		case header(r, "consume-group") != group:
+		case header(r, broker.LetterGroup) != group:
 		case r.Offset < done.At:
 			result.Earlier++
 		default:
 			progress.AddOffset(topic, r.Partition, r.Offset+1, -1)
-			origins[cmp.Or(header(r, "consume-topic"), topic)] = true
+			origins[cmp.Or(header(r, broker.LetterTopic), topic)] = true
 			return letters.add(r)
 		}
 		return nil
 	})
 	if err == nil && len(progress)+result.Earlier == 0 {
-		err = hint.Errorf("`walferry dlq list "+quote.Word(topic)+"` shows whose they are. Those of the bridge cannot be replayed: INSERT a correct row instead",
-			"topic %q has no dead letter of consumer group %q", topic, group)
+		err = broker.NoLetters("topic", topic, group)
 	}
 	if err != nil || len(progress) == 0 {
 		return result, err

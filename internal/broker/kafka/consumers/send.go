@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/kafka"
 )
@@ -23,7 +24,7 @@ const (
 // sender writes dead letters to the replay topic, in rounds. A round has at most one letter of each key, so that none overtakes one that fails.
 type sender struct {
 	client  *kgo.Client
-	result  *Replayed
+	result  *broker.Replayed
 	expired func(origin string)
 
 	round  []*kgo.Record
@@ -34,20 +35,19 @@ type sender struct {
 
 // send adds a letter to the round. If the letter has no value, send reads that from the original record.
 func (s *sender) send(ctx context.Context, letter *kgo.Record) error {
-	const omitted = "consume-omitted"
-	if header(letter, omitted) != "" {
+	if header(letter, broker.LetterOmitted) != "" {
 		original, err := fetch(ctx, s.client, originOf(letter))
 		if err != nil {
 			return err
 		}
 		// If the topic was created again, the offset has another record.
-		if original == nil || !bytes.Equal(original.Key, letter.Key) || fmt.Sprint(original.Timestamp.UnixMilli()) != header(letter, "consume-timestamp") {
+		if original == nil || !bytes.Equal(original.Key, letter.Key) || fmt.Sprint(original.Timestamp.UnixMilli()) != header(letter, broker.LetterTimestamp) {
 			s.result.Expired++
 			s.expired(originOf(letter).String())
 			return nil
 		}
 		letter.Value = bytes.Clone(original.Value) // the original holds a whole fetch in memory
-		letter.Headers = slices.DeleteFunc(letter.Headers, func(h kgo.RecordHeader) bool { return h.Key == omitted })
+		letter.Headers = slices.DeleteFunc(letter.Headers, func(h kgo.RecordHeader) bool { return h.Key == broker.LetterOmitted })
 	}
 	size := len(letter.Key) + len(letter.Value)
 	if s.singly || s.keys[string(letter.Key)] || len(s.round) == roundLetters || s.bytes+size > roundBytes {

@@ -1,0 +1,214 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+var walferryBinary = sync.OnceValues(func() (string, error) {
+	if path := os.Getenv("WALFERRY_TEST_BINARY"); path != "" {
+		return path, nil
+	}
+	dir, err := os.MkdirTemp("", "walferry-services-")
+	if err != nil {
+		return "", err
+	}
+	closeAtEnd(func() error { return os.RemoveAll(dir) })
+	if output, err := exec.Command("go", "build", "-C", "../..", "-o", dir, "./cmd/walferry").CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build walferry: %w\n%s", err, output)
+	}
+	return filepath.Join(dir, "walferry"), nil
+})
+
+// dlqCommand returns `walferry dlq` for the broker at an address. Its database does not exist.
+func dlqCommand(t *testing.T, at address, args ...string) *exec.Cmd {
+	t.Helper()
+	binary, err := walferryBinary()
+	must(t, err)
+	sink := fmt.Sprintf("sink: {%s: {url: '%s'}}\nstate: {store: postgres}", at.Broker, at.URL)
+	if at.Broker == "kafka" {
+		sink = "kafka: {brokers: '" + at.URL + "'}"
+	}
+	dir := t.TempDir()
+	text := fmt.Sprintf("databases: [{name: d, dsn: 'host=%s dbname=d', slot: s, publication: p, outbox: [{table: t}]}]\n%s", dir, sink)
+	must(t, os.WriteFile(filepath.Join(dir, "walferry.yaml"), []byte(text), 0o600))
+	return exec.CommandContext(t.Context(), binary, append(append([]string{"dlq"}, args...), "-c", filepath.Join(dir, "walferry.yaml"))...)
+}
+
+// dlq runs the command, and checks its exit code and a part of its output. It first waits until RabbitMQ has noticed the end of the last one.
+func (s *subscription) dlq(code int, want string, args ...string) string {
+	s.t.Helper()
+	var cmd *exec.Cmd
+	var output []byte
+	var err error
+	eventually(s.t, "no other client reads", func() bool {
+		cmd = dlqCommand(s.t, s.address(), args...)
+		output, err = cmd.CombinedOutput()
+		return want == busy || !strings.Contains(string(output), busy)
+	})
+	if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(output), want) {
+		s.t.Fatalf("dlq %q: got %v, want exit code %d and %q in:\n%.2000s", args, err, code, want, output)
+	}
+	return string(output)
+}
+
+const busy = "another client reads"
+
+func (s *subscription) replay(code int, want string) {
+	s.t.Helper()
+	s.dlq(code, want, "replay", s.address().DeadLetters, "--group", s.address().Group)
+}
+
+// giveUp starts a consumer, and lets it make dead letters of new records. It handles them if they come again.
+func (s *subscription) giveUp(records, keys int) *instance {
+	s.t.Helper()
+	var letters atomic.Int64
+	count := subscribe.Hooks{Result: func(r subscribe.Result) {
+		if r.Outcome == subscribe.DeadLetter {
+			letters.Add(1)
+		}
+	}}
+	i := s.start(subscribe.Config{Attempts: 1, Hooks: []subscribe.Hooks{count}}, func(ctx context.Context, m event.Message) error {
+		equal(s.t, "topic", m.Topic, s.address().Topic)
+		if m.Headers[subscribe.HeaderGroup] == "" {
+			return errors.New("a bug")
+		}
+		return s.note(ctx, m)
+	})
+	s.produce(records, keys)
+	eventually(s.t, "all are dead letters", func() bool { return letters.Load() == int64(records) })
+	i.awaitReady(true)
+	return i
+}
+
+// Two groups share the place of their dead letters.
+func TestSubscribeListAndReplay(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		if q, ok := s.carrier.(interface{ keepLetters(limit int) }); ok {
+			q.keepLetters(-1)
+		}
+		at, other := s.address(), s.config(subscribe.Config{Attempts: 1})
+		other.Group += ".other"
+		var calls atomic.Int64
+		bystander := s.run(s.consumer(other, func(_ context.Context, m event.Message) error {
+			if calls.Add(1); string(m.Value) == "7" && m.Headers[subscribe.HeaderGroup] == "" {
+				return errors.New("another bug")
+			}
+			return nil
+		}))
+		bystander.awaitReady(true)
+		i := s.giveUp(50, 3)
+		bystander.awaitStatus("all is handled", func(status subscribe.Status) bool { return calls.Load() == 50 && status.Lag == 0 })
+		list := s.dlq(0, at.DeadLetters+": 51\n", "list", at.DeadLetters)
+		equal(s.t, "lines with group and topic", strings.Count(list, "  "+at.Group+"  "+at.Topic), 50)
+		equal(s.t, "lines with the reason", strings.Count(s.dlq(0, "", "list", at.DeadLetters, "--json"), `"reason":"a bug"`), 50)
+		s.dlq(1, "Config.DeadLetters", "list", at.DeadLetters+"-misspelt")
+		s.dlq(1, "consumer group", "replay", at.DeadLetters, "--group", "misspelt")
+
+		s.replay(0, ": 50 sent")
+		s.await(50)
+		s.replay(0, ": 0 sent")
+		i.stop()
+		s.once(50)
+		s.dlq(0, ": 1 sent", "replay", at.DeadLetters, "--group", other.Group)
+		eventually(s.t, "the other group gets its letter", func() bool { return calls.Load() > 50 })
+		bystander.stop()
+		equal(s.t, "calls of the other group", calls.Load(), 51)
+	})
+}
+
+// killReplayAfter kills `dlq replay` when so many bytes from it have reached the broker.
+func (s *subscription) killReplayAfter(bytes int64) {
+	s.t.Helper()
+	proxy, err := net.Listen("tcp", "127.0.0.1:0")
+	must(s.t, err)
+	defer proxy.Close()
+	at, target := s.address(), ""
+	at.URL = changed(s.t, at.URL, func(u *url.URL) { target, u.Host = u.Host, proxy.Addr().String() })
+	cmd := dlqCommand(s.t, at, "replay", at.DeadLetters, "--group", at.Group)
+	must(s.t, cmd.Start())
+	go func() {
+		_ = cmd.Wait() // it is killed, or Accept or CopyN fails
+		proxy.Close()
+	}()
+	client, err := proxy.Accept()
+	must(s.t, err)
+	defer client.Close()
+	server, err := net.Dial("tcp", target)
+	must(s.t, err)
+	defer server.Close()
+	go func() { _, _ = io.Copy(client, server) }()
+	_, err = io.CopyN(server, client, bytes)
+	must(s.t, errors.Join(err, cmd.Process.Kill()))
+}
+
+func testKilledReplays(s *subscription) {
+	i := s.giveUp(100, 3)
+	for n := range int64(3) {
+		s.dlq(0, "", "list", s.address().DeadLetters)
+		s.killReplayAfter(5000 + 250*n) // at different points in the handling of a letter
+	}
+	s.await(1)
+	s.replay(0, " sent to ")
+	s.await(100)
+	i.stop()
+}
+
+func TestJetStreamReplayIsKilled(t *testing.T) {
+	_, s := onJetStream(t)
+	testKilledReplays(s)
+}
+
+// The values are too large for the stream of dead letters. The second one has expired when it is replayed.
+func TestJetStreamReplayRestoresValues(t *testing.T) {
+	j, s := onJetStream(t)
+	value, got := strings.Repeat("x", 16<<10), make(chan event.Message, 2)
+	s.start(subscribe.Config{Attempts: 1}, func(_ context.Context, m event.Message) error {
+		if m.Headers[subscribe.HeaderGroup] == "" {
+			return errors.New("a bug")
+		}
+		got <- m
+		return nil
+	})
+	j.publish("events.order", "1", value)
+	eventually(t, "a dead letter", func() bool { return len(j.deadLetters()) == 1 })
+	s.replay(0, ": 1 sent")
+	eventually(t, "it is handled", func() bool { return len(got) == 1 })
+	e, err := event.Read(<-got)
+	must(t, err)
+	equal(t, "key and value", string(e.Key)+string(e.Data) == "1"+value, true)
+
+	j.publish("events.order", "2", value)
+	eventually(t, "another dead letter", func() bool { return len(j.deadLetters()) == 2 })
+	j.expire()
+	s.replay(1, "not sent: the dead letter from events.order@2")
+}
+
+// Sequences begin again in a new stream, and must not pass for those that were replayed.
+func TestJetStreamReplayFromANewStream(t *testing.T) {
+	j, s := onJetStream(t)
+	i := s.giveUp(5, 1)
+	s.replay(0, ": 5 sent")
+	s.await(5)
+	i.stop()
+	must(t, j.js.DeleteStream(t.Context(), "dead"))
+	j.create(j.dead.CachedInfo().Config)
+	s.giveUp(3, 1)
+	s.replay(0, ": 3 sent")
+	s.await(8)
+	s.once(8)
+}
