@@ -22,7 +22,7 @@ const kafkaPrefix, natsPrefix, amqpPrefix = "ce_", "ce-", "cloudEvents_"
 
 // adapted reports whether m has signs of JetStream or RabbitMQ.
 func adapted(m Message) bool {
-	for _, name := range [...]string{headerKey, headerTombstone, headerEncoded, headerNATS, amqpPrefix + "specversion"} {
+	for _, name := range [...]string{headerKey, headerTime, headerTombstone, headerEncoded, headerNATS, amqpPrefix + "specversion"} {
 		if _, ok := m.Headers[name]; ok {
 			return !m.normal
 		}
@@ -54,9 +54,9 @@ func Normalize(m Message) Message {
 		case listed:
 			m.Headers[unescape(name)] = value
 		case name == headerTombstone, name == headerEncoded, fromNATS && strings.HasPrefix(name, "Nats-"):
-		case name == headerTime && fromNATS:
+		case name == headerTime:
 			if own, err := time.Parse(time.RFC3339Nano, value); err == nil {
-				m.Time = own
+				m.Time = time.UnixMilli(own.UnixMilli()) // Kafka has no finer time
 			}
 		case fromNATS && isAttribute(sent, name, natsPrefix):
 			if name != natsPrefix+"datacontenttype" { // the header content-type says the same
@@ -95,8 +95,7 @@ func unescape(text string) string {
 // lacksContentType reports whether m may be a CloudEvent in structured mode that has lost its content type, which RabbitMQ keeps outside
 // of the headers. A payload can look the same.
 func lacksContentType(m Message) bool {
-	_, keyInHeader := m.Headers[headerKey]
-	fromKafka := !keyInHeader && (m.Key != nil || m.Topic != "" || !m.Time.IsZero())
+	fromKafka := !adapted(m) && (m.Key != nil || m.Topic != "" || !m.Time.IsZero())
 	if m.normal || fromKafka || m.Headers["content-type"] != "" || m.Headers[headerNATS] != "" || m.Headers[amqpPrefix+"specversion"] != "" {
 		return false
 	}

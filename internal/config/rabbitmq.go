@@ -51,6 +51,8 @@ const (
 	RabbitKeyHeader = "walferry-key"
 	// RabbitTombstoneHeader is "true" if an empty body stands for no value.
 	RabbitTombstoneHeader = "walferry-tombstone"
+	// RabbitTimeHeader has the time of an event in RFC 3339, because the property timestamp has only seconds.
+	RabbitTimeHeader = "walferry-time"
 )
 
 // IsSet reports whether events go to RabbitMQ.

@@ -40,8 +40,9 @@ func TestWhatAConsumerGets(t *testing.T) {
 		{Key: "plain", Value: []byte("50% of it")},
 	}
 	open(t, w.broker(), w.config()).send(order("a", 1)).flush().send(odd).flush()
-	want := []nats.Header{{"id": {"id-1"}, "walferry-key": {"a"}}, {
-		"id": {"id-2"}, "walferry-key": {"m%C3%BCller%20"}, "walferry-tombstone": {"true"}, "plain": {"50% of it"},
+	const committed = "2023-11-14T22:13:20Z"
+	want := []nats.Header{{"id": {"id-1"}, "walferry-key": {"a"}, "walferry-time": {committed}}, {
+		"id": {"id-2"}, "walferry-key": {"m%C3%BCller%20"}, "walferry-tombstone": {"true"}, "plain": {"50% of it"}, "walferry-time": {committed},
 		"%4Eats-Rollup": {"all"}, "%53tatus": {"404"}, "a%3Ab": {"50%25"}, "note": {"a%20b", "c%0D%0Ad"},
 		"walferry-encoded": {"%4Eats-Rollup %53tatus a%3Ab note walferry-key"},
 	}}
@@ -94,7 +95,7 @@ func TestCloudEventsBinding(t *testing.T) {
 			s.Do(0, "init")
 			s.Run()
 			s.Exec(site.InsertOutbox, "a €", "{}")
-			varying := []string{"id"}
+			varying := []string{"id", "walferry-time"}
 			if format == "cloudevents_binary" {
 				varying = append(varying, "ce-id", "ce-time")
 			}

@@ -65,7 +65,7 @@ func TestFormats(t *testing.T) {
 	want := amqp.Table{
 		"cloudEvents_specversion": "1.0", "cloudEvents_id": d.MessageId, "cloudEvents_source": "/shop/public/outbox", "cloudEvents_type": "placed",
 		"cloudEvents_subject": "k", "cloudEvents_time": d.Headers["cloudEvents_time"], "id": d.MessageId, "walferry-key": "k",
-		"walferry-position": d.Headers["walferry-position"],
+		"walferry-position": d.Headers["walferry-position"], "walferry-time": d.Headers["walferry-time"],
 	}
 	if _, err := time.Parse(time.RFC3339, fmt.Sprint(want["cloudEvents_time"])); err != nil || !maps.Equal(d.Headers, want) {
 		t.Errorf("got  %v\nwant %v", d.Headers, want)

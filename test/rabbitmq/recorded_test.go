@@ -68,6 +68,7 @@ func TestMessagesAreThoseOfTheRelease(t *testing.T) {
 	var want map[string]map[string]string
 	check(t, json.Unmarshal(text, &want))
 	for name := range got {
+		want[name]["header walferry-time"] = "string 2026-01-02T03:04:05Z" // added since
 		if !reflect.DeepEqual(got[name], want[name]) {
 			t.Errorf("%s:\ngot  %q\nwant %q", name, got[name], want[name])
 		}

@@ -66,7 +66,7 @@ func (d destination) Stored(_ *testing.T, topic string) (stored []route.Message)
 				m.Key = []byte(value.(string))
 			case config.RabbitTombstoneHeader:
 				m.Value = nil
-			case "x-delivery-count":
+			case config.RabbitTimeHeader, "x-delivery-count":
 			default:
 				m.Add(name, []byte(value.(string)))
 			}
@@ -206,6 +206,7 @@ func TestValuesOfHeaders(t *testing.T) {
 	}))
 	got := d.await("q", 1)[0]
 	want := amqp.Table{"id": "1", config.RabbitKeyHeader: []byte{0xff}, "text": "ä", "bytes": []byte{0xc3}, "null": nil}
+	want[config.RabbitTimeHeader] = "1969-12-31T23:59:55Z"
 	if !reflect.DeepEqual(got.Headers, want) || got.ContentType != "a/b" || !got.Timestamp.IsZero() {
 		t.Errorf("got %+v, want the headers %v, the content type a/b, and no time", got, want)
 	}

@@ -15,7 +15,7 @@ import (
 // The headers for what a NATS message has no place for.
 const (
 	headerKey       = "walferry-key"
-	headerTime      = "walferry-time" // only if the event has a time of its own
+	headerTime      = "walferry-time" // the event's own time, or else that of its commit, if that is known
 	headerTombstone = "walferry-tombstone"
 	// headerEncoded lists, with blanks between them, the headers whose name and values are percent-encoded.
 	headerEncoded = "walferry-encoded"
@@ -52,9 +52,8 @@ type encoder struct {
 	encoded []string // the original names of the headers that are encoded
 }
 
-// encode appends the headers of m to fields, with one allocation for all values. The first is the message id. ownTime says that m.Time is not the
-// time of the commit.
-func (e *encoder) encode(fields []field, m *route.Message, id []byte, ownTime, cloudEvents bool) []field {
+// encode appends the headers of m to fields, with one allocation for all values. The first is the message id.
+func (e *encoder) encode(fields []field, m *route.Message, id []byte, cloudEvents bool) []field {
 	e.text, e.ends, e.fields, e.encoded = e.text[:0], e.ends[:0], fields, e.encoded[:0]
 	e.add(jetstream.MsgIDHeader, id, false)
 	for _, h := range m.Headers {
@@ -86,15 +85,16 @@ func (e *encoder) encode(fields []field, m *route.Message, id []byte, ownTime, c
 			listed = append(listed, headerKey)
 		}
 	}
+	if !m.Time.IsZero() {
+		e.text = m.Time.UTC().AppendFormat(e.text, time.RFC3339Nano)
+		e.add(headerTime, nil, false)
+	}
 	all, start := string(e.text), 0
 	for i, end := range e.ends {
 		e.fields[len(fields)+i].value, start = all[start:end], end
 	}
 	if m.Value == nil {
 		e.fields = append(e.fields, field{headerTombstone, "true"})
-	}
-	if ownTime {
-		e.fields = append(e.fields, field{headerTime, m.Time.UTC().Format(time.RFC3339Nano)})
 	}
 	if slices.Sort(listed); listed != nil {
 		e.fields = append(e.fields, field{headerEncoded, strings.Join(slices.Compact(listed), " ")})

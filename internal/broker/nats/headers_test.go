@@ -29,7 +29,7 @@ func FuzzHeaders(f *testing.F) {
 		if flags&4 != 0 {
 			m.Key = nil
 		}
-		fields, sent := new(encoder).encode(nil, &m, []byte("id"), false, cloudEvents), nats.NewMsg("")
+		fields, sent := new(encoder).encode(nil, &m, []byte("id"), cloudEvents), nats.NewMsg("")
 		block := "NATS/1.0\r\n"
 		for i, f := range fields {
 			if strings.ContainsAny(f.value, "\r\n") || textproto.TrimString(f.value) != f.value || i > 0 && strings.HasPrefix(strings.ToLower(f.name), "nats-") {

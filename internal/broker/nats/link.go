@@ -132,7 +132,7 @@ func (l *link) Prepare(ctx context.Context, m *message, ev *decode.Event) error 
 		return route.Reject(route.Unroutable, "its topic is no NATS subject: it has a dot at an end, or two in a row")
 	}
 	cloudEvents := l.cloudEvents != nil && route.Allows(l.cloudEvents, m.Topic[len(l.prefix):])
-	m.Data = flight{fields: l.encoder.encode(m.Data.fields[:0], &m.Message, l.identify(m, ev), !m.Time.Equal(ev.Committed), cloudEvents)}
+	m.Data = flight{fields: l.encoder.encode(m.Data.fields[:0], &m.Message, l.identify(m, ev), cloudEvents)}
 	size := sizeOf(m.Data.fields)
 	if size > maxHeaders {
 		return route.Reject(route.TooLarge, "its key and headers have %d bytes, JetStream allows %d", size, maxHeaders)

@@ -3,6 +3,7 @@ package rabbitmq
 import (
 	"bytes"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -119,6 +120,13 @@ func adaptHeaders(m *route.Message) error {
 	}
 	if m.Value == nil {
 		m.Add(config.RabbitTombstoneHeader, []byte("true"))
+	}
+	if _, own := m.Header(config.RabbitTimeHeader); !own {
+		at := m.Time
+		if at.IsZero() { // Kafka and JetStream then have the present time too
+			at = time.Now()
+		}
+		m.Add(config.RabbitTimeHeader, at.UTC().AppendFormat(nil, time.RFC3339Nano))
 	}
 	return nil
 }
