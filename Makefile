@@ -102,11 +102,12 @@ fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 
 # Without STYLE, the Temporal style runs if its server is installed.
 shop_temporal = $(if $(STYLE),$(filter temporal,$(STYLE)),$(shell command -v temporal))
-shop_flags = $(STYLE:%=--style %) $(ORDERS:%=--orders %) $(if $(filter-out 0,$(FAULTS)),--faults) $(if $(REAL_KAFKA),--real-kafka) $(SHOP)
+shop_flags = $(STYLE:%=--style %) $(SINK:%=--sink %) $(ORDERS:%=--orders %) $(if $(filter-out 0,$(FAULTS)),--faults) $(if $(REAL_KAFKA),--real-kafka) $(SHOP)
 
 .PHONY: shop
-shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (STYLE=choreography|orchestration|tcc|temporal; ORDERS=n; FAULTS=1; REAL_KAFKA=1; SHOP: more flags)
+shop: build $(if $(REAL_KAFKA),servers) ## Run the example shop (STYLE=choreography|orchestration|tcc|temporal; SINK=nats|rabbitmq; ORDERS=n; FAULTS=1; REAL_KAFKA=1; SHOP: more flags)
 	@$(if $(STYLE)$(shop_temporal),,echo 'shop: the style temporal is left out, because it needs the Temporal CLI: https://docs.temporal.io/cli')
+	$(if $(filter rabbitmq,$(SINK)),sh test/servers/rabbitmq.sh)
 	cd examples/shop/$(if $(shop_temporal),temporal,cmd/shop) && $(GO) build -o '$(CURDIR)/bin/shop' .
 	@bin/shop $(shop_flags)
 
@@ -157,7 +158,8 @@ rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
-	$(in_memory); cd test/services && $(TEST) -tags rabbitmq -count=1 -run 'RabbitMQ|TestSubscribe/rabbitmq' .
+	$(in_memory); cd examples/shop && $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test
+	$(in_memory); $(with_binary); cd test/services && $(TEST) -tags rabbitmq -count=1 -run 'RabbitMQ|TestSubscribe/rabbitmq' .
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH

@@ -48,7 +48,7 @@ const (
 	PaymentRefunded Type = "PaymentRefunded"
 )
 
-// Message is the payload of a Kafka record. It is about one order or one user.
+// Message is the payload of an event. It is about one order or one user.
 type Message struct {
 	Type  Type  `json:"type"`
 	Order Order `json:"order,omitzero"`

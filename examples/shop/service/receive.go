@@ -2,18 +2,15 @@ package service
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"strings"
+	"net/http"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/walferry/walferry/consume"
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/telemetry/traces"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/consume/telemetry/oteltraces"
 	"github.com/walferry/walferry/examples/shop/message"
 )
 
@@ -36,7 +33,7 @@ func Reply(step Step) Handler {
 
 // On sets the handler for a type of message. The inbox skips duplicates.
 func (s *Service) On(t message.Type, handle Handler) {
-	s.on(t, consume.Once(s.inbox.For(s.DB, s.Name), func(ctx context.Context, tx pgx.Tx, _ event.Event, m message.Message) error {
+	s.on(t, subscribe.Once(s.inbox.For(s.DB, s.Name), func(ctx context.Context, tx pgx.Tx, _ event.Event, m message.Message) error {
 		return handle(ctx, Tx{tx, s}, m)
 	}))
 }
@@ -54,35 +51,36 @@ func (s *Service) OnExternal(t message.Type, call func(context.Context, message.
 }
 
 func (s *Service) on(t message.Type, handle func(context.Context, event.Event, message.Message) error) {
-	var router consume.Router // one for each type, so that a test can replace a handler
-	router.On(string(t), consume.JSON(handle))
+	var router subscribe.Router // one for each type, so that a test can replace a handler
+	router.On(string(t), subscribe.JSON(handle))
 	s.Handlers[t] = router.Handle
 }
 
-// Consume handles records until ctx ends. One that cannot be read becomes a dead letter. Others are retried without a limit, as a saga needs.
-func (s *Service) Consume(ctx context.Context) error {
-	host, err := os.Hostname()
-	if err != nil {
-		return fmt.Errorf("name this instance: %w", err)
-	}
-	// With a static member ID, a restarted process gets its partitions back without waiting for the session timeout.
-	consumer, err := consume.New(consume.Config{
+// consumer returns the consumer of the service, and adds it to /metrics and /readyz. A message that cannot be read becomes a dead letter.
+// Others are retried without a limit, as a saga needs.
+func (s *Service) consumer() (subscribe.Consumer, error) {
+	consumer, err := s.newConsumer(subscribe.Config{
 		Group: s.Name, Topics: Topics(), DeadLetters: DeadLetters, Concurrency: 16, MaxBackoff: 2 * time.Second, Timeout: 30 * time.Second,
-		Hooks: []consume.Hooks{traces.Hooks(nil), s.consumed.Hooks()},
-	}, s.Handle, kgo.SeedBrokers(s.Brokers...), kgo.InstanceID(host+"-"+strings.ReplaceAll(s.Addrs[s.Name], ":", "-")))
+		Hooks: []subscribe.Hooks{oteltraces.Hooks(nil), s.consumed.Hooks()},
+	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	s.consumed.Watch(s.Name, consumer)
-	return consumer.Run(ctx)
+	s.Mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := consumer.Ready(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	})
+	return consumer, nil
 }
 
-// Handle passes a record to its handler. A type without a handler is for other services.
-func (s *Service) Handle(ctx context.Context, r *kgo.Record) error {
-	name := consume.Message(r).Headers["type"]
+// Handle passes a message to its handler. A type without a handler is for other services.
+func (s *Service) Handle(ctx context.Context, m event.Message) error {
+	name := m.Headers["type"]
 	if handle, ok := s.Handlers[message.Type(name)]; ok {
 		trace.SpanFromContext(ctx).SetName(name)
-		return handle(ctx, r)
+		return handle(ctx, m)
 	}
-	return new(consume.Router).Handle(ctx, r) // skips it, unless it has no type
+	return new(subscribe.Router).Handle(ctx, m) // skips it, unless it has no type
 }

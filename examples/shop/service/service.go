@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/walferry/walferry/consume"
-	"github.com/walferry/walferry/consume/telemetry/metrics"
-	"github.com/walferry/walferry/consume/telemetry/traces"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/consume/telemetry/oteltraces"
+	"github.com/walferry/walferry/consume/telemetry/prommetrics"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/outbox"
@@ -31,12 +31,13 @@ const (
 // Topics has one topic for each service that sends messages.
 func Topics() []string { return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory} }
 
-// DeadLetters is the topic for records that a service cannot read.
-const DeadLetters = "shop.dead-letters"
+// DeadLetters is the topic for records that a service cannot read. It has no dot, because on JetStream the stream of events takes shop.>.
+const DeadLetters = "shop-dead-letters"
 
 // Config is the same for all services.
 type Config struct {
-	Brokers  []string
+	Sink     string            // Kafka, NATS or RabbitMQ
+	Broker   string            // its addresses or its URL
 	DSNs     map[string]string // by service; only reconciliation reads the databases of others
 	Addrs    map[string]string // host:port of HTTP, by service
 	Deadline time.Duration     // an order that takes longer times out
@@ -54,7 +55,7 @@ type Service struct {
 	Name     string
 	DB       inbox.Beginner
 	Outbox   *outbox.Writer
-	Handlers map[message.Type]consume.Handler
+	Handlers map[message.Type]subscribe.Handler
 	Jobs     map[string]Job
 	Mux      *http.ServeMux
 	Metrics  promauto.Factory
@@ -62,7 +63,7 @@ type Service struct {
 	inbox     inbox.Inbox
 	client    *http.Client
 	durations *prometheus.HistogramVec
-	consumed  *metrics.Metrics
+	consumed  *prommetrics.Metrics
 }
 
 // Job is work that a service does when it starts, and again after each interval.
@@ -73,15 +74,15 @@ type Job struct {
 
 // New returns a service without handlers.
 func New(name string, cfg Config, db inbox.Beginner) (*Service, error) {
-	writer, err := outbox.New(outbox.Config{Topic: "shop.{aggregatetype}", Headers: []string{traceparent}, FromContext: traces.Headers})
+	writer, err := outbox.New(outbox.Config{Topic: "shop.{aggregatetype}", Headers: []string{traceparent}, FromContext: oteltraces.Headers})
 	if err != nil {
 		return nil, err
 	}
 	registry := prometheus.NewRegistry()
 	s := &Service{
 		Config: cfg, Name: name, DB: db, Outbox: writer,
-		Handlers: map[message.Type]consume.Handler{}, Jobs: map[string]Job{},
-		Mux: http.NewServeMux(), Metrics: promauto.With(registry), client: NewClient(), consumed: metrics.New(),
+		Handlers: map[message.Type]subscribe.Handler{}, Jobs: map[string]Job{},
+		Mux: http.NewServeMux(), Metrics: promauto.With(registry), client: NewClient(), consumed: prommetrics.New(),
 	}
 	registry.MustRegister(s.consumed)
 	s.durations = s.Metrics.NewHistogramVec(prometheus.HistogramOpts{
@@ -96,7 +97,11 @@ func (s *Service) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if len(s.Handlers) > 0 {
 		// Replies may have arrived while the service was down, so it subscribes at the start.
-		group.Go(func() error { return s.Consume(ctx) })
+		consumer, err := s.consumer()
+		if err != nil {
+			return err
+		}
+		group.Go(func() error { return consumer.Run(ctx) })
 	}
 	for name, job := range s.Jobs {
 		group.Go(func() error {

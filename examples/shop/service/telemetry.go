@@ -9,10 +9,10 @@ import (
 	"go.opentelemetry.io/otel/exporters/stdout/stdouttrace"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
-	"github.com/walferry/walferry/consume/telemetry/traces"
+	"github.com/walferry/walferry/consume/telemetry/oteltraces"
 )
 
-// traceparent names the W3C trace context in HTTP headers, in the outbox table and in Kafka headers.
+// traceparent names the W3C trace context in HTTP headers, in the outbox table and in the headers of messages.
 const traceparent = "traceparent"
 
 // ExportTraces writes the spans of this process to w, one JSON object on each line. It does not batch them, so a kill loses no finished span.
@@ -26,9 +26,9 @@ func ExportTraces(w io.Writer, more ...sdktrace.TracerProviderOption) error {
 }
 
 // Traceparent returns the trace context of ctx as text. Rows store it, so that a timer can continue the trace.
-func Traceparent(ctx context.Context) string { return traces.Headers(ctx)[traceparent] }
+func Traceparent(ctx context.Context) string { return oteltraces.Headers(ctx)[traceparent] }
 
 // WithTraceparent returns a context that continues the trace.
 func WithTraceparent(ctx context.Context, value string) context.Context {
-	return traces.Continue(ctx, map[string]string{traceparent: value})
+	return oteltraces.Continue(ctx, map[string]string{traceparent: value})
 }

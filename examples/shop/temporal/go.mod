@@ -19,6 +19,10 @@ require (
 	github.com/fergusstrange/embedded-postgres v1.34.0 // indirect
 	github.com/jackc/pgx/v5 v5.12.0 // indirect
 	github.com/lib/pq v1.10.9 // indirect
+	github.com/nats-io/nats.go v1.56.0 // indirect
+	github.com/nats-io/nkeys v0.4.16 // indirect
+	github.com/nats-io/nuid v1.0.1 // indirect
+	github.com/rabbitmq/amqp091-go v1.17.0 // indirect
 	github.com/twmb/franz-go v1.22.2 // indirect
 	github.com/twmb/franz-go/pkg/kadm v1.19.0 // indirect
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c // indirect
@@ -27,6 +31,7 @@ require (
 	go.opentelemetry.io/otel/exporters/otlp/otlptrace v1.48.0 // indirect
 	go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp v1.48.0 // indirect
 	go.opentelemetry.io/proto/otlp v1.11.0 // indirect
+	golang.org/x/crypto v0.59.0 // indirect
 )
 
 require (
@@ -56,6 +61,8 @@ require (
 	github.com/stretchr/objx v0.5.3 // indirect
 	github.com/stretchr/testify v1.12.1 // indirect
 	github.com/twmb/franz-go/pkg/kmsg v1.15.0 // indirect
+	github.com/walferry/walferry/consume/natsjs v0.0.0 // indirect
+	github.com/walferry/walferry/consume/rabbitmq v0.0.0 // indirect
 	github.com/walferry/walferry/consume/telemetry v0.0.0 // indirect
 	github.com/walferry/walferry/examples/shop v0.0.0
 	github.com/xi2/xz v0.0.0-20171230120015-48954b6210f8 // indirect
@@ -84,3 +91,7 @@ require (
 replace github.com/walferry/walferry/examples/shop => ../
 
 replace github.com/walferry/walferry/consume/telemetry => ../../../consume/telemetry
+
+replace github.com/walferry/walferry/consume/natsjs => ../../../consume/natsjs
+
+replace github.com/walferry/walferry/consume/rabbitmq => ../../../consume/rabbitmq

@@ -99,6 +99,19 @@ func TestEndToEnd(t *testing.T) {
 	}
 }
 
+func TestOnJetStream(t *testing.T) { runOn(t, service.NATS) }
+
+// runOn runs the shop without faults. The harness fails unless each message is handled, in the trace of its purchase.
+func runOn(t *testing.T, sink string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "--walferry=../../../bin/walferry", "--sink="+sink, "--style=orchestration", "--orders=100", "--seed=1")
+	cmd.Env = append(os.Environ(), "SHOP_MAIN=1", "GORACE=halt_on_error=1")
+	got, err := cmd.CombinedOutput()
+	if want := regexp.MustCompile(`shop: 100 orders, [1-9]\d* confirmed, [1-9]\d* cancelled, 0 inconsistent\n$`); err != nil || !want.Match(got) {
+		t.Fatalf("got error %v and this output, want %q:\n%s", err, want, got)
+	}
+}
+
 // TestAnyOrderOfMessages delivers messages in random order and repeatedly, between timeouts and expiries.
 func TestAnyOrderOfMessages(t *testing.T) {
 	inEachStyle(t, func(t *testing.T, s *shoptest.Shop) {

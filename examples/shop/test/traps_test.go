@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/examples/shop/internal/shoptest"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
@@ -23,7 +24,7 @@ func TestCompensationBeforeItsAction(t *testing.T) {
 		actions := s.Sent(message.HoldStock, message.HoldPayment)
 		s.TimeOut()
 		s.Advance(message.OrderTimedOut)
-		records := map[rune][]*kgo.Record{'a': actions, 'c': s.Sent(message.ReleaseStock, message.RefundPayment)}
+		records := map[rune][]event.Message{'a': actions, 'c': s.Sent(message.ReleaseStock, message.RefundPayment)}
 		for _, next := range sequence {
 			s.Deliver(withNewIDs(records[next])...)
 		}
@@ -32,11 +33,10 @@ func TestCompensationBeforeItsAction(t *testing.T) {
 }
 
 // withNewIDs returns copies that the inbox cannot recognize, like commands that were sent again.
-func withNewIDs(records []*kgo.Record) (copies []*kgo.Record) {
+func withNewIDs(records []event.Message) (copies []event.Message) {
 	for _, r := range records {
-		c := *r
-		c.Headers = []kgo.RecordHeader{{Key: "id", Value: []byte(outbox.NewID().String())}, r.Headers[1]}
-		copies = append(copies, &c)
+		r.Headers = map[string]string{"id": outbox.NewID().String(), "type": r.Headers["type"]}
+		copies = append(copies, r)
 	}
 	return copies
 }
@@ -62,8 +62,8 @@ func TestTwoRepliesAtOnce(t *testing.T) {
 	copyOrder(s, 1000)
 	for n := range 1000 {
 		pair := withNewIDs(replies)
-		for _, r := range pair {
-			r.Value = bytes.ReplaceAll(r.Value, []byte("first"), fmt.Append(nil, n))
+		for i := range pair {
+			pair[i].Value = bytes.ReplaceAll(pair[i].Value, []byte("first"), fmt.Append(nil, n))
 		}
 		s.Race(pair...)
 	}
@@ -79,7 +79,7 @@ func copyOrder(s *shoptest.Shop, n int) {
 
 func TestIntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
 	s := newShop(t, "tcc")
-	rollBack := func(r *kgo.Record) {
+	rollBack := func(r event.Message) {
 		s.Hook(service.Inventory, shoptest.Hooks{Commit: failCommit})
 		if s.Services[service.Inventory].Handle(t.Context(), r) == nil {
 			t.Fatal("got no error, want a failed COMMIT")
@@ -131,15 +131,18 @@ func TestParallelCancels(t *testing.T) {
 }
 
 // startOrderService starts the order service after the records have reached a broker.
-func startOrderService(t *testing.T, s *shoptest.Shop, records []*kgo.Record) {
+func startOrderService(t *testing.T, s *shoptest.Shop, records []event.Message) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, append(service.Topics(), service.DeadLetters)...))
 	s.Must(err)
 	t.Cleanup(cluster.Close)
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
 	s.Must(err)
 	defer client.Close()
-	s.Must(client.ProduceSync(t.Context(), records...).FirstErr())
-	s.Config.Brokers, s.Config.Addrs[service.Order] = cluster.ListenAddrs(), "127.0.0.1:0"
+	for _, m := range records {
+		headers := []kgo.RecordHeader{{Key: "id", Value: []byte(m.Headers["id"])}, {Key: "type", Value: []byte(m.Headers["type"])}}
+		s.Must(client.ProduceSync(t.Context(), &kgo.Record{Topic: m.Topic, Key: m.Key, Value: m.Value, Headers: headers}).FirstErr())
+	}
+	s.Config.Sink, s.Config.Broker, s.Config.Addrs[service.Order] = service.Kafka, cluster.ListenAddrs()[0], "127.0.0.1:0"
 	s.Restart(service.Order)
 	s.Background(s.Services[service.Order].Run)
 }
@@ -170,7 +173,7 @@ func TestSuccessAroundTheTimeout(t *testing.T) {
 	} {
 		t.Run(style, func(t *testing.T) {
 			s := newShop(t, style)
-			prepare := func(id string) (success, timeout *kgo.Record) {
+			prepare := func(id string) (success, timeout event.Message) {
 				s.Place(shoptest.Order(id))
 				s.Advance(steps...)
 				s.TimeOut()
@@ -230,7 +233,7 @@ func TestCompensationNeverGivesUp(t *testing.T) {
 func TestLateEventsStartNoNewSaga(t *testing.T) {
 	inEachStyle(t, func(_ *testing.T, s *shoptest.Shop) {
 		s.Place(shoptest.Order("o"))
-		var all []*kgo.Record
+		var all []event.Message
 		for records := s.Sent(); len(records) > 0; records = s.Sent() {
 			s.Deliver(records...)
 			all = append(all, records...)

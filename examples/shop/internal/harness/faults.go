@@ -50,8 +50,10 @@ func (r *run) kill(ctx context.Context) error {
 	return nil
 }
 
-// With faults, walferry publishes to topics with relayPrefix.
+// With a relay, walferry publishes to topics with relayPrefix.
 const relayPrefix = "relay."
+
+func (r *run) relays() bool { return r.faults && r.sink == service.Kafka }
 
 // relay copies the records to the topics that the services read. It duplicates some, and delays some, so that later ones overtake them.
 // A late record is delayed by more than the deadline of an order.

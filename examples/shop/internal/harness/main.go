@@ -31,7 +31,7 @@ type Style struct {
 	Server func(dir string) (*Process, error) // nil: none
 }
 
-// Styles returns the styles that need only Postgres and Kafka.
+// Styles returns the styles that need only Postgres and a broker.
 func Styles() (styles []Style) {
 	for _, style := range shop.Styles() {
 		styles = append(styles, Style{Style: style})
@@ -40,7 +40,7 @@ func Styles() (styles []Style) {
 }
 
 type options struct {
-	style, walferry         string
+	style, sink, walferry   string
 	orders, kills           int
 	faults, realKafka, keep bool
 	seed                    uint64
@@ -52,8 +52,9 @@ func Main(styles []Style) int {
 	var o options
 	flags := flag.NewFlagSet("shop", flag.ExitOnError)
 	flags.StringVar(&o.style, "style", "", "run only this style")
+	flags.StringVar(&o.sink, "sink", service.Kafka, "the broker: kafka, nats or rabbitmq")
 	flags.IntVar(&o.orders, "orders", 1000, "orders for each style")
-	flags.BoolVar(&o.faults, "faults", false, "kill processes; duplicate and delay messages")
+	flags.BoolVar(&o.faults, "faults", false, "kill processes; with Kafka, also duplicate and delay messages")
 	flags.IntVar(&o.kills, "kills", 2, "with --faults: how often each process is killed")
 	flags.BoolVar(&o.realKafka, "real-kafka", false, "use Apache Kafka from 'make servers' instead of the embedded broker")
 	flags.BoolVar(&o.keep, "keep", false, "keep logs and traces after a successful run too")
@@ -73,6 +74,10 @@ func Main(styles []Style) int {
 		err = fmt.Errorf("this program has no style %q: run `make shop` with STYLE=choreography, orchestration, tcc or temporal", o.style)
 	case o.orders <= 0 || o.deadline <= 0 || o.kills < 0:
 		err = errors.New("--orders and --deadline must be positive, and --kills must not be negative")
+	case !slices.Contains([]string{service.Kafka, service.NATS, service.RabbitMQ}, o.sink):
+		err = errors.New("--sink must be kafka, nats or rabbitmq")
+	case o.realKafka && o.sink != service.Kafka:
+		err = errors.New("--real-kafka needs --sink kafka")
 	case *name == "broker":
 		err = serveBroker(ctx, flags.Arg(0), flags.Arg(1))
 	case *name != "":

@@ -80,8 +80,10 @@ func (r *run) prove(ctx context.Context) (reconcile.Report, error) {
 	for _, command := range []message.Type{message.RepairStock, message.RepairPayment, message.BookCourier, message.CancelCourier} {
 		repairs += sent[string(command)]
 	}
-	if r.faults {
+	if r.relays() {
 		r.say("%d kills; messages: %d duplicated, %d delayed, %d late", r.kills*len(r.victims), r.duplicated.Load(), r.delayed.Load(), r.late.Load())
+	} else if r.faults {
+		r.say("%d kills", r.kills*len(r.victims))
 	}
 	r.say("%d replies after an abort, %d repairs by reconciliation", sent[string(message.ReplyWasLate)], repairs)
 	for _, p := range report.Problems[:min(20, len(report.Problems))] {

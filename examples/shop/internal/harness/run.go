@@ -25,14 +25,15 @@ const patience = 4 * time.Minute
 type run struct {
 	options
 	Style
-	dir     string // for logs and traces
-	began   time.Time
-	fail    context.CancelCauseFunc
-	cfg     service.Config
-	pools   map[string]*pgxpool.Pool
-	handled map[string][]message.Type // by service
-	victims map[string]victim
-	closers []func()
+	dir      string // for logs and traces
+	began    time.Time
+	fail     context.CancelCauseFunc
+	cfg      service.Config
+	sinkKeys string // of walferry.yaml
+	pools    map[string]*pgxpool.Pool
+	handled  map[string][]message.Type // by service
+	victims  map[string]victim
+	closers  []func()
 
 	started, placed           atomic.Int64 // orders
 	window, nextKill          atomic.Int64 // started may exceed neither
@@ -43,7 +44,7 @@ type run struct {
 func runStyle(ctx context.Context, o options, style Style) (report reconcile.Report, err error) {
 	r := &run{
 		options: o, Style: style, began: time.Now(),
-		cfg:   service.Config{DSNs: map[string]string{}, Addrs: map[string]string{}, Deadline: o.deadline},
+		cfg:   service.Config{Sink: o.sink, DSNs: map[string]string{}, Addrs: map[string]string{}, Deadline: o.deadline},
 		pools: map[string]*pgxpool.Pool{}, handled: map[string][]message.Type{}, victims: map[string]victim{},
 	}
 	if r.dir, err = os.MkdirTemp(os.Getenv("WALFERRY_TEST_DATA"), "shop-"); err != nil {
@@ -63,7 +64,7 @@ func runStyle(ctx context.Context, o options, style Style) (report reconcile.Rep
 		}
 	}()
 	r.say("starting, with seed %d", r.seed)
-	starts := []func(context.Context) error{r.startStyleServer, r.startPostgres, r.startBroker, r.createTopics, r.startBridge, r.startServices}
+	starts := []func(context.Context) error{r.startStyleServer, r.startPostgres, r.startBroker, r.startBridge, r.startServices, r.awaitConsumers}
 	for _, start := range starts {
 		if err := start(ctx); err != nil {
 			return report, err

@@ -1,23 +1,19 @@
 package harness
 
 import (
-	"cmp"
 	"context"
 	cryptorand "crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/examples/shop"
 	"github.com/walferry/walferry/examples/shop/service"
@@ -80,29 +76,6 @@ func (r *run) createDatabase(ctx context.Context, admin *pgxpool.Pool, name stri
 	return err
 }
 
-func (r *run) createTopics(ctx context.Context) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(r.cfg.Brokers...), kgo.WithContext(ctx),
-		kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(100*time.Millisecond), kgo.MetadataMinAge(time.Second))
-	if err != nil {
-		return err
-	}
-	r.closers = append(r.closers, client.Close)
-	topics := service.Topics()
-	var relayed []string
-	for _, topic := range topics {
-		relayed = append(relayed, relayPrefix+topic)
-	}
-	created, err := kadm.NewClient(client).CreateTopics(ctx, 2, 1, nil, slices.Concat(topics, relayed, []string{service.DeadLetters})...)
-	if err := cmp.Or(err, created.Error()); err != nil {
-		return fmt.Errorf("create the topics: %w", err)
-	}
-	if r.faults {
-		client.AddConsumeTopics(relayed...)
-		go r.relay(ctx, client)
-	}
-	return nil
-}
-
 // bridgeDatabase is the entry of one service in walferry.yaml.
 const bridgeDatabase = `
   - name: %[1]s
@@ -117,10 +90,10 @@ const bridgeDatabase = `
 
 func (r *run) startBridge(ctx context.Context) error {
 	addr, prefix := FreeAddr(), ""
-	if r.faults {
+	if r.relays() {
 		prefix = relayPrefix
 	}
-	config := fmt.Sprintf("kafka: {brokers: %q}\nadmin: {listen: %q}\ndatabases:", strings.Join(r.cfg.Brokers, ","), addr)
+	config := fmt.Sprintf("%s\nadmin: {listen: %q}\ndatabases:", r.sinkKeys, addr)
 	for _, name := range senders() {
 		config += fmt.Sprintf(bridgeDatabase, name, r.cfg.DSNs[name], prefix)
 	}
@@ -157,6 +130,36 @@ func (r *run) startServices(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// awaitConsumers returns when all services consume. RabbitMQ gives a service only the messages that are published after its first start.
+func (r *run) awaitConsumers(ctx context.Context) error {
+	client := service.NewClient()
+	defer client.CloseIdleConnections()
+	for _, name := range senders() {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.cfg.Addrs[name]+"/readyz", nil)
+		if err != nil {
+			return err
+		}
+		err = Retry(ctx, func() error {
+			response, err := client.Do(request)
+			if err != nil {
+				return err
+			}
+			_ = response.Body.Close()
+			if response.StatusCode != http.StatusOK {
+				return fmt.Errorf("%s is not ready: see its log", name)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if rabbit, ok := r.victims[service.RabbitMQ].(*servers.Rabbit); ok && r.faults {
+		return rabbit.Settle(ctx)
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/examples/shop"
 	"github.com/walferry/walferry/examples/shop/internal/harness"
 	"github.com/walferry/walferry/examples/shop/message"
@@ -118,16 +118,16 @@ func (s *Shop) Place(orders ...message.Order) {
 }
 
 // Sent removes the messages of some types from the outboxes, or all. It returns the records that walferry would publish.
-func (s *Shop) Sent(types ...message.Type) (records []*kgo.Record) {
+func (s *Shop) Sent(types ...message.Type) (records []event.Message) {
 	s.t.Helper()
 	for _, name := range []string{service.Order, service.Inventory, service.Payment} {
 		rows, _ := s.pools[name].Query(s.t.Context(), `DELETE FROM outbox WHERE $1::text[] IS NULL OR type = ANY($1)
 			RETURNING id::text, aggregateid, type, payload::text`, types) // ForEachRow returns the error
 		var id, key, kind, payload string
 		_, err := pgx.ForEachRow(rows, []any{&id, &key, &kind, &payload}, func() error {
-			records = append(records, &kgo.Record{
+			records = append(records, event.Message{
 				Topic: "shop." + name, Key: []byte(key), Value: []byte(payload),
-				Headers: []kgo.RecordHeader{{Key: "id", Value: []byte(id)}, {Key: "type", Value: []byte(kind)}},
+				Headers: map[string]string{"id": id, "type": kind},
 			})
 			return nil
 		})
@@ -140,7 +140,7 @@ func (s *Shop) Sent(types ...message.Type) (records []*kgo.Record) {
 }
 
 // Deliver hands the records to all services, one record after another.
-func (s *Shop) Deliver(records ...*kgo.Record) {
+func (s *Shop) Deliver(records ...event.Message) {
 	s.t.Helper()
 	for _, r := range records {
 		for name, receiver := range s.Services {
@@ -152,7 +152,7 @@ func (s *Shop) Deliver(records ...*kgo.Record) {
 }
 
 // Race delivers the records at the same time.
-func (s *Shop) Race(records ...*kgo.Record) {
+func (s *Shop) Race(records ...event.Message) {
 	var all sync.WaitGroup
 	for _, r := range records {
 		all.Go(func() { s.Deliver(r) })
