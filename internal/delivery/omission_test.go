@@ -21,10 +21,10 @@ func (d *desk) streamedBook() *Book {
 
 // A row that is not left out must not look so: it could be deleted unsent. By transactions, that is promised from the snapshot's xmin on.
 func TestAnOmissionKnowsItsRows(t *testing.T) {
-	const rows, xmin = 1500, 1200
+	const rows, xmin = 1500, 300
 	for seed := range uint64(2) {
 		random, d := rand.New(rand.NewPCG(seed, 0)), newDesk(t, "topic: t")
-		m, left := NewOmission("7", "1200:1500:", []int64{rows, MaxNamed + 1}[seed%2]), map[int]bool{}
+		m, left := NewOmission("7", "300:1500:", []int64{rows, MaxNamed + 1}[seed%2]), map[int]bool{}
 		row := func(n int) *table.Row { return rowOf(d.DB, strconv.Itoa(n), "{}", uint32(n)) }
 		for _, n := range random.Perm(rows)[:rows/2] {
 			left[n] = true

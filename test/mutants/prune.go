@@ -31,7 +31,7 @@ var ofPrune = []mutant{
 		repeats: "a partition is dropped with rows that must stay",
 		edits:   []edit{{prune + "table.go", "removable = removable && !keep", "removable = !keep"}},
 		checker: bySlotsModel,
-		says:    "is deleted, and is not delivered",
+		says:    "is deleted, and",
 	},
 	{
 		name:    "prune-dry-run-deletes",

@@ -70,10 +70,12 @@ func planHiddenCrash(w *world, r *rand.Rand, f *fault) {
 		t.abort(t.begin())
 	}
 	t.mu.Unlock()
-	w.during(upTo(r, 2*w.profile.polling.interval), func() {
-		w.struck(f)
-		w.restartTable(true)
-	})
+	<-time.After(upTo(r, 3*w.profile.polling.interval))
+	w.struck(f)
+	w.restartTable(true)
+	for range 3 {
+		w.serve(nil)
+	}
 }
 
 // hold changes counters of locks for a while.
@@ -119,6 +121,10 @@ func (w *world) runPolled() {
 
 	r := w.random(streamFaults)
 	strikes := w.planStrikes(r, swarm(r, pollToWindow), w.profile.transactions)
+	if w.profile.polling.by == "snapshot" && r.IntN(2) == 0 { // it does harm only between a poll and the next write, so the swarm has it too rarely
+		at := r.IntN(w.profile.transactions)
+		strikes[at] = append(strikes[at], &hiddenCrash)
+	}
 	for step := range w.profile.transactions {
 		<-time.After(pause(w.load.r) * w.profile.pace)
 		w.serve(long)
@@ -142,6 +148,7 @@ func (w *world) runPolled() {
 }
 
 // serve lets services work until one of them has committed. A transaction gets its ID before it locks a key, and keeps the lock to its end.
+// long, which may be nil, is left open.
 func (w *world) serve(long *transaction) {
 	t, r, p := w.table, w.load.r, w.profile.polling
 	t.mu.Lock()
