@@ -69,8 +69,15 @@ func (b *Book) ByClass(name string, class byte, xid uint64) State {
 // Doubts reports whether ByClass may return Unknown for a row of table.ClassDelivered.
 func (b *Book) Doubts(table string) bool { return b.unproven || !b.streak.Tables[table].whole() }
 
-// Unproven reports whether no row of a polled table is known to be delivered until a command has settled it.
-func (b *Book) Unproven(table string) bool {
+
+// Unproven reports whether a row of table.ClassEarlier must stay. After a move, walferry's own marks look like those of an earlier relay.
+func (b *Book) Unproven(table string, xid uint64) bool {
 	t := b.streak.Tables[table]
-	return t == nil || t.XIDs == nil || b.unproven
+	return t == nil || t.XIDs == nil || b.MayBeLost(table, xid)
+}
+
+// MayBeLost reports whether the record or the dead letter of such a row may be gone. It cannot be looked for, so only a person can settle the row.
+func (b *Book) MayBeLost(table string, xid uint64) bool {
+	t := b.streak.Tables[table]
+	return b.unproven || t != nil && t.XIDs != nil && xid < t.Checked && !t.XIDs.has(xid)
 }

@@ -38,6 +38,41 @@ sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
 	})
 }
 
+// A row that was marked before walferry's first mark may be walferry's own, from before a move. A repair cannot look for its message.
+func TestARepairDoesNotSettleEarlierMarksAfterALoss(t *testing.T) {
+	t.Parallel()
+	w, s := shared(t), site.New(t)
+	s.Configure(`databases: [{name: $NAME, dsn: '$DSN', source: poll, outbox: [{table: outbox, time_column: created_at, topic: '` + w.name + `.{aggregatetype}',
+  progress: {by: timestamp, column: sent_at}}]}]
+sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
+	s.Do(0, "init")
+	insert(s, 1, 1)
+	s.Exec("UPDATE outbox SET sent_at = now()")
+	bridge := s.Run()
+	insert(s, 2, 2)
+	w.awaitMessages(1)
+	bridge.Stop()
+	must(t, w.js.DeleteStream(t.Context(), w.name))
+	s.Do(0, "init", "created stream")
+	pruneTo := func(want, command string) {
+		site.Await(t, "prune to reach all rows", func() error {
+			s.Do(0, command)
+			said := s.Do(0, "prune --keep 1ms")
+			got := s.Query("SELECT count(*) FROM outbox")
+			if got < want {
+				t.Fatalf("%s rows are left, want %s: %s", got, want, said)
+			}
+			if got != want {
+				return errors.New(said)
+			}
+			return nil
+		})
+	}
+	pruneTo("1", "reconcile --repair")
+	pruneTo("1", "reconcile --repair")
+	pruneTo("0", "settle --assume-delivered")
+}
+
 func TestStatusAndDoctorShowAReplacedStream(t *testing.T) {
 	t.Parallel()
 	w, s := shared(t), site.New(t)

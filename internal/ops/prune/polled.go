@@ -16,7 +16,7 @@ func (j *judge) polledState(name string, class byte, xid uint64) delivery.State 
 	if class == table.ClassOther || class == table.ClassHeld {
 		return delivery.Waiting
 	}
-	if class == table.ClassEarlier && j.Unproven(name) { // after a move, walferry's own marks look like that
+	if class == table.ClassEarlier && j.Unproven(name, xid) {
 		return delivery.Unknown
 	}
 	return j.ByClass(name, class, xid)

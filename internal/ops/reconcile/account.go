@@ -84,6 +84,9 @@ func (a *account) owe(table string, xid uint64, repairable bool) {
 // state returns what is recorded about a row.
 func (a *account) state(t *table.Row) (delivery.State, error) {
 	s, err := a.book.Row(t)
+	if s == delivery.LeftOut && t.Class == table.ClassEarlier && a.book.MayBeLost(t.Table(), t.XID) {
+		a.owe(t.Table(), t.XID, false)
+	}
 	if s == delivery.Waiting && a.unbroken {
 		s = delivery.Delivered
 	}

@@ -76,7 +76,7 @@ func (s *switchover) readExceptions(ctx context.Context) error {
 		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
 		case delivery.LeftOut:
 			a.omission.Add(row)
-			a.omission.Settled = a.omission.Settled && row.Class == table.ClassEarlier
+			a.omission.Settled = a.omission.Settled && row.Class == table.ClassEarlier && !a.book.MayBeLost(row.Table(), row.XID)
 		case delivery.Unknown:
 			a.owed.Owe(row.Table(), row.XID)
 		}
