@@ -69,7 +69,6 @@ func (b *Book) ByClass(name string, class byte, xid uint64) State {
 // Doubts reports whether ByClass may return Unknown for a row of table.ClassDelivered.
 func (b *Book) Doubts(table string) bool { return b.unproven || !b.streak.Tables[table].whole() }
 
-
 // Unproven reports whether a row of table.ClassEarlier must stay. After a move, walferry's own marks look like those of an earlier relay.
 func (b *Book) Unproven(table string, xid uint64) bool {
 	t := b.streak.Tables[table]
