@@ -111,7 +111,7 @@ func (r *killRun) killConsumer() {
 	pid, err := strconv.Atoi(r.db.query("SELECT pid::text FROM handled ORDER BY place DESC LIMIT 1"))
 	must(r.t, err)
 	must(r.t, r.instances[pid].Kill())
-	<-r.instances[pid].ended
+	says(r.t, <-r.instances[pid].ended, "killed")
 	delete(r.instances, pid)
 	r.startConsumer()
 }

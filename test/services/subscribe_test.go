@@ -281,11 +281,11 @@ func TestSubscribeCallsTheHooks(t *testing.T) {
 		seen, at := new(logbook), s.address()
 		i := s.start(subscribe.Config{Hooks: []subscribe.Hooks{{
 			Call: func(ctx context.Context, call subscribe.Call) (context.Context, func(error)) {
-				fmt.Fprintln(seen, call.Broker, call.Group, call.Messages[0].Topic)
-				return ctx, func(err error) { fmt.Fprintln(seen, err) }
+				_, _ = fmt.Fprintln(seen, call.Broker, call.Group, call.Messages[0].Topic)
+				return ctx, func(err error) { _, _ = fmt.Fprintln(seen, err) }
 			},
-			Result:    func(r subscribe.Result) { fmt.Fprintln(seen, r.Topic, r.Outcome) },
-			Rebalance: func(r subscribe.Rebalance) { fmt.Fprintln(seen, r.Change) },
+			Result:    func(r subscribe.Result) { _, _ = fmt.Fprintln(seen, r.Topic, r.Outcome) },
+			Rebalance: func(r subscribe.Rebalance) { _, _ = fmt.Fprintln(seen, r.Change) },
 		}}}, s.note)
 		s.await(1)
 		i.stop()
