@@ -67,6 +67,7 @@ linters:
           files:
             - ${base-path}/consume/**
             - "!${base-path}/consume/natsjs/**"
+            - "!${base-path}/consume/rabbitmq/**"
             - "!${base-path}/consume/telemetry/**"
             - "!$test"
           allow:
@@ -81,6 +82,17 @@ linters:
           allow:
             - $gostd
             - github.com/nats-io/nats.go
+            - github.com/walferry/walferry/consume/event
+            - github.com/walferry/walferry/consume/internal
+            - github.com/walferry/walferry/consume/subscribe
+        # Services import it: they get the RabbitMQ client, and nothing else.
+        consume-rabbitmq:
+          list-mode: strict
+          files:
+            - ${base-path}/consume/rabbitmq/**
+          allow:
+            - $gostd
+            - github.com/rabbitmq/amqp091-go
             - github.com/walferry/walferry/consume/event
             - github.com/walferry/walferry/consume/internal
             - github.com/walferry/walferry/consume/subscribe

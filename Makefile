@@ -226,7 +226,7 @@ consumer-kills: servers ## Kill one of two consumers 30 times and the broker 5 t
 	$(in_memory); cd test/services && $(GO) test -tags faults,rabbitmq -count=1 -timeout 0 -v -run TestConsumerKills . -consumer-kills 30 -broker-kills 5
 
 .PHONY: broker-kills
-broker-kills: servers consumer-kills ## Also kill walferry 30 times and the broker 10 times, with each source and broker
+broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with each source and broker
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 0 -v -run TestKills ./test/scenarios -bridge-kills 30 -broker-kills 10
 

@@ -29,6 +29,7 @@ jobs:
           - command: make mutants
           - command: make fuzz
           - command: make broker-kills catch-up-kills poll-kills poll-switches poll-rewrites
+          - command: make consumer-kills
           - command: make neighbours poll-pooler
           - command: make poison memory million
           - command: make control outage
