@@ -58,7 +58,8 @@ func (o Settings) describe(ctx context.Context, l *decode.Layout) ([]debezium.Co
 		i := 0
 		rows, _ := conn.Query(ctx, describeSQL, l.Schema, l.Table, names, types, modifiers) // ForEachRow returns the error
 		_, err := pgx.ForEachRow(rows, []any{&c.Type, &c.Modifier, &c.Array, &c.Labels, &notNull, &c.Default}, func() error {
-			if c.NotNull = columns[i].NotNull; notNull != nil {
+			c.NotNull = columns[i].NotNull
+			if notNull != nil {
 				c.NotNull = *notNull
 			} else if types[i] != 0 {
 				gone = append(gone, names[i])

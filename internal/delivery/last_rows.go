@@ -62,7 +62,8 @@ func (v *LastValues) readRows(ctx context.Context) (err error) {
 		return err
 	}
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
-		if rank++; broken != nil {
+		rank++
+		if broken != nil {
 			return nil
 		}
 		if compacted, err := v.message(ctx, router, m, &row.Event); !compacted {

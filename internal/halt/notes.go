@@ -101,7 +101,8 @@ func Parse(values map[string][]byte, key, systemID string, progress replication.
 		case n.at.SystemID != systemID, over:
 			passed[k] = nil
 		case decision:
-			if p.Decided[n.at] = n; moved {
+			p.Decided[n.at] = n
+			if moved {
 				p.markMoved(n.at)
 			}
 		default:
@@ -127,7 +128,8 @@ func readNote(value []byte, name string) (n *PoisonNote, moved bool) {
 		Topic string `json:"topic"`
 	}
 	err := json.Unmarshal(value, &stored)
-	if n, moved = &stored.PoisonNote, stored.Position == "" && stored.Topic != ""; moved {
+	n, moved = &stored.PoisonNote, stored.Position == "" && stored.Topic != ""
+	if moved {
 		n.Position = name
 	}
 	if err == nil {

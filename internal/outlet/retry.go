@@ -77,7 +77,8 @@ func (s *Session) answerRetry(ctx context.Context) (err error) {
 	key, values := s.DB.CheckpointKey(), s.Store.Values()
 	s.lettered = string(state.LettersKey.In(values, key))
 	n := readRetryNote(state.RetryKey.In(values, key))
-	if s.requested = n.Requested; n.Requested.IsZero() || n.Requested.Equal(readRetryNote(state.RetriedKey.In(values, key)).Requested) {
+	s.requested = n.Requested
+	if n.Requested.IsZero() || n.Requested.Equal(readRetryNote(state.RetriedKey.In(values, key)).Requested) {
 		return nil
 	}
 	s.DB.Log.Info().Msg("retrying dead letters; new events wait")

@@ -46,7 +46,8 @@ func (g *FormerSources) Row(r decode.Relation, at event.Position) error {
 	if err := g.refusal(r, at); err != nil {
 		return g.refuse(r.OID, "table "+name, ignored, err)
 	}
-	if g.markWarned(r.OID); !ignored {
+	g.markWarned(r.OID)
+	if !ignored {
 		g.Warn("table "+name, "it has the columns of an outbox, but its rows are not published: if they are events, add it to outbox, "+
 			"and run `walferry reconcile --repair`. If not, add it to ignore.tables")
 	}

@@ -137,7 +137,8 @@ func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 	t := &k.db.Tables[table]
 	if k.conn.IsClosed() {
-		if k.Failures[t.Name()]++; k.Failures[t.Name()] >= markAttempts {
+		k.Failures[t.Name()]++
+		if k.Failures[t.Name()] >= markAttempts {
 			return k.giveUp(ctx, t, cause)
 		}
 		return fmt.Errorf("mark the delivered rows of table %s: %w", t.SQLName(), cause)
@@ -146,7 +147,8 @@ func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 		return t.explain(k.conn, err)
 	}
 	if e, ok := errors.AsType[*pgconn.PgError](cause); !ok || !passes(e.Code) || isRaised(e) {
-		if k.Failures[t.Name()]++; k.Failures[t.Name()] >= markAttempts {
+		k.Failures[t.Name()]++
+		if k.Failures[t.Name()] >= markAttempts {
 			return k.giveUp(ctx, t, cause)
 		}
 	}

@@ -25,7 +25,8 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	}
 	switch {
 	case r.DB.Store != nil && s.keeper.Load() == nil:
-		if o.Waits = guard.Store; time.Since(s.began) < storeMoment {
+		o.Waits = guard.Store
+		if time.Since(s.began) < storeMoment {
 			o.Waits = s.failed
 		}
 	case state != monitor.Streaming && state != monitor.Draining, s.inflight.Pending() > 0:

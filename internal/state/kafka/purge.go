@@ -131,7 +131,8 @@ func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int
 	needed, joined := false, parts{}
 	err = q.readFirst(ctx, func(r *kgo.Record) error {
 		at, err := lastStub(stubs, r)
-		if needed = needed || at < 0; at < 0 || isStub(r) {
+		needed = needed || at < 0
+		if at < 0 || isStub(r) {
 			return err
 		}
 		count := &n.Held
