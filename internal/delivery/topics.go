@@ -157,12 +157,14 @@ func DeletedTopics(ctx context.Context, o database.DB, values state.Values) ([]b
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 
-// WhyLost says that the topic of delivered events is gone, or returns "". Until a command has settled that, no row counts as delivered.
+// WhyLost says that dead letters or the topic of delivered events are gone, or returns "". Until a command has settled that, no row counts as delivered.
 func (b *Book) WhyLost() string {
-	if len(b.lost) == 0 {
+	switch {
+	case !b.unproven:
 		return ""
-	}
-	if b.lost[0].Hidden {
+	case len(b.lost) == 0:
+		return "dead letters were deleted or have expired"
+	case b.lost[0].Hidden:
 		return "walferry may not describe " + Title(b.lost[0]) + ", which may have been deleted after it had acknowledged events"
 	}
 	return Title(b.lost[0]) + " was deleted after it had acknowledged events"

@@ -101,9 +101,9 @@ func TestAnAcknowledgementCountsOnlyWhileItsTopicExists(t *testing.T) {
 		"deleted again":                  {steps{set("second"), use, (*desk).settle, set("third")}, Unknown, "topic orders was deleted", 1},
 		"settled while hidden":           {steps{hide, (*desk).settle}, Delivered, "", 0},
 		"and then seen to be deleted":    {steps{hide, (*desk).settle, set("second")}, Unknown, "topic orders was deleted", 1},
-		"a dead letter has expired":      {steps{expire}, Unknown, "", 0},
+		"a dead letter has expired":      {steps{expire}, Unknown, "dead letters were deleted", 0},
 		"settled after the expiry":       {steps{expire, (*desk).settle}, Delivered, "", 0},
-		"and another letter has expired": {steps{expire, (*desk).settle, expire}, Unknown, "", 0},
+		"and another letter has expired": {steps{expire, (*desk).settle, expire}, Unknown, "dead letters were deleted", 0},
 	} {
 		d := newDesk(t, "topic: t")
 		for _, step := range c.steps {

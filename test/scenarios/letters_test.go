@@ -87,6 +87,38 @@ func purge(c *cell) {
 	c.Expect("a2 b1! c1")
 }
 
+// Without its dead letter, the row is the only copy of an event.
+func deletedLetters(c *cell) {
+	c.keepStateInPostgres()
+	c.SetUp(letters, small)
+	bridge := c.Run()
+	c.Write("a1!", "b1")
+	c.pruneUntil("a1!")
+	bridge.Stop()
+	c.Exec("DELETE FROM walferry_state.writers WHERE job = 'letters/1'") // as if a release had added the letter
+	bridge = c.stream()
+
+	c.Exec("DELETE FROM walferry_state.dead_letters")
+	c.Do(0, "prune --keep 1ms", "not known to be delivered")
+	c.pruneUntil("a1!")
+	c.Do(0, "settle --assume-delivered")
+	c.pruneUntil("")
+
+	c.Write("c1!", "d1")
+	c.pruneUntil("c1!")
+	c.Exec("TRUNCATE walferry_state.dead_letters RESTART IDENTITY")
+	c.Do(0, "prune --keep 1ms", "not known to be delivered", "dead letters were deleted")
+	c.pruneUntil("c1!")
+	if c.readable {
+		bridge.Stop()
+		c.Use(letters)
+		c.stream()
+		c.Do(0, "reconcile --repair")
+		c.Expect("b1 c1! d1")
+		c.pruneUntil("")
+	}
+}
+
 // The database takes a character that has no form in UTF-8, so Postgres cannot send it.
 func skip(c *cell) {
 	c.Exec("CREATE DATABASE " + c.Name + "_1252 ENCODING 'WIN1252' TEMPLATE template0")

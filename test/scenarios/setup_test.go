@@ -170,10 +170,7 @@ func anotherDeployment(c *cell) {
 
 func lostState(c *cell) {
 	const unknown = "unknown for rows from before"
-	if !strings.Contains(c.Broker.Keys().Top, "state:") {
-		c.Source.Keys.Top = "state: {store: postgres}"
-	}
-	c.Broker = withoutCheckpointTopic{c.Broker}
+	c.keepStateInPostgres()
 	c.SetUp(letters, small)
 	bridge := c.Run()
 	c.Write("a1!", "b1")
@@ -189,6 +186,13 @@ func lostState(c *cell) {
 	name := c.Query("SELECT min(owner) FROM walferry_state.checkpoints")
 	c.Exec("INSERT INTO walferry_state.checkpoints VALUES ($1, $1 || '/dead/1', 'not JSON')", name)
 	c.AwaitDo(1, "doctor", unknown, "settle --assume-delivered", "cannot be read")
+}
+
+func (c *cell) keepStateInPostgres() {
+	if !strings.Contains(c.Broker.Keys().Top, "state:") {
+		c.Source.Keys.Top = "state: {store: postgres}"
+	}
+	c.Broker = withoutCheckpointTopic{c.Broker}
 }
 
 // withoutCheckpointTopic is a broker for a deployment that has its state elsewhere.

@@ -43,6 +43,7 @@ var table = []scenario{
 	{"halt", []string{"dlq show", "dlq add"}, nil, halt},
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},
 	{"purge", []string{"dlq purge"}, nil, purge},
+	{"deleted letters", []string{"prune", "settle"}, nil, deletedLetters},
 	{"skip", []string{"dlq skip row/1"}, []need{transactions}, skip},
 	{"letters of consumers", []string{"dlq list billing", "dlq replay billing --group billing"}, []need{consuming}, lettersOfConsumers},
 

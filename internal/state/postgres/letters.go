@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Letters implements state.Letters. A dead letter is a row, which stays when it is closed.
+// Letters implements state.Letters and state.Expiring. A dead letter is a row, which stays when it is closed.
 type Letters struct {
 	Store    Store
 	Broker   broker.Broker // gets the events of a Retry
@@ -55,7 +55,7 @@ func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter
 		return fmt.Errorf("encode dead letter %s: %w", l.Position, err)
 	}
 	err = w.query(ctx, `with added as (insert into walferry_state.dead_letters (owner, name, position, kind, source, id, reason, details, wal)
-		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing) select `+durably,
+		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing returning 1), `+countSQL+" select "+durably,
 		[]any{w.store.Key, w.store.nameOf(l), l.Position.String(), string(l.Kind), []byte(l.Where), []byte(l.ID), []byte(l.Reason), rest, l.WAL}, []any{nil}, nil)
 	if err == nil {
 		done(nil)

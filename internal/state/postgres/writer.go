@@ -41,6 +41,9 @@ func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, 
 	w := &writer{fence: fence{link: s.link(), job: "checkpoint " + systemID}}
 	err := w.claim(ctx)
 	if err == nil {
+		err = w.countEarlier(ctx)
+	}
+	if err == nil {
 		w.values, err = w.read(ctx)
 	}
 	if err != nil {
