@@ -2,6 +2,7 @@ package brokers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -120,11 +121,24 @@ func ReadStream(ctx context.Context, js jetstream.JetStream, name string, after 
 			if meta.Sequence.Consumer != got { // a delivery has arrived after its fetch was given up
 				return fmt.Errorf("stream %s: got delivery %d, want %d", name, meta.Sequence.Consumer, got)
 			}
-			visit(m, meta.Sequence.Stream)
+			after = meta.Sequence.Stream
+			visit(m, after)
 		}
 		if got == before {
 			return fmt.Errorf("stream %s: got %d of %d messages", name, got, want)
 		}
 	}
-	return nil
+	return checkAllRead(ctx, stream, after)
+}
+
+// checkAllRead asks the stream's leader whether it had a message after last. A consumer cannot tell, because its replica may be behind.
+func checkAllRead(ctx context.Context, stream jetstream.Stream, last uint64) error {
+	next, err := stream.GetMsg(ctx, last+1, jetstream.WithGetMsgSubject(">"))
+	switch info := stream.CachedInfo(); {
+	case errors.Is(err, jetstream.ErrMsgNotFound):
+		return nil
+	case err == nil && next.Sequence <= info.State.LastSeq:
+		return fmt.Errorf("stream %s: the consumer has ended before sequence %d", info.Config.Name, next.Sequence)
+	}
+	return err
 }
