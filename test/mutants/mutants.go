@@ -31,7 +31,7 @@ var mutants = []mutant{
 			{
 				"internal/source/wal/session.go",
 				"s.wire.message = m\n",
-				"s.message, replication.Change = m, m.WALEnd\n",
+				"s.wire.message, replication.Change = m, m.WALEnd\n",
 			},
 			{
 				"internal/source/wal/delivery.go",
