@@ -8,7 +8,8 @@ import (
 // addAttaches gives some seeds partitioned tables, and steps that attach a partition with rows.
 func (p *plan) addAttaches() {
 	d := dice{rand.New(rand.NewPCG(p.seed, 3))}
-	if p.options[partitions] = d.chance(either(p.source == "poll-snapshot", 80, 40)); !p.options[partitions] {
+	p.options[partitions] = d.chance(either(p.source == "poll-snapshot", 80, 40))
+	if !p.options[partitions] {
 		return
 	}
 	for range 1 + d.IntN(2) {
@@ -24,7 +25,7 @@ func (p *plan) addAttaches() {
 }
 
 // attach fills a new table, and makes it a partition of t. The slot never has these rows. Polling must find them.
-func (w *world) attach(t *table, rows []row, written string) {
+func attach(w *world, t *table, rows []row, written string) {
 	if t.partitionKey == "" {
 		return
 	}

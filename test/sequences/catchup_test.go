@@ -9,7 +9,8 @@ import (
 // addCatchUp gives half of the seeds the option, and backlogs for it to read.
 func (p *plan) addCatchUp() {
 	d := dice{rand.New(rand.NewPCG(p.seed, 1))}
-	if p.options[catchUp] = d.chance(50); !p.options[catchUp] || p.source != "wal" {
+	p.options[catchUp] = d.chance(50)
+	if !p.options[catchUp] || p.source != "wal" {
 		return
 	}
 	p.insert(2, d.step(0, "backlog")) // later, a gap or a pause may be in its way
@@ -19,7 +20,7 @@ func (p *plan) addCatchUp() {
 }
 
 // backlog writes rows among other WAL while no bridge runs, and starts one. A long backlog has two legs. Some bridges are killed in it.
-func (w *world) backlog(s step) {
+func backlog(w *world, s step) {
 	w.stop()
 	w.exec("create table if not exists padding (filler text)")
 	pad := func() { w.exec("insert into padding select repeat('x', 1000) from generate_series(1, 40)") }

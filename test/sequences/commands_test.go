@@ -20,7 +20,7 @@ func (w *world) exits(codes ...int) []int {
 	return codes
 }
 
-func (w *world) recover() {
+func recoverGap(w *world) {
 	if !w.gap {
 		return
 	}
@@ -38,7 +38,7 @@ func (w *world) recover() {
 }
 
 // backfill replaces a lost slot as after a move to another server.
-func (w *world) backfill() {
+func backfill(w *world) {
 	if !w.crashed { // else the command has to end the open transactions
 		w.settle()
 	}
@@ -49,12 +49,12 @@ func (w *world) backfill() {
 	w.observe(model.Observation{Output: r.output})
 }
 
-func (w *world) runRecover() {
+func runRecover(w *world) {
 	if !w.slotLost || w.mayHalt() {
-		w.recover()
+		recoverGap(w)
 		return
 	}
-	w.resume()
+	resume(w)
 	w.deleteDiscarded()
 	w.start("--recover")
 	w.slotLost, w.gap, w.disturbed = false, false, false
@@ -63,12 +63,12 @@ func (w *world) runRecover() {
 }
 
 // acceptGap continues without the events of a gap. Then it recovers them, or leaves them to a repair.
-func (w *world) acceptGap(recoverLater bool) {
+func acceptGap(w *world, recoverLater bool) {
 	if !w.gap || w.mayHalt() {
 		return
 	}
 	w.stop()
-	w.resume()
+	resume(w)
 	w.rest()
 	missed := slices.DeleteFunc(w.model.Hide(), func(n int) bool { return slices.Contains(w.unsent, n) })
 	w.unnoticed = nil
@@ -99,7 +99,7 @@ func (w *world) makeRoom() string {
 }
 
 // replay publishes the kept WAL again: all of it, or only what is before one of the commits.
-func (w *world) replay(pick int) {
+func replay(w *world, pick int) {
 	if !w.options[retain] { // it has begun with polling
 		return
 	}
@@ -119,7 +119,7 @@ func (w *world) replay(pick int) {
 	w.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp})
 }
 
-func (w *world) replayTable() {
+func replayTable(w *world) {
 	state := w.makeRoom()
 	r := w.expect(w.command("replay --in-place --from-table"), w.exits(0, either(w.options[compacted], exitError, 0))...)
 	w.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp, Replayed: r.exit == 0})
@@ -134,7 +134,7 @@ func (w *world) runChecked() string {
 }
 
 // decide makes a dead letter of the event that the bridge has halted before.
-func (w *world) decide() {
+func decide(w *world) {
 	if w.runChecked() != halted {
 		return
 	}
@@ -151,7 +151,7 @@ func (w *world) decide() {
 }
 
 // retry retries the dead letters, and discards those of the event that choose returns. It returns the command's output.
-func (w *world) retry(choose func() int) string {
+func retry(w *world, choose func() int) string {
 	byBridge := w.options[parkKeys] || !w.broker.shared()
 	state := either(byBridge, w.runChecked, w.rest)()
 	if len(w.letters) == 0 || byBridge && state != caughtUp {
@@ -175,7 +175,7 @@ func (w *world) retry(choose func() int) string {
 	return r.output
 }
 
-func (w *world) reconcile(repair bool) {
+func reconcile(w *world, repair bool) {
 	if w.runChecked() != caughtUp {
 		return
 	}
@@ -206,7 +206,7 @@ func (w *world) reconcile(repair bool) {
 }
 
 // find asks for one of the events that have a row.
-func (w *world) find(pick int) {
+func find(w *world, pick int) {
 	w.rest()
 	rows := slices.DeleteFunc(w.rows(), func(n int) bool { return w.model.Event(n).ID[0] == '-' }) // that would be a flag
 	if len(rows) == 0 {
@@ -232,7 +232,7 @@ func (w *world) find(pick int) {
 }
 
 // prune asks for all rows to be deleted, also while the bridge cannot confirm them.
-func (w *world) prune() {
+func prune(w *world) {
 	state, before := w.run(), len(w.rows())
 	ready := state == caughtUp && !w.disturbed
 	r := w.command("prune", "--keep", "1h", "--timeout", either(ready, "1m", "1s"))

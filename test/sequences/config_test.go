@@ -58,7 +58,7 @@ func (w *world) writeConfigWithout(left *table) {
 func (w *world) supports(o option) bool { return w.broker.supports(o) && w.source.supports(o) }
 
 // refuse checks that walferry does not accept an option which the broker or the source lacks. Those of the servers are no business of walferry.
-func (w *world) refuse(o option) {
+func refuse(w *world, o option) {
 	if !slices.Contains([]option{exactlyOnce, retain, pattern, claimCheck, catchUp}, o) {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // pause pauses while rows are on their way. Most steps leave the pause in place.
-func (w *world) pause(write func()) {
+func pause(w *world, write func()) {
 	w.rest()
 	write()
 	w.expect(w.command("pause"), 0)
@@ -20,7 +20,7 @@ func (w *world) pause(write func()) {
 	w.settle()
 }
 
-func (w *world) resume() {
+func resume(w *world) {
 	if !w.paused {
 		return
 	}
@@ -32,7 +32,7 @@ func (w *world) resume() {
 }
 
 // reload gives a running bridge another file: a wrong one, or one that only restarts it, each while rows are on their way, or one with another option.
-func (w *world) reload(s step, write func()) {
+func reload(w *world, s step, write func()) {
 	switch {
 	case w.disturbed || w.run() == down: // a reload checks the source first, and may find a gap
 	case s.pick%4 == 0:
@@ -48,7 +48,7 @@ func (w *world) reload(s step, write func()) {
 		w.hangUp("applied")
 		w.settle()
 	default:
-		w.toggle(s.option, func(change func()) {
+		toggle(w, s.option, func(change func()) {
 			change()
 			w.writeConfig()
 			w.hangUp("applied")

@@ -10,7 +10,8 @@ import (
 // addHolds gives some of the seeds that mark or delete rows a condition for pending rows, and steps that write a row which it holds back.
 func (p *plan) addHolds() {
 	d := dice{rand.New(rand.NewPCG(p.seed, 5))}
-	if p.options[progressWhere] = p.source != "wal" && p.source != "poll-snapshot" && d.chance(30); !p.options[progressWhere] {
+	p.options[progressWhere] = p.source != "wal" && p.source != "poll-snapshot" && d.chance(30)
+	if !p.options[progressWhere] {
 		return
 	}
 	for range 2 {
@@ -19,7 +20,7 @@ func (p *plan) addHolds() {
 }
 
 // holdBack writes a row that is not due, runs a command, and makes the row due. It has a key of its own, because later events overtake it.
-func (w *world) holdBack(t *table, s step, verb string) {
+func holdBack(w *world, t *table, s step, verb string) {
 	if !w.options[progressWhere] {
 		return
 	}
@@ -30,7 +31,7 @@ func (w *world) holdBack(t *table, s step, verb string) {
 	})
 	w.model.Hold(n, true)
 	w.transaction(func() { w.insert(t, s.rows, false) })
-	w.do(step{verb: verb})
+	do(w, step{verb: verb})
 	w.observe(model.Observation{})
 	w.model.Hold(n, false)
 	w.transaction(func() { w.exec("update "+t.name+" set due = true where n = $1", n) })

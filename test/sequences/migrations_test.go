@@ -9,7 +9,7 @@ import (
 var migrations = []string{"rename-table", "rename-column", "retype-column", "drop-column", "partition", "replace-table", "forget-table"}
 
 // migrate makes a change between two rows, while no bridge runs. So the first row is in the backlog.
-func (w *world) migrate(t *table, rows []row, change func()) {
+func migrate(w *world, t *table, rows []row, change func()) {
 	w.reconfigure(func() {
 		w.transaction(func() { w.insert(t, rows[:1], false) })
 		change()
@@ -20,11 +20,11 @@ func (w *world) migrate(t *table, rows []row, change func()) {
 func (t *table) schema() string { return strings.TrimSuffix(t.name, ".outbox") }
 
 // renameTable renames the schema, so that a pattern still matches.
-func (w *world) renameTable(t *table, rows []row) {
+func renameTable(w *world, t *table, rows []row) {
 	if t.partitionKey != "" && w.disturbed { // walferry may not know yet that the new table has taken the place of the old one
 		return
 	}
-	w.migrate(t, rows, func() {
+	migrate(w, t, rows, func() {
 		w.exec("alter schema " + t.schema() + " rename to " + t.schema() + "x")
 		t.name, t.known = t.schema()+"x.outbox", false
 		t.names, w.forgotten = append(t.names, t.name), true
@@ -32,11 +32,11 @@ func (w *world) renameTable(t *table, rows []row) {
 }
 
 // renameColumn needs a run with the former name: see the page.
-func (w *world) renameColumn(t *table, rows []row) {
-	if !w.remembered() {
+func renameColumn(w *world, t *table, rows []row) {
+	if !remembered(w) {
 		return
 	}
-	w.migrate(t, rows, func() {
+	migrate(w, t, rows, func() {
 		for _, t := range w.tables {
 			w.exec("alter table " + t.name + " rename " + w.payload + " to " + w.payload + "x")
 		}
@@ -45,15 +45,15 @@ func (w *world) renameColumn(t *table, rows []row) {
 }
 
 // remembered reports whether a bridge has run with today's configuration.
-func (w *world) remembered() bool { return w.runChecked() != down && !w.paused }
+func remembered(w *world) bool { return w.runChecked() != down && !w.paused }
 
 // retypeColumn rewrites the table. After that, commands may refuse to publish to a compacted topic.
-func (w *world) retypeColumn(t *table, rows []row) {
+func retypeColumn(w *world, t *table, rows []row) {
 	if w.options[compacted] {
 		return
 	}
 	w.noteRewrite(t)
-	w.migrate(t, rows, func() {
+	migrate(w, t, rows, func() {
 		w.exec("alter table " + t.name + " alter n type int; alter table " + t.name + " alter n type bigint")
 	})
 }
@@ -76,15 +76,15 @@ func (w *world) deleteDiscarded() {
 	}
 }
 
-func (w *world) dropColumn(t *table, rows []row) {
-	w.migrate(t, rows, func() {
+func dropColumn(w *world, t *table, rows []row) {
+	migrate(w, t, rows, func() {
 		w.options[tenantHeader], w.model.Reconfigured = false, true
 		w.exec("alter table " + t.name + " drop if exists tenant, drop if exists type")
 	})
 }
 
 // replace puts a new table in the place of t, and returns the name of the old one.
-func (w *world) replace(t *table, partitioning string) (old string) {
+func replace(w *world, t *table, partitioning string) (old string) {
 	name := fmt.Sprint("before", len(w.done))
 	old = t.schema() + "." + name
 	w.transaction(func() {
@@ -101,34 +101,34 @@ func (w *world) replace(t *table, partitioning string) (old string) {
 	return old
 }
 
-func (w *world) partition(t *table, rows []row) {
+func partitionTable(w *world, t *table, rows []row) {
 	if t.partitionKey == "" && !t.unique && t.known {
-		w.migrate(t, rows, func() {
-			w.wal().exclude(w.replace(t, "partition by range (id)"))
+		migrate(w, t, rows, func() {
+			w.wal().exclude(replace(w, t, "partition by range (id)"))
 			t.partitionKey, w.forgotten = "id", true
 		})
 	}
 }
 
 // replaceTable drops the old table with its backlog. That is safe only if no command will need its rows.
-func (w *world) replaceTable(t *table, rows []row) {
+func replaceTable(w *world, t *table, rows []row) {
 	if w.runChecked() != caughtUp || w.disturbed || w.mayHalt() || w.options[compacted] || len(w.letters)+len(w.unsent)+len(w.discarded) > 0 {
 		return
 	}
 	w.stop()
-	w.migrate(t, rows, func() {
+	migrate(w, t, rows, func() {
 		for _, n := range query[[]int](w, "select array_agg(n) from "+t.name) {
 			w.model.Delete(n)
 		}
-		w.exec("drop table " + w.replace(t, ""))
+		w.exec("drop table " + replace(w, t, ""))
 		t.partitionKey = ""
 	})
-	w.recover()
+	recoverGap(w)
 	w.run()
 }
 
 // forgetTable takes a table with a backlog out of the configuration, which must stop the bridge, and puts it back.
-func (w *world) forgetTable(t *table, rows []row) {
+func forgetTable(w *world, t *table, rows []row) {
 	if len(w.tables) < 2 || w.options[pattern] || w.runChecked() != caughtUp || w.disturbed {
 		return
 	}
@@ -137,7 +137,8 @@ func (w *world) forgetTable(t *table, rows []row) {
 	w.writeConfigWithout(t)
 	r := w.command("run --until-lsn", w.lastEvent)
 	w.await("the slot is free", w.source.free)
-	if w.expect(r, exitError); !strings.Contains(r.output, t.name) {
+	w.expect(r, exitError)
+	if !strings.Contains(r.output, t.name) {
 		w.abort(stuck, "the bridge does not name table %s\n%s", t.name, r.output)
 	}
 	w.writeConfig()

@@ -57,7 +57,8 @@ func (s *poll) supports(o option) bool {
 func (s *poll) configure(database object) {
 	database["source"], database["poll"] = "poll", object{"lease": either(s.switching, "1m", "1s")}
 	for _, outbox := range database["outbox"].([]object) {
-		if outbox["progress"] = (object{"by": s.by}); s.by != "snapshot" {
+		outbox["progress"] = object{"by": s.by}
+		if s.by != "snapshot" {
 			outbox["order_column"] = "n" // else it is the id, which the step rewrite uses again
 		}
 		if s.w.options[progressWhere] {
@@ -85,12 +86,12 @@ func (w *world) polls() bool {
 // walVerbs need a slot or a publication. While a world polls, they check instead that the commands of the WAL are refused.
 var walVerbs = []string{"lose-slot", "unpublish", "partition", "replace-table", "forget-table", "replay"}
 
-func (w *world) refuseWAL(pick int) {
+func refuseWAL(w *world, pick int) {
 	w.expect(w.command([]string{"recover", "replay window", "checkpoint list"}[pick%3]), exitConfig)
 }
 
 // commitLate writes a row first, and commits it after later rows are delivered. It has a key of its own, as the lock of an aggregate would see to.
-func (w *world) commitLate(t *table, rows []row) {
+func commitLate(w *world, t *table, rows []row) {
 	w.run()
 	late, err := pgx.Connect(w.ctx, w.dsn)
 	w.check(err)
@@ -111,7 +112,7 @@ func (w *world) commitLate(t *table, rows []row) {
 }
 
 // switchToWAL leaves rows pending, and switches. The poller is stopped first, or has to give way.
-func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
+func switchToWAL(w *world, t *table, rows []row, stopFirst bool) {
 	if !w.polls() {
 		return
 	}
@@ -121,9 +122,10 @@ func (w *world) switchToWAL(t *table, rows []row, stopFirst bool) {
 	}
 	if w.paused {
 		w.expect(w.command("switch-to-wal"), exitError)
-		w.resume()
+		resume(w)
 	}
-	if w.rest(); stopFirst {
+	w.rest()
+	if stopFirst {
 		w.stop()
 	}
 	w.transaction(func() { w.insert(t, rows, false) })

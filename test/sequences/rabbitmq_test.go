@@ -49,7 +49,8 @@ func (r *rabbit) configure(config object) {
 func (r *rabbit) read() (messages []message) {
 	for {
 		got, ok, err := r.channel.Get(r.w.name, true)
-		if r.w.check(err); !ok {
+		r.w.check(err)
+		if !ok {
 			return messages
 		}
 		headers := map[string]string{}

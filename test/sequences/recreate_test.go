@@ -22,7 +22,7 @@ func (p *plan) addRecreations() {
 
 // recreateTopic takes acknowledged events from the broker. Their rows are the last copy, so prune must keep them, even before the bridge
 // knows. The bridge must report the loss by the time that it has published another event.
-func (w *world) recreateTopic(t *table, running bool, pick int) {
+func recreateTopic(w *world, t *table, running bool, pick int) {
 	b, ok := w.broker.(recreator)
 	if !ok {
 		return
@@ -44,12 +44,12 @@ func (w *world) recreateTopic(t *table, running bool, pick int) {
 	w.tell("-> lost %v", lost)
 	w.tally["events lost with a topic"] += len(lost)
 	if pick%3 == 0 {
-		w.prune()
+		prune(w)
 	}
 	write()
 	state := w.run()
 	if pick%3 == 1 {
-		w.prune()
+		prune(w)
 	}
 	if state == caughtUp && pick%2 == 0 && len(lost) > 0 {
 		w.await("the bridge reports the loss", func() bool { return strings.Contains(w.bridge.output()[heard:], "lost events that") })

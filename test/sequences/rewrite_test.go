@@ -27,7 +27,7 @@ func (p *plan) addRewrites() {
 }
 
 // rewriteTable writes rows, and rewrites their table while reader needs them. To a snapshot from before a rewrite, the table looks empty.
-func (w *world) rewriteTable(t *table, s step, reader string) {
+func rewriteTable(w *world, t *table, s step, reader string) {
 	if w.options[compacted] { // as for retypeColumn
 		return
 	}
@@ -43,25 +43,26 @@ func (w *world) rewriteTable(t *table, s step, reader string) {
 	switch reader {
 	case "poller":
 		if w.polls() {
-			w.rewriteWhilePolling(t, write, s.pick)
+			rewriteWhilePolling(w, t, write, s.pick)
 		}
 	case "switch-to-wal":
-		during("switch-to-wal", func() { w.switchToWAL(t, s.rows, s.pick%4 < 3) })
+		during("switch-to-wal", func() { switchToWAL(w, t, s.rows, s.pick%4 < 3) })
 	case "recover", "backfill":
 		if !w.polls() {
-			w.loseSlot()
+			loseSlot(w)
 			write()
-			during(either(reader == "recover", "recover", "init --backfill"), either(reader == "recover", w.recover, w.backfill))
+			remedy := either(reader == "recover", recoverGap, backfill)
+			during(either(reader == "recover", "recover", "init --backfill"), func() { remedy(w) })
 		}
 	default:
 		write()
 		command := map[string]string{"repair": "reconcile", "replay-table": "replay"}[reader]
-		during(either(command == "", reader, command), func() { w.do(step{verb: reader, pick: s.pick}) })
+		during(either(command == "", reader, command), func() { do(w, step{verb: reader, pick: s.pick}) })
 	}
 }
 
 // rewriteWhilePolling lets the rewrites meet a poller that runs, or one that starts.
-func (w *world) rewriteWhilePolling(t *table, write func(), pick int) {
+func rewriteWhilePolling(w *world, t *table, write func(), pick int) {
 	if pick%3 == 0 {
 		w.stop()
 	} else {

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-func (w *world) do(s step) {
+func do(w *world, s step) {
 	t := w.tables[s.pick%len(w.tables)]
 	if w.polls() && slices.Contains(walVerbs, s.verb) {
-		w.refuseWAL(s.pick)
+		refuseWAL(w, s.pick)
 		return
 	}
 	write := func() { w.transaction(func() { w.insert(t, s.rows, false) }) }
@@ -28,41 +28,41 @@ func (w *world) do(s step) {
 			<-time.After(time.Duration(s.pick) * time.Millisecond) // any moment is right: before the records, or before their checkpoint
 			w.kill()
 		},
-		"commit-late":    func() { w.commitLate(t, s.rows) },
-		"switch-to-wal":  func() { w.switchToWAL(t, s.rows, s.pick%4 < 2) },
-		"backlog":        func() { w.backlog(s) },
-		"lose-slot":      w.loseSlot,
-		"unpublish":      func() { w.unpublish(t, s.rows) },
-		"add-tenant":     func() { w.addTenant(s.rows) },
-		"configure":      func() { w.toggle(s.option, w.reconfigure) },
-		"reload":         func() { w.reload(s, write) },
-		"pause":          func() { w.pause(write) },
-		"resume":         w.resume,
-		"rename-table":   func() { w.renameTable(t, s.rows) },
-		"rename-column":  func() { w.renameColumn(t, s.rows) },
-		"retype-column":  func() { w.retypeColumn(t, s.rows) },
-		"drop-column":    func() { w.dropColumn(t, s.rows) },
-		"partition":      func() { w.partition(t, s.rows) },
-		"replace-table":  func() { w.replaceTable(t, s.rows) },
-		"forget-table":   func() { w.forgetTable(t, s.rows) },
-		"rewrite-table":  func() { w.rewriteTable(t, s, variant) },
-		"attach":         func() { w.attach(t, s.rows, variant) },
-		"recreate-topic": func() { w.recreateTopic(t, variant == "running", s.pick) },
-		"hold-back":      func() { w.holdBack(t, s, variant) },
-		"find":           func() { w.find(s.pick) },
-		"compact":        w.compact,
-		"recover":        w.recover,
-		"run-recover":    w.runRecover,
-		"accept-gap":     func() { w.acceptGap(s.pick%2 == 0) },
-		"replay":         func() { w.replay(s.pick) },
-		"replay-table":   w.replayTable,
-		"dlq-add":        w.decide,
-		"retry":          func() { w.retry(func() int { return 0 }) },
-		"discard":        func() { w.retry(func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
-		"reconcile":      func() { w.reconcile(false) },
-		"repair":         func() { w.reconcile(true) },
-		"prune":          w.prune,
-		"clean-up":       w.cleanUp,
+		"commit-late":    func() { commitLate(w, t, s.rows) },
+		"switch-to-wal":  func() { switchToWAL(w, t, s.rows, s.pick%4 < 2) },
+		"backlog":        func() { backlog(w, s) },
+		"lose-slot":      func() { loseSlot(w) },
+		"unpublish":      func() { unpublish(w, t, s.rows) },
+		"add-tenant":     func() { addTenant(w, s.rows) },
+		"configure":      func() { toggle(w, s.option, w.reconfigure) },
+		"reload":         func() { reload(w, s, write) },
+		"pause":          func() { pause(w, write) },
+		"resume":         func() { resume(w) },
+		"rename-table":   func() { renameTable(w, t, s.rows) },
+		"rename-column":  func() { renameColumn(w, t, s.rows) },
+		"retype-column":  func() { retypeColumn(w, t, s.rows) },
+		"drop-column":    func() { dropColumn(w, t, s.rows) },
+		"partition":      func() { partitionTable(w, t, s.rows) },
+		"replace-table":  func() { replaceTable(w, t, s.rows) },
+		"forget-table":   func() { forgetTable(w, t, s.rows) },
+		"rewrite-table":  func() { rewriteTable(w, t, s, variant) },
+		"attach":         func() { attach(w, t, s.rows, variant) },
+		"recreate-topic": func() { recreateTopic(w, t, variant == "running", s.pick) },
+		"hold-back":      func() { holdBack(w, t, s, variant) },
+		"find":           func() { find(w, s.pick) },
+		"compact":        func() { compact(w) },
+		"recover":        func() { recoverGap(w) },
+		"run-recover":    func() { runRecover(w) },
+		"accept-gap":     func() { acceptGap(w, s.pick%2 == 0) },
+		"replay":         func() { replay(w, s.pick) },
+		"replay-table":   func() { replayTable(w) },
+		"dlq-add":        func() { decide(w) },
+		"retry":          func() { retry(w, func() int { return 0 }) },
+		"discard":        func() { retry(w, func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
+		"reconcile":      func() { reconcile(w, false) },
+		"repair":         func() { reconcile(w, true) },
+		"prune":          func() { prune(w) },
+		"clean-up":       func() { cleanUp(w) },
 	}[verb]()
 }
 
@@ -74,14 +74,14 @@ func (w *world) rest() string {
 	return w.settle()
 }
 
-func (w *world) loseSlot() {
+func loseSlot(w *world) {
 	w.stop()
 	w.wal().lose()
 	w.slotLost, w.gap, w.disturbed = true, true, true
 }
 
 // unpublish writes rows while their table is not in the publication. A running bridge may take seconds to notice.
-func (w *world) unpublish(t *table, rows []row) {
+func unpublish(w *world, t *table, rows []row) {
 	w.transaction(func() {
 		w.wal().exclude(t.name)
 		hidden := either(t.known, &w.unnoticed, &w.unsent)
@@ -92,7 +92,7 @@ func (w *world) unpublish(t *table, rows []row) {
 }
 
 // addTenant creates a table. Its first rows come too early, before it is in the publication. Polling finds them all the same.
-func (w *world) addTenant(rows []row) {
+func addTenant(w *world, rows []row) {
 	if w.polls() {
 		w.reconfigure(func() {
 			w.transaction(func() { w.insert(w.createTable(), rows, false) })
@@ -127,9 +127,9 @@ func (w *world) reconfigure(change func()) {
 }
 
 // toggle turns an option on or off, and leaves it to apply to tell the bridge.
-func (w *world) toggle(o option, apply func(change func())) {
+func toggle(w *world, o option, apply func(change func())) {
 	if !w.supports(o) {
-		w.refuse(o)
+		refuse(w, o)
 		return
 	}
 	apply(func() {
@@ -145,7 +145,7 @@ func (w *world) toggle(o option, apply func(change func())) {
 	})
 }
 
-func (w *world) compact() {
+func compact(w *world) {
 	if w.options[compacted] {
 		w.rest()
 		w.broker.(compactor).compact()
@@ -154,31 +154,31 @@ func (w *world) compact() {
 }
 
 // cleanUp corrects the configuration and uses each remedy. Whatever came before, that must leave nothing to wait for.
-func (w *world) cleanUp() {
-	w.resume()
+func cleanUp(w *world) {
+	resume(w)
 	if w.run() != caughtUp || len(w.letters)+len(w.unsent) > 0 || w.disturbed {
 		w.stop()
 		maps.Copy(w.options, options{deadLetter: true, largeRecords: true, onlyTopicA: false})
 		w.model.Reconfigured = true
 		w.writeConfig()
 		w.run()
-		w.recover()
+		recoverGap(w)
 		if w.run() != caughtUp {
 			w.abort(stuck, "the bridge does not run after recover")
 		}
 		w.disturbed = false
 		if len(w.unsent) > 0 {
-			w.reconcile(true)
+			reconcile(w, true)
 		}
 		for _, l := range w.letters {
 			if e := w.model.Event(l.event); e.Topic == "" || e.Key == "" {
-				w.retry(func() int { return e.N })
+				retry(w, func() int { return e.N })
 			}
 		}
-		if output := w.retry(func() int { return 0 }); len(w.letters) > 0 {
+		if output := retry(w, func() int { return 0 }); len(w.letters) > 0 {
 			w.abort(stuck, "dead letters are left whose cause is corrected\n%s", output)
 		}
-		w.reconcile(false)
+		reconcile(w, false)
 	}
-	w.prune()
+	prune(w)
 }

@@ -68,7 +68,8 @@ func (w *world) insert(t *table, rows []row, hidden bool) (events []int) {
 	for _, r := range rows {
 		id := w.model.Next()
 		events = append(events, id)
-		if t.ids++; w.options[idsPerTenant] {
+		t.ids++
+		if w.options[idsPerTenant] {
 			id = t.ids
 		}
 		if w.polls() { // polling promises no order between tables
@@ -93,7 +94,8 @@ func (w *world) insertAs(e model.Event, r row) {
 		e.Topic = ""
 	}
 	e.Unroutable = e.Topic != "a"
-	if e.Value = payload; payload == nil && w.options[noTombstones] {
+	e.Value = payload
+	if payload == nil && w.options[noTombstones] {
 		e.Value = new("")
 	}
 	t := w.table(e.Table)

@@ -110,7 +110,7 @@ func (s *site) play(p plan, rule string) *outcome {
 			if w.broke(rule) == nil {
 				w.done = append(w.done, step)
 				w.story = append(w.story, fmt.Sprintf("  %2d %s", step.index, step.verb))
-				w.do(step)
+				do(w, step)
 			}
 		}
 	})
@@ -135,7 +135,7 @@ func (s *site) build(w *world, p plan) {
 	}
 	for _, o := range slices.Sorted(maps.Keys(p.options)) {
 		if p.options[o] && !w.supports(o) {
-			w.refuse(o)
+			refuse(w, o)
 		}
 	}
 	w.writeConfig()
