@@ -29,33 +29,33 @@ func attach(w *world, t *table, rows []row, written string) {
 	if t.partitionKey == "" {
 		return
 	}
-	name := fmt.Sprint(t.schema(), ".attached", len(w.done))
+	name := fmt.Sprint(t.schema(), ".attached", len(w.story.done))
 	var events []int
 	fill := func() {
-		w.exec("create table " + name + " (like " + t.name + " including all)")
-		w.exec(either(written == "savepoint", "savepoint s", ""))
+		w.db.exec("create table " + name + " (like " + t.name + " including all)")
+		w.db.exec(either(written == "savepoint", "savepoint s", ""))
 		t.staging = name
-		events = w.insert(t, rows, true)
+		events = w.db.insert(t, rows, true)
 		t.staging = ""
-		w.exec(either(written == "savepoint", "release s", ""))
+		w.db.exec(either(written == "savepoint", "release s", ""))
 	}
 	if written == "earlier-transaction" {
-		w.transaction(fill)
-		w.staged = name
-		w.transaction(func() { w.insert(t, []row{{topic: "a", key: "between"}}, false) })
-		w.settle() // a bridge that runs is now past the transaction of the rows
-		w.staged, fill = "", func() {}
+		w.db.transaction(fill)
+		w.db.staged = name
+		w.db.transaction(func() { w.db.insert(t, []row{{topic: "a", key: "between"}}, false) })
+		w.bridge.settle() // a bridge that runs is now past the transaction of the rows
+		w.db.staged, fill = "", func() {}
 	}
-	w.transaction(func() {
+	w.db.transaction(func() {
 		fill()
-		bounds := query[string](w, fmt.Sprintf("select format('from (%%s) to (%%s)', min(%s), max(%[1]s) + 1) from %s", t.partitionKey, name))
-		w.exec("alter table " + t.name + " attach partition " + name + " for values " + bounds)
-		t.attached = query[int64](w, "select txid_current()")
+		bounds := query[string](w.db, fmt.Sprintf("select format('from (%%s) to (%%s)', min(%s), max(%[1]s) + 1) from %s", t.partitionKey, name))
+		w.db.exec("alter table " + t.name + " attach partition " + name + " for values " + bounds)
+		t.attached = query[int64](w.db, "select txid_current()")
 	})
-	w.tally["rows attached"] += len(events)
-	if w.polls() {
+	w.story.tally["rows attached"] += len(events)
+	if w.db.polls() {
 		w.model.Reveal(events)
 	} else {
-		w.unsent = append(w.unsent, events...)
+		w.gaps.unsent = append(w.gaps.unsent, events...)
 	}
 }

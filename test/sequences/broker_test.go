@@ -90,15 +90,15 @@ func (f *file) configure(config object) {
 func (f *file) read() (messages []message) {
 	text, err := os.ReadFile(f.path)
 	if !os.IsNotExist(err) {
-		f.w.check(err)
+		f.w.story.check(err)
 	}
 	end := bytes.LastIndexByte(text, '\n') + 1 // a kill may leave half a line
 	if end < f.offset {
-		f.w.abort(model.Lost, "the file has shrunk from %d to %d bytes", f.offset, end)
+		f.w.story.abort(model.Lost, "the file has shrunk from %d to %d bytes", f.offset, end)
 	}
 	for line := range bytes.Lines(text[f.offset:end]) {
 		var m message
-		f.w.check(json.Unmarshal(line, &m))
+		f.w.story.check(json.Unmarshal(line, &m))
 		messages = append(messages, m)
 	}
 	f.offset = end

@@ -21,31 +21,31 @@ func (p *plan) addCatchUp() {
 
 // backlog writes rows among other WAL while no bridge runs, and starts one. A long backlog has two legs. Some bridges are killed in it.
 func backlog(w *world, s step) {
-	w.stop()
-	w.exec("create table if not exists padding (filler text)")
-	pad := func() { w.exec("insert into padding select repeat('x', 1000) from generate_series(1, 40)") }
+	w.bridge.stop()
+	w.db.exec("create table if not exists padding (filler text)")
+	pad := func() { w.db.exec("insert into padding select repeat('x', 1000) from generate_series(1, 40)") }
 	for i := range s.rows {
 		for range either(s.pick%3 == 0, 130, 20) / len(s.rows) {
 			pad()
-			w.exec("select pg_log_standby_snapshot()") // a restart point
+			w.db.exec("select pg_log_standby_snapshot()") // a restart point
 		}
-		w.transaction(func() {
-			w.insert(w.tables[(s.pick+i)%len(w.tables)], s.rows[i:i+1], false)
+		w.db.transaction(func() {
+			w.db.insert(w.db.tables[(s.pick+i)%len(w.db.tables)], s.rows[i:i+1], false)
 			pad() // so that a border may lie between a row and its commit
 		})
 	}
-	w.start()
-	p := w.bridge
+	w.bridge.start()
+	p := w.bridge.process
 	tried := func() bool {
 		return strings.Contains(p.output(), "catching up") || strings.Contains(p.output(), "the backlog is streamed")
 	}
 	if s.pick%4 == 0 {
-		w.await("the bridge has met the backlog, or will not", func() bool {
+		w.bridge.await("the bridge has met the backlog, or will not", func() bool {
 			return tried() || p.hasEnded() || slices.Contains([]string{"paused", "failed"}, p.status().State)
 		})
-		w.kill()
-		w.tell("(killed)")
-	} else if w.settle() == caughtUp && !tried() {
-		w.abort(harness, "the bridge has not tried to catch up\n%s", p.output())
+		w.bridge.kill()
+		w.story.tell("(killed)")
+	} else if w.bridge.settle() == caughtUp && !tried() {
+		w.story.abort(harness, "the bridge has not tried to catch up\n%s", p.output())
 	}
 }

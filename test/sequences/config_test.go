@@ -3,7 +3,6 @@ package sequences
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/goccy/go-yaml"
@@ -18,44 +17,55 @@ func either[T any](condition bool, yes, no T) T {
 	return no
 }
 
-func (w *world) configPath() string { return filepath.Join(w.dir, "walferry.yaml") }
+// A configFile is the walferry.yaml of one sequence.
+type configFile struct {
+	story             *story
+	options           options
+	db                *database
+	broker            broker
+	path, name, admin string
 
-func (w *world) writeConfig() { w.writeConfigWithout(nil) }
-
-func (w *world) writeConfigWithout(left *table) {
-	var outbox []object
-	for _, t := range either(w.options[pattern], []*table{{name: "*.outbox"}}, w.tables) {
-		if t != left {
-			outbox = append(outbox, w.outboxConfig(t.name))
-		}
-	}
-	database := object{"name": w.name, "dsn": w.dsn, "outbox": outbox}
-	if w.drains > 0 {
-		database["drain_timeout"] = fmt.Sprint(30+w.drains, "s")
-	}
-	if w.options[retain] {
-		database["retain"] = object{"max_age": "1h"}
-	}
-	if w.options[catchUp] {
-		database["catch_up"], database["catch_up_after"] = "auto", "256KiB"
-	}
-	w.source.configure(database)
-	config := object{
-		"databases": []object{database},
-		"delivery":  either(w.options[exactlyOnce], "exactly_once", "at_least_once"),
-		"sink": object{
-			"max_record": either(w.options[largeRecords], "64KiB", "1KiB"), "position_header": either(w.options[noPositions], "", "walferry-position"),
-		},
-		"checkpoint": object{"interval": "100ms"},
-		"admin":      object{"listen": w.admin},
-	}
-	w.broker.configure(config)
-	text, err := yaml.Marshal(config)
-	w.check(err)
-	w.check(os.WriteFile(w.configPath(), text, 0o600))
+	drains    int  // seconds that reloads have added to drain_timeout
+	marked    bool // polling has updated rows, so order_column stays after the switch
+	unordered bool // a table was rewritten, so only order_column orders the rows of several tables
 }
 
-func (w *world) supports(o option) bool { return w.broker.supports(o) && w.source.supports(o) }
+func (c *configFile) write() { c.writeWithout(nil) }
+
+func (c *configFile) writeWithout(left *table) {
+	var outbox []object
+	for _, t := range either(c.options[pattern], []*table{{name: "*.outbox"}}, c.db.tables) {
+		if t != left {
+			outbox = append(outbox, c.outbox(t.name))
+		}
+	}
+	entry := object{"name": c.name, "dsn": c.db.dsn, "outbox": outbox}
+	if c.drains > 0 {
+		entry["drain_timeout"] = fmt.Sprint(30+c.drains, "s")
+	}
+	if c.options[retain] {
+		entry["retain"] = object{"max_age": "1h"}
+	}
+	if c.options[catchUp] {
+		entry["catch_up"], entry["catch_up_after"] = "auto", "256KiB"
+	}
+	c.db.source.configure(entry)
+	config := object{
+		"databases": []object{entry},
+		"delivery":  either(c.options[exactlyOnce], "exactly_once", "at_least_once"),
+		"sink": object{
+			"max_record": either(c.options[largeRecords], "64KiB", "1KiB"), "position_header": either(c.options[noPositions], "", "walferry-position"),
+		},
+		"checkpoint": object{"interval": "100ms"},
+		"admin":      object{"listen": c.admin},
+	}
+	c.broker.configure(config)
+	text, err := yaml.Marshal(config)
+	c.story.check(err)
+	c.story.check(os.WriteFile(c.path, text, 0o600))
+}
+
+func (c *configFile) supports(o option) bool { return c.broker.supports(o) && c.db.source.supports(o) }
 
 // refuse checks that walferry does not accept an option which the broker or the source lacks. Those of the servers are no business of walferry.
 func refuse(w *world, o option) {
@@ -63,23 +73,23 @@ func refuse(w *world, o option) {
 		return
 	}
 	w.options[o] = true
-	w.writeConfig()
-	w.expect(w.command("config validate"), exitConfig)
+	w.config.write()
+	w.story.expect(w.command("config validate"), exitConfig)
 	w.options[o] = false
-	w.writeConfig()
+	w.config.write()
 }
 
-func (w *world) outboxConfig(table string) object {
-	o := w.options
+func (c *configFile) outbox(table string) object {
+	o := c.options
 	return object{
 		"table":          table,
-		"topic":          w.name + ".events.{aggregatetype}",
+		"topic":          c.name + ".events.{aggregatetype}",
 		"time_column":    "at",
 		"headers":        either(o[tenantHeader], object{"n": "n", "tenant": "tenant"}, object{"n": "n"}),
-		"columns":        object{"payload": w.payload, "timestamp": either(o[oldTimestamps], "at", "")},
-		"allowed_topics": either(o[onlyTopicA], []string{w.name + ".events.a"}, []string{}),
+		"columns":        object{"payload": c.db.payload, "timestamp": either(o[oldTimestamps], "at", "")},
+		"allowed_topics": either(o[onlyTopicA], []string{c.name + ".events.a"}, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
-		"order_column":   either(o[orderColumn] || w.marked || w.unordered && !w.polls() && len(w.tables) > 1, "n", ""),
+		"order_column":   either(o[orderColumn] || c.marked || c.unordered && !c.db.polls() && len(c.db.tables) > 1, "n", ""),
 		"on_poison":      either(o[deadLetter], "dead_letter", "halt"),
 		"on_poison_kind": either(o[claimCheck], object{"too_large": "claim_check"}, object{}),
 		"park_keys":      o[parkKeys],

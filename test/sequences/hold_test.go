@@ -25,14 +25,14 @@ func holdBack(w *world, t *table, s step, verb string) {
 		return
 	}
 	n := w.model.Next()
-	w.transaction(func() {
-		w.insert(t, []row{{topic: "a", key: fmt.Sprint("held", n)}}, true)
-		w.exec("update "+t.name+" set due = false where n = $1", n)
+	w.db.transaction(func() {
+		w.db.insert(t, []row{{topic: "a", key: fmt.Sprint("held", n)}}, true)
+		w.db.exec("update "+t.name+" set due = false where n = $1", n)
 	})
 	w.model.Hold(n, true)
-	w.transaction(func() { w.insert(t, s.rows, false) })
+	w.db.transaction(func() { w.db.insert(t, s.rows, false) })
 	do(w, step{verb: verb})
-	w.observe(model.Observation{})
+	w.observer.observe(model.Observation{})
 	w.model.Hold(n, false)
-	w.transaction(func() { w.exec("update "+t.name+" set due = true where n = $1", n) })
+	w.db.transaction(func() { w.db.exec("update "+t.name+" set due = true where n = $1", n) })
 }

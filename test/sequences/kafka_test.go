@@ -44,15 +44,15 @@ func kafkaBrokers(t *testing.T) func(*world) broker {
 	})
 	return func(w *world) broker {
 		server, err := start()
-		w.check(err)
+		w.story.check(err)
 		client, err := kgo.NewClient(kgo.SeedBrokers(server.Addr()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(stallLimit), kgo.MetadataMinAge(100*time.Millisecond))
-		w.check(err)
+		w.story.check(err)
 		w.cleanups = append(w.cleanups, client.Close)
 		k := &kafka{w: w, server: server, client: client}
 		w.cleanups = append(w.cleanups, func() {
 			_, err := kadm.NewClient(client).DeleteTopics(w.ctx, w.name+".events.a", w.name+".events.b", w.name+".checkpoints", w.name+".dead-letters")
-			w.check(err)
+			w.story.check(err)
 		})
 		k.createTopics(w.name+".events.a", w.name+".events.b")
 		return k
@@ -65,9 +65,9 @@ func (k *kafka) createTopics(topics ...string) {
 		"cleanup.policy": new(either(w.options[compacted], "compact", "delete")), "segment.bytes": new(strconv.Itoa(segmentBytes)),
 		"min.cleanable.dirty.ratio": new("0"), "delete.retention.ms": new("0"),
 	}, topics...)
-	w.check(err)
+	w.story.check(err)
 	for _, topic := range created.Sorted() {
-		w.check(topic.Err)
+		w.story.check(topic.Err)
 		for number := range count {
 			k.partitions = append(k.partitions, partition{topic: topic, number: number})
 		}
@@ -78,7 +78,7 @@ func (k *kafka) createTopics(topics ...string) {
 func (k *kafka) recreate() []string {
 	name := k.w.name + ".events.a"
 	_, err := kadm.NewClient(k.client).DeleteTopic(k.w.ctx, name)
-	k.w.check(err)
+	k.w.story.check(err)
 	k.client.PurgeTopicsFromClient(name)
 	k.partitions = slices.DeleteFunc(k.partitions, func(p partition) bool { return p.topic.Topic == name })
 	k.createTopics(name)
@@ -105,12 +105,12 @@ func (k *kafka) read() (messages []message) {
 
 // readToEnd returns the committed records from p.next on. It waits for open transactions.
 func (k *kafka) readToEnd(p *partition) (messages []message) {
-	k.w.await("topic "+p.topic.Topic+" is read to its end", func() bool {
+	k.w.bridge.await("topic "+p.topic.Topic+" is read to its end", func() bool {
 		fetched := k.fetch(p)
 		if kerr.IsRetriable(fetched.Err) {
 			return false
 		}
-		k.w.check(fetched.Err)
+		k.w.story.check(fetched.Err)
 		for _, r := range fetched.Records {
 			if string(r.Key) == filler {
 				continue
@@ -134,8 +134,8 @@ func (k *kafka) fetch(p *partition) (fetched kgo.FetchPartition) {
 	request.IsolationLevel = 1
 	request.Topics = []kmsg.FetchRequestTopic{{Topic: p.topic.Topic, TopicID: p.topic.ID, Partitions: []kmsg.FetchRequestTopicPartition{from}}}
 	answer, err := request.RequestWith(k.w.ctx, k.client.SeedBrokers()[0])
-	k.w.check(err)
-	k.w.check(kerr.ErrorForCode(answer.ErrorCode))
+	k.w.story.check(err)
+	k.w.story.check(kerr.ErrorForCode(answer.ErrorCode))
 	opts := kgo.ProcessFetchPartitionOpts{Offset: p.next, IsolationLevel: kgo.ReadCommitted(), Topic: p.topic.Topic, Partition: p.number}
 	fetched, p.next = kgo.ProcessFetchPartition(opts, &answer.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
 	return fetched
@@ -149,9 +149,9 @@ func (k *kafka) compact() {
 		}
 		for range 2 {
 			r := &kgo.Record{Topic: p.topic.Topic, Partition: p.number, Key: []byte(filler), Value: make([]byte, segmentBytes/2)}
-			k.w.check(k.client.ProduceSync(k.w.ctx, r).FirstErr())
+			k.w.story.check(k.client.ProduceSync(k.w.ctx, r).FirstErr())
 		}
-		k.w.await("topic "+p.topic.Topic+" is compacted", func() bool {
+		k.w.bridge.await("topic "+p.topic.Topic+" is compacted", func() bool {
 			p.next = 0
 			messages, keys := k.readToEnd(&p), map[string]bool{}
 			for _, m := range messages {

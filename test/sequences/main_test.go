@@ -103,18 +103,18 @@ func allows(list string, n int) bool {
 	return list == "" || slices.Contains(strings.Split(list, ","), strconv.Itoa(n))
 }
 
-func (r *results) add(s *site, p plan, o *outcome) {
+func (r *results) add(s *site, p plan, played *story) {
 	r.Lock()
 	r.seeds++
-	r.violations += len(o.failures)
-	for name, n := range o.tally {
+	r.violations += len(played.failures)
+	for name, n := range played.tally {
 		r.tally[name] += n
 	}
 	r.Unlock()
 	if *verbose {
-		fmt.Printf("seed %d:\n%s\n", p.seed, strings.Join(o.story, "\n"))
+		fmt.Printf("seed %d:\n%s\n", p.seed, strings.Join(played.lines, "\n"))
 	}
-	for _, f := range o.failures {
+	for _, f := range played.failures {
 		s.t.Fail()
 		if _, done := r.shortened.LoadOrStore(f.Rule, true); !done {
 			f = s.shorten(p, f)

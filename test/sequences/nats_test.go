@@ -23,12 +23,12 @@ func natsBrokers(t *testing.T) func(*world) broker {
 	start := whenNeeded(t, func() (*servers.NATSCluster, error) { return servers.NATS(t.Context(), servers.NATSOptions{}) })
 	return func(w *world) broker {
 		server, err := start()
-		w.check(err)
+		w.story.check(err)
 		conn, err := nats.Connect(server.URL(), nats.Timeout(stallLimit))
-		w.check(err)
+		w.story.check(err)
 		w.cleanups = append(w.cleanups, conn.Close)
 		js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(stallLimit))
-		w.check(err)
+		w.story.check(err)
 		j := &jetStream{w: w, url: server.URL(), client: js}
 		j.createStream()
 		w.cleanups = append(w.cleanups, func() {
@@ -43,12 +43,12 @@ func natsBrokers(t *testing.T) func(*world) broker {
 func (j *jetStream) createStream() {
 	config := jetstream.StreamConfig{Name: j.w.name, Subjects: []string{j.w.name + ".events.>"}, Discard: jetstream.DiscardNew}
 	stream, err := j.client.CreateStream(j.w.ctx, config)
-	j.w.check(err)
+	j.w.story.check(err)
 	j.stream, j.last = stream, 0
 }
 
 func (j *jetStream) recreate() []string {
-	j.w.check(j.client.DeleteStream(j.w.ctx, j.w.name))
+	j.w.story.check(j.client.DeleteStream(j.w.ctx, j.w.name))
 	j.createStream()
 	return []string{"a", "b"}
 }
@@ -68,10 +68,10 @@ func (j *jetStream) configure(config object) {
 
 func (j *jetStream) read() (messages []message) {
 	info, err := j.stream.Info(j.w.ctx)
-	j.w.check(err)
+	j.w.story.check(err)
 	for ; j.last < info.State.LastSeq; j.last++ {
 		stored, err := j.stream.GetMsg(j.w.ctx, j.last+1)
-		j.w.check(err)
+		j.w.story.check(err)
 		headers := map[string]string{}
 		for name := range stored.Header {
 			headers[name] = stored.Header.Get(name)

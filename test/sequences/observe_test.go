@@ -14,48 +14,65 @@ type letter struct {
 	event    int
 }
 
+// An observer shows the model the records, the dead letters and the rows.
+type observer struct {
+	story   *story
+	model   *model.Model
+	options options
+	db      *database
+	cli     *cli
+	broker  broker
+
+	upToDate  bool           // the model has seen all that the bridge has done
+	letters   []letter       // the open ones
+	positions map[string]int // the event of each dead letter that was ever listed
+}
+
+// invalidate notes that there may be something new to see.
+func (ob *observer) invalidate() { ob.upToDate = false }
+
 // observe completes o with what a user can see now, and has the model judge it.
-func (w *world) observe(o model.Observation) {
+func (ob *observer) observe(o model.Observation) {
 	var arrived []int
-	for _, m := range w.broker.read() {
+	for _, m := range ob.broker.read() {
 		r := m.record()
 		o.Records, arrived = append(o.Records, r), append(arrived, r.N)
-		w.tally["records by "+string(r.Path)]++
+		ob.story.tally["records by "+string(r.Path)]++
 	}
 	if arrived != nil {
-		w.tell("-> records %v", arrived)
+		ob.story.tell("-> records %v", arrived)
 	}
-	before := w.letters
-	w.letters = w.listLetters()
-	for _, l := range w.letters {
+	before := ob.letters
+	ob.letters = ob.listLetters()
+	for _, l := range ob.letters {
 		o.Letters = append(o.Letters, l.event)
 	}
-	if !slices.Equal(before, w.letters) {
-		w.tell("-> dead letters %v", o.Letters)
+	if !slices.Equal(before, ob.letters) {
+		ob.story.tell("-> dead letters %v", o.Letters)
 	}
-	o.Rows, o.Parking, o.Paused, w.observed = w.rows(), w.options[parkKeys], w.paused, true
-	w.model.Unordered = w.shuffled && !w.options[orderColumn] // as it is now, and not as it was at the rewrite: see docs/migrations.md
-	for _, v := range w.model.Observe(o) {
-		w.violate(v)
+	o.Rows, o.Parking, o.Paused, ob.upToDate = ob.db.rows(), ob.options[parkKeys], ob.db.paused, true
+	ob.model.Unordered = ob.db.shuffled && !ob.options[orderColumn] // as it is now, and not as it was at the rewrite: see docs/migrations.md
+	for _, v := range ob.model.Observe(o) {
+		ob.story.violate(v)
 	}
 }
 
-func (w *world) listLetters() (letters []letter) {
-	if !w.model.HasFlawed() { // saves a process. If a good event is a dead letter, it counts as lost
+func (ob *observer) listLetters() (letters []letter) {
+	if !ob.model.HasFlawed() { // saves a process. If a good event is a dead letter, it counts as lost
 		return nil
 	}
-	for line := range strings.Lines(w.expect(w.quietly("dlq list --json"), 0).stdout) {
+	for line := range strings.Lines(ob.story.expect(ob.cli.quietly("dlq list --json"), 0).stdout) {
 		var listed struct{ Origin, ID string }
-		w.check(json.Unmarshal([]byte(line), &listed))
+		ob.story.check(json.Unmarshal([]byte(line), &listed))
 		table, position, _ := strings.Cut(listed.Origin, " ")
-		if w.positions[position] == 0 { // an id is used again only after its dead letter was listed
-			w.positions[position] = w.model.Newest(w.table(table).names[0], listed.ID)
-			w.tally["dead letters"]++
+		if ob.positions[position] == 0 { // an id is used again only after its dead letter was listed
+			ob.positions[position] = ob.model.Newest(ob.db.table(table).names[0], listed.ID)
+			ob.story.tally["dead letters"]++
 		}
-		if w.positions[position] == 0 {
-			w.abort(model.Invented, "a dead letter is of no committed event: %s", line)
+		if ob.positions[position] == 0 {
+			ob.story.abort(model.Invented, "a dead letter is of no committed event: %s", line)
 		}
-		letters = append(letters, letter{position, w.positions[position]})
+		letters = append(letters, letter{position, ob.positions[position]})
 	}
 	return letters
 }

@@ -13,7 +13,7 @@ import (
 
 // poll is the source poll, with one way to keep its progress.
 type poll struct {
-	w           *world
+	db          *database
 	by          string
 	definitions string // of columns
 	pending     string // the condition for a row that is not delivered; outbox and attached are the name and that field of its table
@@ -35,7 +35,7 @@ func pollSources() map[string]func(*world) source {
 	} {
 		sources["poll-"+way.by] = func(w *world) source {
 			s := way
-			s.w, w.model.Deletes, w.marked = w, s.by == "delete", s.by != "snapshot" && s.by != "delete"
+			s.db, w.model.Deletes, w.config.marked = w.db, s.by == "delete", s.by != "snapshot" && s.by != "delete"
 			if w.options[progressWhere] {
 				s.definitions, s.pending = s.definitions+", due boolean not null default true", s.pending+" and due"
 			}
@@ -49,107 +49,102 @@ func (s *poll) columns() string { return s.definitions }
 
 func (s *poll) supports(o option) bool {
 	if o == orderColumn && s.by == "snapshot" {
-		return !s.w.options[partitions] // n is not unique then
+		return !s.db.options[partitions] // n is not unique then
 	}
 	return o != exactlyOnce && o != retain && o != pattern && o != catchUp && (o != claimCheck || s.by != "delete")
 }
 
-func (s *poll) configure(database object) {
-	database["source"], database["poll"] = "poll", object{"lease": either(s.switching, "1m", "1s")}
-	for _, outbox := range database["outbox"].([]object) {
+func (s *poll) configure(entry object) {
+	entry["source"], entry["poll"] = "poll", object{"lease": either(s.switching, "1m", "1s")}
+	for _, outbox := range entry["outbox"].([]object) {
 		outbox["progress"] = object{"by": s.by}
 		if s.by != "snapshot" {
 			outbox["order_column"] = "n" // else it is the id, which the step rewrite uses again
 		}
-		if s.w.options[progressWhere] {
+		if s.db.options[progressWhere] {
 			outbox["progress"].(object)["where"] = "due"
 		}
 	}
 }
 
 func (s *poll) confirmed() bool {
-	return !slices.ContainsFunc(s.w.tables, func(t *table) bool {
-		return query[bool](s.w, "select exists (select from "+t.name+", (values ($1::text, $2::text::xid8)) v(outbox, attached) where "+s.pending+")",
+	return !slices.ContainsFunc(s.db.tables, func(t *table) bool {
+		return query[bool](s.db, "select exists (select from "+t.name+", (values ($1::text, $2::text::xid8)) v(outbox, attached) where "+s.pending+")",
 			t.name, strconv.FormatInt(t.attached, 10))
 	})
 }
 
 func (s *poll) free() bool {
-	return query[bool](s.w, "select not exists (select from walferry_poll.pollers where expires > clock_timestamp())")
-}
-
-func (w *world) polls() bool {
-	_, ok := w.source.(*poll)
-	return ok
+	return query[bool](s.db, "select not exists (select from walferry_poll.pollers where expires > clock_timestamp())")
 }
 
 // walVerbs need a slot or a publication. While a world polls, they check instead that the commands of the WAL are refused.
 var walVerbs = []string{"lose-slot", "unpublish", "partition", "replace-table", "forget-table", "replay"}
 
 func refuseWAL(w *world, pick int) {
-	w.expect(w.command([]string{"recover", "replay window", "checkpoint list"}[pick%3]), exitConfig)
+	w.story.expect(w.command([]string{"recover", "replay window", "checkpoint list"}[pick%3]), exitConfig)
 }
 
 // commitLate writes a row first, and commits it after later rows are delivered. It has a key of its own, as the lock of an aggregate would see to.
 func commitLate(w *world, t *table, rows []row) {
-	w.run()
-	late, err := pgx.Connect(w.ctx, w.dsn)
-	w.check(err)
+	w.bridge.run()
+	late, err := pgx.Connect(w.ctx, w.db.dsn)
+	w.story.check(err)
 	defer late.Close(w.ctx)
 	n := w.model.Next() + len(rows)
 	e := model.Event{N: n, Table: t.names[0], ID: strconv.Itoa(-1000 - n), Topic: "a", Key: fmt.Sprint("late", n), Value: new("late")}
 	tx, err := late.Begin(w.ctx)
-	w.check(err)
-	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, 'a', $3, 'late')", e.ID, n, e.Key)
-	w.check(err)
-	w.transaction(func() { w.insert(t, rows, false) })
-	w.settle()
-	w.transaction(func() {
-		w.check(tx.Commit(w.ctx))
+	w.story.check(err)
+	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.db.payload+") values ($1, $2, 'a', $3, 'late')", e.ID, n, e.Key)
+	w.story.check(err)
+	w.db.transaction(func() { w.db.insert(t, rows, false) })
+	w.bridge.settle()
+	w.db.transaction(func() {
+		w.story.check(tx.Commit(w.ctx))
 		w.model.Commit(e)
-		w.tell("%d=a/late", n)
+		w.story.tell("%d=a/late", n)
 	})
 }
 
 // switchToWAL leaves rows pending, and switches. The poller is stopped first, or has to give way.
 func switchToWAL(w *world, t *table, rows []row, stopFirst bool) {
-	if !w.polls() {
+	if !w.db.polls() {
 		return
 	}
 	if w.options[progressWhere] { // the WAL has no condition
-		w.expect(w.command("switch-to-wal"), exitError, exitConfig)
+		w.story.expect(w.command("switch-to-wal"), exitError, exitConfig)
 		return
 	}
-	if w.paused {
-		w.expect(w.command("switch-to-wal"), exitError)
+	if w.db.paused {
+		w.story.expect(w.command("switch-to-wal"), exitError)
 		resume(w)
 	}
-	w.rest()
+	w.bridge.rest()
 	if stopFirst {
-		w.stop()
+		w.bridge.stop()
 	}
-	w.transaction(func() { w.insert(t, rows, false) })
-	s := w.source.(*poll)
+	w.db.transaction(func() { w.db.insert(t, rows, false) })
+	s := w.db.source.(*poll)
 	s.switching = true
-	w.writeConfig()
-	r := w.expect(w.command("switch-to-wal"), 0, either(w.mayHalt(), exitError, 0))
+	w.config.write()
+	r := w.story.expect(w.command("switch-to-wal"), 0, either(w.bridge.mayHalt(), exitError, 0))
 	s.switching = false
-	w.writeConfig()
+	w.config.write()
 	if r.exit != 0 { // a row needs a decision first, and polling continues
-		w.settle()
+		w.bridge.settle()
 		return
 	}
-	if w.bridge != nil {
-		w.reap(exitError)
+	if w.bridge.process != nil {
+		w.bridge.reap(exitError)
 	}
 	// The command has delivered all rows that it has found.
-	w.observe(model.Observation{Output: r.output, CaughtUp: true})
+	w.observer.observe(model.Observation{Output: r.output, CaughtUp: true})
 	slot := regexp.MustCompile(`slot: (\w+)`).FindStringSubmatch(r.stdout)
 	if slot == nil {
-		w.abort(stuck, "switch-to-wal names no slot\n%s", r.output)
+		w.story.abort(stuck, "switch-to-wal names no slot\n%s", r.output)
 	}
-	w.expect(w.command("run"), exitError) // a poller that nobody has told
-	w.source = &wal{w, slot[1]}
-	w.writeConfig()
-	w.run()
+	w.story.expect(w.command("run"), exitError) // a poller that nobody has told
+	w.db.source = &wal{w.db, slot[1]}
+	w.config.write()
+	w.bridge.run()
 }

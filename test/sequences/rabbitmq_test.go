@@ -21,16 +21,16 @@ func rabbitBrokers(t *testing.T) func(*world) broker {
 	start := whenNeeded(t, func() (*servers.Rabbit, error) { return servers.RabbitMQ(t.Context(), servers.RabbitOptions{}) })
 	return func(w *world) broker {
 		server, err := start()
-		w.check(err)
+		w.story.check(err)
 		conn, err := amqp.Dial(server.URL())
-		w.check(err)
+		w.story.check(err)
 		w.cleanups = append(w.cleanups, func() { _ = conn.Close() })
 		channel, err := conn.Channel()
-		w.check(err)
-		w.check(channel.ExchangeDeclare(w.name, amqp.ExchangeTopic, true, false, false, false, nil))
+		w.story.check(err)
+		w.story.check(channel.ExchangeDeclare(w.name, amqp.ExchangeTopic, true, false, false, false, nil))
 		_, err = channel.QueueDeclare(w.name, true, false, false, false, nil)
-		w.check(err)
-		w.check(channel.QueueBind(w.name, "#", w.name, false, nil))
+		w.story.check(err)
+		w.story.check(channel.QueueBind(w.name, "#", w.name, false, nil))
 		return &rabbit{w: w, url: server.URL(), channel: channel}
 	}
 }
@@ -49,7 +49,7 @@ func (r *rabbit) configure(config object) {
 func (r *rabbit) read() (messages []message) {
 	for {
 		got, ok, err := r.channel.Get(r.w.name, true)
-		r.w.check(err)
+		r.w.story.check(err)
 		if !ok {
 			return messages
 		}

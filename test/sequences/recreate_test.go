@@ -27,31 +27,31 @@ func recreateTopic(w *world, t *table, running bool, pick int) {
 	if !ok {
 		return
 	}
-	write := func() { w.transaction(func() { w.insert(t, []row{{topic: "a", key: "probe"}}, false) }) }
+	write := func() { w.db.transaction(func() { w.db.insert(t, []row{{topic: "a", key: "probe"}}, false) }) }
 	if pick%2 == 0 { // else only a command may have published there
 		write()
 	}
-	if w.runChecked() != caughtUp {
+	if w.bridge.runChecked() != caughtUp {
 		return
 	}
 	if !running {
-		w.stop()
+		w.bridge.stop()
 	}
-	heard := len(w.bridge.output())
-	w.observe(model.Observation{})
+	heard := len(w.bridge.process.output())
+	w.observer.observe(model.Observation{})
 	lost := w.model.Lose(b.recreate())
-	w.unsent = append(w.unsent, lost...)
-	w.tell("-> lost %v", lost)
-	w.tally["events lost with a topic"] += len(lost)
+	w.gaps.unsent = append(w.gaps.unsent, lost...)
+	w.story.tell("-> lost %v", lost)
+	w.story.tally["events lost with a topic"] += len(lost)
 	if pick%3 == 0 {
 		prune(w)
 	}
 	write()
-	state := w.run()
+	state := w.bridge.run()
 	if pick%3 == 1 {
 		prune(w)
 	}
 	if state == caughtUp && pick%2 == 0 && len(lost) > 0 {
-		w.await("the bridge reports the loss", func() bool { return strings.Contains(w.bridge.output()[heard:], "lost events that") })
+		w.bridge.await("the bridge reports the loss", func() bool { return strings.Contains(w.bridge.process.output()[heard:], "lost events that") })
 	}
 }

@@ -31,24 +31,24 @@ func rewriteTable(w *world, t *table, s step, reader string) {
 	if w.options[compacted] { // as for retypeColumn
 		return
 	}
-	write := func() { w.transaction(func() { w.insert(t, s.rows, false) }) }
+	write := func() { w.db.transaction(func() { w.db.insert(t, s.rows, false) }) }
 	during := func(command string, do func()) {
 		w.rewriting = &rewriting{table: t, command: command, times: 1 + s.pick%5}
 		do()
 		w.rewriting = nil // do may have skipped the command
 	}
-	w.noteRewrite(t)
-	w.unordered = true
-	w.writeConfig()
+	w.db.noteRewrite(t)
+	w.config.unordered = true
+	w.config.write()
 	switch reader {
 	case "poller":
-		if w.polls() {
+		if w.db.polls() {
 			rewriteWhilePolling(w, t, write, s.pick)
 		}
 	case "switch-to-wal":
 		during("switch-to-wal", func() { switchToWAL(w, t, s.rows, s.pick%4 < 3) })
 	case "recover", "backfill":
-		if !w.polls() {
+		if !w.db.polls() {
 			loseSlot(w)
 			write()
 			remedy := either(reader == "recover", recoverGap, backfill)
@@ -64,15 +64,15 @@ func rewriteTable(w *world, t *table, s step, reader string) {
 // rewriteWhilePolling lets the rewrites meet a poller that runs, or one that starts.
 func rewriteWhilePolling(w *world, t *table, write func(), pick int) {
 	if pick%3 == 0 {
-		w.stop()
+		w.bridge.stop()
 	} else {
-		w.run()
+		w.bridge.run()
 	}
 	write()
-	r := w.beginRewrites(&rewriting{table: t, times: 2 + pick%5})
-	w.start()
-	w.endRewrites(r, false)
-	w.settle()
+	r := w.db.beginRewrites(&rewriting{table: t, times: 2 + pick%5})
+	w.bridge.start()
+	w.db.endRewrites(r, false)
+	w.bridge.settle()
 }
 
 // A rewriting is a series of ALTER TABLE. Each commits when a reader waits for it, and the next follows at once. So one of them comes
@@ -91,28 +91,28 @@ type rewriting struct {
 const readerDelay = 10 * time.Second
 
 // beginRewrites returns when the first rewrite holds its lock.
-func (w *world) beginRewrites(r *rewriting) *rewriting {
-	conn, err := pgx.Connect(w.ctx, w.dsn)
-	w.check(err)
+func (db *database) beginRewrites(r *rewriting) *rewriting {
+	conn, err := pgx.Connect(db.ctx, db.dsn)
+	db.story.check(err)
 	alter := "begin; alter table " + r.table.name + " alter n type bigint using n + 0"
 	// The bridge is no part of a command, but the command may wait for it.
-	others := query[[]int32](w, "select coalesce(array_agg(pid), '{}') from pg_stat_activity where $1", r.command != "")
-	_, err = conn.Exec(w.ctx, alter)
-	stopped, stop := context.WithCancel(w.ctx)
+	others := query[[]int32](db, "select coalesce(array_agg(pid), '{}') from pg_stat_activity where $1", r.command != "")
+	_, err = conn.Exec(db.ctx, alter)
+	stopped, stop := context.WithCancel(db.ctx)
 	r.stop, r.ended = stop, make(chan error, 1)
 	go func() {
-		defer conn.Close(w.ctx)
+		defer conn.Close(db.ctx)
 		for more, left := true, 30; more && err == nil; left-- {
 			var waiting, byReader bool
 			for deadline := time.Now().Add(readerDelay); !waiting && err == nil && stopped.Err() == nil && time.Now().Before(deadline); {
 				<-time.After(10 * time.Millisecond)
-				err = conn.QueryRow(w.ctx, `select count(*) > 0, bool_or(pid <> all($1)) is true from pg_locks
+				err = conn.QueryRow(db.ctx, `select count(*) > 0, bool_or(pid <> all($1)) is true from pg_locks
 					where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))`, others).Scan(&waiting, &byReader)
 			}
 			r.waits += either(byReader, 1, 0)
 			more = waiting && r.waits < r.times && left > 0
 			if err == nil {
-				_, err = conn.Exec(w.ctx, "commit;"+either(more, alter, ""))
+				_, err = conn.Exec(db.ctx, "commit;"+either(more, alter, ""))
 			}
 		}
 		r.ended <- err
@@ -121,7 +121,7 @@ func (w *world) beginRewrites(r *rewriting) *rewriting {
 }
 
 // endRewrites waits for the end of the series, or cuts it short.
-func (w *world) endRewrites(r *rewriting, now bool) {
+func (db *database) endRewrites(r *rewriting, now bool) {
 	defer r.stop()
 	if now {
 		r.stop()
@@ -129,18 +129,18 @@ func (w *world) endRewrites(r *rewriting, now bool) {
 	const deadlock = "40P01" // Postgres may resolve it at the expense of either side
 	err := <-r.ended
 	if e, ok := errors.AsType[*pgconn.PgError](err); !ok || e.Code != deadlock {
-		w.check(err)
+		db.story.check(err)
 	}
-	w.tell("(waited for %d rewrites)", r.waits)
-	w.tally["waits for a rewrite by "+either(r.command == "", "the poller", r.command)] += r.waits
+	db.story.tell("(waited for %d rewrites)", r.waits)
+	db.story.tally["waits for a rewrite by "+either(r.command == "", "the poller", r.command)] += r.waits
 }
 
 // commandDuringRewrites runs a command that may fail because of the rewrites. It must then work when it is run again.
 func (w *world) commandDuringRewrites(name string, args ...string) result {
-	r := w.beginRewrites(w.rewriting)
+	r := w.db.beginRewrites(w.rewriting)
 	w.rewriting = nil
-	first := w.recorded(name, args...)
-	w.endRewrites(r, true)
+	first := w.cli.recorded(name, args...)
+	w.db.endRewrites(r, true)
 	if first.exit != exitError {
 		return first
 	}

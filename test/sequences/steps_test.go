@@ -8,25 +8,25 @@ import (
 )
 
 func do(w *world, s step) {
-	t := w.tables[s.pick%len(w.tables)]
-	if w.polls() && slices.Contains(walVerbs, s.verb) {
+	t := w.db.tables[s.pick%len(w.db.tables)]
+	if w.db.polls() && slices.Contains(walVerbs, s.verb) {
 		refuseWAL(w, s.pick)
 		return
 	}
-	write := func() { w.transaction(func() { w.insert(t, s.rows, false) }) }
+	write := func() { w.db.transaction(func() { w.db.insert(t, s.rows, false) }) }
 	verb, variant, _ := strings.Cut(s.verb, "/")
 	map[string]func(){
 		"write":     write,
 		"bad-row":   write,
-		"roll-back": func() { w.rollBack(t, s.rows) },
-		"rewrite":   w.rewrite,
-		"run":       func() { w.run() },
-		"stop":      w.stop,
+		"roll-back": func() { w.db.rollBack(t, s.rows) },
+		"rewrite":   w.db.rewriteDiscarded,
+		"run":       func() { w.bridge.run() },
+		"stop":      w.bridge.stop,
 		"kill": func() {
-			w.run()
+			w.bridge.run()
 			write()
 			<-time.After(time.Duration(s.pick) * time.Millisecond) // any moment is right: before the records, or before their checkpoint
-			w.kill()
+			w.bridge.kill()
 		},
 		"commit-late":    func() { commitLate(w, t, s.rows) },
 		"switch-to-wal":  func() { switchToWAL(w, t, s.rows, s.pick%4 < 2) },
@@ -58,54 +58,31 @@ func do(w *world, s step) {
 		"replay-table":   func() { replayTable(w) },
 		"dlq-add":        func() { decide(w) },
 		"retry":          func() { retry(w, func() int { return 0 }) },
-		"discard":        func() { retry(w, func() int { return w.letters[s.pick%min(2, len(w.letters))].event }) },
-		"reconcile":      func() { reconcile(w, false) },
-		"repair":         func() { reconcile(w, true) },
-		"prune":          func() { prune(w) },
-		"clean-up":       func() { cleanUp(w) },
+		"discard": func() {
+			retry(w, func() int { return w.observer.letters[s.pick%min(2, len(w.observer.letters))].event })
+		},
+		"reconcile": func() { reconcile(w, false) },
+		"repair":    func() { reconcile(w, true) },
+		"prune":     func() { prune(w) },
+		"clean-up":  func() { cleanUp(w) },
 	}[verb]()
-}
-
-// rest is settle for a step that needs no bridge. A killed one is started all the same, which ends its open transactions.
-func (w *world) rest() string {
-	if w.crashed {
-		w.start()
-	}
-	return w.settle()
-}
-
-func loseSlot(w *world) {
-	w.stop()
-	w.wal().lose()
-	w.slotLost, w.gap, w.disturbed = true, true, true
-}
-
-// unpublish writes rows while their table is not in the publication. A running bridge may take seconds to notice.
-func unpublish(w *world, t *table, rows []row) {
-	w.transaction(func() {
-		w.wal().exclude(t.name)
-		hidden := either(t.known, &w.unnoticed, &w.unsent)
-		*hidden = append(*hidden, w.insert(t, rows, true)...)
-		w.wal().include(t.name)
-	})
-	w.gap, w.disturbed = w.gap || t.known, true
 }
 
 // addTenant creates a table. Its first rows come too early, before it is in the publication. Polling finds them all the same.
 func addTenant(w *world, rows []row) {
-	if w.polls() {
+	if w.db.polls() {
 		w.reconfigure(func() {
-			w.transaction(func() { w.insert(w.createTable(), rows, false) })
-			w.writeConfig()
-			w.expect(w.command("init"), 0)
+			w.db.transaction(func() { w.db.insert(w.db.createTable(), rows, false) })
+			w.config.write()
+			w.story.expect(w.command("init"), 0)
 		})
 		return
 	}
 	create := func() {
-		w.transaction(func() {
-			t := w.createTable()
-			w.unsent = append(w.unsent, w.insert(t, rows, true)...)
-			w.wal().include(t.name)
+		w.db.transaction(func() {
+			t := w.db.createTable()
+			w.gaps.unsent = append(w.gaps.unsent, w.db.insert(t, rows, true)...)
+			w.db.wal().include(t.name)
 		})
 	}
 	if w.options[pattern] {
@@ -115,31 +92,20 @@ func addTenant(w *world, rows []row) {
 	}
 }
 
-// reconfigure makes a change, writes the configuration, and restarts the bridge if there is one.
-func (w *world) reconfigure(change func()) {
-	state := w.rest()
-	w.stop()
-	change()
-	w.writeConfig()
-	if state != down {
-		w.run()
-	}
-}
-
 // toggle turns an option on or off, and leaves it to apply to tell the bridge.
 func toggle(w *world, o option, apply func(change func())) {
-	if !w.supports(o) {
+	if !w.config.supports(o) {
 		refuse(w, o)
 		return
 	}
 	apply(func() {
 		w.options[o] = !w.options[o]
-		w.tell("%s=%t", o, w.options[o])
+		w.story.tell("%s=%t", o, w.options[o])
 		w.model.Reconfigured = true
 		w.model.ExactlyOnce = w.model.ExactlyOnce && w.options[exactlyOnce]
 		if o == tenantHeader {
-			for _, t := range w.tables {
-				w.addTenantColumn(t)
+			for _, t := range w.db.tables {
+				w.db.addTenantColumn(t)
 			}
 		}
 	})
@@ -147,36 +113,36 @@ func toggle(w *world, o option, apply func(change func())) {
 
 func compact(w *world) {
 	if w.options[compacted] {
-		w.rest()
+		w.bridge.rest()
 		w.broker.(compactor).compact()
-		w.tally["compactions"]++
+		w.story.tally["compactions"]++
 	}
 }
 
 // cleanUp corrects the configuration and uses each remedy. Whatever came before, that must leave nothing to wait for.
 func cleanUp(w *world) {
 	resume(w)
-	if w.run() != caughtUp || len(w.letters)+len(w.unsent) > 0 || w.disturbed {
-		w.stop()
+	if w.bridge.run() != caughtUp || len(w.observer.letters)+len(w.gaps.unsent) > 0 || w.gaps.disturbed {
+		w.bridge.stop()
 		maps.Copy(w.options, options{deadLetter: true, largeRecords: true, onlyTopicA: false})
 		w.model.Reconfigured = true
-		w.writeConfig()
-		w.run()
+		w.config.write()
+		w.bridge.run()
 		recoverGap(w)
-		if w.run() != caughtUp {
-			w.abort(stuck, "the bridge does not run after recover")
+		if w.bridge.run() != caughtUp {
+			w.story.abort(stuck, "the bridge does not run after recover")
 		}
-		w.disturbed = false
-		if len(w.unsent) > 0 {
+		w.gaps.disturbed = false
+		if len(w.gaps.unsent) > 0 {
 			reconcile(w, true)
 		}
-		for _, l := range w.letters {
+		for _, l := range w.observer.letters {
 			if e := w.model.Event(l.event); e.Topic == "" || e.Key == "" {
 				retry(w, func() int { return e.N })
 			}
 		}
-		if output := retry(w, func() int { return 0 }); len(w.letters) > 0 {
-			w.abort(stuck, "dead letters are left whose cause is corrected\n%s", output)
+		if output := retry(w, func() int { return 0 }); len(w.observer.letters) > 0 {
+			w.story.abort(stuck, "dead letters are left whose cause is corrected\n%s", output)
 		}
 		reconcile(w, false)
 	}

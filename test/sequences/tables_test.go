@@ -22,66 +22,53 @@ type table struct {
 	known        bool // walferry has started with it, and so must notice if it leaves the publication
 }
 
-func (w *world) createTable() *table {
-	schema := fmt.Sprintf("t%d", len(w.tables))
-	t := &table{name: schema + ".outbox", names: []string{schema + ".outbox"}, unique: strings.Contains(w.source.columns(), "unique")}
+func (db *database) createTable() *table {
+	schema := fmt.Sprintf("t%d", len(db.tables))
+	t := &table{name: schema + ".outbox", names: []string{schema + ".outbox"}, unique: strings.Contains(db.source.columns(), "unique")}
 	keys, partitioning := either(t.unique, ", primary key (id), unique (n)", ", primary key (id)"), ""
-	if w.options[partitions] { // only the partition key can be unique
+	if db.options[partitions] { // only the partition key can be unique
 		t.partitionKey, keys = either(t.unique, "seq", "id"), either(t.unique, "", keys)
 		partitioning = " partition by range (" + t.partitionKey + "); create table " + schema + ".rest partition of " + t.name + " default"
 	}
-	w.exec("create schema " + schema + "; create table " + t.name + ` (id bigint not null, n bigint not null, aggregatetype text, aggregateid text,
-		type text default 'Happened', ` + w.payload + ` text, at timestamptz not null default now() - interval '2 hours'` +
-		w.source.columns() + keys + ")" + partitioning)
-	if w.options[tenantHeader] {
-		w.addTenantColumn(t)
+	db.exec("create schema " + schema + "; create table " + t.name + ` (id bigint not null, n bigint not null, aggregatetype text, aggregateid text,
+		type text default 'Happened', ` + db.payload + ` text, at timestamptz not null default now() - interval '2 hours'` +
+		db.source.columns() + keys + ")" + partitioning)
+	if db.options[tenantHeader] {
+		db.addTenantColumn(t)
 	}
-	w.tables = append(w.tables, t)
+	db.tables = append(db.tables, t)
 	return t
 }
 
 // table returns the table that has, or had, a name.
-func (w *world) table(name string) *table {
-	return w.tables[slices.IndexFunc(w.tables, func(t *table) bool { return slices.Contains(t.names, name) })]
+func (db *database) table(name string) *table {
+	return db.tables[slices.IndexFunc(db.tables, func(t *table) bool { return slices.Contains(t.names, name) })]
 }
 
-func (w *world) addTenantColumn(t *table) {
-	w.exec("alter table " + t.name + " add column if not exists tenant text")
-}
-
-// transaction commits what f does.
-func (w *world) transaction(f func()) {
-	first := w.model.Next()
-	w.exec("begin")
-	f()
-	w.exec("commit")
-	w.commits = append(w.commits, query[string](w, "select pg_current_wal_flush_lsn()::text"))
-	if first < w.model.Next() && !w.model.Event(first).Hidden {
-		w.lastEvent = w.commits[len(w.commits)-1]
-	}
-	w.observed = false
+func (db *database) addTenantColumn(t *table) {
+	db.exec("alter table " + t.name + " add column if not exists tenant text")
 }
 
 // insert writes rows with new ids, and returns their events.
-func (w *world) insert(t *table, rows []row, hidden bool) (events []int) {
-	w.tell("%s", t.name)
+func (db *database) insert(t *table, rows []row, hidden bool) (events []int) {
+	db.story.tell("%s", t.name)
 	for _, r := range rows {
-		id := w.model.Next()
+		id := db.model.Next()
 		events = append(events, id)
 		t.ids++
-		if w.options[idsPerTenant] {
+		if db.options[idsPerTenant] {
 			id = t.ids
 		}
-		if w.polls() { // polling promises no order between tables
+		if db.polls() { // polling promises no order between tables
 			r.key += "@" + t.names[0]
 		}
-		w.insertAs(model.Event{Table: t.names[0], ID: strconv.Itoa(id), Hidden: hidden}, r)
+		db.insertAs(model.Event{Table: t.names[0], ID: strconv.Itoa(id), Hidden: hidden}, r)
 	}
 	return events
 }
 
-func (w *world) insertAs(e model.Event, r row) {
-	e.N, e.Topic, e.Key, e.Flawed = w.model.Next(), r.topic, r.key, r.topic != "a" || r.kind != "" && r.kind != "null"
+func (db *database) insertAs(e model.Event, r row) {
+	e.N, e.Topic, e.Key, e.Flawed = db.model.Next(), r.topic, r.key, r.topic != "a" || r.kind != "" && r.kind != "null"
 	payload := new(fmt.Sprintf("value %d", e.N))
 	switch r.kind {
 	case "null":
@@ -95,46 +82,46 @@ func (w *world) insertAs(e model.Event, r row) {
 	}
 	e.Unroutable = e.Topic != "a"
 	e.Value = payload
-	if payload == nil && w.options[noTombstones] {
+	if payload == nil && db.options[noTombstones] {
 		e.Value = new("")
 	}
-	t := w.table(e.Table)
-	w.exec("insert into "+cmp.Or(t.staging, t.name)+" (id, n, aggregatetype, aggregateid, "+w.payload+") values ($1, $2, $3, nullif($4, ''), $5)",
+	t := db.table(e.Table)
+	db.exec("insert into "+cmp.Or(t.staging, t.name)+" (id, n, aggregatetype, aggregateid, "+db.payload+") values ($1, $2, $3, nullif($4, ''), $5)",
 		e.ID, e.N, cmp.Or(e.Topic, "not legal"), e.Key, payload)
-	w.model.Commit(e)
-	w.tell("%d=%s", e.N, r)
+	db.model.Commit(e)
+	db.story.tell("%d=%s", e.N, r)
 }
 
-func (w *world) rollBack(t *table, rows []row) {
-	w.exec("begin")
+func (db *database) rollBack(t *table, rows []row) {
+	db.exec("begin")
 	for i, r := range rows {
-		w.exec("insert into "+t.name+" (id, n, aggregatetype, aggregateid) values ($1, $1, $2, $3)", -i, r.topic, r.key)
+		db.exec("insert into "+t.name+" (id, n, aggregatetype, aggregateid) values ($1, $1, $2, $3)", -i, r.topic, r.key)
 	}
-	w.exec("rollback")
+	db.exec("rollback")
 }
 
-// rewrite replaces the row of a discarded event by a correct one with the same id.
-func (w *world) rewrite() {
-	if len(w.discarded) == 0 {
+// rewriteDiscarded replaces the row of a discarded event by a correct one with the same id.
+func (db *database) rewriteDiscarded() {
+	if len(db.discarded) == 0 {
 		return
 	}
-	old := w.model.Event(w.discarded[0])
-	w.discarded = w.discarded[1:]
-	w.tell("the id of %d:", old.N)
-	w.transaction(func() {
-		w.exec("delete from "+w.table(old.Table).name+" where id = $1", old.ID)
-		w.model.Delete(old.N)
-		w.insertAs(model.Event{Table: old.Table, ID: old.ID}, row{topic: "a", key: cmp.Or(old.Key, either(w.polls(), "k@"+old.Table, "k"))})
+	old := db.model.Event(db.discarded[0])
+	db.discarded = db.discarded[1:]
+	db.story.tell("the id of %d:", old.N)
+	db.transaction(func() {
+		db.exec("delete from "+db.table(old.Table).name+" where id = $1", old.ID)
+		db.model.Delete(old.N)
+		db.insertAs(model.Event{Table: old.Table, ID: old.ID}, row{topic: "a", key: cmp.Or(old.Key, either(db.polls(), "k@"+old.Table, "k"))})
 	})
 }
 
 // rows returns the events that the tables have.
-func (w *world) rows() (events []int) {
-	for _, t := range w.tables {
-		events = append(events, query[[]int](w, "select array_agg(n) from "+t.name)...)
+func (db *database) rows() (events []int) {
+	for _, t := range db.tables {
+		events = append(events, query[[]int](db, "select array_agg(n) from "+t.name)...)
 	}
-	if w.staged != "" {
-		events = append(events, query[[]int](w, "select array_agg(n) from "+w.staged)...)
+	if db.staged != "" {
+		events = append(events, query[[]int](db, "select array_agg(n) from "+db.staged)...)
 	}
 	return events
 }
