@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -102,7 +101,7 @@ func planCut(s side) func(*world, *rand.Rand, *fault) {
 		} else {
 			at.read = bytes
 		}
-		p := w.victim(r)
+		p := w.operators.victim(r)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		var wires []*wire
@@ -147,8 +146,8 @@ func planNotLeader(w *world, r *rand.Rand, f *fault) {
 	}
 }
 
-// fail fails the next batches of one partition.
-func (w *world) fail(r *rand.Rand, f *fault, retriable bool, err *kerr.Error) {
+// failBatches fails the next batches of one partition.
+func failBatches(w *world, r *rand.Rand, f *fault, retriable bool, err *kerr.Error) {
 	at := place{pick(r, topics...), int32(r.IntN(partitions))}
 	if retriable && w.profile.interval > 0 && r.IntN(3) == 0 {
 		at = place{checkpointTopic, 0}
@@ -164,15 +163,15 @@ func (w *world) fail(r *rand.Rand, f *fault, retriable bool, err *kerr.Error) {
 }
 
 func planBatchFailed(w *world, r *rand.Rand, f *fault) {
-	w.fail(r, f, false, pick(r, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidProducerEpoch, kerr.ProducerFenced))
+	failBatches(w, r, f, false, pick(r, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidProducerEpoch, kerr.ProducerFenced))
 }
 
 func planBatchRefused(w *world, r *rand.Rand, f *fault) {
-	w.fail(r, f, true, pick(r, kerr.NotLeaderForPartition, kerr.NotEnoughReplicas, kerr.LeaderNotAvailable, kerr.KafkaStorageError))
+	failBatches(w, r, f, true, pick(r, kerr.NotLeaderForPartition, kerr.NotEnoughReplicas, kerr.LeaderNotAvailable, kerr.KafkaStorageError))
 }
 
 func planErrorAfterAppend(w *world, r *rand.Rand, f *fault) {
-	w.fail(r, f, true, pick(r, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend))
+	failBatches(w, r, f, true, pick(r, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend))
 }
 
 func planSlowAcks(w *world, r *rand.Rand, _ *fault) {
@@ -250,7 +249,7 @@ func planCrash(w *world, r *rand.Rand, f *fault) {
 	}
 	w.mu.Lock()
 	var s *stream
-	for _, p := range w.current {
+	for _, p := range w.operators.current {
 		s = cmp.Or(s, p.undisturbed())
 	}
 	w.mu.Unlock()
@@ -324,7 +323,7 @@ func planSlotTaken(w *world, r *rand.Rand, f *fault) {
 	w.healing.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		conn, err := w.rival(ctx)
+		conn, err := rival(ctx, w)
 		if err != nil {
 			return // Postgres is not there
 		}
@@ -344,7 +343,7 @@ func planSlotTaken(w *world, r *rand.Rand, f *fault) {
 }
 
 // rival connects as another client.
-func (w *world) rival(ctx context.Context) (*pgconn.PgConn, error) {
+func rival(ctx context.Context, w *world) (*pgconn.PgConn, error) {
 	database := w.config.Databases[0]
 	database.DSN += config.Secret("?sslmode=disable&application_name=rival")
 	cfg, err := database.ConnConfig()
@@ -356,23 +355,8 @@ func (w *world) rival(ctx context.Context) (*pgconn.PgConn, error) {
 	return pgconn.ConnectConfig(ctx, &cfg.Config)
 }
 
-// victim returns a process, most often the one that has the slot.
-func (w *world) victim(r *rand.Rand) *process {
-	running := w.running()
-	if len(running) < 2 {
-		return append(running, nil)[0]
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	p := running[r.IntN(2)]
-	if r.IntN(4) > 0 && w.latest != nil && slices.Contains(running, w.latest.process) {
-		p = w.latest.process
-	}
-	return p
-}
-
 func planSigterm(w *world, r *rand.Rand, f *fault) {
-	p := w.victim(r)
+	p := w.operators.victim(r)
 	if p != nil && !p.isKilled() {
 		w.struck(f)
 		p.terminate()
@@ -380,7 +364,7 @@ func planSigterm(w *world, r *rand.Rand, f *fault) {
 }
 
 func planSigkill(w *world, r *rand.Rand, f *fault) {
-	p := w.victim(r)
+	p := w.operators.victim(r)
 	if p != nil && !p.isKilled() {
 		w.struck(f)
 		p.kill()

@@ -53,7 +53,7 @@ func planFreeze(w *world, r *rand.Rand, f *fault) {
 		z.length, z.until = 3*w.profile.senderTimeout, pick(r, int16(kmsg.InitProducerID), pick(r, steps...))
 	}
 	if z.at == anyTime {
-		if p := w.victim(r); p != nil {
+		if p := w.operators.victim(r); p != nil {
 			p.freeze(z)
 		}
 		return
@@ -67,7 +67,7 @@ func planFreeze(w *world, r *rand.Rand, f *fault) {
 func (p *process) requests(key int16) {
 	w := p.world
 	w.mu.Lock()
-	for _, q := range w.current {
+	for _, q := range w.operators.current {
 		if q != nil && q != p && q.freezing != nil && q.freezing.until == key && q.stream != nil && q.stream.next != nil {
 			defer q.thaw(q.freezing)
 		}

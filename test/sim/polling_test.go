@@ -74,7 +74,7 @@ func planHiddenCrash(w *world, r *rand.Rand, f *fault) {
 	w.struck(f)
 	w.restartTable(true)
 	for range 3 {
-		w.serve(nil)
+		serve(w, nil)
 	}
 }
 
@@ -110,7 +110,7 @@ func planRowLocks(w *world, r *rand.Rand, _ *fault) {
 }
 
 // runPolled is run for a polled database. One transaction with a row stays open until all other rows are delivered.
-func (w *world) runPolled() {
+func runPolled(w *world) {
 	t := w.table
 	t.mu.Lock()
 	long := t.begin()
@@ -120,36 +120,36 @@ func (w *world) runPolled() {
 	t.mu.Unlock()
 
 	r := w.random(streamFaults)
-	strikes := w.planStrikes(r, swarm(r, pollToWindow), w.profile.transactions)
+	strikes := planStrikes(w, r, swarm(r, pollToWindow), w.profile.transactions)
 	if w.profile.polling.by == "snapshot" && r.IntN(2) == 0 { // it does harm only between a poll and the next write, so the swarm has it too rarely
 		at := r.IntN(w.profile.transactions)
 		strikes[at] = append(strikes[at], &hiddenCrash)
 	}
 	for step := range w.profile.transactions {
 		<-time.After(pause(w.load.r) * w.profile.pace)
-		w.serve(long)
-		w.strike(r, strikes[step])
+		serve(w, long)
+		strike(w, r, strikes[step])
 	}
 	w.heal()
-	w.covered("after the last fault")
+	covered(w, "after the last fault")
 
 	t.mu.Lock()
 	for _, tx := range slices.Clone(t.running) {
 		t.commit(tx, true)
 	}
 	t.mu.Unlock()
-	w.covered("after the last commit")
+	covered(w, "after the last commit")
 	for range w.load.r.IntN(6) {
-		w.serve(long)
+		serve(w, long)
 		<-time.After(pause(w.load.r) / 4)
 	}
-	w.stopAll()
+	w.operators.stopAll()
 	t.uncovered()
 }
 
 // serve lets services work until one of them has committed. A transaction gets its ID before it locks a key, and keeps the lock to its end.
 // long, which may be nil, is left open.
-func (w *world) serve(long *transaction) {
+func serve(w *world, long *transaction) {
 	t, r, p := w.table, w.load.r, w.profile.polling
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -186,14 +186,14 @@ func (tx *transaction) locks(key string) bool {
 }
 
 // covered judges that the progress covers all committed rows within the time that is promised.
-func (w *world) covered(when string) {
+func covered(w *world, when string) {
 	for deadline := time.Now().Add(settleWithin); ; <-time.After(200 * time.Millisecond) {
 		r := w.table.uncovered()
 		if r == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			w.violate("liveness: %s %s, the progress does not cover event %s; %s", settleWithin, when, r.id, statuses(w.running()))
+			w.violate("liveness: %s %s, the progress does not cover event %s; %s", settleWithin, when, r.id, statuses(w.operators.running()))
 			return
 		}
 	}

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/walferry/walferry/internal/testkit/walsender"
@@ -17,14 +15,14 @@ import (
 const settleWithin = 60 * time.Second
 
 // run runs a seed.
-func (w *world) run() {
-	go w.open()
+func run(w *world) {
+	go w.operators.open()
 	if w.table != nil {
-		w.runPolled()
+		runPolled(w)
 	} else {
-		w.storm()
-		w.calm()
-		w.finish()
+		storm(w)
+		calm(w)
+		finish(w)
 	}
 	w.pg.Close()
 	w.messages.Wait()
@@ -33,25 +31,12 @@ func (w *world) run() {
 	}
 }
 
-// open starts the operators and waits until they have gone home.
-func (w *world) open() {
-	defer close(w.gone)
-	if late := w.profile.catchUp.late; late > 0 {
-		<-time.After(late)
-	}
-	var operators sync.WaitGroup
-	for n := range w.current {
-		operators.Go(func() { w.operate(n) })
-	}
-	operators.Wait()
-}
-
 // storm is the load with the faults in it.
-func (w *world) storm() {
+func storm(w *world) {
 	r, padding := w.random(streamFaults), w.random(streamPadding)
 	kinds := swarm(r, w.profile.path)
 	steps := w.profile.transactions * 2 / 3 // at least, unless nearly all commit in groups
-	strikes := w.planStrikes(r, kinds, steps)
+	strikes := planStrikes(w, r, kinds, steps)
 	hugeAt := r.IntN(steps)
 	if w.profile.huge > 0 && len(kinds) > 0 {
 		strikes[hugeAt] = append(strikes[hugeAt], pick(r, kinds...))
@@ -71,12 +56,12 @@ func (w *world) storm() {
 			w.history.advance(w.load.r.IntN(4000))
 		}
 		w.history.pad(padding)
-		w.strike(r, strikes[step])
+		strike(w, r, strikes[step])
 	}
 }
 
 // planStrikes returns the faults for each of so many steps.
-func (w *world) planStrikes(r *rand.Rand, kinds []*fault, steps int) map[int][]*fault {
+func planStrikes(w *world, r *rand.Rand, kinds []*fault, steps int) map[int][]*fault {
 	strikes := map[int][]*fault{}
 	for range w.profile.faults {
 		if len(kinds) > 0 {
@@ -91,7 +76,7 @@ func (w *world) planStrikes(r *rand.Rand, kinds []*fault, steps int) map[int][]*
 	return strikes
 }
 
-func (w *world) strike(r *rand.Rand, faults []*fault) {
+func strike(w *world, r *rand.Rand, faults []*fault) {
 	for _, f := range faults {
 		w.note("planned: " + f.name)
 		f.plan(w, r, f)
@@ -99,9 +84,9 @@ func (w *world) strike(r *rand.Rand, faults []*fault) {
 }
 
 // calm lets the last fault pass, and judges that everything arrives.
-func (w *world) calm() {
+func calm(w *world) {
 	w.heal()
-	w.settled("after the last fault")
+	settled(w, "after the last fault")
 	w.history.complete(w.pg.Confirmed())
 }
 
@@ -128,19 +113,12 @@ func (w *world) heal() {
 }
 
 // settled judges that everything is confirmed within the time that is promised.
-func (w *world) settled(when string) {
+func settled(w *world, when string) {
 	ctx, cancel := context.WithTimeout(context.Background(), settleWithin)
 	defer cancel()
 	if err := w.pg.WaitConfirmed(ctx, w.history.last()); err != nil {
-		w.violate("liveness: %s %s, %v; %s", settleWithin, when, err, statuses(w.running()))
+		w.violate("liveness: %s %s, %v; %s", settleWithin, when, err, statuses(w.operators.running()))
 	}
-}
-
-// running returns the latest process of each operator.
-func (w *world) running() []*process {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(w.current), func(p *process) bool { return p == nil })
 }
 
 // statuses says what processes are at.
@@ -153,38 +131,14 @@ func statuses(processes []*process) string {
 }
 
 // finish stops the last processes, half of the time while they are at work.
-func (w *world) finish() {
+func finish(w *world) {
 	w.history.advance(100)
 	for range w.load.r.IntN(6) {
 		w.history.commit(w.load.group())
 		<-time.After(pause(w.load.r) / 20)
 	}
-	w.stopAll()
+	w.operators.stopAll()
 	w.history.complete(w.pg.Confirmed())
-}
-
-// stopAll stops the last processes, and waits for the end of all.
-func (w *world) stopAll() {
-	close(w.over)
-	last := w.running()
-	for _, p := range last {
-		p.terminate()
-	}
-	select {
-	case <-w.gone:
-	case <-time.After(settleWithin):
-		w.violate("not all have stopped %s after SIGTERM: %s", settleWithin, statuses(last))
-	}
-	w.mu.Lock()
-	processes := slices.Clone(w.processes)
-	w.mu.Unlock()
-	for _, p := range processes {
-		select {
-		case <-p.ended:
-		case <-time.After(settleWithin):
-			w.violate("what is left of process %d has not ended: %+v", p.n, p.bridge.Status())
-		}
-	}
 }
 
 func (w *world) note(what string) {

@@ -173,7 +173,7 @@ func simulate(t *testing.T, seed uint64, f focus) bool {
 				log = zerolog.New(zerolog.ConsoleWriter{Out: t.Output(), NoColor: true, TimeFormat: "04:05.000000"}).With().Timestamp().Logger()
 			}
 			w := newWorld(t, seed, f, log)
-			w.run()
+			run(w)
 			total.add(w)
 			if n := w.transactions(); n < minTransactions {
 				t.Errorf("seed %d has %d transactions, want %d at least", seed, n, minTransactions)

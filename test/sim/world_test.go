@@ -18,40 +18,35 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/memstate"
 	"github.com/walferry/walferry/internal/testkit/walsender"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // world is one run of one seed: a scripted Postgres, a fake Kafka, and the bridge between
 // them, process after process, and for some seeds a standby beside it, in one bubble of fake time.
 type world struct {
-	t       *testing.T
-	seed    uint64
-	profile profile
-	config  *config.Config
-	pg      *walsender.Server
-	kafka   *kfake.Cluster // nil on the paths with a window
-	store   *memstate.Store
-	letters *memstate.Letters
-	table   *table // nil unless it is polled; history then stays empty
-	network *kfake.VirtualNetwork
-	history *history
-	load    *load
-	log     zerolog.Logger
+	t         *testing.T
+	seed      uint64
+	profile   profile
+	config    *config.Config
+	pg        *walsender.Server
+	kafka     *kfake.Cluster // nil on the paths with a window
+	store     *memstate.Store
+	letters   *memstate.Letters
+	table     *table // nil unless it is polled; history then stays empty
+	network   *kfake.VirtualNetwork
+	history   *history
+	load      *load
+	operators *operators
+	log       zerolog.Logger
 
 	readersHealed atomic.Bool // no reader of a catch-up fails any more
 
 	healing  sync.WaitGroup // faults that are not over
 	messages sync.WaitGroup // of windows, on their way
-	over     chan struct{}  // closed when no process is to be started any more
-	gone     chan struct{}  // closed when the operators have gone home
 
 	mu        sync.Mutex // guards the following; nothing is called while it is held
-	current   []*process // of each operator, nil: none yet
 	processes []*process
-	started   int                // processes so far
 	streams   map[uint32]*stream // by the server's pid
 	latest    *stream
 	freezeAt  *freezing       // the next process that writes a request like that
@@ -139,13 +134,13 @@ const walStart lsn = 0x1500000
 
 func newWorld(t *testing.T, seed uint64, f focus, log zerolog.Logger) *world {
 	w := &world{
-		t: t, seed: seed, log: log, network: &kfake.VirtualNetwork{}, over: make(chan struct{}), gone: make(chan struct{}),
+		t: t, seed: seed, log: log, network: &kfake.VirtualNetwork{},
 		streams: map[uint32]*stream{}, nextCut: map[side]*cutAt{}, strikes: map[*fault]int{}, planned: map[*fault]int{},
 	}
 	w.profile = newProfile(w.random(streamProfile), f.zombies)
 	w.profile.catchUp = newCatchUp(w.random(streamCatchUp))
 	w.profile.choosePath(w.random(streamPath), f.path)
-	w.current = make([]*process, w.profile.instances())
+	w.operators = newOperators(w)
 	w.load = newLoad(w.random(streamLoad), w.profile, w.struck)
 	w.history = newHistory(w, walStart)
 	w.store = &memstate.Store{}
@@ -284,61 +279,6 @@ func (p *process) forget(wire *wire) {
 	delete(p.live, wire)
 }
 
-// start starts a process of an operator.
-func (w *world) start(operator int) *process {
-	ctx, stop := context.WithCancel(context.Background())
-	p := &process{
-		world: w, stop: stop, ended: make(chan struct{}), dead: make(chan struct{}), live: map[*wire]struct{}{},
-	}
-	w.mu.Lock()
-	w.started++
-	p.n = w.started
-	w.mu.Unlock()
-	database := w.config.Databases[0]
-	database.DSN += config.Secret("?sslmode=disable&application_name=" + p.name())
-	o := bridge.Options{Options: wiring.New(w.config, database, w.log.With().Int("process", p.n).Logger()), Metrics: metrics(), AdoptSlot: !w.history.hasCheckpoint()}
-	o.Dial, o.DialPostgres = p.dialKafka, p.dialPostgres
-	if w.kafka == nil {
-		var values state.Store
-		if w.profile.interval > 0 {
-			values = store{w.store, p}
-		}
-		o.Options = wiring.WithStandIns(o.Options, windowBroker{p}, values, letters{w.letters, p})
-	}
-	p.bridge = bridge.New(o)
-	w.mu.Lock()
-	w.processes = append(w.processes, p)
-	w.current[operator] = p
-	w.tracef("process %d starts", p.n)
-	w.mu.Unlock()
-	go func() {
-		defer close(p.ended)
-		defer stop()
-		if err := p.bridge.Run(ctx); err != nil && !p.isKilled() {
-			w.violate("process %d has given up: %v", p.n, err)
-		}
-	}()
-	return p
-}
-
-// operate is what systemd or Kubernetes does, on one of several machines: it starts a process whenever there is none.
-func (w *world) operate(operator int) {
-	r := w.random(streamOperator + uint64(operator))
-	for {
-		p := w.start(operator)
-		select {
-		case <-p.ended:
-			w.judgeStop(p)
-		case <-p.dead:
-		}
-		select {
-		case <-w.over:
-			return
-		case <-time.After(time.Duration(r.Int64N(int64(2 * time.Second)))):
-		}
-	}
-}
-
 // terminate is SIGTERM. A frozen process hears of it when it goes on.
 func (p *process) terminate() {
 	streaming := p.bridge.Status().State == bridge.Streaming
@@ -377,25 +317,6 @@ func (p *process) kill() {
 	}
 	close(p.dead)
 	p.stop()
-}
-
-// judgeStop judges a process that has ended as it was asked to: unless something was in its
-// way, nothing that it sent comes again.
-func (w *world) judgeStop(p *process) {
-	w.mu.Lock()
-	took := time.Since(p.asked)
-	inOrder := p.orderly && p.breaks == w.breaks && took < w.config.Databases[0].DrainTimeout
-	w.tracef("process %d has stopped after %s, in order: %t", p.n, took, inOrder)
-	w.mu.Unlock()
-	if !inOrder {
-		return
-	}
-	orderlyStops.Add(1)
-	if w.table != nil {
-		w.table.orderly(p)
-	} else {
-		w.history.orderly(p)
-	}
 }
 
 // answered is told of each response of a broker, and says how late it comes and whether it
