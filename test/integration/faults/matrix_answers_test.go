@@ -199,7 +199,7 @@ func errorCodes() []int16 {
 // everyErrorOfKafka answers produce requests with each error, once in the broker's stead and once behind its back.
 func everyErrorOfKafka(f *faultRun) {
 	w := world.New(f.T, world.Newest(f.T), nil)
-	a := f.newAnswers(w.Cfg.Kafka.Brokers[0])
+	a := newAnswers(f.T, w.Cfg.Kafka.Brokers[0])
 	w.DialKafka = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, network, a.listener.Addr().String())
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -85,15 +86,15 @@ func adjacentCommits(f *faultRun) {
 	var want []world.Content
 	adjacent := 0
 	for pair := range pairs {
-		f.onSecond(second, "BEGIN")
-		f.onSecond(second, `INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+		onSecond(f.T, second, "BEGIN")
+		onSecond(f.T, second, `INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 			SELECT 'second', 'k', 'T', to_jsonb(i) FROM generate_series($1::int, $2::int) i`, pair*rows+1, (pair+1)*rows)
 		c := w.Daemon("")
 		w.AwaitCaughtUp()
 		w.Exec("BEGIN")
 		want = world.Concat(want, w.Order("k", strconv.Itoa(pair)))
 		w.Exec("COMMIT")
-		f.onSecond(second, "COMMIT")
+		onSecond(f.T, second, "COMMIT")
 		first := w.Postgres().InsertLSN()
 		before := w.Postgres().Confirmed()
 		world.Await(f.T, "the first of two to be confirmed", func() error {
@@ -130,10 +131,10 @@ func adjacentCommits(f *faultRun) {
 	}
 }
 
-func (f *faultRun) onSecond(conn *pgx.Conn, sql string, args ...any) {
-	f.Helper()
-	if _, err := conn.Exec(f.Context(), sql, args...); err != nil {
-		f.Fatalf("%s: %v", sql, err)
+func onSecond(t *testing.T, conn *pgx.Conn, sql string, args ...any) {
+	t.Helper()
+	if _, err := conn.Exec(t.Context(), sql, args...); err != nil {
+		t.Fatalf("%s: %v", sql, err)
 	}
 }
 

@@ -3,7 +3,6 @@
 package faults
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,10 +10,8 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/world"
@@ -33,7 +30,7 @@ func loseDisk(f *faultRun) {
 		c.Kafka.Topics.Partitions = 1
 	})
 	weak := w.Prefix + ".weak"
-	if _, err := f.adminOf(cluster.Addrs()...).CreateTopic(f.Context(), 1, 1, nil, weak); err != nil {
+	if _, err := adminOf(f.T, cluster.Addrs()...).CreateTopic(f.Context(), 1, 1, nil, weak); err != nil {
 		f.Fatal(err)
 	}
 	write := func(n int) {
@@ -44,11 +41,11 @@ func loseDisk(f *faultRun) {
 	}
 	lose := func() {
 		f.Helper()
-		broker := f.leader(cluster, weak)
+		broker := leaderOf(f.T, cluster, weak)
 		if err := errors.Join(broker.LoseDisk(f.Context()), broker.Start(context.Background())); err != nil {
 			f.Fatal(err)
 		}
-		f.elect(cluster, weak)
+		elect(f.T, cluster, weak)
 	}
 	says := func(r *world.Running, parts ...string) {
 		f.Helper()
@@ -66,7 +63,7 @@ func loseDisk(f *faultRun) {
 	r.AwaitState(bridge.Streaming)
 	write(3)
 	w.AwaitCaughtUp()
-	f.threeReplicas(cluster, w.Prefix+".order", w.Cfg.Checkpoint.Topic)
+	threeReplicas(f.T, cluster, w.Prefix+".order", w.Cfg.Checkpoint.Topic)
 	lose()
 	write(1) // has the offset of the first event
 	says(r, "offsets 0 to ")
@@ -84,10 +81,10 @@ func loseDisk(f *faultRun) {
 	w.Commands().Agrees(8)
 
 	all := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "min.insync.replicas", Value: new("3")}}
-	if _, err := f.adminOf(cluster.Addrs()...).AlterTopicConfigs(f.Context(), all, w.Prefix+".order"); err != nil {
+	if _, err := adminOf(f.T, cluster.Addrs()...).AlterTopicConfigs(f.Context(), all, w.Prefix+".order"); err != nil {
 		f.Fatal(err)
 	}
-	follower := cluster.Brokers[f.leader(cluster, w.Prefix+".order").ID()%3]
+	follower := cluster.Brokers[leaderOf(f.T, cluster, w.Prefix+".order").ID()%3]
 	end := world.Outage(f.T, follower)
 	w.Insert("k", "1")
 	r.MustSayWhy(w.Prefix + ".order/0: NOT_ENOUGH_REPLICAS")
@@ -106,14 +103,14 @@ func loseOnlyReplica(f *faultRun) {
 	f.Cleanup(func() { _ = cluster.Close() })
 	w := world.New(f.T, world.Newest(f.T), world.On(cluster.Addrs()...))
 	topic := w.Prefix + ".order"
-	if _, err := f.adminOf(cluster.Addrs()...).CreateTopic(f.Context(), 1, 1, nil, topic); err != nil {
+	if _, err := adminOf(f.T, cluster.Addrs()...).CreateTopic(f.Context(), 1, 1, nil, topic); err != nil {
 		f.Fatal(err)
 	}
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)
 	w.Insert("k", "1")
 	w.AwaitCaughtUp()
-	broker := f.leader(cluster, topic)
+	broker := leaderOf(f.T, cluster, topic)
 	end := world.Outage(f.T, broker)
 	w.Insert("k", "2")
 	r.MustSayWhy(fmt.Sprintf("%s/0 has no leader: broker %d is down", topic, broker.ID()))
@@ -123,7 +120,7 @@ func loseOnlyReplica(f *faultRun) {
 
 	want := []string{"1", "2", "3"}
 	if f.exactlyOnce() {
-		f.hangs(w, topic, "hung")
+		hangs(f.T, w, topic, "hung")
 		want = []string{"1", "2", "hung", "3"}
 	}
 	end = world.Outage(f.T, broker)
@@ -148,47 +145,5 @@ func loseOnlyReplica(f *faultRun) {
 	}
 	if !slices.Equal(got, want) {
 		f.Errorf("published are %q, want %q", got, want)
-	}
-}
-
-// hangs appends an event to the world's last transaction, as if the brokers had forgotten its marker.
-func (f *faultRun) hangs(w *world.World, topic, value string) {
-	f.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
-	if err != nil {
-		f.Fatal(err)
-	}
-	defer client.Close()
-	id := w.Query("SELECT 'walferry/' || system_identifier || '/shop/' || $1::text FROM pg_control_system()", w.Cfg.Databases[0].Slot)
-	(&world.HangingRig{T: f.T, Client: client, Cfg: kafkastore.Config{TransactionalID: id}}).Hangs(topic, 0, "k", value)
-}
-
-// elect makes the replica without data a leader, as a person has to if the controller does not.
-func (f *faultRun) elect(cluster *servers.Cluster, topic string) {
-	f.Helper()
-	admin := f.adminOf(cluster.Addrs()...)
-	world.Await(f.T, "a leader of "+topic, func() error {
-		topics, err := admin.ListTopics(f.Context(), topic)
-		if err == nil && topics[topic].Partitions[0].Leader < 0 {
-			var set kadm.TopicsSet
-			set.Add(topic, 0)
-			_, err = admin.ElectLeaders(f.Context(), kadm.ElectLiveReplica, set)
-			err = cmp.Or(err, errors.New("it has none yet"))
-		}
-		return err
-	})
-}
-
-// threeReplicas fails unless each partition of the topics has three.
-func (f *faultRun) threeReplicas(cluster *servers.Cluster, topics ...string) {
-	f.Helper()
-	found, err := f.adminOf(cluster.Addrs()...).ListTopics(f.Context(), topics...)
-	if err != nil {
-		f.Fatal(err)
-	}
-	for _, topic := range topics {
-		if n := found[topic].Partitions.NumReplicas(); n != 3 {
-			f.Errorf("%s has %d replicas, want 3", topic, n)
-		}
 	}
 }

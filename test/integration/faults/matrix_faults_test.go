@@ -155,7 +155,7 @@ func (f *faultRun) within(what string, took, limit time.Duration) {
 // load starts the writers, behind a second slot for the independent reader.
 func (f *faultRun) load(w *world.World) *world.Load {
 	f.Helper()
-	f.watchWAL(w)
+	watchWAL(f.T, w)
 	if f.random == nil {
 		f.random = world.NewSeed(f.T)
 	}

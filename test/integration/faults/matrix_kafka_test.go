@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -24,50 +25,6 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// adminOf returns an admin client of some brokers.
-func (f *faultRun) adminOf(brokers ...string) *kadm.Client {
-	f.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.MetadataMinAge(100*time.Millisecond))
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Cleanup(client.Close)
-	return kadm.NewClient(client)
-}
-
-// leader returns the broker that leads the first partition of a topic.
-func (f *faultRun) leader(cluster *servers.Cluster, topic string) *servers.Broker {
-	f.Helper()
-	topics, err := f.adminOf(cluster.Addrs()...).ListTopics(f.Context(), topic)
-	if err != nil {
-		f.Fatal(err)
-	}
-	for _, b := range cluster.Brokers {
-		if int32(b.ID()) == topics[topic].Partitions[0].Leader {
-			return b
-		}
-	}
-	f.Fatalf("nobody leads %s", topic)
-	return nil
-}
-
-// awaitReplicas waits until all replicas of the world's topics are in sync.
-func (f *faultRun) awaitReplicas(w *world.World, cluster *servers.Cluster) {
-	f.Helper()
-	admin := f.adminOf(cluster.Addrs()...)
-	world.Await(f.T, "all replicas to be in sync", func() error {
-		topics, err := admin.ListTopics(f.Context(), w.Prefix+"."+world.LedgerTypes[0], w.Prefix+"."+world.LedgerTypes[1], w.Prefix+"."+world.LedgerTypes[2])
-		for _, topic := range topics {
-			for _, p := range topic.Partitions {
-				if len(p.ISR) < 3 {
-					err = fmt.Errorf("%d replicas of %s/%d are in sync", len(p.ISR), topic.Topic, p.Partition)
-				}
-			}
-		}
-		return err
-	})
-}
-
 // loseLeaders kills leaders of partitions, and then restarts all brokers one by one.
 func loseLeaders(f *faultRun) {
 	cluster := f.threeBrokers()
@@ -77,42 +34,42 @@ func loseLeaders(f *faultRun) {
 	c.AwaitStreaming()
 	l.More(100)
 	for range 2 {
-		f.awaitReplicas(w, cluster)
-		f.withoutBroker(l, cluster, f.leader(cluster, w.Prefix+".order"), "leader")
+		awaitReplicas(f.T, w, cluster)
+		f.withoutBroker(l, cluster, leaderOf(f.T, cluster, w.Prefix+".order"), "leader")
 	}
-	gap := f.longestGap(w)
+	gap := longestGap(f.T, w)
 	for _, b := range cluster.Brokers {
 		if err := errors.Join(b.Stop(), b.Start(context.Background())); err != nil {
 			f.Fatal(err)
 		}
-		f.awaitReplicas(w, cluster)
+		awaitReplicas(f.T, w, cluster)
 	}
 	stall := gap()
 	f.note("rolling restart: stall %s", short(stall))
 	f.within("the stall in a rolling restart", stall, 20*time.Second)
-	f.mustStayOneSession(c, f.verify(l))
+	mustStayOneSession(f.T, c, f.verify(l))
 }
 
 // withoutBroker kills a broker under load, starts it again once the bridge has recovered, and bounds how long nothing was
 // confirmed.
 func (f *faultRun) withoutBroker(l *world.Load, cluster *servers.Cluster, broker *servers.Broker, role string) {
 	f.Helper()
-	gap := f.longestGap(l.W)
+	gap := longestGap(f.T, l.W)
 	end := world.Outage(f.T, broker)
 	f.recovered(l.W, time.Now(), l.W.Postgres().InsertLSN())
 	l.More(200)
 	end()
-	f.awaitReplicas(l.W, cluster)
+	awaitReplicas(f.T, l.W, cluster)
 	stall := gap()
 	f.note("kill -9: stall %s;", short(stall))
 	f.within("the stall after kill -9 of the "+role, stall, 20*time.Second)
 }
 
 // mustStayOneSession fails if the process had to begin anew, or sent anything twice without that.
-func (f *faultRun) mustStayOneSession(c *world.Command, duplicates int) {
-	f.Helper()
+func mustStayOneSession(t *testing.T, c *world.Command, duplicates int) {
+	t.Helper()
 	if n := len(c.LogLines("streaming")); n != 1 || duplicates != 0 {
-		f.Errorf("%d sessions and %d duplicates, want 1 and 0", n, duplicates)
+		t.Errorf("%d sessions and %d duplicates, want 1 and 0", n, duplicates)
 	}
 }
 
@@ -131,8 +88,8 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	l.More(200)
 	pid := w.Postgres().Walsender()
 	end := world.Outage(f.T, lost...)
-	f.awaitStalled(admin)
-	began, lag, middle := time.Now(), f.statusOf(admin).ConfirmedLag, int64(0)
+	awaitStalled(f.T, admin)
+	began, lag, middle := time.Now(), statusOf(admin).ConfirmedLag, int64(0)
 	for time.Since(began) < outageTime {
 		l.More(200)
 		// A transaction of Kafka does not outlive this outage, and so neither does the session that has it. While a walsender gets rid of
@@ -144,7 +101,7 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 			middle = world.HighWater(c.Cmd.Process.Pid)
 		}
 	}
-	s, peak := f.statusOf(admin), world.HighWater(c.Cmd.Process.Pid)
+	s, peak := statusOf(admin), world.HighWater(c.Cmd.Process.Pid)
 	stalls := s.ConfirmedLag > lag && s.State == bridge.Streaming && strings.Contains(s.Reason, "Kafka does not acknowledge")
 	waits := f.exactlyOnce() && s.State == bridge.Waiting && s.Reason != ""
 	if s.Ready || !stalls && !waits {
@@ -164,7 +121,7 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	f.note("outage %s, VmHWM %d MiB at a third and %d at the end, lag %d MiB", short(time.Since(began)-took), middle>>20, peak>>20, s.ConfirmedLag>>20)
 	f.within("to catch up", took, 60*time.Second)
 	if duplicates := f.verify(l); !f.exactlyOnce() && !f.fellSilent(c) {
-		f.mustStayOneSession(c, duplicates)
+		mustStayOneSession(f.T, c, duplicates)
 	}
 }
 
@@ -335,27 +292,6 @@ func messageTooLarge(f *faultRun) {
 	f.verifyBut(l, "big")
 }
 
-// grant creates ACLs and waits until the broker, which decides, knows of them.
-func (f *faultRun) grant(admin *kadm.Client, acls *kadm.ACLBuilder) {
-	f.Helper()
-	created, err := admin.CreateACLs(f.Context(), acls)
-	for _, r := range created {
-		err = errors.Join(err, r.Err)
-	}
-	if err != nil {
-		f.Fatal(err)
-	}
-	world.Await(f.T, "the grants", func() error {
-		found, err := admin.DescribeACLs(f.Context(), acls)
-		for _, r := range found {
-			if len(r.Described) == 0 {
-				err = errors.Join(err, errors.New("not granted yet"))
-			}
-		}
-		return err
-	})
-}
-
 // loseACL takes the right to write away from a bridge that runs, and gives it back.
 func loseACL(f *faultRun) {
 	broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{
@@ -373,7 +309,7 @@ func loseACL(f *faultRun) {
 	f.Cleanup(func() { _ = broker.Close() })
 	w := world.New(f.T, world.Newest(f.T), world.On(broker.Addr()))
 	l := f.load(w)
-	admin := f.adminOf(broker.Addr())
+	admin := adminOf(f.T, broker.Addr())
 	var topics []string
 	for _, kind := range world.LedgerTypes {
 		topics = append(topics, w.Prefix+"."+kind)
@@ -383,9 +319,9 @@ func loseACL(f *faultRun) {
 	}
 	topicACLs := to(kadm.NewACLs().Topics(topics...), kadm.OpWrite, kadm.OpDescribe)
 	idACLs := to(kadm.NewACLs().TransactionalIDs("*"), kadm.OpWrite, kadm.OpDescribe)
-	f.grant(admin, to(kadm.NewACLs().Topics(w.Cfg.Checkpoint.Topic), kadm.OpRead, kadm.OpWrite, kadm.OpDescribe, kadm.OpDescribeConfigs))
-	f.grant(admin, topicACLs)
-	f.grant(admin, idACLs)
+	grant(f.T, admin, to(kadm.NewACLs().Topics(w.Cfg.Checkpoint.Topic), kadm.OpRead, kadm.OpWrite, kadm.OpDescribe, kadm.OpDescribeConfigs))
+	grant(f.T, admin, topicACLs)
+	grant(f.T, admin, idACLs)
 	secured := world.KafkaConfig(f.T, broker.ListenerAddr("SCRAM"), world.SaslKeys("SCRAM-SHA-512", "limited", world.SecretPassword))
 	run := func() *world.Running {
 		o := w.Options("", zerolog.InfoLevel)
@@ -415,7 +351,7 @@ func loseACL(f *faultRun) {
 		if now := w.Postgres().Confirmed(); now != confirmed {
 			f.Errorf("%s is confirmed without the right to write, it was %s", now, confirmed)
 		}
-		f.grant(admin, lost.acls)
+		grant(f.T, admin, lost.acls)
 		granted := time.Now()
 		r = run()
 		f.recovered(w, granted, w.Postgres().InsertLSN())
@@ -431,7 +367,7 @@ func loseCoordinator(f *faultRun) {
 	l := f.load(w)
 	c := w.Daemon("")
 	c.AwaitStreaming()
-	admin, id := f.adminOf(cluster.Addrs()...), w.Kafka().TransactionalID()
+	admin, id := adminOf(f.T, cluster.Addrs()...), w.Kafka().TransactionalID()
 	for range 3 {
 		l.More(f.random.IntN(200))
 		coordinators := admin.FindTxnCoordinators(f.Context(), id)
@@ -447,7 +383,7 @@ func loseCoordinator(f *faultRun) {
 	var held time.Duration
 	for time.Since(frozen) < 45*time.Second { // the walsender waits for a minute
 		l.More(50)
-		if f.uncommitted(admin, w) {
+		if uncommitted(f.T, admin, w) {
 			held = time.Since(frozen)
 		}
 	}
@@ -470,7 +406,7 @@ func loseMarkers(f *faultRun) {
 	for range 12 {
 		l.More(30)
 		end := world.Outage(f.T, broker)
-		f.awaitStalled(admin)
+		awaitStalled(f.T, admin)
 		if pid := w.Postgres().Walsender(); pid != "" {
 			w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
 		}
@@ -480,23 +416,4 @@ func loseMarkers(f *faultRun) {
 	}
 	f.verify(l)
 	f.note("%d transactions hung", len(c.LogLines("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")))
-}
-
-// uncommitted reports whether there are records in the world's topics that a reader of committed ones has to wait behind.
-func (f *faultRun) uncommitted(admin *kadm.Client, w *world.World) (waits bool) {
-	f.Helper()
-	var topics []string
-	for _, kind := range world.LedgerTypes {
-		topics = append(topics, w.Prefix+"."+kind)
-	}
-	ends, err := admin.ListEndOffsets(f.Context(), topics...)
-	stable, stableErr := admin.ListCommittedOffsets(f.Context(), topics...)
-	if err := errors.Join(err, stableErr); err != nil {
-		f.Fatal(err)
-	}
-	stable.Each(func(o kadm.ListedOffset) {
-		end, _ := ends.Lookup(o.Topic, o.Partition)
-		waits = waits || o.Offset < end.Offset
-	})
-	return waits
 }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -206,11 +207,11 @@ type answers struct {
 	trace      []string        // all produce requests
 }
 
-func (f *faultRun) newAnswers(upstream string) *answers {
-	f.Helper()
+func newAnswers(t *testing.T, upstream string) *answers {
+	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		f.Fatal(err)
+		t.Fatal(err)
 	}
 	a := &answers{upstream: upstream, listener: listener, refused: map[string]bool{}, overtaking: map[string]bool{}}
 	var links sync.WaitGroup
@@ -223,7 +224,7 @@ func (f *faultRun) newAnswers(upstream string) *answers {
 			links.Go(func() { a.serve(client) })
 		}
 	})
-	f.Cleanup(func() {
+	t.Cleanup(func() {
 		_ = listener.Close()
 		links.Wait()
 	})

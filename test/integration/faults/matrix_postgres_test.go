@@ -99,7 +99,7 @@ func stopPostgresWithoutKafka(f *faultRun) {
 		w.Daemon(admin).AwaitStreaming()
 		l.More(50)
 		end := world.Outage(f.T, broker)
-		f.awaitStalled(admin)
+		awaitStalled(f.T, admin)
 		longest = max(longest, f.stop(pg, "fast", 6*time.Second)) // shutdown_grace is 5 s
 		f.start(pg)
 		end()
@@ -112,8 +112,7 @@ func stopPostgresWithoutKafka(f *faultRun) {
 }
 
 // statusOf returns the status of a process, as its admin address has it.
-func (f *faultRun) statusOf(admin string) (s bridge.Status) {
-	f.Helper()
+func statusOf(admin string) (s bridge.Status) {
 	var all []bridge.Status
 	if code, body := site.Get("http://" + admin + "/status"); code != http.StatusOK || json.Unmarshal([]byte(body), &all) != nil || len(all) != 1 {
 		return s
@@ -122,10 +121,10 @@ func (f *faultRun) statusOf(admin string) (s bridge.Status) {
 }
 
 // awaitStalled waits until events of a process are on their way to Kafka and nothing comes back.
-func (f *faultRun) awaitStalled(admin string) {
-	f.Helper()
-	world.Await(f.T, "a stall", func() error {
-		if s := f.statusOf(admin); s.State != bridge.Streaming || s.Inflight == 0 || time.Since(s.LastProgress) < 300*time.Millisecond {
+func awaitStalled(t *testing.T, admin string) {
+	t.Helper()
+	world.Await(t, "a stall", func() error {
+		if s := statusOf(admin); s.State != bridge.Streaming || s.Inflight == 0 || time.Since(s.LastProgress) < 300*time.Millisecond {
 			return fmt.Errorf("state %q, %d in flight, last progress %s ago", s.State, s.Inflight, time.Since(s.LastProgress))
 		}
 		return nil
@@ -138,7 +137,7 @@ func terminateWalsender(f *faultRun) {
 	l := f.load(w)
 	c := w.Daemon("")
 	c.AwaitStreaming()
-	gap := f.longestGap(w)
+	gap := longestGap(f.T, w)
 	terminated := 0
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -160,12 +159,12 @@ func terminateWalsender(f *faultRun) {
 }
 
 // longestGap watches confirmed_flush_lsn under load until it is asked for the longest time that it stood still.
-func (f *faultRun) longestGap(w *world.World) (end func() time.Duration) {
-	f.Helper()
+func longestGap(t *testing.T, w *world.World) (end func() time.Duration) {
+	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	conn, err := pgx.Connect(ctx, w.DSN())
 	if err != nil {
-		f.Fatal(err)
+		t.Fatal(err)
 	}
 	result := make(chan time.Duration, 1)
 	go func() {
@@ -186,7 +185,7 @@ func (f *faultRun) longestGap(w *world.World) (end func() time.Duration) {
 		}
 		result <- longest
 	}()
-	f.Cleanup(stop)
+	t.Cleanup(stop)
 	return func() time.Duration { stop(); return <-result }
 }
 
@@ -290,7 +289,7 @@ func openTransaction(f *faultRun) {
 	if _, err := holder.Exec(f.Context(), "BEGIN; INSERT INTO filler VALUES (0)"); err != nil {
 		f.Fatal(err)
 	}
-	gap := f.longestGap(w)
+	gap := longestGap(f.T, w)
 	until := time.After(2 * time.Minute)
 	for open := true; open; {
 		select {
@@ -304,7 +303,8 @@ func openTransaction(f *faultRun) {
 	w.Exec("CHECKPOINT")
 	var s bridge.Status
 	world.Await(f.T, "the two lags to part", func() error {
-		if s = f.statusOf(admin); s.RestartLag < 20<<20 || s.ConfirmedLag > s.RestartLag/10 {
+		s = statusOf(admin)
+		if s.RestartLag < 20<<20 || s.ConfirmedLag > s.RestartLag/10 {
 			return fmt.Errorf("restart lag %d, confirmed lag %d", s.RestartLag, s.ConfirmedLag)
 		}
 		return nil
@@ -317,7 +317,8 @@ func openTransaction(f *faultRun) {
 	l.Stop()
 	world.Await(f.T, "the WAL to be freed", func() error {
 		w.Exec("CHECKPOINT") // notes the running transactions
-		if s = f.statusOf(admin); s.RestartLag > 1<<20 {
+		s = statusOf(admin)
+		if s.RestartLag > 1<<20 {
 			return fmt.Errorf("restart lag %d", s.RestartLag)
 		}
 		return nil

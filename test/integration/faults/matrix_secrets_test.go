@@ -42,7 +42,7 @@ func changePassword(f *faultRun) {
 	r := w.Start(o)
 	r.AwaitState(bridge.Streaming)
 	l.More(100)
-	altered, err := f.adminOf(broker.Addr()).AlterUserSCRAMs(f.Context(), nil,
+	altered, err := adminOf(f.T, broker.Addr()).AlterUserSCRAMs(f.Context(), nil,
 		[]kadm.UpsertSCRAM{{User: "walferry", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: world.WrongPassword}})
 	if err := errors.Join(err, altered.Error()); err != nil {
 		f.Fatal(err)

@@ -159,7 +159,7 @@ func (s *soak) killBroker() {
 	end := world.Outage(s.T, s.someBroker())
 	s.l.More(s.random.IntN(500))
 	end()
-	s.awaitReplicas(s.w, s.cluster)
+	awaitReplicas(s.T, s.w, s.cluster)
 }
 
 func (s *soak) restartBroker() {
@@ -170,7 +170,7 @@ func (s *soak) restartBroker() {
 	if err := b.Start(context.Background()); err != nil {
 		s.Fatal(err)
 	}
-	s.awaitReplicas(s.w, s.cluster)
+	awaitReplicas(s.T, s.w, s.cluster)
 }
 
 func (s *soak) blackHole() {

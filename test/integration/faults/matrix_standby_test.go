@@ -5,6 +5,7 @@ package faults
 import (
 	"fmt"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
@@ -42,11 +43,11 @@ func (f *faultRun) startBoth(w *world.World) *instances {
 func (p *instances) swap() { p.leader, p.standby = p.standby, p.leader }
 
 // logsAgain returns a function that waits until a process has logged a message once more than now.
-func (f *faultRun) logsAgain(c *world.Command, message string) (await func()) {
+func logsAgain(t *testing.T, c *world.Command, message string) (await func()) {
 	before := len(c.LogLines(message))
 	return func() {
-		f.Helper()
-		world.AwaitWithin(f.T, world.Patience, fmt.Sprintf("the process to log %q", message), func() error {
+		t.Helper()
+		world.AwaitWithin(t, world.Patience, fmt.Sprintf("the process to log %q", message), func() error {
 			if len(c.LogLines(message)) == before {
 				return fmt.Errorf("its log is\n%s", c.Stderr())
 			}
@@ -67,7 +68,7 @@ func twoBridges(f *faultRun) {
 	longest := time.Duration(0)
 	for range 10 {
 		l.More(f.random.IntN(100))
-		streams := f.logsAgain(p.standby, leading)
+		streams := logsAgain(f.T, p.standby, leading)
 		p.leader.Kill()
 		killed := time.Now()
 		streams()
@@ -96,14 +97,14 @@ func freezeLeader(f *faultRun) {
 	longest := time.Duration(0)
 	for range 10 {
 		l.More(f.random.IntN(100))
-		streams := f.logsAgain(p.standby, leading)
+		streams := logsAgain(f.T, p.standby, leading)
 		signal(p.leader, syscall.SIGSTOP)
 		frozen := time.Now()
 		streams()
 		longest = max(longest, time.Since(frozen))
 		f.recovered(w, frozen, w.Postgres().InsertLSN())
 		l.More(f.random.IntN(100))
-		resigns := f.logsAgain(p.leader, waiting)
+		resigns := logsAgain(f.T, p.leader, waiting)
 		signal(p.leader, syscall.SIGCONT)
 		resigns()
 		p.swap()

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"testing"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
@@ -32,10 +33,10 @@ func deliveryOf(r *kgo.Record) delivery {
 func truthSlot(w *world.World) string { return w.Prefix + "_truth" }
 
 // watchWAL creates a slot beside the bridge's that keeps all from now on.
-func (f *faultRun) watchWAL(w *world.World) {
-	f.Helper()
+func watchWAL(t *testing.T, w *world.World) {
+	t.Helper()
 	w.Exec("SELECT pg_copy_logical_replication_slot($1, $2)", w.Prefix, truthSlot(w))
-	f.Cleanup(func() { w.Postgres().DropSlot(truthSlot(w)) })
+	t.Cleanup(func() { w.Postgres().DropSlot(truthSlot(w)) })
 }
 
 // compareWithWAL fails unless the first copies of all events are exactly what the WAL holds.
