@@ -27,6 +27,10 @@ import (
 // that number counts as expired.
 const headerDeleted = "deleted"
 
+// headerAdded is on each stub, and has the time of its letter. The stub's own timestamp must be recent: the client counts its timeout from that,
+// and a broker may refuse an old one.
+const headerAdded = "added"
+
 func isStub(r *kgo.Record) bool {
 	return header(r, "slot") != "" && header(r, "closed") != "" && len(r.Value) > 0
 }
@@ -118,7 +122,8 @@ func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*st
 		if at, err := lastStub(stubs, r); at >= 0 || err != nil {
 			return err
 		}
-		r.Value, r.Timestamp = stub(l), l.Time
+		r.Value = stub(l)
+		add(r, headerAdded, l.Time.Format(time.RFC3339Nano))
 		add(r, "closed", string(l.Outcome))
 		client.Produce(ctx, r, sent.Promise())
 		return nil
@@ -167,7 +172,7 @@ func (q Letters) moveStubs(ctx context.Context, client *kgo.Client, stubs *spill
 	}
 	again := func(r *kgo.Record) *kgo.Record {
 		headers := slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool { return h.Key == "walferry-"+headerDeleted })
-		return &kgo.Record{Topic: q.Topic, Key: r.Key, Value: r.Value, Headers: headers, Timestamp: r.Timestamp}
+		return &kgo.Record{Topic: q.Topic, Key: r.Key, Value: r.Value, Headers: headers}
 	}
 	var last *kgo.Record
 	sent := kgo.AbortingFirstErrPromise(client)

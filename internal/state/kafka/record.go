@@ -88,6 +88,9 @@ func parse(r *kgo.Record) *state.Letter {
 		XID: uint32(xid), Where: header(r, "where"), ID: header(r, "id"), IDHash: header(r, "id-sha256"), KeyHash: header(r, "key-sha256"),
 		Kind: route.Kind(header(r, "kind")), Reason: header(r, "reason"), Database: header(r, "database"), Time: r.Timestamp.UTC(),
 	}
+	if added, err := time.Parse(time.RFC3339Nano, header(r, headerAdded)); err == nil {
+		l.Time = added
+	}
 	l.Position, _ = event.ParsePosition(string(r.Key))
 	l.Committed, _ = time.Parse(time.RFC3339Nano, header(r, "committed"))
 	_ = json.Unmarshal([]byte(header(r, "columns")), &l.Columns)

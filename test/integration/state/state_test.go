@@ -5,7 +5,12 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/statetest"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/internal/wiring"
@@ -30,6 +35,45 @@ func TestKafkaStateConforms(t *testing.T) {
 		w.Cfg.Checkpoint.Topic, w.Cfg.Kafka.DeadLetterTopic = w.Prefix+"-checkpoints", w.Prefix+"-letters"
 		return statePlace(w)
 	})
+}
+
+// The Kafka client counts a record's timeout from its timestamp, and a broker may refuse an old one.
+func TestKafkaPurgesOldLetters(t *testing.T) {
+	t.Parallel()
+	w := world.Bare(t, world.Newest(t), "", nil)
+	w.Cfg.Kafka.DeadLetterTopic = w.Prefix + "-letters"
+	db, added := wiring.Open(w.Wiring()), time.Now().Add(-72*time.Hour).Truncate(time.Millisecond)
+	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...), kgo.MetadataMinAge(100*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if _, err := kadm.NewClient(client).CreateTopic(t.Context(), 1, 1, nil, db.Kafka.DeadLetterTopic); err != nil {
+		t.Fatal(err)
+	}
+	for n := 1; n <= 2; n++ { // the second purge also moves the stub of the first
+		letter := kgo.Record{Topic: db.Kafka.DeadLetterTopic, Key: fmt.Appendf(nil, "1/1/0/1000/%d", n), Value: []byte("secret"), Timestamp: added}
+		letter.Headers = []kgo.RecordHeader{{Key: "walferry-database", Value: []byte(db.Database.Name)}, {Key: "walferry-slot", Value: []byte(db.Database.Slot)}}
+		tombstone := letter
+		tombstone.Value = nil
+		tombstone.Headers = append(tombstone.Headers, kgo.RecordHeader{Key: "walferry-closed", Value: []byte(state.Discarded)})
+		if err := client.ProduceSync(t.Context(), &letter, &tombstone).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := db.Letters.Purge(t.Context(), func(l *state.Letter) []byte { return l.Stub(nil) }); err != nil {
+			t.Fatal(err)
+		}
+		purged := 0
+		err := db.Letters.Scan(t.Context(), func(l *state.Letter) error {
+			if l.IsPurged() && l.Time.Equal(added) {
+				purged++
+			}
+			return nil
+		})
+		if purged != n || err != nil {
+			t.Fatalf("got %d purged letters with their own time and %v, want %d", purged, err, n)
+		}
+	}
 }
 
 func TestPostgresStateConforms(t *testing.T) {
