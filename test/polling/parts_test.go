@@ -89,6 +89,23 @@ func TestADetachedPartitionKeepsItsProgress(t *testing.T) {
 	p.Stop()
 }
 
+func TestATableThatBecomesAPartitionKeepsItsProgress(t *testing.T) {
+	t.Parallel()
+	w := toFile(site.New(t)).setUp(bySnapshot.keys)
+	p := w.run()
+	w.Exec(insert(1))
+	w.expect("1")
+	p.Stop()
+	w.Exec(insert(2))
+	w.Exec(`ALTER TABLE outbox RENAME TO before; ALTER TABLE before ALTER seq DROP IDENTITY IF EXISTS;
+		CREATE TABLE outbox (LIKE before INCLUDING DEFAULTS, UNIQUE (seq)) PARTITION BY RANGE (seq);
+		ALTER TABLE outbox ATTACH PARTITION before DEFAULT`)
+	w.Exec(insertAt("outbox", 3))
+	w.Do(0, "init --accept-gap")
+	w.run()
+	w.expect("1 2 3")
+}
+
 func TestRowsThatPassADisabledTriggerAreReported(t *testing.T) {
 	t.Parallel()
 	for _, table := range []string{"outbox", "p1"} {

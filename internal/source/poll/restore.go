@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
@@ -222,7 +223,11 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	if p.OID != t.OID { // its partitions have other OIDs too
 		p.Parts, p.NextParts, p.Detached = nil, nil, nil
 	}
-	pending := fmt.Sprintf("(%s or %s > %d or %t and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, p.OID != t.OID, xid)
+	inNewTable := strconv.FormatBool(p.OID != t.OID)
+	if p.SystemID == t.SystemID { // the former table may be a partition now
+		inNewTable += fmt.Sprintf(" and t.tableoid <> %d::oid", p.OID)
+	}
+	pending := fmt.Sprintf("(%s or %s > %d or %s and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, inNewTable, xid)
 	const before = "current_setting('walferry.before')"
 	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
 		select set_config('walferry.before', pg_current_snapshot()::text, true);
