@@ -144,6 +144,21 @@ func TestRowsStayIfTheBrokerHasLostTheirEvents(t *testing.T) {
 	}
 }
 
+// After drop and init, each marked row counts as sent.
+func TestDropDoesNotForgetALoss(t *testing.T) {
+	t.Parallel()
+	w := toJetStream(apart(t)).setUp(byStatus.keys)
+	p := w.run()
+	w.Exec(insert(1))
+	w.expect("1")
+	p.Stop()
+	w.remakeStream(jetstream.StreamConfig{})
+	w.Do(1, "drop --yes", "nothing was dropped", "not known to be delivered", "settle --assume-delivered")
+	w.pruneUntil("1")
+	w.Do(0, "settle --assume-delivered")
+	w.Do(0, "drop --yes")
+}
+
 func replaceStream(w *world, p *site.Process) *site.Process {
 	w.remakeStream(jetstream.StreamConfig{})
 	p.AwaitOutput("was deleted") // an earlier event would reveal the loss first, and this report might then follow the repair

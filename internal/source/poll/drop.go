@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
@@ -34,6 +37,14 @@ func (s Source) Removals(ctx context.Context, d source.Drop) ([]source.Removal, 
 			"nothing was dropped: %d dead letters are open, and a later walferry may take their rows for delivered", open)
 	case open > 0:
 		lost = fmt.Sprintf("%d dead letters are open", open)
+	case !d.Tables:
+		switch t, err := s.doubtedMarks(ctx, d.Conn); {
+		case err != nil:
+			lost += ". It is not known whether the broker has lost some of them"
+		case t != nil:
+			return nil, hint.Errorf(delivery.HowToSettle(s.of),
+				"nothing was dropped: marked rows of table %s are not known to be delivered, and a later walferry would take them for delivered", t.SQLName())
+		}
 	}
 	remove := func(ctx context.Context) error { return s.db.Entry.Remove(ctx, d.Conn) }
 	return []source.Removal{{What: "the progress of polling in schema walferry_poll", Lost: lost, Do: remove, Essential: true}}, nil
@@ -53,4 +64,30 @@ func (s Source) openLetters(ctx context.Context, d source.Drop, r *Record) (int6
 	}
 	census, err := delivery.Count(ctx, s.of, nil)
 	return census.Open, err
+}
+
+// doubtedMarks returns a table whose marked rows are in doubt, or nil. Its marks outlast a drop, and the doubt does not.
+func (s Source) doubtedMarks(ctx context.Context, conn *pgx.Conn) (*Table, error) {
+	if !slices.ContainsFunc(s.db.Tables, func(t Table) bool { return t.Progress.Marks() }) {
+		return nil, nil
+	}
+	r, values, err := s.db.Look(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	book, err := delivery.Open(ctx, s.of, delivery.StreakOf(s.of, s.db.ProofOf(&r, values)))
+	if err != nil {
+		return nil, err
+	}
+	defer book.Close()
+	for i := range s.db.Tables {
+		t := &s.db.Tables[i]
+		if !t.Progress.Marks() || !book.Doubts(t.Name()) {
+			continue
+		}
+		if has, known, err := t.hasRow(ctx, conn, t.At(r.Places[t.Name()]).Delivered()); has || !known || err != nil {
+			return t, err
+		}
+	}
+	return nil, nil
 }
