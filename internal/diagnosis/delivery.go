@@ -75,7 +75,11 @@ func (d *Database) checkBook(ctx context.Context) {
 		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(d.DB))
 		return
 	}
-	d.Add(finding.Note, "delivery", "unknown for rows from before an upgrade, a gap or the publication of "+finding.Some(unproven),
+	causes := "an upgrade, a gap or the publication"
+	if book.Class(unproven[0]) != "" {
+		causes = "an upgrade, a gap or a change of the trigger or the partitions"
+	}
+	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),
 		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle(d.DB))
 }
 
