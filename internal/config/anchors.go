@@ -126,5 +126,10 @@ func needsQuotes(line string) bool {
 		_, value, _ = strings.Cut(line, "- ")
 	}
 	line = strings.TrimSpace(value)
+	if strings.HasPrefix(line, `"`) { // such as SQL that begins with a quoted name
+		_, rest, _ := strings.Cut(line[1:], `"`)
+		rest, _, _ = strings.Cut(rest, "#")
+		return strings.Trim(rest, " ,]}") != ""
+	}
 	return strings.IndexAny(line, "{*&!|>@`") == 0 && (line[0] != '{' || !strings.Contains(line, ": "))
 }
