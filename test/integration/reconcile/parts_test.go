@@ -89,6 +89,21 @@ func TestARewriteLeavesNoTraceInTheCatalog(t *testing.T) {
 	d.MustHave("2 3 1")
 }
 
+// pg_repack copies the rows and exchanges file and TOAST table in pg_class. The test servers lack the extension, so SQL does that here.
+func TestARepackedTableKeepsItsUnknownRows(t *testing.T) {
+	d := world.NewDesk(t, "on_poison: halt", "")
+	d.LateTenant("1, 'k', 1")
+	d.Write("c", "2, 'k', 2")
+	d.PruneUntil("c", "1")
+	d.Exec(`BEGIN; LOCK c.outbox; CREATE TABLE c.repacked AS TABLE c.outbox;
+		UPDATE pg_class a SET relfilenode = b.relfilenode, reltoastrelid = b.reltoastrelid FROM pg_class b
+			WHERE a.oid <> b.oid AND ARRAY[a.oid, b.oid]::regclass[] <@ '{c.outbox, c.repacked}';
+		COMMIT`)
+	d.PruneUntil("c", "1")
+	d.PruneUntil("c", "", "reconcile --repair")
+	d.MustHave("2 1")
+}
+
 func TestATableThatWasUnloggedUnderForAllTables(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES WITH (publish = 'insert')")
