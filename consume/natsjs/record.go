@@ -33,7 +33,8 @@ func newRecord(m jetstream.Msg, meta *jetstream.MsgMetadata, replayed bool) *rec
 	if replayed && r.headers.Get(subscribe.HeaderTopic) != "" {
 		offset, _ := strconv.ParseInt(r.headers.Get(subscribe.HeaderOffset), 10, 64)
 		millis, _ := strconv.ParseInt(r.headers.Get(subscribe.HeaderTimestamp), 10, 64)
-		r.origin = engine.Origin{Topic: r.headers.Get(subscribe.HeaderTopic), Offset: offset, Time: time.UnixMilli(millis)}
+		earlier, _ := strconv.Atoi(r.headers.Get(engine.HeaderReplays))
+		r.origin = engine.Origin{Topic: r.headers.Get(subscribe.HeaderTopic), Offset: offset, Time: time.UnixMilli(millis), Replays: earlier + 1}
 	}
 	message := event.Message{Topic: r.origin.Topic, Time: r.origin.Time, Value: m.Data(), Headers: event.Headers(r.headers)}
 	r.message = event.Normalize(message)

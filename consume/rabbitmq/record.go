@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"strconv"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -19,6 +20,7 @@ import (
 type record struct {
 	message  event.Message
 	delivery amqp.Delivery
+	replays  int
 }
 
 func newRecord(d amqp.Delivery) *record {
@@ -28,13 +30,15 @@ func newRecord(d amqp.Delivery) *record {
 	if m.Value == nil { // only a header makes a tombstone
 		m.Value = []byte{}
 	}
+	replays := 0
 	if topic := m.Headers[subscribe.HeaderTopic]; topic != "" && d.Exchange == "" { // a dead letter that was replayed to this group
-		m.Topic = topic
+		earlier, _ := strconv.Atoi(m.Headers[engine.HeaderReplays])
+		m.Topic, replays = topic, earlier+1
 	}
 	if d.ContentType != "" && (m.Headers["cloudEvents_specversion"] != "" || !isDefaultType(d.ContentType)) {
 		m.Headers["content-type"] = d.ContentType
 	}
-	return &record{event.Normalize(m), d}
+	return &record{event.Normalize(m), d, replays}
 }
 
 // isDefaultType reports whether walferry gives this content type to events that have no such header with other brokers.
@@ -64,7 +68,7 @@ func (a *assignment) Finish(r *record) {
 }
 
 func (*assignment) Origin(r *record) engine.Origin {
-	return engine.Origin{Topic: r.message.Topic, Offset: int64(r.delivery.DeliveryTag), Time: r.message.Time, ID: r.delivery.MessageId}
+	return engine.Origin{Topic: r.message.Topic, Offset: int64(r.delivery.DeliveryTag), Time: r.message.Time, Replays: r.replays, ID: r.delivery.MessageId}
 }
 
 func (a *assignment) Call(call *engine.Call[*record]) error {

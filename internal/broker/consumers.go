@@ -31,6 +31,10 @@ const (
 	LetterGroup     = "consume-group"
 	LetterError     = "consume-error"
 	LetterOmitted   = "consume-omitted" // the value is only in the original record
+
+	// LetterReplays is how often the letter was replayed before. It is absent for 0, and with Kafka. A letter that fails again may be stored
+	// after later ones of its key, but these were replayed less often. So a stable sort by this number, highest first, restores the order.
+	LetterReplays = "consume-replays"
 )
 
 // Letter describes a consumer's dead letter, without its key and payload.

@@ -212,3 +212,46 @@ func TestJetStreamReplayFromANewStream(t *testing.T) {
 	s.await(8)
 	s.once(8)
 }
+
+// failAll lets a consumer make dead letters of so many records, including replayed ones, and stops it.
+func (s *subscription) failAll(records int64) {
+	s.t.Helper()
+	var calls atomic.Int64
+	i := s.start(subscribe.Config{Attempts: 1}, func(context.Context, event.Message) error {
+		calls.Add(1)
+		return errors.New("a bug")
+	})
+	eventually(s.t, "all have failed", func() bool { return calls.Load() == records })
+	i.stop()
+}
+
+// Replayed letters fail again, after a newer record of their key has failed.
+func TestSubscribeLettersThatFailAgainKeepTheirOrder(t *testing.T) {
+	onCarriers(t, func(s *subscription) {
+		if q, ok := s.carrier.(interface{ keepLetters(limit int) }); ok {
+			q.keepLetters(-1)
+		}
+		s.produce(1, 1)
+		for n := int64(1); n <= 3; n++ {
+			if s.failAll(n); n < 3 {
+				s.produce(1, 1)
+			}
+			s.replay(0, fmt.Sprintf(": %d sent", n))
+		}
+		s.start(subscribe.Config{Attempts: 1}, s.note)
+		s.await(3)
+	})
+}
+
+// The later letters of the key have the lower sequences.
+func TestJetStreamLettersOfTwoStreamsKeepTheirOrder(t *testing.T) {
+	j, s := onJetStream(t)
+	s.produce(3, 1)
+	s.failAll(3)
+	must(t, j.js.DeleteStream(t.Context(), "events"))
+	j.create(j.events.CachedInfo().Config)
+	j.forgetPosition()
+	s.giveUp(3, 1)
+	s.replay(0, ": 6 sent")
+	s.await(6)
+}

@@ -106,6 +106,13 @@ func (j *jetStream) deadLetters() (letters []event.Message) {
 	return letters
 }
 
+// forgetPosition does what the error of a position that cannot be continued advises.
+func (j *jetStream) forgetPosition() {
+	bucket, err := j.js.KeyValue(j.t.Context(), natsjs.Bucket)
+	must(j.t, err)
+	must(j.t, bucket.Delete(j.t.Context(), "billing.events.order"))
+}
+
 func onJetStream(t *testing.T) (*jetStream, *subscription) {
 	t.Helper()
 	t.Parallel()
@@ -235,9 +242,7 @@ func TestJetStreamCreatedAgain(t *testing.T) {
 	err := s.start(subscribe.Config{}, s.note).result()
 	says(t, err, "was created again")
 	says(t, err, "nats kv del walferry_consumers billing.events.order")
-	bucket, err := j.js.KeyValue(t.Context(), natsjs.Bucket)
-	must(t, err)
-	must(t, bucket.Delete(t.Context(), "billing.events.order"))
+	j.forgetPosition()
 	i = s.start(subscribe.Config{}, s.note)
 	s.await(15)
 	i.stop()

@@ -21,7 +21,7 @@ type Verdict struct {
 // Headers returns the names and values that a forwarded record gets. They replace all of its headers for which [IsOwnHeader] is true.
 func (v *Verdict) Headers(at Origin) [][2]string {
 	reason := v.reason.Error()
-	return [][2]string{
+	all := [][2]string{
 		{subscribe.HeaderTopic, at.Topic},
 		{subscribe.HeaderPartition, strconv.Itoa(int(at.Partition))},
 		{subscribe.HeaderOffset, strconv.FormatInt(at.Offset, 10)},
@@ -30,7 +30,15 @@ func (v *Verdict) Headers(at Origin) [][2]string {
 		{subscribe.HeaderAttempts, strconv.Itoa(v.attempts)},
 		{subscribe.HeaderError, strings.ToValidUTF8(reason[:min(len(reason), 1000)], "")},
 	}
+	if at.Replays > 0 {
+		all = append(all, [2]string{HeaderReplays, strconv.Itoa(at.Replays)})
+	}
+	return all
 }
+
+// HeaderReplays says how often a dead letter was replayed before. With JetStream and RabbitMQ, `walferry dlq replay` needs it to keep the
+// order of a key.
+const HeaderReplays = "consume-replays"
 
 // IsOwnHeader reports whether a header is one of those that consumers add to a record that they forward.
 func IsOwnHeader(name string) bool { return strings.HasPrefix(name, "consume-") }

@@ -51,6 +51,7 @@ type Origin struct {
 	Offset    int64
 	Time      time.Time
 	Attempts  int    // used up before it came to its retry topic
+	Replays   int    // how often it has come back from the dead letters; see [HeaderReplays]
 	ID        string // of the event, for logs, if the broker has no offsets that last
 }
 

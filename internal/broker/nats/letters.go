@@ -58,7 +58,7 @@ func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expire
 	if err != nil {
 		return result, err
 	}
-	type entry struct{ origin, sequence uint64 }
+	type entry struct{ replays, sequence uint64 }
 	var open []entry
 	var last replayMark
 	err = l.each(ctx, func(m *Message) error {
@@ -67,7 +67,8 @@ func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expire
 		case m.Sequence <= done.Sequence && !m.Time.After(done.Time):
 			result.Earlier++
 		default:
-			open, last = append(open, entry{offsetOf(m), m.Sequence}), replayMark{m.Sequence, m.Time}
+			replays, _ := strconv.ParseUint(m.Header.Get(broker.LetterReplays), 10, 64)
+			open, last = append(open, entry{replays, m.Sequence}), replayMark{m.Sequence, m.Time}
 		}
 		return nil
 	})
@@ -83,8 +84,8 @@ func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expire
 	if err != nil || len(open) == 0 {
 		return result, err
 	}
-	// A letter that has failed again after a replay may follow later ones of its key.
-	slices.SortStableFunc(open, func(a, b entry) int { return cmp.Compare(a.origin, b.origin) })
+	// The original sequences do not give the order, because they begin again in a new stream.
+	slices.SortStableFunc(open, func(a, b entry) int { return cmp.Compare(b.replays, a.replays) })
 	for _, e := range open {
 		if err := l.send(ctx, e.sequence, &result, expired); err != nil {
 			return result, err

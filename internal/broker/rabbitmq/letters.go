@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -165,26 +166,28 @@ func (q *letters) each(ctx context.Context, visit func(*amqp.Delivery) (remove b
 		return q.explain(err)
 	}
 	var h held
-	for range q.length {
+	for left := q.length; left > 0; {
 		if h.count == maxHeld {
 			failed = cmp.Or(failed, hint.Errorf("replay the groups of those first", "RabbitMQ shows only the first %d messages of queue %q", maxHeld, q.name))
 			break
 		}
-		d, err := q.next(ctx, deliveries)
-		if err != nil {
-			return cmp.Or(failed, err)
+		batch := make([]letter, min(left, maxHeld-h.count))
+		left -= len(batch)
+		for i := range batch {
+			if batch[i].Delivery, err = q.next(ctx, deliveries); err != nil {
+				return cmp.Or(failed, err)
+			}
 		}
-		remove := false
 		if failed == nil {
-			remove, failed = visit(&d)
+			failed = q.visitInOrder(ctx, batch, visit)
 		}
-		if remove {
-			err = q.explain(q.call(ctx, func() error { return d.Ack(false) }))
-		} else {
-			err = q.hold(ctx, &h, &d)
-		}
-		if err != nil {
-			return cmp.Or(failed, err)
+		for i := range batch {
+			if batch[i].removed {
+				continue
+			}
+			if err := q.hold(ctx, &h, &batch[i].Delivery); err != nil {
+				return cmp.Or(failed, err)
+			}
 		}
 	}
 	return cmp.Or(failed, q.explain(q.call(ctx, func() error {
@@ -193,6 +196,31 @@ func (q *letters) each(ctx context.Context, visit func(*amqp.Delivery) (remove b
 		}
 		return q.channel.Close()
 	})))
+}
+
+type letter struct {
+	amqp.Delivery
+	replays int
+	removed bool
+}
+
+// visitInOrder visits the letters of each key in the order of their events, until the first error.
+func (q *letters) visitInOrder(ctx context.Context, batch []letter, visit func(*amqp.Delivery) (remove bool, err error)) (err error) {
+	sorted := make([]*letter, len(batch))
+	for i := range batch {
+		batch[i].replays, _ = strconv.Atoi(headerOf(&batch[i].Delivery, broker.LetterReplays))
+		sorted[i] = &batch[i]
+	}
+	slices.SortStableFunc(sorted, func(a, b *letter) int { return cmp.Compare(b.replays, a.replays) })
+	for _, l := range sorted {
+		if l.removed, err = visit(&l.Delivery); l.removed {
+			err = q.explain(q.call(ctx, func() error { return l.Ack(false) }))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (q *letters) next(ctx context.Context, deliveries <-chan amqp.Delivery) (amqp.Delivery, error) {
