@@ -8,7 +8,7 @@ replace github.com/walferry/walferry/consume => ../
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/walferry/walferry/consume v0.0.0-20261227053653-06997c2c958f
+	github.com/walferry/walferry/consume v0.0.0-20261227073940-11cfeff7c7c9
 )
 
 require (

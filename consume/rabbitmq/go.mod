@@ -8,5 +8,5 @@ replace github.com/walferry/walferry/consume => ../
 
 require (
 	github.com/rabbitmq/amqp091-go v1.17.0
-	github.com/walferry/walferry/consume v0.0.0-20261227053653-06997c2c958f
+	github.com/walferry/walferry/consume v0.0.0-20261227073940-11cfeff7c7c9
 )
