@@ -13,6 +13,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -27,7 +28,7 @@ import (
 const Bucket = "walferry_consumers"
 
 // New returns a consumer. The connection of js should have nats.MaxReconnects(-1), because Run ends when it is closed. Config.DeadLetters
-// is a subject, and a stream for it must exist. With it, the consumer also reads what `walferry dlq replay` sends back.
+// is a subject, and needs a stream with limits retention. With it, the consumer also reads what `walferry dlq replay` sends back.
 //
 // After a crash, another instance takes over after ten times Config.CommitInterval, but at least 2 and at most 10 seconds.
 func New(cfg subscribe.Config, handle subscribe.Handler, js jetstream.JetStream) (subscribe.Consumer, error) {
@@ -114,6 +115,7 @@ func (c *consumer) Run(ctx context.Context) error {
 	defer cancel()
 	var running sync.WaitGroup
 	running.Go(func() { c.engine.Watch(ctx, "NATS", c.look, c.check) })
+	running.Go(func() { c.awaitDeadLetters(ctx) })
 	failures := make([]error, len(c.topics))
 	for i, t := range c.topics {
 		running.Go(func() {
@@ -125,6 +127,21 @@ func (c *consumer) Run(ctx context.Context) error {
 	}
 	running.Wait()
 	return errors.Join(failures...)
+}
+
+// awaitDeadLetters warns until the dead letters have a stream, so that a mistake shows before the first record fails.
+func (c *consumer) awaitDeadLetters(ctx context.Context) {
+	for ; c.cfg.DeadLetters != "" && ctx.Err() == nil; engine.Wait(ctx, engine.WatchInterval) {
+		asking, cancel := context.WithTimeout(ctx, requestTimeout)
+		_, err := findStream(asking, c.js, c.cfg.DeadLetters)
+		if cancel(); err == nil {
+			return
+		}
+		if isFatal(err) || errors.Is(err, errNoStream) {
+			c.engine.Log.State(ctx, slog.LevelWarn, "consume: records that fail will keep their place, until the subject of their dead letters is usable",
+				"subject", c.cfg.DeadLetters, "error", err)
+		}
+	}
 }
 
 // check returns why no records can arrive.

@@ -1,6 +1,7 @@
 package natsjs
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,6 +29,7 @@ type reader struct {
 	source    jetstream.Consumer // temporary
 	delivered uint64             // the consumer sequence of the last message
 	size      int                // of the largest message in the last fetch
+	located   time.Time          // when it last asked which stream has the subject
 }
 
 // run reads until ctx ends, or returns a fatal error. After any other error it continues with a new temporary consumer.
@@ -36,7 +38,12 @@ func (r *reader) run(ctx context.Context) error {
 		err := r.open(ctx)
 		for err == nil {
 			r.report(nil)
-			err = r.step(ctx)
+			if err = r.step(ctx); err == nil {
+				err = r.locate(ctx)
+			}
+		}
+		if errors.Is(err, jetstream.ErrStreamNotFound) {
+			err = cmp.Or(r.locate(ctx), err)
 		}
 		if isFatal(err) {
 			return err
@@ -45,6 +52,27 @@ func (r *reader) run(ctx context.Context) error {
 			r.report(err)
 			engine.Wait(ctx, retryInterval)
 		}
+	}
+	return nil
+}
+
+// locate returns a fatal error if another stream has taken the subject, or a part of it. The old stream would only fall silent. The group
+// first finishes what that one has, because it will not return there. If a request fails, a later call asks again.
+func (r *reader) locate(ctx context.Context) error {
+	if time.Since(r.located) < engine.WatchInterval {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchWait) // a stream can deliver while its cluster has no leader to answer this
+	defer cancel()
+	name, err := streamName(ctx, r.consumer.js, r.subject)
+	if r.located = time.Now(); isFatal(err) {
+		return err
+	}
+	if name == "" || name == r.found.Stream || r.partition.Status().Unfinished > 0 {
+		return nil
+	}
+	if more, err := r.hasMore(ctx); err == nil && !more || errors.Is(err, jetstream.ErrStreamNotFound) {
+		return r.moved(r.found.Stream, name)
 	}
 	return nil
 }

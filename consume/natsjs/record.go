@@ -68,6 +68,9 @@ const tooLarge jetstream.ErrorCode = 10054
 func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	if _, err := findStream(ctx, a.consumer.js, v.Topic); err != nil { // another kind of stream may acknowledge the letter, and drop it
+		return err
+	}
 	letter := &nats.Msg{Subject: v.Topic, Data: r.message.Value, Header: maps.Clone(r.headers)}
 	if letter.Header == nil {
 		letter.Header = nats.Header{}

@@ -183,7 +183,7 @@ func (t *topic) load(ctx context.Context) (at position, revision uint64, err err
 		return at, 0, t.refuse("the stored position cannot be read: %v", err)
 	}
 	if at.Stream != stream {
-		return at, 0, t.refuse("the stored position is in stream %q, but stream %q has the subject now", at.Stream, stream)
+		return at, 0, t.moved(at.Stream, stream)
 	}
 	return at, entry.Revision(), nil
 }
@@ -193,33 +193,54 @@ func (t *topic) refuse(format string, args ...any) error {
 	return fatalError{fmt.Errorf("%s; to continue with the oldest message of the stream, run: nats kv del %s %s", fmt.Sprintf(format, args...), Bucket, t.key)}
 }
 
-// find looks up the stream and the bucket.
-func (t *topic) find(ctx context.Context) error {
-	js := t.consumer.js
+func (t *topic) moved(from, to string) error {
+	return t.refuse("the stored position is in stream %q, but stream %q has the subject now", from, to)
+}
+
+// streamName returns the name of the one stream that has a subject.
+func streamName(ctx context.Context, js jetstream.JetStream, subject string) (string, error) {
 	var names []string
-	list := js.StreamNames(ctx, jetstream.WithStreamListSubject(t.subject))
+	list := js.StreamNames(ctx, jetstream.WithStreamListSubject(subject))
 	for name := range list.Name() {
 		names = append(names, name)
 	}
 	switch {
 	case list.Err() != nil:
-		return fmt.Errorf("find the stream: %w", list.Err())
+		return "", fmt.Errorf("find the stream: %w", list.Err())
 	case len(names) == 0:
-		return errNoStream
+		return "", errNoStream
 	case len(names) > 1:
-		return fatalError{fmt.Errorf("several streams have this subject: %q; name a topic for each in Config.Topics", names)}
+		return "", fatalError{fmt.Errorf("several streams have this subject: %q; name a topic for each in Config.Topics", names)}
 	}
-	stream, err := js.Stream(ctx, names[0])
+	return names[0], nil
+}
+
+// findStream returns the stream of a subject, if it keeps its messages.
+func findStream(ctx context.Context, js jetstream.JetStream, subject string) (jetstream.Stream, error) {
+	name, err := streamName(ctx, js, subject)
 	if err != nil {
-		return fmt.Errorf("stream %s: %w", names[0], err)
+		return nil, err
 	}
-	config := stream.CachedInfo().Config
-	if config.Retention != jetstream.LimitsPolicy {
-		return fatalError{fmt.Errorf("stream %s needs limits retention: with %v retention it would delete messages before they are handled", config.Name, config.Retention)}
+	stream, err := js.Stream(ctx, name)
+	if err != nil {
+		return nil, fmt.Errorf("stream %s: %w", name, err)
+	}
+	if retention := stream.CachedInfo().Config.Retention; retention != jetstream.LimitsPolicy {
+		return nil, fatalError{fmt.Errorf("stream %s needs limits retention: with %v retention it would delete messages before they are handled", name, retention)}
+	}
+	return stream, nil
+}
+
+// find looks up the stream and the bucket.
+func (t *topic) find(ctx context.Context) error {
+	js := t.consumer.js
+	stream, err := findStream(ctx, js, t.subject)
+	if err != nil {
+		return err
 	}
 	bucket, err := js.KeyValue(ctx, Bucket)
 	if errors.Is(err, jetstream.ErrBucketNotFound) {
-		bucket, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: Bucket, Replicas: config.Replicas})
+		bucket, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: Bucket, Replicas: stream.CachedInfo().Config.Replicas})
 	}
 	if err != nil {
 		return fmt.Errorf("bucket %s: %w", Bucket, err)
