@@ -42,6 +42,8 @@ func (c *consumer) consume(ctx, work context.Context) error {
 	if err != nil {
 		return err
 	}
+	var binder sync.WaitGroup
+	defer binder.Wait()
 	defer hangUp(conn)
 	keep := context.AfterFunc(ctx, func() { hangUp(conn) }) // the client's requests have no context
 	defer keep()
@@ -50,6 +52,9 @@ func (c *consumer) consume(ctx, work context.Context) error {
 		return err
 	}
 	c.report(nil)
+	connected, disconnect := context.WithCancel(ctx)
+	defer disconnect()
+	binder.Go(func() { c.keepBound(connected, conn) })
 	first, ok := <-a.deliveries
 	if !ok {
 		return a.interruption()

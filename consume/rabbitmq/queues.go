@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -88,6 +89,22 @@ func (c *consumer) bind(channel *amqp.Channel) error {
 		}
 	}
 	return nil
+}
+
+// keepBound binds the topics again at intervals. Bindings are deleted with their exchange, and AMQP neither reports that nor lists them.
+func (c *consumer) keepBound(ctx context.Context, conn *amqp.Connection) {
+	for pause := bindInterval; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		err := withChannel(conn, c.bind)
+		c.report(err)
+		if pause = bindInterval; err != nil {
+			pause = retryInterval
+		}
+	}
 }
 
 // declareQueue creates a quorum queue, or checks that the one with that name has the same arguments.

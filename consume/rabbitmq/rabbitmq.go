@@ -30,6 +30,7 @@ import (
 const (
 	requestTimeout = 5 * time.Second
 	retryInterval  = 500 * time.Millisecond
+	bindInterval   = 5 * time.Second
 	longestName    = 255 // of a queue, and of a binding key
 )
 

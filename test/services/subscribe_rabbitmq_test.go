@@ -346,3 +346,19 @@ func TestRabbitMQWithFewPermissions(t *testing.T) {
 	i.awaitStatus("no lag", func(status subscribe.Status) bool { return status.Lag == 0 })
 	i.stop()
 }
+
+// Bindings are deleted with their exchange, and RabbitMQ does not tell the consumer.
+func TestRabbitMQExchangeCreatedAgain(t *testing.T) {
+	t.Parallel()
+	q, s := onRabbitMQ(t)
+	i := s.start(subscribe.Config{}, s.note)
+	i.awaitReady(true)
+	must(t, q.channel.ExchangeDelete("walferry", false, false))
+	i.awaitReady(false)
+	says(t, i.Ready(), "no exchange 'walferry'")
+	q.declareExchange()
+	i.awaitReady(true)
+	s.produce(1, 1)
+	s.await(1)
+	i.stop()
+}
