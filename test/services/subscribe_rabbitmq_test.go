@@ -255,7 +255,15 @@ func TestRabbitMQDeadLetterAndReplay(t *testing.T) {
 	t.Parallel()
 	q, s := onRabbitMQ(t)
 	seen := make(chan event.Message, 2)
-	i := s.start(subscribe.Config{Attempts: 1, MaxBackoff: 100 * time.Millisecond}, func(_ context.Context, m event.Message) error {
+	between := make(chan struct{}) // one send holds the consumer between two attempts, and the next lets it continue
+	hooks := []subscribe.Hooks{{Result: func(subscribe.Result) {
+		select {
+		case <-between:
+			<-between
+		default:
+		}
+	}}}
+	i := s.start(subscribe.Config{Attempts: 1, MaxBackoff: 100 * time.Millisecond, Hooks: hooks}, func(_ context.Context, m event.Message) error {
 		seen <- m
 		if m.Headers[subscribe.HeaderError] == "" {
 			return errors.New("a bug")
@@ -275,8 +283,10 @@ func TestRabbitMQDeadLetterAndReplay(t *testing.T) {
 	_, err := q.channel.QueueDeclare("dead", true, false, false, false, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
 	must(t, err)
 	waits("may be full")
+	between <- struct{}{} // RabbitMQ confirms a message whose queue is being deleted
 	q.delete("dead")
 	_, err = q.channel.QueueDeclare("dead", true, false, false, false, nil)
+	between <- struct{}{}
 	must(t, err)
 	i.awaitStatus("no lag", func(status subscribe.Status) bool { return status.Lag == 0 })
 
