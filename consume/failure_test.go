@@ -41,7 +41,8 @@ func TestAnOutageHoldsOnlyItsType(t *testing.T) {
 		c.assigned.receive(orders, typed("SendMail", records(0, 200)))
 		for second := range int64(60) {
 			c.assigned.receive(orders, typed("Refund", records(200+second*10, 210+second*10)))
-			if <-time.After(time.Second); refunds.Load() != 10+second*10 {
+			<-time.After(time.Second)
+			if refunds.Load() != 10+second*10 {
 				t.Fatalf("after %d s: got %d refunds, want all", second+1, refunds.Load())
 			}
 		}
@@ -65,7 +66,8 @@ func TestProbesReachNewRecords(t *testing.T) {
 			return nil
 		})
 		c.assigned.receive(orders, records(0, 210))
-		if <-time.After(30 * time.Second); c.Status()[0].Unfinished != 200 {
+		<-time.After(30 * time.Second)
+		if c.Status()[0].Unfinished != 200 {
 			t.Errorf("got %+v, want the last 10 to be finished", c.Status())
 		}
 		c.assigned.stop([]place{orders}, ErrRevoked, 0)
@@ -144,10 +146,12 @@ func TestRecordsAreAloneOnlyForAWhile(t *testing.T) {
 			})
 			c.assigned.assign(t.Context(), orders, mark{0, noteMark + note})
 			c.assigned.receive(orders, records(0, 10))
-			if synctest.Wait(); c.Status()[0].Unfinished != want {
+			synctest.Wait()
+			if c.Status()[0].Unfinished != want {
 				t.Errorf("after the note %s: got %+v, want %d unfinished", note, c.Status(), want)
 			}
-			if <-time.After(time.Minute); c.Status()[0].Unfinished != 1 {
+			<-time.After(time.Minute)
+			if c.Status()[0].Unfinished != 1 {
 				t.Errorf("after the note %s and a minute: got %+v, want 1 unfinished", note, c.Status())
 			}
 			c.assigned.stop([]place{orders}, ErrRevoked, 0)

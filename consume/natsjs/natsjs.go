@@ -134,7 +134,8 @@ func (c *consumer) awaitDeadLetters(ctx context.Context) {
 	for ; c.cfg.DeadLetters != "" && ctx.Err() == nil; engine.Wait(ctx, engine.WatchInterval) {
 		asking, cancel := context.WithTimeout(ctx, requestTimeout)
 		_, err := findStream(asking, c.js, c.cfg.DeadLetters)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		}
 		if isFatal(err) || errors.Is(err, errNoStream) {

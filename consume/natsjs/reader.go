@@ -65,7 +65,8 @@ func (r *reader) locate(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchWait) // a stream can deliver while its cluster has no leader to answer this
 	defer cancel()
 	name, err := streamName(ctx, r.consumer.js, r.subject)
-	if r.located = time.Now(); isFatal(err) {
+	r.located = time.Now()
+	if isFatal(err) {
 		return err
 	}
 	if name == "" || name == r.found.Stream || r.partition.Status().Unfinished > 0 {
@@ -180,7 +181,8 @@ func (r *reader) receive(ctx context.Context, messages []jetstream.Msg) error {
 			return err
 		}
 		records[i], pending = newRecord(m, meta, r.replays), meta.NumPending
-		if r.delivered++; meta.Sequence.Consumer != r.delivered || records[i].sequence < next {
+		r.delivered++
+		if meta.Sequence.Consumer != r.delivered || records[i].sequence < next {
 			return errDropped
 		}
 		if gap == 0 && records[i].sequence > next && r.cursor.Next > 0 { // other subjects, or deleted messages

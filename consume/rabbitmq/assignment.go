@@ -72,7 +72,8 @@ func (a *assignment) subscribe(ctx context.Context) (err error) {
 	if err := a.readState(a.conn, &a.found); err != nil {
 		return err
 	}
-	if a.prefetch = max(a.maxRecords, a.found.Prefetch); a.prefetch > a.maxRecords {
+	a.prefetch = max(a.maxRecords, a.found.Prefetch)
+	if a.prefetch > a.maxRecords {
 		a.engine.Log.State(ctx, slog.LevelWarn, "consume: a lower Config.MaxRecords applies only after all instances have stopped with an empty queue",
 			"max_records", a.prefetch)
 	}

@@ -101,7 +101,8 @@ func (c *consumer) keepBound(ctx context.Context, conn *amqp.Connection) {
 		}
 		err := withChannel(conn, c.bind)
 		c.report(err)
-		if pause = bindInterval; err != nil {
+		pause = bindInterval
+		if err != nil {
 			pause = retryInterval
 		}
 	}

@@ -20,7 +20,8 @@ func TestSameEventsFromRabbitMQ(t *testing.T) {
 	var bare []event.Message
 	for {
 		d, ok, err := q.channel.Get("all", true)
-		if must(t, err); !ok {
+		must(t, err)
+		if !ok {
 			break
 		}
 		m := event.Message{Topic: d.RoutingKey, Value: d.Body, Headers: event.Headers(d.Headers)}

@@ -105,7 +105,8 @@ func TestSubscribeListAndReplay(t *testing.T) {
 		other.Group += ".other"
 		var calls atomic.Int64
 		bystander := s.run(s.consumer(other, func(_ context.Context, m event.Message) error {
-			if calls.Add(1); string(m.Value) == "7" && m.Headers[subscribe.HeaderGroup] == "" {
+			calls.Add(1)
+			if string(m.Value) == "7" && m.Headers[subscribe.HeaderGroup] == "" {
 				return errors.New("another bug")
 			}
 			return nil
@@ -233,7 +234,8 @@ func TestSubscribeLettersThatFailAgainKeepTheirOrder(t *testing.T) {
 		}
 		s.produce(1, 1)
 		for n := int64(1); n <= 3; n++ {
-			if s.failAll(n); n < 3 {
+			s.failAll(n)
+			if n < 3 {
 				s.produce(1, 1)
 			}
 			s.replay(0, fmt.Sprintf(": %d sent", n))

@@ -131,7 +131,8 @@ func (q *rabbitQueue) flush() {
 func (q *rabbitQueue) deadLetters() (letters []event.Message) {
 	for {
 		d, ok, err := q.channel.Get("dead", true)
-		if must(q.t, err); !ok {
+		must(q.t, err)
+		if !ok {
 			return letters
 		}
 		letters = append(letters, event.Normalize(event.Message{Value: d.Body, Headers: event.Headers(d.Headers)}))

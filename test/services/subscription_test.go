@@ -92,7 +92,8 @@ func (s *subscription) note(_ context.Context, m event.Message) error {
 	n, err := strconv.Atoi(string(m.Value))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.handled[n]++; s.handled[n] > 1 {
+	s.handled[n]++
+	if s.handled[n] > 1 {
 		return nil
 	}
 	if last, ok := s.last[string(m.Key)]; err != nil || m.Key == nil || ok && n < last {

@@ -49,7 +49,8 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
 		}
-		if s.End(err); err != nil {
+		s.End(err)
+		if err != nil {
 			e.failed(w, items, before, way, err)
 			return
 		}
@@ -59,7 +60,8 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 		}
 		for i, it := range items {
 			p.source.Finish(it.Record)
-			if it.done.Store(true); origins != nil {
+			it.done.Store(true)
+			if origins != nil {
 				e.report(origins[i], outcomes[s.Finding(i)], nil)
 			}
 		}

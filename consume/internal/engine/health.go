@@ -97,7 +97,8 @@ func (w *watcher[R]) conclude(ctx context.Context, err error) {
 		}
 		return
 	}
-	if w.lastReady = time.Now(); time.Since(w.lastStall) > tolerance && w.health.warned.Swap(false) {
+	w.lastReady = time.Now()
+	if time.Since(w.lastStall) > tolerance && w.health.warned.Swap(false) {
 		w.Log.forget(logNotReady, logUnavailable)
 		w.Log.Event(ctx, slog.LevelInfo, "consume: the consumer is ready again")
 	}
@@ -153,7 +154,8 @@ func (e *Engine[R]) inspect() (v inspection[R]) {
 			w.seen, w.seenSince = w.items[i], time.Now()
 		}
 		if age := time.Since(w.seenSince); age > tolerance {
-			if v.slow++; age > v.age {
+			v.slow++
+			if age > v.age {
 				v.slowest, v.offset, v.age = w.partition, w.seen.offset, age
 			}
 		}

@@ -20,7 +20,8 @@ func (x *index[R]) find(key []byte, hash uint64) *lane[R] {
 }
 
 func (x *index[R]) add(l *lane[R]) {
-	if x.lanes++; 2*x.lanes > len(x.buckets) {
+	x.lanes++
+	if 2*x.lanes > len(x.buckets) {
 		old := x.buckets
 		x.buckets = make([]*lane[R], 2*len(old))
 		for _, moved := range old {

@@ -96,7 +96,8 @@ func (j *Journal) Flush(ctx context.Context, age time.Duration) {
 		if time.Since(l.since) < age {
 			continue
 		}
-		if delete(j.lines, message); l.omitted > 0 {
+		delete(j.lines, message)
+		if l.omitted > 0 {
 			j.log.Log(ctx, l.level, message, append(l.args, "times", l.omitted)...)
 			j.line(message).written = logBurst // while it lasts, one line for each period is enough
 		}

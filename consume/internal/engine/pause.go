@@ -87,7 +87,8 @@ func (e *Engine[R]) learn(way *passage[R], cause error, witness bool) *pause[R] 
 		e.pauses[way.subject] = p
 		e.troubled.Store(true)
 	}
-	if p.cause = cause; witness {
+	p.cause = cause
+	if witness {
 		p.keys++
 	}
 	if !p.on && p.keys >= witnesses {
@@ -131,7 +132,8 @@ func (e *Engine[R]) schedule(p *pause[R]) {
 	p.timer = time.AfterFunc(e.cfg.delay(&setback{stalls: p.probes}), func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if p.probe = true; len(p.held) == 0 {
+		p.probe = true
+		if len(p.held) == 0 {
 			return // the next record to arrive is the probe
 		}
 		i := p.nextProbe()
@@ -167,7 +169,8 @@ func (e *Engine[R]) outage() (keys int, cause error) {
 		return 0, nil
 	}
 	for s, p := range e.pauses {
-		if cause = p.cause; s.route.Type != "" {
+		cause = p.cause
+		if s.route.Type != "" {
 			return keys, fmt.Errorf("events of type %q: %w", s.route.Type, cause)
 		}
 	}

@@ -12,14 +12,16 @@ const (
 
 // pace counts a turn of a worker, and begins or extends the sprint.
 func (e *Engine[R]) pace(w *worker[R]) {
-	if w.turns++; w.turns%lap != 0 {
+	w.turns++
+	if w.turns%lap != 0 {
 		return
 	}
 	began := w.lapBegan
 	if w.lapBegan = time.Now(); w.lapBegan.Sub(began) > lapTime {
 		return
 	}
-	if e.sprinting = true; e.sprintEnd != nil {
+	e.sprinting = true
+	if e.sprintEnd != nil {
 		e.sprintEnd.Reset(sprintTime)
 		return
 	}

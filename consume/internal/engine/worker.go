@@ -73,7 +73,8 @@ func (e *Engine[R]) next(w *worker[R]) bool {
 	}
 	careful := e.wary && e.takeAlone(w)
 	for len(e.ready) > 0 && w.partition == nil && !surplus && !careful {
-		if e.served++; e.served >= len(e.ready) {
+		e.served++
+		if e.served >= len(e.ready) {
 			e.served = 0
 		}
 		p := e.ready[e.served]
@@ -127,7 +128,8 @@ func (e *Engine[R]) settle(w *worker[R]) {
 		p.setBack(w.lanes[0], nil, false)
 	}
 	for _, it := range w.items {
-		if it.taken = false; it.done.Load() {
+		it.taken = false
+		if it.done.Load() {
 			p.loadOf(it.lane).add(it.Size, -1)
 			it.lane.first = it.next
 			it.Record, it.lane, it.next = none, nil, nil
@@ -166,7 +168,8 @@ func (e *Engine[R]) settle(w *worker[R]) {
 	w.items = w.items[:0]
 	w.partition, w.after, w.holder, w.reached, w.alone, w.seen = nil, nil, nil, false, false, nil
 	if p.full {
-		if p.measure(e.cfg.MaxRecords, e.cfg.MaxBytes); !p.full {
+		p.measure(e.cfg.MaxRecords, e.cfg.MaxBytes)
+		if !p.full {
 			p.source.Resume()
 		}
 	}
