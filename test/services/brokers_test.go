@@ -39,7 +39,8 @@ var brokerFormats = func() map[string]string {
 	}
 	for name, options := range map[string]string{
 		"payload": headers, "timestamp": headers + ", columns: {timestamp: written}",
-		"envelope": columns + "envelope", "binary": columns + "cloudevents_binary", "structured": columns + "cloudevents_structured",
+		"content_type": "headers: {eventType: type, content-type: media}",
+		"envelope":     columns + "envelope", "binary": columns + "cloudevents_binary", "structured": columns + "cloudevents_structured",
 	} {
 		all[name] = options + ", allow_null_key: true, topic: TOPIC"
 	}
@@ -59,7 +60,7 @@ func newComparison(t *testing.T, sink string) *comparison {
 	var tables []string
 	for name, options := range brokerFormats {
 		db.exec("CREATE TABLE t_" + name + ` (id text PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload text, version int, tenant text,
-			written timestamptz DEFAULT now() - interval '1 minute')`)
+			written timestamptz DEFAULT now() - interval '1 minute', media text DEFAULT 'application/json')`)
 		tables = append(tables, fmt.Sprintf("{table: t_%s, on_poison_kind: {too_large: claim_check}, %s}", name, strings.Replace(options, "TOPIC", "$."+name, 1)))
 	}
 	sources, twin := "outbox: ["+strings.Join(tables, ", ")+"]", *db

@@ -23,6 +23,13 @@ const (
 	fixedProperties, fieldOverhead = 128, 6
 )
 
+// The content types of events that have no header content-type.
+const typeJSON, typeBytes, typeText = "application/json", "application/octet-stream", "text/plain"
+
+func isDefaultType(name string) bool {
+	return name == typeJSON || name == typeBytes || name == typeText
+}
+
 // message is an event on its way to RabbitMQ.
 type message = window.Message[properties]
 
@@ -78,17 +85,17 @@ func (l *layout) contentType(m *message, ev *decode.Event) string {
 	case m.Value == nil, ev.Layout == nil:
 		return ""
 	case m.Claimed, l.sources[ev.Source].Format != nil && !isCloudEvent(&m.Message): // the envelope
-		return "application/json"
+		return typeJSON
 	case ev.Payload == nil:
 		return ""
 	}
 	switch ev.Layout.Types[decode.RolePayload].OID {
 	case decode.JSONOID, decode.JSONBOID:
-		return "application/json"
+		return typeJSON
 	case decode.ByteaOID:
-		return "application/octet-stream"
+		return typeBytes
 	}
-	return "text/plain"
+	return typeText
 }
 
 // isCloudEvent reports whether m is a CloudEvent in binary mode.
@@ -109,9 +116,10 @@ func adaptHeaders(m *route.Message) error {
 			return route.Reject(route.Format, "the name of a header has more than %d bytes or is not UTF-8, which AMQP forbids", config.MaxShortString)
 		case config.IsRabbitHeader(h.Key):
 			return route.Reject(route.Format, "it has a header %s, which has a meaning of its own with RabbitMQ", h.Key)
-		case repeated && !bytes.Equal(earlier, h.Value):
+		case repeated && !bytes.Equal(earlier, h.Value) && h.Key != headerContentType:
 			return route.Reject(route.Format, "it has two headers with one name, which AMQP forbids")
-		case !repeated && h.Key != headerContentType:
+		case repeated:
+		case h.Key != headerContentType, !cloudEvent && isDefaultType(string(h.Value)): // the property alone would not show that the row has set it
 			kept.Add(h.Key, h.Value)
 		}
 	}
