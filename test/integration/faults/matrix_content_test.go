@@ -198,7 +198,7 @@ func messages(f *faultRun) {
 			want = world.Concat(want, w.Order("k", "2"))
 			w.Exec("COMMIT")
 			w.AwaitCaughtUp()
-			world.AwaitLines(t, "http://"+addr+"/metrics", []string{`walferry_messages_ignored_total{database="shop"} 2`})
+			world.AwaitLines(t, "http://"+addr+"/metrics", []string{`walferry_messages_ignored_total{database="shop"} 3`}) // two are not transactional, and one has another prefix
 			c.Terminate()
 		}
 		w.MustPublish("order", want) // and none twice
