@@ -35,8 +35,10 @@ func bound(at time.Time) string {
 func (m *maintenance) partitions(ctx context.Context, now time.Time) error {
 	var list []byte
 	var uppers map[string]string // upper bounds by quoted name; "" for the default partition
-	err := m.query(`SELECT coalesce(json_object_agg(c.oid::regclass::text, substring(pg_get_expr(c.relpartbound, 0), ' TO [(]''(.*)''[)]$')), '{}')::text
-		FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = $1::text::regclass`, m.name()).Scan(&list)
+	// A cast to regclass would give a number for a partition that another instance has just dropped.
+	err := m.query(`SELECT coalesce(json_object_agg(format('%I.%I', s.nspname, c.relname), substring(pg_get_expr(c.relpartbound, 0), ' TO [(]''(.*)''[)]$')), '{}')::text
+		FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace s ON s.oid = c.relnamespace
+		WHERE i.inhparent = $1::text::regclass`, m.name()).Scan(&list)
 	if err == nil {
 		err = json.Unmarshal(list, &uppers)
 	}
