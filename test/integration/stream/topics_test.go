@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -99,9 +100,12 @@ func TestKafkaIsUnreachable(t *testing.T) {
 	gate.open.Store(true)
 	r.AwaitState(bridge.Streaming)
 	w.AwaitCaughtUp()
-	if s := r.Bridge.Status(); !s.Ready || s.Role != "leader" || s.Reason != "" {
-		t.Errorf("status %+v, want ready", s)
-	}
+	world.Await(t, "readiness", func() error { // a long outage is a stall, which ends with the guard's next sample of the slot
+		if s := r.Bridge.Status(); !s.Ready || s.Role != "leader" || s.Reason != "" {
+			return fmt.Errorf("ready: %t, role: %s, has a reason: %t", s.Ready, s.Role, s.Reason != "")
+		}
+		return nil
+	})
 	r.Drain()
 	w.Cfg.Kafka.Brokers = world.SharedKafka()
 	w.MustPublish("order", want)
