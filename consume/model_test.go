@@ -49,7 +49,7 @@ type world struct {
 	logs       map[place][]*kgo.Record
 	handled    map[place]map[int64]int // by offset: how often a handler has returned nil
 	tries      map[place]map[int64]int
-	faults     map[place]map[int64]int // how often it has failed alone, outside of an outage
+	faults     map[place]map[int64]int // how often it has failed alone outside of an outage, or was alone in a crash
 	outageEnds time.Time
 	busy       map[string]bool // partition and key: a handler runs
 	commits    map[place]mark
@@ -273,6 +273,13 @@ func (m *member) crash() {
 	w.mu.Lock()
 	m.dead, w.crashed = true, true
 	clear(w.busy) // there is one member at a time for each partition, see run
+	for at, c := range w.commits {
+		var crashes, alone int64
+		_, note := c.decode()
+		if _, err := fmt.Sscanf(note, "%d,%d,", &crashes, &alone); err == nil {
+			w.faults[at][alone]++
+		}
+	}
 	w.mu.Unlock()
 	m.engine.stop(m.engine.places(), ErrRevoked, 0)
 }
