@@ -38,6 +38,8 @@ type Checkpoint struct {
 	// Streak names the stretch of unbroken streaming that the checkpoint belongs to. A version of walferry that keeps no record of what
 	// was delivered leaves it out, and so ends the stretch.
 	Streak string `json:"streak,omitempty"`
+	// Totals names the control totals that have each row which the checkpoint covers. A writer that keeps none leaves it out, and so ends them.
+	Totals string `json:"totals,omitempty"`
 }
 
 // Commit is the JSON form of a replication.Transaction.

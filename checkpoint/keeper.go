@@ -57,9 +57,11 @@ type Keeper struct {
 	// Membership, if not nil, returns the current state of the publication. Tables that match a pattern come and go during a session.
 	Membership func() replication.Membership
 
-	// Beside, if not nil, is called before checkpoint c is written. It may set c.Streak, and returns values to write with c. Those that the
+	// Beside, if not nil, is called before checkpoint c is written. It may set c.Streak and c.Totals, and returns values to write with c. Those that the
 	// Store has already are left out.
 	Beside func(c *Checkpoint) map[string][]byte
+	// Changed, if not nil, reports whether Beside has values that must be written even without progress.
+	Changed func() bool
 	// ConfiguredMessages, if true, sets Checkpoint.ConfiguredMessages. If false, the stored value is kept; a slot's first checkpoint gets true.
 	ConfiguredMessages bool
 	// UnknownMessages, if true, sets Checkpoint.UnknownMessages. That stays until ConfiguredMessages is true.
@@ -179,7 +181,7 @@ func (k *Keeper) writeProgress(ctx context.Context, wait time.Duration) error {
 	if k.doubted.Load() != 0 {
 		return nil
 	}
-	due := time.Since(k.next.Time) >= wait && k.addEnds(map[string][]byte{})
+	due := time.Since(k.next.Time) >= wait && k.addEnds(map[string][]byte{}) || k.Changed != nil && k.Changed()
 	p, err := k.cut(ctx, due)
 	if err != nil || p == k.last && !due {
 		return err

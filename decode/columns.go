@@ -50,6 +50,7 @@ type Column struct {
 	Header   string // name of the header that carries the column's value; empty for no header
 	Nullable bool   // allows NULL even in a column that is normally required
 	Optional bool   // the table need not have the column; its value is then NULL
+	Unused   bool   // the record does not depend on it, so Config.Updated ignores it
 }
 
 // Columns lists the columns to read: first one for each entry of Roles, then any others. A name may occur several times.

@@ -41,7 +41,7 @@ func (d *Decoder) rememberInsert(oid uint32, rel *relation) {
 	u := d.updates
 	u.new = u.new.reset(rel)
 	for n, i := range rel.columns {
-		if i >= 0 {
+		if i >= 0 && !rel.layout.Columns[i].Unused {
 			u.new[i].text = *rel.values[n]
 			u.new[i].unchanged = d.omitted != nil && d.omitted[i] > 0 // what was cut cannot be compared
 		}
@@ -140,7 +140,7 @@ func (t tuple) read(r *reader, rel *relation) bool {
 		if kind == 't' {
 			v.text = r.next(int(int32(r.uint32())))
 		}
-		if i >= 0 {
+		if i >= 0 && !rel.layout.Columns[i].Unused {
 			t[i] = v
 		}
 	}

@@ -25,6 +25,11 @@ const (
 	HaltKey    Key = "/poison"     // the note about the event before which the bridge has halted
 	RetryKey   Key = "/retry"      // asks the running bridge to retry dead letters
 	RetriedKey Key = "/retried"    // the answer to that
+
+	TotalsKey       Key = "/totals/1"        // the audit's totals of a slot; written with checkpoints
+	RecentTotalsKey Key = "/totals/1/recent" // what is to be added to them
+	CorrectionsKey  Key = "/corrections/1"   // what audits and commands have added to the totals of any source
+	AuditKey        Key = "/audit/1"         // the result of the latest audit
 )
 
 // Of returns the key in a Store.

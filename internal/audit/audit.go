@@ -1,0 +1,199 @@
+package audit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Options say what an Audit compares, and how it reaches the servers.
+type Options struct {
+	Tables []*Table
+	Skips  bool // the source leaves some rows out on purpose
+
+	Store state.Store
+	Key   string // of the checkpoint
+	// Counts returns the totals of the source. If passed is true, it first waits until they have each row that a read of the tables has found so far.
+	Counts func(ctx context.Context, passed bool) (Counts, error)
+
+	Conn    *pgx.Conn                                // reads the tables
+	Connect func(context.Context) (*pgx.Conn, error) // for the lock
+	Pooled  bool                                     // connections may pass a pooler in transaction mode
+	Timeout time.Duration                            // limits the wait for the lock
+
+	// Background is for a running bridge: it reads slowly, and gives way to commands.
+	Background bool
+	// NeedsIndex leaves out a table that could only be read in one snapshot.
+	NeedsIndex bool
+}
+
+// Audit compares the tables of a database with their totals, and corrects these. Only one exists at a time.
+type Audit struct {
+	o       Options
+	lock    *lock
+	values  state.Values // of the store
+	stored  map[Key]*Totals
+	damaged []byte // the stored corrections, if they cannot be read
+	counts  Counts // the latest
+	now     time.Time
+	hours   Span // that were compared; empty before that
+	results []*Result
+}
+
+// Result is what an Audit has found out about one table.
+type Result struct {
+	scanner
+	// Obstacle, if not nil, says why the table cannot be compared.
+	Obstacle *Obstacle
+	// Err, if not nil, says why the comparison has failed. Another attempt may succeed.
+	Err error
+
+	key         Key
+	corrections *Totals // without their periods, which are in the sheet
+	sheet       sheet
+	removed     periods
+}
+
+// storedCorrections is the stored form of the corrections of all tables.
+type storedCorrections struct {
+	Version int    `json:"version"`
+	Tables  []byte `json:"tables"`
+}
+
+// InUse reports whether the stored values of a database have anything of an audit.
+func InUse(values state.Values, key string) bool {
+	return state.TotalsKey.In(values, key) != nil || state.CorrectionsKey.In(values, key) != nil
+}
+
+// With waits until no other Audit of the database exists, and calls do with a new one. Its context ends if it must give way.
+func With(ctx context.Context, o Options, do func(context.Context, *Audit) error) error {
+	l, held, err := takeLock(ctx, o)
+	if err != nil {
+		return err
+	}
+	defer l.release(ctx)
+	a := &Audit{o: o, lock: l}
+	if err = a.load(held); err == nil {
+		err = do(held, a)
+	}
+	if err != nil {
+		return cmp.Or(context.Cause(held), err)
+	}
+	return nil
+}
+
+// Results returns a Result for each of Options.Tables.
+func (a *Audit) Results() []*Result { return a.results }
+
+func (a *Audit) load(ctx context.Context) error {
+	values, err := a.o.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	a.values = maps.Collect(maps.All(values))
+	if value := state.CorrectionsKey.In(a.values, a.o.Key); value != nil {
+		var c storedCorrections
+		if json.Unmarshal(value, &c) == nil && c.Version == version {
+			a.stored, _ = parseTables(c.Tables) // nil after an error
+		}
+		if a.stored == nil {
+			a.damaged = value
+		}
+	}
+	if a.counts, err = a.o.Counts(ctx, false); err != nil {
+		return err
+	}
+	if err := a.o.Conn.QueryRow(ctx, "/* walferry:now */ select to_json(now())").Scan(&a.now); err != nil {
+		return fmt.Errorf("read the server's clock: %w", err)
+	}
+	for _, t := range a.o.Tables {
+		r := &Result{key: KeyOf(t.String()), scanner: scanner{Table: t, conn: a.o.Conn, paced: a.o.Background, limit: 4 * periodsEach(len(a.o.Tables))}}
+		if r.catalog, err = t.describe(ctx, a.o.Conn); err != nil {
+			return err
+		}
+		a.results = append(a.results, r)
+	}
+	a.assignCorrections()
+	return nil
+}
+
+// assignCorrections moves the stored corrections to the results. They follow a table that is renamed, and else its name.
+func (a *Audit) assignCorrections() {
+	byOID := map[uint32]Key{}
+	for key, c := range a.stored {
+		byOID[c.oid] = key
+	}
+	for _, r := range a.results {
+		if key, ok := byOID[r.catalog.OID]; ok && r.catalog.OID != 0 {
+			r.corrections = a.stored[key]
+			delete(a.stored, key)
+		}
+	}
+	for _, r := range a.results {
+		if r.corrections == nil {
+			r.corrections = a.stored[r.key]
+		}
+		if r.corrections == nil {
+			r.corrections = &Totals{}
+		}
+		r.sheet = newSheet(r.corrections.periods, nil, nil, nil, Span{})
+	}
+}
+
+// Save stores the corrections and the Report.
+func (a *Audit) Save(ctx context.Context) error {
+	if err := a.lock.check(ctx); err != nil {
+		return err
+	}
+	notes, err := a.o.Store.Notes()
+	if err != nil {
+		return err
+	}
+	defer notes.Close()
+	put := func(key state.Key, value []byte) {
+		if err == nil && !bytes.Equal(value, key.In(a.values, a.o.Key)) {
+			err = notes.Put(ctx, key.Of(a.o.Key), value)
+			a.values[key.Of(a.o.Key)] = value
+		}
+	}
+	if a.damaged != nil {
+		put(state.AsideKey(a.damaged), a.damaged)
+	}
+	corrections, _ := json.Marshal(storedCorrections{version, encodeTables(a.allCorrections())}) // marshaling bytes and numbers cannot fail
+	put(state.CorrectionsKey, corrections)
+	put(state.AuditKey, a.Report().encode())
+	if err != nil {
+		return fmt.Errorf("store the result of the audit: %w", err)
+	}
+	return nil
+}
+
+func (a *Audit) allCorrections() map[Key]*Totals {
+	all := map[Key]*Totals{}
+	for key, c := range a.stored { // of tables that this configuration does not have
+		if a.counts.Totals[key] != nil || slices.ContainsFunc(c.periods, period.holdsRows) {
+			all[key] = c
+		}
+	}
+	for _, r := range a.results {
+		c := *r.corrections
+		c.oid, c.periods = r.catalog.OID, r.sheet.corrections()
+		for _, p := range r.removed {
+			c.periods.add(period{Span: p.Span, sum: sum{}.minus(p.sum)})
+		}
+		if c.id != 0 {
+			all[r.key] = &c
+		}
+	}
+	shrinkAll(all)
+	return all
+}

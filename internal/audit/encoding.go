@@ -1,0 +1,139 @@
+package audit
+
+import (
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+)
+
+// version is that of all stored forms. Totals are binary, because those of MaxTables tables must fit into one record.
+const version = 1
+
+var errMalformed = errors.New("the totals of the audit are malformed")
+
+// Bytes returns the stored form of the totals.
+func (s *Totals) Bytes() []byte { return s.appendTo([]byte{version}) }
+
+// ParseTotals is the inverse of Totals.Bytes.
+func ParseTotals(stored []byte) (*Totals, error) {
+	r := &reader{rest: stored}
+	known := r.take(1)[0] == version
+	s := r.totals()
+	if !known || r.failed || len(r.rest) > 0 {
+		return nil, errMalformed
+	}
+	return s, nil
+}
+
+// RowBytes is the length of the stored form of a Row.
+const RowBytes = 16
+
+// AppendTo appends the stored form of the row.
+func (r Row) AppendTo(b []byte) []byte {
+	return binary.BigEndian.AppendUint64(appendHashes(b, uint32(r.Hour), r.ID), r.Content)
+}
+
+// ParseRows reads rows that Row.AppendTo has written.
+func ParseRows(stored []byte) (rows []Row, err error) {
+	for r := (&reader{rest: stored}); len(r.rest) > 0; {
+		row := Row{Hour(r.uint32()), r.uint32(), r.uint64()}
+		if r.failed || row.Hour < undated || row.Hour > lastHour {
+			return nil, errMalformed
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+func encodeTables(tables map[Key]*Totals) (b []byte) {
+	for _, key := range slices.Sorted(maps.Keys(tables)) {
+		b = tables[key].appendTo(binary.BigEndian.AppendUint64(b, uint64(key)))
+	}
+	return b
+}
+
+func parseTables(stored []byte) (map[Key]*Totals, error) {
+	tables := map[Key]*Totals{}
+	for r := (&reader{rest: stored}); len(r.rest) > 0; {
+		key := Key(r.uint64())
+		tables[key] = r.totals()
+		if r.failed {
+			return nil, errMalformed
+		}
+	}
+	return tables, nil
+}
+
+func (s *Totals) appendTo(b []byte) []byte {
+	b = appendHashes(b, s.id, s.method, s.basis.identity, s.basis.content)
+	b = appendNumbers(b, int64(s.oid), int64(s.edition), int64(s.uncounted.From), int64(s.uncounted.To), int64(len(s.periods)))
+	end := undated
+	for _, p := range s.periods {
+		b = appendNumbers(b, int64(p.From-end), int64(p.To-p.From), p.rows, int64(p.flags), p.unsent, int64(p.suspected), int64(p.gone))
+		b = binary.BigEndian.AppendUint64(appendHashes(b, p.ids), p.content)
+		end = p.To
+	}
+	return b
+}
+
+func appendHashes(b []byte, hashes ...uint32) []byte {
+	for _, h := range hashes {
+		b = binary.BigEndian.AppendUint32(b, h)
+	}
+	return b
+}
+
+func appendNumbers(b []byte, numbers ...int64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendVarint(b, n)
+	}
+	return b
+}
+
+// reader reads a stored form. After it has failed, it returns zeros.
+type reader struct {
+	rest   []byte
+	failed bool
+}
+
+func (r *reader) totals() *Totals {
+	s := &Totals{id: r.uint32(), method: r.uint32(), basis: Basis{r.uint32(), r.uint32()}}
+	s.oid, s.edition, s.uncounted = uint32(r.number()), uint32(r.number()), Span{Hour(r.number()), Hour(r.number())}
+	end := undated
+	for n := r.number(); n > 0 && !r.failed; n-- {
+		gap, length, room := r.number(), r.number(), int64(lastHour+1-end)
+		if gap < 0 || length < 1 || gap > room || length > room-gap {
+			r.fail()
+		}
+		p := period{Span: Span{end + Hour(gap), end + Hour(gap+length)}}
+		p.rows, p.notes = r.number(), notes{flags(r.number()), r.number(), Hour(r.number()), uint32(r.number())}
+		p.ids, p.content = r.uint32(), r.uint64()
+		s.periods, end = append(s.periods, p), p.To
+	}
+	return s
+}
+
+func (r *reader) fail() { r.rest, r.failed = nil, true }
+
+func (r *reader) take(n int) (b []byte) {
+	if len(r.rest) < n {
+		r.fail()
+		return make([]byte, n)
+	}
+	b, r.rest = r.rest[:n], r.rest[n:]
+	return b
+}
+
+func (r *reader) uint32() uint32 { return binary.BigEndian.Uint32(r.take(4)) }
+func (r *reader) uint64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
+
+func (r *reader) number() int64 {
+	value, n := binary.Varint(r.rest)
+	if n <= 0 {
+		r.fail()
+		return 0
+	}
+	r.rest = r.rest[n:]
+	return value
+}

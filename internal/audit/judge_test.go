@@ -1,0 +1,140 @@
+package audit
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// model is a table with its totals. It knows which rows were sent.
+type model struct {
+	*rand.Rand
+	circumstances
+	rows                []Row
+	unsent              map[uint64]bool // by content
+	totals, corrections periods
+	limit               int
+}
+
+func newModel(seed uint64) *model {
+	m := &model{Rand: rand.New(rand.NewPCG(seed, 0)), circumstances: circumstances{now: 100, timeColumn: true}, unsent: map[uint64]bool{}}
+	m.limit = []int{minPeriods, 8, maxPeriods}[m.IntN(3)]
+	return m
+}
+
+func (m *model) someHour() Hour { return m.now - Hour(m.IntN(12)) }
+
+func (m *model) insert(h Hour, sent bool) {
+	r := Row{h, m.Uint32(), m.Uint64()}
+	m.rows, m.unsent[r.Content] = append(m.rows, r), !sent
+	if sent {
+		m.totals.add(r.period())
+		m.totals.shrink(m.limit, m.now)
+	}
+}
+
+// look compares. Under load, rows are sent just before and just after the scan.
+func (m *model) look(load bool) sheet {
+	write := func() {
+		for load && m.IntN(2) == 0 {
+			m.insert(m.now, true)
+		}
+	}
+	before, found := slices.Clone(m.totals), periods{}
+	write()
+	for _, r := range m.rows {
+		found.add(r.period())
+	}
+	write()
+	return newSheet(m.corrections, before, m.totals, found, Always())
+}
+
+func (m *model) audit(load bool) sheet {
+	s := m.look(load)
+	s.confirm(m.look(load))
+	s.judge(m.circumstances)
+	m.corrections = s.corrections()
+	m.corrections.shrink(m.limit, m.now)
+	return s
+}
+
+// step does something harmless. If meddles is true, users also delete rows and update their times.
+func (m *model) step(meddles bool) {
+	m.insert(m.someHour(), true)
+	i := m.IntN(len(m.rows))
+	switch choice := m.IntN(8); {
+	case choice == 0:
+		m.now++
+	case choice == 1 && !m.unsent[m.rows[i].Content]: // as prune does
+		m.corrections.add(period{Span: m.rows[i].Span(), sum: sum{}.minus(m.rows[i].period().sum)})
+		m.rows = slices.Delete(m.rows, i, i+1)
+	case choice == 2 && meddles:
+		m.rows = slices.Delete(m.rows, i, i+1)
+	case choice == 3 && meddles:
+		m.rows[i].Hour, m.updated = m.someHour(), true
+	}
+}
+
+func (m *model) unsentIn(hours Span) (n int64) {
+	for _, r := range m.rows {
+		if m.unsent[r.Content] && hours.contains(r.Span()) {
+			n++
+		}
+	}
+	return n
+}
+
+func (l *line) verified() bool { return l.agrees() && !l.has(unknown) && !l.holdsRows() }
+
+func TestThereIsNoAlarmWhileAllRowsAreSent(t *testing.T) {
+	for seed := range uint64(2000) {
+		m := newModel(seed)
+		for round := range 12 {
+			for range m.IntN(8) {
+				m.step(true)
+			}
+			for _, l := range m.audit(m.IntN(2) == 0) {
+				if l.unsent > 0 {
+					t.Fatalf("seed %d, round %d: a false alarm in %+v", seed, round, l)
+				}
+			}
+		}
+	}
+}
+
+func TestVerdictsAreExactUnlessUsersMeddle(t *testing.T) {
+	for seed := range uint64(2000) {
+		m, meddles := newModel(seed), seed%2 == 0
+		m.updated = m.IntN(2) == 0
+		for round := range 8 {
+			for range m.IntN(8) {
+				m.step(meddles)
+			}
+			if m.IntN(4) == 0 {
+				m.insert(m.someHour(), false)
+			}
+			load := m.IntN(2) == 0
+			for _, l := range m.audit(load) {
+				unsent := m.unsentIn(l.Span)
+				if unsent > 0 && l.verified() {
+					t.Fatalf("seed %d, round %d: %+v is verified, and has unsent rows", seed, round, l)
+				}
+				if !meddles && !load && (l.unsent != unsent || unsent == 0 && !l.verified()) {
+					t.Fatalf("seed %d, round %d: got %+v, which has %d unsent rows", seed, round, l, unsent)
+				}
+			}
+		}
+	}
+}
+
+func TestADifferenceThatDoesNotPersistIsNoAlarm(t *testing.T) {
+	m := newModel(1)
+	m.insert(90, false)
+	s := m.look(false)
+	m.totals.add(m.rows[0].period())
+	s.confirm(m.look(false))
+	s.judge(m.circumstances)
+	if s[0].unsent > 0 || !s[0].holdsRows() {
+		t.Errorf("got %+v, want no alarm, but its rows kept", s[0])
+	}
+}

@@ -1,0 +1,181 @@
+package audit
+
+import (
+	"math"
+	"slices"
+	"sort"
+	"time"
+)
+
+// Hour is the age of a row, in hours since 1970 (UTC). Earlier times count as hour 0, and those from the year 9999 on as lastHour.
+type Hour int32
+
+const (
+	undated  Hour = -1 // the row has no time
+	lastHour Hour = 70_380_768
+)
+
+// HourOf returns the hour that contains t.
+func HourOf(t time.Time) Hour { return Hour(min(max(t.Unix()/3600, 0), int64(lastHour))) }
+
+// Time returns the beginning of the hour.
+func (h Hour) Time() time.Time { return time.Unix(int64(h)*3600, 0).UTC() }
+
+// Span is the hours from From up to, but not including, To. The zero Span is empty.
+type Span struct{ From, To Hour }
+
+// Always returns the Span of all rows, including those without a time.
+func Always() Span { return Span{undated, lastHour + 1} }
+
+// Since returns the Span of the rows from the hour of t on.
+func Since(t time.Time) Span { return Span{HourOf(t), lastHour + 1} }
+
+// Until returns the Span of the rows up to the end of the hour of t.
+func Until(t time.Time) Span { return Span{0, HourOf(t) + 1} }
+
+func (h Hour) span() Span { return Span{h, h + 1} }
+
+func (s Span) overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
+func (s Span) contains(o Span) bool { return s.From <= o.From && o.To <= s.To }
+
+// With returns the shortest Span that contains s and o.
+func (s Span) With(o Span) Span {
+	if s == (Span{}) {
+		return o
+	}
+	return Span{min(s.From, o.From), max(s.To, o.To)}
+}
+
+// sum stands for a set of rows. Its hashes wrap around, so rows can be added and subtracted in any order.
+type sum struct {
+	rows    int64
+	ids     uint32
+	content uint64
+}
+
+func (s sum) plus(o sum) sum  { return sum{s.rows + o.rows, s.ids + o.ids, s.content + o.content} }
+func (s sum) minus(o sum) sum { return sum{s.rows - o.rows, s.ids - o.ids, s.content - o.content} }
+
+// flags say what is known about a period. Their values are stored.
+type flags uint8
+
+const (
+	unknown        flags = 1 << iota // its correction stands for rows that nobody has accounted for
+	inexact                          // the next difference is harmless
+	inexactContent                   // the next difference is harmless if the ids agree
+	received                         // it may have rows of other periods that are in no correction yet, and these may move on
+	undelivered                      // only in a scan: it has polled rows that are not delivered yet
+	doubted                          // only in Findings: it has a row that is not accounted for
+)
+
+// notes are what audits remember of a period.
+type notes struct {
+	flags     flags
+	unsent    int64  // how many rows are unsent, at least
+	suspected Hour   // when rows were first found that may be unsent, or may have come from another period; 0 if there are none
+	gone      uint32 // identifies the rows that were last found deleted, so that their return is no alarm
+}
+
+func (n notes) has(f flags) bool { return n.flags&f != 0 }
+
+// holdsRows reports whether prune must keep the rows of the period.
+func (n notes) holdsRows() bool { return n.unsent > 0 || n.suspected != 0 }
+
+// period is the sum of the rows of a Span.
+type period struct {
+	Span
+	sum
+	notes
+}
+
+func (p period) merged(o period) period {
+	return period{p.With(o.Span), p.plus(o.sum), notes{p.flags | o.flags, p.unsent + o.unsent, max(p.suspected, o.suspected), p.gone + o.gone}}
+}
+
+// periods are sorted, and do not overlap.
+type periods []period
+
+// overlapping returns the range of the indexes of the periods that overlap s.
+func (ps periods) overlapping(s Span) (from, to int) {
+	from = sort.Search(len(ps), func(i int) bool { return ps[i].To > s.From })
+	to = from
+	for to < len(ps) && ps[to].From < s.To {
+		to++
+	}
+	return from, to
+}
+
+// in returns one period for s and all periods that overlap it.
+func (ps periods) in(s Span) period {
+	all := period{Span: s}
+	from, to := ps.overlapping(s)
+	for _, p := range ps[from:to] {
+		all = all.merged(p)
+	}
+	return all
+}
+
+// add adds p, and merges it with the periods that it overlaps.
+func (ps *periods) add(p period) {
+	from, to := ps.overlapping(p.Span)
+	for _, other := range (*ps)[from:to] {
+		p = p.merged(other)
+	}
+	if to == from+1 {
+		(*ps)[from] = p
+		return
+	}
+	*ps = slices.Replace(*ps, from, to, p)
+}
+
+// addWithin is add for a list that may have limit periods.
+func (ps *periods) addWithin(p period, limit int) {
+	ps.add(p)
+	if len(*ps) > limit {
+		ps.shrink(limit, HourOf(time.Now()))
+	}
+}
+
+// shrink merges neighbors until limit periods are left. Rows without a time stay apart.
+func (ps *periods) shrink(limit int, now Hour) {
+	for len(*ps) > max(limit, minPeriods) {
+		best, lowest := Span{}, math.Inf(1)
+		for i, p := range (*ps)[:len(*ps)-1] {
+			both := p.With((*ps)[i+1].Span)
+			if cost := mergeCost(both, now); p.From != undated && cost < lowest {
+				best, lowest = both, cost
+			}
+		}
+		ps.add(period{Span: best})
+	}
+}
+
+// mergeCost is low for a Span that is short for its distance from the present. One that contains the present would not close in time.
+func mergeCost(s Span, now Hour) float64 {
+	length := float64(s.To - s.From)
+	if s.contains(now.span()) {
+		return length * float64(lastHour)
+	}
+	return length / float64(max(now-s.To+1, s.From-now))
+}
+
+// frame returns empty periods, of which each period of the lists is within one.
+func frame(lists ...periods) (all periods) {
+	for _, list := range lists {
+		for _, p := range list {
+			all.add(period{Span: p.Span})
+		}
+	}
+	return all
+}
+
+// The limits that keep the totals of a database within one record of any store.
+const (
+	MaxTables              = 5120
+	minPeriods, maxPeriods = 4, 128
+)
+
+// periodsEach returns how many periods each of that many tables may have.
+func periodsEach(tables int) int {
+	return min(max(MaxTables*minPeriods/max(tables, 1), minPeriods), maxPeriods)
+}

@@ -1,0 +1,80 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/walferry/walferry/replication"
+)
+
+// The methods in this file serve the commands that delete or publish rows after a comparison. In their SQL, the table has the alias t.
+
+// Failure returns Err with the name of the table, or nil. r may be nil.
+func (r *Result) Failure() error {
+	if r == nil || r.Err == nil {
+		return nil
+	}
+	return fmt.Errorf("audit table %s: %w", r.relation(), r.Err)
+}
+
+// Unsent returns an SQL condition for the rows of the periods that have unsent rows, or "" if there are none.
+func (r *Result) Unsent() string { return r.inLines(func(l line) bool { return l.unsent > 0 }) }
+
+// Held is like Unsent, but also selects the periods that may have unsent rows. None of these rows may be deleted. r may be nil.
+func (r *Result) Held() string {
+	if r == nil {
+		return ""
+	}
+	return r.inLines(line.holdsRows)
+}
+
+func (r *Result) inLines(chosen func(line) bool) string {
+	var either []string
+	for _, l := range r.sheet {
+		if chosen(l) {
+			either = append(either, r.within(l.Span))
+		}
+	}
+	if either == nil {
+		return ""
+	}
+	return "(" + strings.Join(either, " or ") + ")"
+}
+
+// Compared reports whether the table was compared. r may be nil.
+func (r *Result) Compared() bool { return r != nil && r.usable() }
+
+// HasRead returns an SQL condition that is true if the comparison has read the present file of a table or partition, whose name is quoted.
+// Then it has seen each row there whose transaction had ended before it began.
+func (r *Result) HasRead(name string) string {
+	var files []string
+	for _, p := range r.catalog.Parts {
+		files = append(files, fmt.Sprint(p.File))
+	}
+	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}'))", replication.QuoteLiteral(name), strings.Join(files, ","))
+}
+
+// Removal is a set of rows that is about to be deleted.
+type Removal struct {
+	Rows int64
+	sums periods
+}
+
+// Measure runs a statement in the open transaction of Options.Conn, and returns its rows. statement gets the columns to select or return.
+func (r *Result) Measure(ctx context.Context, statement func(columns string) string) (m Removal, err error) {
+	for _, l := range r.sheet { // so that no periods have to be merged
+		m.sums = append(m.sums, period{Span: l.Span})
+	}
+	m.Rows, err = r.sum(ctx, statement(r.selected("")), &m.sums)
+	return m, err
+}
+
+// Subtract takes rows out of the totals. Call it after their deletion has committed, and then Audit.Save. r may be nil if m is not from Measure.
+func (r *Result) Subtract(m Removal) {
+	for _, p := range m.sums {
+		if p.rows > 0 {
+			r.removed.add(p)
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package audit
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Report is the result of the latest audit of a database, for people. It is stored, but nothing is deleted by it.
+type Report struct {
+	Time time.Time `json:"time,omitzero"` // when the audit began, by Postgres' clock; zero if there was none
+	// VerifiedUpTo is the time before which all rows are verified, except for the unknown ones. It is zero if no row is verified.
+	VerifiedUpTo time.Time `json:"verified_up_to,omitzero"`
+	VerifiedRows int64     `json:"verified_rows"`
+	UnknownRows  int64     `json:"unknown_rows"`
+	UndatedRows  int64     `json:"undated_rows"` // those of the unknown rows that have no time
+	UnsentRows   int64     `json:"unsent_rows"`  // at least
+
+	Unsent     []UnsentPeriod `json:"unsent,omitempty"` // the first maxListed
+	NotAudited int            `json:"tables_not_audited"`
+	Obstacles  []Obstacle     `json:"not_audited,omitempty"` // the first maxListed
+}
+
+// UnsentPeriod is a period that has unsent rows.
+type UnsentPeriod struct {
+	Table string    `json:"table"`
+	From  time.Time `json:"from"`
+	To    time.Time `json:"to"`
+	Rows  int64     `json:"rows"` // at least
+}
+
+const maxListed = 20
+
+// RepairHint says how unsent rows are published.
+const RepairHint = "`walferry audit --repair` publishes all rows of these periods, and so may repeat events"
+
+// Report returns the result so far. If the present was not compared, only its unsent rows are new.
+func (a *Audit) Report() *Report {
+	r := &Report{Time: a.now.UTC().Truncate(time.Second)}
+	r.VerifiedUpTo = r.Time
+	current := a.hours.contains(HourOf(a.now).span())
+	if !current {
+		r = StoredReport(a.values, a.o.Key)
+		r.UnsentRows, r.Unsent = 0, nil
+	}
+	for _, t := range a.results {
+		r.addUnsent(t)
+		if current {
+			r.addRows(t)
+		}
+	}
+	if r.VerifiedRows == 0 {
+		r.VerifiedUpTo = time.Time{}
+	}
+	return r
+}
+
+func (r *Report) addUnsent(t *Result) {
+	for _, l := range t.sheet {
+		if l.holdsRows() {
+			r.stopAt(l.From)
+		}
+		r.UnsentRows += l.unsent
+		if l.unsent > 0 && len(r.Unsent) < maxListed {
+			r.Unsent = append(r.Unsent, UnsentPeriod{t.String(), l.From.Time(), l.To.Time(), l.unsent})
+		}
+	}
+}
+
+func (r *Report) addRows(t *Result) {
+	if !t.usable() {
+		obstacle := t.Obstacle
+		if obstacle == nil {
+			obstacle = &Obstacle{Table: t.String(), Reason: t.Err.Error()}
+		}
+		r.NotAudited++
+		if len(r.Obstacles) < maxListed {
+			r.Obstacles = append(r.Obstacles, *obstacle)
+		}
+		return
+	}
+	for _, l := range t.sheet {
+		rows := max(l.found.rows, 0)
+		switch {
+		case l.unsent > 0:
+		case l.From == undated:
+			r.UnknownRows, r.UndatedRows = r.UnknownRows+rows, r.UndatedRows+rows
+		case l.agrees() && !l.has(unknown):
+			r.VerifiedRows += rows
+		case l.busy && l.To > HourOf(r.Time): // it is not closed
+			r.stopAt(l.From)
+		default:
+			r.UnknownRows += rows
+		}
+	}
+}
+
+func (r *Report) stopAt(h Hour) {
+	if h.Time().Before(r.VerifiedUpTo) {
+		r.VerifiedUpTo = h.Time()
+	}
+}
+
+type storedReport struct {
+	Version int `json:"version"`
+	Report
+}
+
+func (r *Report) encode() []byte {
+	value, _ := json.Marshal(storedReport{version, *r}) // its times are before the year 10000
+	return value
+}
+
+// StoredReport returns the Report among the stored values, or an empty one. key is that of the checkpoint.
+func StoredReport(values state.Values, key string) *Report {
+	var stored storedReport
+	if json.Unmarshal(state.AuditKey.In(values, key), &stored) != nil || stored.Version != version {
+		return &Report{}
+	}
+	return &stored.Report
+}
+
+// Alarming reports whether there are unsent rows. r may be nil.
+func (r *Report) Alarming() bool { return r != nil && r.UnsentRows > 0 }
+
+const minutes = "2006-01-02 15:04"
+
+// String returns the verdict in one line.
+func (r *Report) String() string {
+	switch {
+	case r.Alarming():
+		return "at least " + rowsText(r.UnsentRows, "unsent ")
+	case r.Time.IsZero():
+		return "not audited yet"
+	case r.VerifiedRows == 0 && r.UnknownRows > 0:
+		return "unknown for " + rowsText(r.UnknownRows, "")
+	case r.VerifiedRows == 0 && r.NotAudited > 0:
+		return "not audited"
+	case r.VerifiedRows == 0:
+		return "no closed period had rows at " + r.Time.Format(minutes) + " UTC"
+	}
+	text := fmt.Sprintf("verified up to %s UTC (%s)", r.VerifiedUpTo.Format(minutes), rowsText(r.VerifiedRows, ""))
+	if r.UnknownRows > 0 {
+		text += ", except for " + rowsText(r.UnknownRows, "unknown ")
+	}
+	return text
+}
+
+// Details returns the lines that follow the verdict.
+func (r *Report) Details() (lines []string) {
+	for _, p := range r.Unsent {
+		lines = append(lines, p.String())
+	}
+	for _, o := range r.Obstacles {
+		line := o.String()
+		if o.Hint != "" {
+			line += " (hint: " + o.Hint + ")"
+		}
+		lines = append(lines, line)
+	}
+	if more := r.NotAudited - len(r.Obstacles); more > 0 {
+		lines = append(lines, fmt.Sprintf("further tables that are not audited: %d", more))
+	}
+	if r.UndatedRows > 0 {
+		lines = append(lines, "the time of "+rowsText(r.UndatedRows, "")+" is NULL, or the id is no UUIDv7 (hint: "+setTimeColumn+")")
+	}
+	return lines
+}
+
+func (p UnsentPeriod) String() string {
+	return fmt.Sprintf("table %s has at least %s from %s to %s UTC", p.Table, rowsText(p.Rows, "unsent "), p.From.Format(minutes), p.To.Format(minutes))
+}
+
+func rowsText(n int64, kind string) string {
+	if n == 1 {
+		return "1 " + kind + "row"
+	}
+	return humanize.Comma(n) + " " + kind + "rows"
+}

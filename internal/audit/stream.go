@@ -1,0 +1,212 @@
+package audit
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// Stream keeps the totals of the rows that a slot sends, for the writer of its checkpoint. It is safe for concurrent use.
+// A nil *Stream counts nothing.
+type Stream struct {
+	key     string   // of the checkpoint
+	sources []*Table // by decode.Event.Source
+
+	mu       sync.Mutex
+	record   // its tables lack the recent rows
+	recent   map[Key]*Totals
+	followed map[Key]bool // the tables at the last call of Follow
+	flying   []flyingRow  // sent, and not counted yet; in the order of the WAL
+
+	layout    *decode.Layout // of the last event
+	layoutKey Key
+
+	values   state.Values // the stored forms
+	counted  bool         // rows were counted since values were encoded
+	reshaped bool         // more than that has changed
+	spent    int          // bytes that recent rows have cost since the complete value was encoded
+}
+
+type flyingRow struct {
+	Row
+	table Key
+	at    position
+}
+
+// NewStream returns a Stream without totals. sources has the configured tables and patterns, and key is that of the checkpoint.
+func NewStream(sources []*Table, key string) *Stream {
+	s := &Stream{key: key, sources: sources, recent: map[Key]*Totals{}, reshaped: true}
+	s.record = record{Version: version, ID: rand.Text()[:13], tables: map[Key]*Totals{}}
+	return s
+}
+
+// Resume continues the totals among the stored values, if they belong to their checkpoint and hold on the server.
+func (s *Stream) Resume(values state.Values, server checkpoint.ServerState) {
+	if s == nil {
+		return
+	}
+	r, c, err := load(values, s.key)
+	if r == nil || err != nil {
+		return
+	}
+	shared, err := c.CommonHistory(server)
+	if err != nil || r.Last.Commit >= min(shared, server.WALEnd) { // later rows could have the positions of counted ones
+		return
+	}
+	s.record, s.reshaped = *r, false
+	if c.Timeline != server.Timelines.Current() { // a failover may have brought back rows that prune has subtracted
+		s.NoteUncounted()
+	}
+}
+
+// Follow begins totals for the tables of p that have none, and ends those of tables that have left it. bases may be nil: see NewTotals.
+func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	present := map[Key]bool{}
+	for _, name := range p.Names {
+		present[KeyOf(name)] = true
+	}
+	for key := range s.tables {
+		if !present[key] && (s.followed == nil || s.followed[key]) { // otherwise the table is newer than p
+			delete(s.tables, key)
+			delete(s.recent, key)
+			s.reshaped = true
+		}
+	}
+	for _, name := range p.Names {
+		if key := KeyOf(name); !s.followed[key] {
+			s.begin(key, s.sourceOf(name), bases[key])
+		}
+	}
+	s.followed, s.layout = present, nil
+}
+
+// sourceOf returns the entry of the configuration for schema.table, or nil. Patterns come last in s.sources.
+func (s *Stream) sourceOf(name string) *Table {
+	schema, table, _ := strings.Cut(name, ".")
+	i := slices.IndexFunc(s.sources, func(t *Table) bool { return t.Matches(schema, table) })
+	if i < 0 {
+		return nil
+	}
+	return s.sources[i]
+}
+
+// begin gives a table new totals, unless it has some that fit.
+func (s *Stream) begin(key Key, t *Table, b Basis) {
+	if old := s.tables[key]; t == nil || old.Fit(t) || old == nil && len(s.tables) >= MaxTables {
+		return
+	}
+	s.tables[key], s.reshaped = NewTotals(t, b), true
+	delete(s.recent, key)
+}
+
+// Send calls send, which hands ev or its dead letter to the sink. If that succeeds, the row is counted once it is acknowledged.
+// Only one goroutine may call it.
+func (s *Stream) Send(ev *decode.Event, send func() error) error {
+	if ev.Layout.Table == "" { // a logical message has no row
+		return send()
+	}
+	source := s.sources[ev.Source]
+	row := flyingRow{Row: source.Row(ev), at: position{ev.Position.CommitLSN, ev.Position.Index}}
+	if err := send(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ev.Layout != s.layout {
+		s.layout, s.layoutKey = ev.Layout, KeyOf(ev.Layout.Schema+"."+ev.Layout.Table)
+		if s.tables[s.layoutKey] == nil {
+			s.begin(s.layoutKey, source, Basis{})
+		}
+	}
+	row.table = s.layoutKey
+	s.flying = append(s.flying, row)
+	return nil
+}
+
+// Acknowledge counts the rows that p covers, and returns how many are still in flight.
+func (s *Stream) Acknowledge(p replication.Progress) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	done, limit := 0, periodsEach(len(s.tables))
+	for _, row := range s.flying {
+		if !p.Covers(row.at.Commit, row.at.Index) {
+			break
+		}
+		done++
+		if !s.Last.before(row.at) || s.tables[row.table] == nil { // stored totals may be ahead of their checkpoint
+			continue
+		}
+		recent := s.recent[row.table]
+		if recent == nil {
+			recent = &Totals{}
+			s.recent[row.table] = recent
+		}
+		recent.Add(row.Row, limit)
+		s.Last, s.counted = row.at, true
+	}
+	s.flying = slices.Delete(s.flying, 0, done)
+	return len(s.flying)
+}
+
+// Recovered adds the rows that a recovery has published. It has looked at other rows too, of which the bridge may have sent some after its checkpoint.
+// If all is true, it has looked at every row instead, and the totals are new.
+func (s *Stream) Recovered(f *Findings, all bool) {
+	s.edit(func(key Key, t *Totals) {
+		found := f.of(key)
+		rows := found.published
+		if all {
+			rows = found.seen
+		} else if n := len(found.seen); n > 0 {
+			t.NoteUncounted(found.seen[0].With(found.seen[n-1].Span))
+		}
+		for _, p := range rows {
+			t.periods.add(p)
+		}
+	})
+}
+
+// NoteUncounted is Totals.NoteUncounted for all tables and hours.
+func (s *Stream) NoteUncounted() {
+	s.edit(func(_ Key, t *Totals) { t.NoteUncounted(Always()) })
+}
+
+// Withdraw forgets all that was counted, because the broker has lost some of it.
+func (s *Stream) Withdraw() {
+	s.edit(func(key Key, t *Totals) {
+		t.Withdraw()
+		delete(s.recent, key)
+	})
+}
+
+func (s *Stream) edit(change func(Key, *Totals)) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, t := range s.tables {
+		change(key, t)
+	}
+	s.reshaped = true
+}
+
+// Changed reports whether the totals must be written even if the bridge makes no progress.
+func (s *Stream) Changed() bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.reshaped
+}
