@@ -194,6 +194,12 @@ databases:
     # How much WAL must wait before they do: 256KiB to 16GiB.
     catch_up_after: 128MiB
 
+    # Keep totals of the rows that are sent, and compare them with the outbox tables (docs/audit.md). It needs SELECT on them.
+    audit: false
+    # Delete delivered rows that are older than this, such as 7d, as `walferry prune` does; at least 1m. It needs SELECT and DELETE.
+    # 0s deletes nothing.
+    keep: 0s
+
     # How long a stop waits for Kafka to acknowledge what is in flight; 0s does not wait.
     drain_timeout: 10s
 

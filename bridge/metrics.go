@@ -165,6 +165,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		}
 		collectGuard(&s, set)
 		collectCatchUp(s.CatchUp, set)
+		collectAudit(s.Audit, set)
 		if u := s.Undelivered; u != nil {
 			set(openLettersGauge, float64(u.DeadLetters))
 			set(parkedKeysGauge, float64(u.ParkedKeys))

@@ -49,12 +49,13 @@ func (v *pauseView) set(p *Pause) (changed bool) {
 	return changed
 }
 
-// followPause keeps the bridge's view of its pause up to date until ctx ends. While the store cannot be read, the last view holds.
+// followPause keeps the bridge's view of its pause and its audit up to date until ctx ends. While the store cannot be read, the last view holds.
 func (b *Bridge) followPause(ctx context.Context) error {
 	if b.out.DB.Store == nil {
 		return nil
 	}
 	b.out.AwaitNotes(ctx, func(values state.Values) bool {
+		b.seeAudit(values)
 		if p := b.out.SeePause(values); b.pause.set(p) && p == nil {
 			b.options.Log.Info().Msg("the pause has ended")
 		}

@@ -69,7 +69,7 @@ func execute(args []string) int {
 	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
 		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
 	root.AddCommand(pauseCommand(), resumeCommand(), findCommand(), tailCommand())
-	root.AddCommand(switchCommand(), poisonCommand())
+	root.AddCommand(auditCommand(), switchCommand(), poisonCommand())
 	parseAsInFiles(root)
 	defer traceCommands(root)()
 	root.SetArgs(args)
@@ -104,7 +104,7 @@ func exitCode(err error) int {
 	if _, ok := errors.AsType[*usageError](err); ok {
 		return exitUsage
 	}
-	if _, ok := errors.AsType[*defectsError](err); ok || errors.Is(err, errShadowDiffers) {
+	if _, ok := errors.AsType[*defectsError](err); ok || errors.Is(err, errShadowDiffers) || errors.Is(err, errUnsent) {
 		return exitDefects
 	}
 	return 1

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/ops/status"
 )
 
@@ -23,7 +24,8 @@ func statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show slots, lag and running bridges",
 		Long: "Show the state of each slot in Postgres, and of each bridge in the process that answers at admin.listen.\n" +
-			"Fail if a slot cannot be read, is lost or keeps 80 % of its limit, if a bridge has halted, or if events are stalled.\n" +
+			"Fail if a slot cannot be read, is lost or keeps 80 % of its limit, if a bridge has halted, if events are stalled,\n" +
+			"or if the audit has found unsent rows.\n" +
 			"If no walferry answers, that is shown but does not fail, because it may run on another host. `walferry healthcheck`\n" +
 			"fails then.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",
@@ -51,6 +53,9 @@ func statusCommand() *cobra.Command {
 		}
 		if err == nil && !*ignoreHalt && slices.ContainsFunc(reports, status.Report.Alarming) {
 			err = errors.New("events are stalled, or a slot is close to its limit")
+		}
+		if err == nil && !*ignoreHalt && slices.ContainsFunc(reports, func(r status.Report) bool { return r.Audit.Alarming() }) {
+			err = errors.New("the audit has found unsent rows")
 		}
 		return err
 	}
@@ -90,11 +95,32 @@ func printReports(out io.Writer, reports []status.Report) error {
 		} else {
 			printf(w, "  dead letters\t%s open\t%d parked keys\n", humanize.Comma(u.DeadLetters), u.ParkedKeys)
 		}
+		printUpkeep(w, r)
 		for _, e := range r.Errors {
 			printf(w, "  problem\t%s\n", e)
 		}
 	}
 	return w.Flush()
+}
+
+// printUpkeep prints the results of the options audit and keep.
+func printUpkeep(w io.Writer, r status.Report) {
+	if r.Audit != nil {
+		printf(w, "  audit\t%s\n", r.Audit)
+		for _, line := range r.Audit.Details() {
+			printf(w, "  \t%s\n", line)
+		}
+	}
+	if r.Audit.Alarming() {
+		printf(w, "  next\t%s\n", audit.RepairHint)
+	}
+	switch {
+	case r.Bridge == nil || r.Bridge.Pruned == nil:
+	case r.Bridge.Pruned.Failed():
+		printf(w, "  pruned\tfailed %s: %s\n", ago(r.Bridge.Pruned.Time), r.Bridge.Pruned.Error)
+	default:
+		printf(w, "  pruned\t%s\n", ago(r.Bridge.Pruned.Time))
+	}
 }
 
 // printBridge prints what the running process reports.

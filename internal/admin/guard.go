@@ -9,6 +9,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/guard"
 )
 
@@ -23,6 +24,8 @@ func words(s bridge.Status) (mood, text string) {
 		return "bad", "Stalled: nobody publishes"
 	case s.Room.Critical():
 		return "bad", "The slot is close to its limit"
+	case s.Audit.Alarming():
+		return "bad", "The outbox has unsent rows"
 	case mood == "busy":
 	case s.Progress.Is(guard.Decoding):
 		return "busy", "Waiting for a large transaction"
@@ -51,6 +54,12 @@ func findings(s bridge.Status) (lines []string) {
 	if s.HeldBackBy != nil {
 		lines = append(lines, "the slot is held back by "+s.HeldBackBy.String())
 	}
+	if s.Audit != nil {
+		lines = append(append(lines, "audit: "+s.Audit.String()), s.Audit.Details()...)
+	}
+	if s.Pruned.Failed() {
+		lines = append(lines, "old rows are not deleted: "+s.Pruned.Error)
+	}
 	return lines
 }
 
@@ -67,6 +76,9 @@ func cures(s bridge.Status) (lines []string) {
 	}
 	if c := s.CatchUp; c != nil && c.Hint != "" {
 		lines = append(lines, "For a faster catch-up: "+c.Hint)
+	}
+	if s.Audit.Alarming() {
+		lines = append(lines, "For the unsent rows: "+audit.RepairHint)
 	}
 	if u := s.Undelivered; u != nil && u.DeadLetters > 0 {
 		lines = append(lines, "For the dead letters: correct their cause, and run `walferry dlq retry`")

@@ -75,6 +75,10 @@ type Database struct {
 	ShutdownGrace time.Duration `yaml:"shutdown_grace" default:"5s"`
 	// Retain configures how much WAL Postgres keeps for `walferry replay` after its events are published.
 	Retain Retain `yaml:"retain"`
+	// Audit makes the bridge keep totals of the rows that it sends, and compare them with the outbox tables. It needs SELECT on them. Default false.
+	Audit bool `yaml:"audit"`
+	// Keep makes the publishing instance run `walferry prune --keep` with this age, which needs SELECT and DELETE. Default 0s: it deletes nothing.
+	Keep time.Duration `yaml:"keep"`
 	// Source is where events are found: wal, the default, or poll, which queries the tables and needs no logical replication.
 	Source string `yaml:"source" default:"wal" enum:"wal|poll"`
 	Poll   Poll   `yaml:"poll"`

@@ -58,6 +58,7 @@ func (d validator) validate(c *Config) {
 			}
 		}
 		d.retain(path+".retain", c, db)
+		d.upkeep(path, c, db)
 	}
 	kafkaRules(d).kafka(&c.Kafka)
 	d.must(isTopic(c.Kafka.DeadLetterTopic), "kafka.dead_letter_topic", "be "+topicName)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
@@ -35,12 +36,13 @@ type Options struct {
 
 // Daemon supervises the bridges of a configuration.
 type Daemon struct {
-	first      *config.Config // the configuration of the start
-	o          Options
-	reloads    reloadMetrics
-	ended      chan struct{} // signals that a bridge has ended
-	closeAdmin func()
-	scrapes    scrapes
+	first       *config.Config // the configuration of the start
+	o           Options
+	reloads     reloadMetrics
+	pruneFailed *prometheus.GaugeVec
+	ended       chan struct{} // signals that a bridge has ended
+	closeAdmin  func()
+	scrapes     scrapes
 
 	mu      sync.Mutex // only Run changes members, so it reads them without
 	members []*member  // in the order of the configuration
@@ -52,6 +54,9 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	o.Bridge.Metrics = bridge.NewMetrics(registry, o.Version, o.Commit)
 	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
+	d.pruneFailed = promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{
+		Namespace: "walferry", Name: "prune_failed", Help: "1 if the latest attempt to delete the rows that are older than keep has failed.",
+	}, []string{"database"})
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}
@@ -74,7 +79,9 @@ func (d *Daemon) Statuses() (all []bridge.Status) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, m := range d.members {
-		all = append(all, m.bridge.Status())
+		s := m.bridge.Status()
+		s.Pruned = m.upkeep.pruned.Load()
+		all = append(all, s)
 	}
 	return all
 }

@@ -7,7 +7,9 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -16,6 +18,7 @@ type member struct {
 	cfg    *config.Config // its number of databases decides the bridge's share of memory
 	db     config.Database
 	bridge *bridge.Bridge
+	upkeep *upkeep
 
 	stop  context.CancelFunc
 	ended chan struct{} // closed when err is set
@@ -36,7 +39,14 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.CountDeadLetters = b.Until == 0
 	b.Options = wiring.New(cfg, db, d.o.Bridge.Log)
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
-	return &member{cfg: cfg, db: db, bridge: bridge.New(b), ended: make(chan struct{})}
+	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), ended: make(chan struct{})}
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneFailed)
+	return m
+}
+
+// open returns the member's database for the work of a command.
+func (d *Daemon) open(m *member) database.DB {
+	return wiring.Open(wiring.New(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
 }
 
 // start runs the member's bridge until ctx ends, or the member is stopped.
@@ -59,10 +69,13 @@ func (d *Daemon) start(ctx context.Context, m *member) {
 }
 
 func (d *Daemon) runBridge(ctx context.Context, m *member) error {
+	if d.o.Bridge.Until == 0 {
+		defer wait.Background(ctx, func(error) {}, m.upkeep.run)()
+	}
 	if !d.o.Recover {
 		return m.bridge.Run(ctx)
 	}
-	o := recovery.Options{DB: wiring.Open(wiring.New(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))}
+	o := recovery.Options{DB: d.open(m)}
 	o.Say = func(line string) { o.Log.Info().Msg(line) }
 	return recovery.RunBridge(ctx, m.bridge, o)
 }

@@ -54,6 +54,9 @@ func (o Settings) Tables() (tables []decode.Table, published []replication.Table
 func (o Settings) Table(outbox config.Outbox) decode.Table {
 	schema, name, _ := strings.Cut(outbox.Table, ".")
 	columns, _ := o.columnsAndRoute(&outbox.Routing)
+	if age := outbox.TimeColumn; o.Database.Audit && age != "" && columns.Index(age) < 0 {
+		columns = append(columns, decode.Column{Name: age, Optional: true, Unused: true}) // events must flow without it
+	}
 	return decode.Table{Schema: schema, Name: name, Columns: columns}
 }
 

@@ -146,7 +146,7 @@ func (b *Book) Row(row *table.Row) (State, error) {
 	if row.Class != 0 {
 		streamed = b.ByClass(name, row.Class, row.XID)
 	}
-	if b.Omission.has(row, b.streak.SystemID) {
+	if b.Omitted(row) {
 		streamed = LeftOut
 	}
 	if row.Unsent {
@@ -154,6 +154,9 @@ func (b *Book) Row(row *table.Row) (State, error) {
 	}
 	return b.byLetters(name, &row.Event, streamed, row.Class == table.ClassDelivered && b.streak.marked[name])
 }
+
+// Omitted reports whether the Omission has a row.
+func (b *Book) Omitted(row *table.Row) bool { return b.Omission.has(row, b.streak.SystemID) }
 
 // Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.
 func (b *Book) Event(ev *decode.Event) (State, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/replication"
 )
@@ -14,6 +15,7 @@ type FirstCheckpoint struct {
 	Publication *replication.Publication
 	Resume      checkpoint.Resume
 	Streak      *Streak
+	Totals      *audit.Stream // if nil, the bridge begins new ones
 }
 
 // Write stores the checkpoint, together with the streak and the sources of o's configuration.
@@ -22,7 +24,8 @@ func (f FirstCheckpoint) Write(ctx context.Context, o database.DB, store checkpo
 		return err
 	}
 	k := &checkpoint.Keeper{
-		Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: o.Database.PrefixGiven, Beside: o.Memory().Beside(f.Streak.Beside),
+		Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: o.Database.PrefixGiven,
+		Beside: f.Totals.Beside(o.Memory().Beside(f.Streak.Beside)),
 	}
 	return k.Begin(ctx, f.Server, f.Resume, true)
 }

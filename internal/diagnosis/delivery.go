@@ -32,6 +32,9 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 			"find out who wrote them to "+d.DB.Store.Place()+"; walferry does not delete them")
 	}
 	d.checkBook(ctx)
+	if err := d.checkAudit(ctx); err != nil {
+		return err
+	}
 	return d.checkIDs(ctx)
 }
 

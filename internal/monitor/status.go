@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/state"
@@ -76,6 +77,10 @@ type Status struct {
 	CatchUp *catchup.Status `json:"catch_up,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
 	Undelivered *Undelivered `json:"undelivered,omitempty"`
+	// Audit is the result of the latest audit. It is nil if the audit is off, or until the store was read.
+	Audit *audit.Report `json:"audit,omitempty"`
+	// Pruned is nil unless this instance of `walferry run` has pruned, because of the option keep.
+	Pruned *Pruned `json:"pruned,omitempty"`
 	// Ignored is nil unless this process has ignored logical messages that look like events in the last hour.
 	Ignored *IgnoredMessages `json:"ignored_messages,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
@@ -182,6 +187,15 @@ type Undelivered struct {
 	DeadLetters int64 `json:"open_dead_letters"` // the parked events too
 	ParkedKeys  int   `json:"parked_keys"`
 }
+
+// Pruned is the result of the latest attempt to delete old rows.
+type Pruned struct {
+	Time  time.Time `json:"time"`
+	Error string    `json:"error,omitempty"`
+}
+
+// Failed reports whether there is an error. p may be nil.
+func (p *Pruned) Failed() bool { return p != nil && p.Error != "" }
 
 // RetentionStatus describes the slot that retains WAL for `walferry replay`: how far back it reaches, and what it costs the server.
 type RetentionStatus struct {

@@ -53,14 +53,15 @@ func (s *Session) reportLost(ctx context.Context, l broker.Loss) {
 	s.announceLoss(l)
 }
 
-// announceLoss shows a loss in the log, the status and the metric.
-func (o *Outlet) announceLoss(l broker.Loss) {
-	what := o.DB.Sink.Name() + " has lost events that it had acknowledged"
-	o.deleted.Store(l.Deleted, true)
-	o.Monitor.Lost.Add(float64(l.Events))
-	o.DB.Log.Error().Str("reason", l.What).Str("hint", repairHint).Msg(what)
+// announceLoss shows a loss in the log, the status and the metric, and withdraws the totals of the audit.
+func (s *Session) announceLoss(l broker.Loss) {
+	s.feed.WithdrawTotals()
+	what := s.DB.Sink.Name() + " has lost events that it had acknowledged"
+	s.deleted.Store(l.Deleted, true)
+	s.Monitor.Lost.Add(float64(l.Events))
+	s.DB.Log.Error().Str("reason", l.What).Str("hint", repairHint).Msg(what)
 	lost := what + ": " + l.What + "; " + repairHint
-	o.Monitor.Update(func(r *monitor.Record) { r.Lost = lost })
+	s.Monitor.Update(func(r *monitor.Record) { r.Lost = lost })
 }
 
 // reportNotedTopics reports deleted topics that the sink does not know, such as those that only a backfill or a repair has published to.

@@ -105,6 +105,7 @@ func (s *Session) reportLoss(ctx context.Context, topics auditor, l *kafkasink.L
 		hint += fmt.Sprintf("; `walferry replay --in-place --from-lsn %s --to-time %s` publishes all events since then once more, also those without a row",
 			after.CommitLSN, time.Now().UTC().Format(time.RFC3339))
 	}
+	s.feed.WithdrawTotals()
 	s.Monitor.Lost.Add(float64(l.To - l.From))
 	entry := s.DB.Log.Error().Str("topic", l.Topic).Int32("partition", l.Partition).Int64("from_offset", l.From).Int64("to_offset", l.To)
 	if after != (event.Position{}) {

@@ -26,6 +26,8 @@ type Feed interface {
 	Atomic() bool
 	// Doubt withdraws the proof of delivery for all that was committed from an LSN on, because the broker has lost some of it.
 	Doubt(ctx context.Context, since event.LSN) error
+	// WithdrawTotals makes the totals of the audit begin anew, because the broker has lost rows that they have.
+	WithdrawTotals()
 }
 
 // Session is the outlet's part of one session of a source. It repairs nothing: after an error it is discarded.

@@ -34,6 +34,8 @@ type Options struct {
 	// Open opens the sink. It is called again if a topic has changed.
 	Open func(context.Context) (sink.Sink, error)
 	Book *delivery.Book // if not nil, what it withholds is left out
+	// Doubted says that some rows were not sent although the Book takes them for delivered.
+	Doubted bool
 	// Inflight, if not nil, learns of each event that is sent.
 	Inflight *replication.Inflight
 	// Fail ends the command's context: when an event fails, or when none is acknowledged for Timeout.
@@ -108,6 +110,9 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 		if it.Known, err = c.out.Book.Row(row); err != nil {
 			return it.Known, err
 		}
+	}
+	if it.Known == delivery.Delivered && c.out.Doubted {
+		it.Known = delivery.Unknown
 	}
 	if it.Known == delivery.LeftOut { // only a replay gets here with such a row, and it repeats what consumers have
 		it.Known = delivery.Unknown

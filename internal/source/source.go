@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/monitor"
@@ -37,6 +38,8 @@ type Source interface {
 	// AwaitProof returns the present moment, and a proof by which its rows may be deleted. It waits for the bridge if the proof needs that.
 	// If all is true, it also waits until no row of the moment is pending.
 	AwaitProof(ctx context.Context, conn *pgx.Conn, w Wait, all bool) (Moment, Proof, error)
+	// Counts returns the totals of the audit. If passed is true, it first waits until they have each sent row that a read of the tables has found.
+	Counts(ctx context.Context, conn *pgx.Conn, w Wait, passed bool) (audit.Counts, error)
 	// RowUse returns the column that sorts the rows of a table, or "", and how the source records their delivery in the table.
 	RowUse(t *config.Outbox) (order string, progress config.Progress)
 	// Await waits until each transaction that was visible at a moment is delivered, or has become dead letters. It fails after w.Timeout.

@@ -30,14 +30,15 @@ type judge struct {
 
 // row is what prune reads of a row.
 type row struct {
-	ctid  string
-	key   []byte
-	state delivery.State
-	class []byte // see table.Row.Class; empty unless the table is polled
+	ctid    string
+	key     []byte
+	state   delivery.State
+	class   []byte // see table.Row.Class; empty unless the table is polled
+	suspect bool   // its period may have unsent rows
 }
 
 // kept counts the old rows that stay, by the reason.
-type kept struct{ letters, unknown, evidence, unsent int64 }
+type kept struct{ letters, unknown, evidence, unsent, suspect int64 }
 
 // eachRow visits the rows of a FROM clause.
 func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) error) error {
@@ -53,10 +54,10 @@ func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) erro
 		xid      int64
 		id       []byte
 	)
-	rows, _ := t.conn.Query(ctx, fmt.Sprintf(`/* walferry:rows */ select ctid::text, tableoid, %s, %s, %s, %s %s`, // ForEachRow returns the error
+	rows, _ := t.conn.Query(ctx, fmt.Sprintf(`/* walferry:rows */ select ctid::text, tableoid, %s, %s, %s, %s, %s is true %s`, // ForEachRow returns the error
 		table.FullXID("xmin", next), text(decode.RoleID, t.judge.Open > 0), text(decode.RoleAggregateID, t.judge.held != nil),
-		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"), from))
-	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &relation, &xid, &id, &r.key, &r.class}, func() (err error) {
+		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"), cmp.Or(t.audit.Held(), "false"), from))
+	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &relation, &xid, &id, &r.key, &r.class, &r.suspect}, func() (err error) {
 		if r.state, err = t.judge.Glance(t.outbox.Table, relation, uint64(xid), id); err != nil {
 			return err
 		}
@@ -75,6 +76,8 @@ func (j *judge) keeps(r *row, counts *kept) (bool, error) {
 		counts.letters++
 	case r.state == delivery.Waiting && len(r.class) > 0:
 		counts.unsent++
+	case r.suspect:
+		counts.suspect++
 	case !r.state.Settled():
 		counts.unknown++
 	case j.held == nil:
@@ -99,7 +102,7 @@ func hashOf(key []byte) []byte {
 
 // holdKeys fills j.held, if that is needed.
 func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) error {
-	tables = slices.DeleteFunc(slices.Clone(tables), func(t *pruned) bool { return j.Whole(t.outbox.Table) })
+	tables = slices.DeleteFunc(slices.Clone(tables), func(t *pruned) bool { return j.Whole(t.outbox.Table) && t.audit.Held() == "" })
 	if j.Open == 0 && len(tables) == 0 {
 		return nil
 	}
@@ -114,7 +117,7 @@ func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) e
 				return err
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
-				if r.state != delivery.Unknown {
+				if r.state != delivery.Unknown && !r.suspect {
 					return nil
 				}
 				return j.held.Add(hashOf(r.key))
@@ -160,6 +163,9 @@ func (k kept) summary(o database.DB) (text string) {
 	}
 	if k.unsent > 0 {
 		text += fmt.Sprintf("; kept %d old rows that polling has not sent", k.unsent)
+	}
+	if k.suspect > 0 {
+		text += fmt.Sprintf("; kept %d old rows of periods that have unsent rows, or may have: `walferry audit` names them", k.suspect)
 	}
 	if k.evidence > 0 {
 		text += fmt.Sprintf("; kept %d old rows until the other events of their keys are settled, because a topic is compacted", k.evidence)

@@ -26,6 +26,13 @@ func (j *judge) polledState(name string, class byte, xid uint64) delivery.State 
 //
 // Before a partition is dropped, we must see all of its rows: none hidden by a policy, and none by an older snapshot.
 func (t *pruned) transact(ctx context.Context, do func(pgx.Tx) error) error {
-	begin := "begin isolation level read committed; " + replication.LocalSettings(map[string]string{"row_security": "off", "lock_timeout": "10s"})
+	settings := map[string]string{"row_security": "off", "lock_timeout": "10s"}
+	if t.background { // below the default of deadlock_timeout, so that a service's transaction never fails because of ours
+		settings["lock_timeout"] = "100ms"
+	}
+	begin := "begin isolation level read committed; " + replication.LocalSettings(settings)
+	if t.audit.Compared() { // a crash must not bring back rows that are subtracted from the totals
+		begin += "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'local'), true)"
+	}
 	return pgx.BeginTxFunc(ctx, t.conn, pgx.TxOptions{BeginQuery: begin}, do)
 }

@@ -93,7 +93,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(!slices.ContainsFunc(rows, func(r *modelRow) bool { return !selects(sql, r) }))
 	case "rows":
 		for _, r := range slices.DeleteFunc(rows, func(r *modelRow) bool { return !selects(sql, r) }) {
-			add(r.ctid(), r.leaf, int(r.xid), ifSelected(sql, `"id"`, r.id), ifSelected(sql, `"aggregateid"`, r.key), ifSelected(sql, classSQL, string(r.class)))
+			add(r.ctid(), r.leaf, int(r.xid), ifSelected(sql, `"id"`, r.id), ifSelected(sql, `"aggregateid"`, r.key), ifSelected(sql, classSQL, string(r.class)), false)
 			result.OIDs[3], result.OIDs[4], result.OIDs[5] = text, text, text
 		}
 	case "prune", "truncate", "drop":

@@ -2,6 +2,8 @@
 //
 // It takes a transaction snapshot, and waits until the slot has confirmed all WAL before it. Transactions below the snapshot's xmin had
 // ended by then, so the bridge has passed them. A row's age proves nothing: a row with an old ID may have been committed a moment ago.
+//
+// With the audit, it then compares the old rows with their totals, and keeps each period that has unsent rows: see audit.go.
 package prune
 
 import (
@@ -14,10 +16,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -30,6 +32,10 @@ type Options struct {
 	DryRun  bool          // count, and change nothing
 	Timeout time.Duration // limits the wait for the bridge
 	Say     func(string)  // gets each line for the user
+	// Background is for a running bridge: it rests between its steps, and gives way to writers and to commands.
+	Background bool
+
+	audited bool // there may be totals of the audit
 }
 
 // Run prunes the outbox tables of one database. If it is interrupted, it can be run again. Its errors are *bridge.Error.
@@ -62,7 +68,7 @@ func Run(ctx context.Context, o Options) error {
 			o.Say(why + ", so no row counts as delivered")
 		}
 		horizon, _, _ := table.SnapshotLimits(snapshot)
-		return o.pruneTables(ctx, conn.Config(), server, horizon, &judge{Book: book})
+		return o.pruneTables(ctx, conn, server, horizon, &judge{Book: book})
 	}))
 }
 
@@ -89,6 +95,9 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 		if err := streak.SettleOmission(ctx, o.DB); err != nil {
 			return err
 		}
+		if err := o.settleTotals(ctx, conn); err != nil {
+			return err
+		}
 		o.Say(fmt.Sprintf("the rows of %d tables count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))
 		return nil
 	}))
@@ -99,15 +108,17 @@ func (o *Options) awaitProof(ctx context.Context, conn *pgx.Conn, command string
 	if err := o.Resolve(ctx, conn); err != nil {
 		return "", nil, err
 	}
-	now, proof, err := o.Source().AwaitProof(ctx, conn, source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}, all)
+	now, proof, err := o.Source().AwaitProof(ctx, conn, o.wait(command), all)
 	if err = cmp.Or(err, proof.Err()); err != nil {
 		return "", nil, err
 	}
+	o.audited = o.Database.Audit || audit.InUse(proof.Values, o.CheckpointKey())
 	return now.Snapshot, delivery.StreakOf(o.DB, proof), nil
 }
 
-// pruneTables removes old rows of transactions below the horizon. If one table fails, it continues with the others.
-func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server replication.Server, horizon uint64, j *judge) error {
+// pruneTables removes old rows of transactions below the horizon.
+func (o Options) pruneTables(ctx context.Context, own *pgx.Conn, server replication.Server, horizon uint64, j *judge) error {
+	cfg := own.Config()
 	if o.Admin != nil {
 		cfg = o.Admin.Copy()
 		cfg.Database = server.Database
@@ -130,19 +141,26 @@ func (o Options) pruneTables(ctx context.Context, cfg *pgx.ConnConfig, server re
 	}
 	var tables []*pruned
 	for _, outbox := range o.Database.Outbox {
-		tables = append(tables, newTable(conn, j, outbox, now.Add(-o.Keep), horizon, o.DryRun))
+		t := newTable(conn, j, outbox, now.Add(-o.Keep), horizon, o.DryRun)
+		t.background = o.Background
+		tables = append(tables, t)
 	}
+	return o.withAudit(ctx, own, tables, now.Add(-o.Keep), func(ctx context.Context) error { return o.remove(ctx, j, tables) })
+}
+
+// remove prunes the tables. If one fails, it continues with the others.
+func (o Options) remove(ctx context.Context, j *judge, tables []*pruned) (err error) {
 	defer j.close()
 	if err := j.holdKeys(ctx, o.DB, tables); err != nil {
 		return err
 	}
 	for _, t := range tables {
 		failed := t.prune(ctx)
-		if failed == nil || t.deleted > 0 || t.dropped > 0 {
+		if failed == nil && (!o.Background || t.kept != kept{}) || t.deleted > 0 || t.dropped > 0 {
 			o.Say(t.summary() + t.kept.summary(o.DB))
 		}
 		err = errors.Join(err, t.explain(ctx, failed))
-		if conn.IsClosed() || ctx.Err() != nil {
+		if t.conn.IsClosed() || ctx.Err() != nil {
 			break
 		}
 	}

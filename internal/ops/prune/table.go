@@ -12,8 +12,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -28,12 +30,14 @@ const (
 
 // pruned prunes one outbox table, with all of its partitions.
 type pruned struct {
-	conn   *pgx.Conn
-	judge  *judge
-	outbox config.Outbox
-	dryRun bool
-	name   string // quoted
-	column string // the column that tells a row's age, not quoted
+	conn       *pgx.Conn
+	judge      *judge
+	outbox     config.Outbox
+	dryRun     bool
+	background bool
+	audit      *audit.Result // nil without an audit
+	name       string        // quoted
+	column     string        // the column that tells a row's age, not quoted
 
 	// These three are SQL conditions on a row.
 	dated, old, confirmed string
@@ -83,6 +87,9 @@ func (t *pruned) leaves(ctx context.Context) ([]leaf, error) {
 }
 
 func (t *pruned) prune(ctx context.Context) error {
+	if err := t.audit.Failure(); err != nil {
+		return err
+	}
 	var leaves []leaf
 	err := t.transact(ctx, func(pgx.Tx) (err error) {
 		leaves, err = t.leaves(ctx)
@@ -111,8 +118,13 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 	if !l.Expired {
 		return t.deleteRows(ctx, l)
 	}
+	rows, err := t.measure(ctx, l)
+	if err != nil {
+		return err
+	}
 	done, err := t.ifRemovable(ctx, l, l.Name+" in share row exclusive mode", "lock table "+l.Name+" nowait; truncate ")
 	if done && !t.dryRun {
+		t.audit.Subtract(rows)
 		done, err = t.ifRemovable(ctx, l, "only "+l.Parent+", "+l.Name, "drop table ")
 	}
 	switch refused, ok := errors.AsType[*pgconn.PgError](err); {
@@ -130,7 +142,7 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 // ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and settled. A dry run only checks the rows.
 func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) (removable bool, err error) {
 	check := func() error {
-		sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.confirmed)
+		sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.passed(l))
 		if err := t.conn.QueryRow(ctx, sql).Scan(&removable); err != nil || !removable {
 			return err
 		}
@@ -160,7 +172,8 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 // deleteRows deletes the rows that are old and settled, in one transaction per step. Its lock keeps the rows in their places.
 func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 	for page := int64(0); page < l.Pages; page += stepPages {
-		var deleted int64
+		began := time.Now()
+		var deleted audit.Removal
 		err := t.transact(ctx, func(pgx.Tx) (err error) {
 			deleted, err = t.step(ctx, l, page)
 			return err
@@ -168,19 +181,23 @@ func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 		if err != nil {
 			return err
 		}
-		t.deleted += deleted
+		t.deleted += deleted.Rows
+		t.audit.Subtract(deleted)
+		if t.background {
+			wait.For(ctx, time.Since(began))
+		}
 	}
 	return nil
 }
 
-func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted int64, err error) {
+func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Removal, err error) {
 	pages := fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
-	passed := " and " + t.old + " and " + t.confirmed
+	passed := " and " + t.old + " and " + t.passed(l)
 	var undated, unconfirmed int64
 	err = t.conn.QueryRow(ctx, fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`,
-		t.dated, t.old, t.confirmed, pages)).Scan(&undated, &unconfirmed)
+		t.dated, t.old, t.passed(l), pages)).Scan(&undated, &unconfirmed)
 	if err != nil {
-		return 0, err
+		return deleted, err
 	}
 	t.undated, t.unconfirmed = t.undated+undated, t.unconfirmed+unconfirmed
 	var places []string
@@ -192,11 +209,11 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted int64, e
 		return err
 	})
 	if err != nil || t.dryRun || len(places) == 0 {
-		return int64(len(places)), err
+		return audit.Removal{Rows: int64(len(places))}, err
 	}
 	// A hidden array makes the planner choose a scan by place. A row that has taken the place of another is not confirmed.
-	done, err := t.conn.Exec(ctx, `/* walferry:prune */ delete from only `+l.Name+` where ctid = any((select $1::tid[])::tid[])`+passed, places)
-	return done.RowsAffected(), err
+	chosen := `(select '{"` + strings.Join(places, `","`) + `"}'::tid[])::tid[]`
+	return t.delete(ctx, `/* walferry:prune */ delete from only `+l.Name+` as t where ctid = any(`+chosen+`)`+passed)
 }
 
 // summary says what was removed, and what was left for the next run.
@@ -228,6 +245,9 @@ func (t *pruned) explain(ctx context.Context, err error) error {
 		next = "outbox.time_column must name a column of type timestamptz, timestamp or date"
 	case replication.LockNotAvailable:
 		next = "another transaction has held a lock for 10 s: run `walferry prune` again later"
+		if t.background {
+			next = "walferry has given way to another transaction, and tries again later"
+		}
 	}
 	return hint.Errorf(next, "prune table %s: %v", t.name, replication.Redact(refused))
 }

@@ -110,14 +110,20 @@ func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message,
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	s, err := w.state(t)
-	if w.outside.Rows++; !s.Owed() {
+	hour := w.comparison.findings.See(t)
+	w.outside.Rows++
+	if !s.Owed() {
+		w.comparison.doubtUnless(s, t.Event.Source, hour)
 		w.outside.without(s)
 		return err
 	}
 	w.outside.without(delivery.NeverSent)
 	diverts := publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind)
-	if w.owe(t.Table(), t.XID, diverts); diverts {
+	w.owe(t.Table(), t.XID, diverts)
+	if diverts {
 		w.divertible++
+	} else {
+		w.comparison.findings.Doubt(t.Event.Source, hour)
 	}
 	if w.outside.Blocked == 1 {
 		w.hints = append(w.hints, "the first row that cannot be published: "+broken.Error())

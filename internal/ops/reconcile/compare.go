@@ -3,6 +3,7 @@ package reconcile
 import (
 	"errors"
 
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/spill"
 )
@@ -36,6 +37,8 @@ type comparison struct {
 	suspects *spill.Sorter // events that may be missing or out of order, sorted by topic, partition and key
 	defects  *spill.Sorter // the mismatches found, sorted by the tableoid and ctid of their rows
 	buffer   []byte
+	findings *audit.Findings // nil except during a repair with the audit on
+
 	// owed is called for each row that is not accounted for. missing says that a repair publishes it.
 	owed func(r *row, missing bool)
 
@@ -128,6 +131,9 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 }
 
 func (c *comparison) defect(f *defect, r *row) error {
+	if f.kind == Different {
+		c.findings.Doubt(int(r.source), r.hour)
+	}
 	*c.topics[f.topic].counts.of(f.kind)++
 	f.relation, f.tuple = r.relation, r.tuple
 	return c.add(c.defects, defectWidth, f.fields())
@@ -144,6 +150,7 @@ func (c *comparison) defectIndex() (*spill.Index, error) {
 
 // without counts a row that has no record, and is not missing.
 func (c *comparison) without(r *row, s delivery.State) {
+	c.doubtUnless(s, int(r.source), r.hour)
 	if c.topics[r.topic].counts.without(s); s.Owed() {
 		c.owed(r, false)
 	}

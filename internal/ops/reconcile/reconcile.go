@@ -127,9 +127,12 @@ func (w *run) run(ctx context.Context) (err error) {
 	cfg.PositionHeader = ""
 	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
 	w.comparison = newComparison(w.o.Dir, w.o.Memory)
+	if w.o.Repair {
+		w.comparison.findings = database.NewFindings(w.o.DB)
+	}
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
 	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst,
-		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.settle)
+		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.settle, w.correctTotals)
 }
 
 // open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.

@@ -46,6 +46,7 @@ func (w *run) divert(ctx context.Context, to *publish.Command, t *table.Row, bro
 	if err != nil || to == nil || !s.Owed() || !publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind) {
 		return err
 	}
+	w.comparison.findings.Publish(t)
 	w.outside.Blocked--
 	w.outside.DeadLetters++
 	_, err = to.Row(ctx, t, broken)

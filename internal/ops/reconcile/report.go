@@ -108,6 +108,7 @@ func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Ro
 		l.OtherPartition, l.OtherOffset = &f.otherPartition, &f.otherOffset
 	}
 	if f.kind == Missing && to != nil {
+		w.comparison.findings.Publish(t)
 		if l.Repaired, err = repair(ctx, to, t, counts); err != nil {
 			return err
 		}

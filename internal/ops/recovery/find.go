@@ -108,6 +108,7 @@ func (s *search) readCandidates(ctx context.Context) error {
 	sources := s.Database.Sources()
 	err := ops.ReadMessages(ctx, s.snapshot, s.router, s.queries(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		s.read++
+		s.findings.See(row)
 		s.progress(stageCandidates, s.read, s.report.Candidates)
 		if s.book.Rewritten(row) {
 			s.rewritten, s.bound.from = true, time.Time{}

@@ -29,7 +29,11 @@ func (r *recovery) finish(ctx context.Context) error {
 			return fmt.Errorf("record the rows that are left out: %w", err)
 		}
 	}
-	first := delivery.FirstCheckpoint{Server: r.server, Publication: r.publication, Resume: resume, Streak: r.streak}
+	totals, err := r.totals(ctx)
+	if err != nil {
+		return err
+	}
+	first := delivery.FirstCheckpoint{Server: r.server, Publication: r.publication, Resume: resume, Streak: r.streak, Totals: totals}
 	if err := first.Write(ctx, r.DB, r.store); err != nil {
 		return err
 	}

@@ -52,6 +52,9 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 		if found, err := left.First(placeOf(row)); found != nil || err != nil {
 			return err
 		}
+		if err := r.countPublished(row); err != nil {
+			return err
+		}
 		_, err := out.Row(ctx, row, broken)
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -108,6 +109,7 @@ type recovery struct {
 	streak   *delivery.Streak // nil if a transaction is skipped
 	book     *delivery.Book
 	omission *delivery.Omission // nil without Where
+	findings *audit.Findings    // nil if the audit is off
 	reader   broker.Reader      // nil if the broker cannot be read back
 	topics   map[string]*topic
 	snapshot *table.Snapshot
@@ -142,6 +144,7 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 	if err := r.Resolve(ctx, r.conn); err != nil { // a table that was created just before the snapshot has rows that the new slot does not send
 		return err
 	}
+	r.findings = database.NewFindings(r.DB)
 	if err := ops.Steps(ctx, r.leaveOut, r.count); err != nil {
 		return err
 	}

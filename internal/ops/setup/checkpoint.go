@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/replication"
 )
@@ -70,6 +71,11 @@ func (s *setup) writeCheckpoint(ctx context.Context) error {
 	}
 	resume := checkpoint.Resume{From: replication.Progress{Flushed: start}, Snapshot: s.snapshot}
 	first := delivery.FirstCheckpoint{Server: server, Publication: s.publication, Resume: resume, Streak: streak}
+	if kept == "" { // otherwise an earlier slot has sent rows
+		if first.Totals, err = database.FirstTotals(ctx, s.DB, s.conn, s.publication); err != nil {
+			return err
+		}
+	}
 	if err := first.Write(ctx, s.DB, store); err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ type pollSetup struct {
 func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
 	s := &pollSetup{target{DB: o, did: did}, poll.New(o), skipOlder}
 	defer s.close(ctx)
-	err := ops.Steps(ctx, s.connect, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.begin, s.noteSuperuser)
+	err := ops.Steps(ctx, s.connect, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
 	return bridge.Explain(o.Database.Name, err)
 }
 

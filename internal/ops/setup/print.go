@@ -60,7 +60,7 @@ BEGIN
 {{range .Patterns}}
 -- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
 {{end}}{{with .Published}}
--- Only the commands that read the tables need SELECT: recover, reconcile, replay --from-table and init --backfill.
+-- The commands that read the tables need SELECT: recover, reconcile, replay --from-table and init --backfill.
 {{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO {{$role}}; {{end}}GRANT SELECT ON {{.}} TO {{$role}};
 {{end}}
 -- A service that writes events with a role of its own needs INSERT:
@@ -74,7 +74,8 @@ BEGIN
 `))
 
 // SQL returns a script, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
-// LOGIN and REPLICATION, but no table privileges. The script is safe to rerun, even if some of the objects already exist.
+// LOGIN and REPLICATION, and the table privileges that audit and keep need.
+// The script is safe to rerun, even if some of the objects already exist.
 func SQL(databases []config.Database) (string, error) {
 	var b strings.Builder
 	for _, db := range databases {
@@ -89,7 +90,7 @@ func SQL(databases []config.Database) (string, error) {
 			return "", errors.New("database " + db.Name + ": the DSN has a control character in its user, database or host")
 		}
 		if db.Polls() {
-			b.WriteString(polledSQL(db, conn, len(databases) > 1))
+			b.WriteString(polledSQL(db, conn, len(databases) > 1) + upkeepSQL(db, conn.User))
 			continue
 		}
 		tables, published := database.Settings{Database: db}.Tables()
@@ -102,6 +103,7 @@ func SQL(databases []config.Database) (string, error) {
 		}{db, conn, len(databases) > 1, tables, published}); err != nil {
 			return "", err
 		}
+		b.WriteString(upkeepSQL(db, conn.User))
 	}
 	return b.String(), nil
 }

@@ -81,7 +81,7 @@ func (s *setup) grantSelect(ctx context.Context) error {
 		return nil
 	}
 	for _, t := range s.tables {
-		sql := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s", replication.QuoteIdentifier(t.Schema), s.role, t)
+		sql := grantSQL("SELECT", t, s.role)
 		if _, err := s.owner.Exec(ctx, sql); err != nil {
 			return s.explain(fmt.Errorf("let role %s read table %s: %w", s.role, t, err), "as the owner of the table: "+sql)
 		}

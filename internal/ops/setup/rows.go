@@ -43,6 +43,9 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		if _, ok := s.Broker.(broker.Readable); ok {
 			note += ": `walferry reconcile --repair` publishes those that no topic has"
 		}
+		if s.Database.Audit {
+			note += ". The audit may report them as unsent; if consumers do not need them, run `walferry settle --assume-delivered` once the bridge runs"
+		}
 		s.did(note)
 	}
 	return err

@@ -54,7 +54,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
 	err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, s.checkStream, s.prepareState,
-		s.ensureTables, s.checkSlotAge, s.warnOfTables)
+		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.prepareUpkeep)
 	if err != nil {
 		return err
 	}

@@ -64,6 +64,9 @@ func (f *File) YAML() string {
 	if f.Polls {
 		source, retain = "    source: poll\n", ""
 	}
+	if f.Progress.By != config.ByDelete {
+		source += "    audit: true # check that each row of the outbox was sent\n"
+	}
 	b.WriteString(source + "    outbox:\n")
 	line(6, "- table", f.Table)
 	heading := "        columns:\n"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -30,6 +31,8 @@ type Report struct {
 	Polling  *source.PollingStatus `json:"polling,omitempty"` // instead of Slot, with source: poll
 	Bridge   *bridge.Status        `json:"bridge,omitempty"`  // as reported by the admin server of a running walferry
 	Pause    *bridge.Pause         `json:"pause,omitempty"`
+	// Audit is nil if the audit is off, or if its result cannot be read.
+	Audit *audit.Report `json:"audit,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
 	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
 	Errors      []string            `json:"errors,omitempty"`
@@ -60,6 +63,12 @@ func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (repor
 			r.Pause = o.PeekPause(ctx)
 		}
 		reads.Go(func() { free[i] = r.readSource(ctx, o) })
+		reads.Go(func() {
+			r.Audit = database.PeekAudit(ctx, o)
+			if r.Audit == nil && r.Bridge != nil {
+				r.Audit = r.Bridge.Audit
+			}
+		})
 	}
 	reads.Wait()
 	for i, o := range databases {

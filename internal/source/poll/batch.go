@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/audit"
 )
 
 // The first columns of each result. Together they identify one version of a row: no rewrite of a table keeps its file, and without one, no later
@@ -31,7 +32,8 @@ func (r rowID) ctid() string { return fmt.Sprintf("(%d,%d)", r.place>>16, r.plac
 type batch struct {
 	table int
 	rows  []rowID
-	names []uint64 // of each row's event: see event.RowName
+	names []uint64    // of each row's event: see event.RowName
+	sent  []audit.Row // what each row adds to the totals; nil if they are not kept
 	acked []atomic.Bool
 	open  atomic.Int64 // how many rows are not acknowledged
 	since time.Time    // when its rows were first known to wait

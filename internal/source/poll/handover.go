@@ -55,6 +55,7 @@ func (k *keeper) heed(ctx context.Context) error {
 
 // Pass stores that all pending rows of a snapshot are delivered, in the tables whose progress is kept by snapshot. It writes to no outbox table.
 func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) error {
+	l.Places.forgetTotals() // they lack these rows, and polling may continue if the switch fails
 	l.Writes++
 	err := s.With(func(seen *pgx.Conn) error {
 		for i := range l.db.Tables {
@@ -81,6 +82,7 @@ func (l *Lease) Pass(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) err
 
 // MarkPending is Pass for the other tables. It returns how many rows could not be marked, because they are locked.
 func (l *Lease) MarkPending(ctx context.Context, conn *pgx.Conn, s *table.Snapshot) (unmarked int, err error) {
+	l.Places.forgetTotals()
 	err = s.With(func(seen *pgx.Conn) error {
 		for i := range l.db.Tables {
 			if t := &l.db.Tables[i]; t.Progress.Marks() {
@@ -111,7 +113,7 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 		for _, row := range rows {
 			ids = append(ids, parseRowID(row))
 		}
-		if rows, err = run(ctx, conn, writing+l.saving(l.Places, l.Writes)+marker{t}.markSQL(ids)); err == nil {
+		if rows, err = run(ctx, conn, writing+l.saving(l.Places, l.Writes)+marker{t}.markSQL(ids, "")); err == nil {
 			var m marked
 			m, err = parseMarked(rows)
 			unmarked += len(m.Locked)

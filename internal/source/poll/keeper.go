@@ -94,6 +94,14 @@ func (k *keeper) period() time.Duration {
 
 // write stores the progress, renews the lease and runs sql, in one transaction.
 func (k *keeper) write(ctx context.Context, sql string) ([][][]byte, error) {
+	return k.writeMark(ctx, nil, sql)
+}
+
+// writeMark is write for sql that marks the rows of a counter.
+func (k *keeper) writeMark(ctx context.Context, marking *counter, sql string) ([][][]byte, error) {
+	for _, c := range k.queue.counters {
+		c.store(k.lease.Places, c == marking)
+	}
 	began, writes := time.Now(), k.lease.Writes
 	if k.dirty {
 		writes++

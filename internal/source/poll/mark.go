@@ -33,6 +33,7 @@ type marker struct{ table *Table }
 // marked is the result of markSQL.
 type marked struct {
 	Locked  []int   // the indexes of the rows that another transaction has locked
+	Rest    []int   // the indexes of all rows that are not marked
 	Changed int64   // how many rows another transaction has updated or deleted since they were read
 	IDs     []int64 // the idHash of each row that is marked now
 }
@@ -56,7 +57,8 @@ func (m marker) set() string {
 
 // markSQL marks the versions of rows that were read. If a trigger or a rule leaves one of them pending, also as a new version or as a new row with
 // the same id, the transaction fails with noEffectState. So no query ever finds such a version, which would be published again.
-func (m marker) markSQL(rows []rowID) string {
+// then is SQL that follows the mark.
+func (m marker) markSQL(rows []rowID, then string) string {
 	t := m.table
 	const same = "t.ctid = g.place and t.xmin = g.writer and pg_relation_filenode(t.tableoid) = g.file"
 	lock, change, pending := "no key update", "update "+t.from()+" set "+m.set()+" from", t.unmarked("t.")
@@ -78,6 +80,7 @@ func (m marker) markSQL(rows []rowID) string {
 		rest as materialized (select n, file, exists (select from $table where $same offset 0) as present from given g where n not in (select n from locked))
 		select array_agg(id) as ids, array_agg((relation, place)::text) as places, (select bool_or(pending) from marked) as pending,
 			set_config('walferry.marked', json_build_object('IDs', array_agg(hash), 'Locked', array(select n - 1 from rest where present order by n),
+				'Rest', array(select n - 1 from rest),
 				'Changed', (select count(*) from rest where not present and file in (select pg_relation_filenode(relid) from $tree)))::text, true)
 		into walferry_mark from locked;
 		set constraints all immediate; -- runs the deferred triggers
@@ -93,7 +96,7 @@ func (m marker) markSQL(rows []rowID) string {
 	// lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
 	return localZone + `set local lock_timeout = '500ms';
 		set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
-		do ` + literal(body) + "; select current_setting('walferry.marked')"
+		do ` + literal(body) + ";" + then + " select current_setting('walferry.marked')"
 }
 
 // mark marks or deletes the acknowledged rows of a table. Those that it cannot mark stay in the queue, so the reader leaves them out.
@@ -105,7 +108,8 @@ func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
 		return err
 	}
-	result, err := k.write(ctx, marker{t}.markSQL(rows))
+	counter := k.queue.counters[table]
+	result, err := k.writeMark(ctx, counter, marker{t}.markSQL(rows, counter.unmarkedSQL(k.db.Entry)))
 	if err != nil {
 		return k.markFailed(ctx, table, err)
 	}
@@ -118,6 +122,7 @@ func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 		left = append(left, rows[i])
 	}
 	k.queue.marked(table, left)
+	counter.marked(m)
 	if len(left) < len(rows) {
 		delete(k.Failures, t.Name())
 	}

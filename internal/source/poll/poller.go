@@ -14,6 +14,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
@@ -51,6 +52,7 @@ type Poller struct {
 	used      chan *values
 	watches   []watch                 // by table; they belong to the keeper
 	logged    map[[2]string]time.Time // likewise; see mayLog
+	sending   *audit.Row              // of the row that is being published
 
 	notified, renewed chan struct{}
 	flushed           chan struct{} // answers wantsFlush
@@ -169,6 +171,9 @@ func (p *Poller) publish(ctx, reads context.Context, out Output, fail func(error
 				broken = &route.PoisonError{EventRef: route.Ref(&row.Event, ""), Kind: route.Invalid, Reason: layout.Columns[null].Name + " is NULL"}
 			}
 			b.values.noteOmitted(i, &row.Event)
+			if b.sent != nil {
+				p.sending = &b.sent[i]
+			}
 			p.unacknowledged.Add(1)
 			if err := out.Row(ctx, row, broken, p.done(b, i, fail)); err != nil {
 				return err

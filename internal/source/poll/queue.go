@@ -10,7 +10,8 @@ import (
 
 // queue holds the rows that are read, and whose delivery is not stored.
 type queue struct {
-	acked, room chan struct{} // wake the keeper, and the reader
+	acked, room chan struct{}    // wake the keeper, and the reader
+	counters    map[int]*counter // by table; see Poller.Count
 
 	mu       sync.Mutex
 	batches  []*batch
@@ -90,6 +91,7 @@ func (q *queue) take(tables []Table, places Places) (rows int, final bool) {
 			b.passed++
 		}
 		rows += b.passed - from
+		q.counters[b.table].pass(b, from, t.Progress.Marks())
 		switch {
 		case b.final:
 			final = true

@@ -16,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/table"
@@ -122,6 +123,9 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 		c.since, c.ended, c.resumed = time.Time{}, !c.resumed, false
 	}
 	b.acked = make([]atomic.Bool, len(b.rows))
+	if r.queue.counters[c.index] != nil {
+		b.sent = make([]audit.Row, len(b.rows))
+	}
 	b.open.Store(int64(len(b.rows)))
 	r.queue.push(b)
 	if len(b.rows) == 0 {

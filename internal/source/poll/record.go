@@ -59,6 +59,8 @@ type Place struct {
 
 	Ignored Notice `json:"ignored,omitzero"` // new rows that were neither pending nor marked by the poller
 	Changed Notice `json:"changed,omitzero"` // rows that another writer has changed between their read and their mark
+
+	Counted
 }
 
 var snapshotForm = regexp.MustCompile(`^([1-9]\d*:[1-9]\d*:(\d+(,\d+)*)?)?$`)

@@ -181,6 +181,7 @@ const acceptedWrites = 1 << 32
 
 // accept makes the progress that of this database. For a table that has moved, conn needs UPDATE on it.
 func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values, gap *GapError) error {
+	l.Places.forgetTotals()
 	d, sql := l.db, l.saving(l.Places, l.Writes) // restamp reads the progress again
 	if gap.doubts {
 		sql += l.update(newDoubt)
@@ -266,6 +267,7 @@ func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 		} else {
 			p.claimParts(t.Parts)
 		}
+		p.Counted = t.At(l.Places[t.Name()]).counted()
 		p.Polled, p.Way, p.SystemID, p.OID = true, t.way(), t.SystemID, t.OID
 		places[t.Name()] = p
 	}
@@ -291,6 +293,7 @@ func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)
 			return t.explain(conn, err)
 		}
 		p.Done, p.High, p.Parts = string(rows[0][0]), digits(rows[0][1]), t.Parts
+		p.Counted = Counted{}
 		if rows[0][1] != nil {
 			p.Skipped = cmp.Or(p.High, 1) // 0 means that no row was skipped
 		}

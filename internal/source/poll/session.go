@@ -11,6 +11,8 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/publish"
@@ -67,6 +69,11 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	s.AcceptsGap, s.poller = false, NewPoller(lease, values)
 	s.poller.SaveEvery, s.poller.Log, s.poller.Failures = s.DB.Checkpoint.Interval, s.DB.Log, s.runner.failures
 	s.poller.Ignored, s.poller.Changed = s.Monitor.Rows()
+	var audited []*audit.Table
+	if s.DB.Database.Audit {
+		audited = database.AuditTables(s.DB.Settings, s.DB.Database.Outbox)
+	}
+	s.poller.Count(opening, conn, audited)
 	s.poller.Watch(opening, conn)
 	s.poller.Large = Large{Row: s.DB.Limits().Buffered, Value: 2*int(s.DB.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
 	s.poller.Whole = func(row event.Position) bool { return s.Poison.Decided[row] != nil }
@@ -131,11 +138,15 @@ func (s *session) Drain(ctx context.Context, cause error) error {
 	return s.Sink.Flush(ctx)
 }
 
+// WithdrawTotals implements outlet.Feed.
+func (s *session) WithdrawTotals() { s.poller.WithdrawTotals() }
+
 // Atomic implements outlet.Feed.
 func (*session) Atomic() bool { return false }
 
 // Publish implements outlet.Feed.
 func (s *session) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
+	s.poller.Sending(&s.row.Event)
 	return to.Publish(ctx, ev, at, s.done)
 }
 

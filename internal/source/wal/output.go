@@ -12,8 +12,11 @@ import (
 
 // skipPublished reports whether an earlier session has already published the event at p, or its dead letter. If so, it counts the event as skipped.
 func (s *session) skipPublished(p *event.Position) bool {
-	if !s.resumed.Covers(p.CommitLSN, p.Index) && !halt.Moved(&s.Poison, p) {
-		return false
+	if !s.resumed.Covers(p.CommitLSN, p.Index) {
+		if !halt.Moved(&s.Poison, p) {
+			return false
+		}
+		s.counter.totals.NoteUncounted()
 	}
 	s.Monitor.Skipped.Inc()
 	return true
@@ -23,6 +26,9 @@ func (s *session) skipPublished(p *event.Position) bool {
 type feed struct{ s *session }
 
 func (f feed) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
+	if f.s.counter.totals != nil {
+		return f.publishCounted(ctx, to, ev, at)
+	}
 	return f.s.out.publish(ctx, to, ev, at)
 }
 

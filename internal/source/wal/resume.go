@@ -57,6 +57,12 @@ func (s *session) resume(ctx context.Context) error {
 	if err := s.checkSources(s.Store.Values()[key]); err != nil {
 		return err
 	}
+	totals := database.NewTotals(s.DB)
+	if !s.trustsSlot {
+		totals.Resume(s.Store.Values(), found)
+	}
+	s.counter.totals = totals
+	s.coverage.totals.Store(totals)
 	streak, err := s.coverage.resumeStreak(ctx, s.Store.Values(), found, s.trustsSlot)
 	if err != nil {
 		return err
@@ -65,6 +71,7 @@ func (s *session) resume(ctx context.Context) error {
 		return err
 	}
 	k.Beside, k.UnknownMessages, rewrite = memory.Beside(streak.Beside), s.asksPrefix, rewrite || streak.Changed() || memory.Changed()
+	k.Beside, k.Changed, rewrite = totals.Beside(k.Beside), totals.Changed, rewrite || totals.Changed()
 	found.Start = s.stream.Confirmed // until the checkpoint is proven to be this server's, confirm only this LSN, even if streaming began later
 	if err := k.Begin(ctx, found, r, rewrite); err != nil {
 		return err

@@ -28,6 +28,7 @@ type session struct {
 	supply   supply
 	decoder  *decode.Decoder
 	wire     wireCopy
+	counter  counter
 	out      mode
 	inflight *replication.Inflight
 	feedback *replication.Feedback

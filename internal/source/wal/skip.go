@@ -90,6 +90,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 	if err := rescue(ctx, e.Transaction); err != nil {
 		return err
 	}
+	s.counter.totals.NoteUncounted()
 	s.coverage.streak.Load().Skipped(e.XID) // rescue may not have found every row
 	if err := s.coverage.followTables(ctx, false); err != nil {
 		return err

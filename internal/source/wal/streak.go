@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/state"
@@ -22,6 +23,7 @@ type coverage struct {
 
 	publication atomic.Pointer[replication.Publication] // with the tables that match patterns now
 	streak      atomic.Pointer[delivery.Streak]         // nil without checkpoints
+	totals      atomic.Pointer[audit.Stream]            // nil if the audit is off
 	staleUntil  atomic.Uint64                           // if not 0, reconnect once all transaction IDs below it are published; see replaceStaleWalsender
 }
 
@@ -84,6 +86,7 @@ func (c *coverage) followTables(ctx context.Context, fresh bool) error {
 	if streak == nil {
 		return nil
 	}
+	c.totals.Load().Follow(c.publication.Load(), nil)
 	c.staleUntil.Store(streak.Distrust(c.staleUntil.Load(), fresh))
 	return streak.Follow(ctx, *c.DB, c.publication.Load().Membership)
 }

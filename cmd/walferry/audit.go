@@ -1,0 +1,99 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/ops/auditing"
+)
+
+// errUnsent has the exit code exitDefects.
+var errUnsent = errors.New("the outbox has unsent rows")
+
+// auditResult is what `walferry audit --json` prints for a database.
+type auditResult struct {
+	Database string `json:"database"`
+	*audit.Report
+}
+
+func auditCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "audit",
+		Short: "Check that each row of the outbox tables was sent",
+		Long: "Compare the outbox tables with the totals that the bridge keeps of the rows that\n" +
+			"it has sent. Each period of row age is verified, has unsent rows, or is unknown.\n" +
+			"This needs `audit: true`, SELECT on the tables, and a running `walferry run`.\n\n" +
+			"The exit code is 68 if there are unsent rows, and 1 if a table cannot be\n" +
+			"audited. Unknown rows are no error.\n\n" +
+			"The audit cannot see a loss inside the broker; `walferry reconcile` can.",
+		Example: "  walferry audit\n  walferry audit --repair --database shop",
+		Args:    noArgs,
+	}
+	path, name := configFlag(cmd), databaseFlag(cmd)
+	o := auditing.Options{Hours: audit.Always()}
+	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows; may repeat events")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "wait for the bridge for this `duration` at most")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		cfg, databases, err := chosen(*path, *name, needsState)
+		if err != nil {
+			return err
+		}
+		ctx, stop := untilSignalled(cmd.Context())
+		defer stop()
+		results, audited := []auditResult{}, false
+		for _, db := range databases {
+			o.DB, o.Say = options(cfg, db), func(line string) { printf(cmd.ErrOrStderr(), "%s: %s\n", db.Name, line) }
+			if !db.Audit {
+				o.Say("not audited: the audit is off")
+				continue
+			}
+			report, failed := auditing.Run(ctx, o)
+			err, audited = errors.Join(err, failed), true
+			if report != nil {
+				results = append(results, auditResult{db.Name, report})
+			}
+		}
+		if !audited {
+			return &configError{errors.New("this needs `audit: true` for the database (hint: add it, run `walferry init`, and reload `walferry run`)")}
+		}
+		if *asJSON {
+			err = errors.Join(err, printJSON(cmd.OutOrStdout(), results))
+		} else {
+			printAudits(cmd.OutOrStdout(), results)
+		}
+		return auditError(results, err)
+	}
+	return cmd
+}
+
+func printAudits(w io.Writer, results []auditResult) {
+	for _, r := range results {
+		printf(w, "%s: %s\n", r.Database, r.Report)
+		for _, line := range r.Details() {
+			printf(w, "%s: %s\n", r.Database, line)
+		}
+	}
+}
+
+// auditError returns the error of the command. Unsent rows decide the exit code, even if something else has failed.
+func auditError(results []auditResult, failed error) error {
+	var incomplete error
+	for _, r := range results {
+		switch {
+		case r.Alarming() && failed != nil:
+			return fmt.Errorf("%w; %s", errUnsent, failed.Error())
+		case r.Alarming():
+			return fmt.Errorf("%w (hint: %s)", errUnsent, audit.RepairHint)
+		case r.NotAudited > 0:
+			incomplete = errors.New("some tables are not audited")
+		}
+	}
+	return cmp.Or(failed, incomplete)
+}

@@ -1,0 +1,82 @@
+package database
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+)
+
+// AuditTables returns how the rows of each of these entries of outbox are counted.
+func AuditTables(o Settings, entries []config.Outbox) (tables []*audit.Table) {
+	o.Database.Audit = true // a command's configuration may lack it
+	for _, outbox := range entries {
+		var marks []string
+		if o.ReadsTables && outbox.Progress.Marks() {
+			marks = []string{outbox.Progress.Column, outbox.Progress.SentAt}
+		}
+		t := audit.NewTable(o.Table(outbox), outbox.TimeColumn, marks, int(o.Kafka.MaxRecord))
+		if outbox.Progress.By == config.ByDelete {
+			t.Obstacle = "polling deletes each row that it has sent"
+		}
+		tables = append(tables, t)
+	}
+	return tables
+}
+
+// NewTotals returns empty totals for the writer of a slot's checkpoint, or nil if the audit is off.
+func NewTotals(db DB) *audit.Stream {
+	if !db.Database.Audit {
+		return nil
+	}
+	return audit.NewStream(AuditTables(db.Settings, slices.Concat(db.Database.Outbox, db.Database.Patterns)), db.CheckpointKey())
+}
+
+// NewFindings returns empty findings for the rows of db.Queries, or nil if the audit is off.
+func NewFindings(db DB) *audit.Findings {
+	if !db.Database.Audit {
+		return nil
+	}
+	return audit.NewFindings(AuditTables(db.Settings, db.Database.Outbox))
+}
+
+// AuditOptions returns the options of an audit of all outbox tables. conn has walferry's role. Call Resolve first.
+func AuditOptions(db DB, conn *pgx.Conn, w source.Wait) audit.Options {
+	from := db.Source()
+	return audit.Options{
+		Tables: AuditTables(db.Settings, db.Database.Outbox), Skips: db.Database.SkipReplicated, Store: db.Store, Key: db.CheckpointKey(),
+		Conn: conn, Connect: db.ConnectSQL, Pooled: db.Pooled, Timeout: w.Timeout,
+		Counts: func(ctx context.Context, passed bool) (audit.Counts, error) { return from.Counts(ctx, conn, w, passed) },
+	}
+}
+
+// PeekAudit returns the result of the latest audit. It returns nil if the audit is off, or if the store does not answer soon.
+func PeekAudit(ctx context.Context, db DB) *audit.Report {
+	if !db.Database.Audit {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	values, err := db.Store.Read(ctx)
+	if err != nil {
+		return nil
+	}
+	return audit.StoredReport(values, db.CheckpointKey())
+}
+
+// FirstTotals is NewTotals for tables of which no row was sent so far, except for those that the caller adds. Call Resolve first.
+func FirstTotals(ctx context.Context, db DB, conn *pgx.Conn, p *replication.Publication) (*audit.Stream, error) {
+	totals := NewTotals(db)
+	if totals == nil {
+		return nil, nil
+	}
+	bases, err := audit.ReadBases(ctx, conn, AuditTables(db.Settings, db.Database.Outbox)...)
+	totals.Follow(p, bases)
+	return totals, err
+}

@@ -1,0 +1,84 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/replication"
+)
+
+// upkeepRights returns the privileges on the outbox tables that the options audit and keep need, or "".
+func upkeepRights(db config.Database) string {
+	switch {
+	case db.Keep > 0:
+		return "SELECT, DELETE"
+	case db.Audit:
+		return "SELECT"
+	}
+	return ""
+}
+
+// grantSQL gives privileges on a table to a role, whose name is quoted.
+func grantSQL(rights string, t replication.Table, role string) string {
+	return fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT %s ON %s TO %[2]s", replication.QuoteIdentifier(t.Schema), role, rights, t)
+}
+
+// ageIndexSQL returns a statement that creates the audit's index on the time column, unless there is one. It leaves a table alone that has ever had rows,
+// because it would block its writers. It returns "" if the audit needs no such index.
+func ageIndexSQL(db config.Database, outbox config.Outbox, t replication.Table) string {
+	if !db.Audit || outbox.TimeColumn == "" {
+		return ""
+	}
+	return do(fmt.Sprintf(`IF EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute ON attrelid = c.oid
+  WHERE c.oid = %s::regclass AND attname = %s AND pg_has_role(relowner, 'USAGE')
+    AND coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree(c.oid)), pg_relation_size(c.oid)) = 0
+    AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indkey[0] = attnum AND indpred IS NULL)) THEN
+  CREATE INDEX ON %s (%s);
+END IF;`, replication.QuoteLiteral(t.String()), replication.QuoteLiteral(outbox.TimeColumn), t, replication.QuoteIdentifier(outbox.TimeColumn)))
+}
+
+// upkeepSQL is the part of SQL for the options audit and keep.
+func upkeepSQL(db config.Database, role string) (sql string) {
+	rights := upkeepRights(db)
+	if rights == "" {
+		return ""
+	}
+	_, tables := database.Settings{Database: db}.Tables()
+	for i, t := range tables {
+		sql += grantSQL(rights, t, replication.QuoteIdentifier(role)) + ";\n" + ageIndexSQL(db, db.Outbox[i], t)
+	}
+	return "-- The options audit and keep need " + rights + " on each outbox table.\n" + sql + "\n"
+}
+
+// prepareUpkeep provides what the options audit and keep need, as far as the roles may, and says what is still missing.
+func (s *target) prepareUpkeep(ctx context.Context) error {
+	rights := upkeepRights(s.Database)
+	if rights == "" {
+		return nil
+	}
+	_, tables := s.Tables()
+	for i, t := range tables {
+		sql := ageIndexSQL(s.Database, s.Database.Outbox[i], t)
+		if s.Admin != nil {
+			sql += grantSQL(rights, t, s.role)
+		}
+		if sql == "" {
+			continue
+		}
+		_, err := s.owner.Exec(ctx, "select pg_advisory_xact_lock(hashtextextended('walferry init', 0)); set local lock_timeout = '1s';"+sql)
+		switch {
+		case err != nil: // events can flow without it
+			s.did(fmt.Sprintf("warning: table %s is not prepared for the options audit and keep: %v", t, err))
+		case s.Admin != nil:
+			s.did(fmt.Sprintf("role %s has %s on table %s, for the options audit and keep", s.role, rights, t))
+		}
+	}
+	found, err := diagnosis.CheckUpkeep(ctx, s.DB, s.conn)
+	for _, f := range found {
+		s.did(f.Label() + ": " + f.Sentence())
+	}
+	return err
+}

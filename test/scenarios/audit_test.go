@@ -1,0 +1,32 @@
+package scenarios
+
+import "github.com/walferry/walferry/internal/testkit/site"
+
+// An upsert replaces the delivered row a1 by a2, which no source sends.
+func audit(c *cell) {
+	c.SetUp(ordered, small, letters, site.Keys{Database: "audit: true", Table: "time_column: at"})
+	c.Exec("ALTER TABLE outbox ALTER at SET DEFAULT '2020-01-01 10:30Z'")
+	bridge := c.stream()
+	c.Write("a1", "b1!")
+	c.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload, at) VALUES ('order', 'c', 'placed', '\"c1\"', '2020-01-02Z')")
+	c.AwaitDo(0, "audit", "verified up to", "(3 rows)\n")
+
+	c.Exec(`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ($1, 'order', 'a', 'placed', '"a2"')
+		ON CONFLICT (id) DO UPDATE SET payload = excluded.payload`, c.IDOf("a1"))
+	const alarm = "table public.outbox has at least 1 unsent row from 2020-01-01 10:00 to 2020-01-01 11:00 UTC"
+	c.Do(exitDefects, "audit", alarm, "`walferry audit --repair`", "may repeat events")
+	c.pruneUntil("a2 b1!")
+
+	if c.oneWriter {
+		c.Do(exitDefects, "audit --repair", "stop `walferry run`")
+		bridge.Stop()
+	}
+	c.Do(0, "audit --repair", "this may repeat events", "rows published: 1")
+	c.Expect("a1 c1 a2")
+	if c.oneWriter {
+		c.stream()
+	} else {
+		c.Do(0, "audit", "(2 rows)\n")
+	}
+	c.pruneUntil("b1!")
+}
