@@ -49,6 +49,7 @@ func contestants() map[string]contestant {
 		producer:     {publishes: true, command: produceCommand},
 		walferry:     {reads: true, publishes: true, command: walferryCommand("")},
 		baseBuild:    {reads: true, publishes: true, command: walferryCommand("")},
+		audited:      {reads: true, publishes: true, command: auditedCommand},
 		exactlyOnce:  {reads: true, publishes: true, transactional: true, command: walferryCommand(deliverOnce)},
 		debezium:     {reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords},
 	}

@@ -94,6 +94,9 @@ func (h *harness) measureAll(ctx context.Context, experiments []experiment, o op
 	if slices.Contains(o.only, latencyPoll) {
 		h.attempt(ctx, latencyPoll, func() error { return h.measurePollLatency(ctx, o) })
 	}
+	if slices.Contains(o.only, auditCost) {
+		h.attempt(ctx, auditCost, func() error { return h.measureAudits(ctx, o) })
+	}
 	if slices.Contains(o.only, pollCost) {
 		h.attempt(ctx, pollCost, func() error { return h.measurePollCosts(ctx, o) })
 	}

@@ -69,7 +69,7 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every experiment; 0: as many as each needs")
 	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick")
 	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000; and, measured only if named: "+
-		"nats, rabbitmq, poll, held, status, pollcost, latencypoll, dense, sparse, pinned, dense10")
+		"nats, rabbitmq, poll, held, status, pollcost, auditcost, latencypoll, dense, sparse, pinned, dense10")
 	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas")
 	flags.StringVar(&o.out, "out", "bench/results", "directory for the results")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "binary to measure")

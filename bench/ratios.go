@@ -25,6 +25,7 @@ func comparisons(backlogs []Backlog) (pairs [][2]turn) {
 		{catchUpOnce, baseBuild},
 		{oneReader, baseBuild},
 		{walferry, baseBuild},
+		{audited, walferry},
 		{walferry, debezium},
 		{binaryReader, coalescer},
 		{narrowReader, coalescer},

@@ -73,7 +73,10 @@ func tablesOf(r *Results) []table {
 			}
 		}
 	}
-	tables := []table{drains, ratioTable(r), postgresTable(r.Drains), costs, latencyTable(r.Latencies), latencyRatioTable(r.Latencies), pollCostTable(r.PollCosts)}
+	tables := []table{
+		drains, ratioTable(r), postgresTable(r.Drains), costs, latencyTable(r.Latencies), latencyRatioTable(r.Latencies), pollCostTable(r.PollCosts),
+		auditTable(r.Audits),
+	}
 	var filled []table
 	for _, t := range tables {
 		if len(t.rows) > 1 {
