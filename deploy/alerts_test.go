@@ -52,7 +52,7 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 
 // TestAlertsUseExistingMetrics: an alert on a metric that nobody reports never fires.
 func TestAlertsUseExistingMetrics(t *testing.T) {
-	known := metricNames{"walferry_config_last_reload_successful": true} // of the process; its runbook's test reads it
+	known := metricNames{"walferry_config_last_reload_successful": true, "walferry_prune_failed": true} // of the process; tests of the binary read them
 	bridge.NewMetrics(known, "", "")
 	used := regexp.MustCompile(`walferry_\w+`)
 	for _, a := range alerts(t) {

@@ -5,6 +5,7 @@ databases:
     slot: walferry_nats
     publication: walferry_nats
     catch_up: auto
+    audit: true
     outbox:
       - table: public.outbox
         topic: outbox.event.{aggregatetype}

@@ -5,6 +5,7 @@ databases:
     slot: walferry_rabbitmq
     publication: walferry_rabbitmq
     catch_up: auto
+    audit: true
     outbox:
       - table: public.outbox
         topic: outbox.event.{aggregatetype}

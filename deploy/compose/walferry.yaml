@@ -5,6 +5,7 @@ databases:
     slot: walferry
     publication: walferry
     catch_up: auto
+    audit: true
     outbox:
       - table: public.outbox
         topic: outbox.event.{aggregatetype}

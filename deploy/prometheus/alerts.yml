@@ -347,6 +347,40 @@ groups:
             The log and /status name topic, partition and offsets. `walferry reconcile --repair` publishes what the outbox tables still hold of
             them: do not delete their rows before. Then give the topic three replicas and min.insync.replicas=2.
 
+      - alert: WalferryUnsentRows
+        expr: max by (cluster, namespace, job, database) (walferry_audit_unsent_rows) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.database }}: the outbox has unsent rows (at least {{ $value | humanize }})"
+          description: The audit has found rows that the bridge has passed without sending them. walferry deletes no row of their periods.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryunsentrows
+          runbook: >-
+            `walferry status` names the tables and periods. `walferry audit --repair` publishes all rows of these periods, and so may repeat events.
+
+      - alert: WalferryNotAudited
+        expr: >-
+          max by (cluster, namespace, job, database) (walferry_audit_tables_not_audited) > 0
+          or time() - max by (cluster, namespace, job, database) (walferry_audit_timestamp_seconds) > 6 * 3600
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: outbox tables are not audited"
+          description: The audit is on, but cannot read a table, or has not finished for hours. A row that is never sent may go unnoticed.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrynotaudited
+          runbook: >-
+            `walferry doctor` names a missing right or index, and the log has other errors of the audit.
+
+      - alert: WalferryPruneFails
+        expr: max by (cluster, namespace, job, database) (walferry_prune_failed) == 1
+        for: 3h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: old outbox rows are not deleted"
+          description: The option keep is set, but pruning fails. Events are still published, and the outbox grows.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryprunefails
+          runbook: >-
+            `walferry status` has the error, and `walferry doctor` names a missing right.
+
       - alert: WalferryRestarts
         expr: sum by (cluster, namespace, job, database, class) (increase(walferry_session_restarts_total[15m])) > 5
         labels: {severity: ticket}

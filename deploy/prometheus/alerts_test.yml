@@ -282,6 +282,25 @@ tests:
       - {eval_time: 1m15s, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: [{labels: '{job="prod"}', value: 1}]}
       - {eval_time: 3m, expr: 'count by (job) (ALERTS{alertname="WalferryDeadLetters",alertstate="firing"})', exp_samples: []}
 
+  - name: the audit finds rows, or does not run, and pruning fails
+    interval: 1m
+    input_series:
+      - {series: 'walferry_audit_unsent_rows{job="prod",instance="a",database="shop"}', values: 0x4 2x4 0x4}
+      - {series: 'walferry_audit_tables_not_audited{job="blind",instance="a",database="shop"}', values: 1x500}
+      - {series: 'walferry_audit_timestamp_seconds{job="stuck",instance="a",database="shop"}', values: 0x500}
+      - {series: 'walferry_audit_timestamp_seconds{job="healthy",instance="a",database="shop"}', values: 0+60x500}
+      - {series: 'walferry_prune_failed{job="prod",instance="a",database="shop"}', values: 1x500}
+      - {series: 'walferry_prune_failed{job="once",instance="a",database="shop"}', values: 1x60 0x440}
+    promql_expr_test:
+      - {eval_time: 3m, expr: 'count(ALERTS{alertname="WalferryUnsentRows",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 6m, expr: 'count(ALERTS{alertname="WalferryUnsentRows",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+      - {eval_time: 12m, expr: 'count(ALERTS{alertname="WalferryUnsentRows",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 30m, expr: 'count(ALERTS{alertname="WalferryNotAudited",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 2h, expr: 'count(ALERTS{alertname="WalferryNotAudited",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+      - {eval_time: 8h, expr: 'count(ALERTS{alertname="WalferryNotAudited",alertstate="firing"})', exp_samples: [{labels: '{}', value: 2}]}
+      - {eval_time: 2h, expr: 'count(ALERTS{alertname="WalferryPruneFails",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 4h, expr: 'count(ALERTS{alertname="WalferryPruneFails",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+
   - name: dead letters before the first scrape
     interval: 15s
     input_series:
