@@ -30,6 +30,7 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 		return nil, err
 	}
 	f.sink, f.url = sink, f.Brokers
+	f.unaudited = true // an upgrade must not make such a deployment read its tables
 	cfg, err := config.Parse("the environment", []byte(f.YAML()), env)
 	if problems, ok := errors.AsType[config.Errors](err); ok { // nobody has seen the lines that they name
 		err = nil

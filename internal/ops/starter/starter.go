@@ -23,6 +23,7 @@ type File struct {
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
 	nullKeys, byteaKey      bool
+	unaudited               bool
 }
 
 // New returns the File for the table that `walferry init` creates. An empty argument selects an example.
@@ -64,7 +65,7 @@ func (f *File) YAML() string {
 	if f.Polls {
 		source, retain = "    source: poll\n", ""
 	}
-	if f.Progress.By != config.ByDelete {
+	if !f.unaudited && f.Progress.By != config.ByDelete {
 		source += "    audit: true # check that each row of the outbox was sent\n"
 	}
 	b.WriteString(source + "    outbox:\n")
