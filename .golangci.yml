@@ -388,6 +388,7 @@ linters:
         source-neutral:
           list-mode: lax
           files:
+            - ${base-path}/internal/audit/**
             - ${base-path}/internal/database/**
             - ${base-path}/internal/deadletter/**
             - ${base-path}/internal/delivery/**

@@ -211,6 +211,10 @@ nightly: ## Simulate 50000 runs with seeds from the clock, and 25000 with frozen
 mutants: ## Plant known bugs one at a time; the tests must turn red for each
 	$(GO) run ./test/mutants
 
+.PHONY: audit-mutants
+audit-mutants: servers ## Take out the other checks, and drop one event in a million; the audit must report each unsent row
+	$(in_memory); $(GO) test -tags faults -count=1 -v -timeout 30m -parallel 4 -run Mutant ./test/audit
+
 .PHONY: fuzz
 fuzz: ## Fuzz each target for TIME (60s)
 	@grep -rHo --include='*_test.go' --exclude-dir=.cache '^func Fuzz[A-Za-z0-9_]*' . | \

@@ -205,7 +205,7 @@ func TestHelp(t *testing.T) {
 			commands = append(commands, []string{name})
 		}
 	}
-	if got, want := len(commands), 36; got != want {
+	if got, want := len(commands), 37; got != want {
 		t.Errorf("%d commands, want %d: %q", got, want, commands)
 	}
 	odd := regexp.MustCompile(`(?m)^ +(-\w, +)?--\S+ \S+ \S+  .*`) // pflag takes the first words in backquotes for the name of the flag's value

@@ -30,7 +30,7 @@ const (
 	confirmAfter = time.Second
 )
 
-// errChanged reports that a comparison is void, because the table was altered or its totals began anew.
+// errChanged reports that a comparison is void, because the table was altered or its totals were reset.
 var errChanged = &hint.Error{Reason: "it was altered, or has got new totals, while it was read", Hint: "run the command again when the migration has ended"}
 
 // Compare judges the periods that overlap the hours. If one differs, it judges the whole table, because rows may have moved.

@@ -26,7 +26,7 @@ type Feed interface {
 	Atomic() bool
 	// Doubt withdraws the proof of delivery for all that was committed from an LSN on, because the broker has lost some of it.
 	Doubt(ctx context.Context, since event.LSN) error
-	// WithdrawTotals makes the totals of the audit begin anew, because the broker has lost rows that they have.
+	// WithdrawTotals resets the totals of the audit, because the broker has lost rows that they have.
 	WithdrawTotals()
 }
 

@@ -1,0 +1,32 @@
+package compat
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The release keeps no totals. What it has sent is unknown to the audit, and is pruned as before.
+func TestPruneWithTheAuditAfterAnUpgradeAndARollback(t *testing.T) {
+	eachDeployment(t, func(d deployment, _ string) {
+		d.exec("alter table outbox alter written set default '2020-01-01'")
+		d.ok(latest, "init")
+		for _, ids := range [][3]string{{"a1", "a2", "a3"}, {"b1", "b2", "b3"}} {
+			d.publish(latest, ids[0])
+
+			d.database = "audit: true"
+			bridge := d.run(today, "streaming")
+			audits := func(id, verdict string) {
+				d.insert(id)
+				bridge.await(verdict, func() bool { return slices.Contains(d.ids(), id) && strings.Contains(d.ok(today, "audit"), verdict) })
+			}
+			audits(ids[1], "unknown for 2 rows")
+			contains(d.T, d.ok(today, "prune", "--keep", "7d"), "deleted 2 rows")
+			d.ok(today, "audit")
+			audits(ids[2], "(1 row)\n")
+			d.database = ""
+			contains(d.T, d.ok(latest, "prune", "--keep", "7d"), "deleted 1 rows")
+			bridge.stop().exits(0)
+		}
+	})
+}

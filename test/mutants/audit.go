@@ -1,0 +1,30 @@
+package main
+
+const audit = "internal/audit/"
+
+var byCrashesOfTotals = checker{"./internal/audit", "TestEachAcknowledgedRowCountsOnceAcrossCrashes"}
+
+// ofAudit are the bugs to plant in the totals, and in the rules that judge by them.
+var ofAudit = []mutant{
+	{
+		name:    "totals-count-in-flight",
+		repeats: "a row is counted when it is sent, and not when it is acknowledged",
+		edits:   []edit{{audit + "stream.go", "if !p.Covers(row.at.Commit, row.at.Index) {", "if false {"}},
+		checker: byCrashesOfTotals,
+		says:    "rows are counted",
+	},
+	{
+		name:    "totals-count-twice",
+		repeats: "totals are taken to stand where the checkpoint does, although the store writes one key at a time",
+		edits:   []edit{{audit + "stream.go", "!s.Last.before(row.at) || ", ""}},
+		checker: byCrashesOfTotals,
+		says:    "rows are counted",
+	},
+	{
+		name:    "audit-corrects-busy-period",
+		repeats: "rows that were sent after the scan are taken for deleted ones",
+		edits:   []edit{{audit + "judge.go", "case l.steady && !l.busy:", "case l.steady:"}},
+		checker: checker{"./internal/audit", "TestVerdictsAreExactUnlessUsersMeddle"},
+		says:    "unsent rows",
+	},
+}
