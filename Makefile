@@ -265,8 +265,9 @@ outage: servers ## Take Postgres away from three consumers under load, for TIME 
 	cd test/services && $(GO) test -count=1 -v -timeout 0 -run TestPostgresAway . -outage $(TIME)
 
 .PHONY: million
-million: servers build ## Reconcile 1,000,000 rows, with and without defects, and a topic whose records expire meanwhile
+million: servers build ## Reconcile 1,000,000 rows, with and without defects, and a topic whose records expire meanwhile; audit 5,000 tables
 	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run 'Million|WhileRecordsExpire' ./test/integration/reconcile
+	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run ThousandsOfTables ./test/audit
 
 .PHONY: memory
 memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
