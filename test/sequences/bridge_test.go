@@ -39,7 +39,7 @@ func (b *bridge) start(args ...string) {
 		return
 	}
 	p := b.cli.spawn(args...)
-	p.tables = b.db.tables
+	p.tables, b.observer.processes = b.db.tables, append(b.observer.processes, p)
 	b.model.Reveal(b.gaps.unnoticed)
 	b.process, b.crashed, b.gaps.unnoticed = p, false, nil
 	b.observer.invalidate()

@@ -98,6 +98,7 @@ func reconcile(w *world, repair bool) {
 			w.story.abort(stuck, "reconcile has printed no result: %v\n%s", err, r.output)
 		}
 		o.Verdict = &model.Verdict{Agree: results[0].Agree, Word: results[0].Verdict, Exit: r.exit}
+		o.Repaired = repair && o.Verdict.Agree && !strings.Contains(r.output, "the audit does not learn")
 		w.story.tell("%s", o.Verdict.Word)
 	}
 	// In a compacted topic a row without a record may stay unknown. The model sees to it that reconcile does not agree then.
@@ -112,6 +113,7 @@ func reconcile(w *world, repair bool) {
 func find(w *world, pick int) {
 	w.bridge.rest()
 	rows := slices.DeleteFunc(w.db.rows(), func(n int) bool { return w.model.Event(n).ID[0] == '-' }) // that would be a flag
+	rows = slices.DeleteFunc(rows, w.mayExpire)
 	if len(rows) == 0 {
 		return
 	}

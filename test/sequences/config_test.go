@@ -49,6 +49,12 @@ func (c *configFile) writeWithout(left *table) {
 	if c.options[catchUp] {
 		entry["catch_up"], entry["catch_up_after"] = "auto", "256KiB"
 	}
+	if c.options[audited] {
+		entry["audit"] = true
+	}
+	if c.options[keep] {
+		entry["keep"] = keepFor.String()
+	}
 	c.db.source.configure(entry)
 	config := object{
 		"databases": []object{entry},

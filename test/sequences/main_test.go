@@ -27,6 +27,7 @@ var (
 	brokerNames = flag.String("brokers", "kafka,kafka,kafka,nats,nats,file", "the brokers that a seed chooses from; there is also rabbitmq, which must be installed")
 	sourceNames = flag.String("sources", "wal,wal,poll,wal,poll,wal", "the sources that a seed chooses from; poll is any of poll-snapshot, -status, -boolean, -timestamp and -delete")
 	migrates    = flag.Bool("migrations", true, "let the sequences rename, alter and replace the tables")
+	audits      = flag.Bool("audit", false, "give all seeds the options audit and keep, and not only some")
 	onlySteps   = flag.String("steps", "", "run only the steps with these numbers, such as 0,3,4")
 	shortenFor  = flag.Duration("shorten", 2*time.Minute, "how long the first sequence that breaks a rule is shortened")
 	verbose     = flag.Bool("output", false, "print each sequence with the output of its commands")
@@ -54,7 +55,7 @@ func TestSequences(t *testing.T) {
 	}
 	plans := make(chan plan, *seeds)
 	for i := range *seeds {
-		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","), *migrates)
+		p := newPlan(*firstSeed+i, strings.Split(*brokerNames, ","), strings.Split(*sourceNames, ","), *migrates, *audits)
 		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return !allows(*onlySteps, s.index) })
 		if allows(*listed, int(p.seed)) && slices.ContainsFunc(p.steps, func(s step) bool { return strings.Contains(s.verb, *withStep) }) {
 			plans <- p
@@ -87,7 +88,7 @@ func TestDefaultSeeds(t *testing.T) {
 	defaults := func(name string) []string { return strings.Split(flag.Lookup(name).DefValue, ",") }
 	var got []string
 	for seed := range uint64(4) {
-		p := newPlan(1+seed, defaults("brokers"), defaults("sources"), true)
+		p := newPlan(1+seed, defaults("brokers"), defaults("sources"), true, false)
 		source, _, _ := strings.Cut(p.source, "-")
 		got = append(got, p.broker, source, p.steps[2].verb)
 	}
@@ -123,8 +124,8 @@ func (r *results) add(s *site, p plan, played *story) {
 		for _, step := range f.steps {
 			numbers = append(numbers, strconv.Itoa(step.index))
 		}
-		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -migrations=%t -steps %s -shorten 0 -output'\n\n",
-			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, *migrates, strings.Join(numbers, ","))
+		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -migrations=%t -audit=%t -steps %s -shorten 0 -output'\n\n",
+			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, *migrates, *audits, strings.Join(numbers, ","))
 	}
 }
 

@@ -24,6 +24,7 @@ type observer struct {
 	broker  broker
 
 	upToDate  bool           // the model has seen all that the bridge has done
+	processes []*process     // all bridges so far
 	letters   []letter       // the open ones
 	positions map[string]int // the event of each dead letter that was ever listed
 }
@@ -33,6 +34,8 @@ func (ob *observer) invalidate() { ob.upToDate = false }
 
 // observe completes o with what a user can see now, and has the model judge it.
 func (ob *observer) observe(o model.Observation) {
+	// A bridge may delete a row at any time. If that is right, its record or dead letter exists by then, so the rows are read first.
+	o.Rows, o.Alarms = ob.db.rows(), ob.readLogs()
 	var arrived []int
 	for _, m := range ob.broker.read() {
 		r := m.record()
@@ -50,7 +53,7 @@ func (ob *observer) observe(o model.Observation) {
 	if !slices.Equal(before, ob.letters) {
 		ob.story.tell("-> dead letters %v", o.Letters)
 	}
-	o.Rows, o.Parking, o.Paused, ob.upToDate = ob.db.rows(), ob.options[parkKeys], ob.db.paused, true
+	o.Parking, o.Paused, ob.upToDate = ob.options[parkKeys], ob.db.paused, true
 	ob.model.Unordered = ob.db.shuffled && !ob.options[orderColumn] // as it is now, and not as it was at the rewrite: see docs/migrations.md
 	for _, v := range ob.model.Observe(o) {
 		ob.story.violate(v)

@@ -33,6 +33,8 @@ const (
 	catchUp       option = "catch_up"
 	partitions    option = "partitioned_tables"
 	progressWhere option = "progress_where"
+	audited       option = "audit"
+	keep          option = "keep"
 )
 
 type options map[option]bool
@@ -69,7 +71,7 @@ func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
 
 func oneOf[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }
 
-func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
+func newPlan(seed uint64, brokers, sources []string, migrates, audits bool) plan {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	p := plan{seed: seed, broker: brokers[d.Int()%len(brokers)], source: sources[d.Int()%len(sources)], options: options{}}
 	if p.source == "poll" { // not by the dice: the seed must have the same steps if its way is named
@@ -119,6 +121,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates bool) plan {
 	p.addRecreations()
 	p.addHolds()
 	p.addCatchUp()
+	p.addAudits(audits)
 	return p
 }
 

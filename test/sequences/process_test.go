@@ -12,12 +12,13 @@ import (
 
 // A process is a `walferry run`.
 type process struct {
-	cmd    *exec.Cmd
-	log    string
-	admin  string
-	ended  chan struct{}
-	tables []*table // those that it has started with
-	heard  int      // how much of its output the model has seen
+	cmd      *exec.Cmd
+	log      string
+	admin    string
+	ended    chan struct{}
+	tables   []*table // those that it has started with
+	heard    int      // how much of its output the model has seen
+	searched int      // how much of it readLogs has seen
 }
 
 func (p *process) output() string {

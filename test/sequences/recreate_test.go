@@ -2,6 +2,7 @@ package sequences
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/test/sequences/model"
@@ -34,7 +35,7 @@ func recreateTopic(w *world, t *table, running bool, pick int) {
 	if w.bridge.runChecked() != caughtUp {
 		return
 	}
-	if !running {
+	if !running || slices.ContainsFunc(w.db.rows(), w.mayExpire) { // a prune that has begun cannot know of the loss
 		w.bridge.stop()
 	}
 	heard := len(w.bridge.process.output())

@@ -61,10 +61,13 @@ func do(w *world, s step) {
 		"discard": func() {
 			retry(w, func() int { return w.observer.letters[s.pick%min(2, len(w.observer.letters))].event })
 		},
-		"reconcile": func() { reconcile(w, false) },
-		"repair":    func() { reconcile(w, true) },
-		"prune":     func() { prune(w) },
-		"clean-up":  func() { cleanUp(w) },
+		"reconcile":    func() { reconcile(w, false) },
+		"repair":       func() { reconcile(w, true) },
+		"prune":        func() { prune(w) },
+		"audit":        func() { audit(w) },
+		"audit-repair": func() { repairAudit(w) },
+		"await-keep":   func() { awaitKeep(w) },
+		"clean-up":     func() { cleanUp(w) },
 	}[verb]()
 }
 

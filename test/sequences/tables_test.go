@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/walferry/walferry/test/sequences/model"
 )
@@ -33,6 +34,9 @@ func (db *database) createTable() *table {
 	db.exec("create schema " + schema + "; create table " + t.name + ` (id bigint not null, n bigint not null, aggregatetype text, aggregateid text,
 		type text default 'Happened', ` + db.payload + ` text, at timestamptz not null default now() - interval '2 hours'` +
 		db.source.columns() + keys + ")" + partitioning)
+	if db.options[audited] {
+		db.exec("create index on " + t.name + " (at)")
+	}
 	if db.options[tenantHeader] {
 		db.addTenantColumn(t)
 	}
@@ -85,9 +89,10 @@ func (db *database) insertAs(e model.Event, r row) {
 	if payload == nil && db.options[noTombstones] {
 		e.Value = new("")
 	}
+	e.At, e.Expires = time.Now().Add(-db.age(e.N)), db.options[keep] && db.age(e.N) > keepFor
 	t := db.table(e.Table)
-	db.exec("insert into "+cmp.Or(t.staging, t.name)+" (id, n, aggregatetype, aggregateid, "+db.payload+") values ($1, $2, $3, nullif($4, ''), $5)",
-		e.ID, e.N, cmp.Or(e.Topic, "not legal"), e.Key, payload)
+	db.exec("insert into "+cmp.Or(t.staging, t.name)+" (id, n, aggregatetype, aggregateid, "+db.payload+", at) values ($1, $2, $3, nullif($4, ''), $5, $6)",
+		e.ID, e.N, cmp.Or(e.Topic, "not legal"), e.Key, payload, e.At)
 	db.model.Commit(e)
 	db.story.tell("%d=%s", e.N, r)
 }

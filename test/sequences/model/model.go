@@ -5,6 +5,7 @@ package model
 import (
 	"fmt"
 	"slices"
+	"time"
 )
 
 // An Event is one committed write of a row.
@@ -13,9 +14,11 @@ type Event struct {
 	Table, ID  string
 	Topic      string // "" if the row makes no legal name
 	Key        string
-	Value      *string // of its record; nil for a tombstone
-	Flawed     bool    // some configuration cannot publish it
-	Unroutable bool    // some configuration gives it no valid topic
+	Value      *string   // of its record; nil for a tombstone
+	At         time.Time // in its time column
+	Expires    bool      // it is old enough for the option keep
+	Flawed     bool      // some configuration cannot publish it
+	Unroutable bool      // some configuration gives it no valid topic
 	// Hidden says that the source never had the row, and that no bridge can know that yet. It need not arrive before [Model.Reveal].
 	Hidden bool
 
@@ -23,6 +26,7 @@ type Event struct {
 	forms               []string // of each record that is not from a replay: its claim check, or ""
 	open, discarded     bool
 	lost                bool // the broker has once had it, and has lost it
+	bypassed            bool // it was kept from the bridge, and the audit may still report that
 	held                bool // its row is not due
 	replaced            bool // a compacted topic had a newer value when it lost both
 	gone                bool // its row is deleted
@@ -78,6 +82,10 @@ type Observation struct {
 	Replayed bool     // a replay of all rows has succeeded
 	Verdict  *Verdict
 	Answer   *Answer
+	Audit    *Audit
+	Alarms   []Alarm // those that bridges have logged since the last observation
+	Repairs  []Alarm // those that `audit --repair` was run for
+	Repaired bool    // that has succeeded; without Repairs, `reconcile --repair` has accounted for all rows
 }
 
 // A Violation is a broken rule.
@@ -109,7 +117,10 @@ func (e *Event) key() key { return key{e.Topic, e.Key} }
 func (m *Model) Next() int { return len(m.events) + 1 }
 
 // Commit notes an event.
-func (m *Model) Commit(e Event) { m.events = append(m.events, &e) }
+func (m *Model) Commit(e Event) {
+	e.bypassed = e.Hidden
+	m.events = append(m.events, &e)
+}
 
 // Event returns event n.
 func (m *Model) Event(n int) Event { return *m.events[n-1] }
@@ -122,14 +133,17 @@ func (m *Model) Delete(n int) { m.events[n-1].gone = true }
 func (m *Model) Hide() (events []int) {
 	for _, e := range m.events {
 		if !m.settled(e) && !e.open && (!e.lost || !e.gone) {
-			e.Hidden, events = true, append(events, e.N)
+			e.Hidden, e.bypassed, events = true, true, append(events, e.N)
 		}
 	}
 	return events
 }
 
 // Hold notes whether the row of event n fails the condition for pending rows.
-func (m *Model) Hold(n int, held bool) { m.events[n-1].held, m.events[n-1].Hidden = held, held }
+func (m *Model) Hold(n int, held bool) {
+	e := m.events[n-1]
+	e.held, e.Hidden, e.bypassed = held, held, false
+}
 
 // Lose notes that these topics have lost all their records. It returns the events that only their rows can bring back, and hides them.
 func (m *Model) Lose(topics []string) (events []int) {
@@ -157,10 +171,11 @@ func (m *Model) Rewrite(table string) {
 	m.Rewritten, m.Unrecorded = true, m.Unrecorded || slices.ContainsFunc(m.events, unknown)
 }
 
-// Reveal notes that walferry can now know of these hidden events.
+// Reveal notes that walferry can now know of these hidden events. As in [Model.Hide], that excludes one whose record and row are both gone.
 func (m *Model) Reveal(events []int) {
 	for _, n := range events {
-		m.events[n-1].Hidden = false
+		e := m.events[n-1]
+		e.Hidden = e.Hidden && e.lost && e.gone
 	}
 }
 

@@ -23,6 +23,10 @@ const (
 	FalseAgree  = "false-agree" // reconcile agreed although somebody waits for a row, or contradicted itself
 	FalseAlarm  = "false-alarm" // reconcile did not agree with a flawless history
 	Misreported = "misreported" // find overlooked a row, or called an event delivered that never was
+
+	FalseUnsent   = "false-unsent"   // the audit reported a period in which no row has bypassed the bridge, or that is repaired
+	FalseVerified = "false-verified" // the audit verified more rows than are settled or dead letters
+	Unverified    = "unverified"     // the audit did not verify a history without a disturbance
 )
 
 // lateNotice is what a command prints if it breaks the order of a key.
@@ -40,7 +44,12 @@ func (m *Model) Observe(o Observation) []Violation {
 	for _, r := range o.Records {
 		m.judgeRecord(r, o)
 	}
+	m.judgeAlarms(o.Alarms)
+	if o.Audit != nil {
+		m.judgeAudit(*o.Audit, o)
+	}
 	for _, e := range m.events {
+		e.endAlarm(o)
 		m.judgeState(e, o)
 		m.judgeLast(e, o)
 		if o.Replayed {
@@ -87,7 +96,7 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 		form = *r.Value
 	}
 	visible := slices.Contains(e.forms, form) || e.forms != nil && o.Verdict != nil && !m.Unrecorded
-	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted {
+	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted && !o.repeats(e) {
 		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
 	}
 	if !e.delivered && !e.lost {
@@ -95,6 +104,7 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	}
 	m.irregular = m.irregular || e.lost || e.delivered != (r.Path == Replay)
 	e.delivered, e.streamed = true, e.streamed || r.Path == Stream
+	e.bypassed = e.bypassed && r.Path != Stream
 	if r.Path != Replay {
 		e.forms = append(e.forms, form)
 	}
