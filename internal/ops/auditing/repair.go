@@ -113,10 +113,10 @@ func (r *repair) publish(ctx context.Context) error {
 	}
 	defer out.Close()
 	err = r.snapshot.ReadAll(ctx, r.book.Classify(r.queries), func(row *table.Row, broken *table.RowError) error {
-		r.findings.See(row)
 		if !audit.Compared(row) || r.book.Omitted(row) {
 			return nil
 		}
+		r.findings.See(row)
 		_, err := out.Row(ctx, row, broken)
 		return err
 	})
