@@ -67,11 +67,20 @@ func (a *Audit) confirm(ctx context.Context, list []*comparison) error {
 	if len(seconds) == 0 {
 		return nil
 	}
+	before, err := a.writers(ctx)
+	if err != nil {
+		return err
+	}
 	wait.For(ctx, confirmAfter)
+	after, err := a.writers(ctx)
+	if err != nil {
+		return err
+	}
 	if err := a.look(ctx, seconds); err != nil {
 		return err
 	}
 	for i, c := range firsts {
+		c.noteWriters(before, after)
 		if c.usable() && seconds[i].totals.edition == c.totals.edition {
 			c.latest.confirm(seconds[i].latest)
 		}

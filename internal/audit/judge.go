@@ -10,7 +10,7 @@ type line struct {
 
 	scanned bool
 	waiting bool // it has polled rows that are not delivered
-	busy    bool // the bridge has counted rows during the scan, so the scan may lack some
+	busy    bool // the bridge has counted rows during the scan, or before they were visible, so the scan may lack some
 	steady  bool // a second comparison has found the same difference
 }
 

@@ -1,0 +1,41 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// A commit that waits for a synchronous standby is in the WAL, so the bridge counts its rows, but no query sees them yet. If they were taken for
+// deleted, they would later look unsent. Only a privileged role can see what a transaction waits for, so any writer that lasts may be such a one.
+
+// A writer is a transaction that may have written to a table or partition.
+type writer struct {
+	Transaction string
+	Relation    uint32
+}
+
+// writers returns those of the database, or none if the server has no synchronous standby.
+func (a *Audit) writers(ctx context.Context) (all []writer, err error) {
+	err = a.o.Conn.QueryRow(ctx, `/* walferry:writers */ select json_agg(json_build_object('Transaction', virtualtransaction, 'Relation', relation::bigint))
+		from pg_catalog.pg_locks join pg_catalog.pg_database d on d.oid = database
+		where current_setting('synchronous_standby_names') <> '' and datname = current_database() and mode = 'RowExclusiveLock' and granted`).Scan(&all)
+	if err != nil {
+		return nil, fmt.Errorf("look for commits that wait for a standby: %w", err)
+	}
+	return all, nil
+}
+
+// noteWriters makes the lines that differ busy, if a writer of the table is in both lists.
+func (c *comparison) noteWriters(before, after []writer) {
+	lasts := func(w writer) bool {
+		return slices.ContainsFunc(c.catalog.Parts, func(p part) bool { return p.OID == w.Relation }) && slices.Contains(after, w)
+	}
+	if !slices.ContainsFunc(before, lasts) {
+		return
+	}
+	for i := range c.latest {
+		l := &c.latest[i]
+		l.busy = l.busy || !l.agrees()
+	}
+}
