@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -29,6 +30,7 @@ type Load struct {
 	Ignore      string          // a topic of other events than the ledger's
 	Overtaking  map[string]bool // see audit
 	Interleaved bool            // likewise
+	Rows        string          // a query for the ids of all committed rows, if the outbox does not keep them
 	halt        context.CancelFunc
 	writers     sync.WaitGroup
 }
@@ -122,7 +124,7 @@ func (l *Load) Inspect(also func(*kgo.Record)) *Audit {
 	l.Stop()
 	l.W.Postgres().Reconnect()
 	l.W.AwaitCaughtUp()
-	if err := l.Ledger.Resolve(l.W.Postgres().ids()); err != nil {
+	if err := l.Ledger.Resolve(l.W.Postgres().ids(cmp.Or(l.Rows, "TABLE outbox"))); err != nil {
 		l.W.T.Fatalf("the ledger is wrong: %v", err)
 	}
 	a := l.Ledger.Audit(l.W.Prefix)
@@ -154,10 +156,10 @@ func (pg Postgres) Reconnect() {
 	})
 }
 
-// ids returns what the outbox table holds.
-func (pg Postgres) ids() map[string]bool {
+// ids returns the column id of a query.
+func (pg Postgres) ids(query string) map[string]bool {
 	pg.w.T.Helper()
-	rows, _ := pg.w.Conn.Query(pg.w.T.Context(), "SELECT id::text FROM outbox")
+	rows, _ := pg.w.Conn.Query(pg.w.T.Context(), "SELECT id::text FROM ("+query+") AS q")
 	list, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		pg.w.T.Fatal(err)

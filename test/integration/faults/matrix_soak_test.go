@@ -33,7 +33,7 @@ type soak struct {
 }
 
 // TestSoak breaks things at random for MINUTES (2), with the delivery that DELIVERY names. SEED repeats the choices of a run
-// before, though not their timing. FAULTS, a part of their names, chooses among the faults.
+// before, though not their timing. FAULTS, a part of their names, chooses among the faults. The options audit and keep are on.
 func TestSoak(t *testing.T) {
 	minutes, seed := envNumber(t, "MINUTES", 2), envNumber(t, "SEED", int(time.Now().UnixMilli()))
 	world.DefaultDelivery = cmp.Or(os.Getenv("DELIVERY"), world.AtLeastOnce)
@@ -60,14 +60,18 @@ func TestSoak(t *testing.T) {
 		{"slices", func() { s.carryFor(sliced) }},
 	}
 	faults = slices.DeleteFunc(faults, func(k kind) bool { return !strings.Contains(k.name, os.Getenv("FAULTS")) })
-	counts, began, n := map[string]int{}, time.Now(), 0
+	counts, began, n, pruned := map[string]int{}, time.Now(), 0, "0"
 	for ; time.Since(began) < time.Duration(minutes)*time.Minute; n++ {
 		fault := faults[s.random.IntN(len(faults))]
 		counts[fault.name]++
 		fault.do()
 		s.settle(n%3 != 2) // else the next fault meets the one before
+		if n%8 == 3 {
+			pruned = awaitPruning(s.w, pruned)
+		}
 	}
 	s.l.Stop()
+	audited := verifyAudit(s)
 	a := f.verifyBut(s.l, "")
 	if f.exactlyOnce() && a.Duplicates() > 0 {
 		t.Errorf("%d duplicates, want none", a.Duplicates())
@@ -75,6 +79,7 @@ func TestSoak(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		lastWords += fmt.Sprintf("soak: %4d x %s\n", counts[name], name)
 	}
+	lastWords += audited
 	lastWords += fmt.Sprintf("soak: SEED=%d, %s, %s: %d events, %d faults: %d lost, %d phantom, %d altered, %d out of order, %d duplicated, %s\n",
 		seed, world.DefaultDelivery, time.Since(began).Round(time.Second), len(a.First), n,
 		a.Faults["lost"], a.Faults["phantom"], a.Faults["altered"], a.Faults["order"], a.Duplicates(), f)
@@ -97,13 +102,15 @@ func newSoak(f *faultRun) *soak {
 	s := &soak{faultRun: f, cluster: f.threeBrokers()}
 	s.pg = world.OwnPostgres(f.T, "18", servers.PostgresOptions{})
 	s.network = world.NewProxy(f.T, net.JoinHostPort("127.0.0.1", strconv.Itoa(s.pg.Port())))
-	s.w = world.New(f.T, s.pg.DSN("postgres"), func(cfg *config.Config) {
+	s.w = world.Bare(f.T, s.pg.DSN("postgres"), "", func(cfg *config.Config) {
 		world.On(s.cluster.Addrs()...)(cfg)
 		senderTimeout(cfg, 4*time.Second)
 	})
+	setUpAudited(s.w)
 	db := &s.w.Cfg.Databases[0]
 	db.DSN = config.Secret(strings.Replace(string(db.DSN), fmt.Sprint(":", s.pg.Port()), s.network.Listener.Addr().String()[len("127.0.0.1"):], 1))
 	s.l = f.load(s.w)
+	s.l.Rows = "SELECT id FROM outbox UNION ALL SELECT id FROM pruned"
 	s.process = s.w.Daemon("")
 	s.process.AwaitStreaming()
 	return s
@@ -125,11 +132,13 @@ func (s *soak) settle(whole bool) {
 
 func (s *soak) killBridge() {
 	s.process.Kill()
+	mustHaveNoAlarm(s.process)
 	s.process = s.w.Daemon("")
 }
 
 func (s *soak) terminateBridge() {
 	s.process.Terminate()
+	mustHaveNoAlarm(s.process)
 	s.process = s.w.Daemon("")
 }
 
