@@ -45,10 +45,13 @@ func mustHaveNoAlarm(process *world.Command) {
 	}
 }
 
+// pruneLimit is how long a bridge may take until it deletes a row. Neither its comparison nor the pause before that shows any progress.
+const pruneLimit = 10 * time.Minute
+
 // awaitPruning waits until more rows are pruned than before, and returns their number. Faults in quick succession could end each prune while it
-// still compares. Neither that comparison nor the pause before it shows any progress.
+// still compares.
 func awaitPruning(w *world.World, before string) (rows string) {
-	world.AwaitWithin(w.T, 10*time.Minute, "a prune under load", func() error {
+	world.AwaitWithin(w.T, pruneLimit, "a prune under load", func() error {
 		rows = w.Query("SELECT count(*)::text FROM pruned")
 		if rows != before {
 			return nil
@@ -69,9 +72,10 @@ func verifyAudit(s *soak) string {
 	underLoad := count("pruned")
 	s.process.AwaitStreaming()
 	s.terminateBridge() // a new process prunes at once
-	world.Await(s.T, "the old rows to be pruned", func() error {
+	world.AwaitWithin(s.T, pruneLimit, "the old rows to be pruned", func() error {
 		left := count("outbox WHERE at < now() - interval '1 day'")
 		if left > 0 {
+			<-time.After(time.Second) // the count is expensive
 			return fmt.Errorf("%d are left", left)
 		}
 		return nil
