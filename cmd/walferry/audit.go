@@ -36,7 +36,7 @@ func auditCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
-	o := auditing.Options{Hours: audit.Always()}
+	o := auditing.Options{Ages: audit.Always()}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows; may repeat events")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "wait for the bridge for this `duration` at most")

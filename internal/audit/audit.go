@@ -45,7 +45,7 @@ type Audit struct {
 	damaged []byte // the stored corrections, if they cannot be read
 	counts  Counts // the latest
 	now     time.Time
-	hours   Span // that were compared; empty before that
+	ages    Span // that were compared; empty before that
 	results []*Result
 }
 

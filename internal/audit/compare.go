@@ -18,7 +18,7 @@ import (
 // comparison is one attempt to compare a table.
 type comparison struct {
 	*Result
-	hours    Span     // what the next look reads; empty for nothing
+	ages     Span     // what the next look reads; empty for nothing
 	findings findings // of a command
 	totals   *Totals  // after the latest look
 	latest   sheet
@@ -33,18 +33,18 @@ const (
 // errChanged reports that a comparison is void, because the table was altered or its totals were reset.
 var errChanged = &hint.Error{Reason: "it was altered, or has got new totals, while it was read", Hint: "run the command again when the migration has ended"}
 
-// Compare judges the periods that overlap the hours. If one differs, it judges the whole table, because rows may have moved.
+// Compare judges the periods that overlap the ages. If one differs, it judges the whole table, because rows may have moved.
 // An error that concerns one table is in its Result.
-func (a *Audit) Compare(ctx context.Context, hours Span) error {
-	return a.attempt(ctx, hours, func(list []*comparison) error {
+func (a *Audit) Compare(ctx context.Context, ages Span) error {
+	return a.attempt(ctx, ages, func(list []*comparison) error {
 		if err := a.look(ctx, list); err != nil {
 			return err
 		}
 		for _, c := range list {
-			partial := c.hours != Always() && c.latest.questionable() != Span{}
-			c.hours = Span{}
+			partial := c.ages != Always() && c.latest.questionable() != Span{}
+			c.ages = Span{}
 			if partial {
-				c.hours = Always()
+				c.ages = Always()
 			}
 		}
 		if err := a.look(ctx, list); err != nil {
@@ -52,7 +52,8 @@ func (a *Audit) Compare(ctx context.Context, hours Span) error {
 		}
 		return a.confirm(ctx, list)
 	}, func(c *comparison) {
-		c.latest.judge(circumstances{now: HourOf(a.now), skips: a.o.Skips, timeColumn: c.hasTimeColumn(), updated: c.catalog.Updated})
+		c.latest.followAlarms(c.redated())
+		c.latest.judge(circumstances{now: MinuteOf(a.now), skips: a.o.Skips, timeColumn: c.hasTimeColumn(), updated: c.catalog.Updated})
 	})
 }
 
@@ -60,8 +61,8 @@ func (a *Audit) Compare(ctx context.Context, hours Span) error {
 func (a *Audit) confirm(ctx context.Context, list []*comparison) error {
 	var firsts, seconds []*comparison
 	for _, c := range list {
-		if hours := c.latest.questionable(); hours != (Span{}) && c.usable() {
-			firsts, seconds = append(firsts, c), append(seconds, &comparison{Result: c.Result, hours: hours})
+		if ages := c.latest.questionable(); ages != (Span{}) && c.usable() {
+			firsts, seconds = append(firsts, c), append(seconds, &comparison{Result: c.Result, ages: ages})
 		}
 	}
 	if len(seconds) == 0 {
@@ -90,13 +91,18 @@ func (a *Audit) confirm(ctx context.Context, list []*comparison) error {
 
 func (r *Result) usable() bool { return r.Obstacle == nil && r.Err == nil }
 
+// redated reports whether the table has unsent rows whose periods are those of another time column.
+func (r *Result) redated() bool {
+	return r.corrections.method != r.dating() && slices.ContainsFunc(r.sheet, func(l line) bool { return l.unsent > 0 })
+}
+
 // attempt calls read for the tables that can be compared, and then conclude for each that was not altered meanwhile. It repeats that for the others.
-func (a *Audit) attempt(ctx context.Context, hours Span, read func([]*comparison) error, conclude func(*comparison)) error {
+func (a *Audit) attempt(ctx context.Context, ages Span, read func([]*comparison) error, conclude func(*comparison)) error {
 	todo := slices.Clone(a.results)
 	for range attempts {
 		var list []*comparison
 		for _, r := range todo {
-			if c := a.prepare(r, hours); c != nil {
+			if c := a.prepare(r, ages); c != nil {
 				list = append(list, c)
 			}
 		}
@@ -110,12 +116,12 @@ func (a *Audit) attempt(ctx context.Context, hours Span, read func([]*comparison
 		}
 		todo = slices.DeleteFunc(todo, func(r *Result) bool { return !errors.Is(r.Err, errChanged) })
 	}
-	a.hours = hours
+	a.ages = ages
 	return nil
 }
 
 // prepare returns the comparison of a table, or nil if there is an obstacle.
-func (a *Audit) prepare(r *Result, hours Span) *comparison {
+func (a *Audit) prepare(r *Result, ages Span) *comparison {
 	totals := a.counts.Totals[r.key]
 	if totals != nil && totals.id != r.corrections.id {
 		r.restart(totals, a.damaged != nil)
@@ -126,11 +132,14 @@ func (a *Audit) prepare(r *Result, hours Span) *comparison {
 	case totals == nil && len(a.counts.Totals) >= MaxTables:
 		r.Obstacle = &Obstacle{r.String(), fmt.Sprintf("walferry keeps totals for %d tables at most", MaxTables), "divide the tables among several entries of databases"}
 	case !totals.Fit(r.Table):
-		r.Obstacle = &Obstacle{r.String(), "the bridge keeps no totals for these columns", "start `walferry run` with this configuration and `audit: true`"}
+		r.Obstacle = &Obstacle{
+			r.String(), "the bridge keeps no totals for these columns",
+			"`walferry run` needs this configuration with `audit: true`, and a few seconds to find a new table",
+		}
 	case r.corrections.basis != r.basis(&r.catalog), r.corrections.edition != totals.edition, slices.ContainsFunc(r.sheet, line.holdsRows):
-		return &comparison{Result: r, hours: Always()}
+		return &comparison{Result: r, ages: Always()}
 	default:
-		return &comparison{Result: r, hours: hours}
+		return &comparison{Result: r, ages: ages}
 	}
 	return nil
 }
@@ -143,7 +152,7 @@ func (r *Result) restart(totals *Totals, lost bool) {
 			alarms.add(period{Span: l.Span, notes: notes{unsent: l.unsent}})
 		}
 	}
-	r.corrections, r.sheet = &Totals{id: totals.id, basis: totals.basis}, newSheet(alarms, nil, nil, nil, Span{})
+	r.corrections, r.sheet = &Totals{id: totals.id, method: r.corrections.method, basis: totals.basis}, newSheet(alarms, nil, nil, nil, Span{})
 	if lost {
 		r.corrections.basis = Basis{}
 	}
@@ -151,7 +160,7 @@ func (r *Result) restart(totals *Totals, lost bool) {
 
 // look scans the tables, waits for the bridge, and sets the latest sheet of each.
 func (a *Audit) look(ctx context.Context, list []*comparison) error {
-	list = slices.DeleteFunc(slices.Clone(list), func(c *comparison) bool { return c.hours == Span{} || !c.usable() })
+	list = slices.DeleteFunc(slices.Clone(list), func(c *comparison) bool { return c.ages == Span{} || !c.usable() })
 	if len(list) == 0 {
 		return nil
 	}
@@ -161,8 +170,8 @@ func (a *Audit) look(ctx context.Context, list []*comparison) error {
 			continue
 		}
 		found[i] = frame(before.Totals[c.key].periods, c.sheet.corrections())
-		c.hours = found[i].in(c.hours).Span
-		if err := c.note(c.scan(ctx, c.hours, before.Delivered[c.key], &found[i])); err != nil {
+		c.ages = found[i].in(c.ages).Span
+		if err := c.note(c.scan(ctx, c.ages, before.Delivered[c.key], &found[i])); err != nil {
 			return err
 		}
 	}
@@ -174,7 +183,7 @@ func (a *Audit) look(ctx context.Context, list []*comparison) error {
 	for i, c := range list {
 		if c.usable() && c.continues(after) {
 			c.totals = after.Totals[c.key]
-			c.latest = newSheet(c.sheet.corrections(), before.Totals[c.key].periods, c.totals.periods, found[i], c.hours, c.findings.seen, c.findings.published)
+			c.latest = newSheet(c.sheet.corrections(), before.Totals[c.key].periods, c.totals.periods, found[i], c.ages, c.findings.seen, c.findings.published)
 			c.flagChanges()
 		}
 	}
@@ -233,7 +242,7 @@ func (c *comparison) finish(ctx context.Context, conclude func(*comparison)) err
 		return nil
 	}
 	conclude(c)
-	c.sheet, c.corrections.basis = c.latest, c.basis(&now)
+	c.sheet, c.corrections.basis, c.corrections.method = c.latest, c.basis(&now), c.dating()
 	if !slices.ContainsFunc(c.sheet, func(l line) bool { return !l.scanned }) {
 		c.corrections.edition = c.totals.edition
 	}

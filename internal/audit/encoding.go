@@ -31,14 +31,14 @@ const RowBytes = 16
 
 // AppendTo appends the stored form of the row.
 func (r Row) AppendTo(b []byte) []byte {
-	return binary.BigEndian.AppendUint64(appendHashes(b, uint32(r.Hour), r.ID), r.Content)
+	return binary.BigEndian.AppendUint64(appendHashes(b, uint32(r.Minute), r.ID), r.Content)
 }
 
 // ParseRows reads rows that Row.AppendTo has written.
 func ParseRows(stored []byte) (rows []Row, err error) {
 	for r := (&reader{rest: stored}); len(r.rest) > 0; {
-		row := Row{Hour(r.uint32()), r.uint32(), r.uint64()}
-		if r.failed || row.Hour < undated || row.Hour > lastHour {
+		row := Row{Minute(r.uint32()), r.uint32(), r.uint64()}
+		if r.failed || row.Minute < undated || row.Minute > lastMinute {
 			return nil, errMalformed
 		}
 		rows = append(rows, row)
@@ -99,15 +99,15 @@ type reader struct {
 
 func (r *reader) totals() *Totals {
 	s := &Totals{id: r.uint32(), method: r.uint32(), basis: Basis{r.uint32(), r.uint32()}}
-	s.oid, s.edition, s.uncounted = uint32(r.number()), uint32(r.number()), Span{Hour(r.number()), Hour(r.number())}
+	s.oid, s.edition, s.uncounted = uint32(r.number()), uint32(r.number()), Span{Minute(r.number()), Minute(r.number())}
 	end := undated
 	for n := r.number(); n > 0 && !r.failed; n-- {
-		gap, length, room := r.number(), r.number(), int64(lastHour+1-end)
+		gap, length, room := r.number(), r.number(), int64(lastMinute+1-end)
 		if gap < 0 || length < 1 || gap > room || length > room-gap {
 			r.fail()
 		}
-		p := period{Span: Span{end + Hour(gap), end + Hour(gap+length)}}
-		p.rows, p.notes = r.number(), notes{flags(r.number()), r.number(), Hour(r.number()), uint32(r.number())}
+		p := period{Span: Span{end + Minute(gap), end + Minute(gap+length)}}
+		p.rows, p.notes = r.number(), notes{flags(r.number()), r.number(), Minute(r.number()), uint32(r.number())}
 		p.ids, p.content = r.uint32(), r.uint64()
 		s.periods, end = append(s.periods, p), p.To
 	}

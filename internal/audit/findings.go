@@ -38,20 +38,20 @@ func Compared(row *table.Row) bool {
 	return !slices.Contains([]byte{table.ClassPending, table.ClassHeld, table.ClassOther}, row.Class)
 }
 
-// See notes a row. It counts as accounted for, unless Doubt is called with the returned hour.
-func (f *Findings) See(row *table.Row) Hour {
+// See notes a row. It counts as accounted for, unless Doubt is called with the returned minute.
+func (f *Findings) See(row *table.Row) Minute {
 	if f == nil || row.Unsent || !Compared(row) {
 		return undated
 	}
 	r := f.tables[row.Event.Source].Row(&row.Event)
 	f.add(&f.found[row.Event.Source].seen, r.period())
-	return r.Hour
+	return r.Minute
 }
 
-// Doubt notes that a row of a table and an hour is not accounted for.
-func (f *Findings) Doubt(source int, h Hour) {
+// Doubt notes that a row of a table and a minute is not accounted for.
+func (f *Findings) Doubt(source int, at Minute) {
 	if f != nil {
-		f.add(&f.found[source].seen, period{Span: h.span(), notes: notes{flags: doubted}})
+		f.add(&f.found[source].seen, period{Span: at.span(), notes: notes{flags: doubted}})
 	}
 }
 
@@ -101,7 +101,7 @@ func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *
 		}
 		return a.look(ctx, list)
 	}
-	if err := a.attempt(ctx, Always(), read, func(*comparison) {}); err != nil {
+	if err := a.attempt(ctx, Always(), read, func(c *comparison) { c.latest.followAlarms(c.redated()) }); err != nil {
 		return err
 	}
 	var failed error

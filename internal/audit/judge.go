@@ -17,10 +17,10 @@ type line struct {
 // sheet is the comparison of one table.
 type sheet []line
 
-// newSheet compares what a scan of some hours has found with the totals from before and after it. Each period of more is within one line.
-func newSheet(corrections, before, after, found periods, hours Span, more ...periods) (s sheet) {
+// newSheet compares what a scan of some ages has found with the totals from before and after it. Each period of more is within one line.
+func newSheet(corrections, before, after, found periods, ages Span, more ...periods) (s sheet) {
 	for _, p := range frame(append(more, corrections, before, after, found)...) {
-		l := line{period: corrections.in(p.Span), counted: after.in(p.Span).sum, scanned: hours.contains(p.Span)}
+		l := line{period: corrections.in(p.Span), counted: after.in(p.Span).sum, scanned: ages.contains(p.Span)}
 		l.busy, l.found = l.counted != before.in(p.Span).sum, l.counted.plus(l.sum)
 		if in := found.in(p.Span); l.scanned {
 			l.found, l.waiting = in.sum, in.has(undelivered)
@@ -33,6 +33,9 @@ func newSheet(corrections, before, after, found periods, hours Span, more ...per
 func (l *line) difference() sum { return l.found.minus(l.counted).minus(l.sum) }
 
 func (l *line) agrees() bool { return l.difference() == sum{} }
+
+// open reports whether the period still gets rows, so that it cannot be judged yet.
+func (l *line) open() bool { return l.busy && !l.agrees() && l.From != undated }
 
 // surplus returns how many rows of the table cannot be among the counted ones, at least.
 func (l *line) surplus() int64 {
@@ -47,13 +50,13 @@ func (l *line) surplus() int64 {
 func (l *line) questionable() bool { return !l.agrees() && (!l.busy || l.surplus() > 0) }
 
 // questionable returns a Span that contains the questionable lines.
-func (s sheet) questionable() (hours Span) {
+func (s sheet) questionable() (ages Span) {
 	for i := range s {
 		if s[i].questionable() {
-			hours = hours.With(s[i].Span)
+			ages = ages.With(s[i].Span)
 		}
 	}
-	return hours
+	return ages
 }
 
 // confirm notes the differences that a later comparison has found too.
@@ -66,18 +69,33 @@ func (s sheet) confirm(later sheet) {
 	}
 }
 
-// flag sets a flag in the lines that overlap the hours.
-func (s sheet) flag(f flags, hours Span) {
+// flag sets a flag in the lines that overlap the ages.
+func (s sheet) flag(f flags, ages Span) {
 	for i := range s {
-		if s[i].overlaps(hours) {
+		if s[i].overlaps(ages) {
 			s[i].flags |= f
 		}
 	}
 }
 
+// followAlarms passes an alarm on to each line with a surplus, if its rows may be there now: because another column tells their age, or because
+// their line is empty. Otherwise that surplus could count as harmless.
+func (s sheet) followAlarms(redated bool) {
+	if !redated && !slices.ContainsFunc(s, func(l line) bool { return l.unsent > 0 && l.emptied() }) {
+		return
+	}
+	for i := range s {
+		if l := &s[i]; l.surplus() > 0 && l.From != undated {
+			l.unsent = max(l.unsent, 1)
+		}
+	}
+}
+
+func (l *line) emptied() bool { return l.scanned && l.found.rows == 0 && !l.waiting }
+
 // circumstances are the facts about a table that may make a surplus harmless.
 type circumstances struct {
-	now        Hour
+	now        Minute
 	skips      bool // the source leaves some rows out on purpose
 	timeColumn bool // so a row may be in another period than the one that it was counted in
 	updated    bool // rows may have been updated
@@ -141,7 +159,7 @@ func (l *line) judge(c circumstances, m moves) {
 		l.endDoubts()
 	case l.surplus() > 0 && !harmless:
 		l.accuse(c, m)
-	case l.unsent > 0 && l.found.rows > 0 && !moved: // nothing proves that the unsent rows are gone
+	case l.unsent > 0 && !l.emptied() && !moved: // nothing proves that the unsent rows are gone
 	case l.steady && !l.busy:
 		l.accept()
 	case l.surplus() > 0 || m.possible: // the cause may not be visible any more when the period is quiet

@@ -22,10 +22,10 @@ func newModel(seed uint64) *model {
 	return m
 }
 
-func (m *model) someHour() Hour { return m.now - Hour(m.IntN(12)) }
+func (m *model) someMinute() Minute { return m.now - Minute(m.IntN(12)) }
 
-func (m *model) insert(h Hour, sent bool) {
-	r := Row{h, m.Uint32(), m.Uint64()}
+func (m *model) insert(at Minute, sent bool) {
+	r := Row{at, m.Uint32(), m.Uint64()}
 	m.rows, m.unsent[r.Content] = append(m.rows, r), !sent
 	if sent {
 		m.totals.add(r.period())
@@ -60,7 +60,7 @@ func (m *model) audit(load bool) sheet {
 
 // step does something harmless. If meddles is true, users also delete rows and update their times.
 func (m *model) step(meddles bool) {
-	m.insert(m.someHour(), true)
+	m.insert(m.someMinute(), true)
 	i := m.IntN(len(m.rows))
 	switch choice := m.IntN(8); {
 	case choice == 0:
@@ -71,13 +71,13 @@ func (m *model) step(meddles bool) {
 	case choice == 2 && meddles:
 		m.rows = slices.Delete(m.rows, i, i+1)
 	case choice == 3 && meddles:
-		m.rows[i].Hour, m.updated = m.someHour(), true
+		m.rows[i].Minute, m.updated = m.someMinute(), true
 	}
 }
 
-func (m *model) unsentIn(hours Span) (n int64) {
+func (m *model) unsentIn(ages Span) (n int64) {
 	for _, r := range m.rows {
-		if m.unsent[r.Content] && hours.contains(r.Span()) {
+		if m.unsent[r.Content] && ages.contains(r.Span()) {
 			n++
 		}
 	}
@@ -111,7 +111,7 @@ func TestVerdictsAreExactUnlessUsersMeddle(t *testing.T) {
 				m.step(meddles)
 			}
 			if m.IntN(4) == 0 {
-				m.insert(m.someHour(), false)
+				m.insert(m.someMinute(), false)
 			}
 			load := m.IntN(2) == 0
 			for _, l := range m.audit(load) {

@@ -2,38 +2,39 @@ package audit
 
 import (
 	"math"
+	"math/bits"
 	"slices"
 	"sort"
 	"time"
 )
 
-// Hour is the age of a row, in hours since 1970 (UTC). Earlier times count as hour 0, and those from the year 9999 on as lastHour.
-type Hour int32
+// Minute is the age of a row, in minutes since 1970 (UTC). Earlier times count as minute 0, and those from the year 6000 on as lastMinute.
+type Minute int32
 
 const (
-	undated  Hour = -1 // the row has no time
-	lastHour Hour = 70_380_768
+	undated    Minute = -1 // the row has no time
+	lastMinute Minute = 2_119_574_880
 )
 
-// HourOf returns the hour that contains t.
-func HourOf(t time.Time) Hour { return Hour(min(max(t.Unix()/3600, 0), int64(lastHour))) }
+// MinuteOf returns the minute that contains t.
+func MinuteOf(t time.Time) Minute { return Minute(min(max(t.Unix()/60, 0), int64(lastMinute))) }
 
-// Time returns the beginning of the hour.
-func (h Hour) Time() time.Time { return time.Unix(int64(h)*3600, 0).UTC() }
+// Time returns the beginning of the minute.
+func (at Minute) Time() time.Time { return time.Unix(int64(at)*60, 0).UTC() }
 
-// Span is the hours from From up to, but not including, To. The zero Span is empty.
-type Span struct{ From, To Hour }
+// Span is the minutes from From up to, but not including, To. The zero Span is empty.
+type Span struct{ From, To Minute }
 
 // Always returns the Span of all rows, including those without a time.
-func Always() Span { return Span{undated, lastHour + 1} }
+func Always() Span { return Span{undated, lastMinute + 1} }
 
-// Since returns the Span of the rows from the hour of t on.
-func Since(t time.Time) Span { return Span{HourOf(t), lastHour + 1} }
+// Since returns the Span of the rows from the minute of t on.
+func Since(t time.Time) Span { return Span{MinuteOf(t), lastMinute + 1} }
 
-// Until returns the Span of the rows up to the end of the hour of t.
-func Until(t time.Time) Span { return Span{0, HourOf(t) + 1} }
+// Until returns the Span of the rows up to the end of the minute of t.
+func Until(t time.Time) Span { return Span{0, MinuteOf(t) + 1} }
 
-func (h Hour) span() Span { return Span{h, h + 1} }
+func (at Minute) span() Span { return Span{at, at + 1} }
 
 func (s Span) overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
 func (s Span) contains(o Span) bool { return s.From <= o.From && o.To <= s.To }
@@ -72,7 +73,7 @@ const (
 type notes struct {
 	flags     flags
 	unsent    int64  // how many rows are unsent, at least
-	suspected Hour   // when rows were first found that may be unsent, or may have come from another period; 0 if there are none
+	suspected Minute // when rows were first found that may be unsent, or may have come from another period; 0 if there are none
 	gone      uint32 // identifies the rows that were last found deleted, so that their return is no alarm
 }
 
@@ -132,13 +133,14 @@ func (ps *periods) add(p period) {
 func (ps *periods) addWithin(p period, limit int) {
 	ps.add(p)
 	if len(*ps) > limit {
-		ps.shrink(limit, HourOf(time.Now()))
+		ps.shrink(limit, MinuteOf(time.Now()))
 	}
 }
 
 // shrink merges neighbors until limit periods are left. Rows without a time stay apart.
-func (ps *periods) shrink(limit int, now Hour) {
+func (ps *periods) shrink(limit int, now Minute) {
 	for len(*ps) > max(limit, minPeriods) {
+		now = min(now, (*ps)[len(*ps)-1].From) // in a backlog, or if all rows are backdated, the newest period is the one that gets rows
 		best, lowest := Span{}, math.Inf(1)
 		for i, p := range (*ps)[:len(*ps)-1] {
 			both := p.With((*ps)[i+1].Span)
@@ -151,10 +153,13 @@ func (ps *periods) shrink(limit int, now Hour) {
 }
 
 // mergeCost is low for a Span that is short for its distance from the present. One that contains the present would not close in time.
-func mergeCost(s Span, now Hour) float64 {
-	length := float64(s.To - s.From)
+//
+// Its length is taken as that of the smallest aligned power of two around it. So lists that shrink apart from each other keep the same borders.
+// Otherwise each period of one could overlap two of the other, and together they would make one long period.
+func mergeCost(s Span, now Minute) float64 {
+	length := float64(int64(1) << bits.Len32(uint32(s.From^(s.To-1))))
 	if s.contains(now.span()) {
-		return length * float64(lastHour)
+		return length * float64(lastMinute)
 	}
 	return length / float64(max(now-s.To+1, s.From-now))
 }

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -26,6 +27,9 @@ func (r *Result) Held() string {
 	if r == nil {
 		return ""
 	}
+	if r.redated() {
+		return "true"
+	}
 	return r.inLines(line.holdsRows)
 }
 
@@ -45,14 +49,15 @@ func (r *Result) inLines(chosen func(line) bool) string {
 // Compared reports whether the table was compared. r may be nil.
 func (r *Result) Compared() bool { return r != nil && r.usable() }
 
-// HasRead returns an SQL condition that is true if the comparison has read the present file of a table or partition, whose name is quoted.
-// Then it has seen each row there whose transaction had ended before it began.
-func (r *Result) HasRead(name string) string {
+// Judged returns an SQL condition on the rows of a table or partition, whose name is quoted. Of the rows whose transactions had ended before the
+// comparison, it selects those that this has judged. It has not if it has read another file, or if new rows of their period may have hidden unsent ones.
+func (r *Result) Judged(name string) string {
 	var files []string
 	for _, p := range r.catalog.Parts {
 		files = append(files, fmt.Sprint(p.File))
 	}
-	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}'))", replication.QuoteLiteral(name), strings.Join(files, ","))
+	open := cmp.Or(r.inLines(func(l line) bool { return l.open() && !l.holdsRows() }), "false")
+	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}')) and not %s", replication.QuoteLiteral(name), strings.Join(files, ","), open)
 }
 
 // Removal is a set of rows that is about to be deleted.

@@ -20,7 +20,8 @@ type Report struct {
 	UndatedRows  int64     `json:"undated_rows"` // those of the unknown rows that have no time
 	UnsentRows   int64     `json:"unsent_rows"`  // at least
 
-	Unsent     []UnsentPeriod `json:"unsent,omitempty"` // the first maxListed
+	Unsent     []UnsentPeriod `json:"unsent,omitempty"`    // the first maxListed
+	Suspected  []UnsentPeriod `json:"suspected,omitempty"` // the first maxListed periods that may have unsent rows
 	NotAudited int            `json:"tables_not_audited"`
 	Obstacles  []Obstacle     `json:"not_audited,omitempty"` // the first maxListed
 }
@@ -42,10 +43,10 @@ const RepairHint = "`walferry audit --repair` publishes all rows of these period
 func (a *Audit) Report() *Report {
 	r := &Report{Time: a.now.UTC().Truncate(time.Second)}
 	r.VerifiedUpTo = r.Time
-	current := a.hours.contains(HourOf(a.now).span())
+	current := a.ages.contains(MinuteOf(a.now).span())
 	if !current {
 		r = StoredReport(a.values, a.o.Key)
-		r.UnsentRows, r.Unsent = 0, nil
+		r.UnsentRows, r.Unsent, r.Suspected = 0, nil, nil
 	}
 	for _, t := range a.results {
 		r.addUnsent(t)
@@ -65,6 +66,9 @@ func (r *Report) addUnsent(t *Result) {
 			r.stopAt(l.From)
 		}
 		r.UnsentRows += l.unsent
+		if l.unsent == 0 && l.holdsRows() && len(r.Suspected) < maxListed {
+			r.Suspected = append(r.Suspected, UnsentPeriod{t.String(), l.From.Time(), l.To.Time(), 0})
+		}
 		if l.unsent > 0 && len(r.Unsent) < maxListed {
 			r.Unsent = append(r.Unsent, UnsentPeriod{t.String(), l.From.Time(), l.To.Time(), l.unsent})
 		}
@@ -91,7 +95,7 @@ func (r *Report) addRows(t *Result) {
 			r.UnknownRows, r.UndatedRows = r.UnknownRows+rows, r.UndatedRows+rows
 		case l.agrees() && !l.has(unknown):
 			r.VerifiedRows += rows
-		case l.busy && l.To > HourOf(r.Time): // it is not closed
+		case l.open():
 			r.stopAt(l.From)
 		default:
 			r.UnknownRows += rows
@@ -99,9 +103,9 @@ func (r *Report) addRows(t *Result) {
 	}
 }
 
-func (r *Report) stopAt(h Hour) {
-	if h.Time().Before(r.VerifiedUpTo) {
-		r.VerifiedUpTo = h.Time()
+func (r *Report) stopAt(at Minute) {
+	if at.Time().Before(r.VerifiedUpTo) {
+		r.VerifiedUpTo = at.Time()
 	}
 }
 
@@ -127,7 +131,7 @@ func StoredReport(values state.Values, key string) *Report {
 // Alarming reports whether there are unsent rows. r may be nil.
 func (r *Report) Alarming() bool { return r != nil && r.UnsentRows > 0 }
 
-const minutes = "2006-01-02 15:04"
+const toTheMinute = "2006-01-02 15:04"
 
 // String returns the verdict in one line.
 func (r *Report) String() string {
@@ -141,9 +145,9 @@ func (r *Report) String() string {
 	case r.VerifiedRows == 0 && r.NotAudited > 0:
 		return "not audited"
 	case r.VerifiedRows == 0:
-		return "no closed period had rows at " + r.Time.Format(minutes) + " UTC"
+		return "no rows to verify at " + r.Time.Format(toTheMinute) + " UTC"
 	}
-	text := fmt.Sprintf("verified up to %s UTC (%s)", r.VerifiedUpTo.Format(minutes), rowsText(r.VerifiedRows, ""))
+	text := fmt.Sprintf("verified up to %s UTC (%s)", r.VerifiedUpTo.Format(toTheMinute), rowsText(r.VerifiedRows, ""))
 	if r.UnknownRows > 0 {
 		text += ", except for " + rowsText(r.UnknownRows, "unknown ")
 	}
@@ -154,6 +158,9 @@ func (r *Report) String() string {
 func (r *Report) Details() (lines []string) {
 	for _, p := range r.Unsent {
 		lines = append(lines, p.String())
+	}
+	for _, p := range r.Suspected {
+		lines = append(lines, fmt.Sprintf("table %s has rows %s that are unsent, or whose time was updated; a later audit tells which", p.Table, p.times()))
 	}
 	for _, o := range r.Obstacles {
 		line := o.String()
@@ -172,7 +179,11 @@ func (r *Report) Details() (lines []string) {
 }
 
 func (p UnsentPeriod) String() string {
-	return fmt.Sprintf("table %s has at least %s from %s to %s UTC", p.Table, rowsText(p.Rows, "unsent "), p.From.Format(minutes), p.To.Format(minutes))
+	return fmt.Sprintf("table %s has at least %s %s", p.Table, rowsText(p.Rows, "unsent "), p.times())
+}
+
+func (p UnsentPeriod) times() string {
+	return "from " + p.From.Format(toTheMinute) + " to " + p.To.Format(toTheMinute) + " UTC"
 }
 
 func rowsText(n int64, kind string) string {

@@ -66,15 +66,18 @@ func (t *Table) method() uint32 {
 	return uint32(xxhash.Sum64String(text))
 }
 
+// dating identifies the column that tells the age of a row.
+func (t *Table) dating() uint32 { return uint32(xxhash.Sum64String(t.Columns[t.age].Name)) }
+
 // Row is what one row adds to the totals. The zero Row stands for none.
 type Row struct {
-	Hour    Hour
+	Minute  Minute
 	ID      uint32
 	Content uint64
 }
 
-// Span returns the hour of the row.
-func (r Row) Span() Span { return r.Hour.span() }
+// Span returns the minute of the row.
+func (r Row) Span() Span { return r.Minute.span() }
 
 func (r Row) period() period { return period{Span: r.Span(), sum: sum{1, r.ID, r.Content}} }
 
@@ -88,9 +91,9 @@ func (t *Table) Row(ev *decode.Event) Row {
 		r.Content = high ^ low
 	}
 	if t.hasTimeColumn() {
-		r.Hour = hourOfTime(ev.Value(t.age))
+		r.Minute = minuteOfTime(ev.Value(t.age))
 	} else {
-		r.Hour = hourOfUUID(ev.ID)
+		r.Minute = minuteOfUUID(ev.ID)
 	}
 	return r
 }
@@ -102,8 +105,8 @@ func (t *Table) hash(value []byte) uint64 {
 	return xxhash.Sum64(value[:min(len(value), t.hashed)])
 }
 
-// hourOfUUID returns the age of a UUIDv7, which begins with 48 bits of milliseconds (RFC 9562, 5.7).
-func hourOfUUID(id []byte) Hour {
+// minuteOfUUID returns the age of a UUIDv7, which begins with 48 bits of milliseconds (RFC 9562, 5.7).
+func minuteOfUUID(id []byte) Minute {
 	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[14] != '7' || id[18] != '-' || id[23] != '-' {
 		return undated
 	}
@@ -118,29 +121,29 @@ func hourOfUUID(id []byte) Hour {
 	for _, b := range head {
 		ms = ms<<8 | int64(b)
 	}
-	return HourOf(time.UnixMilli(ms))
+	return MinuteOf(time.UnixMilli(ms))
 }
 
-// hourOfTime returns the age of a timestamptz, timestamp or date. Our sessions print them in ISO style and in UTC.
-func hourOfTime(text []byte) Hour {
+// minuteOfTime returns the age of a timestamptz, timestamp or date. Our sessions print them in ISO style and in UTC.
+func minuteOfTime(text []byte) Minute {
 	switch {
 	case string(text) == "-infinity", len(text) > 3 && string(text[len(text)-3:]) == " BC":
 		return 0
 	case string(text) == "infinity":
-		return lastHour
+		return lastMinute
 	case len(text) < len(time.DateOnly):
 		return undated
 	case number(text[:5]) >= 0: // a year of five digits or more
-		return lastHour
+		return lastMinute
 	}
-	year, month, day, hour := number(text[:4]), number(text[5:7]), number(text[8:10]), 0
+	year, month, day, hour, minute := number(text[:4]), number(text[5:7]), number(text[8:10]), 0, 0
 	if len(text) >= len(time.DateTime) {
-		hour = number(text[11:13])
+		hour, minute = number(text[11:13]), number(text[14:16])
 	}
-	if min(year, month, day, hour) < 0 {
+	if min(year, month, day, hour, minute) < 0 {
 		return undated
 	}
-	return HourOf(time.Date(year, time.Month(month), day, hour, 0, 0, 0, time.UTC))
+	return MinuteOf(time.Date(year, time.Month(month), day, hour, minute, 0, 0, time.UTC))
 }
 
 // number returns the value of decimal digits, or -1.

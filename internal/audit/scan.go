@@ -43,33 +43,33 @@ func (s *scanner) begin() string {
 }
 
 // within returns an SQL condition that selects the rows of a Span, and none without a time.
-func (s *scanner) within(hours Span) string {
+func (s *scanner) within(ages Span) string {
 	age, condition := s.column(s.age), s.column(s.age)+" is not null"
-	bound := func(h Hour) string { return "timestamptz '" + h.Time().Format(time.RFC3339) + "'" }
+	bound := func(at Minute) string { return "timestamptz '" + at.Time().Format(time.RFC3339) + "'" }
 	if !s.hasTimeColumn() {
 		condition = age + "::text like '________-____-7___-____-____________'"
-		bound = func(h Hour) string {
-			ms := h.Time().UnixMilli()
+		bound = func(at Minute) string {
+			ms := at.Time().UnixMilli()
 			return fmt.Sprintf("'%08x-%04x-0000-0000-000000000000'", ms>>16, ms&0xffff)
 		}
 		if s.catalog.OID == 0 || s.ageColumn(&s.catalog).Output != "uuid_out" {
 			age = "lower(" + age + `::text) collate "C"`
 		}
 	}
-	if hours.From > 0 {
-		condition += " and " + age + " >= " + bound(hours.From)
+	if ages.From > 0 {
+		condition += " and " + age + " >= " + bound(ages.From)
 	}
-	if hours.To <= lastHour {
-		condition += " and " + age + " < " + bound(hours.To)
+	if ages.To <= lastMinute {
+		condition += " and " + age + " < " + bound(ages.To)
 	}
 	return condition
 }
 
 // scan adds the rows of a Span to sums. delivered is that of Counts, or "".
-func (s *scanner) scan(ctx context.Context, hours Span, delivered string, sums *periods) error {
+func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *periods) error {
 	where := "true"
-	if hours.From != undated {
-		where = s.within(hours)
+	if ages.From != undated {
+		where = s.within(ages)
 	}
 	read := func(part string) error {
 		_, err := s.sum(ctx, s.begin()+"/* walferry:audit */ select "+s.selected(delivered)+s.from()+" where "+where+" and "+part, sums)
@@ -78,7 +78,7 @@ func (s *scanner) scan(ctx context.Context, hours Span, delivered string, sums *
 	if !s.paced || !s.catalog.Indexed {
 		return read("true")
 	}
-	if hours.From == undated {
+	if ages.From == undated {
 		if err := read(s.column(s.age) + " is null"); err != nil {
 			return err
 		}

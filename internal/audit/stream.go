@@ -176,7 +176,7 @@ func (s *Stream) Recovered(f *Findings, all bool) {
 	})
 }
 
-// NoteUncounted is Totals.NoteUncounted for all tables and hours.
+// NoteUncounted is Totals.NoteUncounted for all tables and ages.
 func (s *Stream) NoteUncounted() {
 	s.edit(func(_ Key, t *Totals) { t.NoteUncounted(Always()) })
 }

@@ -11,11 +11,11 @@ import (
 // Totals are the sums of the rows that the bridge has passed in one table. The same type holds their corrections.
 type Totals struct {
 	id     uint32 // random; new totals have another
-	method uint32 // see Table.method
+	method uint32 // see Table.method; corrections have the Table.dating of their periods instead
 	oid    uint32 // only in corrections, which follow a renamed table by it
 	// basis is that of the table when counting began, or zero if earlier rows may have been sent. Corrections have that of the last audit.
 	basis Basis
-	// edition grows when rows were sent that could not be counted. uncounted has their hours for the latest edition.
+	// edition grows when rows were sent that could not be counted. uncounted has their ages for the latest edition.
 	edition   uint32
 	uncounted Span
 	periods   periods
@@ -50,11 +50,11 @@ func (s *Totals) Remove(r Row) {
 	}
 }
 
-// NoteUncounted records that rows of these hours may have been sent without being counted. Their difference is then unknown, and no alarm.
-func (s *Totals) NoteUncounted(hours Span) {
-	if hours != (Span{}) {
+// NoteUncounted records that rows of these ages may have been sent without being counted. Their difference is then unknown, and no alarm.
+func (s *Totals) NoteUncounted(ages Span) {
+	if ages != (Span{}) {
 		s.edition++
-		s.uncounted = hours
+		s.uncounted = ages
 	}
 }
 
@@ -65,7 +65,7 @@ func newID() uint32 { return rand.Uint32() | 1 }
 
 // shrinkAll makes the tables fit into one record.
 func shrinkAll(tables map[Key]*Totals) {
-	now := HourOf(time.Now())
+	now := MinuteOf(time.Now())
 	for _, t := range tables {
 		t.periods.shrink(periodsEach(len(tables)), now)
 	}

@@ -30,7 +30,7 @@ func TestTheStoredFormIsFrozen(t *testing.T) {
 	totals.id = 1
 	totals.Add(outbox().Row(eventOf(outbox(), someID, "k", []byte("{}"))), maxPeriods)
 	totals.Add(outbox().Row(eventOf(outbox(), "7", "", nil)), maxPeriods)
-	const want = "01000000012fc32b030000000300000005000000000400020200000000a00d7ab75bc6ab0d6f80ed12bef63b0202000000004b9e9fdf11ae6e0be4516f0d"
+	const want = "01000000012fc32b030000000300000005000000000400020200000000a00d7ab75bc6ab0d6f80ed12e2c58b1c0202000000004b9e9fdf11ae6e0be4516f0d"
 	if got := hex.EncodeToString(totals.Bytes()); got != want {
 		t.Errorf("got %s", got)
 	}
@@ -54,21 +54,21 @@ func TestOtherContentHasAnotherSum(t *testing.T) {
 }
 
 func TestAges(t *testing.T) {
-	noon := HourOf(time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC))
-	for text, want := range map[string]Hour{
-		"2026-03-01 12:59:59.999999+00": noon, "2026-03-01 12:00:00": noon, "2026-03-01": noon - 12, "1969-12-31 23:00:00+00": 0, "2026-03-01 BC": 0,
-		"-infinity": 0, "infinity": lastHour, "12026-03-01": lastHour, "": undated, "yesterday evening": undated,
+	noon := MinuteOf(time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC))
+	for text, want := range map[string]Minute{
+		"2026-03-01 12:59:59.999999+00": noon + 59, "2026-03-01 12:00:00": noon, "2026-03-01": noon - 12*60, "1969-12-31 23:00:00+00": 0, "2026-03-01 BC": 0,
+		"-infinity": 0, "infinity": lastMinute, "12026-03-01": lastMinute, "": undated, "yesterday evening": undated,
 	} {
-		if got := hourOfTime([]byte(text)); got != want {
-			t.Errorf("%q: got hour %d, want %d", text, got, want)
+		if got := minuteOfTime([]byte(text)); got != want {
+			t.Errorf("%q: got minute %d, want %d", text, got, want)
 		}
 	}
-	inRFC := HourOf(time.Date(2022, 2, 22, 19, 22, 22, 0, time.UTC))
-	for id, want := range map[string]Hour{
-		"017F22E2-79B0-7000-8000-000000000000": inRFC, "017f22e2-79b0-4000-8000-000000000000": undated, "ffffffff-ffff-7000-8000-000000000000": lastHour, "42": undated,
+	inRFC := MinuteOf(time.Date(2022, 2, 22, 19, 22, 22, 0, time.UTC))
+	for id, want := range map[string]Minute{
+		"017F22E2-79B0-7000-8000-000000000000": inRFC, "017f22e2-79b0-4000-8000-000000000000": undated, "ffffffff-ffff-7000-8000-000000000000": lastMinute, "42": undated,
 	} {
-		if got := hourOfUUID([]byte(id)); got != want {
-			t.Errorf("%s: got hour %d, want %d", id, got, want)
+		if got := minuteOfUUID([]byte(id)); got != want {
+			t.Errorf("%s: got minute %d, want %d", id, got, want)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func TestAllTablesFitIntoOneRecordWithAnyTimes(t *testing.T) {
 	for range MaxTables {
 		totals, want := NewTotals(outbox(), Basis{1, 1}), sum{}
 		for range 30 {
-			p := Row{Hour(random.Int32N(int32(lastHour))), random.Uint32(), random.Uint64()}.period()
+			p := Row{Minute(random.Int32N(int32(lastMinute))), random.Uint32(), random.Uint64()}.period()
 			p.rows, p.flags = random.Int64N(1e6), unknown
 			totals.periods.addWithin(p, periodsEach(MaxTables))
 			want = want.plus(p.sum)
@@ -96,30 +96,44 @@ func TestAllTablesFitIntoOneRecordWithAnyTimes(t *testing.T) {
 	}
 }
 
-func TestRecentPeriodsStayShortForYears(t *testing.T) {
-	const first, now = 400_000, 400_000 + 3*365*24
-	for limit, longestAfterAWeek := range map[int]Hour{maxPeriods: 24, 48: 72, minPeriods: now} {
-		var ps periods
-		for h := Hour(first); h <= now; h++ {
-			ps.add(Row{Hour: h}.period())
-			ps.shrink(limit, h)
-		}
-		present, week := ps.in(Hour(now).span()), ps.in(Hour(now-7*24).span())
+const day = 24 * 60
+
+// written returns the periods of a table that has got a row every few minutes for that many days.
+func written(days, now Minute, limit int) (ps periods) {
+	for at := now - days*day; at <= now; at += 20 {
+		ps.add(Row{Minute: at}.period())
+		ps.shrink(limit, at)
+	}
+	return ps
+}
+
+func TestRecentPeriodsStayShort(t *testing.T) {
+	const now = 30_000_000
+	for limit, longestAfterAWeek := range map[int]Minute{maxPeriods: day, 48: 3 * day, minPeriods: now} {
+		ps := written(365, now, limit)
+		present, week := ps.in(Minute(now).span()), ps.in(Minute(now-7*day).span())
 		if present.From != now || week.To-week.From > longestAfterAWeek {
 			t.Errorf("with %d periods, the present one is %v, and that of a week ago %v", limit, present.Span, week.Span)
 		}
 	}
 }
 
+func TestListsThatShrinkApartKeepCommonBorders(t *testing.T) {
+	const now = 30_000_000
+	if got := len(frame(written(90, now, maxPeriods), written(30, now-7, 4*maxPeriods))); got < maxPeriods {
+		t.Errorf("together they have %d periods", got)
+	}
+}
+
 func FuzzTotals(f *testing.F) {
-	f.Add((&Totals{id: 1, edition: 2, periods: periods{Row{Hour: undated}.period(), {Span{5, 9}, sum{-3, 1, 2}, notes{unknown, 1, 7, 9}}}}).Bytes())
+	f.Add((&Totals{id: 1, edition: 2, periods: periods{Row{Minute: undated}.period(), {Span{5, 9}, sum{-3, 1, 2}, notes{unknown, 1, 7, 9}}}}).Bytes())
 	f.Add([]byte("2026-03-01 12:00:00+00"))
 	f.Add([]byte(someID))
 	f.Fuzz(func(t *testing.T, stored []byte) {
 		rows, _ := ParseRows(stored)
-		for _, r := range append(rows, Row{Hour: hourOfTime(stored)}, Row{Hour: hourOfUUID(stored)}) {
+		for _, r := range append(rows, Row{Minute: minuteOfTime(stored)}, Row{Minute: minuteOfUUID(stored)}) {
 			if !Always().contains(r.Span()) {
-				t.Errorf("got hour %d", r.Hour)
+				t.Errorf("got minute %d", r.Minute)
 			}
 		}
 		totals, err := ParseTotals(stored)

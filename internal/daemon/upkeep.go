@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -26,7 +27,7 @@ type upkeep struct {
 	pruned atomic.Pointer[monitor.Pruned]
 
 	whole, recent, pruning schedule
-	audited                time.Time // when the last successful audit began, by Postgres' clock
+	audited                time.Time // how far the last successful audit has come, by Postgres' clock
 	lost                   string    // the last loss at the broker
 }
 
@@ -39,13 +40,14 @@ type schedule struct {
 }
 
 const (
-	firstPause = 2 * time.Second
+	firstPause  = 2 * time.Second
+	recentEvery = 5 * time.Minute
 	// upkeepTimeout limits each wait for the bridge.
 	upkeepTimeout = 5 * time.Minute
 	// overhead is the part of a run that is taken for waiting, and not for work.
 	overhead = 5 * time.Second
-	// lateCommits is how long after the end of an hour its rows are audited.
-	lateCommits = 2 * time.Minute
+	// lateCommits is how far an audit of recent rows reaches back into the time that is verified.
+	lateCommits = time.Minute
 )
 
 func (s *schedule) due() bool { return !time.Now().Before(s.next) }
@@ -65,8 +67,8 @@ func (s *schedule) run(task func() error) {
 func newUpkeep(db database.DB, status func() bridge.Status, failed *prometheus.GaugeVec) *upkeep {
 	return &upkeep{
 		db: db, status: status, failed: failed,
-		whole:   schedule{every: 15 * time.Minute, rest: 200},
-		recent:  schedule{every: 15 * time.Minute, rest: 1},
+		whole:   schedule{every: time.Hour, rest: 200},
+		recent:  schedule{every: recentEvery, pause: recentEvery, rest: 1},
 		pruning: schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
 	}
 }
@@ -88,16 +90,16 @@ func (u *upkeep) run(ctx context.Context) error {
 			u.pruning.run(func() error { return u.prune(ctx) })
 		case audits && u.whole.due():
 			u.whole.run(func() error { return u.audit(ctx, audit.Always()) })
-		case !u.audited.IsZero() && u.recent.due() && audit.HourOf(time.Now().Add(-lateCommits)) > audit.HourOf(u.audited):
-			u.recent.run(func() error { return u.audit(ctx, audit.Since(u.audited)) })
+		case !u.audited.IsZero() && u.recent.due():
+			u.recent.run(func() error { return u.audit(ctx, audit.Since(u.audited.Add(-lateCommits))) })
 		}
 	}
 	return nil
 }
 
-func (u *upkeep) audit(ctx context.Context, hours audit.Span) error {
+func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
 	log := u.db.Log
-	report, err := auditing.Run(ctx, auditing.Options{DB: u.db, Hours: hours, Background: true, Timeout: upkeepTimeout})
+	report, err := auditing.Run(ctx, auditing.Options{DB: u.db, Ages: ages, Background: true, Timeout: upkeepTimeout})
 	if report.Alarming() {
 		for _, p := range report.Unsent {
 			log.Error().Str("reason", p.String()).Str("hint", audit.RepairHint).Msg("the audit has found unsent rows")
@@ -105,7 +107,7 @@ func (u *upkeep) audit(ctx context.Context, hours audit.Span) error {
 	}
 	switch {
 	case err == nil:
-		u.audited = report.Time
+		u.audited, u.recent.next = cmp.Or(report.VerifiedUpTo, report.Time), time.Now().Add(u.recent.every)
 		log.Debug().Stringer("result", report).Msg("audited")
 	case ctx.Err() == nil && !errors.Is(err, audit.ErrGaveWay):
 		log.Warn().Err(err).Msg("the audit has failed, and is repeated later")

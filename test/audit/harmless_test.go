@@ -41,6 +41,7 @@ func TestHarmlessChangesAreNoAlarm(t *testing.T) {
 			s.awaitBridge()
 			s.expect(step.want)
 		}
+		s.Do(0, "prune --keep 1d --dry-run")
 	})
 }
 

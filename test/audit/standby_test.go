@@ -27,7 +27,7 @@ func TestCommitsThatWaitForAStandbyAreNoAlarm(t *testing.T) {
 		}()
 		s.AwaitQuery(writers, "SELECT count(*)"+waiting)
 		s.awaitBridge()
-		s.expect(verdict{Unknown: 1})
+		s.expect(verdict{}) // the period is not judged yet
 	}
 	s.Exec("SELECT pg_cancel_backend(pid)" + waiting)
 	s.Check(<-ended)

@@ -80,7 +80,7 @@ func TestTheBridgeReportsUnsentRowsEverywhere(t *testing.T) {
 		s.bridge.Stop() // the first audits of a process follow each other quickly
 		s.stream()
 		standby := s.Run()
-		const alarm = "1 unsent row from 2020-01-01 05:00"
+		const alarm = "1 unsent row from 2020-01-01 05:30"
 		s.bridge.AwaitOutput(alarm)
 		s.Do(1, "status", alarm, "walferry audit --repair")
 		s.Do(1, "doctor", alarm, "walferry audit --repair")
@@ -147,5 +147,39 @@ func TestUnsentRowsAreFoundAmongUnknownOnes(t *testing.T) {
 		s.expect(verdict{Verified: 2, Unknown: 3})
 		s.smuggle()
 		s.expectAlarm("1 unsent row", 5)
+	})
+}
+
+// Rows that are sent after a scan are counted and not found, which makes up for a row that is found and not counted.
+func TestPruneKeepsAPeriodThatStillGetsRows(t *testing.T) {
+	with(t, onWAL, func(s *shop) {
+		s.create("")
+		s.start()
+		s.send(3, 7)
+		s.send(3, 5)
+		load := s.Load("INSERT INTO outbox (aggregateid, payload, at) VALUES ($1, $2, "+hour(5)+")", 400)
+		s.smuggle()
+		s.AwaitDo(0, "prune --keep 1d", "deleted 3 rows")
+		load.Stop()
+		s.expectAlarm("1 unsent row", 5)
+	})
+}
+
+func TestAnAlarmFollowsItsRows(t *testing.T) {
+	with(t, onMarking, func(s *shop) {
+		s.create("")
+		s.Exec("ALTER TABLE outbox ADD later timestamptz DEFAULT " + hour(9))
+		s.start()
+		s.send(3, 5)
+		s.smuggle()
+		for _, status := range []string{"sent", "archived", "sent"} {
+			s.Exec("UPDATE outbox SET status = $1", status)
+			s.expect(verdict{Unsent: 1})
+		}
+		s.Use(audited, site.Keys{Table: "time_column: later, order_column: seq"})
+		s.AwaitDo(0, "prune --keep 1d", "kept 3 old rows")
+		s.bridge.Reload("applied")
+		s.AwaitDo(exitUnsent, "audit", "1 unsent row from 2020-01-01 09:30")
+		s.Do(0, "prune --keep 1d", "kept 3 old rows")
 	})
 }

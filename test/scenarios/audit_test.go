@@ -13,7 +13,7 @@ func audit(c *cell) {
 
 	c.Exec(`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ($1, 'order', 'a', 'placed', '"a2"')
 		ON CONFLICT (id) DO UPDATE SET payload = excluded.payload`, c.IDOf("a1"))
-	const alarm = "table public.outbox has at least 1 unsent row from 2020-01-01 10:00 to 2020-01-01 11:00 UTC"
+	const alarm = "table public.outbox has at least 1 unsent row from 2020-01-01 10:30 to 2020-01-01 10:31 UTC"
 	c.Do(exitDefects, "audit", alarm, "`walferry audit --repair`", "may repeat events")
 	c.pruneUntil("a2 b1!")
 

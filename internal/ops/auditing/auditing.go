@@ -18,7 +18,7 @@ import (
 type Options struct {
 	database.DB
 
-	Hours      audit.Span    // the rows to compare, if they all agree; otherwise the whole table is compared
+	Ages       audit.Span    // the rows to compare, if they all agree; otherwise the whole table is compared
 	Repair     bool          // publish the periods that have unsent rows
 	Background bool          // see audit.Options
 	Timeout    time.Duration // limits each wait for the bridge, the broker or another command
@@ -49,7 +49,7 @@ func (o *Options) run(ctx context.Context, conn *pgx.Conn, a *audit.Audit) (*aud
 	// If only one process can publish, the bridge is stopped during a repair. That then goes by the latest audit.
 	alone := o.Repair && o.Broker.Traits().OneWriter && a.Report().Alarming()
 	if !alone {
-		if err := a.Compare(ctx, o.Hours); err != nil {
+		if err := a.Compare(ctx, o.Ages); err != nil {
 			return nil, err
 		}
 		if err := a.Save(ctx); err != nil {

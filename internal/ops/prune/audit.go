@@ -60,12 +60,12 @@ func (o Options) settleTotals(ctx context.Context, conn *pgx.Conn) error {
 	})
 }
 
-// passed returns an SQL condition for the rows of a leaf that the bridge has passed, and that the audit has seen if there was one.
+// passed returns an SQL condition for the rows of a leaf that the bridge has passed, and that the audit has judged if there was one.
 func (t *pruned) passed(l leaf) string {
 	if !t.audit.Compared() {
 		return t.confirmed
 	}
-	return "(" + t.confirmed + " and " + t.audit.HasRead(l.Name) + ")"
+	return "(" + t.confirmed + " and " + t.audit.Judged(l.Name) + ")"
 }
 
 // measure returns the rows that dropping a partition removes from the totals. It reads them before the partition is locked. A row that is written

@@ -69,8 +69,7 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 	case "server":
 		add("7", 1, 180001, "logical", false, "UTF8", "shop", 0)
 	case "now":
-		add("2000-01-01 00:00:00+00")
-		result.OIDs[0] = timestamptz
+		add(walsender.JSON(`"2000-01-01T00:00:00+00:00"`))
 	case "busy":
 		add("{}")
 		result.OIDs[0] = bigints
@@ -110,9 +109,8 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 
 // The OIDs of types.
 const (
-	text        = 25
-	bigints     = 1016
-	timestamptz = 1184
+	text    = 25
+	bigints = 1016
 )
 
 // ifSelected returns the value of a column, or NULL if the query does not name it.

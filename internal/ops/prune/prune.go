@@ -136,7 +136,7 @@ func (o Options) pruneTables(ctx context.Context, own *pgx.Conn, server replicat
 		return hint.Errorf("make sure that all DSNs lead to the primary, and run it again", "the tables and the slot were reached on different servers")
 	}
 	var now time.Time
-	if err := conn.QueryRow(ctx, `/* walferry:now */ select now()`).Scan(&now); err != nil {
+	if err := conn.QueryRow(ctx, `/* walferry:now */ select to_json(now())`).Scan(&now); err != nil {
 		return fmt.Errorf("read the server's clock: %w", err)
 	}
 	var tables []*pruned

@@ -110,10 +110,10 @@ func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message,
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	s, err := w.state(t)
-	hour := w.comparison.findings.See(t)
+	minute := w.comparison.findings.See(t)
 	w.outside.Rows++
 	if !s.Owed() {
-		w.comparison.doubtUnless(s, t.Event.Source, hour)
+		w.comparison.doubtUnless(s, t.Event.Source, minute)
 		w.outside.without(s)
 		return err
 	}
@@ -123,7 +123,7 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	if diverts {
 		w.divertible++
 	} else {
-		w.comparison.findings.Doubt(t.Event.Source, hour)
+		w.comparison.findings.Doubt(t.Event.Source, minute)
 	}
 	if w.outside.Blocked == 1 {
 		w.hints = append(w.hints, "the first row that cannot be published: "+broken.Error())

@@ -132,7 +132,7 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 
 func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Different {
-		c.findings.Doubt(int(r.source), r.hour)
+		c.findings.Doubt(int(r.source), r.minute)
 	}
 	*c.topics[f.topic].counts.of(f.kind)++
 	f.relation, f.tuple = r.relation, r.tuple
@@ -150,7 +150,7 @@ func (c *comparison) defectIndex() (*spill.Index, error) {
 
 // without counts a row that has no record, and is not missing.
 func (c *comparison) without(r *row, s delivery.State) {
-	c.doubtUnless(s, int(r.source), r.hour)
+	c.doubtUnless(s, int(r.source), r.minute)
 	if c.topics[r.topic].counts.without(s); s.Owed() {
 		c.owed(r, false)
 	}

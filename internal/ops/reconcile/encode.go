@@ -25,7 +25,7 @@ type row struct {
 	source    uint16         // index of the row's outbox table in comparison.sources
 	state     delivery.State // what has become of its event, if no record is found
 	counted   bool           // another table may have its id
-	hour      audit.Hour     // its age, during a repair with the audit on
+	minute    audit.Minute   // its age, during a repair with the audit on
 }
 
 // record is the fixed-size summary of a Kafka record that is compared with outbox rows.
@@ -97,7 +97,7 @@ const (
 func (r *row) fields() []any {
 	return []any{
 		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.counted,
-		(*int32)(&r.hour),
+		(*int32)(&r.minute),
 	}
 }
 
@@ -112,7 +112,7 @@ func (s *suspect) fields() []any {
 	return []any{
 		&s.row.topic, &s.row.partition, &s.row.key, &s.missing, &s.offset, &s.row.relation, &s.row.tuple, &s.row.xid, &s.row.rank, &s.row.source,
 		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned, (*uint8)(&s.row.state), &s.command, &s.retried, &s.repeat,
-		(*int32)(&s.row.hour),
+		(*int32)(&s.row.minute),
 	}
 }
 

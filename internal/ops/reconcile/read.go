@@ -87,7 +87,7 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	}
 	r := &row{
 		id: w.hash.identity(number, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
-		content: w.content(k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source), hour: w.comparison.findings.See(t),
+		content: w.content(k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source), minute: w.comparison.findings.See(t),
 	}
 	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
 		r.partition = anyPartition

@@ -12,9 +12,9 @@ import (
 )
 
 // doubtUnless tells the audit of a row without a record, unless its state explains that. A recorded delivery does not: it is what the audit checks.
-func (c *comparison) doubtUnless(s delivery.State, source int, hour audit.Hour) {
+func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minute) {
 	if !s.Withheld() || s == delivery.LeftOut {
-		c.findings.Doubt(source, hour)
+		c.findings.Doubt(source, minute)
 	}
 }
 
