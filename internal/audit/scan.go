@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -36,8 +37,8 @@ func (s *scanner) from() string {
 // begin returns the statements that precede a read. They are sent with it as one message, which makes one transaction.
 func (s *scanner) begin() string {
 	settings := map[string]string{"row_security": "off", "jit": "off", "lock_timeout": "10s", "max_parallel_workers_per_gather": "0"}
-	if s.paced {
-		settings["enable_seqscan"], settings["lock_timeout"] = "off", "1s"
+	if s.paced { // without statistics, Postgres might sort all remaining rows in each step
+		maps.Copy(settings, map[string]string{"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off", "lock_timeout": "1s"})
 	}
 	return "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(settings) + table.Lock(s.relation())
 }
