@@ -63,10 +63,7 @@ func (w *Writer) payloadType() string {
 
 // rows checks the events, and returns their values.
 func (w *Writer) rows(ctx context.Context, events []Event) (rows [][]any, err error) {
-	var inherited map[string]string
-	if w.cfg.FromContext != nil {
-		inherited = w.cfg.FromContext(ctx)
-	}
+	inherited := w.inherited(ctx)
 	rows = make([][]any, len(events))
 	for i := range events {
 		if rows[i], err = w.row(&events[i], inherited); err != nil {
