@@ -130,6 +130,20 @@ linters:
           deny:
             - pkg: go.opentelemetry.io/otel/sdk
               desc: the service chooses its SDK
+        # Services import it: they get the driver, and the client of no broker.
+        saga:
+          list-mode: strict
+          files:
+            - ${base-path}/saga/**
+            - "!${base-path}/saga/sagametrics/**"
+          allow:
+            - $gostd
+            - github.com/jackc/pgx/v5
+            - github.com/walferry/walferry/consume/event
+            - github.com/walferry/walferry/consume/subscribe
+            - github.com/walferry/walferry/inbox$
+            - github.com/walferry/walferry/outbox$
+            - github.com/walferry/walferry/saga
         # People copy them, so they need nothing internal.
         small-examples:
           list-mode: lax

@@ -1,0 +1,186 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/outbox"
+)
+
+// Barrier calls the functions of a [Participant], and remembers that in a row for each saga, ID and step. A repeated call does nothing, and
+// an Undo that comes first blocks the late Do.
+//
+// Its methods are for steps that no [Coordinator] sends: in a choreography, or behind HTTP. They write no reply. Call them before the
+// transaction locks other rows, and roll back after an error.
+type Barrier[T any] struct {
+	engine *Engine
+	p      Participant[T]
+}
+
+// Result is the state of a barrier after a call.
+type Result struct {
+	Status Status
+	Reason string // that of [Reject]
+}
+
+// NewBarrier checks a participant, and returns its barrier. [Engine.Run] releases its expired holds.
+func NewBarrier[T any](e *Engine, p Participant[T]) (*Barrier[T], error) {
+	name := p.Saga + "." + p.Step
+	if err := p.check(); err != nil {
+		return nil, explain("participant "+name, err)
+	}
+	b := &Barrier[T]{engine: e, p: p}
+	if err := e.barriers.add(name, b.expire); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// Do runs the action, unless the barrier knows the ID. The action is in effect if the status is [Done], [Held] or [Confirmed]. Then data is
+// what the action has made of it, also after a repeat.
+func (b *Barrier[T]) Do(ctx context.Context, tx pgx.Tx, id string, data *T) (Result, error) {
+	c := command{subject: b.subject(id, do)}
+	var err error
+	c.Data, err = encode(data)
+	if err != nil {
+		return Result{}, explain(c.commandType(), err)
+	}
+	row, err := b.call(ctx, tx, c)
+	if row.state == Done || row.state == Held || row.state == Confirmed {
+		*data, err = decode[T](row.data)
+	}
+	return row.result(), err
+}
+
+// Confirm makes a hold final. The status is [Confirmed], or [Expired] if it is too late. A Confirm before Do is an error.
+func (b *Barrier[T]) Confirm(ctx context.Context, tx pgx.Tx, id string) (Result, error) {
+	row, err := b.call(ctx, tx, command{subject: b.subject(id, confirm)})
+	return row.result(), err
+}
+
+// Undo reverses whatever is in effect, and blocks a later Do. It also succeeds if there is nothing to reverse.
+func (b *Barrier[T]) Undo(ctx context.Context, tx pgx.Tx, id string) error {
+	_, err := b.call(ctx, tx, command{subject: b.subject(id, undo)})
+	return err
+}
+
+func (b *Barrier[T]) subject(id string, a action) subject {
+	return subject{Version: messageVersion, Saga: b.p.Saga, ID: id, Step: b.p.Step, Action: a}
+}
+
+func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrierRow, err error) {
+	err = checkID(c.ID)
+	if err == nil {
+		err = batched(ctx, tx, func(batch *pgx.Batch) (err error) {
+			row, err = b.pass(ctx, tx, batch, c)
+			return err
+		})
+	}
+	if err != nil {
+		return barrierRow{}, explain(c.commandType(), err)
+	}
+	return row, nil
+}
+
+// pass locks the barrier, calls the function that its state allows, and queues the new state.
+func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
+	row, err := b.engine.claim(ctx, tx, c.subject)
+	if err != nil {
+		return row, err
+	}
+	before := row.state
+	switch {
+	case c.Action == undo:
+		err = b.undo(ctx, tx, &row)
+	case row.state == Held && row.overdue:
+		err = b.finish(ctx, tx, &row, "Release", b.p.Release, Expired)
+	case c.Action == do && (row.state == Pending || row.state == Rejected && c.Kind == retriable):
+		err = b.do(ctx, tx, &row, c)
+	case c.Action == confirm && row.state == Held:
+		err = b.finish(ctx, tx, &row, "Confirm", b.p.Confirm, Confirmed)
+	case c.Action == confirm && row.state == Pending:
+		err = subscribe.Permanent(errors.New("there is no hold to confirm"))
+	}
+	if err != nil {
+		return row, err
+	}
+	batch.Queue("RELEASE " + savepoint)
+	if row.state != before {
+		row.queueUpdate(b.engine, batch, b.p.Hold)
+	}
+	return row, nil
+}
+
+func (b *Barrier[T]) do(ctx context.Context, tx pgx.Tx, row *barrierRow, c command) error {
+	if c.Kind == compensable && b.p.Undo == nil && b.p.Hold == 0 {
+		return subscribe.Permanent(errors.New("the saga may have to undo this step: set Participant.Undo, or make the step the Pivot"))
+	}
+	data, err := decode[T](c.Data)
+	if err != nil {
+		return err
+	}
+	err = b.p.Do(ctx, tx, &data)
+	if rejected, ok := errors.AsType[rejectedError](err); ok {
+		row.state, row.reason = Rejected, rejected.reason
+		_, err = tx.Exec(ctx, "ROLLBACK TO "+savepoint)
+		return err
+	}
+	if err != nil {
+		return fmt.Errorf("Participant.Do: %w", err)
+	}
+	row.state, row.reason = Done, ""
+	if b.p.Hold > 0 {
+		row.state = Held
+	}
+	row.data, err = encode(&data)
+	return subscribe.Permanent(err)
+}
+
+func (b *Barrier[T]) undo(ctx context.Context, tx pgx.Tx, row *barrierRow) error {
+	switch row.state {
+	case Held:
+		return b.finish(ctx, tx, row, "Release", b.p.Release, Undone)
+	case Done, Confirmed:
+		return b.finish(ctx, tx, row, "Undo", b.p.Undo, Undone)
+	}
+	row.state, row.reason = Undone, ""
+	return nil
+}
+
+// finish calls one of the functions that follow Do, with the stored data.
+func (b *Barrier[T]) finish(ctx context.Context, tx pgx.Tx, row *barrierRow, name string, fn func(context.Context, pgx.Tx, T) error, next Status) error {
+	if fn == nil {
+		return subscribe.Permanent(fmt.Errorf("the step is %s, and the participant has no %s", row.state, name))
+	}
+	data, err := decode[T](row.data)
+	if err == nil {
+		err = fn(ctx, tx, data)
+	}
+	if _, rejected := errors.AsType[rejectedError](err); rejected {
+		err = subscribe.Permanent(errors.New("only Do may return Reject"))
+	}
+	if err != nil {
+		return fmt.Errorf("Participant.%s: %w", name, err)
+	}
+	row.state = next
+	return nil
+}
+
+// expire releases a hold whose row is locked, and tells its coordinator if it has one.
+func (b *Barrier[T]) expire(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, row *barrierRow) error {
+	ctx = outbox.WithHeaders(ctx, row.headers)
+	if err := b.finish(ctx, tx, row, "Release", b.p.Release, Expired); err != nil {
+		return fmt.Errorf("%s.%s: %w", row.saga, row.step, err)
+	}
+	row.queueUpdate(b.engine, batch, 0)
+	if !row.started.Valid {
+		return nil
+	}
+	r := reply{subject: b.subject(row.id, ""), Result: Expired}
+	r.Started = row.started.Time.UTC()
+	return b.engine.queueReply(ctx, batch, r)
+}

@@ -1,0 +1,87 @@
+package saga
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/walferry/walferry/consume/subscribe"
+)
+
+// barrierRow is a row of saga_barriers.
+type barrierRow struct {
+	saga, id, step string
+	version        int
+	state          Status
+	reason         string
+	data           []byte // as Do has left it
+	headers        map[string]string
+	started        pgtype.Timestamptz // of the saga; NULL without a coordinator
+	overdue        bool               // the time of the hold has passed
+}
+
+// expireFunc releases a hold, for any type of data.
+type expireFunc func(context.Context, pgx.Tx, *pgx.Batch, *barrierRow) error
+
+// A hold whose release has failed has a later due_at, but is still overdue.
+const barrierColumns = "saga, id, step, version, state, reason, data, headers, started_at, (due_at <= clock_timestamp() OR failures > 0) IS TRUE"
+
+func (r *barrierRow) fields() []any {
+	return []any{&r.saga, &r.id, &r.step, &r.version, &r.state, &r.reason, &r.data, &r.headers, &r.started, &r.overdue}
+}
+
+func (r *barrierRow) result() Result { return Result{Status: r.state, Reason: r.reason} }
+
+// savepoint separates the barrier from the work of the participant, which a rejection rolls back.
+const savepoint = "SAVEPOINT saga_step"
+
+// claim locks a barrier, creates it if necessary, and sets the savepoint.
+func (e *Engine) claim(ctx context.Context, tx pgx.Tx, s subject) (r barrierRow, err error) {
+	headers, err := json.Marshal(e.cfg.Outbox.Headers(ctx))
+	if err != nil {
+		return r, err
+	}
+	var batch pgx.Batch
+	batch.Queue(`INSERT INTO `+e.tables.Barriers+` (saga, id, step, headers, started_at) VALUES ($1, $2, $3, $4, $5)
+		ON CONFLICT (saga, id, step) DO UPDATE SET updated_at = now() RETURNING `+barrierColumns,
+		s.Saga, s.ID, s.Step, string(headers), timestamp(s.Started)).
+		QueryRow(func(row pgx.Row) error { return row.Scan(r.fields()...) })
+	// The INSERT may have waited for Maintain to delete the row. Only a later statement sees the horizon of that deletion.
+	// Above READ COMMITTED none does. There, queueUpdate meets the deleted row, and the transaction starts again.
+	var forgotten bool
+	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2)`, s.Saga, timestamp(s.Started)).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&forgotten) })
+	batch.Queue(savepoint)
+
+	err = tx.SendBatch(ctx, &batch).Close()
+	switch {
+	case err != nil:
+		return r, err
+	case r.state == Pending && forgotten:
+		return r, subscribe.Permanent(errors.New("the saga is older than Config.KeepBarriers, so it is unknown whether this step has run"))
+	case r.started.Valid && !s.Started.IsZero() && !r.started.Time.Equal(s.Started):
+		return r, subscribe.Permanent(errors.New("another saga has used the same ID"))
+	}
+	return r, checkVersion(r.version)
+}
+
+// queueUpdate stores a new state. If that is Held, the hold begins now.
+func (r *barrierRow) queueUpdate(e *Engine, batch *pgx.Batch, hold time.Duration) {
+	if r.state != Held {
+		hold = 0
+	}
+	batch.Queue(`UPDATE `+e.tables.Barriers+`
+		SET state = $4, reason = $5, data = $6, due_at = clock_timestamp() + $7::interval, failures = 0, updated_at = now()
+		WHERE saga = $1 AND id = $2 AND step = $3`, r.saga, r.id, r.step, string(r.state), r.reason, string(r.data), interval(hold))
+}
+
+func (r *barrierRow) fire(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Batch) error {
+	if err := checkVersion(r.version); err != nil {
+		return err
+	}
+	return e.barriers.get(r.saga+"."+r.step)(ctx, tx, batch, r)
+}

@@ -1,0 +1,139 @@
+package saga
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/saga/internal/patch"
+)
+
+// Coordinator starts the sagas of one definition, and handles their replies.
+type Coordinator[T any] struct {
+	engine *Engine
+	name   string
+	steps  []step
+	onEnd  func(context.Context, pgx.Tx, Instance[T]) error
+}
+
+var errNoRouter = errors.New("saga: Define and Serve need Config.Router")
+
+// Define checks a definition, and adds the handler of its replies to the engine's router. Call it before the consumer runs.
+func Define[T any](e *Engine, d Definition[T]) (*Coordinator[T], error) {
+	if e.cfg.Router == nil {
+		return nil, errNoRouter
+	}
+	steps, err := d.plan()
+	if err != nil {
+		return nil, explain("define "+d.Name, err)
+	}
+	c := &Coordinator[T]{engine: e, name: d.Name, steps: steps, onEnd: d.OnEnd}
+	if err := e.sagas.add(d.Name, c.end); err != nil {
+		return nil, err
+	}
+	e.cfg.Router.On(replyType(d.Name), c.handle, subscribe.AnyVersion)
+	return c, nil
+}
+
+// Start begins a saga if tx commits. If one with this ID exists, it does nothing and returns false. After an error, roll back.
+//
+// The ID has at most 255 bytes. Never use it for another saga of this name. All commands get the outbox headers of ctx, such as its trace.
+func (c *Coordinator[T]) Start(ctx context.Context, tx pgx.Tx, id string, data T) (started bool, err error) {
+	defer func() { err = explain("start "+c.name, err) }()
+	if err := checkID(id); err != nil {
+		return false, err
+	}
+	encoded, err := encode(&data)
+	if err != nil {
+		return false, err
+	}
+	var now time.Time // in milliseconds, which the time type of any language can repeat in a reply
+	err = tx.QueryRow(ctx, `SELECT date_trunc('milliseconds', clock_timestamp())`).Scan(&now)
+	if err != nil {
+		return false, err
+	}
+	r := sagaRow{saga: c.name, id: id, data: encoded, started: now.UTC()}
+	r.progress = progress{Phase: Running, Steps: slices.Clone(c.steps), Headers: c.engine.cfg.Outbox.Headers(ctx), now: r.started}
+	r.advance()
+	return r.insert(ctx, c.engine, tx)
+}
+
+// Get is [Engine.Get] with decoded data.
+func (c *Coordinator[T]) Get(ctx context.Context, id string) (Instance[T], error) {
+	return get[T](ctx, c.engine, c.name, id)
+}
+
+// Cancel is [Engine.Cancel] in the caller's transaction.
+func (c *Coordinator[T]) Cancel(ctx context.Context, tx pgx.Tx, id, note string) error {
+	return explain("cancel", c.engine.intervene(ctx, tx, c.name, id, note, (*progress).cancel))
+}
+
+func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, r *sagaRow) error {
+	if c.onEnd == nil {
+		return nil
+	}
+	data, err := decode[T](r.data)
+	if err == nil {
+		err = c.onEnd(ctx, tx, instanceOf(r, data))
+	}
+	if err != nil {
+		return fmt.Errorf("OnEnd: %w", err)
+	}
+	return nil
+}
+
+func (c *Coordinator[T]) handle(ctx context.Context, e event.Event) error {
+	r, err := readReply(e)
+	if err == nil {
+		err = c.update(ctx, r.ID, func(row *sagaRow) error { return subscribe.Permanent(c.apply(row, r)) })
+	}
+	// With a synchronous standby, a command is published before its saga is visible. So the reply for a young saga is tried again.
+	if errors.Is(err, ErrNotFound) && time.Since(r.Started) > minKeep {
+		err = subscribe.Permanent(fmt.Errorf("%w: it has expired, or the database was restored", err))
+	}
+	if isDeadLetter(err) {
+		err = cmp.Or(c.reportDeadLetter(ctx, cmp.Or(string(e.Key), r.ID), err), err)
+	}
+	return explain("handle "+e.Type, err)
+}
+
+func (c *Coordinator[T]) update(ctx context.Context, id string, change func(*sagaRow) error) error {
+	return c.engine.transact(ctx, func(tx pgx.Tx) error { return c.engine.update(ctx, tx, c.name, id, change) })
+}
+
+func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
+	if !r.Started.IsZero() && !r.Started.Equal(row.started) {
+		return errors.New("the member started differs from that of the commands: the reply is for another saga with the same ID")
+	}
+	accepted, err := row.receive(r)
+	if !accepted || r.Changes == nil {
+		return err
+	}
+	row.data, err = patch.Apply(row.data, r.Changes)
+	if err == nil {
+		_, err = decode[T](row.data)
+	}
+	if err != nil {
+		return fmt.Errorf("the changes of step %s: %w", r.Step, err)
+	}
+	return checkSize(row.data)
+}
+
+// reportDeadLetter tells a saga that one of its replies is given up.
+func (c *Coordinator[T]) reportDeadLetter(ctx context.Context, id string, cause error) error {
+	err := c.update(ctx, id, func(row *sagaRow) error {
+		row.receiveDeadLetter(clip(cause.Error()))
+		return nil
+	})
+	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalid) {
+		return nil // the message names no saga. If one waits for it, its time limit applies
+	}
+	return err
+}

@@ -1,0 +1,135 @@
+package saga
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/outbox"
+)
+
+const messageVersion = 1
+
+// action is what a command asks for.
+type action string
+
+const (
+	do      action = "do"
+	confirm action = "confirm"
+	undo    action = "undo"
+)
+
+// kind says where a step is in relation to the pivot.
+type kind string
+
+const (
+	compensable kind = "compensable" // an undo may follow
+	pivot       kind = "pivot"       // it may be rejected, but not undone
+	retriable   kind = "retriable"   // it must succeed, so a rejection is not final
+)
+
+// failed is the result of a command that has become a dead letter. It is never the state of a step.
+const failed Status = "failed"
+
+// subject is what commands and replies have in common. docs/sagas.md describes these formats for other languages.
+type subject struct {
+	Version int       `json:"version"`
+	Saga    string    `json:"saga"`
+	ID      string    `json:"id"`
+	Started time.Time `json:"started,omitzero"` // tells sagas apart whose ID was used again
+	Step    string    `json:"step"`
+	Action  action    `json:"action,omitempty"` // empty in the reply that a hold sends when it expires
+}
+
+type command struct {
+	subject
+	Kind kind            `json:"kind"`
+	Data json.RawMessage `json:"data"`
+}
+
+type reply struct {
+	subject
+	Result  Status          `json:"result"`
+	Reason  string          `json:"reason,omitempty"`
+	Changes json.RawMessage `json:"changes,omitempty"`
+}
+
+func (s subject) commandType() string { return s.Saga + "." + s.Step + "." + string(s.Action) }
+
+func replyType(saga string) string { return saga + ".reply" }
+
+func (s subject) check() error {
+	if s.Version != messageVersion {
+		return fmt.Errorf("the message has version %d, want %d", s.Version, messageVersion)
+	}
+	return errors.Join(checkName("saga", s.Saga), checkName("step", s.Step), checkID(s.ID))
+}
+
+var errNoStart = errors.New("the message lacks the member started")
+
+// readCommand returns as much of a command as it could read. Its errors are permanent.
+func readCommand(e event.Event) (c command, err error) {
+	err = e.JSON(&c)
+	if err == nil {
+		err = c.check()
+	}
+	switch {
+	case err != nil:
+	case c.commandType() != e.Type:
+		err = errors.New("saga, step and action of the command differ from the type of its event")
+	case c.Started.IsZero():
+		err = errNoStart
+	case !slices.Contains([]kind{compensable, pivot, retriable}, c.Kind):
+		err = errors.New("the kind of the command is none of compensable, pivot and retriable")
+	}
+	return c, subscribe.Permanent(err)
+}
+
+// readReply returns as much of a reply as it could read. Its errors are permanent.
+func readReply(e event.Event) (r reply, err error) {
+	err = e.JSON(&r)
+	if err == nil {
+		err = r.check()
+	}
+	switch {
+	case err != nil:
+	case replyType(r.Saga) != e.Type:
+		err = errors.New("the saga of the reply differs from the type of its event")
+	case !slices.Contains([]Status{Done, Held, Rejected, Confirmed, Expired, Undone, failed}, r.Result):
+		err = errors.New("the result of the reply is none of done, held, rejected, confirmed, expired, undone and failed")
+	case r.Started.IsZero() && r.Result != failed:
+		err = errNoStart
+	}
+	if string(r.Changes) == "null" {
+		r.Changes = nil
+	}
+	r.Reason = clip(r.Reason)
+	return r, subscribe.Permanent(err)
+}
+
+// isDeadLetter reports whether a consumer gives up a message after this error.
+func isDeadLetter(err error) bool { return subscribe.IsPermanent(err) && !subscribe.IsUnavailable(err) }
+
+func (e *Engine) queueCommand(ctx context.Context, batch *pgx.Batch, to string, c command) error {
+	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: to, AggregateID: c.ID, Type: c.commandType()}, c)
+}
+
+// queueReply addresses a reply by the saga's name, so that a command that cannot be read can still be answered.
+func (e *Engine) queueReply(ctx context.Context, batch *pgx.Batch, r reply) error {
+	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: r.Saga, AggregateID: r.ID, Type: replyType(r.Saga)}, r)
+}
+
+func (e *Engine) queueJSON(ctx context.Context, batch *pgx.Batch, ev outbox.Event, payload any) (err error) {
+	ev.Payload, err = json.Marshal(payload)
+	if err != nil {
+		return err
+	}
+	return e.cfg.Outbox.Queue(ctx, batch, ev)
+}

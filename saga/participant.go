@@ -1,0 +1,125 @@
+package saga
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/saga/internal/patch"
+)
+
+// Participant is a service's part in one step. T needs only those members of the saga's data that the step uses.
+//
+// Each function takes effect at most once for a saga, but may be called again after a rollback. So it must change nothing outside of tx: to
+// call another system, write an event. After an error the consumer tries again, unless the error is subscribe.Permanent.
+type Participant[T any] struct {
+	Saga, Step string
+
+	// Do is the action. It refuses with [Reject]. Its changes to the data reach later steps and OnEnd. The other functions get the data as Do
+	// has left it, even if its reply was lost.
+	Do func(ctx context.Context, tx pgx.Tx, data *T) error
+
+	// Undo reverses Do, and is called only if that has taken effect. The pivot and later steps need none.
+	//
+	// With Hold it reverses a hold that was confirmed. That happens only if a saga is cancelled after another of its holds has expired.
+	Undo func(ctx context.Context, tx pgx.Tx, data T) error
+
+	// Hold makes the step TCC: Do only reserves, for this long. Choose several times the sum of the saga's timeouts.
+	Hold time.Duration
+
+	// Confirm makes a hold final. Release frees it, when it expires or the saga is compensated. Hold needs both.
+	Confirm, Release func(ctx context.Context, tx pgx.Tx, data T) error
+}
+
+func (p Participant[T]) check() error {
+	tcc := p.Hold != 0 || p.Confirm != nil || p.Release != nil
+	switch {
+	case p.Do == nil:
+		return fmt.Errorf("%w: Do is required", ErrInvalid)
+	case tcc && (p.Hold < time.Millisecond || p.Confirm == nil || p.Release == nil):
+		return fmt.Errorf("%w: TCC needs Confirm, Release, and a Hold of at least a millisecond", ErrInvalid)
+	}
+	return errors.Join(checkName("Saga", p.Saga), checkName("Step", p.Step), checkType[T]())
+}
+
+type rejectedError struct{ reason string }
+
+func (rejectedError) Error() string { return "the step is rejected" }
+
+// Reject returns the error by which [Participant.Do] refuses its step. What Do has written is rolled back, and the saga is compensated.
+// The first 1000 bytes of the reason go into its history.
+func Reject(reason string) error { return rejectedError{clip(reason)} }
+
+// Serve is [NewBarrier], and also adds the handlers of the step's commands to the engine's router. Call it before the consumer runs.
+func Serve[T any](e *Engine, p Participant[T]) (*Barrier[T], error) {
+	if e.cfg.Router == nil {
+		return nil, errNoRouter
+	}
+	b, err := NewBarrier(e, p)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range []action{do, confirm, undo} {
+		handle := func(ctx context.Context, ev event.Event) error { return b.handle(ctx, a, ev) }
+		e.cfg.Router.On(b.subject("", a).commandType(), handle, subscribe.AnyVersion)
+	}
+	return b, nil
+}
+
+func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error {
+	c, err := readCommand(e)
+	if err == nil {
+		err = b.engine.transact(ctx, func(tx pgx.Tx) error { return b.answer(ctx, tx, c) })
+	} else {
+		c.subject = b.subject(cmp.Or(string(e.Key), c.ID), a)
+	}
+	if isDeadLetter(err) {
+		err = cmp.Or(b.reportDeadLetter(ctx, c.subject, err), err)
+	}
+	return explain("handle "+e.Type, err)
+}
+
+// answer runs a command, and replies with the state of its barrier.
+func (b *Barrier[T]) answer(ctx context.Context, tx pgx.Tx, c command) error {
+	if c.Action == do { // leave out the members that T lacks, or they would count as removed
+		known, err := decode[T](c.Data)
+		if err != nil {
+			return err
+		}
+		c.Data, err = encode(&known)
+		if err != nil {
+			return subscribe.Permanent(err)
+		}
+	}
+	return batched(ctx, tx, func(batch *pgx.Batch) error {
+		row, err := b.pass(ctx, tx, batch, c)
+		if err != nil {
+			return err
+		}
+		r := reply{subject: c.subject, Result: row.state, Reason: row.reason}
+		if c.Action == do && (row.state == Done || row.state == Held) {
+			r.Changes, err = patch.Diff(c.Data, row.data)
+			if err != nil {
+				return err
+			}
+		}
+		return b.engine.queueReply(ctx, batch, r)
+	})
+}
+
+// reportDeadLetter tells the coordinator that a command is given up.
+func (b *Barrier[T]) reportDeadLetter(ctx context.Context, about subject, cause error) error {
+	if checkID(about.ID) != nil {
+		return nil // the message names no saga. If one waits for it, its time limit applies
+	}
+	r := reply{subject: about, Result: failed, Reason: clip(cause.Error())}
+	return b.engine.transact(ctx, func(tx pgx.Tx) error {
+		return batched(ctx, tx, func(batch *pgx.Batch) error { return b.engine.queueReply(ctx, batch, r) })
+	})
+}

@@ -1,0 +1,83 @@
+package saga
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// verdict is what a reply means for its step.
+type verdict int
+
+const (
+	late          verdict = iota // it says nothing new
+	expected                     // its result is the next status of the step
+	refused                      // the command had no effect, and is still needed
+	contradictory                // no order of the messages explains it
+)
+
+func (s *step) judge(r reply) verdict {
+	if r.Result == failed || r.Result == Rejected && s.Kind == retriable {
+		if s.awaits() != "" && s.awaits() == r.Action {
+			return refused
+		}
+		return late
+	}
+	switch {
+	case s.is(Doing) && slices.Contains([]Status{Done, Held, Rejected}, r.Result),
+		s.is(Doing, Held, Confirming) && r.Result == Expired,
+		s.is(Confirming) && r.Result == Confirmed,
+		s.is(Undoing) && r.Result == Undone:
+		return expected
+	case s.is(r.Result, Undoing, Undone, Conflict),
+		s.is(Confirming, Confirmed, Expired) && r.Result == Held:
+		return late
+	}
+	return contradictory
+}
+
+// receive applies a reply, and reports whether its changes to the data count.
+func (p *progress) receive(r reply) (accepted bool, err error) {
+	i := slices.IndexFunc(p.Steps, func(s step) bool { return s.Name == r.Step })
+	if i < 0 {
+		return false, fmt.Errorf("this saga has no step %s", r.Step)
+	}
+	s := &p.Steps[i]
+	verdict, awaited := s.judge(r), s == p.current()
+	if verdict == late || verdict == refused && !awaited {
+		p.record(s.Name, "late "+string(r.Result), r.Reason)
+		return false, nil
+	}
+	p.record(s.Name, string(r.Result), r.Reason)
+	outcome := strings.TrimSuffix(string(r.Result)+": "+r.Reason, ": ")
+	switch verdict {
+	case refused:
+		p.stick(s.Name, string(r.Action)+" "+outcome)
+		return false, nil
+	case contradictory:
+		s.Status = Conflict
+	default:
+		s.Status = r.Result
+	}
+
+	if awaited || p.obstacle() != nil {
+		p.Problem = "" // advance finds an obstacle again
+	}
+	switch {
+	case p.ended(): // even a result that fits the outcome: the person who resolved the saga may have done the same by hand
+		p.stick(s.Name, fmt.Sprintf("reported %s after the saga had ended as %s", r.Result, p.Phase))
+	case p.Phase == Running && (s.is(Rejected) || s.is(Expired) && !p.Decided):
+		p.compensate(s.Name + " " + outcome)
+	default:
+		p.advance()
+	}
+	return s.is(Done, Held), nil
+}
+
+// receiveDeadLetter notes a reply that could not be applied. It matters if a step may still have something to report.
+func (p *progress) receiveDeadLetter(reason string) {
+	p.record("", "dead letter", reason)
+	if p.Problem == "" && p.first(Doing, Held, Confirming, Undoing) != nil {
+		p.stick("", "a reply has become a dead letter: "+reason)
+	}
+}

@@ -1,0 +1,159 @@
+package saga
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/walferry/walferry/outbox"
+)
+
+// sagaRow is a row of saga_instances.
+type sagaRow struct {
+	progress
+	saga, id      string
+	version       int
+	data, stored  []byte // stored is progress as JSON
+	started       time.Time
+	due, finished pgtype.Timestamptz
+}
+
+// endFunc is the OnEnd of a definition, for any type of data.
+type endFunc func(context.Context, pgx.Tx, *sagaRow) error
+
+// sagaColumns are read into fields. A list leaves out the data.
+const (
+	summaryColumns = "saga, id, version, progress, started_at, due_at, finished_at, clock_timestamp()"
+	sagaColumns    = summaryColumns + ", data"
+)
+
+func (r *sagaRow) fields() []any {
+	return []any{&r.saga, &r.id, &r.version, &r.stored, &r.started, &r.due, &r.finished, &r.now, &r.data}
+}
+
+// parse completes a row whose fields were scanned.
+func (r *sagaRow) parse() error {
+	if err := checkVersion(r.version); err != nil {
+		return err
+	}
+	r.now, r.started = r.now.UTC(), r.started.UTC()
+	return json.Unmarshal(r.stored, &r.progress)
+}
+
+// load reads a saga. locking is a clause of SELECT, or "".
+func (e *Engine) load(ctx context.Context, tx pgx.Tx, name, id, locking string) (*sagaRow, error) {
+	if err := errors.Join(checkName("the saga", name), checkID(id)); err != nil {
+		return nil, err
+	}
+	r := new(sagaRow)
+	err := tx.QueryRow(ctx, `SELECT `+sagaColumns+` FROM `+e.tables.Instances+` WHERE saga = $1 AND id = $2 `+locking, name, id).Scan(r.fields()...)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil, ErrNotFound
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r, r.parse()
+}
+
+// update locks a saga, changes it, and stores it with all that follows: its next command, or the call of OnEnd.
+func (e *Engine) update(ctx context.Context, tx pgx.Tx, name, id string, change func(*sagaRow) error) error {
+	r, err := e.load(ctx, tx, name, id, "FOR UPDATE")
+	if err != nil {
+		return err
+	}
+	onEnd := e.sagas.get(name)
+	if onEnd == nil {
+		return fmt.Errorf("%w: this engine does not define %s, so it could not call its OnEnd", ErrState, name)
+	}
+	before := r.Phase
+	if err := change(r); err != nil {
+		return err
+	}
+	err = batched(ctx, tx, func(batch *pgx.Batch) error { return r.queueUpdate(ctx, e, batch) })
+	if err != nil || !r.ended() || r.Phase == before {
+		return err
+	}
+	return onEnd(outbox.WithHeaders(ctx, r.Headers), tx, r)
+}
+
+// fire handles a time limit. That never ends a saga, so it needs no definition.
+func (r *sagaRow) fire(ctx context.Context, e *Engine, _ pgx.Tx, batch *pgx.Batch) error {
+	if err := r.parse(); err != nil {
+		return err
+	}
+	r.timeOut()
+	return r.queueUpdate(ctx, e, batch)
+}
+
+// values returns the columns saga, id, state, data, progress, due_at and finished_at, after it has set the times that follow from the progress.
+func (r *sagaRow) values() ([]any, error) {
+	switch {
+	case r.outgoing != nil:
+		r.due = timestamp(r.now.Add(r.wait()))
+	case r.current() == nil:
+		r.due = pgtype.Timestamptz{}
+	}
+	switch {
+	case !r.ended() || r.state() == Stuck:
+		r.finished = pgtype.Timestamptz{}
+	case !r.finished.Valid:
+		r.finished = timestamp(r.now)
+	}
+	stored, err := json.Marshal(&r.progress)
+	return []any{r.saga, r.id, string(r.state()), string(r.data), string(stored), r.due, r.finished}, err
+}
+
+// insert stores a new saga with its first command, unless its ID exists.
+func (r *sagaRow) insert(ctx context.Context, e *Engine, tx pgx.Tx) (bool, error) {
+	values, err := r.values()
+	if err != nil {
+		return false, err
+	}
+	var first pgx.Batch // filled before the INSERT, so that a command that the outbox rejects leaves no row
+	if err := r.queueOutgoing(ctx, e, &first); err != nil {
+		return false, err
+	}
+	tag, err := tx.Exec(ctx, `INSERT INTO `+e.tables.Instances+` (saga, id, state, data, progress, due_at, finished_at, started_at)
+		VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT (saga, id) DO NOTHING`, append(values, r.started)...)
+	if err != nil || tag.RowsAffected() == 0 {
+		return false, err
+	}
+	err = tx.SendBatch(ctx, &first).Close()
+	return err == nil, err
+}
+
+func (r *sagaRow) queueUpdate(ctx context.Context, e *Engine, batch *pgx.Batch) error {
+	values, err := r.values()
+	if err != nil {
+		return err
+	}
+	batch.Queue(`UPDATE `+e.tables.Instances+` SET state = $3, data = $4, progress = $5, due_at = $6, finished_at = $7, failures = 0
+		WHERE saga = $1 AND id = $2`, values...)
+	return r.queueOutgoing(ctx, e, batch)
+}
+
+func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch) error {
+	s := r.outgoing
+	if s == nil {
+		return nil
+	}
+	about := subject{Version: messageVersion, Saga: r.saga, ID: r.id, Started: r.started, Step: s.Name, Action: s.awaits()}
+	return e.queueCommand(outbox.WithHeaders(ctx, r.Headers), batch, s.To, command{subject: about, Kind: s.Kind, Data: r.data})
+}
+
+func instanceOf[T any](r *sagaRow, data T) Instance[T] {
+	steps := make([]StepStatus, len(r.Steps))
+	for i, s := range r.Steps {
+		steps[i] = StepStatus{Name: s.Name, Status: s.Status}
+	}
+	return Instance[T]{
+		Saga: r.saga, ID: r.id, State: r.state(), Reason: r.Reason, Problem: r.Problem, Data: data, Steps: steps, History: r.History,
+		Started: r.started, Due: r.due.Time.UTC(), Finished: r.finished.Time.UTC(),
+	}
+}
