@@ -23,7 +23,7 @@ func TestGoGet(t *testing.T) {
 		"GIT_ALLOW_PROTOCOL=file", "GONOPROXY="+module, "GOSUMDB=off", "GOWORK=off", "GOFLAGS=-modcacherw -mod=mod -trimpath -buildvcs=false",
 		// The usual cache must not keep versions that were never published, but it saves the downloads.
 		"GOMODCACHE="+t.TempDir(), "GOPROXY=file://"+filepath.Join(ask("go", "env", "GOMODCACHE"), "cache", "download")+","+ask("go", "env", "GOPROXY"))
-	for _, file := range strings.Fields(ask("git", "-C", "../..", "ls-files", "consume/*go.mod", "inbox/*go.mod", "outbox/*go.mod")) {
+	for _, file := range strings.Fields(ask("git", "-C", "../..", "ls-files", "consume/*go.mod", "inbox/*go.mod", "outbox/*go.mod", "saga/*go.mod")) {
 		outside, name := t.TempDir(), path.Join(module, path.Dir(file))
 		use := func(args ...string) string {
 			cmd := exec.CommandContext(t.Context(), "go", args...)

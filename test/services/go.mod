@@ -11,6 +11,8 @@ replace (
 	github.com/walferry/walferry/consume/rabbitmq => ../../consume/rabbitmq
 	github.com/walferry/walferry/inbox => ../../inbox
 	github.com/walferry/walferry/outbox => ../../outbox
+	github.com/walferry/walferry/saga => ../../saga
+	github.com/walferry/walferry/saga/sagametrics => ../../saga/sagametrics
 )
 
 require (
@@ -83,6 +85,8 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.0 // indirect
 	github.com/twmb/franz-go/pkg/sr v1.9.0 // indirect
 	github.com/walferry/walferry/consume/telemetry v0.0.0
+	github.com/walferry/walferry/saga v0.0.0
+	github.com/walferry/walferry/saga/sagametrics v0.0.0
 	github.com/xi2/xz v0.0.0-20171230120015-48954b6210f8 // indirect
 	go.opentelemetry.io/otel/sdk v1.48.0
 	golang.org/x/oauth2 v0.38.0 // indirect

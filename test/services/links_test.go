@@ -10,7 +10,7 @@ import (
 func TestOnlyOneClientIsLinked(t *testing.T) {
 	t.Parallel()
 	const common = "consume/event consume/subscribe consume/subscribe/subscribetest consume/telemetry/prommetrics consume/telemetry/oteltraces " +
-		"inbox outbox outbox/outboxtest"
+		"inbox outbox outbox/outboxtest saga saga/sagametrics saga/sagatest"
 	clients := map[string]string{"consume/kafka": "github.com/twmb/", "consume/natsjs": "github.com/nats-io/", "consume/rabbitmq": "github.com/rabbitmq/"}
 	for constructor := range clients {
 		args := []string{"list", "-deps"}

@@ -1,0 +1,35 @@
+// A module of its own, so that saga does not need Prometheus.
+module github.com/walferry/walferry/saga/sagametrics
+
+go 1.26.0
+
+// Users get the versions that are required below. Raise them when this module needs a newer name.
+replace (
+	github.com/walferry/walferry/consume => ../../consume
+	github.com/walferry/walferry/inbox => ../../inbox
+	github.com/walferry/walferry/outbox => ../../outbox
+	github.com/walferry/walferry/saga => ../
+)
+
+require (
+	github.com/prometheus/client_golang v1.25.0
+	github.com/walferry/walferry/saga v0.0.0-20261227112150-a0e39dfd391f
+)
+
+require (
+	github.com/beorn7/perks v1.0.1 // indirect
+	github.com/cespare/xxhash/v2 v2.3.0 // indirect
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/pgx/v5 v5.12.0 // indirect
+	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
+	github.com/prometheus/client_model v0.6.3 // indirect
+	github.com/prometheus/common v0.72.0 // indirect
+	github.com/prometheus/procfs v0.22.0 // indirect
+	github.com/walferry/walferry/consume v0.0.0-20261227111849-8807c60dc240 // indirect
+	github.com/walferry/walferry/inbox v0.0.0-20261227111849-8807c60dc240 // indirect
+	github.com/walferry/walferry/outbox v0.0.0-20261227111849-8807c60dc240 // indirect
+	golang.org/x/sys v0.48.0 // indirect
+	golang.org/x/text v0.42.0 // indirect
+	google.golang.org/protobuf v1.36.12 // indirect
+)

@@ -1,0 +1,64 @@
+// Package sagametrics shows stuck sagas, old sagas and late timers to Prometheus.
+//
+//	prometheus.MustRegister(sagametrics.New(engine))
+package sagametrics
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/walferry/walferry/saga"
+)
+
+// timeout is below the 10 s that Prometheus gives a scrape by default.
+const timeout = 5 * time.Second
+
+type collector struct {
+	engine                             *saga.Engine
+	up, open, oldest, overdue, failing *prometheus.Desc
+}
+
+// New returns a collector that reads the tables at each scrape. If that fails, walferry_saga_up is 0 and the other metrics are absent.
+func New(engine *saga.Engine) prometheus.Collector {
+	gauge := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc("walferry_saga_"+name, help, labels, nil)
+	}
+	return &collector{
+		engine:  engine,
+		up:      gauge("up", "1 if the tables of sagas could be read."),
+		open:    gauge("open", "Sagas that are running, compensating or stuck.", "saga", "state"),
+		oldest:  gauge("oldest_seconds", "Age of the oldest unfinished saga.", "saga"),
+		overdue: gauge("timers_overdue_seconds", "How long ago the earliest timer, time limit or hold should have been handled."),
+		failing: gauge("timers_failing", "Timers, time limits and holds whose last attempt has failed."),
+	}
+}
+
+func (c *collector) Describe(out chan<- *prometheus.Desc) {
+	for _, desc := range []*prometheus.Desc{c.up, c.open, c.oldest, c.overdue, c.failing} {
+		out <- desc
+	}
+}
+
+func (c *collector) Collect(out chan<- prometheus.Metric) {
+	set := func(desc *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout) //nolint:forbidigo // Collect gets no context
+	defer cancel()
+	stats, err := c.engine.Stats(ctx)
+	if err != nil { // an invalid metric would fail the scrape of the whole service
+		set(c.up, 0)
+		return
+	}
+	set(c.up, 1)
+	set(c.overdue, stats.Overdue.Seconds())
+	set(c.failing, float64(stats.Failing))
+	for name, open := range stats.Sagas {
+		set(c.open, float64(open.Running), name, string(saga.Running))
+		set(c.open, float64(open.Compensating), name, string(saga.Compensating))
+		set(c.open, float64(open.Stuck), name, string(saga.Stuck))
+		set(c.oldest, open.Oldest.Seconds(), name)
+	}
+}

@@ -1,0 +1,148 @@
+package services
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/walferry/walferry/saga"
+	"github.com/walferry/walferry/saga/sagametrics"
+)
+
+// metrics returns each gauge by its name without the prefix, followed by the values of its labels.
+func (b *bank) metrics() map[string]float64 {
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(sagametrics.New(b.engine))
+	families, err := registry.Gather()
+	must(b.t, err)
+	all := map[string]float64{}
+	for _, family := range families {
+		for _, metric := range family.GetMetric() {
+			name := strings.TrimPrefix(family.GetName(), "walferry_saga_")
+			for _, label := range metric.GetLabel() {
+				name += " " + label.GetValue()
+			}
+			all[name] = metric.GetGauge().GetValue()
+		}
+	}
+	return all
+}
+
+// startStuck starts a saga that fails to undo its step a.
+func (b *bank) startStuck(id string) {
+	b.failIn("undo a", errors.New("a bug"))
+	b.start(id, "b")
+	b.Settle(nil)
+	b.failIn("", nil)
+}
+
+func TestSagaMetrics(t *testing.T) {
+	b := parallelBank(t, "a b")
+	equal(t, "at rest", fmt.Sprint(b.metrics()),
+		"map[oldest_seconds move:0 open move compensating:0 open move running:0 open move stuck:0 timers_failing:0 timers_overdue_seconds:0 up:1]")
+	b.startStuck("stuck")
+	b.startLongAgo("old")
+	b.schedule(saga.Timer{Name: "late", After: -2 * time.Hour})
+	got := b.metrics()
+	equal(t, "stuck", got["open move stuck"], 1)
+	equal(t, "running", got["open move running"], 1)
+	equal(t, "the oldest has 99 days or more", got["oldest_seconds move"] >= 99*day.Seconds(), true)
+	equal(t, "overdue hours", int(got["timers_overdue_seconds"]/3600), 2)
+	b.pool.Close()
+	equal(t, "without Postgres", fmt.Sprint(b.metrics()), "map[up:0]")
+}
+
+func TestSagaEffectAfterItWasResolved(t *testing.T) {
+	b := parallelBank(t, "a b")
+	b.startStuck("1")
+	must(t, b.engine.Resolve(t.Context(), "move", "1", saga.Compensated, "refunded by hand"))
+	equal(t, "turns after the end", len(b.Settle(nil)), 0)
+	b.want("1", saga.Compensated, "do a, compensated")
+
+	must(t, b.Deliver(b.DeadLetters...))
+	b.Settle(nil)
+	b.wantStuck("1", "a: reported undone after the saga had ended", "do a, compensated, undo a")
+	must(t, b.engine.Resolve(t.Context(), "move", "1", saga.Compensated, "took back the second refund"))
+	must(t, b.Deliver(b.DeadLetters...))
+	b.Settle(nil)
+	var notes []string
+	for _, entry := range b.want("1", saga.Compensated, "do a, compensated, undo a").History {
+		if entry.Event == "resolved" {
+			notes = append(notes, entry.Note)
+		}
+	}
+	equal(t, "notes", strings.Join(notes, "; "), "refunded by hand; took back the second refund")
+}
+
+func TestSagaList(t *testing.T) {
+	b := parallelBank(t, "a b")
+	b.start("completed", "")
+	b.startStuck("stuck")
+	for _, id := range []string{"3", "1", "2"} {
+		b.start(id, "")
+	}
+	b.exec("UPDATE saga_instances SET started_at = now() - interval '2 hours' WHERE state = 'running'")
+	for filter, want := range map[saga.Filter]string{
+		{}: "1 2 3 stuck | ", {Limit: 2}: "1 2 | 3 stuck | ", {OlderThan: time.Hour}: "1 2 3 | ",
+		{State: saga.Completed, Saga: "move"}: "completed | ", {Saga: "other"}: "| ",
+	} {
+		got := ""
+		for got == "" || filter.After != "" {
+			page, err := b.engine.List(t.Context(), filter)
+			must(t, err)
+			for _, s := range page.Sagas {
+				got += s.ID + " "
+			}
+			got, filter.After = got+"| ", page.Next
+		}
+		equal(t, fmt.Sprintf("%+v", filter), got, want)
+	}
+}
+
+func TestSagaHTTP(t *testing.T) {
+	b := parallelBank(t, "a b")
+	b.startStuck("x/é")
+	b.start("1", "")
+	mux := http.NewServeMux()
+	mux.Handle("/sagas/", http.StripPrefix("/sagas", b.engine.Handler()))
+	const note, stuck = `{"note": "ann <b>"}`, "/move/x%2F%C3%A9"
+	for _, c := range []struct {
+		request, header, body string
+		status                int
+		want                  string
+	}{
+		{"GET /?state=stuck", "", "", 200, `"id":"x/é","state":"stuck"`},
+		{"GET /?older_than=1h", "", "", 200, `{"sagas":[]}`},
+		{"GET /?status=stuck", "", "", 400, "none of saga, state"},
+		{"GET /?limit=1001", "", "", 400, "1 to 1000"},
+		{"GET " + stuck, "", "", 200, `"step":"b","event":"rejected","note":"no funds"`},
+		{"GET /move/2", "", "", 404, "no such saga"},
+		{"GET /move/%00", "", "", 400, "the ID must be"},
+		{"GET /move/1/cancel", "", note, 405, ""},
+		{"POST /move/1/cancel", "Origin: https://other.example", note, 403, ""},
+		{"POST /move/1/cancel", "Sec-Fetch-Site: same-site", note, 403, ""},
+		{"POST /move/1/cancel", "", `{}`, 400, "the note must be"},
+		{"POST /move/1/cancel", "", strings.Repeat(" ", 1<<20) + note, 400, "too large"},
+		{"POST /move/1/resolve", "", `{"note": "n", "outcome": "completed"}`, 409, "the saga is running"},
+		{"POST /move/1/cancel", "Sec-Fetch-Site: same-origin", note, 200, `"state":"compensating","reason":"cancelled: ann \u003cb\u003e"`},
+		{"POST " + stuck + "/retry", "", note, 200, `"event":"retried"`},
+		{"POST " + stuck + "/resolve", "", note, 400, "the outcome must be"},
+		{"POST " + stuck + "/resolve", "", `{"note": "n", "outcome": "compensated"}`, 200, `"state":"compensated"`},
+	} {
+		method, path, _ := strings.Cut(c.request, " ")
+		request, got := httptest.NewRequest(method, "/sagas"+path, strings.NewReader(c.body)), httptest.NewRecorder()
+		if name, value, ok := strings.Cut(c.header, ": "); ok {
+			request.Header.Set(name, value)
+		}
+		mux.ServeHTTP(got, request)
+		if got.Code != c.status || !strings.Contains(got.Body.String(), c.want) {
+			t.Errorf("%s: got %d %s, want %d with %s", c.request, got.Code, got.Body, c.status, c.want)
+		}
+	}
+}
