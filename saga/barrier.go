@@ -86,26 +86,16 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 	return row, nil
 }
 
-// pass locks the barrier, calls the function that its state allows, and queues the new state.
+// pass locks the barrier, applies the command, and queues the new state.
 func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
 	row, err := b.engine.claim(ctx, tx, c.subject)
 	if err != nil {
 		return row, err
 	}
 	before := row.state
-	switch {
-	case c.Action == undo:
-		err = b.undo(ctx, tx, &row)
-	case row.state == Held && row.overdue:
-		err = b.finish(ctx, tx, &row, "Release", b.p.Release, Expired)
-	case c.Action == do && (row.state == Pending || row.state == Rejected && c.Kind == retriable):
-		err = b.do(ctx, tx, &row, c)
-	case c.Action == confirm && row.state == Held:
-		err = b.finish(ctx, tx, &row, "Confirm", b.p.Confirm, Confirmed)
-	case c.Action == confirm && row.state == Pending:
-		err = subscribe.Permanent(errors.New("there is no hold to confirm"))
-	}
-	if err != nil {
+	if err := b.apply(ctx, tx, &row, c); err != nil {
+		// The caller may be the Do of another barrier, whose savepoint has the same name. If this fails, so does the transaction.
+		_, _ = tx.Exec(ctx, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
 		return row, err
 	}
 	batch.Queue("RELEASE " + savepoint)
@@ -115,15 +105,39 @@ func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c co
 	return row, nil
 }
 
+// apply calls the function that the state of the barrier allows, if any.
+func (b *Barrier[T]) apply(ctx context.Context, tx pgx.Tx, row *barrierRow, c command) error {
+	if err := row.admit(c.subject); err != nil {
+		return err
+	}
+	switch {
+	case c.Action == undo:
+		return b.undo(ctx, tx, row)
+	case row.state == Held && row.overdue:
+		return b.finish(ctx, tx, row, "Release", b.p.Release, Expired)
+	case c.Action == do && (row.state == Pending || row.state == Rejected && c.Kind == retriable):
+		return b.do(ctx, tx, row, c)
+	case c.Action == confirm && row.state == Held:
+		return b.finish(ctx, tx, row, "Confirm", b.p.Confirm, Confirmed)
+	case c.Action == confirm && row.state == Pending:
+		return subscribe.Permanent(errors.New("there is no hold to confirm"))
+	}
+	return nil
+}
+
+// lentTx is what the functions of a participant get. A commit by them would store the effect without the barrier's new state, so that it
+// would be repeated.
+type lentTx struct{ pgx.Tx }
+
+func (lentTx) Commit(context.Context) error {
+	return subscribe.Permanent(errors.New("a participant must not commit its transaction"))
+}
+
 func (b *Barrier[T]) do(ctx context.Context, tx pgx.Tx, row *barrierRow, c command) error {
 	if c.Kind == compensable && b.p.Undo == nil && b.p.Hold == 0 {
 		return subscribe.Permanent(errors.New("the saga may have to undo this step: set Participant.Undo, or make the step the Pivot"))
 	}
-	data, err := decode[T](c.Data)
-	if err != nil {
-		return err
-	}
-	err = b.p.Do(ctx, tx, &data)
+	data, err := edit(c.Data, func(data *T) error { return b.p.Do(ctx, lentTx{tx}, data) })
 	if rejected, ok := errors.AsType[rejectedError](err); ok {
 		row.state, row.reason = Rejected, rejected.reason
 		_, err = tx.Exec(ctx, "ROLLBACK TO "+savepoint)
@@ -132,12 +146,11 @@ func (b *Barrier[T]) do(ctx context.Context, tx pgx.Tx, row *barrierRow, c comma
 	if err != nil {
 		return fmt.Errorf("Participant.Do: %w", err)
 	}
-	row.state, row.reason = Done, ""
+	row.state, row.reason, row.data = Done, "", data
 	if b.p.Hold > 0 {
 		row.state = Held
 	}
-	row.data, err = encode(&data)
-	return subscribe.Permanent(err)
+	return nil
 }
 
 func (b *Barrier[T]) undo(ctx context.Context, tx pgx.Tx, row *barrierRow) error {
@@ -158,7 +171,7 @@ func (b *Barrier[T]) finish(ctx context.Context, tx pgx.Tx, row *barrierRow, nam
 	}
 	data, err := decode[T](row.data)
 	if err == nil {
-		err = fn(ctx, tx, data)
+		err = fn(ctx, lentTx{tx}, data)
 	}
 	if _, rejected := errors.AsType[rejectedError](err); rejected {
 		err = subscribe.Permanent(errors.New("only Do may return Reject"))

@@ -22,6 +22,7 @@ type barrierRow struct {
 	headers        map[string]string
 	started        pgtype.Timestamptz // of the saga; NULL without a coordinator
 	overdue        bool               // the time of the hold has passed
+	forgotten      bool               // the saga is so old that Maintain may have deleted an earlier row
 }
 
 // expireFunc releases a hold, for any type of data.
@@ -52,21 +53,22 @@ func (e *Engine) claim(ctx context.Context, tx pgx.Tx, s subject) (r barrierRow,
 		QueryRow(func(row pgx.Row) error { return row.Scan(r.fields()...) })
 	// The INSERT may have waited for Maintain to delete the row. Only a later statement sees the horizon of that deletion.
 	// Above READ COMMITTED none does. There, queueUpdate meets the deleted row, and the transaction starts again.
-	var forgotten bool
 	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2)`, s.Saga, timestamp(s.Started)).
-		QueryRow(func(row pgx.Row) error { return row.Scan(&forgotten) })
+		QueryRow(func(row pgx.Row) error { return row.Scan(&r.forgotten) })
 	batch.Queue(savepoint)
-
 	err = tx.SendBatch(ctx, &batch).Close()
+	return r, err
+}
+
+// admit returns why the row cannot tell what to do with a command.
+func (r *barrierRow) admit(s subject) error {
 	switch {
-	case err != nil:
-		return r, err
-	case r.state == Pending && forgotten:
-		return r, subscribe.Permanent(errors.New("the saga is older than Config.KeepBarriers, so it is unknown whether this step has run"))
+	case r.state == Pending && r.forgotten:
+		return subscribe.Permanent(errors.New("the saga is older than Config.KeepBarriers, so it is unknown whether this step has run"))
 	case r.started.Valid && !s.Started.IsZero() && !r.started.Time.Equal(s.Started):
-		return r, subscribe.Permanent(errors.New("another saga has used the same ID"))
+		return subscribe.Permanent(errors.New("another saga has used the same ID"))
 	}
-	return r, checkVersion(r.version)
+	return checkVersion(r.version)
 }
 
 // queueUpdate stores a new state. If that is Held, the hold begins now.

@@ -54,6 +54,9 @@ func (c *Coordinator[T]) Start(ctx context.Context, tx pgx.Tx, id string, data T
 	if err != nil {
 		return false, err
 	}
+	if _, err := decode[T](encoded); err != nil { // OnEnd would fail, after all steps have run
+		return false, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
 	var now time.Time // in milliseconds, which the time type of any language can repeat in a reply
 	err = tx.QueryRow(ctx, `SELECT date_trunc('milliseconds', clock_timestamp())`).Scan(&now)
 	if err != nil {

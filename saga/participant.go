@@ -87,16 +87,6 @@ func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error 
 
 // answer runs a command, and replies with the state of its barrier.
 func (b *Barrier[T]) answer(ctx context.Context, tx pgx.Tx, c command) error {
-	if c.Action == do { // leave out the members that T lacks, or they would count as removed
-		known, err := decode[T](c.Data)
-		if err != nil {
-			return err
-		}
-		c.Data, err = encode(&known)
-		if err != nil {
-			return subscribe.Permanent(err)
-		}
-	}
 	return batched(ctx, tx, func(batch *pgx.Batch) error {
 		row, err := b.pass(ctx, tx, batch, c)
 		if err != nil {

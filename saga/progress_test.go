@@ -39,7 +39,7 @@ func newWorld(t *testing.T, shape string) *world {
 
 func (w world) after(change func(*world)) *world {
 	w.Steps, w.barriers, w.sent = slices.Clone(w.Steps), slices.Clone(w.barriers), maps.Clone(w.sent)
-	w.History, w.outgoing = nil, nil
+	w.History, w.outgoing = slices.Clone(w.History), nil
 	change(&w)
 	if s := w.outgoing; s != nil {
 		w.sent[modelMessage{step: slices.Index(w.Steps, *s), action: s.awaits()}] = true
@@ -94,6 +94,25 @@ func (w *world) successors() []*world {
 	return next
 }
 
+// missesChangeAfterResolve resolves the saga, and tries each way in which a participant's data can change next.
+func (w *world) missesChangeAfterResolve() bool {
+	resolved := w.after(func(w *world) { _ = w.resolve(Compensated, "note") })
+	inEffect := func(s Status) bool { return s == Done || s == Held || s == Confirmed }
+	for _, next := range resolved.successors() {
+		for i, now := range next.barriers {
+			before := resolved.barriers[i]
+			if now == before || !inEffect(now) && !inEffect(before) {
+				continue
+			}
+			next.deliver(modelMessage{i, do, now}, false)
+			if next.state() != Stuck {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 func (w *world) violation() string {
 	for i, barrier := range w.barriers {
 		final := barrier == Done || barrier == Confirmed
@@ -115,6 +134,8 @@ func (w *world) violation() string {
 		return "waits for nothing"
 	case w.Timeouts >= stuckAfter && w.state() != Stuck:
 		return "repeats its command unnoticed"
+	case w.state() == Stuck && w.missesChangeAfterResolve():
+		return "misses a change after it was resolved"
 	}
 	return ""
 }

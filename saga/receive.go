@@ -16,6 +16,9 @@ const (
 	contradictory                // no order of the messages explains it
 )
 
+// latePrefix marks a late reply in the history.
+const latePrefix = "late "
+
 func (s *step) judge(r reply) verdict {
 	if r.Result == failed || r.Result == Rejected && s.Kind == retriable {
 		if s.awaits() != "" && s.awaits() == r.Action {
@@ -36,6 +39,17 @@ func (s *step) judge(r reply) verdict {
 	return contradictory
 }
 
+// changedAfterEnd reports whether a result is news to the person who resolved the saga. While a saga runs, an undo covers whatever its step
+// reports. After the end, no undo follows.
+func (p *progress) changedAfterEnd(s *step, result Status) bool {
+	if !p.ended() || !s.is(Undoing, Conflict) || result == failed || result == Rejected {
+		return false
+	}
+	return !slices.ContainsFunc(p.History, func(e Entry) bool {
+		return e.Step == s.Name && strings.TrimPrefix(e.Event, latePrefix) == string(result)
+	})
+}
+
 // receive applies a reply, and reports whether its changes to the data count.
 func (p *progress) receive(r reply) (accepted bool, err error) {
 	i := slices.IndexFunc(p.Steps, func(s step) bool { return s.Name == r.Step })
@@ -44,8 +58,11 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	}
 	s := &p.Steps[i]
 	verdict, awaited := s.judge(r), s == p.current()
+	if verdict == late && p.changedAfterEnd(s, r.Result) {
+		verdict = contradictory
+	}
 	if verdict == late || verdict == refused && !awaited {
-		p.record(s.Name, "late "+string(r.Result), r.Reason)
+		p.record(s.Name, latePrefix+string(r.Result), r.Reason)
 		return false, nil
 	}
 	p.record(s.Name, string(r.Result), r.Reason)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -113,7 +114,8 @@ func explain(action string, err error) error {
 		return nil
 	}
 	remedy := ""
-	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	if ok && strings.Contains(action+refused.Message, "saga_") { // not about a table of the service
 		switch refused.Code {
 		case "42P01", "3F000", "42703", "42P10": // no such table, schema, column or key
 			remedy = "; a migration must create the tables of sagas as Engine.Schema says"

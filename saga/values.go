@@ -1,7 +1,6 @@
 package saga
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -10,9 +9,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgtype"
-
-	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/subscribe"
 )
 
 const (
@@ -59,47 +55,6 @@ func checkID(id string) error { return checkText("the ID", id, maxIDBytes) }
 func clip(reason string) string {
 	reason = reason[:min(len(reason), maxNoteBytes)]
 	return strings.ReplaceAll(strings.ToValidUTF8(reason, "?"), "\x00", "?")
-}
-
-// encode returns the data of a saga as JSON.
-func encode(data any) ([]byte, error) {
-	text, err := json.Marshal(data)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("%w: encode the data: %w", ErrInvalid, err)
-	case text[0] != '{':
-		return nil, fmt.Errorf("%w: the data must be a JSON object, and this %T is none", ErrInvalid, data)
-	}
-	return text, checkSize(text)
-}
-
-func checkSize(data []byte) error {
-	if len(data) > maxDataBytes {
-		return fmt.Errorf("%w: the data has %d bytes as JSON, and the limit is %d", ErrInvalid, len(data), maxDataBytes)
-	}
-	return nil
-}
-
-// checkType rejects a type whose values cannot be the data of a saga.
-func checkType[T any]() error {
-	empty, err := decode[T]([]byte("{}"))
-	if _, custom := any(&empty).(json.Unmarshaler); custom {
-		return nil // it may insist on members
-	}
-	if err != nil {
-		return fmt.Errorf("%w: the data must be a JSON object, and %T is none", ErrInvalid, empty)
-	}
-	_, err = json.Marshal(&empty)
-	if unsupported, ok := errors.AsType[*json.UnsupportedTypeError](err); ok {
-		return fmt.Errorf("%w: %w", ErrInvalid, unsupported)
-	}
-	return nil
-}
-
-// decode is the reverse of encode. Its errors are permanent, and quote no data.
-func decode[T any](text []byte) (data T, err error) {
-	err = event.Event{Data: text}.JSON(&data)
-	return data, subscribe.Permanent(err)
 }
 
 // interval returns an argument for SQL, which is NULL for 0.

@@ -410,3 +410,29 @@ func TestSagaBarrierWithoutCoordinator(t *testing.T) {
 	equal(t, "an expired hold", b.calls("dd"), "do a, release a")
 	equal(t, "replies", len(b.Take()), 0)
 }
+
+// The inner participant tries to commit. The outer one turns that error into a rejection, which must roll back both.
+func TestSagaBarrierInsideAnother(t *testing.T) {
+	b := parallelBank(t, "a")
+	barrier := func(step string, then func(context.Context, pgx.Tx) error) *saga.Barrier[transfer] {
+		do := func(ctx context.Context, tx pgx.Tx, _ *transfer) error {
+			must(t, b.note(ctx, tx, "1", step))
+			return then(ctx, tx)
+		}
+		barrier, err := saga.NewBarrier(b.engine, saga.Participant[transfer]{Saga: "nested", Step: step, Do: do})
+		must(t, err)
+		return barrier
+	}
+	inner := barrier("inner", func(ctx context.Context, tx pgx.Tx) error { return tx.Commit(ctx) })
+	outer := barrier("outer", func(ctx context.Context, tx pgx.Tx) error {
+		_, err := inner.Do(ctx, tx, "1", &transfer{})
+		says(t, err, "must not commit")
+		return saga.Reject("inner")
+	})
+	must(t, b.commit(func(ctx context.Context, tx pgx.Tx) error {
+		result, err := outer.Do(ctx, tx, "1", &transfer{})
+		equal(t, "result", result, saga.Result{Status: saga.Rejected, Reason: "inner"})
+		return err
+	}))
+	equal(t, "calls", b.calls("1"), "")
+}
