@@ -1,0 +1,212 @@
+package services
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	onkafka "github.com/walferry/walferry/consume/kafka"
+	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/outbox"
+	"github.com/walferry/walferry/saga"
+	"github.com/walferry/walferry/saga/sagatest"
+)
+
+// This file has the code of docs/sagas.md.
+
+type Order struct {
+	ID, User, Item string
+	Cents          int
+}
+
+// In the order service.
+func definePurchase(engine *saga.Engine) (*saga.Coordinator[Order], error) {
+	return saga.Define(engine, saga.Definition[Order]{
+		Name: "purchase",
+		Steps: []saga.Step{
+			{Name: "reserve", To: "inventory", Timeout: time.Minute},
+			{Name: "charge", To: "payment", Timeout: time.Minute},
+			{Name: "ship", To: "inventory", Timeout: time.Minute, Pivot: true}, // cannot be undone
+		},
+		OnEnd: func(ctx context.Context, tx pgx.Tx, s saga.Instance[Order]) error {
+			_, err := tx.Exec(ctx, "UPDATE orders SET state = $2 WHERE id = $1", s.ID, s.State)
+			return err
+		},
+	})
+}
+
+// In the payment service. The inventory service serves reserve and ship in the same way.
+func serveCharge(engine *saga.Engine) error {
+	_, err := saga.Serve(engine, saga.Participant[Order]{
+		Saga: "purchase", Step: "charge",
+		Do: func(ctx context.Context, tx pgx.Tx, o *Order) error {
+			tag, err := tx.Exec(ctx, "UPDATE accounts SET cents = cents - $2 WHERE id = $1 AND cents >= $2", o.User, o.Cents)
+			if err == nil && tag.RowsAffected() == 0 {
+				return saga.Reject("not enough money")
+			}
+			return err
+		},
+		Undo: func(ctx context.Context, tx pgx.Tx, o Order) error {
+			_, err := tx.Exec(ctx, "UPDATE accounts SET cents = cents + $2 WHERE id = $1", o.User, o.Cents)
+			return err
+		},
+	})
+	return err
+}
+
+func placeOrder(ctx context.Context, tx pgx.Tx, purchase *saga.Coordinator[Order], o Order) error {
+	started, err := purchase.Start(ctx, tx, o.ID, o)
+	if started { // false if the request is a repeat
+		_, err = tx.Exec(ctx, "INSERT INTO orders (id, state) VALUES ($1, 'running')", o.ID)
+	}
+	return err
+}
+
+func runPayment(ctx context.Context, pool *pgxpool.Pool, brokers ...string) error {
+	writer, err := outbox.New(outbox.Config{})
+	if err != nil {
+		return err
+	}
+	var router subscribe.Router
+	engine, err := saga.NewEngine(saga.Config{DB: pool, Outbox: writer, Router: &router})
+	if err != nil {
+		return err
+	}
+	err = errors.Join(serveCharge(engine), engine.Check(ctx), writer.Check(ctx, pool))
+	if err != nil {
+		return err
+	}
+	cfg := subscribe.Config{Group: "payment", Topics: []string{"outbox.event.payment"}, DeadLetters: "payment.dead-letters", Attempts: 10}
+	consumer, err := onkafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...))
+	if err != nil {
+		return err
+	}
+	go engine.Run(ctx) // timers, time limits, holds and cleanup
+	return consumer.Run(ctx)
+}
+
+func serveInventory(engine *saga.Engine) error {
+	type item struct{ Item string } // the other members must still reach the payment
+	add := func(ctx context.Context, tx pgx.Tx, id string, reserved, shipped int) error {
+		_, err := tx.Exec(ctx, "UPDATE items SET reserved = reserved + $2, shipped = shipped + $3 WHERE id = $1", id, reserved, shipped)
+		return err
+	}
+	_, reserveErr := saga.Serve(engine, saga.Participant[item]{
+		Saga: "purchase", Step: "reserve",
+		Do:   func(ctx context.Context, tx pgx.Tx, i *item) error { return add(ctx, tx, i.Item, 1, 0) },
+		Undo: func(ctx context.Context, tx pgx.Tx, i item) error { return add(ctx, tx, i.Item, -1, 0) },
+	})
+	_, shipErr := saga.Serve(engine, saga.Participant[item]{
+		Saga: "purchase", Step: "ship",
+		Do: func(ctx context.Context, tx pgx.Tx, i *item) error { return add(ctx, tx, i.Item, -1, 1) },
+	})
+	return errors.Join(reserveErr, shipErr)
+}
+
+func TestSagaOfTheManual(t *testing.T) {
+	t.Parallel()
+	ctx, db := t.Context(), newDatabase(t, oldest, "")
+	db.exec("CREATE TABLE orders (id text, state text); CREATE TABLE accounts (id text, cents int); CREATE TABLE items (id text, reserved int, shipped int)")
+	pool, writer := db.newPool(), newWriter(t, outbox.Config{})
+
+	var router subscribe.Router
+	network := sagatest.New(t)
+	engine := network.Add(saga.Config{DB: pool, Outbox: writer, Router: &router}, router.Handle)
+
+	purchase, err := definePurchase(engine)
+	must(t, errors.Join(err, serveCharge(engine), serveInventory(engine)))
+	price, endings := 30, map[string]bool{}
+	resetAndOrder := func(id string) error {
+		db.exec(`DELETE FROM outbox; DELETE FROM accounts; DELETE FROM items;
+			INSERT INTO accounts VALUES ('ann', 100); INSERT INTO items VALUES ('book', 0, 0)`)
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return placeOrder(ctx, tx, purchase, Order{id, "ann", "book", price}) })
+	}
+	compareBalances := func(id string) error {
+		got := db.query("SELECT concat_ws(' ', state, cents, reserved, shipped) FROM orders, accounts, items WHERE orders.id = $1", id)
+		endings[got] = true
+		if got != "completed 70 0 1" && got != "compensated 100 0 0" {
+			return fmt.Errorf("got %s, want all or nothing", got)
+		}
+		return nil
+	}
+	err = network.Explore(sagatest.Scenario{Start: resetAndOrder, Check: compareBalances, Seeds: 20})
+	must(t, err)
+	equal(t, "endings", len(endings), 2)
+
+	price = 101
+	must(t, resetAndOrder("too dear"))
+	network.Settle(nil)
+	must(t, compareBalances("too dear"))
+
+	must(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		err := engine.Schedule(ctx, tx, saga.Timer{
+			Name:  "remind/42",
+			After: 24 * time.Hour,
+			Event: outbox.Event{AggregateType: "order", AggregateID: "42", Type: "PaymentDue", Payload: []byte(`{}`)},
+		})
+		return err
+	}))
+	network.Advance(day)
+	equal(t, "reminders", len(network.Take()), 1)
+}
+
+// The payment service of the manual gets the manual's command through walferry and Kafka, and sends the manual's reply.
+func TestSagaServiceOfTheManual(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t, newest, "")
+	bridge := db.init("outbox: [{table: public.outbox, headers: {eventType: type}}]")
+	pool, messages := db.newPool(), sagaManual(t, "json")
+	sagatest.New(t).Add(saga.Config{DB: pool, Outbox: newWriter(t, outbox.Config{})}, nil) // creates the tables
+	db.exec("CREATE TABLE accounts AS SELECT 'ann' AS id, 100 AS cents")
+	db.exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('payment', '42', 'purchase.charge.do', $1)", messages[0])
+	bridge.publish()
+	_, err := newStream(t, 1).admin.CreateTopics(t.Context(), 1, 1, nil, "payment.dead-letters")
+	must(t, err)
+	brokers, err := kafka()
+	must(t, err)
+	var running sync.WaitGroup
+	running.Go(func() { wantError(t, runPayment(t.Context(), pool, strings.Split(brokers, ",")...), nil) })
+	t.Cleanup(running.Wait)
+
+	eventually(t, "the account is charged", func() bool { return db.query("SELECT cents::text FROM accounts") == "70" })
+	bridge.publish()
+	want, err := json.Marshal(json.RawMessage(messages[1]))
+	must(t, err)
+	equal(t, "the reply", string(db.records("outbox.event.purchase")[0].Value), string(want))
+}
+
+// sagaManual returns the code blocks of docs/sagas.md in a language.
+func sagaManual(t *testing.T, language string) (blocks []string) {
+	page, err := os.ReadFile("../../docs/sagas.md")
+	must(t, err)
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		blocks = append(blocks, match[1])
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("the manual has no %s", language)
+	}
+	return blocks
+}
+
+func TestSagaManualHasThisCode(t *testing.T) {
+	source, err := os.ReadFile("saga_manual_test.go")
+	must(t, err)
+	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
+	for _, block := range sagaManual(t, "go") {
+		block = strings.ReplaceAll(block, " kafka.", " onkafka.") // this package has a variable of that name
+		if !strings.Contains(words(string(source)), words(block)) {
+			t.Errorf("no test runs this code of the manual:\n%s", block)
+		}
+	}
+}
