@@ -3,6 +3,7 @@ package shop
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -23,7 +24,7 @@ import (
 // Style is one way to coordinate a purchase. It has a part in each service.
 type Style struct {
 	Name                      string
-	Order, Payment, Inventory func(*service.Service)
+	Order, Payment, Inventory func(*service.Service) error
 }
 
 // Styles returns the styles of this module. The module in the folder temporal adds the fourth.
@@ -45,26 +46,26 @@ func New(name string, style Style, cfg service.Config, db inbox.Beginner) (s *se
 	if s, err = service.New(name, cfg, db); err != nil {
 		return nil, "", err
 	}
-	messaging := s.Outbox.Schema() + ";" + inbox.Inbox{}.Schema()
 	switch name {
 	case service.Order:
 		order.Setup(s)
 		reconcile.Setup(s)
-		style.Order(s)
-		return s, order.Schema + messaging, nil
+		return s, order.Schema + messaging(s), style.Order(s)
 	case service.Payment:
 		payment.Setup(s)
-		style.Payment(s)
-		return s, payment.Schema + messaging, nil
+		return s, payment.Schema + messaging(s), style.Payment(s)
 	case service.Inventory:
 		inventory.Setup(s)
-		style.Inventory(s)
-		return s, inventory.Schema + messaging, nil
+		return s, inventory.Schema + messaging(s), style.Inventory(s)
 	case service.Carrier:
 		carrier.Setup(s)
 		return s, carrier.Schema, nil
 	}
 	return nil, "", fmt.Errorf("there is no service %q: choose one of %v", name, Names())
+}
+
+func messaging(s *service.Service) string {
+	return s.Outbox.Schema() + ";" + inbox.Inbox{}.Schema() + ";" + s.Sagas.Schema()
 }
 
 // Serve runs one service until ctx ends.
@@ -79,7 +80,7 @@ func Serve(ctx context.Context, name string, style Style, cfg service.Config) er
 		return err
 	}
 	if name != service.Carrier {
-		if err := s.Outbox.Check(ctx, pool); err != nil {
+		if err := errors.Join(s.Outbox.Check(ctx, pool), s.Sagas.Check(ctx)); err != nil {
 			return err
 		}
 		s.Jobs["inbox"] = service.Job{Interval: 24 * time.Hour, Run: func(ctx context.Context) error {

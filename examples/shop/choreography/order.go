@@ -11,23 +11,18 @@ import (
 )
 
 // Order announces orders, and records how they end. It sends no commands.
-func Order(s *service.Service) {
-	order.Accept(s, func(saga *order.Saga) {
-		saga.Enter(order.Pending, message.PaymentTaken)
-		saga.Send(message.OrderPlaced)
-	})
+func Order(s *service.Service) error {
+	order.Accept(s, order.Announce)
 	order.On(s, succeeded, message.PaymentTaken, message.StockReleased, message.PaymentRefunded)
 	order.On(s, failed, message.StockRejected, message.PaymentDeclined, message.OrderTimedOut, message.CancelRequested)
+	return nil
 }
 
 func succeeded(saga *order.Saga, event message.Type) {
-	if !saga.Receive(event) {
-		return
-	}
-	switch saga.State {
-	case order.Pending:
+	switch {
+	case saga.In(order.Pending) && event == message.PaymentTaken:
 		saga.Enter(order.Confirmed)
-	case order.Cancelling, order.Stuck:
+	case saga.Receive(event):
 		saga.Enter(order.Cancelled)
 	}
 }

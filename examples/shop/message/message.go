@@ -1,4 +1,4 @@
-// Package message defines the commands and events that the services exchange.
+// Package message defines the commands and events that the services exchange, except those of the package saga.
 package message
 
 // Type is the name of a command or an event.
@@ -18,33 +18,21 @@ const (
 
 // Commands for the inventory service, and its events.
 const (
-	TakeStock     Type = "TakeStock"
-	HoldStock     Type = "HoldStock"
-	ConfirmStock  Type = "ConfirmStock"
-	ReleaseStock  Type = "ReleaseStock"
 	RepairStock   Type = "RepairStock"
 	BookCourier   Type = "BookCourier"
 	CancelCourier Type = "CancelCourier"
 
-	StockHeld     Type = "StockHeld"
 	StockTaken    Type = "StockTaken"
 	StockRejected Type = "StockRejected"
-	StockExpired  Type = "StockExpired"
 	StockReleased Type = "StockReleased"
 )
 
 // Commands for the payment service, and its events.
 const (
-	TakePayment    Type = "TakePayment"
-	HoldPayment    Type = "HoldPayment"
-	ConfirmPayment Type = "ConfirmPayment"
-	RefundPayment  Type = "RefundPayment"
-	RepairPayment  Type = "RepairPayment"
+	RepairPayment Type = "RepairPayment"
 
-	PaymentHeld     Type = "PaymentHeld"
 	PaymentTaken    Type = "PaymentTaken"
 	PaymentDeclined Type = "PaymentDeclined"
-	PaymentExpired  Type = "PaymentExpired"
 	PaymentRefunded Type = "PaymentRefunded"
 )
 

@@ -1,13 +1,13 @@
 package orchestration
 
 import (
-	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/payment"
 	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/saga"
 )
 
 // Payment answers commands. It does not know which step comes next.
-func Payment(s *service.Service) {
-	s.On(message.TakePayment, service.Reply(payment.Take))     // PaymentTaken or PaymentDeclined
-	s.On(message.RefundPayment, service.Reply(payment.Refund)) // PaymentRefunded
+func Payment(s *service.Service) (err error) {
+	s.Barrier, err = saga.Serve(s.Sagas, payment.Take())
+	return err
 }

@@ -1,4 +1,4 @@
-// Package order has what the order service does in every style: it accepts users and orders, stores sagas, and notices timeouts.
+// Package order has what the order service does in every style: it accepts users and orders, and counts those that are stuck.
 package order
 
 import (
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
@@ -23,44 +24,38 @@ CREATE TABLE orders (
 	request     jsonb NOT NULL,
 	state       text NOT NULL,
 	awaits      text[],                    -- replies that are missing
-	reason      text NOT NULL DEFAULT '',  -- the event that aborted the order
+	reason      text NOT NULL DEFAULT '',  -- why the order was aborted
 	version     int NOT NULL DEFAULT 1,
-	due_at      timestamptz,               -- of the next timeout; NULL if the order is finished
 	timeouts    int NOT NULL DEFAULT 0,
 	traceparent text NOT NULL,
 	created_at  timestamptz NOT NULL DEFAULT now(),
 	finished_at timestamptz
 );
-CREATE INDEX ON orders (due_at) WHERE due_at IS NOT NULL;`
+CREATE INDEX ON orders (created_at) WHERE finished_at IS NULL;`
 
 // Setup adds what all styles share.
 func Setup(s *service.Service) {
 	service.Route(s, "/users", register)
 	service.Route(s, "/orders/cancel", requestCancel)
 	s.On(message.UserRegistered, addCustomer)
-	s.Jobs["timeouts"] = service.Job{Interval: 250 * time.Millisecond, Run: func(ctx context.Context) error {
-		return s.Transact(ctx, func(tx service.Tx) error { return sendTimeouts(ctx, tx) })
-	}}
 	s.Jobs["stuck"] = service.Job{Interval: 5 * time.Second, Run: countStuck(s)}
 }
 
 // Accept serves POST /orders. start says how the saga begins.
-func Accept(s *service.Service, start func(*Saga)) {
+func Accept(s *service.Service, start func(context.Context, service.Tx, message.Order) error) {
 	service.Route(s, "/orders", func(ctx context.Context, tx service.Tx, o message.Order) (string, error) {
 		if o.ID == "" || len(o.ID) > 255 || o.Quantity <= 0 || o.Cents <= 0 {
 			return "", fmt.Errorf("%w: an order needs an id of at most 255 bytes, and positive quantity and cents", service.ErrRejected)
 		}
-		saga := Saga{State: Pending}
-		start(&saga)
 		// If the registration has not arrived yet, the foreign key fails, and the client repeats the request.
-		inserted, err := tx.Changed(ctx, `INSERT INTO orders (id, customer, request, state, awaits, due_at, traceparent)
-			VALUES ($1, $2, $3, $4, $5, now() + $6, $7) ON CONFLICT DO NOTHING`,
-			o.ID, o.User, o, saga.State, saga.awaits, s.Deadline, service.Traceparent(ctx))
+		inserted, err := tx.Changed(ctx, `INSERT INTO orders (id, customer, request, state, traceparent)
+			VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`,
+			o.ID, o.User, o, Pending, service.Traceparent(ctx))
 		if !inserted {
 			return "accepted", err
 		}
 		// The first message is committed with the row, so no reply can arrive before the row exists.
-		return "accepted", tx.Send(ctx, o, saga.outgoing...)
+		return "accepted", start(ctx, tx, o)
 	})
 }
 
@@ -75,4 +70,23 @@ func requestCancel(ctx context.Context, tx service.Tx, o message.Order) (string,
 		return "", err
 	}
 	return "accepted", tx.Send(service.WithTraceparent(ctx, traceparent), o, message.CancelRequested)
+}
+
+// countStuck returns a job that updates the metric to alert on, which is the same in all styles.
+func countStuck(s *service.Service) func(context.Context) error {
+	gauge := s.Metrics.NewGauge(prometheus.GaugeOpts{Name: "shop_orders_stuck", Help: "Orders that a person should look at."})
+	return func(ctx context.Context) error {
+		stats, err := s.Sagas.Stats(ctx)
+		if err != nil {
+			return err
+		}
+		var others int
+		err = s.Transact(ctx, func(tx service.Tx) error {
+			return tx.QueryRow(ctx, `SELECT count(*) FROM orders WHERE finished_at IS NULL AND state = 'stuck'`).Scan(&others)
+		})
+		if err == nil {
+			gauge.Set(float64(stats.Sagas[service.Purchase].Stuck + others))
+		}
+		return err
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
@@ -15,19 +16,32 @@ type State string
 // Confirmed and Cancelled are final.
 const (
 	Pending    State = "pending"
-	Reserved   State = "reserved"   // orchestration: the stock is taken, the payment is not
-	Confirming State = "confirming" // TCC: both reservations are being confirmed
 	Confirmed  State = "confirmed"
 	Cancelling State = "cancelling"
 	Stuck      State = "stuck" // still cancelling after several timeouts: a person should look
 	Cancelled  State = "cancelled"
 )
 
-// Saga is the stored state of an order.
+// stuckAfter is the timeout at which an order that is still cancelling becomes stuck. Its timeouts continue.
+const stuckAfter = 4
+
+// Announce begins a purchase that has no saga.Coordinator. Until the order is finished, a timer sends OrderTimedOut after each deadline.
+func Announce(ctx context.Context, tx service.Tx, o message.Order) error {
+	err := tx.SendEvery(ctx, timer(o), max(tx.Service.Deadline, time.Second), message.Message{Type: message.OrderTimedOut, Order: o})
+	if err != nil {
+		return err
+	}
+	return tx.Send(ctx, o, message.OrderPlaced)
+}
+
+func timer(o message.Order) string { return "deadline/" + o.ID }
+
+// Saga is the stored state of an order in the choreography, and with Temporal. The other styles leave that to the package saga.
 type Saga struct {
 	State    State
 	awaits   []message.Type
 	reason   message.Type
+	timeouts int
 	outgoing []message.Type
 }
 
@@ -61,18 +75,29 @@ func (s *Saga) Receive(reply message.Type) (complete bool) {
 		s.awaits = slices.Delete(s.awaits, i, i+1)
 		return len(s.awaits) == 0
 	}
-	successes := []message.Type{message.StockHeld, message.StockTaken, message.PaymentHeld, message.PaymentTaken}
-	if s.In(Cancelling, Stuck, Cancelled) && slices.Contains(successes, reply) {
+	if s.In(Cancelling, Stuck, Cancelled) && reply == message.PaymentTaken {
 		s.Send(message.ReplyWasLate)
 	}
 	return false
+}
+
+func (s *Saga) countTimeout() {
+	s.timeouts++
+	if s.In(Cancelling) && s.timeouts >= stuckAfter {
+		s.State = Stuck
+	}
 }
 
 // On lets decide change the saga when one of the events arrives.
 func On(s *service.Service, decide func(*Saga, message.Type), events ...message.Type) {
 	for _, event := range events {
 		s.On(event, func(ctx context.Context, tx service.Tx, m message.Message) error {
-			_, err := Update(ctx, tx, m.Order, func(saga *Saga) { decide(saga, event) })
+			_, err := Update(ctx, tx, m.Order, func(saga *Saga) {
+				if event == message.OrderTimedOut {
+					saga.countTimeout()
+				}
+				decide(saga, event)
+			})
 			return err
 		})
 	}
@@ -84,15 +109,19 @@ func Update(ctx context.Context, tx service.Tx, o message.Order, change func(*Sa
 	for {
 		var s Saga
 		var version int
-		err := tx.QueryRow(ctx, `SELECT state, awaits, reason, version FROM orders WHERE id = $1`, o.ID).
-			Scan(&s.State, &s.awaits, &s.reason, &version)
+		err := tx.QueryRow(ctx, `SELECT state, awaits, reason, timeouts, version FROM orders WHERE id = $1`, o.ID).
+			Scan(&s.State, &s.awaits, &s.reason, &s.timeouts, &version)
 		if err != nil { // also for an unknown order, so that its message is retried and not dropped
 			return "", fmt.Errorf("load the order: %w", err)
 		}
 		change(&s)
-		stored, err := tx.Changed(ctx, `UPDATE orders SET state = $3, awaits = $4, reason = $5, version = version + 1,
-				due_at = CASE WHEN NOT $6 THEN due_at END, finished_at = CASE WHEN $6 THEN coalesce(finished_at, now()) END
-			WHERE id = $1 AND version = $2`, o.ID, version, s.State, s.awaits, s.reason, s.In(Confirmed, Cancelled))
+		finished := s.In(Confirmed, Cancelled)
+		stored, err := tx.Changed(ctx, `UPDATE orders SET state = $3, awaits = $4, reason = $5, timeouts = $6, version = version + 1,
+				finished_at = CASE WHEN $7 THEN coalesce(finished_at, now()) END
+			WHERE id = $1 AND version = $2`, o.ID, version, s.State, s.awaits, s.reason, s.timeouts, finished)
+		if stored && finished {
+			_, err = tx.Service.Sagas.Unschedule(ctx, tx, timer(o))
+		}
 		if err != nil {
 			return "", fmt.Errorf("store the order: %w", err)
 		}

@@ -4,19 +4,18 @@ package payment
 import (
 	"context"
 
-	"github.com/walferry/walferry/examples/shop/barrier"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
 )
 
 // Schema creates the tables. Amounts are in cents. In production, add CHECK (balance >= held). Here it would hide mistakes from the tests.
-const Schema = barrier.Schema + `
+const Schema = `
 CREATE TABLE accounts (id text PRIMARY KEY, balance bigint NOT NULL, held bigint NOT NULL DEFAULT 0);`
 
 // Setup adds what all styles share.
 func Setup(s *service.Service) {
 	s.On(message.UserRegistered, addCredit)
-	s.On(message.RepairPayment, repair)
+	s.On(message.RepairPayment, service.Repair)
 }
 
 // addCredit is not idempotent. It relies on the inbox.
@@ -24,11 +23,4 @@ func addCredit(ctx context.Context, tx service.Tx, m message.Message) error {
 	_, err := tx.Exec(ctx, `INSERT INTO accounts VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET balance = accounts.balance + $2`,
 		m.User.ID, m.User.CreditCents)
 	return err
-}
-
-func repair(ctx context.Context, tx service.Tx, m message.Message) error {
-	if m.Confirmed {
-		return service.Reply(Take)(ctx, tx, m)
-	}
-	return service.Reply(Refund)(ctx, tx, m)
 }

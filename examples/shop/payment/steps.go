@@ -4,62 +4,50 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/walferry/walferry/examples/shop/barrier"
+	"github.com/jackc/pgx/v5"
+
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/saga"
 )
 
 // Take debits the customer's account.
-func Take(ctx context.Context, tx service.Tx, o message.Order) (message.Type, error) {
-	ok, err := reserve(ctx, tx, o, barrier.Taken, `UPDATE accounts SET balance = balance - $2 WHERE id = $1 AND balance - held >= $2`)
-	if !ok {
-		return message.PaymentDeclined, err
+func Take() saga.Participant[message.Order] {
+	return saga.Participant[message.Order]{
+		Saga: service.Purchase, Step: "payment",
+		Do:   reserve(`UPDATE accounts SET balance = balance - $2 WHERE id = $1 AND balance - held >= $2`),
+		Undo: change(`UPDATE accounts SET balance = balance + $2 WHERE id = $1`),
 	}
-	return message.PaymentTaken, err
 }
 
-// Hold is a semantic lock: the money stays in the account, but no other order can spend it.
+// Hold is Take for TCC, and a semantic lock: the money stays in the account, but no other order can spend it.
 // The lock is data in the row that it protects. So it survives crashes, and needs no lock service.
-func Hold(ctx context.Context, tx service.Tx, o message.Order) (message.Type, error) {
-	ok, err := reserve(ctx, tx, o, barrier.Held, `UPDATE accounts SET held = held + $2 WHERE id = $1 AND balance - held >= $2`)
-	if !ok {
-		return message.PaymentDeclined, err
-	}
-	return message.PaymentHeld, err
+func Hold(s *service.Service) saga.Participant[message.Order] {
+	p := Take()
+	p.Hold = s.HoldTime()
+	p.Do = reserve(`UPDATE accounts SET held = held + $2 WHERE id = $1 AND balance - held >= $2`)
+	p.Release = change(`UPDATE accounts SET held = held - $2 WHERE id = $1`)
+	p.Confirm = change(`UPDATE accounts SET balance = balance - $2, held = held - $2 WHERE id = $1`)
+	return p
 }
 
-func reserve(ctx context.Context, tx service.Tx, o message.Order, state barrier.State, update string) (bool, error) {
-	return barrier.Do(ctx, tx, o, state, func() (bool, error) {
+func reserve(update string) func(context.Context, pgx.Tx, *message.Order) error {
+	return func(ctx context.Context, tx pgx.Tx, o *message.Order) error {
 		// An order can overtake its user's registration. Then it must be retried, and not declined.
 		if err := tx.QueryRow(ctx, `SELECT FROM accounts WHERE id = $1`, o.User).Scan(); err != nil {
-			return false, fmt.Errorf("find the account, which UserRegistered creates: %w", err)
+			return fmt.Errorf("find the account, which UserRegistered creates: %w", err)
 		}
-		return tx.Changed(ctx, update, o.User, o.Cents)
-	})
+		tag, err := tx.Exec(ctx, update, o.User, o.Cents)
+		if err == nil && tag.RowsAffected() == 0 {
+			return saga.Reject("not enough money")
+		}
+		return err
+	}
 }
 
-// Confirm debits held money.
-func Confirm(ctx context.Context, tx service.Tx, o message.Order) (message.Type, error) {
-	ok, err := barrier.Confirm(ctx, tx, o, func() (bool, error) {
-		return tx.Changed(ctx, `UPDATE accounts SET balance = balance - $2, held = held - $2 WHERE id = $1`, o.User, o.Cents)
-	})
-	if !ok {
-		return message.PaymentExpired, err
+func change(update string) func(context.Context, pgx.Tx, message.Order) error {
+	return func(ctx context.Context, tx pgx.Tx, o message.Order) error {
+		_, err := tx.Exec(ctx, update, o.User, o.Cents)
+		return err
 	}
-	return message.PaymentTaken, err
-}
-
-// Refund undoes Take, Hold and Confirm. It also succeeds if there is nothing to undo.
-func Refund(ctx context.Context, tx service.Tx, o message.Order) (message.Type, error) {
-	previous, err := barrier.Cancel(ctx, tx, o)
-	if err != nil {
-		return "", err
-	}
-	switch previous {
-	case barrier.Held:
-		_, err = tx.Exec(ctx, `UPDATE accounts SET held = held - $2 WHERE id = $1`, o.User, o.Cents)
-	case barrier.Taken:
-		_, err = tx.Exec(ctx, `UPDATE accounts SET balance = balance + $2 WHERE id = $1`, o.User, o.Cents)
-	}
-	return message.PaymentRefunded, err
 }

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/walferry/walferry/examples/shop/barrier"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/order"
+	"github.com/walferry/walferry/saga"
 )
 
 // Report is the result of Check.
@@ -45,8 +45,8 @@ func Check(ctx context.Context, dsns map[string]string, age time.Duration) (Repo
 	}
 	for _, rows := range []map[string]barrierRow{s.stock, s.payments} {
 		for id, row := range rows {
-			if _, known := s.orders[id]; !known && row.State != barrier.Cancelled && row.Since.Before(cutoff) {
-				r.add(id, "does not exist, but its stock or money is %s", row.State)
+			if _, known := s.orders[id]; !known && row.inEffect() && row.Since.Before(cutoff) {
+				r.add(id, "does not exist, but has stock or money")
 			}
 		}
 	}
@@ -81,12 +81,12 @@ func (r *Report) checkOrder(s *snapshot, o orderRow) {
 func (r *Report) checkStep(o orderRow, name string, step barrierRow, repair message.Type) {
 	switch {
 	case o.State == order.Cancelled:
-		if step.State == barrier.Held || step.State == barrier.Taken {
+		if step.inEffect() {
 			r.addRepairable(o, "keeps its "+name, repair)
 		}
-	case step.State == barrier.None:
+	case step.State == "":
 		r.addRepairable(o, "has no "+name, repair)
-	case step.State != barrier.Taken:
+	case step.State != saga.Done:
 		r.add(o.ID, "is confirmed, but its %s is %s", name, step.State)
 	case step.Order != o.Order:
 		r.add(o.ID, "is confirmed, but its %s is for other details", name)
@@ -97,7 +97,7 @@ func (r *Report) checkStep(o orderRow, name string, step barrierRow, repair mess
 func (r *Report) checkSums(s *snapshot, cutoff time.Time) {
 	type group struct {
 		id    string
-		state barrier.State
+		state saga.Status
 	}
 	items, cents := map[group]int{}, map[group]int{}
 	for _, row := range s.stock {
@@ -107,7 +107,7 @@ func (r *Report) checkSums(s *snapshot, cutoff time.Time) {
 		cents[group{row.Order.User, row.State}] += row.Order.Cents
 	}
 	compare := func(b balanceRow, sums map[group]int) {
-		if left, held := b.Start-sums[group{b.ID, barrier.Taken}], sums[group{b.ID, barrier.Held}]; b.Left != left || b.Held != held {
+		if left, held := b.Start-sums[group{b.ID, saga.Done}], sums[group{b.ID, saga.Held}]; b.Left != left || b.Held != held {
 			r.add(b.ID, "has %d with %d held, but should have %d with %d held", b.Left, b.Held, left, held)
 		}
 		if b.Left < b.Held {

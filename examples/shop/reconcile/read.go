@@ -7,10 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/examples/shop/barrier"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/order"
 	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/saga"
 )
 
 // snapshot has the rows of all databases, by ID. The rows of one database are from one moment, those of different databases are not.
@@ -44,9 +44,11 @@ type userRow struct {
 type barrierRow struct {
 	key
 	Order message.Order
-	State barrier.State
+	State saga.Status
 	Since time.Time
 }
+
+func (b barrierRow) inEffect() bool { return b.State == saga.Held || b.State == saga.Done }
 
 type balanceRow struct {
 	key
@@ -55,7 +57,7 @@ type balanceRow struct {
 
 // read begins with the orders. If an order is finished there, the other services have done their part before they are read.
 func read(ctx context.Context, dsns map[string]string) (*snapshot, error) {
-	const barriers = `SELECT order_id, request, state, created_at FROM barriers`
+	const barriers = `SELECT id, data, CASE state WHEN 'confirmed' THEN 'done' ELSE state END, updated_at FROM saga_barriers`
 	var s snapshot
 	batches := map[string]*pgx.Batch{service.Order: {}, service.Inventory: {}, service.Payment: {}, service.Carrier: {}}
 	batches[service.Order].Queue(`SELECT now()`).QueryRow(func(row pgx.Row) error { return row.Scan(&s.now) })

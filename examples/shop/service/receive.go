@@ -17,20 +17,6 @@ import (
 // Handler handles a message. Its changes, the messages that it sends and the inbox row are committed together.
 type Handler func(ctx context.Context, tx Tx, m message.Message) error
 
-// Step is a local transaction of a saga. It returns the event that says what has happened. Steps are idempotent.
-type Step func(ctx context.Context, tx Tx, o message.Order) (message.Type, error)
-
-// Reply returns a handler that runs the step, and sends its event.
-func Reply(step Step) Handler {
-	return func(ctx context.Context, tx Tx, m message.Message) error {
-		reply, err := step(ctx, tx, m.Order)
-		if err != nil {
-			return err
-		}
-		return tx.Send(ctx, m.Order, reply)
-	}
-}
-
 // On sets the handler for a type of message. The inbox skips duplicates.
 func (s *Service) On(t message.Type, handle Handler) {
 	s.on(t, subscribe.Once(s.inbox.For(s.DB, s.Name), func(ctx context.Context, tx pgx.Tx, _ event.Event, m message.Message) error {
@@ -50,10 +36,18 @@ func (s *Service) OnExternal(t message.Type, call func(context.Context, message.
 	})
 }
 
+// Handlers has a router for each type, so that a test can remove a handler. Your service needs only one subscribe.Router.
+type Handlers map[message.Type]subscribe.Handler
+
+// On sets the handler of a type.
+func (h Handlers) On(eventType string, handle subscribe.EventHandler, versions ...string) {
+	var router subscribe.Router
+	router.On(eventType, handle, versions...)
+	h[message.Type(eventType)] = router.Handle
+}
+
 func (s *Service) on(t message.Type, handle func(context.Context, event.Event, message.Message) error) {
-	var router subscribe.Router // one for each type, so that a test can replace a handler
-	router.On(string(t), subscribe.JSON(handle))
-	s.Handlers[t] = router.Handle
+	s.Handlers.On(string(t), subscribe.JSON(handle))
 }
 
 // consumer returns the consumer of the service, and adds it to /metrics and /readyz. A message that cannot be read becomes a dead letter.

@@ -6,11 +6,13 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/outbox"
+	"github.com/walferry/walferry/saga"
 )
 
 // Tx is a transaction of a service's database. Its messages are published if it commits, and only then.
@@ -18,6 +20,9 @@ type Tx struct {
 	pgx.Tx
 	Service *Service
 }
+
+// In returns a transaction that the package saga has begun as a Tx.
+func (s *Service) In(tx pgx.Tx) Tx { return Tx{tx, s} }
 
 // Transact runs fn in a transaction, and commits if fn returns nil.
 func (s *Service) Transact(ctx context.Context, fn func(Tx) error) error {
@@ -58,12 +63,28 @@ func (tx Tx) SendOnce(ctx context.Context, cause string, m message.Message) (sen
 	return true, tx.write(ctx, id, m)
 }
 
+// SendEvery sets a timer that sends a message after each period.
+func (tx Tx) SendEvery(ctx context.Context, timer string, period time.Duration, m message.Message) error {
+	event, err := tx.event(m)
+	if err != nil {
+		return err
+	}
+	return tx.Service.Sagas.Schedule(ctx, tx, saga.Timer{Name: timer, Every: period, Event: event})
+}
+
 func (tx Tx) write(ctx context.Context, id outbox.ID, m message.Message) error {
+	event, err := tx.event(m)
+	if err != nil {
+		return err
+	}
+	event.ID = id
+	return tx.Service.Outbox.Write(ctx, tx, event)
+}
+
+func (tx Tx) event(m message.Message) (outbox.Event, error) {
 	payload, err := json.Marshal(m)
 	if err != nil {
-		return fmt.Errorf("encode %s: %w", m.Type, err)
+		return outbox.Event{}, fmt.Errorf("encode %s: %w", m.Type, err)
 	}
-	return tx.Service.Outbox.Write(ctx, tx, outbox.Event{
-		ID: id, AggregateType: tx.Service.Name, AggregateID: cmp.Or(m.Order.ID, m.User.ID), Type: string(m.Type), Payload: payload,
-	})
+	return outbox.Event{AggregateType: tx.Service.Name, AggregateID: cmp.Or(m.Order.ID, m.User.ID), Type: string(m.Type), Payload: payload}, nil
 }

@@ -1,4 +1,4 @@
-// Package service connects handlers to outbox, inbox, consume, HTTP, traces and metrics. It knows nothing of sagas.
+// Package service connects handlers to outbox, inbox, consume, saga, HTTP, traces and metrics.
 package service
 
 import (
@@ -12,12 +12,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/consume/telemetry/oteltraces"
 	"github.com/walferry/walferry/consume/telemetry/prommetrics"
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/inbox"
 	"github.com/walferry/walferry/outbox"
+	"github.com/walferry/walferry/saga"
+	"github.com/walferry/walferry/saga/sagametrics"
 )
 
 // The names of the services. Each has a database of that name.
@@ -28,11 +29,19 @@ const (
 	Carrier   = "carrier" // stands for another company: it has only HTTP
 )
 
-// Topics has one topic for each service that sends messages.
-func Topics() []string { return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory} }
+// Purchase is the name of the saga.
+const Purchase = "purchase"
+
+// Topics has one topic for each service that sends messages, which also gets its commands, and one for the replies of the saga.
+func Topics() []string {
+	return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory, "shop." + Purchase}
+}
 
 // DeadLetters is the topic for records that a service cannot read. It has no dot, because on JetStream the stream of events takes shop.>.
 const DeadLetters = "shop-dead-letters"
+
+// keepBarriers is this long because reconciliation adds up the barriers. A real service has a table of payments for that, and keeps the default.
+const keepBarriers = 100 * 365 * 24 * time.Hour
 
 // Config is the same for all services.
 type Config struct {
@@ -40,11 +49,11 @@ type Config struct {
 	Broker   string            // its addresses or its URL
 	DSNs     map[string]string // by service; only reconciliation reads the databases of others
 	Addrs    map[string]string // host:port of HTTP, by service
-	Deadline time.Duration     // an order that takes longer times out
+	Deadline time.Duration     // a step that takes longer times out; without a coordinator, the whole order
 }
 
-// HoldTime is how long a TCC reservation lasts. It exceeds the deadline, so that a confirmation normally arrives in time.
-func (c Config) HoldTime() time.Duration { return c.Deadline * 3 / 2 }
+// HoldTime is how long a TCC reservation lasts. It covers both tries and a confirm. A real shop would choose much more.
+func (c Config) HoldTime() time.Duration { return c.Deadline * 3 }
 
 // LongestSaga is how long an order may take with its compensation. Reconciliation ignores younger data.
 func (c Config) LongestSaga() time.Duration { return 6 * c.Deadline }
@@ -55,7 +64,9 @@ type Service struct {
 	Name     string
 	DB       inbox.Beginner
 	Outbox   *outbox.Writer
-	Handlers map[message.Type]subscribe.Handler
+	Sagas    *saga.Engine
+	Barrier  *saga.Barrier[message.Order] // of the step that this service has in a purchase
+	Handlers Handlers
 	Jobs     map[string]Job
 	Mux      *http.ServeMux
 	Metrics  promauto.Factory
@@ -81,10 +92,17 @@ func New(name string, cfg Config, db inbox.Beginner) (*Service, error) {
 	registry := prometheus.NewRegistry()
 	s := &Service{
 		Config: cfg, Name: name, DB: db, Outbox: writer,
-		Handlers: map[message.Type]subscribe.Handler{}, Jobs: map[string]Job{},
+		Handlers: Handlers{}, Jobs: map[string]Job{},
 		Mux: http.NewServeMux(), Metrics: promauto.With(registry), client: NewClient(), consumed: prommetrics.New(),
 	}
 	registry.MustRegister(s.consumed)
+	if name != Carrier {
+		s.Sagas, err = saga.NewEngine(saga.Config{DB: db, Outbox: writer, Router: s.Handlers, KeepBarriers: keepBarriers})
+		if err != nil {
+			return nil, err
+		}
+		registry.MustRegister(sagametrics.New(s.Sagas))
+	}
 	s.durations = s.Metrics.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "shop_handler_duration_seconds", Help: "Time to handle an HTTP request.",
 	}, []string{"handler", "result"})
@@ -102,6 +120,10 @@ func (s *Service) Run(ctx context.Context) error {
 			return err
 		}
 		group.Go(func() error { return consumer.Run(ctx) })
+		group.Go(func() error {
+			s.Sagas.Run(ctx)
+			return nil
+		})
 	}
 	for name, job := range s.Jobs {
 		group.Go(func() error {

@@ -25,7 +25,7 @@ func ExportTraces(w io.Writer, more ...sdktrace.TracerProviderOption) error {
 	return nil
 }
 
-// Traceparent returns the trace context of ctx as text. Rows store it, so that a timer can continue the trace.
+// Traceparent returns the trace context of ctx as text. Rows store it, so that a repair can continue the trace.
 func Traceparent(ctx context.Context) string { return oteltraces.Headers(ctx)[traceparent] }
 
 // WithTraceparent returns a context that continues the trace.

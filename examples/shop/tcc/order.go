@@ -1,52 +1,45 @@
-// Package tcc is try, confirm, cancel. Stock and money are first held, and are taken only if both holds succeed:
-//
-//	pending → confirming → confirmed
-//	a failure → cancelling → cancelled
+// Package tcc is try, confirm, cancel. Stock and money are first held, and are taken only if both holds succeed.
 package tcc
 
 import (
-	"github.com/walferry/walferry/examples/shop/message"
-	"github.com/walferry/walferry/examples/shop/order"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/walferry/walferry/examples/shop/orchestration"
 	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/saga"
 )
 
-// Order is the coordinator. It asks both services at the same time.
-func Order(s *service.Service) {
-	order.Accept(s, func(saga *order.Saga) {
-		saga.Enter(order.Pending, message.StockHeld, message.PaymentHeld)
-		saga.Send(message.HoldStock, message.HoldPayment)
-	})
-	order.On(s, succeeded, message.StockHeld, message.PaymentHeld, message.StockTaken, message.PaymentTaken,
-		message.StockReleased, message.PaymentRefunded)
-	order.On(s, failed, message.StockRejected, message.PaymentDeclined, message.StockExpired, message.PaymentExpired,
-		message.OrderTimedOut, message.CancelRequested)
+// Order is the coordinator of the orchestration, which confirms each step that replies with a hold.
+func Order(s *service.Service) error {
+	s.Jobs["expired"] = service.Job{Interval: time.Second, Run: func(ctx context.Context) error { return cancelExpired(ctx, s.Sagas) }}
+	return orchestration.Order(s)
 }
 
-func succeeded(saga *order.Saga, reply message.Type) {
-	if !saga.Receive(reply) {
-		return
-	}
-	switch saga.State {
-	case order.Pending:
-		saga.Enter(order.Confirming, message.StockTaken, message.PaymentTaken)
-		saga.Send(message.ConfirmStock, message.ConfirmPayment)
-	case order.Confirming:
-		saga.Enter(order.Confirmed)
-	case order.Cancelling, order.Stuck:
-		saga.Enter(order.Cancelled)
-	}
-}
-
-func failed(saga *order.Saga, event message.Type) {
-	// Only an expired hold reverses the decision to confirm. The other service may have confirmed by then, so its cancel undoes that too.
-	expired := event == message.StockExpired || event == message.PaymentExpired
-	if saga.In(order.Pending) || saga.In(order.Confirming) && expired {
-		saga.Abort(event)
-	}
-	switch saga.State { // each timeout repeats the commands
-	case order.Confirming:
-		saga.Send(message.ConfirmStock, message.ConfirmPayment)
-	case order.Cancelling, order.Stuck:
-		saga.Send(message.ReleaseStock, message.RefundPayment)
+// cancelExpired decides in place of a person. If a confirm comes too late, the saga is stuck, because another step may be confirmed already.
+// This shop can undo that too, so it always cancels.
+func cancelExpired(ctx context.Context, sagas *saga.Engine) error {
+	expired := func(step saga.StepStatus) bool { return step.Status == saga.Expired }
+	filter := saga.Filter{Saga: service.Purchase, State: saga.Stuck}
+	for {
+		page, err := sagas.List(ctx, filter)
+		if err != nil {
+			return err
+		}
+		for _, stuck := range page.Sagas {
+			if !slices.ContainsFunc(stuck.Steps, expired) {
+				continue
+			}
+			err := sagas.Cancel(ctx, stuck.Saga, stuck.ID, "a confirm came too late")
+			if err != nil && !errors.Is(err, saga.ErrState) {
+				return err
+			}
+		}
+		if page.Next == "" {
+			return nil
+		}
+		filter.After = page.Next
 	}
 }

@@ -7,6 +7,8 @@ replace (
 	github.com/walferry/walferry/consume => ../../../consume
 	github.com/walferry/walferry/inbox => ../../../inbox
 	github.com/walferry/walferry/outbox => ../../../outbox
+	github.com/walferry/walferry/saga => ../../../saga
+	github.com/walferry/walferry/saga/sagametrics => ../../../saga/sagametrics
 )
 
 require (
@@ -65,6 +67,8 @@ require (
 	github.com/walferry/walferry/consume/rabbitmq v0.0.0 // indirect
 	github.com/walferry/walferry/consume/telemetry v0.0.0 // indirect
 	github.com/walferry/walferry/examples/shop v0.0.0
+	github.com/walferry/walferry/saga v0.0.0
+	github.com/walferry/walferry/saga/sagametrics v0.0.0 // indirect
 	github.com/xi2/xz v0.0.0-20171230120015-48954b6210f8 // indirect
 	go.opentelemetry.io/auto/sdk v1.2.2 // indirect
 	go.opentelemetry.io/otel v1.48.0 // indirect

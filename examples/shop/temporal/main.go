@@ -36,7 +36,7 @@ func main() {
 }
 
 func style(c client.Client, queue string) shop.Style {
-	return shop.Style{Name: "temporal", Order: func(s *service.Service) { Order(s, c, queue) }, Payment: Payment, Inventory: Inventory}
+	return shop.Style{Name: "temporal", Order: func(s *service.Service) error { return Order(s, c, queue) }, Payment: Payment, Inventory: Inventory}
 }
 
 // newClient returns a client that carries the trace through workflows and activities. It connects when it is first used.

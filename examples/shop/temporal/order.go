@@ -15,7 +15,7 @@ import (
 
 // Order starts a workflow for each order, and runs the worker. The start goes through the outbox, because Postgres and Temporal
 // have no common transaction.
-func Order(s *service.Service, c client.Client, queue string) {
+func Order(s *service.Service, c client.Client, queue string) error {
 	start := func(ctx context.Context, o message.Order) error {
 		// The workflow has the ID of the order, so a redelivered event starts no second one. The SDK reports that as a success.
 		_, err := c.ExecuteWorkflow(ctx, client.StartWorkflowOptions{
@@ -24,7 +24,8 @@ func Order(s *service.Service, c client.Client, queue string) {
 		}, Purchase, o, s.Deadline)
 		return err
 	}
-	order.Accept(s, func(saga *order.Saga) { saga.Send(message.OrderPlaced) })
+	order.Accept(s, order.Announce)
+	order.On(s, func(*order.Saga, message.Type) {}, message.OrderTimedOut) // only counted: the workflow has its own timers
 	s.OnExternal(message.OrderPlaced, start)
 	s.OnExternal(message.CancelRequested, func(ctx context.Context, o message.Order) error {
 		if err := start(ctx, o); err != nil { // this event may arrive first
@@ -40,6 +41,7 @@ func Order(s *service.Service, c client.Client, queue string) {
 		defer context.AfterFunc(ctx, func() { close(stop) })()
 		return w.Run(stop)
 	}}
+	return nil
 }
 
 // Decide confirms or aborts the order. After a crash, local activities run again, possibly with another outcome.

@@ -6,12 +6,15 @@ import (
 	"github.com/walferry/walferry/examples/shop/message"
 	"github.com/walferry/walferry/examples/shop/payment"
 	"github.com/walferry/walferry/examples/shop/service"
+	"github.com/walferry/walferry/saga"
 )
 
 // Payment serves the steps that the activities below call. The service itself does not use Temporal.
-func Payment(s *service.Service) {
-	serveStep(s, "/take", payment.Take)
-	serveStep(s, "/refund", payment.Refund)
+func Payment(s *service.Service) (err error) {
+	serveStep(s, "/take", service.Do(message.PaymentTaken, message.PaymentDeclined))
+	serveStep(s, "/refund", service.Undo(message.PaymentRefunded))
+	s.Barrier, err = saga.NewBarrier(s.Sagas, payment.Take())
+	return err
 }
 
 // TakePayment returns PaymentTaken or PaymentDeclined.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +15,6 @@ import (
 	"go.temporal.io/sdk/worker"
 	"go.temporal.io/sdk/workflow"
 
-	"github.com/walferry/walferry/examples/shop/barrier"
 	"github.com/walferry/walferry/examples/shop/internal/harness"
 	"github.com/walferry/walferry/examples/shop/internal/shoptest"
 	"github.com/walferry/walferry/examples/shop/message"
@@ -85,22 +84,13 @@ func awaitWorkflow(t *testing.T, o message.Order) error {
 
 // loseAnswers lets the forward step of a service commit, but report an error.
 func loseAnswers(s *shoptest.Shop, name string) {
-	var forward atomic.Bool
-	s.Hook(name, shoptest.Hooks{
-		Exec: func(sql string, args []any) (string, []any) {
-			if strings.HasPrefix(sql, "INSERT INTO barriers") {
-				forward.Store(args[2] == barrier.Taken)
-			}
-			return sql, args
-		},
-		Commit: func(commit func() error) error {
-			lose := forward.Load()
-			if err := commit(); err != nil || !lose {
-				return err
-			}
-			return errors.New("the test loses the answer")
-		},
+	routes, lossy := s.Services[name].Mux, http.NewServeMux()
+	lossy.Handle("/", routes)
+	lossy.HandleFunc("/take", func(w http.ResponseWriter, r *http.Request) {
+		routes.ServeHTTP(httptest.NewRecorder(), r)
+		http.Error(w, "the test loses the answer", http.StatusServiceUnavailable)
 	})
+	s.Services[name].Mux = lossy
 }
 
 func TestStepRunsButTimesOut(t *testing.T) {
@@ -120,7 +110,7 @@ func TestCancelDuringEachStep(t *testing.T) {
 			s, o := newShop(t)
 			loseAnswers(s, name)
 			purchase(s, o)
-			s.Await(name, `SELECT state FROM barriers`, "taken")
+			s.Await(name, `SELECT state FROM saga_barriers`, "done")
 			s.Must(s.Post("/orders/cancel", o))
 			s.Advance(message.CancelRequested)
 			s.Must(awaitWorkflow(t, o))
@@ -133,7 +123,7 @@ func TestCancelDuringEachStep(t *testing.T) {
 func TestCompensationNeverGivesUp(t *testing.T) {
 	s, o := newShop(t)
 	o.Cents = shoptest.Credit + 1
-	s.Exec(service.Inventory, `ALTER TABLE barriers ADD CONSTRAINT broken CHECK (state <> 'cancelled')`)
+	s.Exec(service.Inventory, `ALTER TABLE saga_barriers ADD CONSTRAINT broken CHECK (state <> 'undone')`)
 	purchase(s, o)
 	s.Must(harness.Retry(t.Context(), func() error {
 		got, err := engine.DescribeWorkflow(t.Context(), o.ID, "")
@@ -147,9 +137,10 @@ func TestCompensationNeverGivesUp(t *testing.T) {
 	}))
 	for range 4 {
 		s.TimeOut()
+		s.Advance(message.OrderTimedOut)
 	}
 	s.WantProblems(o.ID + " is still stuck")
-	s.Exec(service.Inventory, `ALTER TABLE barriers DROP CONSTRAINT broken`)
+	s.Exec(service.Inventory, `ALTER TABLE saga_barriers DROP CONSTRAINT broken`)
 	s.Must(awaitWorkflow(t, o))
 	s.WantEnd(0)
 }
@@ -209,7 +200,7 @@ func TestWithoutDisconnectedContext(t *testing.T) {
 	defer w.Stop()
 	s.Place(o)
 	s.Settle()
-	s.Await(service.Payment, `SELECT state FROM barriers`, "taken")
+	s.Await(service.Payment, `SELECT state FROM saga_barriers`, "done")
 	s.Must(engine.CancelWorkflow(t.Context(), o.ID, ""))
 	if err := awaitWorkflow(t, o); !temporal.IsCanceledError(err) {
 		t.Fatalf("got %v, want a cancelled workflow", err)

@@ -25,6 +25,16 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
+// The types of the coordinator's messages.
+const (
+	doStock        message.Type = "purchase.stock.do"
+	confirmStock   message.Type = "purchase.stock.confirm"
+	undoStock      message.Type = "purchase.stock.undo"
+	doPayment      message.Type = "purchase.payment.do"
+	confirmPayment message.Type = "purchase.payment.confirm"
+	reply          message.Type = "purchase.reply"
+)
+
 var postgres *servers.PG
 
 func TestMain(m *testing.M) {
@@ -125,11 +135,15 @@ func TestAnyOrderOfMessages(t *testing.T) {
 				case 0:
 					s.TimeOut()
 				case 1:
-					s.Exec(service.Payment, `UPDATE barriers SET expires_at = now()`)
+					s.MakeDue(service.Payment)
 				default:
 					inFlight = slices.Delete(inFlight, i, i+1)
 				}
 			}
+		}
+		if _, tcc := s.Services[service.Order].Jobs["expired"]; tcc {
+			s.Job(service.Order, "expired")
+			s.Settle()
 		}
 		s.WantProblems("")
 		s.Want(service.Order, `SELECT count(DISTINCT state) FROM orders`, 2)
@@ -144,7 +158,8 @@ func TestOrderOvertakesRegistration(t *testing.T) {
 	s.Must(s.Services[service.Order].Handle(t.Context(), registered))
 	s.WantProblems("bob is not known to all three services")
 	s.Place(message.Order{ID: "o", User: "bob", Item: "book", Quantity: 1, Cents: 100})
-	hold := s.Sent(message.HoldPayment)[0]
+	s.Advance(doStock, reply)
+	hold := s.Sent(doPayment)[0]
 	if err := s.Services[service.Payment].Handle(t.Context(), hold); err == nil {
 		t.Fatal("got no error without an account, want a retry")
 	}
@@ -169,10 +184,10 @@ func TestInvalidRequests(t *testing.T) {
 func TestCheckFindsDamage(t *testing.T) {
 	for _, c := range []struct{ database, damage, want string }{
 		{service.Payment, `UPDATE accounts SET balance = balance - 100`, "ann has 800 with 0 held, but should have 900 with 0 held"},
-		{service.Payment, `UPDATE barriers SET state = 'cancelled'; UPDATE accounts SET balance = 1000`, "o is confirmed, but its payment is cancelled"},
-		{service.Payment, `UPDATE barriers SET request['cents'] = '1'; UPDATE accounts SET balance = 999`, "o is confirmed, but its payment is for other details"},
+		{service.Payment, `UPDATE saga_barriers SET state = 'undone'; UPDATE accounts SET balance = 1000`, "o is confirmed, but its payment is undone"},
+		{service.Payment, `UPDATE saga_barriers SET data = data::jsonb || '{"cents": 1}'; UPDATE accounts SET balance = 999`, "o is confirmed, but its payment is for other details"},
 		{service.Inventory, `UPDATE items SET held = 1`, "book has 9 with 1 held, but should have 9 with 0 held"},
-		{service.Inventory, `DELETE FROM barriers; UPDATE items SET on_hand = 10`, "o is confirmed, but has no stock"},
+		{service.Inventory, `DELETE FROM saga_barriers; UPDATE items SET on_hand = 10`, "o is confirmed, but has no stock"},
 		{service.Carrier, `DELETE FROM couriers`, "o is confirmed, but has no courier"},
 	} {
 		t.Run(c.want, func(t *testing.T) {

@@ -1,10 +1,10 @@
 package test
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -21,10 +21,9 @@ func TestCompensationBeforeItsAction(t *testing.T) {
 	s := newShop(t, "tcc")
 	for _, sequence := range []string{"ac", "ca", "acac", "caca"} {
 		s.Place(express(sequence))
-		actions := s.Sent(message.HoldStock, message.HoldPayment)
+		actions := s.Sent(doStock)
 		s.TimeOut()
-		s.Advance(message.OrderTimedOut)
-		records := map[rune][]event.Message{'a': actions, 'c': s.Sent(message.ReleaseStock, message.RefundPayment)}
+		records := map[rune][]event.Message{'a': actions, 'c': s.Sent(undoStock)}
 		for _, next := range sequence {
 			s.Deliver(withNewIDs(records[next])...)
 		}
@@ -44,37 +43,25 @@ func withNewIDs(records []event.Message) (copies []event.Message) {
 func TestBarrierKeyComesFromTheMessage(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("o"))
-	s.Advance(message.TakeStock, message.StockTaken)
-	command := s.Sent(message.TakePayment)
+	s.Advance(doStock, reply)
+	command := s.Sent(doPayment)
 	s.Deliver(command...)
 	s.Restart(service.Payment)
 	s.Deliver(withNewIDs(command)...)
-	s.Want(service.Payment, `SELECT count(*) FROM outbox WHERE type = 'PaymentTaken'`, 2)
+	s.Want(service.Payment, `SELECT count(*) FROM outbox WHERE payload->>'result' = 'done'`, 2)
 	s.Want(service.Payment, `SELECT balance FROM accounts`, shoptest.Credit-100)
 	s.WantEnd(1)
 }
 
 func TestTwoRepliesAtOnce(t *testing.T) {
-	s := newShop(t, "tcc")
-	s.Place(shoptest.Order("first"))
-	s.Advance(message.HoldStock, message.HoldPayment)
-	replies := s.Sent(message.StockHeld, message.PaymentHeld)
-	copyOrder(s, 1000)
-	for n := range 1000 {
-		pair := withNewIDs(replies)
-		for i := range pair {
-			pair[i].Value = bytes.ReplaceAll(pair[i].Value, []byte("first"), fmt.Append(nil, n))
-		}
-		s.Race(pair...)
+	s := newShop(t, "choreography")
+	for n := range 100 {
+		s.Place(shoptest.Order(fmt.Sprint(n)))
+		s.TimeOut()
+		s.Advance(message.OrderTimedOut, message.OrderAborted)
+		s.Race(s.Sent(message.StockReleased, message.PaymentRefunded)...)
+		s.Want(service.Order, `SELECT count(*) FROM outbox WHERE type = 'OrderCancelled'`, n+1)
 	}
-	s.Want(service.Order, `SELECT count(*) FROM orders WHERE state = 'confirming'`, 1000)
-	s.Want(service.Order, `SELECT count(*) FROM outbox WHERE type = 'ConfirmPayment'`, 1000)
-}
-
-// copyOrder adds n copies of the only order, with IDs from 0.
-func copyOrder(s *shoptest.Shop, n int) {
-	s.Exec(service.Order, `INSERT INTO orders (id, customer, request, state, awaits, due_at, traceparent)
-		SELECT i, customer, request || jsonb_build_object('id', i::text), state, awaits, due_at, '' FROM orders, generate_series(0, $1 - 1) i`, n)
 }
 
 func TestIntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
@@ -88,7 +75,7 @@ func TestIntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
 	}
 	const booked = `SELECT count(*) FROM couriers WHERE booked`
 	s.Place(express("o"))
-	try := s.Sent(message.HoldStock)[0]
+	try := s.Sent(doStock)[0]
 	rollBack(try)
 	s.Want(service.Carrier, booked, 0)
 	s.Deliver(try)
@@ -96,7 +83,6 @@ func TestIntentIsCommittedBeforeTheOutsideCall(t *testing.T) {
 	rollBack(book) // the carrier has the booking, and the inventory service does not know it
 	s.Want(service.Carrier, booked, 1)
 	s.TimeOut()
-	s.Advance(message.OrderTimedOut)
 	s.WantEnd(0)
 	s.Deliver(book)
 	s.Want(service.Carrier, booked, 0)
@@ -115,13 +101,12 @@ func TestParallelCancels(t *testing.T) {
 	s := newShop(t, "tcc")
 	for n := range 10 {
 		s.Place(shoptest.Order(fmt.Sprint(n)))
-		tries := s.Sent(message.HoldStock)
+		tries := s.Sent(doStock)
 		if n%2 == 0 {
 			s.Deliver(tries...)
 		}
 		s.TimeOut()
-		s.Advance(message.OrderTimedOut)
-		s.Race(withNewIDs(slices.Concat(tries, slices.Repeat(s.Sent(message.ReleaseStock), 6)))...)
+		s.Race(withNewIDs(slices.Concat(tries, slices.Repeat(s.Sent(undoStock), 6)))...)
 		s.Settle()
 	}
 	s.WantEnd(0)
@@ -150,43 +135,55 @@ func startOrderService(t *testing.T, s *shoptest.Shop, records []event.Message) 
 func TestReplyBeforeTheSagaExists(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("unknown"), shoptest.Order("known"))
-	s.Want(service.Order, `SELECT count(*) FROM orders JOIN outbox ON orders.xmin = outbox.xmin`, 2) // written by the same transaction
-	s.Advance(message.TakeStock)
-	s.Exec(service.Order, `UPDATE orders SET id = 'hidden' WHERE id = 'unknown'`)
-	replies := s.Sent(message.StockTaken)
+	s.Want(service.Order, `SELECT count(*) FROM saga_instances s JOIN outbox ON s.xmin = outbox.xmin`, 2) // written by the same transaction
+	s.Advance(doStock)
+	s.Exec(service.Order, `UPDATE saga_instances SET id = 'hidden' WHERE id = 'unknown'`)
+	replies := s.Sent(reply)
 	if s.Services[service.Order].Handle(t.Context(), replies[0]) == nil {
 		t.Fatal("got no error for an unknown saga, want a retry")
 	}
 	startOrderService(t, s, replies)
-	s.Await(service.Order, `SELECT state FROM orders WHERE id = 'known'`, "reserved")
-	s.Exec(service.Order, `UPDATE orders SET id = 'unknown' WHERE id = 'hidden'`)
-	s.Await(service.Order, `SELECT state FROM orders WHERE id = 'unknown'`, "reserved")
+	s.Await(service.Order, `SELECT type FROM outbox WHERE aggregateid = 'known'`, doPayment)
+	s.Exec(service.Order, `UPDATE saga_instances SET id = 'unknown' WHERE id = 'hidden'`)
+	s.Await(service.Order, `SELECT type FROM outbox WHERE aggregateid = 'unknown'`, doPayment)
 	s.WantEnd(2)
 }
 
-// The deadline acts only through its event. So before, at and after the deadline mean before, with and after that event.
+// A deadline acts only when its timeout is handled. So before, at and after the deadline mean before, with and after that.
 func TestSuccessAroundTheTimeout(t *testing.T) {
 	for style, steps := range map[string][]message.Type{
 		"choreography":  {message.OrderPlaced, message.StockTaken},
-		"orchestration": {message.TakeStock, message.StockTaken, message.TakePayment},
-		"tcc":           {message.HoldStock, message.StockHeld, message.HoldPayment},
+		"orchestration": {doStock, reply, doPayment},
+		"tcc":           {doStock, reply, doPayment},
 	} {
 		t.Run(style, func(t *testing.T) {
 			s := newShop(t, style)
-			prepare := func(id string) (success, timeout event.Message) {
+			prepare := func(id string) (success event.Message, timeOut func()) {
 				s.Place(shoptest.Order(id))
 				s.Advance(steps...)
+				success = s.Sent(message.PaymentTaken, reply)[0]
+				if style != "choreography" {
+					s.MakeDue(service.Order)
+					return success, func() { s.Tick(service.Order) }
+				}
 				s.TimeOut()
-				return s.Sent(message.PaymentTaken, message.PaymentHeld)[0], s.Sent(message.OrderTimedOut)[0]
+				timeout := s.Sent(message.OrderTimedOut)
+				return success, func() { s.Deliver(timeout...) }
 			}
-			success, timeout := prepare("after")
-			s.Deliver(timeout, success)
-			s.Sent(message.ReplyWasLate)
+			success, timeOut := prepare("after")
+			timeOut()
+			s.Deliver(success)
 			s.WantEnd(0)
-			s.Deliver(prepare("before"))
+			success, timeOut = prepare("before")
+			s.Deliver(success)
+			timeOut()
 			s.WantEnd(1)
 			for n := range 5 {
-				s.Race(prepare(fmt.Sprint(n)))
+				success, timeOut := prepare(fmt.Sprint(n))
+				var racing sync.WaitGroup
+				racing.Go(func() { s.Deliver(success) })
+				timeOut()
+				racing.Wait()
 				s.Settle()
 			}
 			s.WantProblems("")
@@ -196,20 +193,21 @@ func TestSuccessAroundTheTimeout(t *testing.T) {
 
 func TestFailingSagasDoNotStarveTimers(t *testing.T) {
 	s := newShop(t, "orchestration")
-	s.Place(shoptest.Order("last"))
-	copyOrder(s, 100) // a full batch, whose timeouts nobody handles
-	s.Exec(service.Order, `UPDATE orders SET due_at = CASE id WHEN 'last' THEN now() ELSE now() - interval '1 year' END`)
-	for want := range 2 {
-		s.Job(service.Order, "timeouts")
-		s.Want(service.Order, `SELECT count(*) FROM outbox WHERE type = 'OrderTimedOut' AND aggregateid = 'last'`, want)
+	const orders = 101 // more than a batch, and nobody answers them
+	for n := range orders {
+		s.Place(shoptest.Order(fmt.Sprint(n)))
 	}
+	s.TimeOut()
+	s.Tick(service.Order)
+	s.Want(service.Order, `SELECT count(*) FROM outbox WHERE type = 'purchase.stock.undo'`, orders)
+	s.Want(service.Order, `SELECT count(*) FROM saga_instances WHERE state = 'compensating'`, orders)
 }
 
 func TestRepliesAreReadAfterARestart(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("o"))
-	s.Advance(message.TakeStock, message.StockTaken, message.TakePayment)
-	startOrderService(t, s, s.Sent(message.PaymentTaken))
+	s.Advance(doStock, reply, doPayment)
+	startOrderService(t, s, s.Sent(reply))
 	s.Await(service.Order, `SELECT state FROM orders`, "confirmed")
 }
 
@@ -218,11 +216,13 @@ func TestCompensationNeverGivesUp(t *testing.T) {
 		s.Place(shoptest.Order("o"))
 		s.Deliver(s.Sent()...)
 		for range 12 {
-			s.TimeOut()
-			s.Advance(message.OrderTimedOut)
 			s.Sent() // never delivered
+			s.TimeOut()
+			for _, m := range s.Sent() {
+				s.Must(s.Services[service.Order].Handle(t.Context(), m)) // the other services get nothing
+			}
 		}
-		s.WantProblems("o is still stuck")
+		s.Sent()
 		s.Job(service.Order, "stuck")
 		wantHTTP(t, s, "/metrics", 200, "shop_orders_stuck 1")
 		s.TimeOut()
@@ -263,17 +263,23 @@ func TestConfirmAndExpiry(t *testing.T) {
 		confirmed int
 	}{{"expire job confirm", 0}, {"expire confirm job", 0}, {"job confirm expire job", 1}} {
 		s.Place(shoptest.Order(c.steps))
-		s.Advance(message.HoldStock, message.HoldPayment, message.StockHeld, message.PaymentHeld, message.ConfirmPayment)
+		s.Advance(doStock, reply, doPayment, reply, confirmStock, reply)
 		for step := range strings.FieldsSeq(c.steps) {
 			switch step {
 			case "expire":
-				s.Exec(service.Inventory, `UPDATE barriers SET expires_at = now()`)
+				s.MakeDue(service.Payment)
 			case "job":
-				s.Job(service.Inventory, "expiry")
+				s.Tick(service.Payment)
 			case "confirm":
-				s.Advance(message.ConfirmStock)
+				s.Advance(confirmPayment)
 			}
 		}
+		s.Settle()
+		if c.confirmed == 0 {
+			wantHTTP(t, s, "/sagas/?state=stuck", 200, "payment: the hold has expired")
+			wantHTTP(t, s, "/metrics", 200, `walferry_saga_open{saga="purchase",state="stuck"} 1`)
+		}
+		s.Job(service.Order, "expired")
 		s.WantEnd(c.confirmed)
 	}
 }
@@ -282,7 +288,7 @@ func TestReconciliationRepairsOnlyOldData(t *testing.T) {
 	inEachStyle(t, func(t *testing.T, s *shoptest.Shop) {
 		s.Place(express("unpaid"), express("cancelled"))
 		s.WantEnd(2)
-		s.Exec(service.Payment, `DELETE FROM barriers WHERE order_id = 'unpaid'; UPDATE accounts SET balance = balance + 100`)
+		s.Exec(service.Payment, `DELETE FROM saga_barriers WHERE id = 'unpaid'; UPDATE accounts SET balance = balance + 100`)
 		s.Exec(service.Order, `UPDATE orders SET state = 'cancelled' WHERE id = 'cancelled'`)
 		s.Place(shoptest.Order("in flight"))
 		s.Deliver(s.Sent()...)
@@ -305,10 +311,11 @@ func TestReconciliationRepairsOnlyOldData(t *testing.T) {
 func TestAnUnreadableMessageBlocksNoOrder(t *testing.T) {
 	s := newShop(t, "orchestration")
 	s.Place(shoptest.Order("1"))
-	s.Advance(message.TakeStock)
-	replies := s.Sent(message.StockTaken)
+	s.Advance(doStock)
+	replies := s.Sent(reply)
 	damaged := withNewIDs(replies)
 	damaged[0].Value = []byte("not JSON")
 	startOrderService(t, s, append(damaged, replies...))
-	s.Await(service.Order, `SELECT state FROM orders`, "reserved")
+	s.Await(service.Order, `SELECT type FROM outbox`, doPayment)
+	wantHTTP(t, s, "/sagas/purchase/1", 200, `"event":"stuck","note":"a reply has become a dead letter`)
 }

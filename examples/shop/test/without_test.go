@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/walferry/walferry/examples/shop/internal/shoptest"
 	"github.com/walferry/walferry/examples/shop/message"
@@ -23,8 +24,8 @@ func withAndWithout(t *testing.T, style, problems string, scenario func(s *shopt
 }
 
 func TestWithoutOutbox(t *testing.T) {
-	const orphan = "o does not exist, but its stock or money is taken"
-	withAndWithout(t, "orchestration", orphan, func(s *shoptest.Shop, removed bool) {
+	const orphan = "o does not exist, but has stock or money"
+	withAndWithout(t, "choreography", orphan, func(s *shoptest.Shop, removed bool) {
 		s.Hook(service.Order, shoptest.Hooks{Commit: failCommit, Exec: func(sql string, args []any) (string, []any) {
 			if removed && strings.Contains(sql, "outbox") { // the message leaves outside of the transaction
 				s.Exec(service.Order, sql, args...)
@@ -64,53 +65,51 @@ func TestWithoutCompensation(t *testing.T) {
 }
 
 func TestWithoutTimeout(t *testing.T) {
-	withAndWithout(t, "orchestration", "o is still reserved", func(s *shoptest.Shop, removed bool) {
-		if removed {
-			delete(s.Services[service.Order].Handlers, message.OrderTimedOut)
-		}
+	withAndWithout(t, "orchestration", "o is still pending", func(s *shoptest.Shop, removed bool) {
 		s.Place(shoptest.Order("o"))
-		s.Advance(message.TakeStock, message.StockTaken)
-		s.Sent(message.TakePayment) // never delivered
-		s.TimeOut()
+		s.Advance(doStock, reply)
+		s.Sent(doPayment) // never delivered
+		if !removed {
+			s.TimeOut()
+		}
 	})
 }
 
 func TestWithoutExpiry(t *testing.T) {
-	withAndWithout(t, "tcc", "o is still pending", func(s *shoptest.Shop, removed bool) {
-		s.Config.Deadline = 0 // holds expire immediately
+	for _, c := range []struct {
+		deadline time.Duration
+		held     int
+	}{{time.Millisecond, 0}, {1000 * time.Hour, 1}} {
+		s := newShop(t, "tcc")
+		s.Config.Deadline = c.deadline
 		s.Restart(service.Inventory)
-		held := 0
-		if removed {
-			s.Rewrite(service.Inventory, "now() + $4", "timestamptz 'infinity' + $4")
-			held = 1
-		}
 		s.Place(shoptest.Order("o"))
-		s.Advance(message.HoldStock)
-		s.Sent() // the coordinator gets no reply, and its timeouts do not run
-		s.Job(service.Inventory, "expiry")
-		s.Want(service.Inventory, `SELECT held FROM items`, held)
-	})
+		s.Advance(doStock) // the coordinator gets no reply, and its timeouts do not run
+		s.Await(service.Inventory, `SELECT due_at NOT BETWEEN now() AND now() + interval '1 hour' FROM saga_barriers`, true)
+		s.Tick(service.Inventory)
+		s.Want(service.Inventory, `SELECT held FROM items`, c.held)
+	}
 }
 
 func TestWithoutBarrier(t *testing.T) {
 	withAndWithout(t, "orchestration", "o is cancelled, but keeps its payment", func(s *shoptest.Shop, removed bool) {
 		s.Place(shoptest.Order("o"))
-		s.Advance(message.TakeStock, message.StockTaken)
-		late := s.Sent(message.TakePayment)
+		s.Advance(doStock, reply)
+		late := s.Sent(doPayment)
 		s.TimeOut()
 		s.Settle()
 		if removed {
-			s.Exec(service.Payment, `DELETE FROM barriers`)
+			s.Exec(service.Payment, `DELETE FROM saga_barriers`)
 		}
 		s.Deliver(late...)
 	})
 }
 
 func TestWithoutVersionCheck(t *testing.T) {
-	const problems = "o is confirmed, but its stock is cancelled; o is confirmed, but its payment is cancelled"
-	withAndWithout(t, "orchestration", problems, func(s *shoptest.Shop, removed bool) {
+	const problems = "o is confirmed, but its stock is undone; o is confirmed, but its payment is undone"
+	withAndWithout(t, "choreography", problems, func(s *shoptest.Shop, removed bool) {
 		s.Place(shoptest.Order("o"))
-		s.Advance(message.TakeStock, message.StockTaken, message.TakePayment)
+		s.Advance(message.OrderPlaced, message.StockTaken)
 		s.TimeOut()
 		interrupted := false
 		s.Hook(service.Order, shoptest.Hooks{Exec: func(sql string, args []any) (string, []any) {
@@ -153,7 +152,7 @@ func TestWithoutReconciliation(t *testing.T) {
 	withAndWithout(t, "choreography", "o is confirmed, but has no payment", func(s *shoptest.Shop, removed bool) {
 		s.Place(shoptest.Order("o"))
 		s.Settle()
-		s.Exec(service.Payment, `DELETE FROM barriers; UPDATE accounts SET balance = 1000`) // as after the restore of an old backup
+		s.Exec(service.Payment, `DELETE FROM saga_barriers; UPDATE accounts SET balance = 1000`) // as after the restore of an old backup
 		s.Exec(service.Order, `UPDATE orders SET finished_at = now() - interval '1 day'`)
 		if !removed {
 			s.Job(service.Order, "reconcile")

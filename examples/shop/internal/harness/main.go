@@ -59,7 +59,7 @@ func Main(styles []Style) int {
 	flags.BoolVar(&o.realKafka, "real-kafka", false, "use Apache Kafka from 'make servers' instead of the embedded broker")
 	flags.BoolVar(&o.keep, "keep", false, "keep logs and traces after a successful run too")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e6), "chooses the orders and the kills")
-	flags.DurationVar(&o.deadline, "deadline", 10*time.Second, "an order that takes longer times out")
+	flags.DurationVar(&o.deadline, "deadline", 10*time.Second, "a step that takes longer times out; without a coordinator, the whole order")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "the binary that 'make build' creates")
 	name := flags.String("serve", "", "run only this service, with service.Config as JSON in SHOP_CONFIG")
 	_ = flags.Parse(os.Args[1:]) // exits after an error
@@ -108,7 +108,7 @@ func serve(ctx context.Context, name string, style shop.Style) error {
 	if err := service.ExportTraces(os.Stdout, collector...); err != nil {
 		return err
 	}
-	return shop.Serve(ctx, name, style, cfg)
+	return shop.Serve(ctx, name, withReceipts(style), cfg)
 }
 
 func runAll(ctx context.Context, o options, styles []Style) error {

@@ -103,7 +103,7 @@ func (r *run) watch(ctx context.Context) error {
 	progressed, shown := time.Now(), time.Now()
 	for ; finished < int64(r.orders) && ctx.Err() == nil; service.Sleep(ctx, tick) {
 		placed, open := r.placed.Load(), int64(0)
-		err := r.pools[service.Order].QueryRow(ctx, `SELECT count(*) FROM orders WHERE due_at IS NOT NULL`).Scan(&open)
+		err := r.pools[service.Order].QueryRow(ctx, `SELECT count(*) FROM orders WHERE finished_at IS NULL`).Scan(&open)
 		if err == nil && placed-open > finished {
 			finished, progressed = placed-open, time.Now()
 		}

@@ -122,11 +122,11 @@ func (s *Shop) Sent(types ...message.Type) (records []event.Message) {
 	s.t.Helper()
 	for _, name := range []string{service.Order, service.Inventory, service.Payment} {
 		rows, _ := s.pools[name].Query(s.t.Context(), `DELETE FROM outbox WHERE $1::text[] IS NULL OR type = ANY($1)
-			RETURNING id::text, aggregateid, type, payload::text`, types) // ForEachRow returns the error
-		var id, key, kind, payload string
-		_, err := pgx.ForEachRow(rows, []any{&id, &key, &kind, &payload}, func() error {
+			RETURNING id::text, aggregatetype, aggregateid, type, payload::text`, types) // ForEachRow returns the error
+		var id, topic, key, kind, payload string
+		_, err := pgx.ForEachRow(rows, []any{&id, &topic, &key, &kind, &payload}, func() error {
 			records = append(records, event.Message{
-				Topic: "shop." + name, Key: []byte(key), Value: []byte(payload),
+				Topic: "shop." + topic, Key: []byte(key), Value: []byte(payload),
 				Headers: map[string]string{"id": id, "type": kind},
 			})
 			return nil
@@ -182,10 +182,23 @@ func (s *Shop) Job(name, job string) {
 	s.Must(s.Services[name].Jobs[job].Run(s.t.Context()))
 }
 
-// TimeOut makes all open orders due, and sends their timeouts.
+// Tick handles the timers, time limits and holds of a service that are due.
+func (s *Shop) Tick(name string) {
+	s.t.Helper()
+	s.Must(s.Services[name].Sagas.Tick(s.t.Context()))
+}
+
+// MakeDue ends the time of all timers, time limits and holds of a service.
+func (s *Shop) MakeDue(name string) {
+	for _, table := range []string{"saga_timers", "saga_instances", "saga_barriers"} {
+		s.Exec(name, `UPDATE `+table+` SET due_at = now() WHERE due_at IS NOT NULL`)
+	}
+}
+
+// TimeOut lets all open orders time out. Without a coordinator, that sends OrderTimedOut.
 func (s *Shop) TimeOut() {
-	s.Exec(service.Order, `UPDATE orders SET due_at = now() WHERE due_at IS NOT NULL`)
-	s.Job(service.Order, "timeouts")
+	s.MakeDue(service.Order)
+	s.Tick(service.Order)
 }
 
 // Background runs fn until the test ends.
