@@ -144,7 +144,7 @@ func (b *Barrier[T]) do(ctx context.Context, tx pgx.Tx, row *barrierRow, c comma
 		return err
 	}
 	if err != nil {
-		return fmt.Errorf("Participant.Do: %w", err)
+		return fmt.Errorf("in Participant.Do: %w", err)
 	}
 	row.state, row.reason, row.data = Done, "", data
 	if b.p.Hold > 0 {
@@ -177,7 +177,7 @@ func (b *Barrier[T]) finish(ctx context.Context, tx pgx.Tx, row *barrierRow, nam
 		err = subscribe.Permanent(errors.New("only Do may return Reject"))
 	}
 	if err != nil {
-		return fmt.Errorf("Participant.%s: %w", name, err)
+		return fmt.Errorf("in Participant.%s: %w", name, err)
 	}
 	row.state = next
 	return nil
