@@ -13,7 +13,7 @@ replace (
 
 require (
 	github.com/prometheus/client_golang v1.25.0
-	github.com/walferry/walferry/saga v0.0.0-20261227112150-a0e39dfd391f
+	github.com/walferry/walferry/saga v0.0.0-20261227122443-715ea2670f97
 )
 
 require (
