@@ -331,9 +331,10 @@ bench: servers build ## Measure walferry beside others (QUICK=1: minutes; PEERS=
 	bin/bench $(if $(QUICK),--quick) $(if $(PEERS),--peers) $(if $(BASE),--base $(BASE)) $(BENCH)
 
 .PHONY: speed
-speed: servers ## Measure outbox, inbox and consume beside hand-written code (RUN='Subscribe|Release': only these)
+speed: servers ## Measure outbox, inbox, consume and saga beside hand-written code (RUN='Subscribe|Release': only these)
 	sh test/servers/rabbitmq.sh
 	cd test/services && $(GO) test -tags speed,rabbitmq -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x
+	cd examples/shop && $(GO) test -timeout 30m -run '^$$' -bench '$(or $(RUN),.)' -benchtime 1x ./test
 
 .PHONY: benchmarks
 benchmarks: ## Run the Go benchmarks of single packages (RUN=Decode: only these)
