@@ -111,6 +111,8 @@ func (b *Barrier[T]) apply(ctx context.Context, tx pgx.Tx, row *barrierRow, c co
 		return err
 	}
 	switch {
+	case c.Action == undo && c.Ran && row.state == Pending:
+		return subscribe.Permanent(errors.New("the step has run, but its barrier is gone: the participant's database was restored or replaced"))
 	case c.Action == undo:
 		return b.undo(ctx, tx, row)
 	case row.state == Held && row.overdue:

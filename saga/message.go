@@ -51,6 +51,7 @@ type subject struct {
 type command struct {
 	subject
 	Kind kind            `json:"kind"`
+	Ran  bool            `json:"ran,omitempty"` // the coordinator knows that the action has run
 	Data json.RawMessage `json:"data"`
 }
 

@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -33,6 +34,7 @@ type step struct {
 	Kind    kind          `json:"kind"`
 	Timeout time.Duration `json:"timeout_ns"`
 	Status  Status        `json:"status"`
+	Ran     bool          `json:"ran,omitempty"` // its participant has reported it as done or held
 }
 
 func (s *step) is(statuses ...Status) bool { return slices.Contains(statuses, s.Status) }
@@ -168,12 +170,12 @@ func (p *progress) timeOut() {
 	}
 	p.record(s.Name, "timed out", "")
 	if p.Phase == Running && !p.Decided {
-		p.compensate(s.Name + " timed out")
+		p.compensate(cmp.Or(p.Problem, s.Name+" timed out"))
 		return
 	}
 	p.Timeouts++
 	if p.Timeouts >= stuckAfter && p.Problem == "" {
-		p.stick(s.Name, fmt.Sprintf("no reply to %s from %s", s.awaits(), s.To))
+		p.stick(s.Name, fmt.Sprintf("no reply to %s from %s has arrived, or its handler or OnEnd fails", s.awaits(), s.To))
 	}
 	p.send(s, s.Status)
 }

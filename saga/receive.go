@@ -75,6 +75,7 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 		s.Status = Conflict
 	default:
 		s.Status = r.Result
+		s.Ran = s.Ran || s.is(Done, Held)
 	}
 
 	if awaited || p.obstacle() != nil {

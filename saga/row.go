@@ -144,7 +144,7 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 		return nil
 	}
 	about := subject{Version: messageVersion, Saga: r.saga, ID: r.id, Started: r.started, Step: s.Name, Action: s.awaits()}
-	return e.queueCommand(outbox.WithHeaders(ctx, r.Headers), batch, s.To, command{subject: about, Kind: s.Kind, Data: r.data})
+	return e.queueCommand(outbox.WithHeaders(ctx, r.Headers), batch, s.To, command{subject: about, Kind: s.Kind, Ran: s.Ran, Data: r.data})
 }
 
 func instanceOf[T any](r *sagaRow, data T) Instance[T] {

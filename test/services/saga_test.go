@@ -202,6 +202,16 @@ func TestSagaCompensationNeverGivesUp(t *testing.T) {
 		b.query("SELECT count(*)::text FROM outbox WHERE aggregatetype = 'bank' AND traceparent IS DISTINCT FROM $1", sagaTrace), "0")
 }
 
+func TestSagaIsStuckIfAStepHasLostItsBarrier(t *testing.T) {
+	b := parallelBank(t, "a b")
+	b.start("1", "b")
+	undo := b.hop(4)
+	b.exec("DELETE FROM saga_barriers")
+	b.wantDeadLetter(undo...)
+	b.hop(1)
+	b.wantStuck("1", "its barrier is gone", "do a")
+}
+
 func TestSagaGoesOnlyForwardAfterThePivot(t *testing.T) {
 	b := parallelBank(t, "a b! c")
 	b.failIn("do c", saga.Reject("closed"))
