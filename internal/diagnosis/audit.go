@@ -23,7 +23,7 @@ func (d *Database) checkAudit(ctx context.Context) error {
 	case r.UnknownRows > 0 || r.VerifiedRows == 0:
 		d.Add(finding.Note, name, r.String(), "")
 	default:
-		d.OK(name, r.String())
+		d.OK(name, "%s", r)
 	}
 	if running := d.Running(); running != nil && running.Pruned.Failed() {
 		d.Add(finding.Warning, "keep", running.Pruned.Error, "the outbox grows")

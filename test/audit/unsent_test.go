@@ -36,9 +36,11 @@ func trigger(assignment string) string {
 var ways = []way{
 	{"attached after a savepoint", onWAL, "seq", "2 unsent rows", []string{"BEGIN;" + staged + "SAVEPOINT s;" + fillPart + "RELEASE s;" + attach + "COMMIT"}},
 	{"written while unlogged", onWAL, "seq", "2 unsent rows", []string{"ALTER TABLE rest SET UNLOGGED;" + insert("outbox", 2, 5) + "ALTER TABLE rest SET LOGGED"}},
-	{"replaced while detached", onWAL, "seq", "1 unsent row", []string{`ALTER TABLE outbox DETACH PARTITION rest;
+	{"replaced while detached", onWAL, "seq", "1 unsent row", []string{
+		`ALTER TABLE outbox DETACH PARTITION rest;
 		WITH old AS (DELETE FROM rest WHERE seq = 1 RETURNING id, at) INSERT INTO rest (id, at, payload) SELECT id, at, '"other"' FROM old`,
-		"ALTER TABLE outbox ATTACH PARTITION rest DEFAULT"}},
+		"ALTER TABLE outbox ATTACH PARTITION rest DEFAULT",
+	}},
 	{"a row is reused for another id", allSources, "", "1 unsent row", []string{"UPDATE outbox SET id = gen_random_uuid() WHERE seq = 1"}},
 	{"a trigger sets an old xid", onPolling, "", "2 unsent rows", []string{trigger("NEW.xid := '3'"), insert("outbox", 2, 5)}},
 	{"inserted as sent", onMarking, "", "2 unsent rows", []string{trigger("NEW.status := 'sent'"), insert("outbox", 2, 5)}},
