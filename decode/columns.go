@@ -112,6 +112,7 @@ const JSONBOID = 3802
 // Layout is what the events of one table, or of one message prefix, have in common. If a table is altered, its rows get a new Layout.
 type Layout struct {
 	Schema, Table string // empty for logical messages
+	OID           uint32 // of the table; 0 unless the row comes from the WAL
 	Columns       Columns
 	Types         []Type // by index in Columns; for logical messages, they change with each event
 

@@ -68,6 +68,7 @@ func (d *Decoder) describe(oid uint32, schema, name string, names []string, type
 		return
 	}
 	rel := &relation{source: source, names: names, types: types, layout: NewLayout(table, &d.change.Event)}
+	rel.layout.OID = oid
 	for n, column := range names {
 		rel.columns, rel.values = append(rel.columns, -1), append(rel.values, &d.unmapped)
 		if i := table.Columns.Index(column); i >= 0 {

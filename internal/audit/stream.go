@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"crypto/rand"
 	"slices"
 	"strings"
@@ -21,8 +22,9 @@ type Stream struct {
 	mu       sync.Mutex
 	record   // its tables lack the recent rows
 	recent   map[Key]*Totals
-	followed map[Key]bool // the tables at the last call of Follow
-	flying   []flyingRow  // sent, and not counted yet; in the order of the WAL
+	followed map[Key]bool      // the tables at the last call of Follow
+	names    map[uint32]string // of those tables, by OID
+	flying   []flyingRow       // sent, and not counted yet; in the order of the WAL
 
 	layout    *decode.Layout // of the last event
 	layoutKey Key
@@ -88,7 +90,7 @@ func (s *Stream) Follow(p *replication.Publication, bases map[Key]Basis) {
 			s.begin(key, s.sourceOf(name), bases[key])
 		}
 	}
-	s.followed, s.layout = present, nil
+	s.followed, s.names, s.layout = present, p.Names, nil
 }
 
 // sourceOf returns the entry of the configuration for schema.table, or nil. Patterns come last in s.sources.
@@ -124,7 +126,8 @@ func (s *Stream) Send(ev *decode.Event, send func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ev.Layout != s.layout {
-		s.layout, s.layoutKey = ev.Layout, KeyOf(ev.Layout.Schema+"."+ev.Layout.Table)
+		name := cmp.Or(s.names[ev.Layout.OID], ev.Layout.Schema+"."+ev.Layout.Table) // the row may have been written under another name
+		s.layout, s.layoutKey = ev.Layout, KeyOf(name)
 		if s.tables[s.layoutKey] == nil {
 			s.begin(s.layoutKey, source, Basis{})
 		}
