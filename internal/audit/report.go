@@ -20,18 +20,19 @@ type Report struct {
 	UndatedRows  int64     `json:"undated_rows"` // those of the unknown rows that have no time
 	UnsentRows   int64     `json:"unsent_rows"`  // at least
 
-	Unsent     []UnsentPeriod `json:"unsent,omitempty"`    // the first maxListed
-	Suspected  []UnsentPeriod `json:"suspected,omitempty"` // the first maxListed periods that may have unsent rows
-	NotAudited int            `json:"tables_not_audited"`
-	Obstacles  []Obstacle     `json:"not_audited,omitempty"` // the first maxListed
+	Unsent     []Rows     `json:"unsent,omitempty"`    // the first maxListed
+	Suspected  []Rows     `json:"suspected,omitempty"` // the first maxListed periods that may have unsent rows
+	Unknown    []Rows     `json:"unknown,omitempty"`   // the first maxListed tables; without undated rows
+	NotAudited int        `json:"tables_not_audited"`
+	Obstacles  []Obstacle `json:"not_audited,omitempty"` // the first maxListed
 }
 
-// UnsentPeriod is a period that has unsent rows.
-type UnsentPeriod struct {
+// Rows are the unsent or unknown rows of a table in a range of time.
+type Rows struct {
 	Table string    `json:"table"`
 	From  time.Time `json:"from"`
 	To    time.Time `json:"to"`
-	Rows  int64     `json:"rows"` // at least
+	Count int64     `json:"rows"` // for unsent rows, a lower bound
 }
 
 const maxListed = 20
@@ -67,10 +68,10 @@ func (r *Report) addUnsent(t *Result) {
 		}
 		r.UnsentRows += l.unsent
 		if l.unsent == 0 && l.holdsRows() && len(r.Suspected) < maxListed {
-			r.Suspected = append(r.Suspected, UnsentPeriod{t.String(), l.From.Time(), l.To.Time(), 0})
+			r.Suspected = append(r.Suspected, Rows{t.String(), l.From.Time(), l.To.Time(), 0})
 		}
 		if l.unsent > 0 && len(r.Unsent) < maxListed {
-			r.Unsent = append(r.Unsent, UnsentPeriod{t.String(), l.From.Time(), l.To.Time(), l.unsent})
+			r.Unsent = append(r.Unsent, Rows{t.String(), l.From.Time(), l.To.Time(), l.unsent})
 		}
 	}
 }
@@ -87,6 +88,7 @@ func (r *Report) addRows(t *Result) {
 		}
 		return
 	}
+	var unjudged period
 	for _, l := range t.sheet {
 		rows := max(l.found.rows, 0)
 		switch {
@@ -97,9 +99,14 @@ func (r *Report) addRows(t *Result) {
 			r.VerifiedRows += rows
 		case l.open():
 			r.stopAt(l.From)
-		default:
-			r.UnknownRows += rows
+		case rows > 0:
+			unjudged.Span = unjudged.With(l.Span)
+			unjudged.rows += rows
 		}
+	}
+	r.UnknownRows += unjudged.rows
+	if unjudged.rows > 0 && len(r.Unknown) < maxListed {
+		r.Unknown = append(r.Unknown, Rows{t.String(), unjudged.From.Time(), unjudged.To.Time(), unjudged.rows})
 	}
 }
 
@@ -157,10 +164,13 @@ func (r *Report) String() string {
 // Details returns the lines that follow the verdict.
 func (r *Report) Details() (lines []string) {
 	for _, p := range r.Unsent {
-		lines = append(lines, p.String())
+		lines = append(lines, p.Alarm())
 	}
 	for _, p := range r.Suspected {
 		lines = append(lines, fmt.Sprintf("table %s has rows %s that are unsent, or whose time was updated; a later audit tells which", p.Table, p.times()))
+	}
+	for _, p := range r.Unknown {
+		lines = append(lines, fmt.Sprintf("table %s has %s %s", p.Table, rowsText(p.Count, "unknown "), p.times()))
 	}
 	for _, o := range r.Obstacles {
 		line := o.String()
@@ -178,11 +188,12 @@ func (r *Report) Details() (lines []string) {
 	return lines
 }
 
-func (p UnsentPeriod) String() string {
-	return fmt.Sprintf("table %s has at least %s %s", p.Table, rowsText(p.Rows, "unsent "), p.times())
+// Alarm describes an element of Report.Unsent.
+func (p Rows) Alarm() string {
+	return fmt.Sprintf("table %s has at least %s %s", p.Table, rowsText(p.Count, "unsent "), p.times())
 }
 
-func (p UnsentPeriod) times() string {
+func (p Rows) times() string {
 	return "from " + p.From.Format(toTheMinute) + " to " + p.To.Format(toTheMinute) + " UTC"
 }
 

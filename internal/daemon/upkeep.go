@@ -102,7 +102,7 @@ func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
 	report, err := auditing.Run(ctx, auditing.Options{DB: u.db, Ages: ages, Background: true, Timeout: upkeepTimeout})
 	if report.Alarming() {
 		for _, p := range report.Unsent {
-			log.Error().Str("reason", p.String()).Str("hint", audit.RepairHint).Msg("the audit has found unsent rows")
+			log.Error().Str("reason", p.Alarm()).Str("hint", audit.RepairHint).Msg("the audit has found unsent rows")
 		}
 	}
 	switch {

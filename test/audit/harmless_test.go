@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -146,6 +147,24 @@ func TestRowsThatTheSlotDoesNotShowAreUnknown(t *testing.T) {
 	})
 }
 
+func TestATableMayHaveAnotherNameForAWhile(t *testing.T) {
+	t.Parallel()
+	for _, table := range []string{"outbox", "outbox*"} {
+		s := newShop(site.New(t), site.WAL)
+		s.create("")
+		s.Configure(fmt.Sprintf("databases: [{name: $NAME, dsn: '$DSN', %s, audit: true, outbox: [{table: '%s', time_column: at}]}]\nsink: {%s}",
+			s.Source.Keys.Database, table, s.Broker.Keys().Sink))
+		s.Exec("CREATE PUBLICATION p FOR ALL TABLES WITH (publish = 'insert')")
+		s.Do(0, "init")
+		s.stream()
+		s.send(2, 5)
+		s.expect(verdict{Verified: 2})
+		s.Exec("ALTER TABLE outbox RENAME TO outbox_tmp;" + insert("outbox_tmp", 3, 5) + "ALTER TABLE outbox_tmp RENAME TO outbox")
+		s.awaitBridge()
+		s.expect(verdict{Verified: 5})
+	}
+}
+
 func TestAPartitionMayLeaveAndReturn(t *testing.T) {
 	with(t, onWAL, func(s *shop) {
 		s.create("seq")
@@ -157,6 +176,7 @@ func TestAPartitionMayLeaveAndReturn(t *testing.T) {
 		s.expect(verdict{})
 		s.Exec("ALTER TABLE outbox ATTACH PARTITION rest DEFAULT")
 		s.expect(verdict{Unknown: 3})
+		s.Do(0, "audit", "table public.outbox has 3 unknown rows from 2020-01-01 05:30 to 2020-01-01 05:31 UTC")
 	})
 }
 
