@@ -76,6 +76,7 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 	err = checkID(c.ID)
 	if err == nil {
 		err = batched(ctx, tx, func(batch *pgx.Batch) (err error) {
+			batch.Queue("RELEASE " + savepoint)
 			row, err = b.pass(ctx, tx, batch, c)
 			return err
 		})
@@ -86,7 +87,7 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 	return row, nil
 }
 
-// pass locks the barrier, applies the command, and queues the new state.
+// pass locks the barrier, applies the command, and queues the new state. If it succeeds, its savepoint is still set.
 func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
 	row, err := b.engine.claim(ctx, tx, c.subject)
 	if err != nil {
@@ -98,7 +99,6 @@ func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c co
 		_, _ = tx.Exec(ctx, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
 		return row, err
 	}
-	batch.Queue("RELEASE " + savepoint)
 	if row.state != before {
 		row.queueUpdate(b.engine, batch, b.p.Hold)
 	}

@@ -57,13 +57,8 @@ func (c *Coordinator[T]) Start(ctx context.Context, tx pgx.Tx, id string, data T
 	if _, err := decode[T](encoded); err != nil { // OnEnd would fail, after all steps have run
 		return false, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	var now time.Time // in milliseconds, which the time type of any language can repeat in a reply
-	err = tx.QueryRow(ctx, `SELECT date_trunc('milliseconds', clock_timestamp())`).Scan(&now)
-	if err != nil {
-		return false, err
-	}
-	r := sagaRow{saga: c.name, id: id, data: encoded, started: now.UTC()}
-	r.progress = progress{Phase: Running, Steps: slices.Clone(c.steps), Headers: c.engine.cfg.Outbox.Headers(ctx), now: r.started}
+	r := sagaRow{saga: c.name, id: id, data: encoded}
+	r.progress = progress{Phase: Running, Steps: slices.Clone(c.steps), Headers: c.engine.cfg.Outbox.Headers(ctx)}
 	r.advance()
 	return r.insert(ctx, c.engine, tx)
 }
@@ -119,6 +114,7 @@ func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
 	if !accepted || r.Changes == nil {
 		return err
 	}
+	row.edited = true
 	row.data, err = patch.Apply(row.data, r.Changes)
 	if err == nil {
 		_, err = decode[T](row.data)

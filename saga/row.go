@@ -19,6 +19,7 @@ type sagaRow struct {
 	saga, id      string
 	version       int
 	data, stored  []byte // stored is progress as JSON
+	edited        bool   // a reply has changed the data
 	started       time.Time
 	due, finished pgtype.Timestamptz
 }
@@ -42,7 +43,11 @@ func (r *sagaRow) parse() error {
 		return err
 	}
 	r.now, r.started = r.now.UTC(), r.started.UTC()
-	return json.Unmarshal(r.stored, &r.progress)
+	err := json.Unmarshal(r.stored, &r.progress)
+	if len(r.History) > 0 { // insert stores the first entry before it learns the time
+		r.History[0].At = r.started
+	}
+	return err
 }
 
 // load reads a saga. locking is a clause of SELECT, or "".
@@ -91,8 +96,35 @@ func (r *sagaRow) fire(ctx context.Context, e *Engine, _ pgx.Tx, batch *pgx.Batc
 	return r.queueUpdate(ctx, e, batch)
 }
 
-// values returns the columns saga, id, state, data, progress, due_at and finished_at, after it has set the times that follow from the progress.
-func (r *sagaRow) values() ([]any, error) {
+// insert stores a new saga with its first command, unless its ID exists.
+func (r *sagaRow) insert(ctx context.Context, e *Engine, tx pgx.Tx) (bool, error) {
+	stored, err := json.Marshal(&r.progress)
+	if err != nil {
+		return false, err
+	}
+	// The start is in milliseconds, which the time type of any language can repeat in a reply.
+	err = tx.QueryRow(ctx, `INSERT INTO `+e.tables.Instances+` (saga, id, state, data, progress, started_at, due_at)
+		VALUES ($1, $2, $3, $4, $5, date_trunc('milliseconds', statement_timestamp()), date_trunc('milliseconds', statement_timestamp()) + $6::interval)
+		ON CONFLICT (saga, id) DO NOTHING RETURNING started_at`,
+		r.saga, r.id, string(r.state()), string(r.data), string(stored), interval(r.wait())).Scan(&r.started)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	r.started = r.started.UTC()
+	var batch pgx.Batch
+	rejected := r.queueOutgoing(ctx, e, &batch)
+	if rejected != nil { // the transaction could still commit, and must not leave a saga without its command
+		batch.Queue(`DELETE FROM `+e.tables.Instances+` WHERE saga = $1 AND id = $2`, r.saga, r.id)
+	}
+	err = errors.Join(rejected, tx.SendBatch(ctx, &batch).Close())
+	return err == nil, err
+}
+
+// setTimes sets the times that follow from the progress.
+func (r *sagaRow) setTimes() {
 	switch {
 	case r.outgoing != nil:
 		r.due = timestamp(r.now.Add(r.wait()))
@@ -105,36 +137,18 @@ func (r *sagaRow) values() ([]any, error) {
 	case !r.finished.Valid:
 		r.finished = timestamp(r.now)
 	}
-	stored, err := json.Marshal(&r.progress)
-	return []any{r.saga, r.id, string(r.state()), string(r.data), string(stored), r.due, r.finished}, err
-}
-
-// insert stores a new saga with its first command, unless its ID exists.
-func (r *sagaRow) insert(ctx context.Context, e *Engine, tx pgx.Tx) (bool, error) {
-	values, err := r.values()
-	if err != nil {
-		return false, err
-	}
-	var first pgx.Batch // filled before the INSERT, so that a command that the outbox rejects leaves no row
-	if err := r.queueOutgoing(ctx, e, &first); err != nil {
-		return false, err
-	}
-	tag, err := tx.Exec(ctx, `INSERT INTO `+e.tables.Instances+` (saga, id, state, data, progress, due_at, finished_at, started_at)
-		VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT (saga, id) DO NOTHING`, append(values, r.started)...)
-	if err != nil || tag.RowsAffected() == 0 {
-		return false, err
-	}
-	err = tx.SendBatch(ctx, &first).Close()
-	return err == nil, err
 }
 
 func (r *sagaRow) queueUpdate(ctx context.Context, e *Engine, batch *pgx.Batch) error {
-	values, err := r.values()
+	stored, err := json.Marshal(&r.progress)
 	if err != nil {
 		return err
 	}
-	batch.Queue(`UPDATE `+e.tables.Instances+` SET state = $3, data = $4, progress = $5, due_at = $6, finished_at = $7, failures = 0
-		WHERE saga = $1 AND id = $2`, values...)
+	r.setTimes()
+	data := pgtype.Text{String: string(r.data), Valid: r.edited} // so that Postgres does not parse and store the same data again
+	batch.Queue(`UPDATE `+e.tables.Instances+`
+		SET state = $3, data = coalesce($4::text::json, data), progress = $5, due_at = $6, finished_at = $7, failures = 0
+		WHERE saga = $1 AND id = $2`, r.saga, r.id, string(r.state()), data, string(stored), r.due, r.finished)
 	return r.queueOutgoing(ctx, e, batch)
 }
 

@@ -185,6 +185,19 @@ func TestSagaStartsWithItsTransaction(t *testing.T) {
 	equal(t, "started after its end", b.start(id, ""), false)
 	s := b.want(id, saga.Completed, "do a, do b, completed")
 	equal(t, "data", fmt.Sprint(s.Data.Reject, s.Data.Receipts), "\x00map[a:a b:b]")
+	equal(t, "time of the first entry", s.History[0].At, s.Started)
+}
+
+func TestSagaDoesNotStartWithoutItsCommand(t *testing.T) {
+	b := parallelBank(t, "a b")
+	must(t, b.commit(func(ctx context.Context, tx pgx.Tx) error {
+		_, err := b.move.Start(outbox.WithHeaders(ctx, map[string]string{"traceparent": "\x00"}), tx, "1", transfer{})
+		equal(t, "rejected by the outbox", err != nil, true)
+		return nil // a caller that commits nevertheless
+	}))
+	equal(t, "started", b.start("1", ""), true)
+	s := b.want("1", saga.Running, "")
+	equal(t, "time limit", s.Due.Sub(s.Started), time.Hour/4)
 }
 
 func TestSagaCompensationNeverGivesUp(t *testing.T) {
