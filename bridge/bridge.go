@@ -92,7 +92,7 @@ func New(o Options) *Bridge {
 		o.Log = o.Log.With().Str("slot", status.Slot).Logger()
 	}
 	topics := kafkasink.NewTopics()
-	o.Options = wiring.Audited(o.Shared(), topics)
+	o.Options = wiring.WithTopics(o.Shared(), topics)
 	db := wiring.Open(o.Options).Remember(nil)
 
 	m := &monitor.Monitor{Log: o.Log, Broker: o.Sink.Name(), WhyUnacknowledged: o.WhyUnacknowledged}

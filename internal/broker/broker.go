@@ -52,9 +52,9 @@ type Config struct {
 
 	// Resumes says that the sink is a bridge's, which repeats events only because it does not know that they are stored. The broker may drop those.
 	Resumes bool
-	// Ends is the result of Audited.Ends of an earlier sink.
+	// Ends is the result of LossWatcher.Ends of an earlier sink.
 	Ends map[string][]byte
-	// Lost is called serially, also during Open. Audited.Ends reflects a loss only after it has returned.
+	// Lost is called serially, also during Open. LossWatcher.Ends reflects a loss only after it has returned.
 	Lost func(Loss)
 }
 

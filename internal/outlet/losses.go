@@ -2,119 +2,86 @@ package outlet
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"slices"
-	"time"
 
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/monitor"
-	kafkasink "github.com/walferry/walferry/sink/kafka"
+	"github.com/walferry/walferry/internal/state"
 )
 
-// lossCheckInterval is how often we check whether the brokers have lost acknowledged events.
-const lossCheckInterval = time.Minute
-
-// RestoreEnds loads the partition end offsets that earlier processes stored with the checkpoint. They reveal whether brokers have lost events.
-func (s *Session) RestoreEnds() {
-	for topic, value := range s.storedEnds() {
-		s.topics.RestoreEnds(topic, value)
-	}
+// WithLossWatch returns cfg with what a broker.LossWatcher sink needs. ctx need last only while the sink is opened.
+func (s *Session) WithLossWatch(ctx context.Context, cfg broker.Config) broker.Config {
+	cfg.Ends, cfg.Lost = s.storedEnds(), func(l broker.Loss) { s.reportLost(context.WithoutCancel(ctx), l) }
+	return cfg
 }
 
-// auditor is a sink that can find out whether it has lost acknowledged events.
-type auditor interface {
-	FindLosses(ctx context.Context) error
-	WeakTopics(ctx context.Context, names []string) (weak []string, err error)
-	EventBefore(ctx context.Context, topic string, partition int32, offset int64) event.Position
+// storedEnds returns the ends that are stored beside the checkpoint, by name.
+func (s *Session) storedEnds() map[string][]byte {
+	if s.Store == nil {
+		return map[string][]byte{}
+	}
+	return maps.Collect(state.Ends.In(s.Store.Values(), s.DB.CheckpointKey()))
 }
 
-// watchTopics reports events that the brokers have acknowledged and lost, until ctx ends.
-func (s *Session) watchTopics(ctx context.Context) error {
-	topics, audits := s.Sink.(auditor)
-	for ctx.Err() == nil {
-		if audits {
-			s.reportLosses(ctx, topics)
-			if err := topics.FindLosses(ctx); err != nil && ctx.Err() == nil {
-				s.DB.Log.Debug().Err(err).Msg("the ends of topics are not known")
-			}
-			s.warnOfWeakTopics(ctx, topics)
-			s.reportLosses(ctx, topics)
-		}
-		if err := s.reportNotedTopics(ctx); err != nil && ctx.Err() == nil {
-			s.DB.Log.Debug().Err(err).Msg("the identities of topics are not known")
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(lossCheckInterval):
-		case <-s.topics.Found:
-		}
+// Ends implements checkpoint.Keeper.Ends.
+func (s *Session) Ends() map[string][]byte {
+	if a, ok := s.Sink.(broker.LossWatcher); ok {
+		return a.Ends()
 	}
-	if audits {
-		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		s.reportLosses(last, topics) // there may be no next session
+	return s.topics.Ends()
+}
+
+// awaitDisconnect ends a session whose sink has lost its broker. A broker that returns may have lost events, and an idle session would not find out.
+func (s *Session) awaitDisconnect(ctx context.Context) error {
+	if a, ok := s.Sink.(broker.LossWatcher); ok {
+		return a.Await(ctx)
 	}
 	return nil
 }
 
-func (s *Session) reportLosses(ctx context.Context, topics auditor) {
-	for _, l := range s.topics.Losses() {
-		s.reportLoss(ctx, topics, &l)
-	}
-}
+const repairHint = "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
 
-// warnOfWeakTopics warns once per topic if its replication settings can lose events although the cluster has enough brokers to prevent that.
-func (s *Session) warnOfWeakTopics(ctx context.Context, topics auditor) {
-	names := s.topics.Names()
-	if s.DB.Checkpoint.Topic != "" {
-		names = append(names, s.DB.Checkpoint.Topic)
-	}
-	names = slices.DeleteFunc(names, func(name string) bool { return s.judged[name] })
-	if len(names) == 0 {
-		return
-	}
-	weak, err := topics.WeakTopics(ctx, names)
-	if err != nil {
-		return // the next call checks these topics again
-	}
-	for _, name := range names {
-		s.judged[name] = true
-	}
-	if len(weak) > 0 {
-		s.DB.Log.Warn().Strs("topics", weak).
-			Str("hint", "give them three replicas (kafka-reassign-partitions.sh), min.insync.replicas=2 and unclean.leader.election.enable=false (kafka-configs.sh --alter)").
-			Msg("these topics may lose events that they have acknowledged when one broker fails")
-	}
-}
-
-// reportLoss reports acknowledged events that the brokers have lost, along with the command that republishes them.
-func (s *Session) reportLoss(ctx context.Context, topics auditor, l *kafkasink.Loss) {
-	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
+// reportLost withdraws all proof of delivery, because it is not known which events are lost, and says so.
+func (s *Session) reportLost(ctx context.Context, l broker.Loss) {
+	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
-	after := topics.EventBefore(reading, l.Topic, l.Partition, l.From)
-	why, where := "the partition ends before them", "topic "+l.Topic
-	if l.DeletedID != "" { // the stored ends have that ID, and commands compare it with the topic's
-		why, where = "the topic was deleted", "deleted "+where
-		s.deleted.Store(broker.Identity{Name: l.Topic, ID: l.DeletedID}, true)
-	} else if err := s.feed.Doubt(ctx, after.CommitLSN); err != nil {
+	if err := s.feed.Doubt(ctx, 0); err != nil {
 		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
 	}
-	hint := repairHint
-	if after != (event.Position{}) && s.DB.Database.RetentionSlot() != "" {
-		hint += fmt.Sprintf("; `walferry replay --in-place --from-lsn %s --to-time %s` publishes all events since then once more, also those without a row",
-			after.CommitLSN, time.Now().UTC().Format(time.RFC3339))
-	}
+	s.announceLoss(l)
+}
+
+// announceLoss shows a loss in the log, the status and the metric, and withdraws the totals of the audit.
+func (s *Session) announceLoss(l broker.Loss) {
 	s.feed.WithdrawTotals()
-	s.Monitor.Lost.Add(float64(l.To - l.From))
-	entry := s.DB.Log.Error().Str("topic", l.Topic).Int32("partition", l.Partition).Int64("from_offset", l.From).Int64("to_offset", l.To)
-	if after != (event.Position{}) {
-		entry = entry.Stringer("after", after)
-	}
-	if l.Last != (event.Position{}) {
-		entry = entry.Stringer("last", l.Last)
-	}
-	entry.Str("hint", hint).Msg("the brokers have lost events that they had acknowledged: " + why)
-	lost := fmt.Sprintf("the brokers have lost acknowledged events: %s, partition %d, offsets %d to %d; %s", where, l.Partition, l.From, l.To-1, hint)
+	what := s.DB.Sink.Name() + " has lost events that it had acknowledged"
+	s.deleted.Store(l.Deleted, true)
+	s.Monitor.Lost.Add(float64(l.Events))
+	s.DB.Log.Error().Str("reason", l.What).Str("hint", repairHint).Msg(what)
+	lost := what + ": " + l.What + "; " + repairHint
 	s.Monitor.Update(func(r *monitor.Record) { r.Lost = lost })
+}
+
+// reportNotedTopics reports deleted topics that the sink does not know, such as those that only a backfill or a repair has published to.
+func (s *Session) reportNotedTopics(ctx context.Context) error {
+	readable, ok := s.DB.Broker.(broker.Readable)
+	if !ok || s.DB.Store == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
+	defer cancel()
+	values, err := s.DB.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	deleted, err := delivery.DeletedTopics(ctx, s.DB, values)
+	for _, t := range deleted {
+		_, reported := s.deleted.Load(t)
+		if !reported && !slices.Contains(readable.Acknowledged(t.Name, s.Ends()[t.Name]), t) {
+			s.announceLoss(broker.Loss{What: delivery.Title(t) + " was deleted", Events: 1, Deleted: t}) // the number is not known
+		}
+	}
+	return err
 }

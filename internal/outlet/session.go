@@ -64,7 +64,7 @@ func (s *Session) Prepare(save func(*state.Letter) bool, decided func(cause erro
 
 // Watch runs what every session needs beside its events, and the source's own functions, until end is called.
 func (s *Session) Watch(ctx context.Context, own ...func(context.Context) error) (end func()) {
-	return s.Background(ctx, append(own, s.watchTopics, s.awaitAudit, s.awaitRetry)...)
+	return s.Background(ctx, append(own, s.watchTopics, s.awaitDisconnect, s.awaitRetry)...)
 }
 
 // Background runs each function in a goroutine until end is called. Any error ends the session.

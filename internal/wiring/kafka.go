@@ -26,8 +26,8 @@ func (o Options) Shared() Options {
 	return o
 }
 
-// Audited returns a copy of o whose Kafka sinks note in topics what the brokers have acknowledged.
-func Audited(o Options, topics *kafkasink.Topics) Options {
+// WithTopics returns a copy of o whose Kafka sinks note in topics what the brokers have acknowledged.
+func WithTopics(o Options, topics *kafkasink.Topics) Options {
 	o.topics = topics
 	return o
 }

@@ -39,7 +39,7 @@ type Options struct {
 
 	resolved int                  // as database.Settings.Resolved
 	others   bool                 // the configuration has more databases
-	topics   *kafkasink.Topics    // set by Audited
+	topics   *kafkasink.Topics    // set by WithTopics
 	clients  *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
 	standIns *standIns            // set by WithStandIns
 }

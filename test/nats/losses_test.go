@@ -63,7 +63,7 @@ func TestLostTailThatOthersHaveFilled(t *testing.T) {
 	w := own(t, servers.NATSOptions{})
 	w.stream(nil)
 	restore, cfg := w.backUp(), w.config()
-	cfg.Ends = open(t, w.broker(), cfg).send(order("a", 1)).flush().Sink.(broker.Audited).Ends()
+	cfg.Ends = open(t, w.broker(), cfg).send(order("a", 1)).flush().Sink.(broker.LossWatcher).Ends()
 	restore()
 	open(t, w.broker(), w.config()).send(order("b", 2), order("b", 3)).flush()
 	open(t, w.broker(), cfg).awaitLoss("has lost sequence 1 and maybe more")

@@ -103,7 +103,7 @@ func TestOrderWhileTheLeaderMoves(t *testing.T) {
 		last[key] = i
 	}
 	next := w.config()
-	next.Ends = s.Sink.(broker.Audited).Ends()
+	next.Ends = s.Sink.(broker.LossWatcher).Ends()
 	if lost := s.lost() + open(t, w.broker(), next).lost(); len(stored) != n || len(leaders) < 2 || lost != "" {
 		t.Errorf("%d of %d events are stored, by the leaders %v; reported losses: %q", len(stored), n, leaders, lost)
 	}

@@ -61,7 +61,7 @@ func (l *link) answered(reply *nats.Msg) {
 	case a.Duplicate:
 		l.doubts <- doubt{m, a.Sequence} // there is room for all that are sent
 	default:
-		l.audit.stored(t.end, m.Data.floor, a.Sequence, m.Data.fields[0].value)
+		l.losses.stored(t.end, m.Data.floor, a.Sequence, m.Data.fields[0].value)
 		l.out.Ack(m, int64(a.Sequence))
 	}
 }
@@ -148,7 +148,7 @@ func (l *link) verify(m *message, sequence uint64) {
 	case err != nil:
 		l.end(err)
 	case first == nil && t.Config.Retention != jetstream.LimitsPolicy, first != nil && first.Header.Get(jetstream.MsgIDHeader) == *id:
-		l.audit.stored(t.end, 0, sequence, *id)
+		l.losses.stored(t.end, 0, sequence, *id)
 		l.out.Ack(m, int64(sequence))
 	default:
 		*id += "+"

@@ -6,7 +6,7 @@
 //     plain requests, and sends a message again with the same id.
 //   - It acknowledges and drops a message whose id it remembers, even if it no longer has the first one. See link.identify and link.verify.
 //   - A stream with interest retention acknowledges and drops what no consumer wants. See target.refuses.
-//   - It acknowledges before it syncs, and a stream can be deleted under a running bridge. See audit.
+//   - It acknowledges before it syncs, and a stream can be deleted under a running bridge. See lossWatch.
 //   - The client trims header values and replaces their line breaks, and the server obeys headers named Nats-*. See encoder.
 //   - A missing right gets no answer, but an error on the connection. That ends the Conn.
 //   - Direct gets, which the client prefers, may be answered by a replica that lags. So Conn asks the leader itself.

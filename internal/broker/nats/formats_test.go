@@ -25,7 +25,7 @@ func TestFilters(t *testing.T) {
 
 func TestStoredEndKeepsItsBytes(t *testing.T) {
 	const stored = `{"version":1,"created":"2026-01-02T03:04:05.000000006Z","last":7,"message_id":"abc"}`
-	ends := newAudit(broker.Config{Ends: map[string][]byte{"stream:s": []byte(stored), "topic": []byte(`{"next":[3]}`)}}).Ends()
+	ends := newLossWatch(broker.Config{Ends: map[string][]byte{"stream:s": []byte(stored), "topic": []byte(`{"next":[3]}`)}}).Ends()
 	if len(ends) != 1 || string(ends["stream:s"]) != stored {
 		t.Errorf("got %q, want only %s", ends, stored)
 	}

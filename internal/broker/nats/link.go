@@ -46,7 +46,7 @@ type link struct {
 	*Conn
 	out         *window.Sink[flight]
 	targets     targets
-	audit       *audit
+	losses      *lossWatch
 	maxPayload  int
 	prefix      string   // of topics
 	cloudEvents []string // see Broker
@@ -73,14 +73,14 @@ type link struct {
 	doubts  chan doubt
 }
 
-// audited is the sink. It implements broker.Audited.
-type audited struct {
+// watchedSink is the sink. It implements broker.LossWatcher.
+type watchedSink struct {
 	*window.Sink[flight]
-	*audit
+	*lossWatch
 	alive context.Context
 }
 
-func (s audited) Await(ctx context.Context) error {
+func (s watchedSink) Await(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
@@ -96,10 +96,10 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		return nil, err
 	}
 	l := &link{
-		Conn: c, audit: newAudit(cfg), maxPayload: c.MaxPayload(), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, scope: []byte(b.Database),
+		Conn: c, losses: newLossWatch(cfg), maxPayload: c.MaxPayload(), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, scope: []byte(b.Database),
 		msg: nats.Msg{Header: nats.Header{}}, inbox: c.nc.NewInbox() + ".", waiting: map[uint64]*message{}, doubts: make(chan doubt, maxSent), using: cfg.Using,
 	}
-	l.targets = targets{conn: c, audit: l.audit, log: b.Log, byName: map[string]*target{}, byTopic: map[string]lookup{}}
+	l.targets = targets{conn: c, losses: l.losses, log: b.Log, byName: map[string]*target{}, byTopic: map[string]lookup{}}
 	if !cfg.Resumes {
 		l.scope = []byte(rand.Text())
 	}
@@ -107,7 +107,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		err = b.providePrefixed(ctx, c, l.prefix)
 	}
 	if err == nil {
-		err = l.targets.review(ctx, l.audit.names())
+		err = l.targets.review(ctx, l.losses.names())
 	}
 	if err != nil {
 		c.Close()
@@ -123,7 +123,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 	for range verifiers {
 		l.goroutines.Go(l.settleDoubts)
 	}
-	return audited{l.out, l.audit, l.alive}, nil
+	return watchedSink{l.out, l.losses, l.alive}, nil
 }
 
 // Prepare implements window.Link.

@@ -86,9 +86,9 @@ type lookup struct {
 
 // targets knows the streams of a sink. It is safe for concurrent use.
 type targets struct {
-	conn  *Conn
-	audit *audit
-	log   zerolog.Logger
+	conn   *Conn
+	losses *lossWatch
+	log    zerolog.Logger
 
 	asking sync.Mutex // one question at a time, so that an older answer never replaces a newer one
 
@@ -166,10 +166,10 @@ func (s *targets) review(ctx context.Context, names []string) error {
 	return nil
 }
 
-// look reads a stream, and has the audit compare it with what it has acknowledged. The caller holds s.asking.
+// look reads a stream, and has the lossWatch compare it with what it has acknowledged. The caller holds s.asking.
 func (s *targets) look(ctx context.Context, name string) (*target, error) {
-	end := s.audit.end(name)
-	info, err := s.audit.inspect(ctx, s.conn, end)
+	end := s.losses.end(name)
+	info, err := s.losses.inspect(ctx, s.conn, end)
 	if err != nil {
 		return nil, err
 	}
@@ -193,7 +193,7 @@ func (s *targets) look(ctx context.Context, name string) (*target, error) {
 		s.warn(info)
 	}
 	if len(topics) > 0 {
-		s.audit.dropped(name, slices.Min(topics), before.State.LastSeq)
+		s.losses.dropped(name, slices.Min(topics), before.State.LastSeq)
 	}
 	return t, nil
 }

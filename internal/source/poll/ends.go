@@ -13,10 +13,10 @@ import (
 	"github.com/walferry/walferry/internal/wait"
 )
 
-// auditedConfig returns the configuration of the sink. Rows are marked before the broker's ends are stored, so those in memory come first.
-func (s *session) auditedConfig(ctx context.Context) broker.Config {
+// watchedConfig returns the configuration of the sink. Rows are marked before the broker's ends are stored, so those in memory come first.
+func (s *session) watchedConfig(ctx context.Context) broker.Config {
 	s.RestoreEnds()
-	cfg := s.Audited(ctx, delivery.Noting(s.DB, s.SinkConfig()))
+	cfg := s.WithLossWatch(ctx, delivery.Noting(s.DB, s.SinkConfig()))
 	maps.Copy(cfg.Ends, s.runner.ends)
 	return cfg
 }

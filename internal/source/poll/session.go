@@ -81,7 +81,7 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 		return err
 	}
 	s.Parked.Passed()
-	opened, err := s.DB.Broker.Open(opening, s.auditedConfig(opening))
+	opened, err := s.DB.Broker.Open(opening, s.watchedConfig(opening))
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if s.txn() != nil {
 		return nil
 	}
-	opened, err := s.DB.Broker.Open(ctx, s.Audited(ctx, s.SinkConfig()))
+	opened, err := s.DB.Broker.Open(ctx, s.WithLossWatch(ctx, s.SinkConfig()))
 	if err != nil {
 		return err
 	}

@@ -2,8 +2,8 @@ package broker
 
 import "context"
 
-// Audited is a sink that notices when its broker has lost acknowledged events, and tells Config.Lost.
-type Audited interface {
+// LossWatcher is a sink that notices when its broker has lost acknowledged events, and tells Config.Lost.
+type LossWatcher interface {
 	// Ends returns how far the broker has acknowledged events, for Config.Ends of a later sink. Any goroutine may call it.
 	Ends() map[string][]byte
 	// Await returns an error as soon as the sink can no longer notice a loss, even if no event is in flight. It returns nil when ctx ends.
@@ -20,7 +20,7 @@ type Loss struct {
 
 // Identity tells a topic, or a stream, from earlier and later ones with its name.
 type Identity struct {
-	Name string `json:"name"` // as in Audited.Ends
+	Name string `json:"name"` // as in LossWatcher.Ends
 	ID   string `json:"id"`
 	// Hidden is set in a settled loss if the broker did not tell whether the topic was gone. A deletion that shows later is another loss.
 	Hidden bool `json:"hidden,omitempty"`

@@ -36,28 +36,28 @@ type end struct {
 	rewound uint64        // what last was before the latest loss
 }
 
-// audit finds acknowledged events that a stream has lost. A server syncs its files only every two minutes by default, and a stream
+// lossWatch finds acknowledged events that a stream has lost. A server syncs its files only every two minutes by default, and a stream
 // can be deleted while the checkpoint lives on.
-type audit struct {
+type lossWatch struct {
 	lost func(broker.Loss)
 
 	mu   sync.Mutex // is held while a loss is reported, so that Ends does not forget it before
 	ends map[string]*end
 }
 
-func newAudit(cfg broker.Config) *audit {
-	a := &audit{lost: cfg.Lost, ends: map[string]*end{}}
-	if a.lost == nil {
-		a.lost = func(broker.Loss) {}
+func newLossWatch(cfg broker.Config) *lossWatch {
+	w := &lossWatch{lost: cfg.Lost, ends: map[string]*end{}}
+	if w.lost == nil {
+		w.lost = func(broker.Loss) {}
 	}
 	for key, value := range cfg.Ends {
 		if name, saved, ok := parseEnd(key, value); ok {
-			e := a.end(name)
+			e := w.end(name)
 			e.created, e.id = saved.Created, saved.ID
 			e.last.Store(saved.Last)
 		}
 	}
-	return a
+	return w
 }
 
 // parseEnd reads a stored end. ok is false unless it is that of a stream which has acknowledged events.
@@ -105,38 +105,38 @@ func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, er
 	return ids, nil
 }
 
-// Ends implements broker.Audited.
-func (a *audit) Ends() map[string][]byte {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// Ends implements broker.LossWatcher.
+func (w *lossWatch) Ends() map[string][]byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	values := map[string][]byte{}
-	for name, e := range a.ends {
+	for name, e := range w.ends {
 		values[endPrefix+name], _ = json.Marshal(savedEnd{1, e.created.UTC(), e.last.Load(), e.id}) // cannot fail for this type
 	}
 	return values
 }
 
-func (a *audit) names() []string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.Collect(maps.Keys(a.ends))
+func (w *lossWatch) names() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Collect(maps.Keys(w.ends))
 }
 
-func (a *audit) end(stream string) *end {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.ends[stream] == nil {
-		a.ends[stream] = &end{stream: stream}
+func (w *lossWatch) end(stream string) *end {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.ends[stream] == nil {
+		w.ends[stream] = &end{stream: stream}
 	}
-	return a.ends[stream]
+	return w.ends[stream]
 }
 
 // stored notes that the message with an id is acknowledged at a sequence. floor is what e.last was before it was sent.
-func (a *audit) stored(e *end, floor, sequence uint64, id string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (w *lossWatch) stored(e *end, floor, sequence uint64, id string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if sequence <= floor {
-		a.shortened(e, floor, sequence-1)
+		w.shortened(e, floor, sequence-1)
 	}
 	if sequence > e.last.Load() {
 		e.id = id
@@ -145,10 +145,10 @@ func (a *audit) stored(e *end, floor, sequence uint64, id string) {
 }
 
 // inspect reads a stream, and compares it with what it has acknowledged. It returns nil if the stream does not exist.
-func (a *audit) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.StreamInfo, error) {
-	a.mu.Lock()
+func (w *lossWatch) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.StreamInfo, error) {
+	w.mu.Lock()
 	acknowledged, id := e.last.Load(), e.id // first, because the stream grows meanwhile
-	a.mu.Unlock()
+	w.mu.Unlock()
 	info, err := c.Info(ctx, e.stream)
 	if err != nil {
 		return nil, err
@@ -162,42 +162,42 @@ func (a *audit) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.Stream
 			}
 		}
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	switch {
 	case acknowledged == 0:
 	case !created.Equal(e.created):
 		what := fmt.Sprintf("was deleted after it had acknowledged sequence %d", acknowledged)
-		a.rewind(e, 0, broker.Loss{What: what, Events: acknowledged, Deleted: identity(e.stream, e.created)})
+		w.rewind(e, 0, broker.Loss{What: what, Events: acknowledged, Deleted: identity(e.stream, e.created)})
 	case info.State.LastSeq < acknowledged:
-		a.shortened(e, acknowledged, info.State.LastSeq)
+		w.shortened(e, acknowledged, info.State.LastSeq)
 	case last != nil && last.Header.Get(jetstream.MsgIDHeader) != id && e.last.Load() >= acknowledged:
-		a.rewind(e, 0, broker.Loss{What: fmt.Sprintf("has lost sequence %d and maybe more, and has other messages in their place", acknowledged), Events: 1})
+		w.rewind(e, 0, broker.Loss{What: fmt.Sprintf("has lost sequence %d and maybe more, and has other messages in their place", acknowledged), Events: 1})
 	}
 	e.created = created
 	return info, nil
 }
 
 // shortened reports that a stream has gone back from one sequence to another. Messages that were sent before that was found show the same loss.
-// The caller holds a.mu.
-func (a *audit) shortened(e *end, from, to uint64) {
+// The caller holds w.mu.
+func (w *lossWatch) shortened(e *end, from, to uint64) {
 	if from <= e.last.Load() || from > e.rewound {
-		a.rewind(e, to, broker.Loss{What: fmt.Sprintf("has lost the sequences %d to %d", to+1, from), Events: from - to})
+		w.rewind(e, to, broker.Loss{What: fmt.Sprintf("has lost the sequences %d to %d", to+1, from), Events: from - to})
 	}
 }
 
-func (a *audit) rewind(e *end, to uint64, l broker.Loss) {
+func (w *lossWatch) rewind(e *end, to uint64, l broker.Loss) {
 	l.What = "stream " + e.stream + " " + l.What
-	a.lost(l)
+	w.lost(l)
 	e.rewound, e.id = e.last.Swap(to), ""
 }
 
 // dropped reports that a stream with interest retention has lost its last consumer of a subject, at some time after it had a sequence.
-func (a *audit) dropped(stream, subject string, after uint64) {
-	last := a.end(stream).last.Load()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.lost(broker.Loss{
+func (w *lossWatch) dropped(stream, subject string, after uint64) {
+	last := w.end(stream).last.Load()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.lost(broker.Loss{
 		What:   fmt.Sprintf("stream %s has lost its last consumer of subject %s, and may have dropped the sequences %d to %d", stream, subject, after+1, last),
 		Events: last - min(after, last),
 	})
