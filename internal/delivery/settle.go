@@ -3,6 +3,8 @@ package delivery
 import (
 	"context"
 	"encoding/json"
+	"maps"
+	"slices"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
@@ -21,6 +23,8 @@ type Settlement struct {
 	Lost []broker.Identity `json:"lost,omitempty"`
 	// Owed has, by schema.table, the transactions with rows that are not accounted for.
 	Owed map[string]ranges `json:"owed"`
+	// OIDs has those of the polled tables, by schema.table. Their progress follows a rename, so the Settlement must too.
+	OIDs map[string]uint32 `json:"oids,omitempty"`
 }
 
 // maxRanges is about how many ranges a Settlement has at most, so that it fits into one record.
@@ -55,6 +59,12 @@ func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) er
 			"the bridge keeps no record of what it has delivered")
 	}
 	s.Streak = streak.ID
+	if streak.ByRows() {
+		s.OIDs = map[string]uint32{}
+		for name, t := range streak.Tables {
+			s.OIDs[name] = t.OID
+		}
+	}
 	value, _ := json.Marshal(s) // marshaling strings and numbers cannot fail
 	return state.Put(ctx, store, state.SettledKey.Of(o.CheckpointKey()), value)
 }
@@ -65,8 +75,25 @@ func (r *record) apply(value []byte) *Settlement {
 	if json.Unmarshal(value, &s) != nil || s.Version != version || s.Streak != r.ID {
 		return nil
 	}
+	s.followRenames(r.Tables)
 	r.settle(&s)
 	return &s
+}
+
+// followRenames adds what each renamed table owes to its present name.
+func (s *Settlement) followRenames(tables map[string]*streamed) {
+	names := map[uint32]string{}
+	for name, t := range tables {
+		names[t.OID] = name
+	}
+	for former, owed := range maps.Clone(s.Owed) {
+		oid := s.OIDs[former]
+		if name := names[oid]; oid != 0 && name != "" && name != former {
+			all := slices.Clone(s.Owed[name])
+			all.setAll(owed, true)
+			s.Owed[name] = all
+		}
+	}
 }
 
 // owesOthers reports whether rows are not accounted for in a table that is not among these. s may be nil.

@@ -42,6 +42,17 @@ func TestProgressAndLettersFollowARenamedTable(t *testing.T) {
 	})
 }
 
+func TestASettlementFollowsARenamedTable(t *testing.T) {
+	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
+		w := toFile(withLetters(toJetStream(site.New(t)), way).Site).configure(parking + way.keys)
+		w.Do(0, "init --accept-gap") // the new store does not have the dead letters, so all rows are in doubt
+		w.pruneUntil("1 2 3")
+		w.Do(0, "settle --assume-delivered")
+		w.Exec("ALTER TABLE outbox RENAME TO ob2")
+		w.configure("table: ob2, "+parking+way.keys).pruneTable("ob2", "")
+	})
+}
+
 func TestTableWithPendingRowsCannotLeaveUnnoticed(t *testing.T) {
 	each(t, []way{bySnapshot, byStatus}, func(t *testing.T, way way) {
 		w := toFile(site.New(t)).setUp(way.keys, "table: queue, "+way.keys, "table: empty, "+way.keys)
