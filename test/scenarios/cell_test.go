@@ -3,8 +3,10 @@ package scenarios
 import (
 	"flag"
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -19,6 +21,7 @@ type broker struct {
 	startBreakable func(*site.Site) (_ site.Broker, crash func())
 
 	isKafka      bool
+	consumers    bool // the module consume runs on it
 	partitions   bool // a column may choose the partition
 	readable     bool // walferry can read it back
 	deduplicates bool // it drops an event that a bridge sends again after a crash
@@ -32,7 +35,21 @@ var (
 	allSources = []site.Source{site.WAL, site.Polling}
 )
 
-var cells = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
+var (
+	cells  = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
+	except = flag.String("except", "", "leave out the cells whose names match this `regexp`")
+
+	offeredCells, chosenCells atomic.Int64
+)
+
+func TestMain(m *testing.M) {
+	code := site.Main(m)
+	if offeredCells.Load() > 0 && chosenCells.Load() == 0 {
+		fmt.Fprintf(os.Stderr, "no cell matches %q: a name is a source and a broker, such as wal-kafka or poll-nats\n", *cells)
+		code = 1
+	}
+	os.Exit(code)
+}
 
 // cell is a deployment with one source and one broker.
 type cell struct {
@@ -51,9 +68,11 @@ func inEachCell(t *testing.T, test func(*cell)) {
 
 func inCell(t *testing.T, source site.Source, b broker, test func(*cell)) {
 	name := source.Name + "-" + b.name
-	if !regexp.MustCompile(*cells).MatchString(name) {
+	offeredCells.Add(1)
+	if !regexp.MustCompile(*cells).MatchString(name) || *except != "" && regexp.MustCompile(*except).MatchString(name) {
 		return
 	}
+	chosenCells.Add(1)
 	t.Run(name, func(t *testing.T) {
 		t.Parallel()
 		c := &cell{&site.Deployment{Site: site.New(t), Source: source}, b}

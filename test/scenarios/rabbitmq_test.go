@@ -5,5 +5,5 @@ package scenarios
 import "github.com/walferry/walferry/internal/testkit/brokers"
 
 func init() {
-	allBrokers = append(allBrokers, broker{name: "rabbitmq", start: brokers.RabbitMQ, startBreakable: brokers.BreakableRabbitMQ})
+	allBrokers = append(allBrokers, broker{name: "rabbitmq", start: brokers.RabbitMQ, startBreakable: brokers.BreakableRabbitMQ, consumers: true})
 }

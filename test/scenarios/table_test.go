@@ -5,15 +5,10 @@
 package scenarios
 
 import (
-	"os"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/walferry/walferry/internal/testkit/site"
 )
-
-func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 
 // A scenario is what a person does with some commands.
 type scenario struct {
@@ -77,8 +72,6 @@ type need struct {
 
 func hasWAL(c *cell) bool { return !c.Source.Polls }
 
-func hasConsumers(c *cell) bool { return c.isKafka || c.name == "nats" || c.name == "rabbitmq" }
-
 var (
 	wal          = need{hasWAL, exitConfig, []string{"this needs the WAL", "hint: "}}
 	positions    = need{hasWAL, exitUsage, []string{"needs the WAL"}}
@@ -86,7 +79,7 @@ var (
 	polling      = need{func(c *cell) bool { return c.Source.Polls }, exitConfig, []string{"source: poll"}}
 	reading      = need{func(c *cell) bool { return c.readable }, exitConfig, []string{"reads events back"}}
 	kafka        = need{func(c *cell) bool { return c.isKafka }, exitConfig, []string{"this does not work with"}}
-	consuming    = need{hasConsumers, exitConfig, []string{"reads events back"}}
+	consuming    = need{func(c *cell) bool { return c.consumers }, exitConfig, []string{"reads events back"}}
 	following    = need{func(c *cell) bool { return hasWAL(c) || c.readable }, 1, []string{"there is nothing to follow", "walferry find"}}
 )
 
