@@ -52,6 +52,7 @@ type PoisonError struct {
 }
 
 // Reject returns the error by which a Step says that its event can never be published. The reason is logged, so it must not show any value.
+// It is also stored and compared, so a released text must not change.
 func Reject(kind Kind, format string, args ...any) error {
 	return &PoisonError{Kind: kind, Reason: fmt.Sprintf(format, args...)}
 }

@@ -81,7 +81,7 @@ func Load(o database.DB, values state.Values) *Streak {
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	place := ""
 	if letters := o.Letters; letters != nil {
-		place = letters.Place()
+		place = letters.PlaceID()
 	}
 	switch c, err := checkpoint.Parse(values[s.key]); {
 	case err != nil, c.SystemID != s.SystemID, c.Timeline != s.Timeline, place != s.Letters:

@@ -56,8 +56,10 @@ func Hash(b []byte) string {
 
 // Letters keeps the dead letters of a database. It holds no connection itself.
 type Letters interface {
-	// Place says where the letters are, such as "topic walferry.dead-letters". The text is stored and compared, so it must never change.
+	// Place says where the letters are, such as "topic walferry.dead-letters".
 	Place() string
+	// PlaceID identifies that place in stored values. It is made of the constants below.
+	PlaceID() string
 	// Writer returns a writer of new letters.
 	Writer() LetterWriter
 	// Scan visits each letter once, open or closed, in the order in which they were first added. Its memory does not grow with their number.
@@ -105,5 +107,12 @@ func Expired(ctx context.Context, letters Letters) (int64, error) {
 	return 0, nil
 }
 
-// NoTopic is the Place of Kafka's dead letters if kafka.dead_letter_topic is empty.
-const NoTopic = "topic "
+// The parts of a Letters.PlaceID. It is stored with the proof of delivery, so another text would withdraw that proof at an upgrade.
+const (
+	InTopic          = "topic "  // followed by its name
+	InStream         = "stream " // followed by its name
+	InTable          = "table walferry_state.dead_letters"
+	InTableElsewhere = InTable + " of state.dsn"
+
+	NoTopic = InTopic // kafka.dead_letter_topic is empty
+)

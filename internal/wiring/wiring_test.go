@@ -49,7 +49,7 @@ func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
 			store = db.Store.Place()
 		}
 		if db.Letters != nil {
-			letters = db.Letters.Place()
+			letters = db.Letters.PlaceID()
 		}
 		if store != c.store || letters != c.letters {
 			t.Errorf("%s: got %q and %q, want %q and %q", c.destination, store, letters, c.store, c.letters)

@@ -9,8 +9,8 @@ import (
 func New(db database.DB) *Database {
 	d := &Database{Poll: db.Database.Poll, Entry: Entry{db.Database.Name}, ConnConfig: db.ConnConfig, Store: db.Store, Key: db.CheckpointKey()}
 	d.SaveEvery = db.Checkpoint.Interval
-	if db.Letters != nil && db.Letters.Place() != state.NoTopic {
-		d.Letters = db.Letters.Place()
+	if db.Letters != nil && db.Letters.PlaceID() != state.NoTopic {
+		d.Letters = db.Letters.PlaceID()
 	}
 	for i, q := range db.Queries() {
 		d.Tables = append(d.Tables, Table{Query: q, Progress: db.Database.Outbox[i].Progress})

@@ -25,6 +25,9 @@ type Letters struct {
 // Place implements state.Letters.
 func (q Letters) Place() string { return "topic " + q.Topic }
 
+// PlaceID implements state.Letters.
+func (q Letters) PlaceID() string { return state.InTopic + q.Topic }
+
 // Writer implements state.Letters.
 func (q Letters) Writer() state.LetterWriter { return writer{q} }
 

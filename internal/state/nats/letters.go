@@ -31,6 +31,9 @@ type Letters struct {
 // Place implements state.Letters.
 func (q Letters) Place() string { return "stream " + q.stream() }
 
+// PlaceID implements state.Letters.
+func (q Letters) PlaceID() string { return state.InStream + q.stream() }
+
 func (q Letters) stream() string { return q.Store.Broker.DeadLetterStream }
 
 // root begins each subject. No topic begins with __, so no event can pass for a letter.

@@ -40,6 +40,14 @@ func (s Store) nameOf(l *state.Letter) []byte {
 // Place implements state.Letters.
 func (q Letters) Place() string { return q.Store.name("table walferry_state.dead_letters") }
 
+// PlaceID implements state.Letters.
+func (q Letters) PlaceID() string {
+	if q.Store.Elsewhere {
+		return state.InTableElsewhere
+	}
+	return state.InTable
+}
+
 // Writer implements state.Letters.
 func (q Letters) Writer() state.LetterWriter { return letterWriter{q.Store.link()} }
 

@@ -28,6 +28,9 @@ type Letters struct {
 // Place implements state.Letters.
 func (*Letters) Place() string { return "memory" }
 
+// PlaceID implements state.Letters.
+func (*Letters) PlaceID() string { return "memory" }
+
 // Put adds a copy of l, unless it is there already.
 func (q *Letters) Put(l *state.Letter) {
 	q.mu.Lock()
