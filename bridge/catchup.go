@@ -16,7 +16,8 @@ func collectCatchUp(s *catchup.Status, set func(gauge *prometheus.Desc, value fl
 	if s == nil {
 		return
 	}
-	if set(readersGauge, float64(s.Readers)); s.Seconds > 0 {
+	set(readersGauge, float64(s.Readers))
+	if s.Seconds > 0 {
 		set(catchUpTimeGauge, s.Seconds)
 	}
 }

@@ -35,7 +35,8 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 			continue
 		}
 		now, err := b.out.DB.Letters.Version(ctx)
-		if looked = time.Now(); err == nil && (found == nil || now != version) {
+		looked = time.Now()
+		if err == nil && (found == nil || now != version) {
 			var census delivery.Census
 			census, err = delivery.Count(ctx, b.out.DB, nil)
 			found, version = &Undelivered{DeadLetters: census.Open, ParkedKeys: len(census.Keys)}, now

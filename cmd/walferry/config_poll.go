@@ -13,7 +13,7 @@ import (
 
 // sourceFlags adds the flags of polling to `walferry config new`. The returned function applies them to a file.
 func sourceFlags(cmd *cobra.Command) func(*starter.File) error {
-	var p config.Progress
+	var p config.ProgressOptions
 	flags := cmd.Flags()
 	source := flags.String("source", config.SourceWAL, "read the `wal`, or poll the table, which needs no logical replication")
 	flags.StringVar(&p.By, "progress", "", "with --source poll: the `way` to tell sent rows: snapshot, status, boolean, timestamp or delete; default: by the table")

@@ -66,7 +66,8 @@ func (r *Router) OnTopic(topic, eventType string, handle EventHandler, versions 
 		versions = []string{"1"}
 	}
 	for _, version := range versions {
-		if version = cmp.Or(version, "1"); handle == nil || topics[topic][version] != nil {
+		version = cmp.Or(version, "1")
+		if handle == nil || topics[topic][version] != nil {
 			panic(fmt.Sprintf("consume: version %q of type %q needs exactly one handler", version, eventType))
 		}
 		topics[topic][version] = handle

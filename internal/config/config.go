@@ -122,7 +122,7 @@ type Outbox struct {
 	TimeColumn string `yaml:"time_column"`
 	// FormerColumns maps a configured column to the name that it has in rows which lack it.
 	FormerColumns map[string]string `yaml:"former_columns"`
-	Progress      Progress          `yaml:"progress"` // only for polling
+	Progress      ProgressOptions   `yaml:"progress"` // only for polling
 }
 
 // Messages says which transactional messages of pg_logical_emit_message are events, and where they go.

@@ -30,17 +30,17 @@ type Poll struct {
 	Lease time.Duration `yaml:"lease" default:"10s"`
 }
 
-// The values of [Progress.By].
+// The values of [ProgressOptions.By].
 const (
 	BySnapshot  = "snapshot"  // rows are not written to; walferry stores which transactions it has seen
-	ByStatus    = "status"    // a column changes from one of Progress.Pending to Progress.Sent
+	ByStatus    = "status"    // a column changes from one of Pending to Sent
 	ByBoolean   = "boolean"   // a column changes from false or NULL to true
 	ByTimestamp = "timestamp" // a column changes from NULL to the time
 	ByDelete    = "delete"    // rows are deleted
 )
 
-// Progress says how polling tells the delivered rows of a table from the others. With source: poll, parsing fills in the defaults.
-type Progress struct {
+// ProgressOptions say how polling tells the delivered rows of a table from the others. With source: poll, parsing fills in the defaults.
+type ProgressOptions struct {
 	// By is the way. Default snapshot.
 	By string `yaml:"by" enum:"snapshot|status|boolean|timestamp|delete"`
 	// Column holds the progress. Its default is xid, status, sent or sent_at, by the way. With delete it is optional, and selects rows by Pending.
@@ -58,7 +58,7 @@ type Progress struct {
 }
 
 // Marks reports whether delivered rows are updated or deleted.
-func (p *Progress) Marks() bool { return p.By != "" && p.By != BySnapshot }
+func (p *ProgressOptions) Marks() bool { return p.By != "" && p.By != BySnapshot }
 
 // SnapshotOrder is the default of [Outbox.OrderColumn] if progress is kept by snapshot.
 const SnapshotOrder = "seq"

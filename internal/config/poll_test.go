@@ -12,7 +12,7 @@ func polled(database, table, top string) string {
 }
 
 func TestProgressHasDefaults(t *testing.T) {
-	for keys, want := range map[string]Progress{
+	for keys, want := range map[string]ProgressOptions{
 		"":                                  {By: BySnapshot, Column: "xid"},
 		"by: status":                        {By: ByStatus, Column: "status", Pending: []string{"pending"}, Sent: "sent"},
 		"by: status, pending: 0, sent: 1":   {By: ByStatus, Column: "status", Pending: []string{"0"}, Sent: "1"},

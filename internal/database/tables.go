@@ -68,7 +68,8 @@ func (o *Settings) resolve(ctx context.Context, conn *pgx.Conn, all bool) error 
 	}
 	for _, m := range matches {
 		t := db.Patterns[m.Pattern]
-		if t.Table = m.Schema + "." + m.Name; strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
+		t.Table = m.Schema + "." + m.Name
+		if strings.Contains(m.Schema, ".") || strings.Contains(t.Table, "*") {
 			return hint.Errorf("rename it", "table %s matches a pattern, but walferry cannot read a table with * in its name, or with a dot in its schema's", t.Table)
 		}
 		if !known[t.Table] && (all || !m.Empty) {

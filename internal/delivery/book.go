@@ -115,7 +115,8 @@ func (b *Book) add(opener *Opener, l *state.Letter) error {
 		if !slices.ContainsFunc(b.shapes[where], func(known []byte) bool { return bytes.Equal(known, shape) }) {
 			b.shapes[where] = append(b.shapes[where], shape)
 		}
-		if names = append(names, byContent(where, id, shape, content)); l.Outcome == state.Open {
+		names = append(names, byContent(where, id, shape, content))
+		if l.Outcome == state.Open {
 			names = append(names, byID(where, id))
 		}
 	}

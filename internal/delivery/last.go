@@ -77,7 +77,8 @@ func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic,
 		}
 		v.topics, v.namer = map[string]*compactedTopic{}, NewNamer(v.DB)
 	}
-	if t = v.topics[name]; t != nil {
+	t = v.topics[name]
+	if t != nil {
 		return t, nil
 	}
 	t = &compactedTopic{}

@@ -21,7 +21,8 @@ func (v *LastValues) Restore(ctx context.Context) error {
 		for again := t.records != nil; again; { // the bridge may overtake a repeated record too
 			since := broker.Range{Topics: []string{name}, From: maps.Clone(v.ends)}
 			hidden, err := v.overwritten(ctx, since)
-			if again = len(hidden) > 0; err == nil && again {
+			again = len(hidden) > 0
+			if err == nil && again {
 				err = v.reader.Read(ctx, since, func(s *broker.Stored) error {
 					if !hidden[[2]int64{int64(s.Partition), s.Offset}] {
 						return nil

@@ -120,7 +120,8 @@ func count(ctx context.Context, o database.DB, recall func(database.DB, context.
 		if l.Outcome == state.Open {
 			from := sinceLetter(l)
 			// A slot may still send events from before a row that a command has made a letter of.
-			if c.Open++; l.Position.IsRowName() || passed != nil && l.Position.InWAL() && passed(l) {
+			c.Open++
+			if l.Position.IsRowName() || passed != nil && l.Position.InWAL() && passed(l) {
 				from = Since{}
 			}
 			for key := range opener.Keys(l) {

@@ -190,7 +190,8 @@ func (s *Streak) Recovered(since uint64, snapshot string, seamless bool, waiting
 		to = forever
 	}
 	s.edit(func(t *streamed) {
-		if t.XIDs.set(since, to, true); since == 0 {
+		t.XIDs.set(since, to, true)
+		if since == 0 {
 			t.Checked = done
 		}
 	})

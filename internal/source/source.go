@@ -41,7 +41,7 @@ type Source interface {
 	// Counts returns the totals of the audit. If passed is true, it first waits until they have each sent row that a read of the tables has found.
 	Counts(ctx context.Context, conn *pgx.Conn, w Wait, passed bool) (audit.Counts, error)
 	// RowUse returns the column that sorts the rows of a table, or "", and how the source records their delivery in the table.
-	RowUse(t *config.Outbox) (order string, progress config.Progress)
+	RowUse(t *config.Outbox) (order string, progress config.ProgressOptions)
 	// Await waits until each transaction that was visible at a moment is delivered, or has become dead letters. It fails after w.Timeout.
 	Await(ctx context.Context, conn *pgx.Conn, m Moment, w Wait) error
 	// Verify fails if the source may have passed events without the bridge. Otherwise it returns the present moment, and the stored values

@@ -68,7 +68,8 @@ func runAsProcesses(t *testing.T, profiles ...string) {
 	p.startServers()
 	t.Cleanup(func() {
 		for name, cmd := range p.running {
-			if _ = cmd.Wait(); t.Failed() { // the end of the test's context has killed it
+			_ = cmd.Wait()
+			if t.Failed() { // the end of the test's context has killed it
 				log := p.logs(name)
 				t.Logf("%s:\n%s", name, log[max(0, len(log)-2000):])
 			}

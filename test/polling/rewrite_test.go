@@ -96,7 +96,8 @@ func TestRewritesDuringABacklog(t *testing.T) {
 			<-every
 			before := seen
 			site.Await(t, "more events", func() error {
-				if seen = len(firstDeliveries(w.values())); seen == before {
+				seen = len(firstDeliveries(w.values()))
+				if seen == before {
 					return fmt.Errorf("got %d of %d", seen, *rewriteRows)
 				}
 				return nil

@@ -89,7 +89,8 @@ func (e *Engine[R]) failed(w *worker[R], items []*Item[R], before setback, way *
 		cause, w.reached = nil, true
 	}
 	if p.ctx.Err() == nil {
-		if w.holder = e.learn(way, cause, before.stalls == 0 && (unavailable || len(items) > 1)); w.holder != nil {
+		w.holder = e.learn(way, cause, before.stalls == 0 && (unavailable || len(items) > 1))
+		if w.holder != nil {
 			return
 		}
 	}

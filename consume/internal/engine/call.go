@@ -29,7 +29,8 @@ func (e *Engine[R]) call(w *worker[R], items []*Item[R], before setback) {
 	p := w.partition
 	var way *passage[R]
 	if e.troubled.Load() {
-		if way = new(passage[R]); !e.enter(way, subject{}) {
+		way = new(passage[R])
+		if !e.enter(way, subject{}) {
 			w.holder = way.refuser
 			return
 		}

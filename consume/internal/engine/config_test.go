@@ -64,7 +64,8 @@ func TestJitter(t *testing.T) {
 		seen := map[time.Duration]bool{}
 		for range 100 {
 			d := cfg.delay(&s)
-			if seen[d] = true; (d-want).Abs() > want/4 || d > cfg.MaxBackoff {
+			seen[d] = true
+			if (d-want).Abs() > want/4 || d > cfg.MaxBackoff {
 				t.Errorf("%+v: got %v, want about %v", s, d, want)
 			}
 		}

@@ -80,7 +80,8 @@ func (p *Partition[R]) enqueue(it *Item[R], key []byte, hash uint64) {
 	if l != nil {
 		l.last.next = it
 	} else {
-		if l = p.spare; l == nil {
+		l = p.spare
+		if l == nil {
 			l = new(lane[R])
 		}
 		p.spare, l.next = l.next, nil

@@ -17,7 +17,8 @@ func (e *Engine[R]) pace(w *worker[R]) {
 		return
 	}
 	began := w.lapBegan
-	if w.lapBegan = time.Now(); w.lapBegan.Sub(began) > lapTime {
+	w.lapBegan = time.Now()
+	if w.lapBegan.Sub(began) > lapTime {
 		return
 	}
 	e.sprinting = true

@@ -110,7 +110,8 @@ func (w *worker[R]) take(p *Partition[R], most, single int) {
 			it.taken = true
 			w.items = append(w.items, it)
 		}
-		if l = p.ready.first; len(w.items) >= most || l == nil || l.first.most != most {
+		l = p.ready.first
+		if len(w.items) >= most || l == nil || l.first.most != most {
 			break
 		}
 	}

@@ -66,7 +66,8 @@ func (s *Scope) Begin(assignment context.Context, hooks []Hook) context.Context 
 	ctx := context.WithValue(assignment, scopeKey{}, s)
 	for _, hook := range hooks {
 		var end func(error)
-		if ctx, end = hook(ctx); end != nil {
+		ctx, end = hook(ctx)
+		if end != nil {
 			s.ends = append(s.ends, end)
 		}
 	}

@@ -156,7 +156,8 @@ func (w *lossWatch) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.St
 	var created time.Time
 	var last *Message
 	if info != nil {
-		if created = info.Created; id != "" { // other publishers may have filled the place of what is lost
+		created = info.Created
+		if id != "" { // other publishers may have filled the place of what is lost
 			if last, err = c.get(ctx, e.stream, query{Sequence: acknowledged}); err != nil {
 				return nil, err
 			}

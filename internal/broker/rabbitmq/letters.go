@@ -213,7 +213,8 @@ func (q *letters) visitInOrder(ctx context.Context, batch []letter, visit func(*
 	}
 	slices.SortStableFunc(sorted, func(a, b *letter) int { return cmp.Compare(b.replays, a.replays) })
 	for _, l := range sorted {
-		if l.removed, err = visit(&l.Delivery); l.removed {
+		l.removed, err = visit(&l.Delivery)
+		if l.removed {
 			err = q.explain(q.call(ctx, func() error { return l.Ack(false) }))
 		}
 		if err != nil {

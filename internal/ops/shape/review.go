@@ -32,10 +32,10 @@ func (c Column) isBookkeeping() bool {
 
 // Use is what a configuration does with a table.
 type Use struct {
-	Read     []string        // the columns that records are made of, or that an option names
-	Order    string          // the column that sorts rows, or ""
-	TextKey  string          // the column whose text is the key, or ""
-	Progress config.Progress // zero with the WAL
+	Read     []string               // the columns that records are made of, or that an option names
+	Order    string                 // the column that sorts rows, or ""
+	TextKey  string                 // the column whose text is the key, or ""
+	Progress config.ProgressOptions // zero with the WAL
 	Kafka    bool
 	NoCounts bool // do not read rows
 }
@@ -86,7 +86,7 @@ func (t *Table) Review(ctx context.Context, u Use) (found finding.List, err erro
 }
 
 // reviewDefault reports a column of the progress in which new rows are not pending.
-func (t *Table) reviewDefault(found *finding.List, p config.Progress) {
+func (t *Table) reviewDefault(found *finding.List, p config.ProgressOptions) {
 	c := t.Columns.Get(p.Column)
 	if !p.Marks() || c.Default == "" {
 		return
@@ -161,7 +161,7 @@ func (t *Table) reviewHolds(ctx context.Context, found *finding.List, holds []Ho
 }
 
 // advice says what walferry does with the rows of a hold, and how to change that.
-func (h Hold) advice(p config.Progress) (why, cure string) {
+func (h Hold) advice(p config.ProgressOptions) (why, cure string) {
 	condition := h.Condition()
 	if condition == "" {
 		condition = "the relay's condition on " + h.SQL

@@ -16,7 +16,7 @@ import (
 const Null = "NULL"
 
 // progress returns f.Progress as the configuration has it.
-func (f *File) progress() config.Progress {
+func (f *File) progress() config.ProgressOptions {
 	p := f.Progress
 	p.NullIsPending = slices.Contains(p.Pending, Null)
 	p.Pending = slices.DeleteFunc(slices.Clone(p.Pending), func(value string) bool { return value == Null })

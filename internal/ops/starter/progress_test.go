@@ -33,7 +33,7 @@ func FuzzPending(f *testing.F) {
 		}
 		file := New("", "", "", "")
 		file.Polls = true
-		file.Progress = config.Progress{By: config.ByStatus, Pending: []string{shape.ConstantOf("'" + strings.ReplaceAll(value, "'", "''") + "'::text")}}
+		file.Progress = config.ProgressOptions{By: config.ByStatus, Pending: []string{shape.ConstantOf("'" + strings.ReplaceAll(value, "'", "''") + "'::text")}}
 		if got := parse(t, file).Databases[0].Outbox[0].Progress.Pending; !slices.Equal(got, []string{value}) {
 			t.Errorf("got %q, want %q", got, value)
 		}

@@ -15,8 +15,8 @@ import (
 // File is what varies in a new configuration. Its texts may refer to environment variables.
 type File struct {
 	Name, DSN, Brokers, Table, Topic string
-	Polls                            bool            // source: poll
-	Progress                         config.Progress // what the user has said of it; Fit adds the rest
+	Polls                            bool                   // source: poll
+	Progress                         config.ProgressOptions // what the user has said of it; Fit adds the rest
 
 	sink, url               string // "" for Kafka
 	columns                 config.Columns

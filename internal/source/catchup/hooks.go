@@ -52,7 +52,8 @@ func unknownLibraries(list string) (unknown []string) {
 		"pg_failover_slots", // it waits only with its setting
 	}
 	for item := range strings.SplitSeq(list, ",") {
-		if item = strings.Trim(item, " \t\r\n\""); item == "" {
+		item = strings.Trim(item, " \t\r\n\"")
+		if item == "" {
 			continue
 		}
 		if name := strings.TrimSuffix(path.Base(item), ".so"); !slices.Contains(known, name) {

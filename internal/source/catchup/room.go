@@ -48,7 +48,8 @@ func follow(ctx context.Context, stream *replication.Stream, wanted func() bool,
 			if err != nil { // the session learns of it when its confirmations are not taken
 				return
 			}
-			if at = max(at, m.WALEnd); len(m.Data) > 8 && m.Data[0] == 'B' {
+			at = max(at, m.WALEnd)
+			if len(m.Data) > 8 && m.Data[0] == 'B' {
 				at = event.LSN(binary.BigEndian.Uint64(m.Data[1:]))
 			}
 		}

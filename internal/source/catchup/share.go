@@ -35,7 +35,8 @@ func (c *conn) freeSlots(ctx context.Context, alone bool) (readers int, err erro
 	if err != nil {
 		return 0, fmt.Errorf("count the free slots: %w", err)
 	}
-	if readers = all - used - spareSlots - scouts; readers < 1 {
+	readers = all - used - spareSlots - scouts
+	if readers < 1 {
 		return 0, hint.Errorf(fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d; -- on standbys first; then restart Postgres", all+5),
 			"%d of %d replication slots are free, and catching up needs %d, of which it leaves %d to others", all-used, all, 1+scouts+spareSlots, spareSlots)
 	}
@@ -60,7 +61,8 @@ func (c *conn) freeConnections(ctx context.Context, alone bool) (readers int, er
 	if err != nil {
 		return 0, fmt.Errorf("count the free connections: %w", err)
 	}
-	if readers = all - used - spareConnections - scouts; readers >= 1 {
+	readers = all - used - spareConnections - scouts
+	if readers >= 1 {
 		return readers, nil
 	}
 	cure := "raise max_connections, on standbys first; then restart Postgres"

@@ -40,7 +40,7 @@ func (t *Table) way() *Way {
 func (r Rows) formerly() Rows {
 	t, p := r.table, r.place
 	was, w := *t, p.Way
-	was.Progress = config.Progress{By: w.By, Column: w.Column, Pending: w.Pending, NullIsPending: w.NullIsPending, Sent: w.Sent}
+	was.Progress = config.ProgressOptions{By: w.By, Column: w.Column, Pending: w.Pending, NullIsPending: w.NullIsPending, Sent: w.Sent}
 	for name, c := range t.Columns {
 		if t.is(p) && c.Number == w.Number {
 			was.Progress.Column = name

@@ -37,7 +37,7 @@ func TestAnotherWayOfProgressMustFitTheRows(t *testing.T) {
 func TestTheFormerWayFollowsARenamedColumn(t *testing.T) {
 	r := newRig(t, "by: status")
 	table, place := &r.Tables[0], r.record().Places[outbox]
-	table.Progress = config.Progress{By: config.ByDelete}
+	table.Progress = config.ProgressOptions{By: config.ByDelete}
 	table.Columns = map[string]Column{"state": {Number: 4}, "status": {Number: 5}}
 	if got, want := table.At(place).formerly().Pending(), `(t."state" = 'pending')`; got != want {
 		t.Errorf("got %s, want %s", got, want)

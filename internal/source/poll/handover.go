@@ -46,7 +46,8 @@ func (k *keeper) heed(ctx context.Context) error {
 		return nil
 	}
 	r, err := k.db.Entry.Read(ctx, k.conn)
-	if k.heeded = time.Now(); strings.HasSuffix(r.Holder, asked) {
+	k.heeded = time.Now()
+	if strings.HasSuffix(r.Holder, asked) {
 		k.handsOver = true
 		k.endReads()
 	}
@@ -87,7 +88,8 @@ func (l *Lease) MarkPending(ctx context.Context, conn *pgx.Conn, s *table.Snapsh
 		for i := range l.db.Tables {
 			if t := &l.db.Tables[i]; t.Progress.Marks() {
 				n, err := l.markSeen(ctx, conn, seen, t)
-				if unmarked += n; err != nil {
+				unmarked += n
+				if err != nil {
 					return errors.New(marker{t}.describeFailure(err))
 				}
 			}
@@ -105,7 +107,8 @@ func (l *Lease) markSeen(ctx context.Context, conn, seen *pgx.Conn, t *Table) (u
 	_, err = run(ctx, seen, "declare pending no scroll cursor for select t.xmin, t.ctid, pg_relation_filenode(t.tableoid) from "+t.from()+" where "+t.unmarked("t."))
 	for err == nil {
 		var rows [][][]byte
-		if rows, err = run(ctx, seen, fmt.Sprintf("fetch %d from pending", l.db.Batch)); len(rows) == 0 {
+		rows, err = run(ctx, seen, fmt.Sprintf("fetch %d from pending", l.db.Batch))
+		if len(rows) == 0 {
 			_, closed := run(ctx, seen, "close pending")
 			return unmarked, cmp.Or(err, closed)
 		}

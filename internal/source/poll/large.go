@@ -44,7 +44,8 @@ func (a *abridger) Read(p []byte) (n int, err error) {
 	}
 	if len(a.short) > 0 {
 		n = copy(p, a.short)
-		if a.short = a.short[n:]; len(a.short) == 0 {
+		a.short = a.short[n:]
+		if len(a.short) == 0 {
 			a.short = nil
 		}
 		return n, nil

@@ -111,14 +111,16 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	r := &reader{Poller: p, cursors: newCursors(p.db, p.lease.Places)}
 	readers.Go(func() {
 		defer close(p.batches)
-		if r.conn, readErr = p.db.connect(reads, &r.rows); readErr == nil {
+		r.conn, readErr = p.db.connect(reads, &r.rows)
+		if readErr == nil {
 			defer closeConn(ctx, r.conn)
 			readErr = r.run(reads)
 		}
 	})
 	readers.Go(func() { p.listen(reads) })
 	keepers.Go(func() {
-		if keepErr = k.run(keeps, finishing); keepErr != nil {
+		keepErr = k.run(keeps, finishing)
+		if keepErr != nil {
 			fail(keepErr)
 		}
 	})
@@ -130,7 +132,8 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	}
 	endReads()
 	readers.Wait()
-	if err = cmp.Or(context.Cause(ctx), err); ctx.Err() == nil {
+	err = cmp.Or(context.Cause(ctx), err)
+	if ctx.Err() == nil {
 		drained := out.Drain(ctx, err)
 		err = cmp.Or(err, context.Cause(ctx), drained)
 	}

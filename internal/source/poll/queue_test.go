@@ -48,7 +48,7 @@ func pushWindows(q *queue, random *rand.Rand) (rows []queued) {
 
 // Acknowledgements come in any order. Table 0 keeps its progress by snapshot, and the rows of table 1 are marked.
 func TestOnlyRowsBeforeTheFirstUnacknowledgedOneArePassed(t *testing.T) {
-	tables := []Table{{}, {Progress: config.Progress{By: config.ByStatus}}}
+	tables := []Table{{}, {Progress: config.ProgressOptions{By: config.ByStatus}}}
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		q, places := &queue{unmarked: make([][]rowID, 2)}, Places{}

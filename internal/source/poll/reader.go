@@ -74,7 +74,8 @@ func (r *reader) run(ctx context.Context) error {
 					return err
 				}
 			}
-			if ended = ended && c.ended; c.due.Before(next) {
+			ended = ended && c.ended
+			if c.due.Before(next) {
 				next = c.due
 			}
 		}
@@ -116,7 +117,8 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 		return c.explain(r.conn, err)
 	}
 	r.locked[c.index].end()
-	if c.due, c.since = began, b.since; !more {
+	c.due, c.since = began, b.since
+	if !more {
 		c.due = began.Add(r.db.Interval)
 	}
 	if !more || b.closes { // all rows that follow are newer
@@ -148,7 +150,8 @@ func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err 
 		if err := c.refresh(ctx, r.conn); err != nil || c.OID != before {
 			return false, cmp.Or(err, ErrChanged)
 		}
-		if c.inspected = time.Now(); c.Progress.Marks() {
+		c.inspected = time.Now()
+		if c.Progress.Marks() {
 			if c.walks, err = c.indexed(ctx, r.conn); err != nil {
 				return false, err
 			}

@@ -251,7 +251,8 @@ func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
 func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 	l.db.follow(l.Places)
 	doubt := ""
-	if l.doubts = l.db.doubtParts(&l.Record); len(l.doubts) > 0 {
+	l.doubts = l.db.doubtParts(&l.Record)
+	if len(l.doubts) > 0 {
 		doubt = l.update("doubt = " + literal(l.Doubt))
 	}
 	places := maps.Clone(l.Places)

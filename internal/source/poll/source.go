@@ -49,7 +49,8 @@ func (s Source) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w so
 	r, _, err := s.db.Look(ctx, conn)
 	for deadline, said := time.Now().Add(w.Timeout), false; err == nil; {
 		var behind *Table
-		if behind, err = s.db.behind(ctx, conn, r.Places, m.Snapshot); behind == nil {
+		behind, err = s.db.behind(ctx, conn, r.Places, m.Snapshot)
+		if behind == nil {
 			return err
 		}
 		switch late := time.Now().After(deadline); {
@@ -93,6 +94,6 @@ func (d *Database) behind(ctx context.Context, conn *pgx.Conn, p Places, snapsho
 }
 
 // RowUse implements source.Source.
-func (Source) RowUse(t *config.Outbox) (order string, progress config.Progress) {
+func (Source) RowUse(t *config.Outbox) (order string, progress config.ProgressOptions) {
 	return cmp.Or(t.OrderColumn, t.Columns[decode.RoleID]), t.Progress
 }

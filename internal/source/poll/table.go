@@ -14,7 +14,7 @@ import (
 // Table is a polled table.
 type Table struct {
 	Query    table.Query // for all of its rows
-	Progress config.Progress
+	Progress config.ProgressOptions
 	Catalog  // Database.Inspect fills it in
 
 	future bool // a row has a transaction ID that this cluster has not reached

@@ -24,7 +24,8 @@ func (s *session) checkSources(value []byte) error {
 			"Add `messages: {prefix: " + config.FormerPrefix + "}` to the database in the configuration to keep this, or `messages: {prefix: \"\"}` to end it")
 	}
 	s.asksPrefix = s.DB.Store != nil && (c == nil || c.UnknownMessages)
-	if s.noPrefix = unset && !former; s.noPrefix && len(s.decode.Tables) == 0 {
+	s.noPrefix = unset && !former
+	if s.noPrefix && len(s.decode.Tables) == 0 {
 		return hint.Errorf("add a table to outbox, or set messages.prefix", "the configuration of database %q names nothing to publish", s.DB.Database.Name)
 	}
 	return nil

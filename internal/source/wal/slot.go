@@ -158,6 +158,6 @@ func (s Slot) Target() guard.Target {
 }
 
 // RowUse implements source.Source. A slot records nothing in the table.
-func (Slot) RowUse(t *config.Outbox) (order string, progress config.Progress) {
-	return t.OrderColumn, config.Progress{}
+func (Slot) RowUse(t *config.Outbox) (order string, progress config.ProgressOptions) {
+	return t.OrderColumn, config.ProgressOptions{}
 }

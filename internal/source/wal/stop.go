@@ -45,7 +45,8 @@ func (s *session) confirm(ctx context.Context, err error) error {
 	toldErr := s.tellPostgres(last, err) // confirm to Postgres even if the final checkpoint was not written
 	// Stopping inside a Postgres transaction causes duplicates only without checkpoints, which can cover part of a transaction.
 	repeats := timedOut || s.inflight.Pending() > 0 || s.inflight.InTransaction() && s.keeper.Load() == nil
-	if confirmErr = cmp.Or(confirmErr, toldErr); confirmErr != nil || repeats {
+	confirmErr = cmp.Or(confirmErr, toldErr)
+	if confirmErr != nil || repeats {
 		will := "may be delivered a second time"
 		if s.txn() != nil {
 			will = "are delivered"

@@ -87,7 +87,8 @@ func (d *exactlyOnce) receive(ctx context.Context) (*replication.Message, error)
 		d.sink.FlushLinger()
 		// Do not request a Kafka commit in the middle of a Postgres transaction, whose COMMIT is about to arrive. Otherwise its end LSN would not be
 		// checkpointed until the next Kafka transaction.
-		if d.unsent = d.inflight.InTransaction(); !d.unsent {
+		d.unsent = d.inflight.InTransaction()
+		if !d.unsent {
 			notify(d.due)
 		}
 	}

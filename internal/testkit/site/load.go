@@ -101,12 +101,14 @@ func (l *Load) Prove(payloads func() [][]byte) (proof ledger.Proof[Event]) {
 		for i, payload := range all {
 			l.site.Check(json.Unmarshal(payload, &events[i]))
 		}
-		if proof = l.Check(events); len(proof.Lost) > 0 {
+		proof = l.Check(events)
+		if len(proof.Lost) > 0 {
 			return fmt.Errorf("%v; the first lost one is %v", proof, proof.Lost[0])
 		}
 		return nil
 	})
-	if t.Log(proof); proof.Committed == 0 || len(proof.OutOfOrder)+len(proof.Phantoms) > 0 {
+	t.Log(proof)
+	if proof.Committed == 0 || len(proof.OutOfOrder)+len(proof.Phantoms) > 0 {
 		t.Errorf("%v", proof)
 	}
 	return proof

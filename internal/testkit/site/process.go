@@ -232,7 +232,8 @@ func (p *Process) Status() map[string]any {
 func (p *Process) AwaitStatus() (status map[string]any) {
 	p.T.Helper()
 	p.await("its status", func() error {
-		if status = p.Status(); status == nil {
+		status = p.Status()
+		if status == nil {
 			return errors.New("it does not answer")
 		}
 		return nil
