@@ -145,6 +145,9 @@ func (r *sagaRow) queueUpdate(ctx context.Context, e *Engine, batch *pgx.Batch) 
 		return err
 	}
 	r.setTimes()
+	if !r.due.Valid && !r.finished.Valid && r.state() != Stuck { // Postgres would compile a CHECK again for each statement
+		return errors.New("the saga would wait without a time limit")
+	}
 	data := pgtype.Text{String: string(r.data), Valid: r.edited} // so that Postgres does not parse and store the same data again
 	batch.Queue(`UPDATE `+e.tables.Instances+`
 		SET state = $3, data = coalesce($4::text::json, data), progress = $5, due_at = $6, finished_at = $7, failures = 0

@@ -23,12 +23,10 @@ func (e *Engine) Schema() string {
   finished_at timestamptz,
   due_at timestamptz,
   failures int NOT NULL DEFAULT 0,
-  PRIMARY KEY (saga, id),
-  CHECK (due_at IS NOT NULL OR finished_at IS NOT NULL OR state = 'stuck')
+  PRIMARY KEY (saga, id)
 );
 CREATE INDEX IF NOT EXISTS saga_instances_state ON %[1]s (state, started_at);
 CREATE INDEX IF NOT EXISTS saga_instances_due ON %[1]s (due_at) WHERE due_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS saga_instances_failing ON %[1]s (failures) WHERE failures > 0;
 
 CREATE TABLE IF NOT EXISTS %[2]s (
   saga text COLLATE "C" NOT NULL,
@@ -47,7 +45,6 @@ CREATE TABLE IF NOT EXISTS %[2]s (
 );
 CREATE INDEX IF NOT EXISTS saga_barriers_started ON %[2]s (started_at) WHERE started_at IS NOT NULL;
 CREATE INDEX IF NOT EXISTS saga_barriers_due ON %[2]s (due_at) WHERE due_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS saga_barriers_failing ON %[2]s (failures) WHERE failures > 0;
 
 CREATE TABLE IF NOT EXISTS %[3]s (
   saga text COLLATE "C" PRIMARY KEY,

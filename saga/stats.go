@@ -25,7 +25,7 @@ type Open struct {
 	Oldest                       time.Duration // since its start
 }
 
-// Stats reads the tables, so it is the same in all instances. Its cost grows only with the number of unfinished sagas.
+// Stats reads the tables, so it is the same in all instances. Its cost grows only with the number of unfinished sagas and holds.
 func (e *Engine) Stats(ctx context.Context) (s Stats, err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		s = Stats{Sagas: map[string]Open{}}
@@ -37,7 +37,9 @@ func (e *Engine) Stats(ctx context.Context) (s Stats, err error) {
 				count(*) FILTER (WHERE state = 'stuck'), clock_timestamp() - min(started_at)
 			FROM ` + e.tables.Instances + ` WHERE state IN ('running', 'compensating', 'stuck') GROUP BY saga`).Query(s.scanOpen)
 		for _, table := range e.tables.Timed() {
-			batch.Queue(`SELECT now() - least(min(due_at), now()), (SELECT count(*) FROM ` + table + ` WHERE failures > 0) FROM ` + table).QueryRow(s.scanDue)
+			// Sagas and barriers are found by the index on due_at. Another one on failures would slow down each step.
+			failing := `SELECT count(*) FROM ` + table + ` WHERE due_at IS NOT NULL AND failures > 0`
+			batch.Queue(`SELECT now() - least(min(due_at), now()), (` + failing + `) FROM ` + table).QueryRow(s.scanDue)
 		}
 		return tx.SendBatch(ctx, &batch).Close()
 	})

@@ -31,11 +31,10 @@ func BenchmarkSaga(b *testing.B) {
 	if err != nil {
 		b.Fatalf("build the shop of %s: %v\n%s", handWritten, err, output)
 	}
-	const rounds = 7
+	const rounds = 15
 	var ratios []float64
 	for range rounds {
 		old, present := purchaseRate(b, filepath.Join(dir, "old.test")), purchaseRate(b, os.Args[0])
-		b.Logf("%.0f orders a second against %.0f", present, old)
 		ratios = append(ratios, present/old)
 	}
 	slices.Sort(ratios)
