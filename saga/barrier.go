@@ -89,7 +89,7 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 
 // pass locks the barrier, applies the command, and queues the new state. If it succeeds, its savepoint is still set.
 func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
-	row, err := b.engine.claim(ctx, tx, c.subject)
+	row, err := b.claim(ctx, tx, c)
 	if err != nil {
 		return row, err
 	}
@@ -103,6 +103,14 @@ func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c co
 		row.queueUpdate(b.engine, batch, b.p.Hold)
 	}
 	return row, nil
+}
+
+func (b *Barrier[T]) claim(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
+	served := !c.Started.IsZero() // a coordinator has sent it, so the transaction is our own
+	if served && c.Action == do && c.Data != nil && b.p.Hold == 0 {
+		return b.engine.claimAsDone(ctx, tx, c)
+	}
+	return b.engine.claim(ctx, tx, c.subject)
 }
 
 // apply calls the function that the state of the barrier allows, if any.

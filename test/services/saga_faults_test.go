@@ -50,12 +50,14 @@ func TestSagaFaults(t *testing.T) {
 		steps, reject string
 		endings       []string
 	}{
-		"saga":           {"a b c", "", sagaEndings},
-		"rejected saga":  {"a b c", "c", sagaEndings[2:]},
-		"TCC":            {"a+ b+", "", tccEndings},
-		"rejected TCC":   {"a+ b+", "b", tccEndings[2:]},
-		"pivot":          {"a+ b! c", "", append([]string{"do a, do b, confirm a, do c, completed"}, tccEndings[2:]...)},
-		"rejected pivot": {"a b! c", "b", sagaEndings[3:]},
+		"unchanged data":         {"a= b= c=", "", sagaEndings},
+		"unchanged and rejected": {"a= b= c=", "c", sagaEndings[2:]},
+		"saga":                   {"a b c", "", sagaEndings},
+		"rejected saga":          {"a b c", "c", sagaEndings[2:]},
+		"TCC":                    {"a+ b+", "", tccEndings},
+		"rejected TCC":           {"a+ b+", "b", tccEndings[2:]},
+		"pivot":                  {"a+ b! c", "", append([]string{"do a, do b, confirm a, do c, completed"}, tccEndings[2:]...)},
+		"rejected pivot":         {"a b! c", "b", sagaEndings[3:]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			seen, err := parallelBank(t, c.steps).explore(c.reject, c.endings)
@@ -90,7 +92,7 @@ func TestSagaFaultsWithoutBarrier(t *testing.T) {
 
 // Each message arrives twice at the same moment, and so does the time limit of one of them.
 func TestSagaRaces(t *testing.T) {
-	b := parallelBank(t, "a b c")
+	b := parallelBank(t, "a= b c")
 	for i := range 35 {
 		id := fmt.Sprint(i)
 		b.exec("DELETE FROM outbox")

@@ -122,7 +122,7 @@ func TestSagaReplayWhileItsBarrierIsDeleted(t *testing.T) {
 			t.Parallel()
 			db := newDatabase(t, oldest, "")
 			db.exec(fmt.Sprintf("ALTER DATABASE %s SET default_transaction_isolation = '%s'", db.name, isolation))
-			b := newBank(db, "a")
+			b := newBank(db, "a=") // its barrier needs no UPDATE, which would reveal the deletion
 			b.startLongAgo("1")
 			command := b.Take()
 			must(t, b.Deliver(command...))

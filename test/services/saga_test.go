@@ -37,15 +37,17 @@ type bank struct {
 	move     *saga.Coordinator[transfer]
 	barriers map[string]*saga.Barrier[transfer]
 	fail     func(call string) error // runs after a function has written its row
+	receipts map[string]string       // that a saga starts with. Their steps do not change the data
 }
 
 const holdTime = 24 * time.Hour
 
-// newBank takes steps such as "a b+ c!": b has a hold, and c is the pivot.
+// newBank takes steps such as "a= b+ c!": a leaves the data as it is, b has a hold, and c is the pivot.
 func newBank(db *database, steps string) *bank {
 	t := db.t
 	db.exec(`CREATE TABLE IF NOT EXISTS calls (n serial, id text, call text); CREATE SCHEMA IF NOT EXISTS "it's 100%"`)
 	b := &bank{Network: sagatest.New(t), database: db, pool: db.newPool(), barriers: map[string]*saga.Barrier[transfer]{}}
+	b.receipts = map[string]string{}
 	b.failIn("", nil)
 	b.cfg = saga.Config{DB: b.pool, Outbox: newWriter(t, outbox.Config{Headers: []string{"traceparent"}}), Router: &b.router, Schema: "it's 100%"}
 	b.engine = b.Add(b.cfg, b.router.Handle)
@@ -56,6 +58,9 @@ func newBank(db *database, steps string) *bank {
 	for step := range strings.FieldsSeq(steps) {
 		d.Steps = append(d.Steps, saga.Step{Name: step[:1], To: "bank", Timeout: time.Hour / 4, Pivot: strings.Contains(step, "!")})
 		b.serve(step[:1], strings.Contains(step, "+"))
+		if strings.Contains(step, "=") {
+			b.receipts[step[:1]] = step[:1]
+		}
 	}
 	var err error
 	b.move, err = saga.Define(b.engine, d)
@@ -119,7 +124,7 @@ func (b *bank) commit(fn func(context.Context, pgx.Tx) error) error {
 func (b *bank) start(id, reject string) (started bool) {
 	b.t.Helper()
 	must(b.t, b.commit(func(ctx context.Context, tx pgx.Tx) (err error) {
-		started, err = b.move.Start(ctx, tx, id, transfer{ID: id, Reject: reject, Receipts: map[string]string{}})
+		started, err = b.move.Start(ctx, tx, id, transfer{ID: id, Reject: reject, Receipts: b.receipts})
 		return err
 	}))
 	return started
