@@ -42,7 +42,7 @@ type schedule struct {
 const (
 	firstPause  = 2 * time.Second
 	recentEvery = 5 * time.Minute
-	// upkeepTimeout limits each wait for the bridge.
+	// upkeepTimeout limits each wait for the bridge or for Postgres.
 	upkeepTimeout = 5 * time.Minute
 	// overhead is the part of a run that is taken for waiting, and not for work.
 	overhead = 5 * time.Second
@@ -65,6 +65,7 @@ func (s *schedule) run(task func() error) {
 }
 
 func newUpkeep(db database.DB, status func() bridge.Status, failed *prometheus.GaugeVec) *upkeep {
+	db.DialPostgres = dialLimited
 	return &upkeep{
 		db: db, status: status, failed: failed,
 		whole:   schedule{every: time.Hour, rest: 200},

@@ -165,6 +165,13 @@ func (p *Proxy) BlackHole() {
 	}
 }
 
+// SwallowNew is BlackHole for new connections only.
+func (p *Proxy) SwallowNew() {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.hole = true
+}
+
 func (p *Proxy) Heal() {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
