@@ -9,20 +9,25 @@ import (
 )
 
 func TestOnlySilenceEndsALimitedConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const answers, pause = 3, upkeepTimeout - time.Second
-		client, server := net.Pipe()
-		go func() {
-			for range answers {
-				_, _ = server.Write([]byte{0}) // a failure shows in the count
-				<-time.After(pause)
+	const pause = upkeepTimeout - time.Second
+	for name, c := range map[string]struct {
+		answers           int
+		sessionEnds, want time.Duration
+	}{
+		"no answer":      {0, time.Hour, shortSilence},
+		"slow answers":   {3, time.Hour, 2*pause + upkeepTimeout},
+		"a lost session": {1, shortSilence + time.Second, 2 * shortSilence},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			client, server := net.Pipe()
+			for i := range c.answers {
+				time.AfterFunc(time.Duration(i)*pause, func() { _, _ = server.Write([]byte{0}) }) // a failure shows in the count
 			}
-		}()
-		began := time.Now()
-		got, err := io.ReadAll(&limitedConn{Conn: client})
-		took, want := time.Since(began), (answers-1)*pause+upkeepTimeout
-		if len(got) != answers || err == nil || took != want {
-			t.Errorf("got %d answers and %v after %s, want %d and an error after %s", len(got), err, took, answers, want)
-		}
-	})
+			began := time.Now()
+			got, err := io.ReadAll(&limitedConn{Conn: client, suspect: func() bool { return time.Since(began) > c.sessionEnds }})
+			if took := time.Since(began); len(got) != c.answers || err == nil || took != c.want {
+				t.Errorf("%s: got %d answers and %v after %s, want %d and an error after %s", name, len(got), err, took, c.answers, c.want)
+			}
+		})
+	}
 }

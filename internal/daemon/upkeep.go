@@ -65,13 +65,14 @@ func (s *schedule) run(task func() error) {
 }
 
 func newUpkeep(db database.DB, status func() bridge.Status, failed *prometheus.GaugeVec) *upkeep {
-	db.DialPostgres = dialLimited
-	return &upkeep{
+	u := &upkeep{
 		db: db, status: status, failed: failed,
 		whole:   schedule{every: time.Hour, rest: 200},
 		recent:  schedule{every: recentEvery, pause: recentEvery, rest: 1},
 		pruning: schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
 	}
+	u.db.DialPostgres = u.dial
+	return u
 }
 
 // run works until ctx ends.
