@@ -4,6 +4,7 @@ package faults
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -60,6 +61,20 @@ func awaitPruning(w *world.World, before string) (rows string) {
 		return fmt.Errorf("%s rows are pruned", rows)
 	})
 	return rows
+}
+
+// awaitEndOfPrune lets a prune finish under load, and returns the number of pruned rows. If a fault ended each one, the table would only grow.
+func (s *soak) awaitEndOfPrune() string {
+	ended := func() int { return strings.Count(s.process.Stderr(), " rows, dropped ") }
+	before := ended()
+	world.AwaitWithin(s.T, pruneLimit, "the end of a prune under load", func() error {
+		if ended() == before {
+			<-time.After(time.Second) // the log is long
+			return errors.New("it has logged no result")
+		}
+		return nil
+	})
+	return s.w.Query("SELECT count(*)::text FROM pruned")
 }
 
 // verifyAudit checks that the old rows are pruned and those that stay are verified, and returns a summary. The load must have stopped.

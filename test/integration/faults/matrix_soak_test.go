@@ -69,6 +69,9 @@ func TestSoak(t *testing.T) {
 		if n%8 == 3 {
 			pruned = awaitPruning(s.w, pruned)
 		}
+		if n%24 == 19 {
+			pruned = s.awaitEndOfPrune()
+		}
 	}
 	s.l.Stop()
 	audited := verifyAudit(s)
