@@ -138,3 +138,20 @@ func TestADifferenceThatDoesNotPersistIsNoAlarm(t *testing.T) {
 		t.Errorf("got %+v, want no alarm, but its rows kept", s[0])
 	}
 }
+
+// Commits that wait for a synchronous standby are sent before they are visible, so two comparisons lack the same rows.
+func TestRowsThatAreNotVisibleYetAreNotTakenForDeleted(t *testing.T) {
+	m := newModel(1)
+	m.insert(90, true)
+	m.insert(90, true)
+	rows := m.rows
+	m.rows = nil
+	s := m.look(false)
+	s[0].busy = true // as noteWriters does
+	s.confirm(m.look(false))
+	s.judge(m.circumstances)
+	m.rows, m.corrections = rows[:1], s.corrections()
+	if l := m.audit(false)[0]; l.holdsRows() {
+		t.Errorf("a false alarm in %+v", l)
+	}
+}

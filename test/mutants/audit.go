@@ -22,9 +22,9 @@ var ofAudit = []mutant{
 	},
 	{
 		name:    "audit-corrects-busy-period",
-		repeats: "rows that were sent after the scan are taken for deleted ones",
+		repeats: "rows that are sent but not visible yet are taken for deleted ones",
 		edits:   []edit{{audit + "judge.go", "case l.steady && !l.busy:", "case l.steady:"}},
-		checker: checker{"./internal/audit", "TestVerdictsAreExactUnlessUsersMeddle"},
-		says:    "unsent rows",
+		checker: checker{"./internal/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
+		says:    "a false alarm",
 	},
 }
