@@ -79,8 +79,8 @@ var ofTransactions = []mutant{
 		repeats: "what was found before an instance was frozen is compared with its successor's checkpoint, and looks like a gap",
 		edits: []edit{{
 			"internal/source/wal/resume.go",
-			"err := s.holdsSlot(ctx)\n\t\tif errors.Is",
-			"err := error(nil)\n\t\tif errors.Is",
+			"return checkNotStale(ctx, conn, s, c)",
+			"return nil",
 		}},
 		checker: checker{"./bridge", "TestAFrozenInstanceSeesNoGap"},
 		says:    "restored from an older copy",

@@ -125,11 +125,11 @@ func (s *session) resumePoint(ctx context.Context, value []byte, found checkpoin
 	}
 	gap, ok := errors.AsType[*replication.GapError](err)
 	if ok {
-		err := s.holdsSlot(ctx)
+		err := s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return checkNotStale(ctx, conn, s, c) })
 		if errors.Is(err, replication.ErrStreamEnded) {
 			err = s.stream.TerminalError()
 		}
-		if err != nil && s.Classify(err) == sink.Retry { // we may have lost the slot, so let the next session check for a gap
+		if err != nil && s.Classify(err) == sink.Retry { // let the next session check for a gap
 			return r, false, err
 		}
 	}
@@ -178,8 +178,25 @@ func (s *session) prove(next replication.Transaction) {
 // next session ignores the checkpoint.
 var errAccepted = source.Restart(errors.New("a gap is accepted"))
 
-// holdsSlot fails if another instance has taken over the slot. Call it before reporting missing events or fencing other Kafka producers. A process
-// that was suspended after START_REPLICATION would otherwise compare stale values, such as the end of WAL, with its successor's checkpoint.
+// errOvertaken ends a session whose predecessor had lost the slot without noticing, and has read later WAL by SQL.
+var errOvertaken = source.Restart(errors.New("the former holder of the slot has written a checkpoint since this session began"))
+
+// checkNotStale fails if what the session has found at its start, such as the end of WAL, is too old to be compared with c.
+// Call it before reporting missing events.
+func checkNotStale(ctx context.Context, conn *pgx.Conn, s *session, c *checkpoint.Checkpoint) error {
+	reached := max(c.Pos, c.OpenCommit)
+	err := s.stream.CheckSlotHeld(ctx, conn) // else c may be that of a successor
+	if err != nil || !c.Time.After(s.began) || reached <= s.stream.WALEnd {
+		return err
+	}
+	slot, err := replication.ReadSlot(ctx, conn, s.DB.Database.Slot)
+	if err == nil && reached <= slot.ServerLSN {
+		return errOvertaken
+	}
+	return err
+}
+
+// holdsSlot fails if another instance has taken over the slot. Call it before fencing other Kafka producers.
 func (s *session) holdsSlot(ctx context.Context) error {
 	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return s.stream.CheckSlotHeld(ctx, conn) })
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -86,7 +87,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 
 // begin returns a session that has opened nothing yet.
 func (r *Runner) begin(fail context.CancelCauseFunc, renew context.CancelFunc) *session {
-	s := &session{Runner: r, coverage: coverage{DB: &r.DB, fail: fail}}
+	s := &session{Runner: r, began: time.Now(), coverage: coverage{DB: &r.DB, fail: fail}}
 	s.Session = r.Begin(feed{s}, fail, renew)
 	s.Outlet, s.wire.outlet = r.Outlet, s.Session
 	return s

@@ -24,6 +24,7 @@ type session struct {
 	*outlet.Outlet // both of the following embed it
 	*Runner
 	*outlet.Session
+	began    time.Time
 	stream   *replication.Stream
 	supply   supply
 	decoder  *decode.Decoder

@@ -1,0 +1,69 @@
+package bridge
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint/kafkastore"
+)
+
+// A former holder of the slot that catches up by SQL can write checkpoints until its successor has fenced it.
+func TestACheckpointFromAfterTheStartOfTheSessionIsNoRestore(t *testing.T) {
+	for name, c := range map[string]struct {
+		age      time.Duration
+		restored bool
+	}{"written meanwhile": {0, false}, "written before": {time.Minute, true}} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				r := newCheckpointedRig(t, time.Second)
+				r.start()
+				r.commit(outboxRow(0))
+				r.finishAfter(5 * time.Second)
+				r.again()
+				thaw, late := make(chan struct{}), r.options
+				late.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+					select {
+					case <-thaw:
+					case <-ctx.Done():
+					}
+					return r.dialKafka(ctx, network, addr)
+				}
+				r.bridge = New(late)
+				r.start()
+				sleep(time.Second) // it has the slot, and waits for Kafka
+				overtake(r, c.age)
+				close(thaw)
+				if c.restored {
+					r.mustEnd(Gap, "restored from an older copy")
+					return
+				}
+				r.commit(outboxRow(2))
+				r.finishAfter(10 * time.Second)
+				if got := r.delivered(); !slices.Equal(got, slices.Concat(ids(0, 0), ids(2, 2))) {
+					t.Errorf("delivered %v", got)
+				}
+			})
+		})
+	}
+}
+
+// overtake commits a row, and stores a checkpoint that covers it.
+func overtake(r *rig, age time.Duration) {
+	c, last := r.checkpoint(), r.commit(outboxRow(1))
+	c.Pos, c.Time = last.EndLSN, time.Now().Add(-age)
+	c.Last.LSN, c.Last.Time = last.CommitLSN, time.Now()
+	value, _ := json.Marshal(c)
+	cfg, _ := r.options.Checkpoints("7000")
+	store, err := kafkastore.Open(r.t.Context(), cfg)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	defer store.Close()
+	if err := store.Write(r.t.Context(), map[string][]byte{cfg.Key: value}); err != nil {
+		r.t.Fatal(err)
+	}
+}
