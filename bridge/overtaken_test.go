@@ -1,14 +1,10 @@
 package bridge
 
 import (
-	"context"
 	"encoding/json"
-	"net"
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/walferry/walferry/checkpoint/kafkastore"
 )
 
 // A former holder of the slot that catches up by SQL can write checkpoints until its successor has fenced it.
@@ -24,16 +20,7 @@ func TestACheckpointFromAfterTheStartOfTheSessionIsNoRestore(t *testing.T) {
 				r.commit(outboxRow(0))
 				r.finishAfter(5 * time.Second)
 				r.again()
-				thaw, late := make(chan struct{}), r.options
-				late.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-					select {
-					case <-thaw:
-					case <-ctx.Done():
-					}
-					return r.dialKafka(ctx, network, addr)
-				}
-				r.bridge = New(late)
-				r.start()
+				thaw := startFrozen(r)
 				sleep(time.Second) // it has the slot, and waits for Kafka
 				overtake(r, c.age)
 				close(thaw)
@@ -57,13 +44,5 @@ func overtake(r *rig, age time.Duration) {
 	c.Pos, c.Time = last.EndLSN, time.Now().Add(-age)
 	c.Last.LSN, c.Last.Time = last.CommitLSN, time.Now()
 	value, _ := json.Marshal(c)
-	cfg, _ := r.options.Checkpoints("7000")
-	store, err := kafkastore.Open(r.t.Context(), cfg)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	defer store.Close()
-	if err := store.Write(r.t.Context(), map[string][]byte{cfg.Key: value}); err != nil {
-		r.t.Fatal(err)
-	}
+	storeCheckpoint(r, value)
 }

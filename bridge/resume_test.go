@@ -215,6 +215,33 @@ func TestAFrozenInstanceIsFenced(t *testing.T) {
 	})
 }
 
+// startFrozen starts a bridge that reaches Kafka only once the returned channel is closed.
+func startFrozen(r *rig) chan<- struct{} {
+	thaw, late := make(chan struct{}), r.options
+	late.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		select {
+		case <-thaw:
+		case <-ctx.Done():
+		}
+		return r.dialKafka(ctx, network, addr)
+	}
+	r.bridge = New(late)
+	r.start()
+	return thaw
+}
+
+func storeCheckpoint(r *rig, value []byte) {
+	cfg, _ := r.options.Checkpoints("7000")
+	store, err := kafkastore.Open(r.t.Context(), cfg)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	defer store.Close()
+	if err := store.Write(r.t.Context(), map[string][]byte{cfg.Key: value}); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
 // An instance that was frozen after START_REPLICATION compares what it found then with its successor's checkpoint.
 func TestAFrozenInstanceSeesNoGap(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -224,16 +251,7 @@ func TestAFrozenInstanceSeesNoGap(t *testing.T) {
 		r.finishAfter(5 * time.Second)
 		r.again()
 		successor := New(r.options)
-		thaw := make(chan struct{})
-		r.options.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			select {
-			case <-thaw:
-			case <-ctx.Done():
-			}
-			return r.dialKafka(ctx, network, addr)
-		}
-		r.bridge = New(r.options)
-		r.start()
+		thaw := startFrozen(r)
 		sleep(time.Second) // the session before may just be ending; now this one has the slot, and stands still before Kafka
 		r.pg.Holder().Cut()
 		ctx, stop := context.WithCancel(t.Context())
@@ -272,15 +290,7 @@ func TestGapsStopTheBridge(t *testing.T) {
 		{"slot invalidated", Lost, "wal_removed", func(r *rig) { r.slot("lost", "wal_removed") }},
 		{"checkpoint deleted", Fatal, "--adopt-slot", func(r *rig) { r.options.Checkpoint.Topic = "other.checkpoints" }},
 		{"checkpoint corrupted", Fatal, "cannot be used", func(r *rig) {
-			cfg, _ := r.options.Checkpoints("7000")
-			store, err := kafkastore.Open(r.t.Context(), cfg)
-			if err != nil {
-				r.t.Fatal(err)
-			}
-			defer store.Close()
-			if err := store.Write(r.t.Context(), map[string][]byte{cfg.Key: []byte(`{"version": 7}`)}); err != nil {
-				r.t.Fatal(err)
-			}
+			storeCheckpoint(r, []byte(`{"version": 7}`))
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
