@@ -28,6 +28,11 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 	}
 	settled := s.apply(state.SettledKey.In(p.Values, key))
 	for _, t := range s.Tables {
+		if settled != nil && settled.OIDs == nil { // an earlier version has stored it, and tables may have exchanged their names since
+			for _, owed := range settled.Owed {
+				t.XIDs.setAll(owed, false)
+			}
+		}
 		// A table that the Settlement lacks may have had another name then.
 		if t.Checked == 0 && (p.Rows.Doubted || settled.owesOthers(s.Tables)) {
 			t.XIDs = nil

@@ -59,14 +59,16 @@ func TestWhatTheClassOfARowProves(t *testing.T) {
 
 func TestASettlementFollowsTablesThatExchangeTheirNames(t *testing.T) {
 	db := database.DB{Settings: database.Settings{Database: config.Database{Name: "shop", Slot: "s"}}}
-	settlement := `{"version":1,"streak":"A","checked":450,"owed":{"a":[200,201],"b":null},"oids":{"a":1,"b":2}}`
-	book := &Book{streak: StreakOf(db, source.Proof{
-		Values: state.Values{state.SettledKey.Of(db.CheckpointKey()): []byte(settlement)},
-		Rows:   &source.RowProof{ID: "A", Doubted: true, Tables: map[string]source.TableProof{"a": {OID: 2}, "b": {OID: 1}}},
-	})}
-	for xid, want := range map[uint64]State{200: Unknown, 400: Delivered} {
-		if got := book.ByClass("b", table.ClassDelivered, xid); got != want {
-			t.Errorf("a row of transaction %d is %v, want %v", xid, got, want)
+	for _, oids := range []string{`,"oids":{"a":1,"b":2}`, ""} {
+		settlement := `{"version":1,"streak":"A","checked":450,"owed":{"a":[200,201],"b":null}` + oids + "}"
+		book := &Book{streak: StreakOf(db, source.Proof{
+			Values: state.Values{state.SettledKey.Of(db.CheckpointKey()): []byte(settlement)},
+			Rows:   &source.RowProof{ID: "A", Doubted: true, Tables: map[string]source.TableProof{"a": {OID: 2}, "b": {OID: 1}}},
+		})}
+		for xid, want := range map[uint64]State{200: Unknown, 400: Delivered} {
+			if got := book.ByClass("b", table.ClassDelivered, xid); got != want {
+				t.Errorf("a row of transaction %d is %v, want %v", xid, got, want)
+			}
 		}
 	}
 }
