@@ -117,12 +117,17 @@ func TestSagaMaintain(t *testing.T) {
 }
 
 func TestSagaReplayWhileItsBarrierIsDeleted(t *testing.T) {
+	replayDuringDeletion(t, "a")
+	replayDuringDeletion(t, "a=") // its barrier needs no UPDATE, which would reveal the deletion
+}
+
+func replayDuringDeletion(t *testing.T, steps string) {
 	for _, isolation := range []string{"read committed", "repeatable read", "serializable"} {
-		t.Run(isolation, func(t *testing.T) {
+		t.Run(steps+" "+isolation, func(t *testing.T) {
 			t.Parallel()
 			db := newDatabase(t, oldest, "")
 			db.exec(fmt.Sprintf("ALTER DATABASE %s SET default_transaction_isolation = '%s'", db.name, isolation))
-			b := newBank(db, "a=") // its barrier needs no UPDATE, which would reveal the deletion
+			b := newBank(db, steps)
 			b.startLongAgo("1")
 			command := b.Take()
 			must(t, b.Deliver(command...))
