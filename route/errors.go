@@ -49,6 +49,7 @@ type PoisonError struct {
 	EventRef
 	Kind   Kind
 	Reason string
+	Column string // the column at fault, or several with commas between; empty if that is not known
 }
 
 // Reject returns the error by which a Step says that its event can never be published. The reason is logged, so it must not show any value.

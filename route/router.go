@@ -23,6 +23,9 @@ type Config struct {
 	Reserved       []string // topics that no event may go to
 	Database       string   // if not empty, claim checks have it in event.HeaderDatabase
 	OtherBroker    bool     // the reasons of poison do not name Kafka
+	// IllegalTopic says why the broker does not allow a topic name, or returns "". If it is nil, Kafka's rules apply: see IllegalTopic and Collides.
+	IllegalTopic func(name string) string
+
 	// Gone, if not nil, reports whether the row of an event was deleted. Such an event cannot be a claim check.
 	Gone func(context.Context, *decode.Event) (bool, error)
 }
@@ -124,7 +127,7 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 	}
 	if err != nil {
 		if poison, ok := errors.AsType[*PoisonError](err); ok {
-			return &PoisonError{Ref(ev, topic), poison.Kind, rt.word(poison.Reason)}
+			return &PoisonError{Ref(ev, topic), poison.Kind, rt.word(poison.Reason), poison.Column}
 		}
 		return err
 	}

@@ -90,7 +90,7 @@ func Allows(patterns []string, topic string) bool {
 // maxCached limits the cached topics of a source, and the length of each entry. With Source.Rename, any number of values may give one topic.
 const maxCached = 1000
 
-// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved, not allowed, or illegal in Kafka. The check is needed because
+// Topic returns the topic for ev. It returns a *PoisonError if the name is reserved, not allowed, or illegal for the broker. The check is needed because
 // any writer to the outbox can choose the values of the placeholders.
 func (rt *Router) Topic(ev *decode.Event) (string, error) {
 	source, cache, b := &rt.cfg.Sources[ev.Source], rt.topics[ev.Source], rt.name[:0]
@@ -105,7 +105,7 @@ func (rt *Router) Topic(ev *decode.Event) (string, error) {
 		default:
 			value := ev.Value(p.column)
 			if value == nil {
-				return "", &PoisonError{Ref(ev, ""), Unroutable, "{" + p.text + "} of its topic is NULL or missing"}
+				return "", &PoisonError{Ref(ev, ""), Unroutable, "{" + p.text + "} of its topic is NULL or missing", columnOf(ev, p)}
 			}
 			b = append(b, value...)
 		}
@@ -116,7 +116,7 @@ func (rt *Router) Topic(ev *decode.Event) (string, error) {
 	}
 	name, reason := rt.check(source, string(b))
 	if reason != "" {
-		return "", &PoisonError{Ref(ev, ""), Unroutable, rt.word(reason)}
+		return "", &PoisonError{Ref(ev, ""), Unroutable, rt.word(reason), rt.faultyColumns(source, ev)}
 	}
 	if len(cache) < maxCached && len(b) < maxCached {
 		cache[string(b)] = name
@@ -131,15 +131,54 @@ func (rt *Router) check(source *Source, name string) (topic, reason string) {
 		name = source.Rename(name)
 	}
 	topic = rt.cfg.TopicPrefix + name
-	switch illegal := IllegalTopic(topic); {
+	switch illegal := rt.illegal(topic); {
 	case illegal != "":
 		return "", "its values do not make a legal topic name: " + illegal
-	case slices.Contains(rt.cfg.Reserved, topic):
+	case rt.isReserved(topic):
 		return "", "its topic is for walferry alone, checkpoint.topic or kafka.dead_letter_topic"
 	case !Allows(source.Allowed, name):
 		return "", "its topic is not among allowed_topics"
 	}
 	return topic, ""
+}
+
+func (rt *Router) illegal(topic string) string {
+	if rt.cfg.IllegalTopic != nil {
+		return rt.cfg.IllegalTopic(topic)
+	}
+	return IllegalTopic(topic)
+}
+
+func (rt *Router) isReserved(topic string) bool {
+	return slices.ContainsFunc(rt.cfg.Reserved, func(own string) bool { return topic == own || rt.cfg.IllegalTopic == nil && Collides(topic, own) })
+}
+
+// faultyColumns names the first column of the topic whose value is illegal in any name, or else all of its columns.
+func (rt *Router) faultyColumns(source *Source, ev *decode.Event) string {
+	var all []string
+	for _, p := range source.Topic {
+		if p.column < 0 {
+			continue
+		}
+		if source.Rename == nil && rt.illegal("x"+string(ev.Value(p.column))) != "" {
+			return columnOf(ev, p)
+		}
+		all = append(all, columnOf(ev, p))
+	}
+	return strings.Join(all, ", ")
+}
+
+// columnOf returns the name of a placeholder's column. The placeholder itself may name a role.
+func columnOf(ev *decode.Event, p part) string {
+	if ev.Layout == nil || p.column >= len(ev.Layout.Columns) {
+		return p.text
+	}
+	return ev.Layout.Columns[p.column].Name
+}
+
+// Collides reports whether Kafka cannot have both topics. It takes a dot and an underscore for the same character.
+func Collides(a, b string) bool {
+	return len(a) == len(b) && strings.ReplaceAll(a, ".", "_") == strings.ReplaceAll(b, ".", "_")
 }
 
 // IllegalTopic says what is wrong with a topic name, "" if nothing is. The rule is Kafka's own

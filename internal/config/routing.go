@@ -190,19 +190,17 @@ func (d routingRules) topic(path string, c *Config, r *Routing, table bool) {
 		d.errorf(path+".topic", "%v", err)
 	}
 	d.must(table || !strings.Contains(r.Topic, "{table."), path+".topic", "have no {table.…} for logical messages")
-	d.must(isTopicPattern(template.Pattern()), path+".topic", "give "+topicName)
+	d.topicPattern(path+".topic", c, template.Pattern(), "give "+topicName)
 	for i, pattern := range r.AllowedTopics {
-		d.must(isTopicPattern(pattern), fmt.Sprintf("%s.allowed_topics[%d]", path, i), "be "+topicName+", with * for any text")
+		d.topicPattern(fmt.Sprintf("%s.allowed_topics[%d]", path, i), c, pattern, "be "+topicName+", with * for any text")
 	}
 	d.must(strings.Contains(r.Topic, "{") || route.Allows(r.AllowedTopics, r.Topic), path+".topic", "be among allowed_topics")
 	for key, own := range map[string]string{"checkpoint.topic": c.Checkpoint.Topic, "kafka.dead_letter_topic": c.Kafka.DeadLetterTopic} {
-		if own != "" && r.Topic == own {
+		if own != "" && (r.Topic == own || c.Sink.IsKafka() && route.Collides(r.Topic, own)) {
 			d.errorf(key, "must not be a topic of events, as it is in %s", path)
 		}
 	}
 }
-
-func isTopicPattern(pattern string) bool { return isTopic(strings.ReplaceAll(pattern, "*", "x")) }
 
 func (d routingRules) policies(path string, c *Config, r *Routing, table bool) {
 	lacks := c.lacksState()

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/walferry/walferry/route"
 )
 
 // Sink says where events go if not to Kafka, and has the options that apply to every destination.
@@ -27,6 +29,8 @@ type destination struct {
 	key, name string // its YAML path, and its name in a sentence
 	chosen    bool
 	rules     func(*document) sinkRules
+	// illegalTopic says why the destination does not allow a topic name, or returns "".
+	illegalTopic func(name string) string
 }
 
 // sinkRules are the checks that a destination adds.
@@ -40,9 +44,9 @@ type sinkRules interface {
 // kinds has a row for each destination but Kafka. The rows name no fields, so that one that leaves a part out does not compile.
 func (s Sink) kinds() []destination {
 	return []destination{
-		{"sink.file", "the file", s.File != "", func(*document) sinkRules { return noRules{} }},
-		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }},
-		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }},
+		{"sink.file", "the file", s.File != "", func(*document) sinkRules { return noRules{} }, route.IllegalTopic},
+		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }, IllegalSubject},
+		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }, illegalShortText},
 	}
 }
 

@@ -89,6 +89,7 @@ func (o Settings) RouteConfig() route.Config {
 	cfg := route.Config{
 		PositionHeader: o.Kafka.PositionHeader, MaxRecord: int(o.Kafka.MaxRecord), Database: o.Database.Name,
 		Reserved: []string{o.Checkpoint.Topic, o.Kafka.DeadLetterTopic}, OtherBroker: !o.Sink.IsKafka() && o.Sink.File == "",
+		IllegalTopic: config.TopicRule(o.Sink),
 	}
 	for _, r := range o.Database.Sources() {
 		_, source := o.columnsAndRoute(r)

@@ -2,6 +2,7 @@ package halt
 
 import (
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/event"
@@ -40,6 +41,12 @@ func (d *PoisonNote) covers(n *PoisonNote, committed time.Time) bool {
 }
 
 // WithoutDetails strips numbers and quoted characters from a failure reason, so that the reasons of different events can be compared.
-func WithoutDetails(reason string) string { return details.ReplaceAllString(reason, "") }
+func WithoutDetails(reason string) string {
+	return details.ReplaceAllString(synonyms.Replace(reason), "")
+}
+
+// synonyms makes the reasons for illegal topics of all brokers equal to those of Kafka, which stored decisions may have with any broker.
+var synonyms = strings.NewReplacer("' is not allowed", "' is none of a-z A-Z 0-9 . _ -", " bytes, the limit is", " characters, the limit is",
+	"name: it is empty, . or ..", "name: it is empty")
 
 var details = regexp.MustCompile(`\d+|'\\?.[^']*'`)

@@ -33,7 +33,7 @@ type insertion struct{ after, line string }
 var loopbackEdits = map[string][]insertion{
 	"internal/config/sink.go": {
 		{"type Sink struct {", "Loopback Loopback `yaml:\"loopback\"`"},
-		{"return []destination{", `{"sink.loopback", "the listener", s.Loopback.IsSet(), func(*document) sinkRules { return noRules{} }},`},
+		{"return []destination{", `{"sink.loopback", "the listener", s.Loopback.IsSet(), func(*document) sinkRules { return noRules{} }, illegalShortText},`},
 	},
 	"internal/wiring/brokers.go": {
 		{"import (", `"github.com/walferry/walferry/internal/broker/loopback"`},

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/route"
 )
 
@@ -29,7 +30,7 @@ func (r *reader) Ends(ctx context.Context, patterns []string) (broker.Offsets, e
 				}
 			}
 			for _, subject := range subjects {
-				if route.IllegalTopic(subject) == "" && route.Allows([]string{pattern}, subject) {
+				if config.IllegalSubject(subject) == "" && route.Allows([]string{pattern}, subject) {
 					ends[broker.Partition{Topic: subject}], r.streamOf[subject] = int64(info.State.LastSeq)+1, name
 				}
 			}

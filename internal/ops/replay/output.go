@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	filebroker "github.com/walferry/walferry/internal/broker/file"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/hint"
@@ -63,7 +64,7 @@ func (r *run) sinkConfig() (broker.Config, error) {
 	if r.Target.InPlace {
 		cfg = delivery.NotingIfPossible(r.DB, cfg, func(err error) { r.Say("warning: " + err.Error()) })
 	} else {
-		if reason := route.IllegalTopic(r.Target.Prefix + "x"); reason != "" {
+		if reason := config.IllegalTopic(r.Sink, r.Target.Prefix+"x"); reason != "" {
 			return cfg, hint.Errorf("choose another --topic-prefix", "%q cannot begin the name of a topic: %s", r.Target.Prefix, reason)
 		}
 		cfg.Route.TopicPrefix = r.Target.Prefix

@@ -12,13 +12,13 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/replication"
-	"github.com/walferry/walferry/route"
 )
 
 // Line tells the user of a choice, or of something to check.
@@ -41,10 +41,11 @@ type column = shape.Column
 // fitting is one call of Fit.
 type fitting struct {
 	*File
-	table     *shape.Table
-	unused    shape.Columns
-	framework framework
-	notes     []Line
+	destination config.Sink
+	table       *shape.Table
+	unused      shape.Columns
+	framework   framework
+	notes       []Line
 }
 
 // Fit chooses the columns and the topic of f for the one outbox table of o, or for the first that its pattern matches. It fails if the table lacks
@@ -63,7 +64,7 @@ func (f *File) Fit(ctx context.Context, o database.DB) (lines []Line, err error)
 		if len(tables[0].Columns) == 0 {
 			return missing(ctx, conn, t)
 		}
-		lines, err = (&fitting{File: f, table: tables[0], unused: tables[0].Columns}).run(ctx)
+		lines, err = (&fitting{File: f, destination: o.Sink, table: tables[0], unused: tables[0].Columns}).run(ctx)
 		return err
 	})
 	return lines, bridge.Explain(o.Database.Name, err)
@@ -261,7 +262,7 @@ func (f *fitting) chooseTopic(ctx context.Context, topic, aggregate, kind, key c
 // namesTopics reports whether the values of a column can follow prefix in the name of a topic, as far as rows can be read.
 func (f *fitting) namesTopics(ctx context.Context, prefix string, c column) bool {
 	for _, value := range f.table.Sample(ctx, c) {
-		if why := route.IllegalTopic(prefix + value); why != "" {
+		if why := config.IllegalTopic(f.destination, prefix+value); why != "" {
 			f.say("note", "a value of column %s makes no name of a topic: %s", c.Name, why)
 			return false
 		}
