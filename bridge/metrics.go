@@ -2,7 +2,6 @@ package bridge
 
 import (
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -20,6 +19,7 @@ type Metrics struct {
 	ignoredRows, changedRows    *prometheus.CounterVec
 
 	vectors []*prometheus.MetricVec // all of the above
+	topics  topicLabels
 
 	mu      sync.Mutex
 	bridges map[string]*Bridge // by database
@@ -45,6 +45,7 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 	}).Set(1)
 	m := &Metrics{
 		bridges:         map[string]*Bridge{},
+		topics:          topicLabels{byDatabase: map[string]map[string]bool{}},
 		published:       counter("events_published_total", "Events that the brokers acknowledged.", "database", "topic"),
 		bytes:           counter("published_bytes_total", "Bytes of keys, values and headers that the brokers acknowledged.", "database", "topic"),
 		publishLatency:  histogram("publish_latency_seconds", "From handing an event to the broker's client to its acknowledgement."),
@@ -76,28 +77,6 @@ func (m *Metrics) add(b *Bridge) {
 		Rows: func() (ignored, changed prometheus.Counter) {
 			return m.ignoredRows.WithLabelValues(name), m.changedRows.WithLabelValues(name)
 		},
-	}
-}
-
-// observer returns the function that counts acknowledged events. It caches the counters of each topic: WithLabelValues is slow.
-func (b *Bridge) observer() func(topic string, bytes int, latency time.Duration) {
-	type counters struct{ published, bytes prometheus.Counter }
-	topics := map[string]counters{}
-	latencies := b.metrics.publishLatency.WithLabelValues(b.options.Database.Name)
-	return func(topic string, bytes int, latency time.Duration) {
-		if topic == b.options.Kafka.DeadLetterTopic { // a dead letter is progress, but no published event
-			b.monitor.LetterParts.Add(1)
-			return
-		}
-		c, ok := topics[topic]
-		if !ok {
-			c = counters{b.metrics.published.WithLabelValues(b.options.Database.Name, topic), b.metrics.bytes.WithLabelValues(b.options.Database.Name, topic)}
-			topics[topic] = c
-		}
-		b.monitor.Acknowledged.Add(1)
-		c.published.Inc()
-		c.bytes.Add(float64(bytes))
-		latencies.Observe(latency.Seconds())
 	}
 }
 

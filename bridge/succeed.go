@@ -21,6 +21,7 @@ func (m *Metrics) Remove(database string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.bridges, database)
+	m.topics.remove(database)
 	for _, vector := range m.vectors {
 		vector.DeletePartialMatch(prometheus.Labels{"database": database})
 	}

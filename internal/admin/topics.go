@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/walferry/walferry/internal/tally"
 )
 
 // topic is a row of the page's table of topics.
@@ -33,14 +35,26 @@ func topicsOf(families []*dto.MetricFamily) map[string][]topic {
 		}
 	}
 	for database, topics := range all {
-		slices.SortFunc(topics, func(a, b topic) int { return cmp.Or(cmp.Compare(b.Events, a.Events), cmp.Compare(a.Name, b.Name)) })
-		if len(topics) > topicsShown+1 {
-			rest := topic{Name: fmt.Sprintf("%d more topics", len(topics)-topicsShown)}
-			for _, t := range topics[topicsShown:] {
-				rest.Events += t.Events
-			}
-			all[database] = append(topics[:topicsShown], rest)
-		}
+		all[database] = busiest(topics)
 	}
 	return all
+}
+
+// busiest returns the first topicsShown topics, and one row for the rest.
+func busiest(topics []topic) []topic {
+	var rest topic
+	if i := slices.IndexFunc(topics, func(t topic) bool { return t.Name == tally.Others }); i >= 0 {
+		rest = topics[i]
+		topics = slices.Delete(topics, i, i+1)
+	}
+	slices.SortFunc(topics, func(a, b topic) int { return cmp.Or(cmp.Compare(b.Events, a.Events), cmp.Compare(a.Name, b.Name)) })
+	if rest.Name == "" && len(topics) <= topicsShown+1 {
+		return topics
+	}
+	shown := min(len(topics), topicsShown)
+	rest.Name = cmp.Or(rest.Name, fmt.Sprintf("%d more topics", len(topics)-shown))
+	for _, t := range topics[shown:] {
+		rest.Events += t.Events
+	}
+	return append(topics[:shown], rest)
 }
