@@ -68,7 +68,7 @@ func (d routingRules) topicPattern(path string, c *Config, pattern, kafka string
 	switch why := IllegalTopic(c.Sink, strings.ReplaceAll(pattern, "*", "x")); {
 	case why == "":
 	case c.Sink.IsKafka():
-		d.errorf(path, "must %s", kafka)
+		d.must(false, path, "%s", kafka)
 	default:
 		d.errorf(path, "must be a legal topic name for %s: %s", c.Sink.Name(), why)
 	}
