@@ -10,6 +10,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -50,12 +51,13 @@ func (c Config) UsesType() bool { return strings.Contains(c.Subject+" "+c.Messag
 // Step returns the step that frames payloads, or checks their frames. Tombstones and claim checks pass unchanged. Its errors are a
 // *route.PoisonError, an *Error, ErrUnavailable, or an error of Connect.
 func (c Config) Step() route.Step {
-	return (&framer{Config: c, usesType: c.UsesType(), frames: map[string][]byte{}}).step
+	return (&framer{Config: c, usesType: c.UsesType(), usesTopic: strings.Contains(c.Subject, topicPlaceholder), frames: map[string][]byte{}}).step
 }
 
 type framer struct {
 	Config
-	usesType bool
+	usesType, usesTopic bool
+	worked              query // of the last successful lookup
 	// frames has the frames that the registry has confirmed. Failures are not kept: a missing version may be registered at any moment.
 	frames     map[string][]byte
 	key, value []byte
@@ -124,15 +126,21 @@ func isName(name []byte) bool {
 // frame is lookUp with a cache.
 func (f *framer) frame(ctx context.Context, q query) ([]byte, error) {
 	f.key = binary.BigEndian.AppendUint32(f.key[:0], uint32(q.version))
-	f.key = append(append(f.key, q.topic...), ' ')
+	if f.usesTopic { // otherwise a topic for each key would cost requests for each key
+		f.key = append(append(f.key, q.topic...), '\n')
+	}
 	f.key = append(append(f.key, q.eventType...), q.frame...) // a frame begins with a zero byte, which no type has
 	if frame, ok := f.frames[string(f.key)]; ok {
 		return frame, nil
 	}
 	frame, err := f.lookUp(ctx, q)
+	if e, halts := errors.AsType[*Error](err); halts && f.usesType {
+		err = f.blameType(ctx, q, e)
+	}
 	if err != nil {
 		return nil, err
 	}
+	f.worked = query{q.topic, bytes.Clone(q.eventType), q.version, bytes.Clone(q.frame)}
 	for key := range f.frames { // in random order
 		if len(f.frames) < maxCached {
 			break
@@ -141,6 +149,31 @@ func (f *framer) frame(ctx context.Context, q query) ([]byte, error) {
 	}
 	f.frames[string(f.key)] = frame
 	return frame, nil
+}
+
+// maxTried limits the subjects that blameType tries.
+const maxTried = 20
+
+// blameType makes poison of an event whose type has chosen a schema that cannot be used, if the schema of another type works now.
+func (f *framer) blameType(ctx context.Context, q query, cause *Error) error {
+	poison := route.Reject(route.Format, "its type names a schema that cannot be used: %s", cause.Reason)
+	if f.worked.eventType != nil && !bytes.Equal(f.worked.eventType, q.eventType) && (!f.usesTopic || f.worked.topic == q.topic) {
+		if _, err := f.lookUp(ctx, f.worked); err == nil {
+			return poison
+		}
+	}
+	works := func(subject string) bool {
+		c := f.Config
+		c.Subject = subject
+		_, err := c.Check(ctx, q.topic)
+		return err == nil
+	}
+	subjects, _ := f.Check(ctx, q.topic) // without subjects there is no evidence
+	own := strings.ReplaceAll(f.Subject, typePlaceholder, string(q.eventType))
+	if own != f.Subject && slices.ContainsFunc(subjects[:min(len(subjects), maxTried)], works) && !works(own) {
+		return poison
+	}
+	return cause
 }
 
 // FrameLength returns the length of the frame that a value begins with, or 0 if it cannot have one.

@@ -98,7 +98,10 @@ func TestFrames(t *testing.T) {
 		{"the first message", messageByType, row("Paid", "1", "aa"), "000000003100aa"},
 		{"a message that has moved", messageByType, row("Paid", "2", "aa"), "00000000320202aa"},
 		{"a nested message", messageByType, row("shop.Paid.Line", "2", "aa"), "0000000032040200aa"},
-		{"a message after a map", messageByType, row("Paid.Late", "2", "aa"), "halt: *ambiguous"},
+		{"a message after a map", protobuf("Paid.Late"), row("", "2", "aa"), "halt: *ambiguous"},
+		{"a type that names it", messageByType, row("Paid.Late", "2", "aa"), "format: *ambiguous"},
+		{"a type that names a Protobuf subject", step(Config{Subject: "{type}", Version: 1}), row("p", "", "aa"), "format: *PROTOBUF"},
+		{"each type does", step(Config{Protobuf: true, Subject: "shop.{type}", Version: 1}), row("Paid", "", "aa"), "halt: *AVRO"},
 		{"a type without a message", messageByType, row("s3cret", "2", "aa"), "format: *no message*"},
 		{"an unknown configured message", protobuf("Not"), row("", "2", "aa"), "halt: *no message Not"},
 		{"framed", framed, row("", "", "0000000012aa"), "0000000012aa"},
@@ -135,6 +138,25 @@ func TestFailuresOfTheRegistryAreNoPoison(t *testing.T) {
 	expect(t, step, row("s3cret", "", "0000000021"), retry)
 }
 
+func TestAForbiddenSubjectIsPoisonOnlyIfAnotherWorks(t *testing.T) {
+	for forbidden, want := range map[string]string{"/subjects/s3cret": "format: *denies*", "/subjects/": "halt: *denies*"} {
+		r, connect := registry(t)
+		r.SeedSchema("s3cret", 1, 0x51, sr.Schema{Schema: `"null"`})
+		c := Config{Subject: "{type}", Version: 1, Connect: connect}
+		used := c.Step()
+		expect(t, used, row("shop.Paid", "", "aa"), "0000000021aa")
+		r.Intercept(func(w http.ResponseWriter, request *http.Request) bool {
+			fails := strings.HasPrefix(request.URL.Path, forbidden)
+			if fails {
+				w.WriteHeader(http.StatusForbidden)
+			}
+			return fails
+		})
+		expect(t, used, row("s3cret", "", "aa"), want)
+		expect(t, c.Step(), row("s3cret", "", "aa"), want)
+	}
+}
+
 func TestCache(t *testing.T) {
 	r, connect := registry(t)
 	step, ev := Config{Subject: "t-value", Connect: connect}.Step(), row("", "3", "aa")
@@ -143,12 +165,12 @@ func TestCache(t *testing.T) {
 	expect(t, step, ev, "0000000013aa")
 	r.Close()
 	expect(t, step, ev, "0000000013aa")
-	m := &route.Message{Topic: "t"}
+	m := &route.Message{Topic: "another topic with the same subject"}
 	if n := testing.AllocsPerRun(100, func() { m.Value = ev.Payload; _ = step(t.Context(), m, ev) }); n > 0 {
 		t.Errorf("%v allocations for an event", n)
 	}
 
-	f := &framer{frames: map[string][]byte{}}
+	f := &framer{usesTopic: true, frames: map[string][]byte{}}
 	for i := range maxCached + 10 {
 		_, _ = f.frame(t.Context(), query{topic: strconv.Itoa(i)})
 	}
