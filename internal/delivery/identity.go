@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/format"
 	"github.com/walferry/walferry/internal/schema"
+	"github.com/walferry/walferry/internal/tally"
 	"github.com/walferry/walferry/route"
 )
 
@@ -66,7 +67,9 @@ func (n *Namer) Value(m *route.Message) []byte {
 	parts, ok := n.ignored[m.Topic]
 	if !ok {
 		parts = n.ignoredIn(m.Topic)
-		n.ignored[m.Topic] = parts
+		if len(n.ignored) < tally.MaxTopics {
+			n.ignored[m.Topic] = parts
+		}
 	}
 	return parts.strip(m.Value)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/tally"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -89,7 +90,10 @@ func (v *LastValues) topic(ctx context.Context, name string) (t *compactedTopic,
 			}
 		}
 	}
-	t.Compacted, v.topics[name] = t.Compacted && !t.Assumed, t
+	t.Compacted = t.Compacted && !t.Assumed
+	if len(v.topics) < tally.MaxTopics || v.reader != nil && !v.DB.Broker.Traits().Sequenced { // only Kafka is asked about each topic
+		v.topics[name] = t
+	}
 	return t, nil
 }
 

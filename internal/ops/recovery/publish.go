@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/tally"
 )
 
 // publish sends the missing outbox rows that are not left to the slot to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with
@@ -80,7 +81,7 @@ func (r *recovery) sent(s Sent) error {
 	}
 	r.report.Last = s
 	r.report.Sent++
-	r.report.Topics[s.Topic]++
+	r.report.Topics[tally.Name(r.report.Topics, s.Topic)]++
 	r.progress(stageSending, r.report.Sent, r.report.Missing)
 	if r.Sent == nil {
 		return nil

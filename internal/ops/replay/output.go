@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/tally"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -139,7 +140,7 @@ func (r *run) count(ev *decode.Event, s delivery.State) {
 	}
 	r.report.Last = place
 	r.report.Events++
-	r.report.Topics[topic]++
+	r.report.Topics[tally.Name(r.report.Topics, topic)]++
 }
 
 // flush waits for the acknowledgements, and says what was left out.
