@@ -142,7 +142,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			backoff = backoffFirst
 			continue
 		}
-		if confirmed || v.class == Standby || time.Since(began) > backoffLast {
+		if b.out.Experimenting() || confirmed || v.class == Standby || time.Since(began) > backoffLast {
 			backoff = backoffFirst // the servers were reachable, so reset the backoff
 		}
 		if stop.Err() == nil {
@@ -184,6 +184,9 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 		text = "halted"
 	}
 	now := time.Now()
+	if n := b.out.NoteOf(err); n != nil && n.NotDiverted != "" {
+		v.hint = n.NotDiverted + "; " + v.hint
+	}
 	cure := b.cure(v.hint, err)
 	b.monitor.Update(func(r *monitor.Record) {
 		if state != Waiting || r.LastError != err.Error() || now.Sub(r.Logged) >= time.Minute {

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/awsiam"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
@@ -117,6 +118,8 @@ var rules = []struct {
 	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
 	{poisonous(route.Unroutable), Poison, wayOut + "; then correct what writes such events, or the options topic and allowed_topics"},
 	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record"},
+	{match.When(func(e *route.PoisonError) bool { return e.Reason == broker.EndsConnection }), Poison, wayOut +
+		"; the log of the broker or the proxy may say why. After a restart, walferry tries the event again"},
 	{poisonous(route.Refused), Poison, wayOut + "; or change the topic"},
 	{match.Of[*route.PoisonError], Poison, wayOut + "; then correct what writes such events"},
 	{match.Of[*TransactionError], Poison, "`walferry dlq show` says how to skip it and what is lost then; until it is skipped, nothing after it is published"},

@@ -22,7 +22,8 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 		return false
 	}
 	waiting, cancel, next := ctx, context.CancelFunc(func() {}), "after a decision with `walferry dlq`"
-	if halt.CauseOf(n).Kind == route.Refused || !match.Of[*decode.ContractError](err) && !match.Of[*route.PoisonError](err) && !match.Of[*TransactionError](err) {
+	refused := halt.CauseOf(n).Kind == route.Refused && !b.out.Blames(halt.CauseOf(n).At)
+	if refused || !match.Of[*decode.ContractError](err) && !match.Of[*route.PoisonError](err) && !match.Of[*TransactionError](err) {
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 		next = "within a minute after the brokers, or the schema registry, accept the event"
 	} else if b.out.Unnoted { // nobody can decide without the note, and only the holder of the source may write it

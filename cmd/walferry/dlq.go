@@ -75,11 +75,19 @@ func printPoison(w io.Writer, path, database string, p *bridge.Poisoned) {
 	case n == nil:
 		return
 	}
-	printf(w, "%s: halted before event %s at %s\n  from    %s\n", database, n.Position, n.Time.Format(time.RFC3339), n.Where)
+	if n.Unproven {
+		printf(w, "%s: failing at event %s since %s: %s\n", database, n.Position, n.Time.Format(time.RFC3339), halt.WhyUnproven)
+	} else {
+		printf(w, "%s: halted before event %s at %s\n", database, n.Position, n.Time.Format(time.RFC3339))
+	}
+	printf(w, "  from    %s\n", n.Where)
 	if n.ID != "" {
 		printf(w, "  id      %q\n", n.ID)
 	}
 	printf(w, "  reason  %s\n", n.Reason)
+	if n.NotDiverted != "" {
+		printf(w, "  policy  %s\n", n.NotDiverted)
+	}
 	command := func(name string) string {
 		if path == fromEnvironment {
 			return quote.Command("walferry dlq %s --database %s %s", name, database, n.Position)

@@ -27,3 +27,20 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	}
 	return "", "", false
 }
+
+// EndsConnection is the reason of an event that was shown to end the connection to its broker. Dead letters store it.
+const EndsConnection = "the broker, or a proxy before it, ends the connection whenever this event is sent"
+
+type disconnectedError struct{ error }
+
+func (e disconnectedError) Unwrap() error { return e.error }
+
+// Disconnected marks the error of an open connection that the other side has ended. If that keeps happening at one event, the bridge blames
+// that event. A missing answer on a live connection must not be marked, because an outage may affect only some keys.
+func Disconnected(err error) error { return disconnectedError{err} }
+
+// IsDisconnected reports whether err comes from Disconnected.
+func IsDisconnected(err error) bool {
+	_, ok := errors.AsType[disconnectedError](err)
+	return ok
+}

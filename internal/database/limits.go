@@ -47,6 +47,10 @@ func (o Settings) Limits() Limits {
 	}
 }
 
+// MaxLetter returns the size of the largest event that becomes a dead letter without a person's decision. It is not divided among the databases,
+// because adding a database must not change what on_poison does.
+func MaxLetter(o Settings) int { return max(int(o.Kafka.MaxBuffered), o.Limits().Buffered) }
+
 // CheckpointFetch returns how many bytes of the checkpoint topic the database fetches at a time. All databases read it when the process starts, and
 // its small records take several times their size in memory.
 func (o Settings) CheckpointFetch() int32 {

@@ -64,6 +64,7 @@ type retry struct {
 	closing Result    // what the next commit closes
 	due     time.Time // when that must be; zero if it closes nothing
 	reason  string    // why the last event was left out
+	alone   bool      // only the letter in sent is in flight, and it has ended connections before
 }
 
 // Retry publishes the database's open dead letters that the configuration and the topics now allow, in their order. It closes those whose
@@ -85,10 +86,13 @@ func Retry(ctx context.Context, o database.DB, discard []string) (Result, error)
 		return Result{}, err
 	}
 	for {
+		r.alone = false
 		err := r.attempt(ctx)
 		refusal, ok := errors.AsType[*sink.PublishError](err)
 		switch {
 		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart):
+		case broker.IsDisconnected(err) && r.alone:
+			r.refused[r.sent] = broker.EndsConnection
 		case !ok || refusal.Topic == o.Kafka.DeadLetterTopic || !r.permanent(err):
 			return r.result, err
 		case r.batch > 1: // the brokers reject a whole batch, so only a letter that is alone can be blamed
@@ -191,6 +195,8 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 		r.reason = "it is newer than the checkpoint: let the bridge run, and retry again"
 	case slices.Contains(r.discard, l.Position.String()):
 		return r.close(ctx, l, state.Discarded, &r.closing.Discarded)
+	case r.reason == "" && l.Reason == broker.EndsConnection:
+		s, err = r.publishAlone(ctx, l)
 	case r.reason == "":
 		s, err = r.publish(ctx, l)
 	}
@@ -214,6 +220,20 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 		r.out.Parked.Add(key, delivery.Since{})
 	}
 	return nil
+}
+
+// publishAlone is publish for a letter that may end the connection again. It then stays open, and no other letter is sent twice.
+func (r *retry) publishAlone(ctx context.Context, l *state.Letter) (delivery.State, error) {
+	if err := r.commit(ctx); err != nil {
+		return delivery.NeverSent, err
+	}
+	r.sent, r.alone = l.Position, true
+	s, err := r.publish(ctx, l)
+	if err == nil {
+		err = r.letters.Sink().Flush(ctx)
+	}
+	r.alone = err != nil
+	return s, err
 }
 
 // errInPart ends an attempt, so that it commits none of the events of a dead letter that stays open.

@@ -24,6 +24,10 @@ type PoisonNote struct {
 	ID       string    `json:"id,omitempty"` // event ID, truncated to MaxID bytes; empty if it cannot be read
 	Reason   string    `json:"reason"`
 	Time     time.Time `json:"time"` // when the bridge halted or the operator decided, by the writing host's clock
+	// NotDiverted says why the bridge has halted although on_poison is dead_letter.
+	NotDiverted string `json:"not_diverted,omitempty"`
+	// Unproven is true if the bridge has not halted, but keeps failing at the event. See WhyUnproven.
+	Unproven bool `json:"unproven,omitempty"`
 	// XID, if not 0, identifies a transaction that Postgres cannot send from Position onward. See TransactionError.
 	XID uint32 `json:"xid,omitempty"`
 	// Refused is true if the event is to be dead-lettered and the brokers rejected it again when it was retried in its own batch.
@@ -36,6 +40,9 @@ type PoisonNote struct {
 	// otherwise turn every event into a dead letter.
 	kind route.Kind
 }
+
+// WhyUnproven explains PoisonNote.Unproven.
+const WhyUnproven = "this may be an outage, because no event of its topic with another key has passed since; walferry keeps trying"
 
 // Poisoned holds the notes from the checkpoint topic about unpublishable events that the bridge has not yet moved past.
 type Poisoned struct {

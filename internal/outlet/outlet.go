@@ -74,6 +74,7 @@ type Outlet struct {
 	lettered  string                              // the last value of state.LettersKey that a session has seen
 	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
 	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
+	search    search
 }
 
 // letterLines is the maximum number of dead letters logged per minute. The metric and the dead-letter topic still get every one.

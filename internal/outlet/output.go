@@ -15,13 +15,25 @@ import (
 // Send implements publish.Output. If an earlier session failed at ev or with its batch, it is sent in a batch of its own. Brokers reject whole
 // batches, so only this retry proves that ev is at fault.
 func (s *Session) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
+	s.attempt.note(ev)
 	n := s.Poison.Note
 	switch noted := n != nil && halt.CauseOf(n).At == ev.Position; {
-	case !noted && !s.suspects[ev.Position]:
-		return s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at)
+	case s.attempt.control != nil:
+		return s.sendControl(ctx, ev, at)
 	case noted && n.Refused:
 		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: route.Refused, Reason: n.Reason}
+	case s.search.suspects(ev.Position):
+		return s.sendSuspect(ctx, ev, at)
+	case noted, s.suspects[ev.Position]:
+		return s.sendAlone(ctx, ev, at)
+	case s.search.careful:
+		return s.sendCarefully(ctx, ev, at)
 	}
+	return s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at)
+}
+
+// sendAlone sends an event after all earlier ones are acknowledged, and waits for its own acknowledgement.
+func (s *Session) sendAlone(ctx context.Context, ev *decode.Event, at time.Time) error {
 	s.alone = ev.Position
 	if err := s.feed.Separate(ctx); err != nil {
 		return err
@@ -29,7 +41,11 @@ func (s *Session) Send(ctx context.Context, ev *decode.Event, at time.Time) erro
 	if err := s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at); err != nil {
 		return err
 	}
-	return s.feed.Separate(ctx)
+	err := s.feed.Separate(ctx)
+	if err != nil {
+		s.attempt.single = new(route.Ref(ev, ""))
+	}
+	return err
 }
 
 // Settle implements publish.Output.
@@ -50,6 +66,9 @@ func (s *Session) Failed() error {
 
 // SendLetter implements publish.Output. A dead letter is confirmed like any event.
 func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time) error {
+	if s.attempt.control != nil {
+		return s.feed.Publish(ctx, held{s.Sink}, &decode.Event{Position: l.Position}, at)
+	}
 	if l.Kind == route.Refused {
 		s.suspects = nil // the culprit is found
 	}
@@ -59,7 +78,7 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 	s.Monitor.DeadLetters.Inc()
 	s.letterLog.Warn().Stringer("position", l.Position).Str("from", l.Where).Str("kind", string(l.Kind)).Str("reason", l.Reason).
 		Str("topic", strings.TrimPrefix(s.DB.Letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
-	if noted := s.Poison.Note; noted != nil && noted.Refused && halt.CauseOf(noted).At == l.Position {
+	if noted := s.Poison.Note; noted != nil && noted.Refused && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
 		return s.feed.Separate(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
 	return nil

@@ -7,7 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/match"
@@ -65,7 +68,28 @@ func (o *Outlet) NoteOf(err error) *halt.PoisonNote {
 	if !o.stuck(err) {
 		return nil
 	}
-	return halt.NoteOf(&o.DB, o.where, err)
+	n := halt.NoteOf(&o.DB, o.where, err)
+	n.NotDiverted = o.whyNotDiverted(n, err)
+	return n
+}
+
+// whyNotDiverted says why the event of n halts the bridge although its source has the policy dead_letter, or returns "".
+func (o *Outlet) whyNotDiverted(n *halt.PoisonNote, err error) string {
+	switch cause := halt.CauseOf(n); {
+	case match.Of[*publish.UnsavedError](err):
+		return fmt.Sprintf("it has not become a dead letter, because it is larger than sink.max_buffered (%s), which limits those: raise that, or decide on it",
+			humanize.IBytes(uint64(database.MaxLetter(o.DB.Settings))))
+	case o.letterFailed(err), n.XID != 0:
+	case cause.Kind == "" && o.sources[cause.Source].OnPoison == config.DeadLetter:
+		return "on_poison does not apply, because the cause may be in the configuration, the table or the broker, and then affects other events too"
+	}
+	return ""
+}
+
+// letterFailed reports whether err is about the place of dead letters, and not about an event.
+func (o *Outlet) letterFailed(err error) bool {
+	e, ok := errors.AsType[sink.EventError](err)
+	return ok && e.Event().Topic == o.DB.Kafka.DeadLetterTopic && !match.Of[*route.PoisonError](err)
 }
 
 // Decided reports whether values have a new decision or request of the operator, or say that the source has passed the event of n.
@@ -92,24 +116,28 @@ var errDecided = source.Restart(errors.New("the brokers refuse an event that is 
 // NotePoison stores a note if err is about an unpublishable event. The next session and `walferry dlq show` read the note. It returns
 // errDecided if the brokers rejected an event that is to be dead-lettered, and otherwise err.
 func (s *Session) NotePoison(ctx context.Context, err error) error {
+	err = s.continueSearch(ctx, err)
 	n := s.NoteOf(err)
 	if n == nil || s.Store == nil {
 		return err
 	}
-	e, ok := errors.AsType[sink.EventError](err)
-	if ok && e.Event().Topic == s.DB.Kafka.DeadLetterTopic && !match.Of[*route.PoisonError](err) {
-		return err // the dead letter failed; keep the existing note, which says why the original event is unpublishable
+	if s.letterFailed(err) {
+		return err // keep the existing note, which says why the original event is unpublishable
 	}
 	cause := halt.CauseOf(n)
 	if match.Of[*sink.PublishError](err) && (publish.Diverts(s.sources[cause.Source], cause.Kind) || halt.Covers(&s.Poison, n, time.Time{})) {
 		n.Refused = s.alone == cause.At
 		err = fmt.Errorf("%w: %s: %s", errDecided, n.Position, n.Reason)
 	}
+	s.writeNote(ctx, n)
+	return err
+}
+
+func (s *Session) writeNote(ctx context.Context, n *halt.PoisonNote) {
 	n.ID = n.ID[:min(len(n.ID), halt.MaxID)]
 	noteErr := halt.Write(ctx, s.DB, state.HaltKey, n)
 	s.Unnoted = noteErr != nil
 	if s.Unnoted {
 		s.DB.Log.Warn().Err(noteErr).Msg("the halt could not be noted beside the checkpoint: `walferry dlq show` does not know of it yet")
 	}
-	return err
 }

@@ -46,12 +46,13 @@ type Session struct {
 	writer   state.LetterWriter      // nil without a place for dead letters
 	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
 	alone    event.Position          // the last event that was sent in a batch of its own
+	attempt  attempt
 }
 
 // Begin returns a session that has opened nothing yet.
 func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.CancelFunc) *Session {
 	o.Monitor.BeginSession()
-	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed}
+	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed, attempt: attempt{firsts: make([]event.Position, len(o.sources))}}
 }
 
 // Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. save and decided are those of publish.Rules.
@@ -101,7 +102,7 @@ func (s *Session) DrainWithin(ctx context.Context) {
 // LastWriteTimeout returns the timeout for a session's final writes to Kafka and Postgres. After a failure it is short, because Postgres may be
 // waiting to shut down. An unpublishable event gets the full timeout, because its note must be stored for `walferry dlq show`.
 func (o *Outlet) LastWriteTimeout(ctx context.Context, err error) time.Duration {
-	if ctx.Err() != nil && !o.stuck(err) {
+	if ctx.Err() != nil && !o.stuck(err) && !errors.Is(err, errControlOver) {
 		return 500 * time.Millisecond
 	}
 	return 3 * time.Second

@@ -39,6 +39,11 @@ func Diverts(source *config.Routing, kind route.Kind) bool {
 	return kind == state.KindParked || kind != "" && source.Policy(kind) == config.DeadLetter
 }
 
+// UnsavedError wraps the error of an event that would be a dead letter if it were not too large to be kept.
+type UnsavedError struct{ error }
+
+func (e *UnsavedError) Unwrap() error { return e.error }
+
 // Why returns the reason why an event cannot be published, without naming the event.
 func Why(err error) string {
 	type reasoned interface {

@@ -166,7 +166,7 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 		l.KeyHash = state.Hash(ev.AggregateID)
 	}
 	if !p.Save(l) {
-		return s, cause
+		return s, &UnsavedError{cause}
 	}
 	if err := p.park(ctx, l, ev); err != nil {
 		return s, err

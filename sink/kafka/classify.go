@@ -29,6 +29,10 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 		class, hint = classifyCreation(rejected)
 		return class, hint, true
 	}
+	if rejected, is := errors.AsType[*kafka.CreateError](err); is && errors.Is(rejected.Err, kerr.InvalidTopicException) { // for a topic of events, it is poison
+		return sink.Fatal, "walferry needs this topic for itself, and Kafka takes . and _ for the same: delete the other topic, " +
+			"or choose another name in kafka.dead_letter_topic or checkpoint.topic", true
+	}
 	if errors.Is(err, ErrTopicChanged) {
 		return sink.Retry, "", true
 	}

@@ -107,7 +107,7 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
 		missing.Vanished = vanished
 	}
-	if errors.Is(err, kerr.InvalidTopicException) { // for example, the name collides with a topic that differs only in "." versus "_"
+	if errors.Is(err, kerr.InvalidTopicException) && !slices.Contains(k.cfg.Route.Reserved, name) { // for example, the name collides with a topic that differs only in "." versus "_"
 		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Kind: route.Unroutable, Reason: err.Error()}
 	}
 	var l limits

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 )
 
@@ -79,7 +80,9 @@ func logIn(o *nats.Options, login config.NATSLogin) {
 	}
 }
 
-func (c *Conn) broken(err error) { c.end(explain(fmt.Errorf("the connection to NATS: %w", err))) }
+func (c *Conn) broken(err error) {
+	c.end(explain(fmt.Errorf("the connection to NATS: %w", broker.Disconnected(err))))
+}
 
 // Close ends the connection without waiting. Requests in progress fail.
 func (c *Conn) Close() {

@@ -45,7 +45,7 @@ func (c *connection) explain(err error) error {
 			fmt.Errorf("%w: %w", ErrForbidden, reason(err)),
 		)
 	}
-	return broker.NewError(sink.Retry, "", fmt.Errorf("the connection to RabbitMQ at %s has ended: %w", c.login.Addr, reason(err)))
+	return broker.NewError(sink.Retry, "", fmt.Errorf("the connection to RabbitMQ at %s has ended: %w", c.login.Addr, broker.Disconnected(reason(err))))
 }
 
 // blame returns the failure of a message that was alone on a channel when the server closed it, or nil if the message is not the cause.

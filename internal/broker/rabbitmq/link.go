@@ -127,7 +127,7 @@ func (l *link) Send(m *message) error {
 	}
 	var err error
 	if f.confirm, err = l.channel.PublishWithDeferredConfirm(m.Data.exchange, m.Topic, true, false, l.layout.publishing(m)); err != nil {
-		return broker.NewError(sink.Retry, "", l.explain(err))
+		return broker.NewError(sink.Retry, "", broker.Disconnected(l.explain(err)))
 	}
 	if l.flights <- f; f.alone {
 		return l.awaitIdle()

@@ -75,7 +75,7 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	}
 	s.poller.Count(opening, conn, audited)
 	s.poller.Watch(opening, conn)
-	s.poller.Large = Large{Row: s.DB.Limits().Buffered, Value: 2*int(s.DB.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
+	s.poller.Large = Large{Row: database.MaxLetter(s.DB.Settings), Value: 2*int(s.DB.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
 	s.poller.Whole = func(row event.Position) bool { return s.Poison.Decided[row] != nil }
 	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil { // names have no system identifier
 		return err

@@ -3,6 +3,7 @@ package wal
 import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -37,13 +38,13 @@ type largeEvent struct {
 }
 
 // keepLarge passes one part of an oversized event to Decoder.Abridge, and saves the original bytes for a possible dead letter. Because any role can
-// write a 1 GB message, it saves only events that fit the database's share of kafka.max_buffered. That limit does not apply if the operator has
+// write a 1 GB message, it saves only events that fit database.MaxLetter. That limit does not apply if the operator has
 // decided to dead-letter this particular event.
 func (w *wireCopy) keepLarge(part []byte, rest int) []byte {
 	if w.large.rest == 0 { // this is the first part of a new message
 		t, _ := w.decoder.Transaction()
 		w.large = largeEvent{at: t.Next}
-		if size := len(part) + rest; size <= w.outlet.DB.Limits().Buffered || w.outlet.Poison.Decided[t.Next] != nil {
+		if size := len(part) + rest; size <= database.MaxLetter(w.outlet.DB.Settings) || w.outlet.Poison.Decided[t.Next] != nil {
 			w.large.wal = make([]byte, 0, size)
 		}
 		w.decoder.KeepCompleteIDs(w.large.wal != nil) // a dead letter is identified by the untruncated event ID

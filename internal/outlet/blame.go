@@ -1,0 +1,185 @@
+package outlet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/bits"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/route"
+)
+
+// A broker or a proxy may end the connection because of one event, without saying so. That event is found in two steps.
+//
+// First, if two sessions begin with the same event and both lose their connection, the next ones send events singly, and then in growing
+// groups. An event that loses the connection while it is alone is the suspect.
+//
+// During an outage, any event would do that. So in the second step, some sessions send the suspect, and others hold it back and send later
+// events of its topic: see control. The suspect is poison only if it fails each time, and the others pass each time.
+
+// experiment has a letter for each session of the second step: s sends the suspect, and c is a control. The two do not simply alternate,
+// because the sessions of a load balancer with one broken server would do the same.
+const experiment = "sscsccss"
+
+const (
+	sentSingly = 8           // how many events a careful session sends before the first group
+	healthyFor = time.Minute // a session that lasts so long ends the search
+	maxFailed  = 1000        // see search.failed
+)
+
+// search is the state of the search for such an event. It lasts over sessions.
+type search struct {
+	firsts   map[event.Position]bool // the first event of each table or prefix in the last session
+	careful  bool                    // sessions begin with single events
+	suspect  *route.EventRef         // nil unless an event has failed alone
+	step     int                     // how many sessions of the experiment have had the result that blames the suspect
+	failed   map[event.Position]bool // events that have failed as controls, and are not chosen again
+	advanced bool                    // the last session has added a step, and a control has passed
+}
+
+// attempt is what one session contributes to the search.
+type attempt struct {
+	began   time.Time // when its first event was sent
+	sent    uint
+	firsts  []event.Position // by decode.Event.Source
+	single  *route.EventRef  // the event that has failed while it was alone
+	control *control         // nil unless the suspect is held back
+}
+
+// Blames reports whether the event at a position was shown to end the connection. This bridge does not send it again.
+func (o *Outlet) Blames(at event.Position) bool {
+	return o.search.suspects(at) && o.search.step == len(experiment)
+}
+
+// Experimenting reports whether the last session has brought an experiment on a working broker forward, so that the next should follow quickly.
+// It reports that once.
+func (o *Outlet) Experimenting() bool {
+	advanced := o.search.advanced
+	o.search.advanced = false
+	return advanced
+}
+
+func (s *search) suspects(at event.Position) bool {
+	return s.suspect != nil && s.suspect.Position == at
+}
+
+// poison returns the error that blames the suspect.
+func (s *search) poison() error {
+	return &route.PoisonError{EventRef: *s.suspect, Kind: route.Refused, Reason: broker.EndsConnection}
+}
+
+func (s *search) advance() {
+	s.step = min(s.step+1, len(experiment))
+	s.advanced = strings.Contains(experiment[:s.step], "c")
+}
+
+// note counts an event that is about to be sent.
+func (a *attempt) note(ev *decode.Event) {
+	if a.sent == 0 {
+		a.began = time.Now()
+	}
+	a.sent++
+	if a.firsts[ev.Source] == (event.Position{}) {
+		a.firsts[ev.Source] = ev.Position
+	}
+}
+
+// sendCarefully sends an event of a session that follows several lost connections.
+func (s *Session) sendCarefully(ctx context.Context, ev *decode.Event, at time.Time) error {
+	switch n := s.attempt.sent; {
+	case n <= sentSingly, s.search.firsts[ev.Position]:
+		return s.sendAlone(ctx, ev, at)
+	case bits.OnesCount(n) == 1: // each group is twice as large as the one before
+		if err := s.feed.Separate(ctx); err != nil {
+			return err
+		}
+	}
+	return s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at)
+}
+
+func (s *Session) sendSuspect(ctx context.Context, ev *decode.Event, at time.Time) error {
+	switch poison := s.search.poison(); {
+	case s.Blames(ev.Position), s.Publisher.Decided(poison):
+		return poison
+	case experiment[s.search.step] == 'c':
+		return s.beginControl(ctx, ev, at)
+	}
+	err := s.sendAlone(ctx, ev, at)
+	if err == nil {
+		s.search.suspect, s.search.step, s.search.failed = nil, 0, nil
+	}
+	return err
+}
+
+// continueSearch records how a session has ended, and returns the error to report for it.
+func (s *Session) continueSearch(ctx context.Context, err error) error {
+	a := &s.attempt
+	if a.control != nil {
+		return s.endControl(ctx, err)
+	}
+	if a.sent > 0 && time.Since(a.began) > healthyFor && a.single == nil && !s.stuck(err) {
+		s.search = search{}
+	}
+	if !broker.IsDisconnected(err) || a.sent == 0 || !s.Retries(err) {
+		return err
+	}
+	search, firsts := &s.search, map[event.Position]bool{}
+	for _, at := range a.firsts {
+		firsts[at] = at != event.Position{}
+		search.careful = search.careful || search.firsts[at]
+	}
+	search.firsts = firsts
+	switch {
+	case a.single == nil:
+	case search.suspects(a.single.Position):
+		search.advance()
+	default:
+		search.suspect, search.step = a.single, 1
+		s.DB.Log.Warn().Stringer("position", a.single.Position).Msg("the connection has ended while only this event was in flight; testing whether it is the cause")
+	}
+	return err
+}
+
+// endControl evaluates a session that has held the suspect back.
+func (s *Session) endControl(ctx context.Context, err error) error {
+	c, search := s.attempt.control, &s.search
+	c.timer.Stop()
+	over := errors.Is(err, errControlOver) || s.stuck(err)
+	switch {
+	case c.unanswered != event.Position{}:
+		if search.failed == nil || len(search.failed) >= maxFailed {
+			search.failed = map[event.Position]bool{}
+		}
+		search.failed[c.unanswered], search.step = true, 0
+	case c.passed > 0 && over:
+		search.advance()
+	default:
+		search.failed, search.step = nil, 0
+	}
+	if c.passed == 0 && (over || broker.IsDisconnected(err)) {
+		s.noteSuspect(ctx)
+	}
+	if over { // a halt at a later event must wait until the suspect is published
+		return source.Restart(fmt.Errorf("the connection to %s keeps ending at event %s: %w", s.DB.Sink.Name(), search.suspect.Position, errControlOver))
+	}
+	return err
+}
+
+// noteSuspect lets `walferry dlq show` name a suspect for which no control has passed, and `walferry dlq add` decide on it.
+func (s *Session) noteSuspect(ctx context.Context) {
+	n := halt.NoteOf(&s.DB, s.where, s.search.poison())
+	n.Unproven = true
+	if s.Store == nil || s.Poison.Note != nil && s.Poison.Note.Position == n.Position {
+		return
+	}
+	s.DB.Log.Warn().Str("position", n.Position).Str("hint", "if the broker is healthy, `walferry dlq show` has the command that makes it a dead letter").
+		Msg("the connection keeps ending at one event: " + halt.WhyUnproven)
+	s.writeNote(ctx, n)
+}
