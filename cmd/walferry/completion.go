@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/replay"
@@ -45,4 +47,20 @@ func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ 
 		return nil, cobra.ShellCompDirectiveError
 	}
 	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeFiles lets the shell offer file names where the help of cmd or of a subcommand asks for a file or a directory.
+func completeFiles(cmd *cobra.Command) {
+	files := cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
+	if strings.HasSuffix(cmd.Use, " FILE") {
+		cmd.ValidArgsFunction = files
+	}
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if value, _ := pflag.UnquoteUsage(f); value == "file" || value == "directory" {
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, files) // it fails only if the flag has one
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		completeFiles(sub)
+	}
 }

@@ -19,7 +19,7 @@ import (
 // version and commit are set by the linker. Otherwise main takes them from Go's build information.
 var version, commit = "dev", "unknown" //nolint:gochecknoglobals // set by -ldflags -X
 
-// Exit codes for usage and configuration errors, as in sysexits.h. bridge.Class defines those for runtime errors; docs/operate.md lists all codes.
+// Exit codes for usage and configuration errors, as in sysexits.h. bridge.Class defines those for runtime errors; exitCodes lists all.
 const (
 	exitUsage  = 64
 	exitConfig = 78
@@ -54,10 +54,13 @@ func versionText() string {
 	return fmt.Sprintf("walferry %s (%s)\n", version, commit)
 }
 
-func execute(args []string) int {
+func rootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "walferry",
-		Short:         "Carries outbox events from Postgres to Kafka, JetStream or RabbitMQ, losing none",
+		Use: "walferry",
+		Long: "walferry publishes the events in a Postgres outbox to a message broker.\n\n" +
+			"To get started, write a configuration, set up the database, and run it:\n\n" +
+			"  walferry config new --dsn postgres://USER@HOST/DB --brokers HOST:9092\n  walferry init\n  walferry run\n\n" +
+			"If something is wrong, run `walferry status`, and then `walferry doctor`.",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		Args:          noArgs, // cobra passes an unknown subcommand as an argument, which noArgs rejects
@@ -66,11 +69,23 @@ func execute(args []string) int {
 	}
 	root.SetVersionTemplate(versionText())
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(runCommand(), initCommand(), dropCommand(), statusCommand(), doctorCommand(), dlqCommand(), recoverCommand(), reconcileCommand(),
-		pruneCommand(), settleCommand(), routeCommand(), replayCommand(), shadowCommand(), checkpointCommand(), configCommand(), healthcheckCommand(), versionCommand())
-	root.AddCommand(pauseCommand(), resumeCommand(), findCommand(), tailCommand())
-	root.AddCommand(auditCommand(), switchCommand(), poisonCommand())
+	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printRaw(cmd.OutOrStdout(), helpText(cmd)) })
+	addGroup(root, "Set up", configCommand(), initCommand(), routeCommand(), shadowCommand(), switchCommand())
+	addGroup(root, "Run", runCommand(), pauseCommand(), resumeCommand())
+	addGroup(root, "Inspect", statusCommand(), doctorCommand(), healthcheckCommand(), findCommand(), tailCommand(), auditCommand())
+	addGroup(root, "Repair and resend", dlqCommand(), replayCommand(), recoverCommand(), reconcileCommand(), checkpointCommand())
+	addGroup(root, "Clean up", pruneCommand(), settleCommand(), dropCommand())
+	addGroup(root, "Other", versionCommand(), poisonCommand())
+	root.SetHelpCommandGroupID("Other")
+	root.SetCompletionCommandGroupID("Other")
+	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
+	completeFiles(root)
 	parseAsInFiles(root)
+	return root
+}
+
+func execute(args []string) int {
+	root := rootCommand()
 	defer traceCommands(root)()
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()

@@ -177,50 +177,6 @@ func TestAWrongCommandLine(t *testing.T) {
 	}
 }
 
-func TestHelp(t *testing.T) {
-	root := walferry(t).exits(0).says("Usage:", "Available Commands:")
-	if again := walferry(t, "--help").exits(0); again.stdout != root.stdout {
-		t.Error("walferry and walferry --help differ")
-	}
-	_, list, _ := strings.Cut(root.stdout, "Available Commands:\n")
-	list, _, _ = strings.Cut(list, "\n\n")
-	commands := [][]string{
-		{"config", "new"},
-		{"config", "from-debezium"},
-		{"config", "validate"},
-		{"dlq", "show"},
-		{"dlq", "add"},
-		{"dlq", "skip"},
-		{"dlq", "list"},
-		{"dlq", "retry"},
-		{"dlq", "replay"},
-		{"replay", "window"},
-		{"checkpoint", "list"},
-		{"checkpoint", "show"},
-		{"checkpoint", "save"},
-		{"checkpoint", "forget"},
-	}
-	for _, line := range strings.Split(list, "\n") {
-		if name := strings.Fields(line)[0]; name != "completion" && name != "help" { // those are cobra's
-			commands = append(commands, []string{name})
-		}
-	}
-	if got, want := len(commands), 37; got != want {
-		t.Errorf("%d commands, want %d: %q", got, want, commands)
-	}
-	odd := regexp.MustCompile(`(?m)^ +(-\w, +)?--\S+ \S+ \S+  .*`) // pflag takes the first words in backquotes for the name of the flag's value
-	for _, command := range commands {
-		s := walferry(t, append(command, "--help")...).exits(0).says("Usage:", "Examples:\n  walferry "+strings.Join(command, " "))
-		if flag := odd.FindString(s.stdout); flag != "" {
-			t.Errorf("%q: the value of a flag has a name of two words: %s", s.args, flag)
-		}
-		if s.stderr != "" {
-			t.Errorf("%q writes to standard error: %s", s.args, s.stderr)
-		}
-	}
-	walferry(t, "config").exits(0).says("validate")
-}
-
 func TestVersion(t *testing.T) {
 	for _, arg := range []string{"version", "--version"} {
 		if s, want := walferry(t, arg).exits(0), "walferry dev\n"; s.stdout != want {

@@ -9,6 +9,7 @@ import (
 
 var (
 	subcommands = regexp.MustCompile(`(?m)^([a-z][a-z-]*)\t`)
+	continued   = regexp.MustCompile(`\n {10,}`) // the description of a flag is wrapped
 	flagLine    = regexp.MustCompile(`(?m)^ +(?:(-\w), )?(--[\w-]+)( \S+)?  .*?(\(default [^)]*\))?$`)
 )
 
@@ -35,7 +36,7 @@ func (v *version) usage(t *testing.T, commands [][]string) facts {
 			continue
 		}
 		f.add("command %s", name)
-		for _, flag := range flagLine.FindAllStringSubmatch(help, -1) {
+		for _, flag := range flagLine.FindAllStringSubmatch(continued.ReplaceAllString(help, " "), -1) {
 			f.add("%s %s, takes a value: %t", name, flag[2], flag[3] != "")
 			for _, detail := range []string{flag[1], flag[4]} {
 				if detail != "" {

@@ -28,7 +28,7 @@ func commands(t *testing.T) []string {
 }
 
 var (
-	subcommands = regexp.MustCompile(`(?m)^Available Commands:\n((?:  .*\n)+)`)
+	subcommands = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*)  +[A-Z]`)
 	ownOption   = regexp.MustCompile(`(?m)^ +(-\w, )?--config `)
 )
 
@@ -37,15 +37,15 @@ func commandsBelow(binary, command string) (all []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	below := subcommands.FindSubmatch(help)
+	below := subcommands.FindAllSubmatch(help, -1)
 	if below == nil || command == "completion" { // its subcommands are the names of shells
 		return []string{command}, nil
 	}
 	if ownOption.Match(help) { // as replay, it is more than a group
 		all = append(all, command)
 	}
-	for line := range strings.Lines(string(below[1])) {
-		more, err := commandsBelow(binary, strings.TrimSpace(command+" "+strings.Fields(line)[0]))
+	for _, line := range below {
+		more, err := commandsBelow(binary, strings.TrimSpace(command+" "+string(line[1])))
 		if err != nil {
 			return nil, err
 		}

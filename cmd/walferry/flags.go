@@ -1,0 +1,91 @@
+package main
+
+import (
+	"io"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// jsonOutput is the flag --json of a command that prints values of type T. The reference of its fields is generated from T.
+type jsonOutput[T any] struct {
+	pflag.Value
+	on  bool
+	cmd *cobra.Command
+}
+
+// jsonFlag adds --json to a command that prints one T.
+func jsonFlag[T any](cmd *cobra.Command) *jsonOutput[T] {
+	j := &jsonOutput[T]{cmd: cmd}
+	cmd.Flags().BoolVar(&j.on, "json", false, "print the result as JSON")
+	f := cmd.Flag("json")
+	j.Value, f.Value = f.Value, j
+	return j
+}
+
+// jsonLinesFlag adds --json to a command that prints a T for each item, such as "event".
+func jsonLinesFlag[T any](cmd *cobra.Command, item string) *jsonOutput[T] {
+	j := jsonFlag[T](cmd)
+	cmd.Flag("json").Usage = "print a line of JSON for each " + item
+	return j
+}
+
+// Printed returns T.
+func (*jsonOutput[T]) Printed() reflect.Type { return reflect.TypeFor[T]() }
+
+// print prints v, if --json is given.
+func (j *jsonOutput[T]) print(v T) error {
+	if !j.on {
+		return nil
+	}
+	return printJSON(j.cmd.OutOrStdout(), v)
+}
+
+// line prints v as one line, if --json is given.
+func (j *jsonOutput[T]) line(v T) error {
+	if !j.on {
+		return nil
+	}
+	return jsonEncoder(j.cmd.OutOrStdout()).Encode(v)
+}
+
+// textOut returns where cmd prints for people. With --json, that is standard error.
+func textOut(cmd *cobra.Command) io.Writer {
+	if on, _ := cmd.Flags().GetBool("json"); on { // false without that flag
+		return cmd.ErrOrStderr()
+	}
+	return cmd.OutOrStdout()
+}
+
+// sayTo returns a function that prints a line about a database.
+func sayTo(w io.Writer, database string) func(string) {
+	return func(line string) { printf(w, "%s: %s\n", database, line) }
+}
+
+// timeoutFlag adds a --timeout that limits the whole command. Pass its value to within.
+func timeoutFlag(cmd *cobra.Command, standard time.Duration) *time.Duration {
+	return cmd.Flags().Duration("timeout", standard, "give up after this `duration`; 0 means no limit")
+}
+
+// aliasFlag adds former as another name of a flag. Use given to ask for either.
+func aliasFlag(cmd *cobra.Command, former, name string) {
+	f := cmd.Flag(name)
+	value, _ := pflag.UnquoteUsage(f)
+	cmd.Flags().Var(f.Value, former, "same as --"+name+" `"+value+"`")
+	_ = cmd.Flags().SetAnnotation(former, aliasOf, []string{name}) // it fails only for an unknown flag
+}
+
+const aliasOf = "alias of"
+
+// given returns the spelling in which a flag is on the command line, such as "--since", or "" if it is not there.
+func given(cmd *cobra.Command, name string) (spelling string) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Name == name || slices.Contains(f.Annotations[aliasOf], name) {
+			spelling = "--" + f.Name
+		}
+	})
+	return spelling
+}
