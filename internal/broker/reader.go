@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -32,6 +33,7 @@ type Reader interface {
 	// Starts returns the first offset that each partition of the topics has not deleted.
 	Starts(ctx context.Context, topics []string) (Offsets, error)
 	// Ends returns the next offset of each partition of all topics that match a pattern, and that the client may know of.
+	// A group may stand for many topics that share their offsets. Until the next Ends, the other methods take its name like that of a topic.
 	Ends(ctx context.Context, patterns []string) (Offsets, error)
 	// Read visits records up to the present end of each partition, in the order of that partition. A record is valid until visit returns.
 	Read(ctx context.Context, r Range, visit func(*Stored) error) error
@@ -73,10 +75,11 @@ type Range struct {
 type Stored struct {
 	route.Message
 	Offset int64
+	Group  string // not empty if the record was read as part of a group: see Reader.Ends
 }
 
 // Place returns the partition of the record.
-func (s *Stored) Place() Partition { return Partition{s.Topic, s.Partition} }
+func (s *Stored) Place() Partition { return Partition{cmp.Or(s.Group, s.Topic), s.Partition} }
 
 // Position returns the position in the header with that name. ok is false if the record has none.
 func (s *Stored) Position(header string) (at event.Position, ok bool) {

@@ -2,7 +2,7 @@ package nats
 
 import (
 	"context"
-	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/internal/broker"
@@ -10,50 +10,46 @@ import (
 	"github.com/walferry/walferry/route"
 )
 
-// Ends returns the next sequence of its stream for each subject. A pattern with * finds only the subjects that have messages.
+// groupPrefix and the name of a stream make the name of a group: the subjects in that stream that match the patterns of the last Ends.
+const groupPrefix = "* in stream "
+
+// Ends returns the next sequence of its stream for each subject. If a pattern has a *, it returns one group for each stream instead, because
+// a stream may have millions of subjects.
 func (r *reader) Ends(ctx context.Context, patterns []string) (broker.Offsets, error) {
 	ends := broker.Offsets{}
+	grouped := slices.ContainsFunc(patterns, func(pattern string) bool { return strings.Contains(pattern, "*") })
+	r.grouped = patterns
 	for _, pattern := range patterns {
 		filter := filterOf(pattern)
 		if !isSubject(filter) || strings.ContainsAny(pattern, " \t\r\n>") {
 			continue
 		}
-		streams, err := r.streams(ctx, filter)
+		streams, err := r.eventStreams(ctx, filter)
 		if err != nil {
 			return nil, err
 		}
 		for _, info := range streams {
-			name, subjects := info.Config.Name, []string{pattern}
-			if filter != pattern {
-				if subjects, err = r.subjects(ctx, name, filter); err != nil {
-					return nil, err
-				}
+			topic := pattern
+			if grouped {
+				topic = groupPrefix + info.Config.Name
 			}
-			for _, subject := range subjects {
-				if config.IllegalSubject(subject) == "" && route.Allows([]string{pattern}, subject) {
-					ends[broker.Partition{Topic: subject}], r.streamOf[subject] = int64(info.State.LastSeq)+1, name
-				}
-			}
+			ends[broker.Partition{Topic: topic}], r.ended[topic] = int64(info.State.LastSeq)+1, info.Config.Name
 		}
 	}
 	return ends, nil
 }
 
-// subjects returns the subjects of a filter that have messages in a stream.
-func (c *Conn) subjects(ctx context.Context, stream, filter string) (all []string, err error) {
-	for {
-		var page struct {
-			Total int
-			State struct{ Subjects map[string]uint64 }
-		}
-		if err := c.call(ctx, "STREAM.INFO."+stream, map[string]any{"subjects_filter": filter, "offset": len(all)}, &page); err != nil {
-			return nil, fmt.Errorf("list the subjects of stream %s: %w", stream, err)
-		}
-		for subject := range page.State.Subjects {
-			all = append(all, subject)
-		}
-		if len(page.State.Subjects) == 0 || len(all) >= page.Total {
-			return all, nil
-		}
+func (r *reader) inGroup(subject string) bool {
+	return route.Allows(r.grouped, subject) && config.IllegalSubject(subject) == ""
+}
+
+// filterFor returns a filter that matches at least the subjects of some topics or groups.
+func (r *reader) filterFor(topics []string) string {
+	if len(topics) == 1 && strings.HasPrefix(topics[0], groupPrefix) {
+		topics = r.grouped
 	}
+	if len(topics) == 1 {
+		return filterOf(topics[0])
+	}
+	return ">"
 }

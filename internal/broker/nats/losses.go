@@ -79,13 +79,13 @@ func (Broker) Acknowledged(name string, end []byte) []broker.Identity {
 	return nil
 }
 
-// IDs implements broker.Reader. A subject has the ID of the stream that it was last found in.
+// IDs implements broker.Reader. A subject or a group has the ID of the stream that Ends has last found it in.
 func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {
 	ids, byStream := map[string]string{}, map[string]string{}
 	for _, name := range names {
 		stream, ok := strings.CutPrefix(name, endPrefix)
 		if !ok {
-			stream = r.streamOf[name]
+			stream = r.ended[name]
 		}
 		if stream == "" {
 			continue

@@ -19,7 +19,16 @@ import (
 type reader struct {
 	*Conn
 	cloudEvents []string
-	streamOf    map[string]string // by topic
+	directory   *directory
+	grouped     []string              // the patterns of the last Ends
+	ended       map[string]string     // the stream of each topic that Ends has returned
+	starts      map[string]knownStart // by stream, since the last Read
+}
+
+// knownStart is a recent result of reader.start.
+type knownStart struct {
+	sequence uint64
+	at       time.Time
 }
 
 // NewReader implements broker.Readable.
@@ -28,57 +37,69 @@ func (b Broker) NewReader(ctx context.Context, _ broker.Patience) (broker.Reader
 	if err != nil {
 		return nil, err
 	}
-	return &reader{c, b.CloudEvents, map[string]string{}}, nil
+	return &reader{Conn: c, cloudEvents: b.CloudEvents, directory: b.directory(c, ""), ended: map[string]string{}, starts: map[string]knownStart{}}, nil
+}
+
+// streamOf returns the name of the stream of a subject or a group, or "".
+func (r *reader) streamOf(ctx context.Context, topic string) (string, error) {
+	if name := r.ended[topic]; name != "" || !isSubject(topic) {
+		return name, nil
+	}
+	return r.directory.find(ctx, topic)
 }
 
 func (r *reader) Describe(ctx context.Context, topic string) (broker.Topic, error) {
-	if !isSubject(topic) {
-		return broker.Topic{}, nil
-	}
-	found, err := r.streams(ctx, topic)
-	if err != nil || len(found) == 0 {
+	name, err := r.streamOf(ctx, topic)
+	if err != nil || name == "" {
 		return broker.Topic{}, err
 	}
-	r.streamOf[topic] = found[0].Config.Name
 	return broker.Topic{Partitions: 1, Expires: true}, nil
 }
 
 // eachStream calls do for each stream that takes any of the topics, with those that it takes.
-func (r *reader) eachStream(ctx context.Context, topics []string, do func(*jetstream.StreamInfo, []string) error) error {
+func (r *reader) eachStream(ctx context.Context, topics []string, do func(stream string, topics []string) error) error {
 	taken := map[string][]string{}
 	for _, topic := range topics {
-		if r.streamOf[topic] == "" {
-			if _, err := r.Describe(ctx, topic); err != nil {
-				return err
-			}
+		name, err := r.streamOf(ctx, topic)
+		if err != nil {
+			return err
 		}
-		if name := r.streamOf[topic]; name != "" {
+		if name != "" {
 			taken[name] = append(taken[name], topic)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(taken)) {
-		info, err := r.Info(ctx, name)
-		if err == nil && info == nil {
-			err = Fatalf("run it again", "stream %s was deleted meanwhile", name)
-		}
-		if err == nil {
-			err = do(info, taken[name])
-		}
-		if err != nil {
+		if err := do(name, taken[name]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// existing is Info for a stream that must exist.
+func (r *reader) existing(ctx context.Context, stream string) (*jetstream.StreamInfo, error) {
+	info, err := r.Info(ctx, stream)
+	if err == nil && info == nil {
+		err = Fatalf("run it again", "stream %s was deleted meanwhile", stream)
+	}
+	return info, err
+}
+
+// Starts may answer with what it has found a moment ago, but not before the last Read.
 func (r *reader) Starts(ctx context.Context, topics []string) (broker.Offsets, error) {
 	starts := broker.Offsets{}
-	err := r.eachStream(ctx, topics, func(info *jetstream.StreamInfo, topics []string) error {
-		start, err := r.start(ctx, info)
-		for _, topic := range topics {
-			starts[broker.Partition{Topic: topic}] = int64(start)
+	err := r.eachStream(ctx, topics, func(stream string, topics []string) error {
+		if time.Since(r.starts[stream].at) >= knownFor {
+			start, err := r.start(ctx, stream)
+			if err != nil {
+				return err
+			}
+			r.starts[stream] = knownStart{start, time.Now()}
 		}
-		return err
+		for _, topic := range topics {
+			starts[broker.Partition{Topic: topic}] = int64(r.starts[stream].sequence)
+		}
+		return nil
 	})
 	return starts, err
 }
@@ -90,7 +111,11 @@ var errFound = errors.New("found")
 
 // start returns 0 if a stream has all that it was given. Otherwise it returns a sequence whose message proves that no later event is gone.
 // If consumers, limits by subject or people delete messages, none proves that.
-func (r *reader) start(ctx context.Context, info *jetstream.StreamInfo) (start uint64, err error) {
+func (r *reader) start(ctx context.Context, stream string) (start uint64, err error) {
+	info, err := r.existing(ctx, stream)
+	if err != nil {
+		return 0, err
+	}
 	cfg, state := &info.Config, &info.State
 	switch start = state.LastSeq + 1; {
 	case cfg.SubjectTransform != nil: // its messages have other subjects
@@ -113,17 +138,17 @@ func (r *reader) start(ctx context.Context, info *jetstream.StreamInfo) (start u
 func (r *reader) Read(ctx context.Context, what broker.Range, visit func(*broker.Stored) error) error {
 	var s broker.Stored
 	var done, total int64
-	return r.eachStream(ctx, what.Topics, func(info *jetstream.StreamInfo, topics []string) error {
-		if info.State.Msgs == 0 {
-			return nil
+	defer clear(r.starts)
+	return r.eachStream(ctx, what.Topics, func(stream string, topics []string) error {
+		info, err := r.existing(ctx, stream)
+		if err != nil || info.State.Msgs == 0 {
+			return err
 		}
-		span, cloudEvents := Span{Filter: ">", From: info.State.FirstSeq, To: info.State.LastSeq, Since: what.Since}, map[string]bool{}
-		if len(topics) == 1 {
-			span.Filter = topics[0]
-		}
+		span := Span{Filter: r.filterFor(topics), From: info.State.FirstSeq, To: info.State.LastSeq, Since: what.Since}
+		group, wanted := groupPrefix+stream, map[string]bool{}
 		least := int64(math.MaxInt64)
 		for _, topic := range topics {
-			cloudEvents[topic] = r.cloudEvents != nil && route.Allows(r.cloudEvents, topic)
+			wanted[topic] = true
 			least = min(least, what.From[broker.Partition{Topic: topic}])
 		}
 		if span.From = max(span.From, uint64(least)); span.From > span.To {
@@ -134,11 +159,14 @@ func (r *reader) Read(ctx context.Context, what broker.Range, visit func(*broker
 			if what.Progress != nil {
 				what.Progress(done+int64(m.Sequence-span.From+1), total)
 			}
-			binding, wanted := cloudEvents[m.Subject]
-			if s.Offset = int64(m.Sequence); !wanted || s.Offset < what.From[broker.Partition{Topic: m.Subject}] {
+			s.Topic, s.Group, s.Offset = m.Subject, "", int64(m.Sequence)
+			if wanted[group] && r.inGroup(m.Subject) {
+				s.Group = group
+			}
+			if !wanted[s.Place().Topic] || s.Offset < what.From[s.Place()] {
 				return nil
 			}
-			decodeMessage(&s.Message, m, binding)
+			decodeMessage(&s.Message, m, r.cloudEvents != nil && route.Allows(r.cloudEvents, m.Subject))
 			return visit(&s)
 		})
 	})

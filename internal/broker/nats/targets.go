@@ -17,7 +17,6 @@ import (
 
 const (
 	reviewEvery = 2 * time.Second // how often a sink looks at its streams
-	knownFor    = time.Second     // how long it does not ask again about a subject that it has doubts of
 	maxTopics   = 10_000          // that it remembers, because rows choose them
 )
 
