@@ -66,6 +66,9 @@ func (w *Writer) layOut() error {
 		}
 		w.columns = append(w.columns, name)
 	}
+	if topicRule(w.cfg.Sink) == nil {
+		return fmt.Errorf("Config.Sink %q is none of kafka, nats, rabbitmq, webhook and file", w.cfg.Sink)
+	}
 	if reason := w.parseTopic(); reason != "" {
 		return fmt.Errorf("Config.Topic %q: %s", w.cfg.Topic, reason)
 	}
@@ -103,7 +106,7 @@ func (w *Writer) parseTopic() string {
 		}
 		w.topic, text = append(w.topic, p), rest
 	}
-	return illegalTopic(w.topicOf(slices.Repeat([]any{"a"}, len(w.columns))))
+	return topicRule(w.cfg.Sink)(w.topicOf(slices.Repeat([]any{"a"}, len(w.columns))))
 }
 
 func (w *Writer) topicOf(row []any) (topic string) {
@@ -126,7 +129,7 @@ func (w *Writer) checkTopic(row []any) error {
 			return fmt.Errorf("%s is empty, and Config.Topic needs it", w.columns[p.column])
 		}
 	}
-	if reason := illegalTopic(w.topicOf(row)); reason != "" {
+	if reason := topicRule(w.cfg.Sink)(w.topicOf(row)); reason != "" {
 		return fmt.Errorf("%s does not make a legal topic name: %s", strings.Join(used, " with "), reason)
 	}
 	return nil

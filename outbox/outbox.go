@@ -85,6 +85,9 @@ type Config struct {
 	// Topic is walferry's option topic. Empty: outbox.event.{aggregatetype}.
 	Topic string
 
+	// Sink is where walferry publishes: kafka, nats, rabbitmq, webhook or file. It decides which topic names are legal. Empty: kafka.
+	Sink string
+
 	// MaxRecord is kafka.max_record: how many bytes key, payload, ID, type and headers may have together. 0: 1,044,480 (1020 KiB).
 	//
 	// Write counts what a jsonb payload and Format add. It cannot count a debezium block, a schema ID, columns that it does not write, or

@@ -195,20 +195,3 @@ func (w *Writer) check(ev *Event, row []any) error {
 	}
 	return nil
 }
-
-// illegalTopic says what is wrong with a topic name, "" if nothing is. It has Kafka's rules and walferry's.
-func illegalTopic(name string) string {
-	rest := strings.TrimLeft(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-	switch {
-	case name == "", name == ".", name == "..":
-		return "it is empty, . or .."
-	case len(name) > 249:
-		return fmt.Sprintf("it has %d characters, Kafka allows 249", len(name))
-	case strings.HasPrefix(name, "__"):
-		return "names that begin with __ are Kafka's own"
-	case rest != "":
-		char, _ := utf8.DecodeRuneInString(rest)
-		return fmt.Sprintf("%q is none of a-z A-Z 0-9 . _ -", char)
-	}
-	return ""
-}

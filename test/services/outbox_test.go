@@ -24,6 +24,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/outbox"
 	"github.com/walferry/walferry/route"
 )
@@ -266,6 +267,14 @@ func TestChecksAreThoseOfWalferry(t *testing.T) {
 		err := accepts(outbox.Config{Topic: "{aggregatetype}"}, outbox.Event{AggregateType: name, AggregateID: "1", Type: "T"})
 		if reason := route.IllegalTopic(name); (reason == "") != (err == nil) || err != nil && !strings.HasSuffix(err.Error(), reason) {
 			t.Errorf("topic %s: the package says %v, walferry %q", name, err, reason)
+		}
+	}
+	for key, sink := range map[string]config.Sink{"nats": {NATS: config.NATS{URL: "set"}}, "rabbitmq": {RabbitMQ: config.RabbitMQ{URL: "set"}}} {
+		for _, name := range []string{"ada@example.com", "a b", "a\tb", "$JS.x", "_INBOX.x", "__x", "a.*", "a>", strings.Repeat("é", 127), strings.Repeat("é", 128)} {
+			err := accepts(outbox.Config{Topic: "{aggregatetype}", Sink: key}, outbox.Event{AggregateType: name, AggregateID: "1", Type: "T"})
+			if reason := config.IllegalTopic(sink, name); (reason == "") != (err == nil) {
+				t.Errorf("topic %q for %s: the package says %v, walferry %q", name, key, err, reason)
+			}
 		}
 	}
 	ev := outbox.Event{ID: outbox.NewID(), AggregateType: "order", AggregateID: "é", Type: "T", Payload: []byte(`{"a": 1}`)}
