@@ -82,7 +82,7 @@ func inCell(t *testing.T, source site.Source, b broker, test func(*cell)) {
 		}
 		said := strings.ToLower(c.Said())
 		if b.name == toFile.name { // its dead letters have the former name of sink.max_record, and stored reasons are compared
-			said = strings.ReplaceAll(said, "kafka.max_record", "")
+			said = strings.NewReplacer("kafka.max_record", "", "kafka allows 249", "").Replace(said)
 		}
 		if !b.isKafka && strings.Contains(said, "kafka") && !c.mayNameKafka() {
 			i := strings.Index(said, "kafka")

@@ -37,6 +37,8 @@ var table = []scenario{
 
 	{"halt", []string{"dlq show", "dlq add"}, nil, halt},
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},
+	{"odd values", []string{"run"}, nil, oddValues},
+	{"large letters", []string{"dlq show"}, nil, largeLetters},
 	{"purge", []string{"dlq purge"}, nil, purge},
 	{"deleted letters", []string{"prune", "settle"}, nil, deletedLetters},
 	{"skip", []string{"dlq skip row/1"}, []need{transactions}, skip},
