@@ -52,6 +52,9 @@ type Topic struct {
 	Compacted  bool // a record may be deleted once its key has a later one
 	Expires    bool // a record may be deleted for its age, even if it is the last of its key
 	Assumed    bool // the client may not read the settings, so Compacted and Expires are assumed
+	// Group, if not empty, is a name that stands for this topic and all that are stored with it. A caller that has met too many topics can use it
+	// in their place.
+	Group string
 }
 
 // Partition is a partition of a topic.

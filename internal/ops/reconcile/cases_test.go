@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -443,8 +444,8 @@ func TestHashes(t *testing.T) {
 	h, ids := newHasher(), map[identity]string{}
 	for topic := range uint32(3) {
 		for _, id := range []string{"", "a", "b", "aa"} {
-			v := h.identity(topic, []byte(id))
-			if v != h.identity(topic, []byte(id)) {
+			v := h.identity(strconv.Itoa(int(topic)), []byte(id))
+			if v != h.identity(strconv.Itoa(int(topic)), []byte(id)) {
 				t.Errorf("%q of topic %d is not the same again", id, topic)
 			}
 			if other, ok := ids[v]; ok {

@@ -188,10 +188,9 @@ type hasher [2]maphash.Seed
 func newHasher() *hasher { return &hasher{maphash.MakeSeed(), maphash.MakeSeed()} }
 
 // identity returns the 128-bit hash of an event's topic and id. topic is an index into comparison.topics.
-func (h *hasher) identity(topic uint32, id []byte) (v identity) {
-	number := binary.BigEndian.AppendUint32(nil, topic)
+func (h *hasher) identity(topic string, id []byte) (v identity) {
 	for i, seed := range h {
-		binary.BigEndian.PutUint64(v[8*i:], hash(seed, number, id))
+		binary.BigEndian.PutUint64(v[8*i:], hash(seed, []byte(topic), id))
 	}
 	return v
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/tally"
 	"github.com/walferry/walferry/route"
 )
 
@@ -86,8 +87,8 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 		w.compareHeader(h.Key)
 	}
 	r := &row{
-		id: w.hash.identity(number, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
-		content: w.content(k), key: w.hash.bytes(k.Key), xid: t.XID, source: uint16(t.Event.Source), minute: w.comparison.findings.See(t),
+		id: w.hash.identity(k.Topic, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
+		content: w.content(k), key: w.hash.bytes([]byte(k.Topic), k.Key), xid: t.XID, source: uint16(t.Event.Source), minute: w.comparison.findings.See(t),
 	}
 	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
 		r.partition = anyPartition
@@ -115,6 +116,7 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 const commitSlack = 1_000_000
 
 // topicNumber returns a topic's index in comparison.topics. On first use, it fetches the topic's partition count and cleanup policy.
+// Once there are many topics, further ones share the index of their group.
 func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
 	if n, ok := w.topicNumbers[name]; ok {
 		return n, nil
@@ -122,6 +124,12 @@ func (w *run) topicNumber(ctx context.Context, name string) (uint32, error) {
 	found, err := w.reader.Describe(ctx, name)
 	if err != nil {
 		return 0, err
+	}
+	if found.Group != "" && len(w.topicNumbers) >= tally.MaxTopics {
+		name = found.Group
+		if n, ok := w.topicNumbers[name]; ok {
+			return n, nil
+		}
 	}
 	t := &topic{name: name, partitions: make([]partition, found.Partitions), compacted: found.Compacted}
 	if found.Assumed {
@@ -176,7 +184,10 @@ func (w *run) checkAbsent(ctx context.Context) error {
 
 // record adds a Kafka record to the comparison with the outbox rows. A record without an event id header is only counted, as foreign.
 func (w *run) record(k *broker.Stored) error {
-	number := w.topicNumbers[k.Topic]
+	number, own := w.topicNumbers[k.Topic]
+	if !own {
+		number = w.topicNumbers[k.Place().Topic]
+	}
 	t := w.comparison.topics[number]
 	if int(k.Partition) >= len(t.partitions) {
 		return morePartitions(k.Topic)
@@ -186,8 +197,8 @@ func (w *run) record(k *broker.Stored) error {
 		return nil
 	}
 	r := record{
-		id: w.hash.identity(number, k.ID()), topic: number, partition: k.Partition, offset: k.Offset,
-		content: w.content(&k.Message), key: w.hash.bytes(k.Key), fullCount: w.fullCount(k, len(t.partitions)),
+		id: w.hash.identity(k.Topic, k.ID()), topic: number, partition: k.Partition, offset: k.Offset,
+		content: w.content(&k.Message), key: w.hash.bytes([]byte(k.Topic), k.Key), fullCount: w.fullCount(k, len(t.partitions)),
 	}
 	for _, h := range k.Headers {
 		switch h.Key {

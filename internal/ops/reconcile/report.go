@@ -63,7 +63,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 	for _, t := range w.rows {
 		total += t.Rows
 	}
-	return ops.ReadMessages(ctx, w.snapshot, w.router, w.queries, func(t *table.Row, _ *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, w.snapshot, w.router, w.queries, func(t *table.Row, m *route.Message, broken *table.RowError) error {
 		done++
 		if report(done, total); broken != nil {
 			return w.divert(ctx, to, t, broken)
@@ -74,7 +74,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 			}
 			var f defect
 			unpack(b, f.fields())
-			if err := w.reportDefect(ctx, to, t, &f); err != nil {
+			if err := w.reportDefect(ctx, to, t, m.Topic, &f); err != nil {
 				return err
 			}
 		}
@@ -95,11 +95,11 @@ func (w *run) checkMaxRepair() error {
 
 // reportDefect writes one mismatch of row t to the JSON report. If the row is missing from Kafka and a repair is running (to != nil), it
 // also publishes the row.
-func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Row, f *defect) (err error) {
+func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Row, topic string, f *defect) (err error) {
 	counts := &w.comparison.topics[f.topic].counts
 	l := line{
 		Database: w.o.Database.Name, Kind: f.kind.String(), ID: string(t.Event.ID), Table: t.Table(),
-		Topic: w.comparison.topics[f.topic].name, Partition: f.partition,
+		Topic: topic, Partition: f.partition,
 	}
 	if f.offset >= 0 {
 		l.Offset = &f.offset

@@ -38,8 +38,8 @@ func (s *search) checkCovered(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = s.readTopics(ctx, []string{w.topic}, s.byCommit(earliestRecord(w.xid, s.entries)), func(_ delivery.Digest, k *broker.Stored) error {
-		if bytes.Equal(k.Key, w.key) && bytes.Equal(k.ID(), w.header) { // its value may be that of an earlier configuration
+	err = s.readTopics(ctx, []string{t.name}, s.byCommit(earliestRecord(w.xid, s.entries)), func(_ delivery.Digest, k *broker.Stored) error {
+		if k.Topic == w.topic && bytes.Equal(k.Key, w.key) && bytes.Equal(k.ID(), w.header) { // its value may be that of an earlier configuration
 			return errFound
 		}
 		return nil

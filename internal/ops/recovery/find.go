@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/tally"
 	"github.com/walferry/walferry/route"
 )
 
@@ -81,7 +82,8 @@ type search struct {
 // topic is what is known of a topic that rows go to.
 type topic struct {
 	broker.Topic
-	complete bool // it has every record that it was given
+	name     string // its own, or that of its group if there are many topics
+	complete bool   // it has every record that it was given
 }
 
 func (r *recovery) topic(ctx context.Context, name string) (t *topic, err error) {
@@ -89,11 +91,21 @@ func (r *recovery) topic(ctx context.Context, name string) (t *topic, err error)
 		return t, nil
 	}
 	t = &topic{}
-	if r.topics[name] = t; r.reader == nil {
+	if r.reader == nil {
 		return t, nil
 	}
+	if t.Topic, err = r.reader.Describe(ctx, name); err != nil {
+		return t, err
+	}
+	if t.Group != "" && len(r.topics) >= tally.MaxTopics {
+		name = t.Group
+		if known := r.topics[name]; known != nil {
+			return known, nil
+		}
+	}
+	t.name, r.topics[name] = name, t
 	var starts broker.Offsets
-	if t.Topic, err = r.reader.Describe(ctx, name); err == nil && t.Partitions > 0 {
+	if t.Partitions > 0 {
 		starts, err = r.reader.Starts(ctx, []string{name})
 	}
 	t.complete = !t.Compacted
@@ -168,7 +180,7 @@ func (s *search) readTwins(ctx context.Context) error {
 		return nil
 	}
 	return ops.ReadMessages(ctx, s.snapshot, s.router, queries, func(row *table.Row, m *route.Message, _ *table.RowError) error {
-		if m == nil || row.XID >= s.bound.since || s.topics[m.Topic] == nil {
+		if m == nil || row.XID >= s.bound.since || s.topics[m.Topic] == nil && len(s.topics) <= tally.MaxTopics {
 			return nil
 		}
 		if known, err := s.book.Row(row); err != nil || known.Withheld() {
