@@ -13,6 +13,9 @@ import (
 // groupPrefix and the name of a stream make the name of a group: the subjects in that stream that match the patterns of the last Ends.
 const groupPrefix = "* in stream "
 
+// withoutStream is the group of the subjects that no stream takes.
+const withoutStream = "* in no stream"
+
 // Ends returns the next sequence of its stream for each subject. If a pattern has a *, it returns one group for each stream instead, because
 // a stream may have millions of subjects.
 func (r *reader) Ends(ctx context.Context, patterns []string) (broker.Offsets, error) {

@@ -20,8 +20,8 @@ type reader struct {
 	*Conn
 	cloudEvents []string
 	directory   *directory
-	grouped     []string              // the patterns of the last Ends
-	ended       map[string]string     // the stream of each topic that Ends has returned
+	grouped     []string              // the patterns of the last Ends, or else those of the database
+	ended       map[string]string     // the stream of each topic or group that Ends or Describe has returned
 	starts      map[string]knownStart // by stream, since the last Read
 }
 
@@ -37,12 +37,14 @@ func (b Broker) NewReader(ctx context.Context, _ broker.Patience) (broker.Reader
 	if err != nil {
 		return nil, err
 	}
-	return &reader{Conn: c, cloudEvents: b.CloudEvents, directory: b.directory(c, ""), ended: map[string]string{}, starts: map[string]knownStart{}}, nil
+	return &reader{
+		Conn: c, cloudEvents: b.CloudEvents, directory: b.directory(c, ""), grouped: b.Topics, ended: map[string]string{}, starts: map[string]knownStart{},
+	}, nil
 }
 
 // streamOf returns the name of the stream of a subject or a group, or "".
 func (r *reader) streamOf(ctx context.Context, topic string) (string, error) {
-	if name := r.ended[topic]; name != "" || !isSubject(topic) {
+	if name := r.ended[topic]; name != "" || !isSubject(topic) || topic == withoutStream {
 		return name, nil
 	}
 	return r.directory.find(ctx, topic)
@@ -51,9 +53,14 @@ func (r *reader) streamOf(ctx context.Context, topic string) (string, error) {
 func (r *reader) Describe(ctx context.Context, topic string) (broker.Topic, error) {
 	name, err := r.streamOf(ctx, topic)
 	if err != nil || name == "" {
-		return broker.Topic{}, err
+		return broker.Topic{Group: withoutStream}, err
 	}
-	return broker.Topic{Partitions: 1, Expires: true}, nil
+	t := broker.Topic{Partitions: 1, Expires: true}
+	if r.inGroup(topic) {
+		t.Group = groupPrefix + name
+		r.ended[t.Group] = name
+	}
+	return t, nil
 }
 
 // eachStream calls do for each stream that takes any of the topics, with those that it takes.
