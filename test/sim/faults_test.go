@@ -66,7 +66,7 @@ var faults = []*fault{
 	&brokersDown, &keepalive, &crash, &wentBack, &shutdown, &partition, &terminated, &slotTaken, &sigterm, &sigkill,
 	&huge, &ballast, &equalLSNs, &lostCommit, &freeze, &takenOver, &lateTaken, &lateRefused, &lateEnd, &lateInit,
 	&leg, &legEnded, &legBroken,
-	&linkCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks, &overtaken, &lateMessage, &writeUnanswered,
+	&linkCut, &linksCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks, &overtaken, &lateMessage, &writeUnanswered,
 	&hiddenCrash, &commitUnanswered, &markFailed, &rowLocked, &tableLocked, &commitLost, &writeFenced, &leaseTakenOver, &lateCommit, &deadLetter,
 }
 

@@ -20,6 +20,7 @@ import (
 // The faults of a broker that answers each message on its own.
 var (
 	linkCut        = fault{name: "window: connection cut", breaks: true, only: windows, plan: planNext}
+	linksCut       = fault{name: "window: many connections cut in a row", breaks: true, only: windows, plan: planSeries}
 	messageLost    = fault{name: "window: message lost", breaks: true, only: windows, plan: planNext}
 	answerLost     = fault{name: "window: message stored, and its answer lost", breaks: true, only: windows, plan: planNext}
 	messageRefused = fault{name: "window: message refused for now", breaks: true, only: windows, plan: planNext}
@@ -35,6 +36,13 @@ func planNext(w *world, r *rand.Rand, f *fault) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.planned[f] += 1 + r.IntN(2)
+}
+
+// planSeries lets a fault strike so often that the bridge suspects an event.
+func planSeries(w *world, r *rand.Rand, f *fault) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.planned[f] += 4 + r.IntN(12)
 }
 
 // strikesNow returns the first of the faults that is planned, and counts it. It returns nil if none is.
@@ -175,7 +183,7 @@ func (l *link) reset() {
 	l.mu.Lock()
 	l.cut = true
 	l.mu.Unlock()
-	l.sink.Abort(errReset)
+	l.sink.Abort(broker.Disconnected(errReset))
 }
 
 // wait lets time pass, and reports whether the connection still stands.
@@ -200,7 +208,7 @@ func (l *link) carry(m *message) {
 		l.reset()
 		return
 	}
-	f := w.strikesNow(&linkCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks)
+	f := w.strikesNow(&linkCut, &linksCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks)
 	if f == &brokerBlocks {
 		l.sink.Block("low on memory")
 		open := l.wait(3 * m.pause)
@@ -217,7 +225,7 @@ func (l *link) carry(m *message) {
 		return
 	}
 	switch f {
-	case &linkCut:
+	case &linkCut, &linksCut:
 		l.reset()
 	case &messageLost, &answerLost:
 	case &messageRefused, &storedRefused:
