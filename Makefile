@@ -269,6 +269,11 @@ million: servers build ## Reconcile 1,000,000 rows, with and without defects, an
 	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run 'Million|WhileRecordsExpire' ./test/integration/reconcile
 	$(in_memory); $(with_binary); $(GO) test -tags faults -count=1 -v -timeout 60m -run ThousandsOfTables ./test/audit
 
+.PHONY: topics
+topics: servers build ## Run the bridge and the commands with 1,000,000 topics, and check their memory (CELLS='wal-nats': only these)
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(with_binary); $(GO) test -tags rabbitmq -count=1 -v -timeout 0 -parallel 1 -run ATopicForEachKey ./test/scenarios -topics 1000000 -cells '$(or $(CELLS),wal-nats|wal-rabbitmq|poll-file)'
+
 .PHONY: memory
 memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dead letters (LETTERS=n: the smaller number; ROUNDS=n)
 	cd test/integration/poison && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)

@@ -31,7 +31,7 @@ jobs:
           - command: make broker-kills catch-up-kills poll-kills poll-switches poll-rewrites
           - command: make consumer-kills
           - command: make neighbours poll-pooler
-          - command: make poison memory million audit-mutants
+          - command: make poison memory million topics audit-mutants
           - command: make control outage
           - command: make drills
           - command: make interop snippets

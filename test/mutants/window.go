@@ -3,6 +3,20 @@ package main
 // ofWindow are the bugs to plant in the window of JetStream and RabbitMQ.
 var ofWindow = []mutant{
 	{
+		name:    "control-acks-held-event",
+		repeats: "an event that is held back, to test whether it ends connections, counts as delivered",
+		edits:   []edit{{"internal/outlet/control.go", "context.Context, *decode.Event, time.Time, func(error)) error { ", "_ context.Context, _ *decode.Event, _ time.Time, done func(error)) error { done(nil); "}},
+		checker: checker{"./test/sim", "TestWindow"},
+		says:    "not in Kafka",
+	},
+	{
+		name:    "control-overtakes-key",
+		repeats: "an event is sent in place of a held one with the same key",
+		edits:   []edit{{"internal/outlet/control.go", "if c.keys[key] || ", "if "}},
+		checker: checker{"./test/sim", "TestWindow"},
+		says:    "order:",
+	},
+	{
 		name:    "window-acks-at-send",
 		repeats: "an event counts as delivered when it is sent",
 		edits:   []edit{{"internal/broker/window/window.go", "\t\t\t\ts.Abort(err)\n\t\t\t}\n", "\t\t\t\ts.Abort(err)\n\t\t\t}\n\t\t\tm.done(nil)\n\t\t\tm.done = func(error) {}\n"}},
