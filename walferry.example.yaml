@@ -343,7 +343,7 @@ sink:
   file: ""
   # NATS JetStream; see docs/nats.md. The topic of an event is its subject.
   nats:
-    # nats://HOST:4222, or tls:// for TLS; several with commas between.
+    # nats://HOST:4222, tls:// for TLS, ws:// or wss:// for WebSockets; several with commas between.
     url: ""
     # At most one way to log in. Files are read again at every connect.
     credentials_file: ""
@@ -361,12 +361,18 @@ sink:
       key_file: ""
       server_name: ""
       insecure_skip_verify: false
+    # For a server with handshake_first. It turns TLS on.
+    tls_handshake_first: false
+    # The domain of JetStream, if url leads to a leaf node.
+    domain: ""
+    # Replaces _INBOX in the subjects of replies, if the user may subscribe only to its own.
+    inbox_prefix: ""
     # `walferry init` creates it for the subjects that no other stream takes. Later changes of the limits here have no effect on it.
     stream:
       name: walferry
       # How long a message is kept; 0s: no limit.
       max_age: 168h
-      # When the stream is full, events wait. The servers reserve this much; 0B: no limit.
+      # When the stream is full, events wait. The servers reserve this much; 0B: no limit. The default is reduced if JetStream has less room.
       max_bytes: 4GiB
       # How long the stream drops an event that is sent again after a crash.
       duplicate_window: 2m

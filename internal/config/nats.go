@@ -4,8 +4,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/nats-io/nkeys"
 
@@ -14,7 +16,7 @@ import (
 
 // NATS sends events to NATS JetStream. The subject of an event is its topic.
 type NATS struct {
-	// URL is nats://host:port or tls://host:port, or several of them with commas between. It may hold a user and a password, or a token.
+	// URL is nats://host:port, the same with tls, ws or wss, or several of them with commas between. It may hold a user and a password, or a token.
 	URL Secret `yaml:"url"`
 	// CredentialsFile holds a user's JWT and seed, and NKeyFile only a seed. Like all files here, they are read at every connect.
 	CredentialsFile string `yaml:"credentials_file"`
@@ -26,6 +28,12 @@ type NATS struct {
 	Token        Secret `yaml:"token"`
 	TokenFile    string `yaml:"token_file"`
 	TLS          TLS    `yaml:"tls"`
+	// TLSHandshakeFirst begins with TLS, before the server's greeting.
+	TLSHandshakeFirst bool `yaml:"tls_handshake_first" default:"false"`
+	// Domain is that of the JetStream to use, if it is reached through a leaf node.
+	Domain string `yaml:"domain"`
+	// InboxPrefix takes the place of _INBOX in the subjects of replies.
+	InboxPrefix string `yaml:"inbox_prefix"`
 
 	Stream NATSStream `yaml:"stream"`
 	// Replicas applies to the streams and the bucket that walferry creates: 1 to 5. Default 0: three in a cluster, otherwise one.
@@ -46,6 +54,9 @@ type NATSStream struct {
 	DuplicateWindow time.Duration `yaml:"duplicate_window" default:"2m"`
 }
 
+// HasDefaultSize reports whether MaxBytes is the default, which is reduced if JetStream has less room.
+func (s NATSStream) HasDefaultSize() bool { return s.MaxBytes == defaults[NATSStream]().MaxBytes }
+
 // NATSLogin is what a connection to NATS needs. At most one way to log in is set.
 type NATSLogin struct {
 	Servers         []string // URLs without secrets
@@ -59,6 +70,15 @@ const natsPath = "sink.nats"
 
 // IsSet reports whether events go to NATS.
 func (n *NATS) IsSet() bool { return n.URL != "" }
+
+// illegalSubject is [IllegalSubject], and also reserves the subjects of walferry's own replies.
+func (n *NATS) illegalSubject(name string) string {
+	rest, ok := strings.CutPrefix(name, n.InboxPrefix)
+	if ok && n.InboxPrefix != "" && strings.HasPrefix(rest, ".") {
+		return "names that begin with " + natsPath + ".inbox_prefix are reserved"
+	}
+	return IllegalSubject(name)
+}
 
 // Servers returns the URLs without their secrets.
 func (n *NATS) Servers() []string {
@@ -103,15 +123,21 @@ func (l *NATSLogin) parse(list Secret) error {
 		}
 		u, err := url.Parse(text)
 		switch {
-		case err != nil, u.Hostname() == "", strings.Trim(u.Path, "/")+u.RawQuery+u.Fragment != "", u.Scheme != "nats" && u.Scheme != "tls",
-			u.Port() != "" && !isPort(u.Port()), user == nil && u.User != nil && len(l.Servers) > 0:
-			return errors.New("must be nats://host:4222 or tls://host:4222, or several with commas between; give a password with special characters in " + natsPath + ".password")
+		case err != nil, !isNATSURL(u), user == nil && u.User != nil && len(l.Servers) > 0:
+			return errors.New("must be nats://host:4222, the same with tls, ws or wss, or several with commas between; " +
+				"give a password with special characters in " + natsPath + ".password")
+		case len(l.Servers) > 0 && isWebSocket(l.Servers[0]) != isWebSocket(u.Scheme):
+			return errors.New("must use WebSockets for all servers, or for none")
 		case u.User != nil && user != nil && u.User.String() != user.String():
 			return errors.New("must have the same login for each server")
 		case u.User != nil:
 			user = u.User
 		}
-		l.Servers = append(l.Servers, u.Scheme+"://"+u.Host)
+		server := u.Scheme + "://" + u.Host
+		if isWebSocket(server) {
+			server += u.EscapedPath()
+		}
+		l.Servers = append(l.Servers, server)
 	}
 	if password, ok := user.Password(); ok {
 		l.Username, l.Password = user.Username(), Secret(password)
@@ -120,6 +146,19 @@ func (l *NATSLogin) parse(list Secret) error {
 	}
 	return nil
 }
+
+func isNATSURL(u *url.URL) bool {
+	if u.Hostname() == "" || u.RawQuery+u.Fragment != "" || u.Port() != "" && !isPort(u.Port()) {
+		return false
+	}
+	if u.Scheme == "ws" || u.Scheme == "wss" {
+		return !strings.Contains(u.Path, "@") // that would be the rest of a password with a slash
+	}
+	return (u.Scheme == "nats" || u.Scheme == "tls") && strings.Trim(u.Path, "/") == ""
+}
+
+// isWebSocket takes a URL of NATS, or its scheme.
+func isWebSocket(server string) bool { return strings.HasPrefix(server, "ws") }
 
 func (l *NATSLogin) readKey(key, path string, withJWT bool) error {
 	text, err := readSecret(key, path)
@@ -162,6 +201,7 @@ func (d natsRules) check(c *Config) {
 	}
 	d.natsLogin(n)
 	d.natsTLS(n)
+	d.natsSubjects(n)
 	d.natsStreams(c)
 }
 
@@ -202,8 +242,10 @@ func (d natsRules) natsLogin(n *NATS) {
 	l, err := n.Load()
 	d.unusable(err)
 	for _, server := range l.Servers {
-		if u, _ := url.Parse(server); l.Password+l.Token != "" && !n.TLS.Enabled && u != nil && u.Scheme != "tls" && !isLoopback(u.Hostname()) {
-			d.warnf(natsPath+".url", "may connect to another host without TLS, and send the password or token in clear text: use tls://")
+		u, _ := url.Parse(server)
+		plain := u != nil && u.Scheme != "tls" && u.Scheme != "wss" && !n.TLS.Enabled && !n.TLSHandshakeFirst
+		if plain && l.Password+l.Token != "" && !isLoopback(u.Hostname()) {
+			d.warnf(natsPath+".url", "may connect to another host without TLS, and send the password or token in clear text: use tls:// or wss://")
 			break
 		}
 	}
@@ -211,6 +253,9 @@ func (d natsRules) natsLogin(n *NATS) {
 
 func (d natsRules) natsTLS(n *NATS) {
 	const path = natsPath + ".tls"
+	if n.TLSHandshakeFirst && slices.ContainsFunc(n.Servers(), isWebSocket) {
+		d.errorf(natsPath+".tls_handshake_first", "must be left out with WebSockets: wss:// begins with TLS anyway")
+	}
 	if n.TLS != (TLS{}) && !n.TLS.Enabled {
 		d.errorf(path+".enabled", "must be true for the other keys of %s to have an effect", path)
 		return
@@ -219,6 +264,19 @@ func (d natsRules) natsTLS(n *NATS) {
 	d.unusable(err)
 	if n.TLS.InsecureSkipVerify {
 		d.warnf(path+".insecure_skip_verify", "is true: any server can pretend to be the broker; use ca_file instead")
+	}
+}
+
+func (d natsRules) natsSubjects(n *NATS) {
+	illegal := func(token string) bool {
+		return illegalText(token, 255, func(r rune) bool { return strings.ContainsRune(".*>", r) || unicode.IsSpace(r) }) != ""
+	}
+	if n.Domain != "" {
+		d.must(!illegal(n.Domain), natsPath+".domain", "be a name without dots, blanks or wildcards")
+	}
+	if n.InboxPrefix != "" {
+		d.must(len(n.InboxPrefix) <= 255 && !slices.ContainsFunc(strings.Split(n.InboxPrefix, "."), illegal), natsPath+".inbox_prefix",
+			"be a subject of at most 255 bytes without wildcards or a final dot, such as _INBOX_walferry")
 	}
 }
 

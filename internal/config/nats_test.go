@@ -25,6 +25,7 @@ func TestNATSLogin(t *testing.T) {
 	for url, want := range map[Secret]string{
 		"h":                                  "[nats://h]   ",
 		"nats://u:p%2F%40@a:1, tls://[::1]/": "[nats://a:1 tls://[::1]] u p/@ ",
+		"WSS://t@a/nats/,ws://b":             "[wss://a/nats/ ws://b]   t",
 		"nats://t@a,nats://t@b":              "[nats://a nats://b]   t",
 	} {
 		l, err := (&NATS{URL: url}).Load()
@@ -56,6 +57,12 @@ func TestNATSErrors(t *testing.T) {
 		{withNATS("url: 'nats://u:1,"+natsSecret+"@h'", ""), "sink.nats.url must be"},
 		{withNATS("url: 'nats://u:a@h,nats://u:"+natsSecret+"@i'", ""), "the same login"},
 		{withNATS("url: 'nats://"+natsSecret+"@h', token: t", ""), "sink.nats.token must not be set together with the login in url"},
+		{withNATS("url: 'wss://u:1/"+natsSecret+"@h'", ""), "sink.nats.url must be"},
+		{withNATS("url: 'wss://h,tls://i'", ""), "WebSockets for all servers"},
+		{withNATS("url: 'wss://h', tls_handshake_first: true", ""), "must be left out with WebSockets"},
+		{withNATS(url+"domain: a.b", ""), "sink.nats.domain must be"},
+		{withNATS(url+"inbox_prefix: '_INBOX_a.>'", ""), "sink.nats.inbox_prefix must be"},
+		{withNATS(url+"inbox_prefix: replies", "topic: replies.x"), "inbox_prefix are reserved"},
 		{withNATS(url+"username: u", ""), "sink.nats.password is required"},
 		{withNATS(url+"password: "+natsSecret, ""), "sink.nats.username is required"},
 		{withNATS(url+"token_file: "+natsSecret, ""), "sink.nats.token_file names a file that cannot be read"},
@@ -81,6 +88,7 @@ func TestNATSErrors(t *testing.T) {
 func FuzzNATSURL(f *testing.F) {
 	f.Add("tls://u:p%2F@h:1,i")
 	f.Add("nats://u:1/p@h")
+	f.Add("wss://u:1/p%40h")
 	f.Fuzz(func(t *testing.T, text string) {
 		var l NATSLogin
 		if l.parse(Secret(text)) != nil {

@@ -45,7 +45,7 @@ type sinkRules interface {
 func (s Sink) kinds() []destination {
 	return []destination{
 		{"sink.file", "the file", s.File != "", func(*document) sinkRules { return noRules{} }, route.IllegalTopic},
-		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }, IllegalSubject},
+		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }, s.NATS.illegalSubject},
 		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }, illegalShortText},
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -119,21 +120,30 @@ func (k key) sign(t *testing.T, subject key, claims map[string]any) string {
 	return signed + "." + encode(signature)
 }
 
+// operated returns the configuration of a server whose one account has these limits of JetStream, and the key of that account.
+func operated(t *testing.T, limits map[string]any) (conf string, account key) {
+	t.Helper()
+	operator, system, account := newKey(t, nkeys.PrefixByteOperator), newKey(t, nkeys.PrefixByteAccount), newKey(t, nkeys.PrefixByteAccount)
+	maps.Copy(limits, map[string]any{"subs": -1, "data": -1, "payload": -1, "conn": -1})
+	return fmt.Sprintf("operator: %q\nsystem_account: %s\nresolver: MEMORY\nresolver_preload {%[2]s: %q, %s: %q}",
+		operator.sign(t, operator, map[string]any{"type": "operator"}), system.public, operator.sign(t, system, map[string]any{"type": "account"}),
+		account.public, operator.sign(t, account, map[string]any{"type": "account", "limits": limits})), account
+}
+
+// credentials returns the file of a user that the account k has signed.
+func (k key) credentials(t *testing.T, user key) string {
+	t.Helper()
+	return file(t, fmt.Sprintf("-----BEGIN NATS USER JWT-----\n%s\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n%s\n------END USER NKEY SEED------\n",
+		k.sign(t, user, map[string]any{"type": "user", "subs": -1, "data": -1, "payload": -1}), user.seed))
+}
+
 func TestCredentialsFile(t *testing.T) {
 	t.Parallel()
-	operator, system, account := newKey(t, nkeys.PrefixByteOperator), newKey(t, nkeys.PrefixByteAccount), newKey(t, nkeys.PrefixByteAccount)
-	limits := map[string]int{"subs": -1, "data": -1, "payload": -1, "conn": -1, "disk_storage": -1, "streams": -1, "consumer": -1, "mem_storage": -1}
-	conf := fmt.Sprintf("operator: %q\nsystem_account: %s\nresolver: MEMORY\nresolver_preload {%[2]s: %q, %s: %q}",
-		operator.sign(t, operator, map[string]any{"type": "operator"}), system.public, operator.sign(t, system, map[string]any{"type": "account"}),
-		account.public, operator.sign(t, account, map[string]any{"type": "account", "limits": limits}))
+	conf, account := operated(t, map[string]any{"disk_storage": -1, "streams": -1, "consumer": -1, "mem_storage": -1})
 	user := newKey(t, nkeys.PrefixByteUser)
-	credentials := func(issuer key) string {
-		return file(t, fmt.Sprintf("-----BEGIN NATS USER JWT-----\n%s\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n%s\n------END USER NKEY SEED------\n",
-			issuer.sign(t, user, map[string]any{"type": "user", "subs": -1, "data": -1, "payload": -1}), user.seed))
-	}
-	good := credentials(account)
+	good := account.credentials(t, user)
 	own(t, servers.NATSOptions{Config: conf}, nats.UserCredentials(good)).logins([]string{"credentials_file: " + good},
-		map[string]string{"credentials_file: " + credentials(newKey(t, nkeys.PrefixByteAccount)): refused}, user.seed, "eyJ")
+		map[string]string{"credentials_file: " + newKey(t, nkeys.PrefixByteAccount).credentials(t, user): refused}, user.seed, "eyJ")
 }
 
 // certificate returns the files of a certificate for 127.0.0.1 that is its own CA, and of its key.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -53,9 +54,18 @@ func (c *Conn) persist(ctx context.Context, try func(context.Context) error) err
 	}
 }
 
+// address returns the subject by which a message reaches the domain. Leaf nodes pass on neither the plain API nor the subjects of buckets.
+func (c *Conn) address(subject string) string {
+	rest, isAPI := strings.CutPrefix(subject, jetstream.DefaultAPIPrefix)
+	if c.domain != "" && (isAPI || strings.HasPrefix(subject, "$KV.")) {
+		return "$JS." + c.domain + ".API." + rest
+	}
+	return subject
+}
+
 // exchange sends m once, and decodes JetStream's answer.
 func (c *Conn) exchange(ctx context.Context, m *nats.Msg, answer any) error {
-	reply, err := c.nc.RequestMsgWithContext(ctx, m)
+	reply, err := c.nc.RequestMsgWithContext(ctx, &nats.Msg{Subject: c.address(m.Subject), Header: m.Header, Data: m.Data})
 	if err != nil {
 		return err
 	}
@@ -117,26 +127,6 @@ func (c *Conn) streams(ctx context.Context, filter string) (all []*jetstream.Str
 		}
 	}
 	return all, nil
-}
-
-// Create creates a stream on disk that never deletes a message to make room for another. If the stream exists by now, it is left as it is.
-func (c *Conn) Create(ctx context.Context, cfg jetstream.StreamConfig) (*jetstream.StreamInfo, error) {
-	cfg.Storage, cfg.Discard, cfg.Replicas = jetstream.FileStorage, jetstream.DiscardNew, cmp.Or(c.replicas, 3)
-	info := new(jetstream.StreamInfo)
-	err := c.call(ctx, "STREAM.CREATE."+cfg.Name, cfg, info)
-	if Code(err) == codeNoCluster && c.replicas == 0 {
-		cfg.Replicas = 1
-		err = c.call(ctx, "STREAM.CREATE."+cfg.Name, cfg, info)
-	}
-	if Code(err) == jetstream.JSErrCodeStreamNameInUse {
-		if found, err := c.Info(ctx, cfg.Name); found != nil || err != nil {
-			return found, err
-		}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("create stream %s: %w", cfg.Name, err)
-	}
-	return info, nil
 }
 
 // Message is a message as a stream has it.

@@ -25,7 +25,8 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 		return found
 	}
 	defer c.Close()
-	if err := c.call(ctx, "INFO", nil, new(struct{})); err != nil {
+	limits, err := c.accountInfo(ctx)
+	if err != nil {
 		found.Fail(name, why, err, "start nats-server with --jetstream, and enable JetStream for the account")
 		return found
 	}
@@ -44,10 +45,71 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 		}
 		if err != nil {
 			found.Fail("subjects "+filterOf(pattern), why, err)
-			break
+			return found
 		}
 	}
+	var needed []wantedStream
+	if len(checked) == 0 {
+		needed = append(needed, b.liveStream())
+	}
+	if cfg.State.Store == "" {
+		for _, name := range []string{"KV_" + b.CheckpointBucket, b.DeadLetterStream} {
+			needed = append(needed, wantedStream{NATSStream: config.NATSStream{Name: name}})
+		}
+	}
+	if err := c.checkAccount(ctx, &found.List, limits, needed); err != nil {
+		found.Fail("account", "`walferry init` has to create it", err)
+	}
 	return found
+}
+
+// checkAccount reports the limits of the account. It fails if they leave no room for those of the needed streams that are missing.
+func (c *Conn) checkAccount(ctx context.Context, found *finding.List, limits *jetstream.AccountInfo, needed []wantedStream) error {
+	now, err := accountFor(limits, c.newReplicas(limits))
+	if err != nil || now.String() == "" {
+		return err
+	}
+	planned := now
+	for _, want := range needed {
+		info, err := c.Info(ctx, want.Name)
+		if err != nil {
+			return err
+		}
+		if info != nil {
+			continue
+		}
+		size, err := planned.fit(int64(want.MaxBytes), want.exact)
+		if err != nil {
+			return fmt.Errorf("stream %s is missing: %w", want.Name, err)
+		}
+		planned.Streams++
+		planned.ReservedStore += uint64(size * planned.copies)
+	}
+	if nearlyFull(now.Store, now.Limits.MaxStore) {
+		found.Add(finding.Warning, "account", "is at least 80 % full: "+now.String(), whenFull, "raise its limit for file storage, or lower the max_age of a stream")
+	} else {
+		found.OK("account", "%v", now)
+	}
+	return nil
+}
+
+const whenFull = "when it is full, the bridge waits and Postgres keeps the WAL"
+
+func nearlyFull(used uint64, limit int64) bool {
+	return limit > 0 && float64(used) >= 0.8*float64(limit)
+}
+
+// CheckRoom warns if a stream will soon refuse messages.
+func CheckRoom(found *finding.List, name string, info *jetstream.StreamInfo, cure string) {
+	cfg := &info.Config
+	if cfg.Discard == jetstream.DiscardNew && (nearlyFull(info.State.Bytes, cfg.MaxBytes) || nearlyFull(info.State.Msgs, cfg.MaxMsgs)) {
+		found.Add(finding.Warning, name, "is at least 80 % full", whenFull, cure)
+	}
+}
+
+// InCluster reports whether the server that keeps a stream is one of several.
+func InCluster(info *jetstream.StreamInfo) bool {
+	return info.Cluster != nil && info.Cluster.Name != ""
 }
 
 func checkSize(found *finding.List, name, setting string, limit, largest int) {
@@ -90,10 +152,7 @@ func (c *Conn) checkStream(ctx context.Context, found *finding.List, info *jetst
 	}
 	checkKeeping(found, info)
 	checkSize(found, name, "max_msg_size", int(cfg.MaxMsgSize), largest)
-	full := func(used uint64, limit int64) bool { return limit > 0 && float64(used) >= 0.8*float64(limit) }
-	if cfg.Discard == jetstream.DiscardNew && (full(info.State.Bytes, cfg.MaxBytes) || full(info.State.Msgs, cfg.MaxMsgs)) {
-		found.Add(finding.Warning, name, "is at least 80 % full", "when it is full, the bridge waits and Postgres keeps the WAL", "raise its max_bytes or max_msgs, or lower its max_age")
-	}
+	CheckRoom(found, name, info, "raise its max_bytes or max_msgs, or lower its max_age")
 	if cfg.Retention == jetstream.InterestPolicy {
 		wanted, err := c.wanted(ctx, cfg.Name)
 		if err != nil {
@@ -138,7 +197,7 @@ func (c *Conn) CheckCopies(found *finding.List, name string, info *jetstream.Str
 	case replicas >= 3:
 		found.Add(finding.Note, name, fmt.Sprintf("has %d replicas; sync_interval is unknown", replicas),
 			why+"If a majority of its machines fail together, it may lose acknowledged messages", "if they share their power, "+sync)
-	case c.InCluster():
+	case InCluster(info):
 		found.Add(finding.Warning, name, fmt.Sprintf("has only %d of 3 replicas; sync_interval is unknown", replicas),
 			why+"If one machine fails, it may lose acknowledged messages", "give it 3 replicas, or "+sync)
 	default:

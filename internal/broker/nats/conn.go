@@ -3,8 +3,10 @@ package nats
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/sink"
 )
 
 const (
@@ -32,6 +35,7 @@ type Conn struct {
 	alive    context.Context // its cause says why the connection is of no more use
 	end      context.CancelCauseFunc
 	replicas int
+	domain   string // of JetStream; "" for that of the connected server
 }
 
 // Connect connects to one of the servers, with freshly read secrets. ctx bounds only that.
@@ -44,9 +48,10 @@ func (b Broker) Connect(ctx context.Context) (*Conn, error) {
 	if o.TLSConfig, err = b.LoadTLS(); err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
-	c := &Conn{socket: &socket{ctx: ctx, dial: b.Dial}, replicas: b.Replicas}
+	c := &Conn{socket: &socket{ctx: ctx, dial: b.Dial}, replicas: b.Replicas, domain: b.Domain}
 	c.alive, c.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	o.Servers, o.Secure, o.Name = login.Servers, o.TLSConfig != nil, "walferry "+b.Database
+	o.TLSHandshakeFirst, o.InboxPrefix = b.TLSHandshakeFirst, b.InboxPrefix
 	o.CustomDialer, o.SkipHostLookup, o.AllowReconnect = c.socket, true, false
 	o.Timeout, o.PingInterval, o.MaxPingsOut, o.FlusherTimeout = connectTimeout, pingEvery, int(silence/pingEvery), silence
 	o.AsyncErrorCB = func(_ *nats.Conn, _ *nats.Subscription, err error) { c.broken(err) }
@@ -59,13 +64,28 @@ func (b Broker) Connect(ctx context.Context) (*Conn, error) {
 	} else if errors.Is(err, nats.ErrNoServers) {
 		err = explain(cmp.Or(c.socket.failure, err))
 	} else {
-		err = explain(err)
+		err = b.explainGreeting(err)
 	}
 	if err != nil {
 		c.Close()
 		return nil, fmt.Errorf("connect to NATS at %s: %w", strings.Join(login.Servers, ","), err)
 	}
 	return c, nil
+}
+
+// explainGreeting is explain for a server that has accepted the connection. The two may disagree on who speaks first, or in which protocol.
+func (b Broker) explainGreeting(err error) error {
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	failed, _ := errors.AsType[*net.OpError](err)
+	silent := errors.Is(err, io.EOF) || failed != nil && failed.Op == "read" && failed.Timeout()
+	switch {
+	case notTLS && b.TLSHandshakeFirst:
+		return broker.NewError(sink.Fatal, "leave out sink.nats.tls_handshake_first, or set handshake_first in the server", err)
+	case silent && !b.TLSHandshakeFirst:
+		return broker.NewError(sink.Retry, "check that nats-server runs, and that sink.nats.url leads to it. "+
+			"A server with handshake_first needs sink.nats.tls_handshake_first, and a WebSocket port needs ws:// or wss://", err)
+	}
+	return explain(err)
 }
 
 func logIn(o *nats.Options, login config.NATSLogin) {
@@ -97,8 +117,18 @@ func (c *Conn) MaxPayload() int { return int(c.nc.MaxPayload()) }
 // Version returns the version of the server.
 func (c *Conn) Version() string { return c.nc.ConnectedServerVersion() }
 
-// InCluster reports whether the server is one of several.
-func (c *Conn) InCluster() bool { return c.nc.ConnectedClusterName() != "" }
+// JetStreamVersion is Version for the servers that keep the streams. Those of another domain tell only the level of their API, so the result
+// is then 2.10 for all before 2.11, and 2.11 for all others.
+func (c *Conn) JetStreamVersion(ctx context.Context) (string, error) {
+	if c.domain == "" {
+		return c.Version(), nil
+	}
+	info, err := c.accountInfo(ctx)
+	if err != nil || info.API.Level == 0 {
+		return "2.10", err
+	}
+	return "2.11", nil
+}
 
 // socket is the client's dialer. It keeps the last connection, to close it under the client.
 type socket struct {

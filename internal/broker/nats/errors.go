@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -79,6 +80,8 @@ func explain(err error) error {
 	switch {
 	case IsBadLogin(err):
 		return fatal("check the login in sink.nats: credentials_file, nkey_file, username and password, or token")
+	case errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), "for Subscription"):
+		return fatal("set sink.nats.inbox_prefix to a prefix that walferry's NATS user may subscribe to: docs/nats.md lists what it needs")
 	case errors.Is(err, nats.ErrPermissionViolation):
 		return fatal("allow walferry's NATS user that subject: docs/nats.md lists what it needs")
 	case errors.Is(err, nats.ErrSecureConnWanted):
@@ -90,9 +93,10 @@ func explain(err error) error {
 	}
 	switch code := Code(err); {
 	case code == jetstream.JSErrCodeJetStreamNotEnabled, code == jetstream.JSErrCodeJetStreamNotEnabledForAccount: // also while a server starts or stops
-		return broker.NewError(sink.Retry, "start nats-server with --jetstream, and enable JetStream for the account", err)
+		return broker.NewError(sink.Retry, "start nats-server with --jetstream, and enable JetStream for the account; through a leaf node, set sink.nats.domain", err)
 	case errors.Is(err, errUnanswered):
-		return broker.NewError(sink.Retry, "JetStream must be enabled, and a majority of its servers must run: `nats server report jetstream` shows them", err)
+		return broker.NewError(sink.Retry, "JetStream must be enabled, and a majority of its servers must run: `nats server report jetstream` shows them. "+
+			"Through a leaf node, sink.nats.domain must name their domain", err)
 	case code == codeNoStorage, code == codeNoPeers:
 		return fatal("lower sink.nats.stream.max_bytes or sink.nats.replicas, or give JetStream more servers or a higher max_file_store")
 	case code == codeNoCluster:

@@ -14,6 +14,14 @@ import (
 // ownKey marks, in its metadata, a stream for events that walferry has created. It changes no other.
 const ownKey = "walferry"
 
+// wantedStream is a stream for events that may have to be created.
+type wantedStream struct {
+	config.NATSStream
+	exact bool // the user has chosen MaxBytes for this stream, so it must not get less
+}
+
+func (b Broker) liveStream() wantedStream { return wantedStream{b.Stream, !b.Stream.HasDefaultSize()} }
+
 // Prepare implements broker.Prepared.
 func (b Broker) Prepare(ctx context.Context, topics []string, did func(string)) error {
 	c, err := b.Connect(ctx)
@@ -21,7 +29,7 @@ func (b Broker) Prepare(ctx context.Context, topics []string, did func(string)) 
 		return err
 	}
 	defer c.Close()
-	return c.provide(ctx, b.Stream, topics, did)
+	return c.provide(ctx, b.liveStream(), topics, did)
 }
 
 // providePrefixed gives the topics of a replay a stream of their own.
@@ -30,13 +38,13 @@ func (b Broker) providePrefixed(ctx context.Context, c *Conn, prefix string) err
 	for _, pattern := range b.Topics {
 		topics = append(topics, prefix+pattern)
 	}
-	stream := b.Stream
+	stream := wantedStream{NATSStream: b.Stream}
 	stream.Name += "_" + strings.Trim(strings.ReplaceAll(prefix, ".", "_"), "_-")
 	return c.provide(ctx, stream, topics, func(what string) { b.Log.Info().Msg(what) })
 }
 
 // provide makes a stream take the topics that match the patterns. It leaves a pattern to other streams if they take any of its topics.
-func (c *Conn) provide(ctx context.Context, want config.NATSStream, patterns []string, did func(string)) error {
+func (c *Conn) provide(ctx context.Context, want wantedStream, patterns []string, did func(string)) error {
 	own, err := c.Info(ctx, want.Name)
 	if err != nil {
 		return err
@@ -55,6 +63,8 @@ func (c *Conn) provide(ctx context.Context, want config.NATSStream, patterns []s
 		case filter == ">" || !isSubject(filter):
 			return Fatalf("begin topic with a fixed word and a dot, or list the topics in allowed_topics, or create the streams yourself",
 				"no stream can take all subjects of the form %s", pattern)
+		case covers(filter, c.nc.NewInbox()):
+			return Fatalf("choose a sink.nats.inbox_prefix that no topic begins like", "a stream for %s would also store the replies to walferry", filter)
 		default:
 			subjects = append(slices.DeleteFunc(subjects, func(s string) bool { return covers(filter, s) }), filter)
 			added = append(added, filter)
@@ -77,18 +87,22 @@ func (c *Conn) provide(ctx context.Context, want config.NATSStream, patterns []s
 	return nil
 }
 
-func (c *Conn) createForEvents(ctx context.Context, want config.NATSStream, subjects, patterns []string, did func(string)) error {
-	info, err := c.Create(ctx, jetstream.StreamConfig{
+func (c *Conn) createForEvents(ctx context.Context, want wantedStream, subjects, patterns []string, did func(string)) error {
+	info, err := c.create(ctx, jetstream.StreamConfig{
 		Name: want.Name, Description: "Events, published by walferry", Subjects: subjects, Metadata: map[string]string{ownKey: "1"},
 		MaxAge: want.MaxAge, MaxBytes: int64(want.MaxBytes), Duplicates: want.DuplicateWindow,
-	})
+	}, want.exact)
 	if err != nil {
 		return err
 	}
 	if !slices.Equal(info.Config.Subjects, subjects) { // another process was faster
 		return c.provide(ctx, want, patterns, did)
 	}
-	did(fmt.Sprintf("created stream %s for %s: %s", want.Name, strings.Join(subjects, ", "), describe(&info.Config)))
+	what := fmt.Sprintf("created stream %s for %s: %s", want.Name, strings.Join(subjects, ", "), describe(&info.Config))
+	if info.Config.MaxBytes > 0 && info.Config.MaxBytes < int64(want.MaxBytes) {
+		what += fmt.Sprintf(" (reduced from %v to fit JetStream's limits)", want.MaxBytes)
+	}
+	did(what)
 	return nil
 }
 

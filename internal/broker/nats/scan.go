@@ -97,7 +97,7 @@ func (s *scan) consume(ctx context.Context) error {
 	}()
 	request, _ := json.Marshal(map[string]any{"batch": pageMessages, "max_bytes": pageBytes + s.MaxPayload(), "no_wait": true})
 	for delivered, before := uint64(0), uint64(1); delivered != before && !s.done(); {
-		if before = delivered; s.nc.PublishRequest(jetstream.DefaultAPIPrefix+"CONSUMER.MSG.NEXT."+name, sub.Subject, request) != nil {
+		if before = delivered; s.nc.PublishRequest(s.address(jetstream.DefaultAPIPrefix+"CONSUMER.MSG.NEXT."+name), sub.Subject, request) != nil {
 			return nil
 		}
 		if more, err := s.page(ctx, sub, &delivered); !more || err != nil {

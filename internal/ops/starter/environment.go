@@ -16,7 +16,7 @@ const DSNVariable = "WALFERRY_DSN"
 const brokersVariable = "WALFERRY_BROKERS"
 
 // sinks has the broker for the scheme of a URL in WALFERRY_BROKERS. Anything else is Kafka's.
-var sinks = map[string]string{"nats": "nats", "tls": "nats", "amqp": "rabbitmq", "amqps": "rabbitmq"}
+var sinks = map[string]string{"nats": "nats", "tls": "nats", "ws": "nats", "wss": "nats", "amqp": "rabbitmq", "amqps": "rabbitmq"}
 
 // FromEnvironment returns the configuration that `walferry config new` would write, with environment variables for its flags. So that
 // file can take its place later, with the same checkpoint.

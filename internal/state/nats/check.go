@@ -16,7 +16,7 @@ func (s Store) Check(ctx context.Context, _ string, broker finding.Broker) (foun
 	}
 	letters := Letters{Store: s}
 	err := s.with(ctx, func(c *natsbroker.Conn) error {
-		if err := checkVersion(c.Version()); err != nil {
+		if err := checkServers(ctx, c); err != nil {
 			return err
 		}
 		for _, kept := range []struct{ place, stream, subjects string }{
@@ -31,8 +31,12 @@ func (s Store) Check(ctx context.Context, _ string, broker finding.Broker) (foun
 				found.Add(finding.Note, kept.place, "does not exist yet", why, "walferry init")
 			} else if err := checkKeeps(kept.place, &info.Config, kept.subjects); err != nil {
 				found.Fail(kept.place, why, err)
-			} else if found.OK(kept.place, "is on disk, and deletes nothing by itself"); info.Config.Replicas < 3 && c.InCluster() {
-				c.CheckCopies(&found.List, kept.place, info)
+			} else {
+				found.OK(kept.place, "is on disk, and deletes nothing by itself")
+				natsbroker.CheckRoom(&found.List, kept.place, info, "raise max_bytes or max_msgs with `nats stream edit "+kept.stream+"`")
+				if info.Config.Replicas < 3 && natsbroker.InCluster(info) {
+					c.CheckCopies(&found.List, kept.place, info)
+				}
 			}
 		}
 		return nil

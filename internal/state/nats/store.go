@@ -95,7 +95,7 @@ func (s Store) ensure(ctx context.Context, c *natsbroker.Conn, created func(plac
 func (s Store) logCreated(place string) { s.Broker.Log.Info().Msg("created " + place) }
 
 func ensure(ctx context.Context, c *natsbroker.Conn, place string, created func(string), cfg jetstream.StreamConfig) (*jetstream.StreamInfo, error) {
-	if err := checkVersion(c.Version()); err != nil {
+	if err := checkServers(ctx, c); err != nil {
 		return nil, err
 	}
 	info, err := c.Info(ctx, cfg.Name)
@@ -108,6 +108,14 @@ func ensure(ctx context.Context, c *natsbroker.Conn, place string, created func(
 		return nil, err
 	}
 	return info, checkKeeps(place, &info.Config, cfg.Subjects[0])
+}
+
+func checkServers(ctx context.Context, c *natsbroker.Conn) error {
+	version, err := c.JetStreamVersion(ctx)
+	if err != nil {
+		return err
+	}
+	return checkVersion(version)
 }
 
 func checkVersion(version string) error {

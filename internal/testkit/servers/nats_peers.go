@@ -15,7 +15,7 @@ import (
 func (c *NATSCluster) awaitPeers(ctx context.Context) error {
 	n := c.Nodes[0]
 	return n.process.awaitReady(ctx, func(ctx context.Context) error {
-		if err := n.ask(ctx, "STREAM.CREATE.probe", fmt.Sprintf(`{"name": "probe", "num_replicas": %d}`, len(c.Nodes))); err != nil {
+		if err := n.ask(ctx, "STREAM.CREATE.probe", fmt.Sprintf(`{"name": "probe", "num_replicas": %d, "max_bytes": 1024}`, len(c.Nodes))); err != nil {
 			return err
 		}
 		return n.ask(ctx, "STREAM.DELETE.probe", "")

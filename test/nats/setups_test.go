@@ -1,0 +1,159 @@
+package nats
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nkeys"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// usesEverything runs the commands that create, write and read each kind of stream, with these keys of sink.nats.
+func (w *world) usesEverything(keys string) *site.Site {
+	w.t.Helper()
+	s := w.site(keys, "on_poison: dead_letter", "")
+	s.Do(0, "init")
+	bridge := s.Run()
+	insert(s, 1, 20) // enough to be read back by a consumer
+	s.CaughtUp()
+	w.awaitMessages(20)
+	s.Do(0, "doctor")
+	s.Do(0, "reconcile")
+	s.Do(0, "replay --from-table", "20 to replay.")
+	s.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('a..b', 'k', 'placed', '0')")
+	s.CaughtUp()
+	s.Do(0, "dlq list", "no NATS subject")
+	bridge.Stop()
+	return s
+}
+
+// limited returns the configuration of a server whose clients are in an account with these limits.
+func limited(limits string) string {
+	return "accounts {A {jetstream {" + limits + "}, users: [{user: a, password: a}]}}\nno_auth_user: a\n"
+}
+
+func TestStreamsFitTheLimits(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		servers.NATSOptions
+		said string
+	}{
+		"required": {servers.NATSOptions{Config: limited("max_bytes_required: true, disk_max_stream_bytes: 100MB")}, "at most 100MiB (reduced from 4GiB"},
+		"account":  {servers.NATSOptions{Config: limited("max_file: 5GB")}, "2.5 GiB of 5.0 GiB are reserved"},
+		"server":   {servers.NATSOptions{JetStream: "max_file_store: 1GB"}, "reduced from 4GiB"},
+		"cluster":  {servers.NATSOptions{Nodes: 3, Config: limited("max_bytes_required: true, max_file: 1GB")}, "replicas: 3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if got := own(t, test.NATSOptions).usesEverything("").Said(); !strings.Contains(got, test.said) {
+				t.Errorf("got\n%s\nwant %s", got, test.said)
+			}
+		})
+	}
+}
+
+func TestAccountWithTiers(t *testing.T) {
+	t.Parallel()
+	conf, account := operated(t, map[string]any{"tiered_limits": map[string]any{
+		"R1": map[string]any{"disk_storage": 512 << 20, "streams": 5, "consumer": 10, "max_bytes_required": true},
+	}})
+	path := account.credentials(t, newKey(t, nkeys.PrefixByteUser))
+	w := own(t, servers.NATSOptions{Config: conf}, nats.UserCredentials(path))
+	w.site("replicas: 3, credentials_file: "+path, "", "").Do(1, "init", "the account has no tier R3")
+	w.usesEverything("credentials_file: " + path)
+}
+
+func TestDoctorAndInitAgreeOnWhatDoesNotFit(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ limits, stream, want string }{
+		{"max_streams: 2", "", "max_streams: 2, and none is left"},
+		{"max_file: 1MB", "", "the account has no room"},
+		{"max_file: 1GB", "max_bytes: 2GiB", "max_bytes does not fit the account: 0 B of 1.0 GiB are reserved"},
+		{"max_bytes_required: true", "max_bytes: 0B", "each stream needs max_bytes"},
+	} {
+		w, s := own(t, servers.NATSOptions{Config: limited(test.limits)}), site.New(t)
+		s.Configure(`databases: [{name: shop, dsn: '$DSN', slot: $NAME, publication: $NAME, outbox: [{table: outbox}]}]
+sink: {nats: {url: '` + w.URL() + `', stream: {` + test.stream + `}}}`)
+		s.Do(1, "doctor", test.want)
+		s.Do(1, "init", test.want)
+	}
+}
+
+func TestDoctorWarnsBeforeTheAccountIsFull(t *testing.T) {
+	t.Parallel()
+	w := own(t, servers.NATSOptions{Config: limited("max_file: 1MB")})
+	w.stream(nil)
+	_, err := w.js.Publish(t.Context(), w.name+".order", make([]byte, 900<<10))
+	must(t, err)
+	if got, want := w.findings(), "warning: is at least 80 % full: 0 B of 1.0 MiB are reserved, and 900 KiB used"; !strings.Contains(got, want) {
+		t.Errorf("got\n%swant %s", got, want)
+	}
+}
+
+// listener returns the address of a port that the server has chosen itself.
+func (w *world) listener(kind string) string {
+	w.t.Helper()
+	found := regexp.MustCompile("Listening for " + kind + ` \w+ on (\S+)`).FindStringSubmatch(w.Nodes[0].Log())
+	if found == nil {
+		w.t.Fatalf("the server does not listen for %s:\n%s", kind, w.Nodes[0].Log())
+	}
+	return found[1]
+}
+
+// The leaf node has a JetStream of its own, and gives walferry only the documented rights, so a request without the domain would fail.
+func TestDomainAndInboxPrefix(t *testing.T) {
+	t.Parallel()
+	hub := own(t, servers.NATSOptions{JetStream: "domain: hub", Config: `leafnodes {host: "127.0.0.1", port: -1}`})
+	page, err := os.ReadFile("../../docs/nats.md")
+	must(t, err)
+	rights := strings.NewReplacer("$JS.API.", "$JS.hub.API.", "$KV.", "$JS.hub.API.$KV.", "_INBOX.", "replies.wf.",
+		"outbox.event", hub.name, "walferry_checkpoints", hub.name+"_checkpoints", "walferry_dead_letters", hub.name+"_letters",
+	).Replace(regexp.MustCompile(`(?s)permissions: \{\n.*?\n\}`).FindString(string(page)))
+	leaf := own(t, servers.NATSOptions{JetStream: "domain: leaf", Config: fmt.Sprintf(`server_name: leaf
+leafnodes {remotes: [{url: "nats://%s"}]}
+authorization {users: [{user: admin, password: a}, {user: u, password: p, %s}]}`, hub.listener("leafnode"), rights)}, nats.UserInfo("admin", "a"))
+	remote, err := jetstream.NewWithDomain(leaf.js.Conn(), "hub")
+	must(t, err)
+	site.Await(t, "the leaf's connection", func() error {
+		_, err := remote.AccountInfo(t.Context())
+		return err
+	})
+	keys := "url: '" + leaf.URL() + "', username: u, password: p, domain: hub"
+	hub.site(keys, "", "").Do(1, "init", "set sink.nats.inbox_prefix")
+	hub.usesEverything(keys + ", inbox_prefix: replies.wf")
+}
+
+func TestNoStreamStoresTheReplies(t *testing.T) {
+	t.Parallel()
+	shared(t).site("inbox_prefix: $STREAM.replies", "", "").Do(1, "init", "would also store the replies")
+}
+
+func TestTLSHandshakeFirst(t *testing.T) {
+	t.Parallel()
+	cert, key := certificate(t)
+	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("tls {cert_file: %q, key_file: %q, handshake_first: true, timeout: 60}", cert, key)},
+		nats.RootCAs(cert), nats.TLSHandshakeFirst())
+	keys := "tls: {enabled: true, ca_file: " + cert + "}"
+	w.site(keys, "", "").Do(1, "init", "needs sink.nats.tls_handshake_first")
+	shared(t).site("tls_handshake_first: true", "", "").Do(1, "init", "leave out sink.nats.tls_handshake_first")
+	w.usesEverything(keys + ", tls_handshake_first: true")
+}
+
+func TestWebSockets(t *testing.T) {
+	t.Parallel()
+	cert, key := certificate(t)
+	for server, keys := range map[string]string{
+		"no_tls: true": "",
+		fmt.Sprintf("tls {cert_file: %q, key_file: %q}", cert, key): "tls: {enabled: true, ca_file: " + cert + "}",
+	} {
+		w := own(t, servers.NATSOptions{Config: `websocket {host: "127.0.0.1", port: -1, ` + server + "}"})
+		w.usesEverything("url: '" + w.listener("websocket") + "/nats', " + keys)
+	}
+}
