@@ -30,6 +30,7 @@ func catchingUp(events int64) []experiment {
 		backlog("dense", dense(10), 2, catchUp, baseBuild, debezium),
 		backlog("sparse", sparse, 1, catchUp, baseBuild, debezium),
 		backlog("pinned", sparse, 1, catchUp, baseBuild),
+		backlog("burst", dense(10), 0, catchUp, walferry), // with only the restart points that the server logs by itself
 		backlog("dense10", dense(100), 2, catchUp),
 	}}}
 }

@@ -30,6 +30,10 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+	cells, err := planCells(o)
+	if err != nil {
+		return err
+	}
 	h := &harness{contestants: contestants(), outlets: map[string]outlet{}, out: out, began: time.Now()}
 	h.results = &Results{Commit: commitOf(ctx), Time: h.began.UTC(), Quick: o.quick}
 	h.findTools(ctx, o)
@@ -57,7 +61,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 			return err
 		}
 	}
-	if err := h.measureAll(ctx, experiments, o); err != nil {
+	if err := h.measureAll(ctx, experiments, cells, o); err != nil {
 		return err
 	}
 	if cores := othersCores(h.results.Drains); cores > quiet {
@@ -73,7 +77,7 @@ func benchmark(ctx context.Context, o options, out io.Writer) (err error) {
 }
 
 // measureAll runs the experiments, and then measures the latency.
-func (h *harness) measureAll(ctx context.Context, experiments []experiment, o options) error {
+func (h *harness) measureAll(ctx context.Context, experiments []experiment, cells []cell, o options) error {
 	warmups := 10 // the broker's JVM compiles for about as many drains
 	if o.quick {
 		warmups = 5
@@ -99,6 +103,9 @@ func (h *harness) measureAll(ctx context.Context, experiments []experiment, o op
 	}
 	if slices.Contains(o.only, pollCost) {
 		h.attempt(ctx, pollCost, func() error { return h.measurePollCosts(ctx, o) })
+	}
+	if len(cells) > 0 {
+		h.attempt(ctx, allWorkloads, func() error { return h.measureWorkloads(ctx, cells, o) })
 	}
 	return context.Cause(ctx)
 }

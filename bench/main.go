@@ -14,6 +14,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // options are what the flags say.
@@ -22,6 +23,8 @@ type options struct {
 	rounds                              int
 	events                              int64
 	only, contestants                   []string
+	brokers, workloads                  []string
+	limit                               time.Duration
 	out, walferry, base, cache, profile string
 }
 
@@ -59,7 +62,7 @@ func command(ctx context.Context, args []string) error {
 
 func parseFlags(args []string, w io.Writer) (options, error) {
 	var o options
-	var only, contestants string
+	var only, contestants, brokers, workloads string
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(w)
 	flags.BoolVar(&o.quick, "quick", false, "a small backlog and few rounds: under five minutes, for a first look")
@@ -67,9 +70,12 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 	flags.BoolVar(&o.latency, "latency", true, "measure the latency")
 	flags.BoolVar(&o.growth, "growth", false, "measure what grows: up to 10,000,000 events, 5 GB of unrelated WAL (by default unless --quick)")
 	flags.IntVar(&o.rounds, "rounds", 0, "rounds of every experiment; 0: as many as each needs")
-	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick")
+	flags.Int64Var(&o.events, "events", 0, "events of each form, a multiple of 200; 0: 1,000,000, or 100,000 with --quick; 20,000 for workloads")
 	flags.StringVar(&only, "only", "", "what to measure, separated by commas: names of backlogs, forms, latency, latency1000; and, measured only if named: "+
-		"nats, rabbitmq, poll, held, status, pollcost, auditcost, latencypoll, dense, sparse, pinned, dense10")
+		"nats, rabbitmq, poll, held, status, pollcost, auditcost, latencypoll, dense, sparse, pinned, burst, dense10, workloads")
+	flags.StringVar(&brokers, "brokers", "", "with --only workloads, some of: kafka, nats, rabbitmq")
+	flags.StringVar(&workloads, "workloads", "", "with --only workloads, some of: "+strings.Join(workloadNames(), ", "))
+	flags.DurationVar(&o.limit, "limit", 10*time.Second, "with --only workloads, when to end a slow run and report its rate")
 	flags.StringVar(&contestants, "contestants", "", "who drains each chosen backlog instead of its default contestants, separated by commas")
 	flags.StringVar(&o.out, "out", "bench/results", "directory for the results")
 	flags.StringVar(&o.walferry, "walferry", "bin/walferry", "binary to measure")
@@ -88,6 +94,7 @@ func parseFlags(args []string, w io.Writer) (options, error) {
 		o.growth = !o.quick
 	}
 	o.only, o.contestants = list(only), list(contestants)
+	o.brokers, o.workloads = list(brokers), list(workloads)
 	return o, nil
 }
 

@@ -24,6 +24,10 @@ type outlet interface {
 	create(ctx context.Context, topic string) error
 	count(ctx context.Context, topic string) (int64, error)
 	remove(ctx context.Context, topic string) error
+	// family returns when the topics of a workload can be written to.
+	family(ctx context.Context, name string, w workload) (family, error)
+	// Addr is host:port of the server.
+	Addr() string
 	// addr is what a client connects to.
 	addr() string
 	// walferryKeys and debeziumKeys configure those two for the broker.

@@ -16,6 +16,7 @@ const partitions = 6
 // testbed is what everything is measured on: the broker and the binaries.
 type testbed struct {
 	kafka    *servers.Broker
+	toKafka  *delayer       // leads to a listener that advertises it
 	walferry string         // path of the walferry binary
 	base     string         // the same of the base build, empty: there is none
 	dir      string         // scratch directory
@@ -37,9 +38,18 @@ func newTestbed(ctx context.Context, walferry string) (*testbed, error) {
 		return nil, err
 	}
 	bed := &testbed{walferry: binary, dir: dir}
-	if bed.kafka, err = servers.Kafka(ctx, kafkaOptions()); err != nil {
+	if bed.toKafka, err = newDelayer(); err != nil {
 		return nil, errors.Join(err, bed.close())
 	}
+	bed.others = append(bed.others, bed.toKafka.Close)
+	const delayed = "DELAYED"
+	opts := kafkaOptions()
+	opts.Properties["auto.create.topics.enable"] = "true" // Debezium Server creates no topics itself
+	opts.Listeners, opts.Advertised = map[string]string{delayed: "PLAINTEXT"}, map[string]string{delayed: bed.toKafka.Addr().String()}
+	if bed.kafka, err = servers.Kafka(ctx, opts); err != nil {
+		return nil, errors.Join(err, bed.close())
+	}
+	go bed.toKafka.forward(bed.kafka.ListenerAddr(delayed))
 	return bed, nil
 }
 
