@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -23,11 +24,22 @@ const (
 	safeReplicas = 3
 )
 
+// RecentReplicas saves a caller that creates many topics from listing all others for each. It is not safe for concurrent use.
+type RecentReplicas struct {
+	most int // replicas of any partition
+	at   time.Time
+}
+
+const replicasKnownFor = 5 * time.Second
+
 // defaultReplicas returns one replica for each broker, at most three. The metadata leaves out a broker that is restarting, but the other topics
 // still have their replicas on it. Without it, a new topic would be too weak for good.
-func defaultReplicas(ctx context.Context, client *kgo.Client, brokers int) (int16, error) {
+func defaultReplicas(ctx context.Context, client *kgo.Client, brokers int, recent *RecentReplicas) (int16, error) {
 	if brokers >= safeReplicas {
 		return safeReplicas, nil
+	}
+	if time.Since(recent.at) < replicasKnownFor {
+		return int16(min(max(brokers, recent.most), safeReplicas)), nil
 	}
 	all, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, client)
 	if err != nil {
@@ -38,6 +50,7 @@ func defaultReplicas(ctx context.Context, client *kgo.Client, brokers int) (int1
 			brokers = max(brokers, len(partition.Replicas))
 		}
 	}
+	*recent = RecentReplicas{brokers, time.Now()}
 	return int16(min(brokers, safeReplicas)), nil
 }
 

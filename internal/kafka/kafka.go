@@ -37,7 +37,7 @@ func WithCause(ctx context.Context, err error) error {
 
 // Retry calls f repeatedly while it returns a retriable Kafka error, until ctx ends.
 func Retry(ctx context.Context, f func() error) error {
-	for {
+	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 50*time.Millisecond) {
 		err := f()
 		if !kerr.IsRetriable(err) {
 			return err
@@ -45,7 +45,7 @@ func Retry(ctx context.Context, f func() error) error {
 		select {
 		case <-ctx.Done():
 			return WithCause(ctx, err)
-		case <-time.After(50 * time.Millisecond):
+		case <-time.After(pause):
 		}
 	}
 }
@@ -76,10 +76,11 @@ func (e *MissingTopicError) Error() string {
 // Creation says how missing topics are created.
 type Creation struct {
 	Allowed    bool
-	Partitions int32          // partition count of new event topics; 0 means the brokers' default
-	Replicas   int16          // replication factor of new topics; 0 means the number of brokers, at most 3
-	DryRun     bool           // only ask the brokers whether they would create the topic
-	Created    func(NewTopic) // if not nil, it is called with each topic that was created
+	Partitions int32           // partition count of new event topics; 0 means the brokers' default
+	Replicas   int16           // replication factor of new topics; 0 means the number of brokers, at most 3
+	DryRun     bool            // only ask the brokers whether they would create the topic
+	Created    func(NewTopic)  // if not nil, it is called with each topic that was created
+	Recent     *RecentReplicas // may be nil
 }
 
 // NewTopic is a topic to create.
@@ -123,7 +124,7 @@ func EnsureTopic(ctx context.Context, client *kgo.Client, t NewTopic, how Creati
 	found, brokers, err := FindTopic(ctx, client, t.Name)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
 		if t.Replicas = how.Replicas; t.Replicas == 0 {
-			if t.Replicas, err = defaultReplicas(ctx, client, brokers); err != nil {
+			if t.Replicas, err = defaultReplicas(ctx, client, brokers, cmp.Or(how.Recent, new(RecentReplicas))); err != nil {
 				return found, err
 			}
 		}

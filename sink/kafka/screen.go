@@ -33,15 +33,17 @@ const limitsKnownFor = time.Second
 var ErrTopicChanged = broker.ErrReopen
 
 // readLimits returns the limits of a topic. Without Config.Screen, or without the right to read its configuration, only partitions is set.
-func (k *Sink) readLimits(ctx context.Context, name string, partitions int) (l limits, err error) {
-	if l.partitions = int32(partitions); !k.cfg.Screen {
+func (k *Sink) readLimits(ctx context.Context, name string, found topicFacts) (l limits, err error) {
+	if l.partitions = int32(found.partitions); !k.cfg.Screen {
 		return l, nil
 	}
-	var configs map[string]string
-	err = kafka.Retry(ctx, func() (err error) { // a new topic takes time to reach all brokers
-		configs, err = kafka.TopicConfigs(ctx, k.client, name)
-		return err
-	})
+	configs := found.configs
+	if configs == nil {
+		err = kafka.Retry(ctx, func() (err error) { // a new topic takes time to reach all brokers
+			configs, err = kafka.TopicConfigs(ctx, k.client, name)
+			return err
+		})
+	}
 	if err != nil && !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		return l, fmt.Errorf("look up the configuration of topic %q: %w", name, err)
 	}

@@ -53,7 +53,8 @@ type Sink struct {
 	router  *route.Router
 	next    route.Message     // scratch message from which Publish builds each Kafka record
 	topics  map[string]*topic // the topics that this sink has verified to exist
-	batches sync.Map          // max.message.bytes by topic, as int32, if it is known
+	listing listing
+	batches sync.Map // max.message.bytes by topic, as int32, if it is known
 
 	failed   atomic.Pointer[sink.PublishError] // the first failure; nothing is published after it
 	lastAck  atomic.Pointer[time.Time]         // time of the latest produce response or transaction commit
@@ -104,6 +105,7 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 		cfg.Topics = NewTopics()
 	}
 	cfg.MaxBufferedRecords = maxRecords(cfg)
+	cfg.Create.Recent = new(kafka.RecentReplicas)
 	k := &Sink{
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
 	}

@@ -94,6 +94,37 @@ func DeadLetterTopic(name string) kafka.NewTopic {
 func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (*topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
+	found, read, err := k.findOrCreate(ctx, name)
+	if errors.Is(err, kerr.InvalidTopicException) && !slices.Contains(k.cfg.Route.Reserved, name) { // for example, the name collides with a topic that differs only in "." versus "_"
+		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Kind: route.Unroutable, Reason: err.Error()}
+	}
+	var l limits
+	if err == nil {
+		l, err = k.readLimits(ctx, name, found)
+	}
+	if err != nil {
+		return nil, &sink.TopicError{PublishError: sink.PublishError{EventRef: route.Ref(ev, name), Err: err}}
+	}
+	if id := kafka.IDText(found.id); id != "" && k.cfg.Using != nil {
+		if err := k.cfg.Using(ctx, name, id); err != nil {
+			return nil, err
+		}
+	}
+	if l.maxBatch > 0 {
+		k.batches.Store(name, l.maxBatch)
+	}
+	t := k.cfg.Topics.use(name, found.id)
+	k.topics[name], t.limits, t.limitsRead = t, l, read
+	return t, nil
+}
+
+// findOrCreate returns what the brokers say of a topic, and when they said it. A topic that the sink knows already is looked up anew.
+func (k *Sink) findOrCreate(ctx context.Context, name string) (topicFacts, time.Time, error) {
+	if k.topics[name] == nil {
+		if found := k.listed(ctx, name, k.cfg.Screen); found != nil {
+			return *found, k.listing.at, nil
+		}
+	}
 	wanted := kafka.NewTopic{Name: name, Partitions: k.cfg.Create.Partitions}
 	if slices.Contains(k.cfg.Route.Reserved, name) { // the only reserved topic that the sink publishes to is the dead-letter topic
 		wanted = DeadLetterTopic(name)
@@ -107,27 +138,7 @@ func (k *Sink) ensureTopic(ctx context.Context, ev *decode.Event, name string) (
 	if missing, ok := errors.AsType[*kafka.MissingTopicError](err); ok {
 		missing.Vanished = vanished
 	}
-	if errors.Is(err, kerr.InvalidTopicException) && !slices.Contains(k.cfg.Route.Reserved, name) { // for example, the name collides with a topic that differs only in "." versus "_"
-		return nil, &route.PoisonError{EventRef: route.Ref(ev, name), Kind: route.Unroutable, Reason: err.Error()}
-	}
-	var l limits
-	if err == nil {
-		l, err = k.readLimits(ctx, name, len(found.Partitions))
-	}
-	if err != nil {
-		return nil, &sink.TopicError{PublishError: sink.PublishError{EventRef: route.Ref(ev, name), Err: err}}
-	}
-	if id := kafka.IDText(found.TopicID); id != "" && k.cfg.Using != nil {
-		if err := k.cfg.Using(ctx, name, id); err != nil {
-			return nil, err
-		}
-	}
-	if l.maxBatch > 0 {
-		k.batches.Store(name, l.maxBatch)
-	}
-	t := k.cfg.Topics.use(name, found.TopicID)
-	k.topics[name], t.limits, t.limitsRead = t, l, time.Now()
-	return t, nil
+	return topicFacts{id: found.TopicID, partitions: len(found.Partitions)}, time.Now(), err
 }
 
 const (
@@ -155,17 +166,22 @@ func (k *Sink) timestamp(ctx context.Context, r *record, committed, at time.Time
 	return time.UnixMilli(now - min(age, r.topic.maxAge.Milliseconds(), now)) // Kafka has no time before 1970
 }
 
+// ageSettings returns the settings of a topic that limit the age of a record.
+func ageSettings() []string {
+	return []string{"retention.ms", "message.timestamp.before.max.ms", "message.timestamp.difference.max.ms"}
+}
+
 // maxAge returns how old a record's timestamp may be: half of the topic's shortest retention or timestamp limit. If the lookup fails, for example
 // without the DESCRIBE_CONFIGS permission, it returns a safe minimum.
 func (k *Sink) maxAge(ctx context.Context, topic string) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, maxAgeTimeout)
 	defer cancel()
-	configs, err := kafka.TopicConfigs(ctx, k.client, topic)
+	configs, err := k.topicConfigs(ctx, topic)
 	if err != nil {
 		return youngest
 	}
 	age := time.Duration(math.MaxInt64)
-	for _, key := range []string{"retention.ms", "message.timestamp.before.max.ms", "message.timestamp.difference.max.ms"} {
+	for _, key := range ageSettings() {
 		ms, err := strconv.ParseInt(configs[key], 10, 64)
 		if err == nil && ms >= 0 && ms < math.MaxInt64/int64(time.Millisecond) { // a missing, negative or huge value means no limit
 			age = min(age, time.Duration(ms)*time.Millisecond/2)
