@@ -31,6 +31,8 @@ type Source struct {
 	From event.LSN
 	// To, if not 0, is the end of the WAL that is wanted. Without it, the leg ends in time for the slot to free WAL.
 	To event.LSN
+	// Left is the backlog after From, and Wasted what the scouts of earlier legs have read of it in vain, in bytes. Neither counts with To.
+	Left, Wasted int64
 	// Abridge shortens a large message, as for Stream.OnLargeMessage.
 	Abridge func(part []byte, rest int) []byte
 }
@@ -52,6 +54,7 @@ type Leg struct {
 	spare   chan *batch  // for reuse
 	readers atomic.Int64
 	spilled atomic.Int64
+	scouted atomic.Int64 // bytes of WAL
 	// planning is the pid of the process that the planner calls, and awaited points to the pid of the one that Next waits for.
 	planning atomic.Uint32
 	awaited  atomic.Pointer[atomic.Uint32]

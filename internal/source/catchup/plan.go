@@ -97,13 +97,34 @@ func (p *planner) seek(ctx context.Context) (err error) {
 		return err
 	case p.at.confirmed > p.From:
 		return fmt.Errorf("slot %q has moved past %s", p.Slot, p.From)
+	case p.Wasted > 0 && !p.affords(p.firstBorderCost()):
+		return errPinned
 	case p.at.confirmed < p.From && p.at.tail() <= p.most:
-		p.at, err = p.scout.skip(ctx, p.at, p.From)
+		err = p.skip(ctx, p.From)
 	}
 	if err == nil && p.at.tail() > p.most {
 		return &rangeError{p.From + event.LSN(p.most), errPinned}
 	}
 	return err
+}
+
+// skip moves the scout to an LSN.
+func (p *planner) skip(ctx context.Context, to event.LSN) (err error) {
+	p.scouted.Add(distance(p.at.restart, to))
+	p.at, err = p.scout.skip(ctx, p.at, to)
+	return err
+}
+
+// affords reports whether the scout may read so many more bytes in search of the leg's first border. Nothing is published meanwhile, and WAL
+// that was written in a burst has no border. Skipping is about ten times as fast as the stream, so a quarter of the backlog costs a fortieth of its time.
+func (p *planner) affords(bytes int64) bool {
+	return p.To != 0 || p.Wasted+p.scouted.Load()+bytes <= max(p.Left, p.most)/4
+}
+
+// firstBorderCost returns what the scout reads up to the end of a usual first range, if it finds no restart point.
+func (p *planner) firstBorderCost() int64 {
+	start := place{p.at.restart, p.From}
+	return 2*start.tail() + p.rangeFrom(start)
 }
 
 // next starts the reader of the next range. It returns false if none follows.
@@ -133,7 +154,7 @@ func (p *planner) next(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	// The last range needs no scout, unless it is the first too: whatever restart_lsn does there, the next walsender reads at most that range again.
-	to := cut(p.at, p.usualRange(), last)
+	to := cut(p.at, p.rangeFrom(p.at), last)
 	more = to != last || guarded || p.at.confirmed == p.From && to != p.To
 	p.planning.Store(reader.pid)
 	err = reader.copy(ctx, p.scout.slot)
@@ -173,8 +194,10 @@ func take(ctx context.Context, counter chan<- struct{}) error {
 	}
 }
 
-// usualRange returns the size of the next range. The more it has to read again, the longer it is.
-func (p *planner) usualRange() int64 { return min(max(p.leastRange(), 3*p.at.tail()), p.most) }
+// rangeFrom returns the usual size of a range. The more it has to read again, the longer it is.
+func (p *planner) rangeFrom(start place) int64 {
+	return min(max(p.leastRange(), 3*start.tail()), p.most)
+}
 
 // cut returns the end of a range of about that size, which is not after last, and leaves no small rest.
 func cut(from place, size int64, last event.LSN) event.LSN {
@@ -187,12 +210,13 @@ func cut(from place, size int64, last event.LSN) event.LSN {
 
 // border moves the scout to the end of the next range, which is not after last. It ends where little has to be read again, by the next reader
 // and by the next walsender: at most half of what the leg has read.
-func (p *planner) border(ctx context.Context, last event.LSN) (err error) {
-	for _, to := range []event.LSN{cut(p.at, p.usualRange(), last), cut(p.at, p.most, last)} {
-		if to <= p.at.confirmed {
+func (p *planner) border(ctx context.Context, last event.LSN) error {
+	first := p.at.confirmed == p.From
+	for i, to := range []event.LSN{cut(p.at, p.rangeFrom(p.at), last), cut(p.at, p.most, last)} {
+		if to <= p.at.confirmed || first && i > 0 && !p.affords(distance(p.at.restart, to)) {
 			break
 		}
-		if p.at, err = p.scout.skip(ctx, p.at, to); err != nil {
+		if err := p.skip(ctx, to); err != nil {
 			return err
 		}
 		if to == p.To || p.at.tail() <= min(p.most, distance(p.From, to)/2) {

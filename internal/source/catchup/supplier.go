@@ -85,6 +85,7 @@ func (s *Supplier) begin() bool {
 		return false
 	}
 	s.source.From, s.began = s.position(), time.Now()
+	s.source.Left, s.source.Wasted = s.tracker.left(s.source.From), s.tracker.wasted.Load()
 	s.leg = s.tracker.Begin(s.ctx, s.source)
 	s.tracker.leg.Store(s.leg)
 	return true
@@ -100,6 +101,11 @@ func (s *Supplier) end() {
 	}
 	if s.inflight.InTransaction() {
 		s.tracker.cut = s.inflight
+	}
+	if s.supplied {
+		s.tracker.wasted.Store(0)
+	} else {
+		s.tracker.wasted.Add(l.scouted.Load())
 	}
 	s.tracker.ended(s.position(), s.supplied, why)
 }

@@ -52,6 +52,7 @@ type Tracker struct {
 	Config
 	end       atomic.Uint64 // of the WAL, as last seen
 	notBefore atomic.Uint64 // where the next leg may begin
+	wasted    atomic.Int64  // see Source.Wasted
 	limited   atomic.Bool   // the server had a max_slot_wal_keep_size, as last seen
 	leg       atomic.Pointer[Leg]
 	server    replication.Server
@@ -103,6 +104,7 @@ func (t *Tracker) See(end, confirmed event.LSN) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.notBefore.Store(0) // the next backlog has its own causes
+	t.wasted.Store(0)
 	t.status.Refused, t.status.Hint, t.wait = "", "", 0
 	if t.status.Readers == 0 && !t.since.IsZero() {
 		t.Log.Info().Float64("seconds", time.Since(t.since).Round(100*time.Millisecond).Seconds()).Msg("caught up")
