@@ -7,11 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/tracing"
 )
 
 // traceCommands gives the commands that publish a tracer, if the environment asks for one. The caller must call end before the process exits.
-// Other commands ignore the OTEL_* variables, so that a mistake in them does not fail a probe; but `config validate` reports it.
+// A mistake in the OTEL_* variables fails only `config validate`, because platforms set them for all programs alike.
 func traceCommands(root *cobra.Command) (end func()) {
 	traced := []string{"run", "init", "replay", "recover", "reconcile", "dlq retry", "dlq skip", "switch-to-wal", "config validate"}
 	var tracer *tracing.Tracer
@@ -21,8 +22,15 @@ func traceCommands(root *cobra.Command) (end func()) {
 			return nil
 		}
 		settings, err := tracing.FromEnvironment(os.Getenv, name, version)
-		if err != nil {
+		log := newLogger(config.Log{Level: "warn", Format: "auto"}, cmd.ErrOrStderr()) // the configuration is not read yet
+		switch {
+		case err == nil:
+		case name == "config validate":
 			return &configError{err}
+		case settings == nil:
+			log.Warn().Err(err).Msg("traces are off; events are not affected")
+		default:
+			log.Warn().Err(err).Msg("traces use defaults in place of these values")
 		}
 		if settings != nil {
 			tracer = tracing.Start(cmd.Context(), settings)

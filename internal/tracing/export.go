@@ -2,6 +2,7 @@ package tracing
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -66,7 +67,7 @@ func (e *exporter) deliver(ctx context.Context) {
 	}
 	body := e.compress(e.encode(batch))
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		again, err := e.post(ctx, body)
+		again, err := e.post(ctx, body, spans)
 		if e.failing.Store(err != nil); err == nil {
 			return
 		}
@@ -100,8 +101,9 @@ func (e *exporter) compress(body []byte) []byte {
 	return zipped.Bytes()
 }
 
-// post sends one request. again says whether OTLP allows sending it again after that error.
-func (e *exporter) post(ctx context.Context, body []byte) (again bool, err error) {
+// post sends one request with so many spans, and counts those that an accepted one loses.
+// again says whether OTLP allows sending it again after that error.
+func (e *exporter) post(ctx context.Context, body []byte, spans int64) (again bool, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.settings.endpoint.String(), bytes.NewReader(body))
 	if err != nil {
 		return false, withoutURL(err)
@@ -112,9 +114,14 @@ func (e *exporter) post(ctx context.Context, body []byte) (again bool, err error
 		return true, withoutURL(err)
 	}
 	defer answer.Body.Close()
-	_, _ = io.CopyN(io.Discard, answer.Body, 64<<10) // so that the connection can be used again
+	content, err := io.ReadAll(io.LimitReader(answer.Body, 64<<10)) // also so that the connection can be used again
 	if answer.StatusCode/100 == 2 {
-		return false, nil
+		rejected, malformed := rejectedSpans(answer.Header.Get("Content-Type"), content)
+		if err == nil && rejected > 0 {
+			e.dropped.Add(int64(min(rejected, uint64(spans))))
+			e.reason = errRejected
+		}
+		return false, cmp.Or(err, malformed)
 	}
 	temporary := []int{http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
 	return slices.Contains(temporary, answer.StatusCode), fmt.Errorf("HTTP status %d", answer.StatusCode)
@@ -133,11 +140,14 @@ func (e *exporter) report(last bool) {
 		return
 	}
 	line := e.log.Load().Warn().Str("collector", e.settings.endpoint.Host).Int64("dropped_spans", e.dropped.Swap(0))
-	if e.reason != nil {
+	switch {
+	case errors.Is(e.reason, errRejected):
+		line.Err(e.reason).Msg("the collector does not take all spans; events are not affected")
+	case e.reason != nil:
 		line.Err(e.reason).
 			Str("hint", "OTEL_EXPORTER_OTLP_ENDPOINT must be the collector's port for OTLP over HTTP, usually 4318; check OTEL_EXPORTER_OTLP_HEADERS too").
 			Msg("the collector does not take spans; events are not affected")
-	} else {
+	default:
 		line.Str("hint", "sample fewer traces, or raise OTEL_BSP_MAX_QUEUE_SIZE").Msg("the collector is too slow for the spans; events are not affected")
 	}
 	e.logged, e.reason = time.Now(), nil

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -37,29 +38,49 @@ type environment struct {
 }
 
 // FromEnvironment reads the OTEL_* variables, for a command and a version of walferry. It returns nil if they do not ask for traces.
+// The error names the values that it cannot use. The settings then have defaults in their place, or are nil if there is no safe default.
 func FromEnvironment(getenv func(string) string, command, version string) (*Settings, error) {
 	e := &environment{getenv: getenv}
 	exporter, endpoint := e.word("OTEL_TRACES_EXPORTER"), e.otlp("ENDPOINT")
 	if e.word("OTEL_SDK_DISABLED") == "true" || exporter == "none" || exporter == "" && e.get(endpoint) == "" {
 		return nil, nil
 	}
-	e.oneOf("OTEL_TRACES_EXPORTER", "otlp", "none")
+	// After a mistake in one of these, spans might reach the wrong place, or go there without their protection.
+	exporters := strings.Split(strings.ReplaceAll(cmp.Or(exporter, "otlp"), " ", ""), ",")
+	if !slices.Contains(exporters, "otlp") {
+		e.wrong("OTEL_TRACES_EXPORTER", "is %q, but walferry has only otlp and none", exporter)
+	}
 	if name := e.otlp("PROTOCOL"); e.word(name) != "" && e.word(name) != "http/protobuf" {
 		e.wrong(name, "is %q, but walferry sends spans only by http/protobuf: set that, and the collector's port for HTTP, usually 4318", e.get(name))
 	}
-	s := &Settings{
-		endpoint: e.endpoint(endpoint), tls: e.tls(), gzip: e.oneOf(e.otlp("COMPRESSION"), "none", "gzip") == "gzip",
-		timeout: time.Duration(e.number(e.otlp("TIMEOUT"), 10_000)) * time.Millisecond,
-		delay:   time.Duration(e.number("OTEL_BSP_SCHEDULE_DELAY", 5000)) * time.Millisecond,
-		queue:   (e.number("OTEL_BSP_MAX_QUEUE_SIZE", 2048) + 1) / 2,
-		sampler: e.sampler(), resource: e.resource(version), command: command, version: version,
+	s := &Settings{endpoint: e.endpoint(endpoint), tls: e.tls(), headers: e.headers(version), command: command, version: version}
+	usable := len(e.errs) == 0
+	if usable && len(exporters) > 1 {
+		e.wrong("OTEL_TRACES_EXPORTER", "is %q, of which walferry has only otlp", exporter)
 	}
+	e.tune(s)
+	if len(e.errs) == 0 {
+		return s, nil
+	}
+	if !usable {
+		s = nil
+	}
+	return s, fmt.Errorf("%w (hint: OTEL_TRACES_EXPORTER=none turns traces off)", errors.Join(e.errs...))
+}
+
+// tune reads the variables whose defaults can take the place of a wrong value.
+func (e *environment) tune(s *Settings) {
+	s.gzip = e.oneOf(e.otlp("COMPRESSION"), "none", "gzip") == "gzip"
+	if s.gzip {
+		s.headers.Set("Content-Encoding", "gzip")
+	}
+	if name := e.otlp("TIMEOUT"); e.get(name) != "0" { // which means no limit
+		s.timeout = time.Duration(e.number(name, 10_000)) * time.Millisecond
+	}
+	s.delay = time.Duration(e.number("OTEL_BSP_SCHEDULE_DELAY", 5000)) * time.Millisecond
+	s.queue = (e.number("OTEL_BSP_MAX_QUEUE_SIZE", 2048) + 1) / 2
 	s.batch = min(s.queue, (e.number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)+1)/2)
-	s.headers = e.headers(s)
-	if len(e.errs) > 0 {
-		return nil, fmt.Errorf("%w (hint: OTEL_TRACES_EXPORTER=none turns traces off)", errors.Join(e.errs...))
-	}
-	return s, nil
+	s.sampler, s.resource = e.sampler(), e.resource(s.version)
 }
 
 func (e *environment) get(name string) string { return strings.TrimSpace(e.getenv(name)) }
@@ -145,8 +166,8 @@ func (e *environment) pairs(name string) map[string]string {
 
 var headerName = regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]+$")
 
-func (e *environment) headers(s *Settings) http.Header {
-	name, headers := e.otlp("HEADERS"), http.Header{"User-Agent": {"walferry/" + s.version}}
+func (e *environment) headers(version string) http.Header {
+	name, headers := e.otlp("HEADERS"), http.Header{"User-Agent": {"walferry/" + version}}
 	for key, value := range e.pairs(name) {
 		if !headerName.MatchString(key) || strings.ContainsFunc(value, unicode.IsControl) {
 			e.wrong(name, "has a character that an HTTP header cannot have")
@@ -154,9 +175,6 @@ func (e *environment) headers(s *Settings) http.Header {
 		headers.Set(key, value)
 	}
 	headers.Set("Content-Type", "application/x-protobuf")
-	if s.gzip {
-		headers.Set("Content-Encoding", "gzip")
-	}
 	return headers
 }
 

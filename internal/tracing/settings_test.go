@@ -71,6 +71,23 @@ func TestMistakesAreNamedWithoutSecrets(t *testing.T) {
 	}
 }
 
+func TestDefaultsReplaceWhatTheyCan(t *testing.T) {
+	for variable, want := range map[string]struct{ traces, warns bool }{
+		"OTEL_EXPORTER_OTLP_TIMEOUT=0":                  {true, false},
+		"OTEL_EXPORTER_OTLP_TIMEOUT=-1":                 {true, true},
+		"OTEL_TRACES_SAMPLER=parentbased_jaeger_remote": {true, true},
+		"OTEL_TRACES_EXPORTER=console, otlp":            {true, true},
+		"OTEL_TRACES_EXPORTER=console":                  {false, true},
+		"OTEL_EXPORTER_OTLP_PROTOCOL=grpc":              {false, true},
+		"OTEL_EXPORTER_OTLP_CERTIFICATE=missing":        {false, true},
+	} {
+		s, err := settingsOf(nowhere, variable)
+		if (s != nil) != want.traces || (err != nil) != want.warns || s != nil && !s.sampler.follow {
+			t.Errorf("%s: got %+v and %v, want %+v", variable, s, err, want)
+		}
+	}
+}
+
 func FuzzEnvironment(f *testing.F) {
 	f.Add("http://collector.invalid", "a=1, b=x%20y,", "0.5")
 	f.Add("https://u:p@[::1]:1/%2f?x", "=%", "1e9")

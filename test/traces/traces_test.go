@@ -179,7 +179,7 @@ func TestSettingsThatChooseNoSpan(t *testing.T) {
 		t.Errorf("got %s, want only the spans of the last run", c.received())
 	}
 	s.Env = append(env, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
-	s.Do(78, "run", "OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")
+	s.Do(0, "run --until-lsn "+s.Query("SELECT pg_current_wal_lsn()"), "traces are off", "OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")
 	s.Do(78, "config validate", "http/protobuf")
 	s.Do(0, "checkpoint show")
 }
