@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -49,7 +50,10 @@ func (d binder) mapping(n ast.Node, path string, v reflect.Value) {
 		d.errorf(path, "must be %s, not %s", aMapping, kind(n))
 		return
 	}
-	for _, entry := range entries {
+	isSecret := func(key string) bool {
+		return slices.ContainsFunc(fields(v), func(f field) bool { return f.key == key && f.Type() == reflect.TypeFor[Secret]() })
+	}
+	for _, entry := range d.withoutSecretRests(entries, path, isSecret) {
 		d.entry(entry, path, v)
 	}
 	for _, f := range fields(v) {
@@ -61,6 +65,25 @@ func (d binder) mapping(n ast.Node, path string, v reflect.Value) {
 			d.errorf(at, "is required")
 		}
 	}
+}
+
+// withoutSecretRests reports and leaves out the keys that have no value and follow a secret. Inside {}, a comma ends an unquoted text, so such a key
+// is probably the rest of the secret, which no error may show.
+func (d binder) withoutSecretRests(entries []*ast.MappingValueNode, path string, isSecret func(key string) bool) (kept []*ast.MappingValueNode) {
+	var secret ast.Node // the key of the entry before, if that is a secret
+	for _, entry := range entries {
+		next := entry.Key.GetToken().Next
+		if secret != nil && (next == nil || next.Type != token.MappingValueType) {
+			name, _ := scalarText(secret)
+			d.errorAt(position(entry.Key), "%s is followed by a key without a value: put quotes around a text that has a comma", join(path, name))
+			continue
+		}
+		kept, secret = append(kept, entry), nil
+		if name, _ := scalarText(entry.Key); isSecret(name) {
+			secret = entry.Key
+		}
+	}
+	return kept
 }
 
 // entry decodes one key and value of the YAML mapping at path into the matching field of v. An unknown key is an error.
@@ -192,6 +215,9 @@ func (d binder) scalar(n ast.Node, path string, v reflect.Value, tag reflect.Str
 		return
 	}
 	if values := strings.Split(tag.Get("enum"), "|"); values[0] != "" && expanded != tag.Get("default") {
+		if expanded == "false" && slices.Contains(values, "off") { // Helm, like other readers of YAML 1.1, turns off into false
+			expanded = "off"
+		}
 		if expanded, ok = input.Choice(expanded, values...); !d.must(ok, path, "be one of %s", strings.Join(values, ", ")) {
 			return
 		}

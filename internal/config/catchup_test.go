@@ -13,6 +13,7 @@ func TestCatchUpKeys(t *testing.T) {
 	for keys, want := range map[string]string{
 		"catch_up: auto":                        "catches up",
 		"catch_up: off":                         "streams",
+		"catch_up: false":                       "streams",
 		"catch_up: true":                        "must be one of auto, off",
 		"catch_up: auto\n  catch_up_readers: 0": "catch_up_readers must be from 1 to 8",
 		"catch_up: auto\n  catch_up_after: 1kB": "catch_up_after must be from 256KiB to 16GiB",

@@ -23,6 +23,11 @@ func (s *Secrets) all() Secrets {
 
 // secrets is texts for a mapping of secrets.
 func (d binder) secrets(n ast.Node, path string, into **Secrets) {
+	if mapping, ok := n.(*ast.MappingNode); ok {
+		whole := *mapping
+		whole.Values = d.withoutSecretRests(mapping.Values, path, func(string) bool { return true })
+		n = &whole
+	}
 	var texts map[string]string
 	if d.texts(n, path, &texts); len(texts) == 0 {
 		return

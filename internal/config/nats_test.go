@@ -85,6 +85,18 @@ func TestNATSErrors(t *testing.T) {
 	}
 }
 
+func TestTheRestOfASecretIsNotShownAsAKey(t *testing.T) {
+	for _, text := range []string{
+		withNATS("url: h, username: u, password: ab,"+natsSecret, ""),
+		withNATS("token: ab,cd,"+natsSecret+", url: h", ""),
+		"kafka: {schema_registry: {headers: {Authorization: ab," + natsSecret + "}}}",
+	} {
+		if got := errorsOf(t, text); !strings.Contains(got, "a text that has a comma") || strings.Contains(got, natsSecret) {
+			t.Errorf("%s: got %s, want advice without the secret", text, got)
+		}
+	}
+}
+
 func FuzzNATSURL(f *testing.F) {
 	f.Add("tls://u:p%2F@h:1,i")
 	f.Add("nats://u:1/p@h")
