@@ -89,3 +89,10 @@ func (m metricNames) MustRegister(collectors ...prometheus.Collector) {
 }
 
 func (metricNames) Unregister(prometheus.Collector) bool { return false }
+
+// The chart has a file of its own, because a link would break in a copy of the chart.
+func TestTheChartHasTheSameAlerts(t *testing.T) {
+	if read(t, "helm/walferry/files/alerts.yml") != read(t, "prometheus/alerts.yml") {
+		t.Error("the alerts differ: cp deploy/prometheus/alerts.yml deploy/helm/walferry/files/")
+	}
+}

@@ -23,7 +23,7 @@ import (
 const values = `
 config:
   databases:
-    - {name: $NAME, dsn_file: /run/secrets/walferry/dsn, slot: $NAME, publication: $NAME, outbox: [{table: public.outbox, topic: $NAME}]}
+    - {name: $NAME, dsn_file: /run/secrets/walferry/dsn, catch_up: off, slot: $NAME, publication: $NAME, outbox: [{table: public.outbox, topic: $NAME}]}
   kafka: {brokers: "${BROKERS}", max_record: 1000000, dead_letter_topic: $NAME.dead}
   checkpoint: {topic: $NAME.checkpoints}
 env: [{name: BROKERS, value: "$KAFKA"}]
@@ -134,24 +134,51 @@ func TestLint(t *testing.T) {
 func TestValues(t *testing.T) {
 	const refused, accepted = "would be in a ConfigMap", ""
 	for values, want := range map[string]string{
-		`replica: 3`:                          "replica",
-		`prune: {enabled: "yes"}`:             "/prune/enabled",
-		`init: {adminDSN: {key: null}}`:       "/init/adminDSN",
-		`config: {databases: []}`:             "/config/databases",
-		`config: {admin: {listen: ":9500"}}`:  "adminPort",
-		`config: {admin: null}`:               accepted,
-		`config: {x: "postgres://a:pw@db/a"}`: refused,
-		`config: {x: "host=db password=pw"}`:  refused,
-		`config: {x: {password: pw}}`:         refused,
-		`config: {x: {password: "${PW}"}}`:    accepted,
-		`config: {x: {password: ""}}`:         accepted,
-		`config: {x: "postgres://a:${PW}@db:5432/a", y: "nats://a:4222,nats://b@c:4222", password_file: /a}`: accepted,
+		`replica: 3`:                         "replica",
+		`prune: {enabled: "yes"}`:            "/prune/enabled",
+		`init: {adminDSN: {key: null}}`:      "/init/adminDSN",
+		`config: {databases: []}`:            "/config/databases",
+		`config: {admin: {listen: ":9500"}}`: "adminPort",
+		`config: {admin: null}`:              accepted,
+
+		`config: {databases: [{name: a, slot: s, publication: p, dsn: "postgres://a:pw@db/a"}]}`:                           "config.databases.dsn has a secret",
+		`config: {databases: [{name: a, slot: s, publication: p, dsn: "host=db password=pw"}]}`:                            refused,
+		`config: {databases: [{name: a, slot: s, publication: p, dsn: "postgres://db/a?sslpassword=pw"}]}`:                 refused,
+		`config: {databases: [{name: a, slot: s, publication: p, password: 123456}]}`:                                      refused,
+		`config: {kafka: {sasl: {password: $ecret1}}}`:                                                                     refused,
+		`config: {kafka: {sasl: {password: "${PW:-pw}"}}}`:                                                                 refused,
+		`config: {kafka: {sasl: {password: "$${PW}"}}}`:                                                                    refused,
+		`config: {kafka: {schema_registry: {headers: {Authorization: Bearer x}}}}`:                                         refused,
+		`config: {sink: {nats: {url: "nats://TOKEN@host"}}}`:                                                               refused,
+		`config: {sink: {nats: {url: "${U}:pw@host"}}}`:                                                                    refused,
+		`config: {sink: {rabbitmq: {url: "amqp://${U}:pw@host"}}}`:                                                         refused,
+		`config: {sink: {webhook: [{secret: whsec_x}]}}`:                                                                   refused,
+		`config: {sink: {webhook: [{headers: {X-Api-Key: x}}]}}`:                                                           refused,
+		`config: {databases: [{name: a, slot: s, publication: p, password: "${PW}"}]}`:                                     accepted,
+		`config: {databases: [{name: a, slot: s, publication: p, password: "", password_file: /a}]}`:                       accepted,
+		`config: {databases: [{name: a, slot: s, publication: p, dsn: "postgres://db:5432/shop?user=walferry@proj.iam"}]}`: accepted,
+		`config: {databases: [{name: a, slot: s, publication: p, outbox: [{table: t, headers: {token: column}}]}]}`:        accepted,
+		`config: {sink: {rabbitmq: {url: "amqps://${U:-walferry}:${PW}@rabbit/"}}}`:                                        accepted,
+		`config: {sink: {nats: {url: "nats://u:${PW}@a:4222,nats://b:4222"}}}`:                                             accepted,
+		`config: {sink: {webhook: [{headers: {Authorization: "Bearer ${T}", X-Team: shop}}]}}`:                             accepted,
+		`config: {x-routing: {headers: {token: column}}}`:                                                                  accepted,
 	} {
 		cmd := tool(t, "helm", "template", "shop", chart, "-f", example, "-f", "-")
 		cmd.Stdin = strings.NewReader(values)
 		if output, err := cmd.CombinedOutput(); (err == nil) != (want == accepted) || !strings.Contains(string(output), want) {
 			t.Errorf("%s: got %v and %.500s, want %q", values, err, output, want)
 		}
+	}
+}
+
+func TestACopyRenders(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(chart)); err != nil {
+		t.Fatal(err)
+	}
+	output, err := tool(t, "helm", "template", "shop", dir, "-f", example, "--set", "prometheusRule.enabled=true").CombinedOutput()
+	if err != nil || !strings.Contains(string(output), "alert: Walferry") {
+		t.Errorf("got %v and %.500s, want the alerts", err, output)
 	}
 }
 

@@ -21,10 +21,10 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- $config := deepCopy .Values.config -}}
 {{- if ($config.admin).listen }}{{ fail "config.admin.listen: set adminPort instead" }}{{ end -}}
 {{- $config = mergeOverwrite $config (dict "admin" (dict "listen" (printf ":%d" (int .Values.adminPort)))) -}}
-{{- $password := `"(password|client_secret|token)":"[^$"]|://[^/:@"]*:[^$@"][^@" ,]*@|(?i:\b(password|pwd) *= *'?[^$'" ])` -}}
-{{- if regexMatch $password (toRawJson $config) -}}
-{{- fail "config has a password, which would be in a ConfigMap: name a Secret in secrets and use a key such as dsn_file, or use env and ${NAME}" -}}
+{{- range $key, $section := $config -}}
+{{- if hasPrefix "x-" $key }}{{ $_ := unset $config $key }}{{ end }}{{/* Helm has resolved their anchors. */ -}}
 {{- end -}}
+{{- include "walferry.refuseSecrets" (list "config" $config) -}}
 {{ toYaml $config }}
 {{- end }}
 
