@@ -9,7 +9,7 @@ import (
 // OAuthBearer is the SASL mechanism that authenticates with a token.
 const OAuthBearer = "OAUTHBEARER"
 
-// OAuth says where the tokens for OAUTHBEARER come from. Exactly one of TokenFile and TokenURL is set.
+// OAuth says where bearer tokens come from. Exactly one of TokenFile and TokenURL is set.
 type OAuth struct {
 	// TokenFile holds a token. Another program must replace it before it expires.
 	TokenFile string `yaml:"token_file"`
@@ -29,15 +29,25 @@ type OAuth struct {
 const oauthPath = "kafka.sasl.oauth"
 
 // ReadToken returns what TokenFile holds now.
-func (o *OAuth) ReadToken() (string, error) { return readToken(oauthPath+".token_file", o.TokenFile) }
+func (o *OAuth) ReadToken() (string, error) { return ReadOAuthToken(oauthPath, o) }
+
+// ReadOAuthToken is [OAuth.ReadToken] for the section at a YAML path.
+func ReadOAuthToken(path string, o *OAuth) (string, error) {
+	return readToken(path+".token_file", o.TokenFile)
+}
 
 // Load returns an HTTP client for TokenURL, and the client secret. It reads the files on every call.
 func (o *OAuth) Load() (client *http.Client, secret string, err error) {
+	return LoadOAuth(oauthPath, o)
+}
+
+// LoadOAuth is [OAuth.Load] for the section at a YAML path.
+func LoadOAuth(path string, o *OAuth) (client *http.Client, secret string, err error) {
 	if secret = o.ClientSecret.Reveal(); o.ClientSecretFile != "" {
-		secret, err = readSecret(oauthPath+".client_secret_file", o.ClientSecretFile)
+		secret, err = readSecret(path+".client_secret_file", o.ClientSecretFile)
 	}
 	if err == nil {
-		client, err = httpClient(oauthPath, TLS{CAFile: o.CAFile})
+		client, err = httpClient(path, TLS{CAFile: o.CAFile})
 	}
 	return client, secret, err
 }
@@ -52,21 +62,26 @@ func (d kafkaRules) oauth(s *SASL) {
 			d.errorf(oauthPath+".extensions."+name, "must have a name of letters other than auth, and a value of printable ASCII")
 		}
 	}
+	d.tokenSource(oauthPath, o)
+}
+
+// tokenSource checks where the tokens of the section at path come from.
+func (d *document) tokenSource(path string, o *OAuth) {
 	switch {
-	case !d.oneOf(oauthPath, "token_file", o.TokenFile != "", "token_url", o.TokenURL != ""):
+	case !d.oneOf(path, "token_file", o.TokenFile != "", "token_url", o.TokenURL != ""):
 	case o.TokenFile != "":
 		if !reflect.DeepEqual(*o, OAuth{TokenFile: o.TokenFile, Extensions: o.Extensions}) {
-			d.errorf(oauthPath+".token_file", "must not be set together with other keys than extensions")
+			d.errorf(path+".token_file", "must not be set together with other keys than extensions")
 		}
-		_, err := o.ReadToken()
+		_, err := ReadOAuthToken(path, o)
 		d.unusable(err)
 	default:
-		d.url(oauthPath+".token_url", o.TokenURL, true, o.CAFile != "")
+		d.url(path+".token_url", o.TokenURL, true, o.CAFile != "")
 		if o.ClientID == "" {
-			d.errorf(oauthPath+".client_id", "is required with token_url")
+			d.errorf(path+".client_id", "is required with token_url")
 		}
-		d.oneOf(oauthPath, "client_secret", o.ClientSecret != "", "client_secret_file", o.ClientSecretFile != "")
-		_, _, err := o.Load()
+		d.oneOf(path, "client_secret", o.ClientSecret != "", "client_secret_file", o.ClientSecretFile != "")
+		_, _, err := LoadOAuth(path, o)
 		d.unusable(err)
 	}
 }

@@ -86,7 +86,7 @@ func mechanisms(s config.SASL) []sasl.Mechanism {
 	}
 	switch s.Mechanism {
 	case config.OAuthBearer:
-		return []sasl.Mechanism{&bearer{OAuth: s.OAuth}}
+		return []sasl.Mechanism{newBearer(s.OAuth)}
 	case config.MSKIAM:
 		return []sasl.Mechanism{msk{&awsiam.Login{Region: s.AWSRegion}}}
 	case "PLAIN":

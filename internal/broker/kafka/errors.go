@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/oauth"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -49,7 +50,7 @@ func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
 
 // IsTransient reports whether another attempt may succeed, unless err also has a cause that says otherwise, such as a bad certificate.
 func IsTransient(err error) bool {
-	return kerr.IsRetriable(err) || errors.Is(err, kgo.ErrClientClosed) || errors.Is(err, ErrNoToken)
+	return kerr.IsRetriable(err) || errors.Is(err, kgo.ErrClientClosed) || errors.Is(err, oauth.ErrNoToken)
 }
 
 // IsBadLogin reports whether the brokers have rejected a password or a token.

@@ -1,4 +1,4 @@
-package kafka
+package oauth
 
 import (
 	"encoding/base64"
@@ -21,8 +21,8 @@ func jwt(claims string) string {
 	return "e30." + base64.RawURLEncoding.EncodeToString([]byte(claims)) + ".s3cret"
 }
 
-// endpoint returns a mechanism whose token endpoint gives one answer, and the number of requests.
-func endpoint(t *testing.T, status int, body string) (*bearer, *atomic.Int32) {
+// endpoint returns a Source whose token endpoint gives one answer, and the number of requests.
+func endpoint(t *testing.T, status int, body string) (*Source, *atomic.Int32) {
 	var requests atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requests.Add(1)
@@ -32,7 +32,7 @@ func endpoint(t *testing.T, status int, body string) (*bearer, *atomic.Int32) {
 		_, _ = fmt.Fprint(w, body)
 	}))
 	t.Cleanup(server.Close)
-	return &bearer{OAuth: config.OAuth{TokenURL: server.URL, ClientSecret: "s3cret"}}, &requests
+	return &Source{OAuth: config.OAuth{TokenURL: server.URL, ClientSecret: "s3cret"}}, &requests
 }
 
 func TestATokenIsKeptIfItsLifetimeIsKnown(t *testing.T) {
@@ -56,7 +56,7 @@ func TestATokenIsKeptIfItsLifetimeIsKnown(t *testing.T) {
 	} {
 		b, requests := endpoint(t, http.StatusOK, fmt.Sprintf(`{"access_token": %q%s}`, test.token, test.more))
 		for range 3 {
-			if got, err := b.token(t.Context()); got != test.token {
+			if got, err := b.Token(t.Context()); got != test.token {
 				t.Errorf("%+v: got %q and %v", test, got, err)
 			}
 		}
@@ -69,16 +69,16 @@ func TestATokenIsKeptIfItsLifetimeIsKnown(t *testing.T) {
 func TestABusyTokenEndpointIsLeftAlone(t *testing.T) {
 	b, requests := endpoint(t, http.StatusTooManyRequests, "s3cret")
 	for range 3 {
-		if _, err := b.token(t.Context()); !errors.Is(err, ErrNoToken) || strings.Contains(err.Error(), "s3cret") {
+		if _, err := b.Token(t.Context()); !errors.Is(err, ErrNoToken) || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("got %v, want %v without the secret", err, ErrNoToken)
 		}
 	}
 	b.issued.Store(&issued{token: "old", expiry: time.Now().Add(time.Hour)})
-	if got, err := b.token(t.Context()); got != "old" || requests.Load() != 1 {
+	if got, err := b.Token(t.Context()); got != "old" || requests.Load() != 1 {
 		t.Errorf("got %q and %v after %d requests, want the old token after 1", got, err, requests.Load())
 	}
 	b.busy.Load().until = time.Now()
-	if _, _ = b.token(t.Context()); requests.Load() != 2 {
+	if _, _ = b.Token(t.Context()); requests.Load() != 2 {
 		t.Errorf("got %d requests after the wait, want 2", requests.Load())
 	}
 }
