@@ -39,6 +39,8 @@ type Config struct {
 	sink.Config
 	// Screen checks each event against the limits of its topic, so that it is rejected alone, and before it is sent.
 	Screen bool
+	// Retrying says that the events are dead letters. A Refuser then waits in Publish for each answer, and rejects an event that is not accepted soon.
+	Retrying bool
 	// Like returns the topic whose number of partitions a new topic gets, if that topic exists.
 	Like func(topic string) string
 	// Created is called with a description of each topic that the sink creates. By default that is logged.

@@ -137,6 +137,7 @@ func (r *retry) attempt(ctx context.Context) (err error) {
 	defer r.lastValues.Close()
 	cfg, queue := delivery.Noting(r.o, r.o.Publishing()), r.o.Letters
 	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
+	cfg.Retrying = true
 	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
 		return err
 	}

@@ -106,7 +106,7 @@ func (s *Session) sendCarefully(ctx context.Context, ev *decode.Event, at time.T
 
 func (s *Session) sendSuspect(ctx context.Context, ev *decode.Event, at time.Time) error {
 	switch poison := s.search.poison(); {
-	case s.Blames(ev.Position), s.Publisher.Decided(poison):
+	case s.Blames(ev.Position), s.Publisher.Decided(poison, ev.Committed):
 		return poison
 	case experiment[s.search.step] == 'c':
 		return s.beginControl(ctx, ev, at)

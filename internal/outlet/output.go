@@ -75,13 +75,18 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 	if err := s.feed.Publish(ctx, deadLetter{s.Sink, s.writer, l}, &decode.Event{Position: l.Position}, at); err != nil {
 		return err
 	}
-	s.Monitor.DeadLetters.Inc()
-	s.letterLog.Warn().Stringer("position", l.Position).Str("from", l.Where).Str("kind", string(l.Kind)).Str("reason", l.Reason).
-		Str("topic", strings.TrimPrefix(s.DB.Letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
+	s.reportLetter(l)
 	if noted := s.Poison.Note; noted != nil && noted.Refused && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
 		return s.feed.Separate(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
 	return nil
+}
+
+// reportLetter counts and logs a new dead letter. Any goroutine may call it.
+func (s *Session) reportLetter(l *state.Letter) {
+	s.Monitor.DeadLetters.Inc()
+	s.letterLog.Warn().Stringer("position", l.Position).Str("from", l.Where).Str("kind", string(l.Kind)).Str("reason", l.Reason).
+		Str("topic", strings.TrimPrefix(s.DB.Letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
 }
 
 // deadLetter is a sink that stores a dead letter in place of the event that it is given.

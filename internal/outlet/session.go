@@ -56,11 +56,14 @@ func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.Ca
 }
 
 // Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. save and decided are those of publish.Rules.
-func (s *Session) Prepare(save func(*state.Letter) bool, decided func(cause error) bool) {
+func (s *Session) Prepare(save func(*state.Letter) bool, decided func(cause error, committed time.Time) bool) {
 	if s.DB.Letters != nil && s.Sink != nil {
 		s.writer = s.DB.Letters.Writer()
 	}
 	s.Publisher = publish.New(s.DB, s, publish.Rules{Parked: s.Parked, Save: save, Decided: decided})
+	if s.MakesLetters() {
+		s.Publisher.AllowLateLetters(s.Sink, s.reportLetter)
+	}
 }
 
 // Watch runs what every session needs beside its events, and the source's own functions, until end is called.

@@ -60,6 +60,7 @@ type Command struct {
 
 	out  *direct
 	next event.Position // names the next dead letter
+	late Counts         // dead letters that the sink has made; Counts has them as delivered until Finish
 }
 
 // Start opens the sink of a Command.
@@ -78,7 +79,17 @@ func Start(ctx context.Context, o Options) (*Command, error) {
 	o.Save = c.save
 	c.Publisher = New(o.DB, out, o.Rules)
 	out.traced = c.Traced
+	c.AllowLateLetters(out.sink, c.countLate)
 	return c, nil
+}
+
+func (c *Command) countLate(l *state.Letter) {
+	s := delivery.DeadLetter
+	if l.Kind == state.KindParked {
+		s = delivery.Parked
+	}
+	c.late[s]++
+	c.late[delivery.Delivered]--
 }
 
 // The index in the position of a row's dead letter has a flag, 30 random bits for the Command, and 32 for a counter.
@@ -167,10 +178,17 @@ func SaveRow(l *state.Letter, row *table.Row) {
 func (c *Command) Finish(ctx context.Context) error {
 	o := c.out.Options.DB
 	err := c.out.Settle(ctx)
+	lettered := c.out.letters != nil
+	if err == nil {
+		for s, n := range c.late {
+			c.Counts[s] += n
+		}
+		lettered, c.late = lettered || c.late != Counts{}, Counts{}
+	}
 	if err == nil && c.LastValues != nil {
 		err = c.LastValues.Restore(ctx)
 	}
-	if err == nil && c.out.letters != nil && o.Database.ParksKeys() {
+	if err == nil && lettered && o.Database.ParksKeys() {
 		err = state.Put(ctx, o.Store, state.LettersKey.Of(o.CheckpointKey()), fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
 	}
 	return cmp.Or(context.Cause(ctx), err)

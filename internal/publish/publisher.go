@@ -33,8 +33,8 @@ type Rules struct {
 
 	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
 	Save func(l *state.Letter) bool
-	// Decided, if not nil, reports whether a person wants a dead letter of the current event, whatever on_poison says.
-	Decided func(cause error) bool
+	// Decided, if not nil, reports whether a person wants a dead letter of an event, whatever on_poison says. Any goroutine may call it.
+	Decided func(cause error, committed time.Time) bool
 
 	// LeftOut is for callers that make no dead letters. It gets each error of an event, and returns nil to continue without that event.
 	LeftOut func(ctx context.Context, ev *decode.Event, cause error) error
@@ -102,7 +102,7 @@ func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) 
 		return delivery.NeverSent, it.Broken
 	}
 	if it.Known != delivery.Delivered && p.isParked(it.Event) {
-		return delivery.Parked, &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: "an earlier event with its key is a dead letter"}
+		return delivery.Parked, &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: whyParked}
 	}
 	if it.Known == delivery.Waiting && len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, it.Event), delivery.SinceEvent(it.Event)) {
 		return delivery.Waiting, nil
@@ -114,6 +114,8 @@ func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) 
 	}
 	return delivery.Delivered, p.out.Send(ctx, it.Event, it.At)
 }
+
+const whyParked = "an earlier event with its key is a dead letter"
 
 // isParked reports whether ev has to wait for the dead letter of an earlier event with its key.
 func (p *Publisher) isParked(ev *decode.Event) bool {
@@ -158,13 +160,11 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 		return s, cause
 	case p.LeftOut != nil:
 		return p.leaveOut(ctx, it, cause)
-	case !Diverts(p.sources[ev.Source], kind) && (p.Decided == nil || !p.Decided(cause)):
+	case !Diverts(p.sources[ev.Source], kind) && (p.Decided == nil || !p.Decided(cause, ev.Committed)):
 		return s, cause
 	}
-	l := &state.Letter{Position: ev.Position, XID: ev.XID, Committed: ev.Committed, ID: string(ev.ID), Kind: kind, Reason: Why(cause)}
-	if p.sources[ev.Source].ParkKeys && ev.AggregateID != nil {
-		l.KeyHash = state.Hash(ev.AggregateID)
-	}
+	l := p.letterOf(ev)
+	l.Kind, l.Reason = kind, Why(cause)
 	if !p.Save(l) {
 		return s, &UnsavedError{cause}
 	}
@@ -172,6 +172,15 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 		return s, err
 	}
 	return s, p.out.SendLetter(ctx, l, it.At)
+}
+
+// letterOf returns the dead letter of ev, without its bytes and its reason.
+func (p *Publisher) letterOf(ev *decode.Event) *state.Letter {
+	l := &state.Letter{Position: ev.Position, XID: ev.XID, Committed: ev.Committed, ID: string(ev.ID)}
+	if p.sources[ev.Source].ParkKeys && ev.AggregateID != nil {
+		l.KeyHash = state.Hash(ev.AggregateID)
+	}
+	return l
 }
 
 func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delivery.State, error) {
@@ -209,8 +218,7 @@ func (p *Publisher) park(ctx context.Context, l *state.Letter, ev *decode.Event)
 			continue
 		}
 		if len(p.Parked) >= delivery.MaxParked {
-			return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
-				"event %s would park more than %d keys", l.Position, delivery.MaxParked)
+			return tooManyParked(l)
 		}
 		// If the brokers reject an earlier event of the key, that one must be the first dead letter.
 		if err := p.out.Settle(ctx); err != nil {
@@ -219,4 +227,9 @@ func (p *Publisher) park(ctx context.Context, l *state.Letter, ev *decode.Event)
 		p.Parked.Add(key, from)
 	}
 	return nil
+}
+
+func tooManyParked(l *state.Letter) error {
+	return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
+		"event %s would park more than %d keys", l.Position, delivery.MaxParked)
 }

@@ -35,6 +35,7 @@ type tracer struct {
 	bare    decode.Event
 	message route.Message
 	span    *tracing.Span // of the current event, until a sink has taken it
+	kept    *fallback     // of the current event, if the sink is a broker.Refuser
 }
 
 func newTracer(t *tracing.Tracer, o database.DB) *tracer {
@@ -108,11 +109,13 @@ func (p *Publisher) Traced(s sink.Sink) sink.Sink {
 
 // Publish implements sink.Sink. The span ends when the event is acknowledged, or has failed.
 func (t *tracer) Publish(ctx context.Context, ev *decode.Event, at time.Time, done func(error)) error {
-	span := t.span
+	span, kept := t.span, &fallback{}
+	t.kept = kept
 	err := t.Sink.Publish(ctx, ev, at, func(err error) {
-		span.End(t.failure(err))
+		span.End(cmp.Or(t.failure(err), string(kept.stored)))
 		done(err)
 	})
+	t.kept = nil
 	if err == nil {
 		t.span = nil
 	}

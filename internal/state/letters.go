@@ -82,6 +82,13 @@ type LetterWriter interface {
 	Close()
 }
 
+// LetterStorer is a LetterWriter that needs no sink.
+type LetterStorer interface {
+	LetterWriter
+	// Store returns when l is stored durably.
+	Store(ctx context.Context, l *Letter) error
+}
+
 // Retry publishes the events of dead letters, and closes the letters. No letter is closed before its events are acknowledged.
 type Retry interface {
 	Sink() sink.Sink

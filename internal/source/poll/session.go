@@ -94,7 +94,9 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 		return true
 	}
 	// A row has no commit time, so a decision for many covers those that waited when the session began.
-	s.Prepare(save, func(cause error) bool { return s.IsDecided(cause, time.Time{}) && !s.poller.Status().CaughtUp })
+	s.Prepare(save, func(cause error, _ time.Time) bool {
+		return s.IsDecided(cause, time.Time{}) && !s.poller.Status().CaughtUp
+	})
 	return nil
 }
 

@@ -55,9 +55,3 @@ func (w *wireCopy) keepLarge(part []byte, rest int) []byte {
 	w.large.rest = rest
 	return w.decoder.Abridge(part, rest)
 }
-
-// isDecided implements publish.Rules.Decided.
-func (s *session) isDecided(cause error) bool {
-	t, _ := s.decoder.Transaction()
-	return s.IsDecided(cause, t.Committed)
-}

@@ -58,17 +58,22 @@ func (w letterWriter) Add(ctx context.Context, beside sink.Sink, l *state.Letter
 	if err := beside.Flush(ctx); err != nil {
 		return err
 	}
-	rest, err := json.Marshal(details{l.XID, l.Committed.UTC(), l.IDHash, l.KeyHash, l.Columns, l.Types})
-	if err != nil {
-		return fmt.Errorf("encode dead letter %s: %w", l.Position, err)
-	}
-	err = w.query(ctx, `with added as (insert into walferry_state.dead_letters (owner, name, position, kind, source, id, reason, details, wal)
-		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing returning 1), `+countSQL+" select "+durably,
-		[]any{w.store.Key, w.store.nameOf(l), l.Position.String(), string(l.Kind), []byte(l.Where), []byte(l.ID), []byte(l.Reason), rest, l.WAL}, []any{nil}, nil)
+	err := w.Store(ctx, l)
 	if err == nil {
 		done(nil)
 	}
 	return err
+}
+
+// Store implements state.LetterStorer.
+func (w letterWriter) Store(ctx context.Context, l *state.Letter) error {
+	rest, err := json.Marshal(details{l.XID, l.Committed.UTC(), l.IDHash, l.KeyHash, l.Columns, l.Types})
+	if err != nil {
+		return fmt.Errorf("encode dead letter %s: %w", l.Position, err)
+	}
+	return w.query(ctx, `with added as (insert into walferry_state.dead_letters (owner, name, position, kind, source, id, reason, details, wal)
+		values ($1, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (name) do nothing returning 1), `+countSQL+" select "+durably,
+		[]any{w.store.Key, w.store.nameOf(l), l.Position.String(), string(l.Kind), []byte(l.Where), []byte(l.ID), []byte(l.Reason), rest, l.WAL}, []any{nil}, nil)
 }
 
 // Version implements state.Letters.

@@ -1,0 +1,32 @@
+package broker
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/sink"
+)
+
+// Refuser is a sink whose destination often refuses single events after Publish has returned. Such a refusal fails any other sink, and the
+// next one repeats all that was in flight. A Refuser puts a dead letter in the place of the event, and goes on.
+type Refuser interface {
+	// UseFallbacks is called before the first event. The sink closes f.
+	UseFallbacks(f Fallbacks)
+}
+
+// Fallbacks prepares dead letters.
+type Fallbacks interface {
+	// Keep copies what the dead letter of ev would need. Call it within Publish, once that can no longer reject ev.
+	Keep(ev *decode.Event) Fallback
+	Close()
+}
+
+// Fallback is the dead letter that an event in flight may become. Any goroutine may call it, when all earlier events of the key have ended.
+type Fallback interface {
+	// Size returns how many bytes it holds.
+	Size() int
+	// Park stores the letter if an earlier event of the key has become one, and the key waits for that. Call it before the event is sent.
+	Park(ctx context.Context) (stored bool, err error)
+	// Refuse stores the letter if the configuration or a decision of the operator says so.
+	Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error)
+}

@@ -1,0 +1,116 @@
+package publish
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// AllowLateLetters lets s make dead letters of events in flight, if it is a broker.Refuser. stored is called serially for each, before its
+// event is done.
+func (p *Publisher) AllowLateLetters(s sink.Sink, stored func(*state.Letter)) {
+	refuser, ok := s.(broker.Refuser)
+	if !ok || p.LeftOut != nil || p.db.Letters == nil {
+		return
+	}
+	writer := p.db.Letters.Writer()
+	storer, ok := writer.(state.LetterStorer)
+	if !ok {
+		writer.Close()
+		return
+	}
+	refuser.UseFallbacks(&lateLetters{p: p, writer: storer, stored: stored, room: delivery.MaxParked - len(p.Parked)})
+}
+
+// lateLetters implements broker.Fallbacks.
+//
+// The keys that it parks are not those of Publisher.Parked. Their later events still go to the sink, and become dead letters when it is their
+// turn there. So the letters of a key are stored in order, and the other keys do not wait.
+type lateLetters struct {
+	p      *Publisher
+	parked sync.Map // has a delivery.Key
+
+	mu     sync.Mutex
+	writer state.LetterStorer
+	stored func(*state.Letter)
+	room   int // how many more keys may be parked
+}
+
+// fallback implements broker.Fallback.
+type fallback struct {
+	all     *lateLetters
+	letter  *state.Letter // nil if the bytes of the event were not kept
+	ref     route.EventRef
+	key     delivery.Key // zero unless the event parks its key
+	diverts bool
+	stored  route.Kind // empty until the letter is stored
+}
+
+func (all *lateLetters) Keep(ev *decode.Event) broker.Fallback {
+	p, source, f := all.p, all.p.sources[ev.Source], &fallback{}
+	if p.tracer != nil && p.tracer.kept != nil { // its span tells what has become of the event
+		f = p.tracer.kept
+	}
+	*f = fallback{all: all, ref: route.Ref(ev, ""), diverts: Diverts(source, route.Refused)}
+	if source.ParkKeys {
+		f.key = delivery.KeyOf(p.router, ev)
+	}
+	if l := p.letterOf(ev); p.Save(l) {
+		l.WAL = slices.Clone(l.WAL)
+		f.letter = l
+	}
+	return f
+}
+
+func (all *lateLetters) Close() { all.writer.Close() }
+
+func (f *fallback) Size() int {
+	if f.letter == nil {
+		return 0
+	}
+	return len(f.letter.WAL)
+}
+
+func (f *fallback) Park(ctx context.Context) (stored bool, err error) {
+	if _, parked := f.all.parked.Load(f.key); !parked {
+		return false, nil
+	}
+	if f.letter == nil {
+		return false, &route.PoisonError{EventRef: f.ref, Kind: state.KindParked, Reason: whyParked}
+	}
+	return f.store(ctx, state.KindParked, whyParked)
+}
+
+func (f *fallback) Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error) {
+	if decided := f.all.p.Decided; f.letter == nil || !f.diverts && (decided == nil || !decided(cause, f.letter.Committed)) {
+		return false, nil
+	}
+	return f.store(ctx, route.Refused, cause.Why())
+}
+
+func (f *fallback) store(ctx context.Context, kind route.Kind, reason string) (stored bool, err error) {
+	all, parks := f.all, kind != state.KindParked && f.key != delivery.Key{}
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if parks && all.room <= 0 {
+		return false, tooManyParked(f.letter)
+	}
+	f.letter.Kind, f.letter.Reason = kind, reason
+	if err := all.writer.Store(ctx, f.letter); err != nil {
+		return false, err
+	}
+	if parks {
+		all.parked.Store(f.key, true)
+		all.room--
+	}
+	f.stored = kind
+	all.stored(f.letter)
+	return true, nil
+}
