@@ -216,7 +216,7 @@ databases:
       max_age: 0s
 
 kafka:
-  # Seed brokers, each host:port. One text with commas is a list too: brokers: ${BROKERS}. Required, or else sink.nats, sink.rabbitmq or sink.file.
+  # Seed brokers, each host:port. One text with commas is a list too: brokers: ${BROKERS}. Required, unless sink has a destination.
   brokers: [127.0.0.1:9092]
 
   # What the brokers' logs and quotas show.
@@ -397,12 +397,28 @@ sink:
     cert_file: ""
     key_file: ""
     server_name: ""
+  # HTTP endpoints; see docs/webhooks.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
+  webhook:
+  # - url: https://billing.example.com/events
+  #   topics: ["*"]        # an event goes to the first endpoint that matches its topic
+  #   secret: ${SECRET}    # whsec_ and 24 to 64 bytes in base64; during a rotation several, separated by white space
+  #   secret_file: ""      # instead of secret; read again every 5 seconds
+  #   concurrency: 32      # parallel requests of each database: 1 to 1024
+  #   batch: 1             # events in a request: 1 to 1000; above 1, each body is a JSON array
+  #   timeout: 30s         # of a request: 1s to 2m
+  #   give_up_after: 2m    # with on_poison: dead_letter, how long an event may fail while others pass; 0s: no limit
+  #   headers: {}          # added to each request, such as Authorization
+  #   header_files: {}     # the same, with each value from a file
+  #   oauth: {}            # a bearer token; the keys of kafka.sasl.oauth, without extensions
+  #   ca_file: ""
+  #   cert_file: ""
+  #   key_file: ""
 
 # Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see
 # docs/state.md.
 state:
   # postgres: in tables of the schema walferry_state; leave checkpoint.topic out then. "": in Kafka or JetStream. RabbitMQ
-  # always has postgres, and a file has none.
+  # and webhooks always have postgres, and a file has none.
   store: ""
 
   # The database of those tables, as in databases. "" is the database of the events.

@@ -36,8 +36,8 @@ func configNewCommand() *cobra.Command {
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
-	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats or rabbitmq")
-	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats or rabbitmq")
+	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq or webhook")
+	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook")
 	source := sourceFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
@@ -52,6 +52,7 @@ func configNewCommand() *cobra.Command {
 		if err := file.ChooseSink(given.Sink, given.URL, given.Brokers != ""); err != nil {
 			return &usageError{err}
 		}
+		referred = append(referred, file.ChooseSecret(os.LookupEnv)...)
 		if err := source(file); err != nil {
 			return err
 		}

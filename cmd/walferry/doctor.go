@@ -24,15 +24,16 @@ func doctorCommand() *cobra.Command {
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	probe := cmd.Flags().Bool("send-test-event", false, "post an event of the type walferry.test to each endpoint of sink.webhook")
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, databases, err := chosen(*path, *name, needsNothing)
+		cfg, databases, err := chosen(*path, *name, needsProbeIf(*probe))
 		if err != nil {
 			return err
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		o := doctor.Options{Config: cfg, Databases: databases}
+		o := doctor.Options{Config: cfg, Databases: databases, Probe: *probe}
 		if cmd.Flags().Changed("config") {
 			o.File = *path
 		}

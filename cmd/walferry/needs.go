@@ -31,6 +31,16 @@ func needsStateIf(needed bool) need {
 	return needsNothing
 }
 
+// needsProbeIf asks for a broker that takes a test event.
+func needsProbeIf(needed bool) need {
+	return func(o database.DB) error {
+		if _, ok := o.Broker.(broker.Probed); needed && !ok {
+			return errors.New("--send-test-event does not work with " + o.Sink.Name() + ", which is checked without an event")
+		}
+		return nil
+	}
+}
+
 // needsKafkaFor asks for Kafka. what is the reason, such as "it reads the topics of Debezium".
 func needsKafkaFor(what string) need {
 	return func(o database.DB) error {

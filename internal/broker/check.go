@@ -12,3 +12,8 @@ type Checked interface {
 	// Check changes nothing. topics are patterns for the topics of events, of all databases that are checked.
 	Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker
 }
+
+// Probed is a Broker that can be checked further with an event that consumers get.
+type Probed interface {
+	Probe(ctx context.Context) finding.List
+}

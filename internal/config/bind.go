@@ -34,7 +34,11 @@ func (d binder) bind(n ast.Node, path string, v reflect.Value, tag reflect.Struc
 	case reflect.Map:
 		d.texts(n, path, v.Addr().Interface().(*map[string]string))
 	case reflect.Pointer:
-		d.secrets(n, path, v.Addr().Interface().(**Secrets))
+		if all, ok := v.Addr().Interface().(**Webhooks); ok {
+			d.webhooks(n, path, all)
+		} else {
+			d.secrets(n, path, v.Addr().Interface().(**Secrets))
+		}
 	default:
 		d.scalar(n, path, v, tag)
 	}

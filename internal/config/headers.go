@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"net/http"
@@ -41,16 +42,26 @@ func (d binder) secrets(n ast.Node, path string, into **Secrets) {
 
 // headers returns Headers, and what HeaderFiles hold now.
 func (r *SchemaRegistry) headers() (http.Header, error) {
+	return readHeaders(registryPath, r.Headers, r.HeaderFiles, func(name string) string {
+		if name == "Authorization" && r.Username+r.TokenFile != "" {
+			return "must not be set together with username or token_file"
+		}
+		return ""
+	})
+}
+
+// readHeaders reads the keys headers and header_files of the section at path. refuse says why a canonical name is not allowed there, or "".
+func readHeaders(path string, values, files *Secrets, refuse func(name string) string) (http.Header, error) {
 	header := http.Header{}
 	for _, part := range []struct {
 		key string
 		all Secrets
-	}{{"headers", r.Headers.all()}, {"header_files", r.HeaderFiles.all()}} {
+	}{{"headers", values.all()}, {"header_files", files.all()}} {
 		for _, name := range slices.Sorted(maps.Keys(part.all)) {
-			if !consistsOf(strings.ToLower(name), lower+digits+"!#$%&'*+-.^_`|~") { // not shown: it may be a whole line with its value
-				return nil, &keyError{registryPath + "." + part.key, errors.New("has a key that is not the name of an HTTP header")}
+			if !isHeaderName(name) { // not shown: it may be a whole line with its value
+				return nil, &keyError{path + "." + part.key, errors.New("has a key that is not the name of an HTTP header")}
 			}
-			key, value := registryPath+"."+part.key+"."+name, part.all[name].Reveal()
+			key, value := path+"."+part.key+"."+name, part.all[name].Reveal()
 			if part.key == "header_files" {
 				var err error
 				if value, err = readSecret(key, value); err != nil {
@@ -58,7 +69,7 @@ func (r *SchemaRegistry) headers() (http.Header, error) {
 				}
 			}
 			value = strings.TrimSpace(value)
-			if problem := r.headerProblem(header, name, value); problem != "" {
+			if problem := cmp.Or(headerProblem(header, name, value), refuse(http.CanonicalHeaderKey(name))); problem != "" {
 				return nil, &keyError{key, errors.New(problem)}
 			}
 			header.Set(name, value)
@@ -67,14 +78,16 @@ func (r *SchemaRegistry) headers() (http.Header, error) {
 	return header, nil
 }
 
-func (r *SchemaRegistry) headerProblem(earlier http.Header, name, value string) string {
+func isHeaderName(name string) bool {
+	return consistsOf(strings.ToLower(name), lower+digits+"!#$%&'*+-.^_`|~")
+}
+
+func headerProblem(earlier http.Header, name, value string) string {
 	switch name = http.CanonicalHeaderKey(name); {
 	case !isPrintable(value):
 		return "must give one line of printable ASCII"
 	case earlier.Get(name) != "":
 		return "names a header that is set already"
-	case name == "Authorization" && r.Username+r.TokenFile != "":
-		return "must not be set together with username or token_file"
 	case slices.Contains([]string{"Host", "Connection", "Content-Length", "Transfer-Encoding", "Accept-Encoding"}, name):
 		return "must be left out: the HTTP client sets it"
 	}

@@ -16,6 +16,8 @@ type Sink struct {
 	NATS NATS `yaml:"nats"`
 	// RabbitMQ is used if it has a URL. The state is then in Postgres.
 	RabbitMQ RabbitMQ `yaml:"rabbitmq"`
+	// Webhook is used if it is not nil. The state is then in Postgres.
+	Webhook *Webhooks `yaml:"webhook"`
 
 	// The following keys are other names for those of [Kafka]. After parsing, only Kafka has their values.
 	MaxRecord      Size           `yaml:"max_record"`
@@ -47,6 +49,7 @@ func (s Sink) kinds() []destination {
 		{"sink.file", "the file", s.File != "", func(*document) sinkRules { return noRules{} }, route.IllegalTopic},
 		{natsPath, "NATS", s.NATS.IsSet(), func(d *document) sinkRules { return natsRules{d} }, s.NATS.illegalSubject},
 		{rabbitPath, "RabbitMQ", s.RabbitMQ.IsSet(), func(d *document) sinkRules { return rabbitRules{d} }, illegalShortText},
+		{webhookPath, "the endpoint", s.Webhook != nil, func(d *document) sinkRules { return webhookRules{d} }, illegalShortText},
 	}
 }
 
@@ -93,7 +96,7 @@ func (d validator) sink(c *Config) {
 	all := c.Sink.destinations()
 	if len(all) == 0 {
 		if len(c.Kafka.Brokers) == 0 {
-			d.errorf("kafka.brokers", "is required, unless sink.nats, sink.rabbitmq or sink.file is set")
+			d.errorf("kafka.brokers", "is required, unless sink.nats, sink.rabbitmq, sink.webhook or sink.file is set")
 		}
 		return
 	}

@@ -38,7 +38,7 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	if err != nil || answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
 		return answer, err
 	}
-	wait := asked(answer.Header)
+	wait := Asked(answer.Header)
 	if wait == 0 {
 		return answer, nil
 	}
@@ -46,8 +46,8 @@ func (t Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	return nil, &busyError{answer.StatusCode, wait}
 }
 
-// asked reads Retry-After, which is a number of seconds or a time (RFC 9110, section 10.2.3). A time is compared with the server's own clock.
-func asked(header http.Header) time.Duration {
+// Asked reads Retry-After, which is a number of seconds or a time (RFC 9110, section 10.2.3). A time is compared with the server's own clock.
+func Asked(header http.Header) time.Duration {
 	text := header.Get("Retry-After")
 	if seconds, err := strconv.ParseUint(text, 10, 16); err == nil || errors.Is(err, strconv.ErrRange) {
 		return min(time.Duration(seconds)*time.Second, longest)

@@ -45,7 +45,7 @@ func FuzzAsked(f *testing.F) {
 	f.Add("30", "")
 	f.Add("Fri, 31 Dec 9999 23:59:59 GMT", date)
 	f.Fuzz(func(t *testing.T, text, date string) {
-		if wait := asked(http.Header{"Retry-After": {text}, "Date": {date}}); wait < 0 || wait > longest {
+		if wait := Asked(http.Header{"Retry-After": {text}, "Date": {date}}); wait < 0 || wait > longest {
 			t.Errorf("a wait of %s", wait)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	kafkabroker "github.com/walferry/walferry/internal/broker/kafka"
 	natsbroker "github.com/walferry/walferry/internal/broker/nats"
 	"github.com/walferry/walferry/internal/broker/rabbitmq"
+	"github.com/walferry/walferry/internal/broker/webhook"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/state"
@@ -32,6 +33,7 @@ func brokerKinds() []brokerKind {
 		{"file", openFile, stateOfFile, filebroker.Broker{}.Classify, func(error) bool { return false }},
 		{"nats", openNATS, stateOfNATS, natsbroker.Broker{}.Classify, natsbroker.IsBadLogin},
 		{"rabbitmq", openRabbitMQ, stateInPostgres, rabbitmq.Broker{}.Classify, match.Is(rabbitmq.ErrLogin)},
+		{"webhook", openWebhook, stateInPostgres, webhook.Broker{}.Classify, func(error) bool { return false }},
 		{"kafka", openKafka, stateOfKafka, kafkabroker.Broker{}.Classify, kafkabroker.IsBadLogin},
 	}
 }
@@ -63,6 +65,10 @@ func openFile(o Options) broker.Broker { return filebroker.Broker{Path: o.Sink.F
 func openNATS(o Options) broker.Broker { return o.nats() }
 
 func openRabbitMQ(o Options) broker.Broker { return rabbitmq.Broker{Config: o.Sink.RabbitMQ} }
+
+func openWebhook(o Options) broker.Broker {
+	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, Sources: o.Database.Sources(), MaxRecords: o.Limits().Records}
+}
 
 func openKafka(o Options) broker.Broker { return o.kafka() }
 

@@ -40,6 +40,7 @@ func TestEachBrokerHasTheReleasedPlaces(t *testing.T) {
 		{kafka + `state: {store: postgres, dsn: "postgres://walferry@127.0.0.1/state"}`, schema + " of state.dsn", table + " of state.dsn"},
 		{`sink: {nats: {url: "nats://localhost:4222"}}`, "bucket walferry_checkpoints", "stream walferry_dead_letters"},
 		{`sink: {rabbitmq: {url: "amqp://walferry@localhost"}}`, schema, table},
+		{`sink: {webhook: {url: "http://localhost", secret: whsec_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA}}`, schema, table},
 		{`sink: {file: events.jsonl}`, "", ""},
 	} {
 		db := open(t, c.destination)

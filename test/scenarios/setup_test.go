@@ -16,9 +16,10 @@ func firstSteps(c *cell) {
 		c.Do(exitUsage, "config new --sink "+c.name+" --dsn "+c.DSN, "--sink")
 		c.Use()
 	} else {
-		c.Env = []string{"WALFERRY_DSN=" + c.DSN, "WALFERRY_BROKERS=" + address}
+		ofBroker := c.Env
+		c.Env = append(c.Env, "WALFERRY_DSN="+c.DSN, "WALFERRY_BROKERS="+address)
 		c.Bare("config", "validate").Exit(0, "the environment is valid")
-		c.Env = nil
+		c.Env = ofBroker
 		c.writeNewConfig(address)
 	}
 	c.Do(0, "config validate")

@@ -64,6 +64,8 @@ type Options struct {
 	File string
 	// TransactionAge is how long a Postgres transaction may be open before it is reported. Zero means one hour.
 	TransactionAge time.Duration
+	// Probe allows a test event, if the broker is a broker.Probed.
+	Probe bool
 }
 
 // Run checks the brokers and then each database.
@@ -104,7 +106,11 @@ func (o *Options) checkBroker(ctx context.Context) finding.Broker {
 	for _, db := range o.Databases {
 		topics = append(topics, wiring.Open(wiring.New(o.Config, db, zerolog.Nop())).UsedTopics()...)
 	}
-	return b.Check(ctx, o.Config, topics)
+	k := b.Check(ctx, o.Config, topics)
+	if probed, ok := b.(broker.Probed); ok && o.Probe {
+		k.Take(probed.Probe(ctx))
+	}
+	return k
 }
 
 // complete appends --config and --database to a suggested walferry command, where they are needed.

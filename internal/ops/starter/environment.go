@@ -16,7 +16,9 @@ const DSNVariable = "WALFERRY_DSN"
 const brokersVariable = "WALFERRY_BROKERS"
 
 // sinks has the broker for the scheme of a URL in WALFERRY_BROKERS. Anything else is Kafka's.
-var sinks = map[string]string{"nats": "nats", "tls": "nats", "ws": "nats", "wss": "nats", "amqp": "rabbitmq", "amqps": "rabbitmq"}
+var sinks = map[string]string{
+	"nats": "nats", "tls": "nats", "ws": "nats", "wss": "nats", "amqp": "rabbitmq", "amqps": "rabbitmq", "http": "webhook", "https": "webhook",
+}
 
 // FromEnvironment returns the configuration that `walferry config new` would write, with environment variables for its flags. So that
 // file can take its place later, with the same checkpoint.
@@ -30,6 +32,9 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 		return nil, err
 	}
 	f.sink, f.url = sink, f.Brokers
+	if referred := f.ChooseSecret(env); f.secret != "" && referred == nil { // no receiver would know a new one
+		return nil, errors.New(brokersVariable + " is the URL of a webhook, which needs " + secretVariable)
+	}
 	f.unaudited = true // an upgrade must not make such a deployment read its tables
 	cfg, err := config.Parse("the environment", []byte(f.YAML()), env)
 	if problems, ok := errors.AsType[config.Errors](err); ok { // nobody has seen the lines that they name
@@ -61,7 +66,8 @@ func sinkOf(env func(string) (string, bool)) (string, error) {
 	}
 	_, err := config.Parse("the environment", []byte(New("", ref(env, brokersVariable), "", "").YAML()), env)
 	if problems, _ := errors.AsType[config.Errors](err); slices.ContainsFunc(problems, func(p *config.Error) bool { return strings.Contains(p.Message, brokersVariable) }) {
-		return "", errors.New(brokersVariable + " must be host:port of Kafka's brokers, with commas between them; or a URL: nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ")
+		return "", errors.New(brokersVariable + " must be host:port of Kafka's brokers, with commas between them; or a URL: " +
+			"nats:// or tls:// for NATS, amqp:// or amqps:// for RabbitMQ, http:// or https:// for a webhook")
 	}
 	return "", nil
 }

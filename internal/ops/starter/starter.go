@@ -19,6 +19,7 @@ type File struct {
 	Progress                         config.ProgressOptions // what the user has said of it; Fit adds the rest
 
 	sink, url               string // "" for Kafka
+	secret                  string // signs requests
 	columns                 config.Columns
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
@@ -97,6 +98,7 @@ func (f *File) YAML() string {
 	} else {
 		b.WriteString("sink:\n  " + f.sink + ":\n")
 		line(4, "url", f.url)
+		line(4, "secret", f.secret)
 	}
 	b.WriteString("admin:\n  listen: 127.0.0.1:9400 # status page, metrics and health\n")
 	return b.String()

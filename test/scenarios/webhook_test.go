@@ -1,0 +1,7 @@
+package scenarios
+
+import (
+	"github.com/walferry/walferry/internal/testkit/brokers"
+)
+
+func init() { allBrokers = append(allBrokers, broker{name: "webhook", start: brokers.Webhook}) }

@@ -1,0 +1,126 @@
+package webhook
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/walferry/walferry/internal/testkit/receiver"
+	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+func TestAWrongEndpointBlocksAndMakesNoDeadLetters(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.Options = ", give_up_after: 1ms"
+	h.SetUp(letters)
+	bridge := h.Run()
+	for i, status := range []int{301, 302, 303, 307, 401, 403, 404, 405, 410, 429, 500, 502, 503} {
+		h.answer(status, "")
+		h.Write(fmt.Sprint("a", status))
+		bridge.AwaitState("streaming", fmt.Sprintf("sink.webhook (%s) answers %d", h.Server.URL, status))
+		if _, page := bridge.Get("/"); i == 0 && (!strings.Contains(page, "redirects are not followed") || strings.Contains(page, "pl4nted")) {
+			t.Errorf("the page lacks the reason, or has a secret: %s", page)
+		}
+		h.SetJudge(nil)
+		h.awaitEvents(i + 1)
+	}
+	h.SetJudge(func(w http.ResponseWriter, _ *http.Request, _ []receiver.Event) int {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		_, _ = fmt.Fprintln(conn, plantedInAnswer)
+		_ = conn.Close()
+		return http.StatusInternalServerError
+	})
+	h.Write("b1")
+	bridge.AwaitState("streaming", "without a valid HTTP answer")
+	h.awaitLetters("")
+}
+
+func TestRetryAfterPausesAllKeys(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.SetUp()
+	var until atomic.Pointer[time.Time]
+	h.SetJudge(func(w http.ResponseWriter, _ *http.Request, _ []receiver.Event) int {
+		if until.CompareAndSwap(nil, new(time.Now().Add(6*time.Second))) {
+			w.Header().Set("Retry-After", "6")
+			return http.StatusTooManyRequests
+		}
+		if early := time.Until(*until.Load()); early > 0 {
+			t.Errorf("a request has come %s too early", early)
+		}
+		return http.StatusOK
+	})
+	h.Write("a1")
+	h.Run().AwaitOutput("answers 429")
+	h.Write("b1")
+	h.Expect("a1 b1")
+}
+
+func TestKeysGoInParallelUpToTheBound(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.Options = ", concurrency: 3"
+	h.SetUp()
+	var active atomic.Int32
+	var keys sync.Map
+	full, fill := context.WithCancel(t.Context())
+	h.SetJudge(func(_ http.ResponseWriter, _ *http.Request, events []receiver.Event) int {
+		n, key := active.Add(1), string(events[0].Key)
+		defer active.Add(-1)
+		defer keys.Delete(key)
+		if _, busy := keys.Swap(key, true); busy || n > 3 {
+			t.Errorf("got %d requests at a time; two of key %s: %t", n, key, busy)
+		}
+		if n == 3 {
+			time.AfterFunc(200*time.Millisecond, fill)
+		}
+		<-full.Done()
+		return http.StatusOK
+	})
+	h.Write("a1", "a2", "b1", "c1", "d1", "e1", "b2")
+	h.Run()
+	h.Expect("a1 a2 b1 c1 d1 e1 b2")
+}
+
+func TestASilentEndpointTimesOut(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.Options = ", timeout: 1s"
+	h.SetUp()
+	h.SetJudge(func(_ http.ResponseWriter, r *http.Request, _ []receiver.Event) int {
+		<-r.Context().Done()
+		return http.StatusInternalServerError
+	})
+	h.Write("a1")
+	h.Run().AwaitState("streaming", "does not answer: timeout")
+	h.SetJudge(nil)
+	h.awaitEvents(1)
+}
+
+func TestAnEndpointThatIsDownLetsOthersPass(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.endpoints(fmt.Sprintf("[{url: 'http://%s', secret: %s, topics: '*.invoice'}, %s]", servers.HeldAddr(t), receiver.Secret, h.YAML()))
+	h.SetUp(letters)
+	h.Do(1, "doctor", "sink.webhook[0]", "connection refused")
+	h.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('invoice', 'i', 't', '"i1"')`)
+	bridge := h.Run()
+	bridge.AwaitState("streaming", "sink.webhook[0]", "cannot be reached: connection refused")
+	h.Write("a1", "a2")
+	h.Expect("a1 a2")
+	bridge.Kill()
+
+	h.Options = ", topics: ['*.order', '*.invoice']"
+	h.endpoints(h.YAML())
+	h.Use(letters)
+	h.Do(0, "doctor", "no endpoint takes all of")
+	h.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('refund', 'r', 't', '"r1"')`)
+	h.Run()
+	h.pass("a3")
+	h.awaitLetters("1 unroutable")
+	if got := h.firsts("a") + " " + h.firsts("i"); got != "a1 a2 a3 i1" {
+		t.Errorf("got %s, want each event under one webhook-id", got)
+	}
+}

@@ -1,0 +1,104 @@
+package webhook
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/receiver"
+	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/internal/testkit/world"
+)
+
+const nextSecret = "whsec_YW5vdGhlciBvbmUgdGhhdCBpcyBmb3IgdGVzdHM="
+
+// require answers 401 unless a header has a value.
+func (h hook) require(name, value string) {
+	h.SetJudge(func(_ http.ResponseWriter, r *http.Request, _ []receiver.Event) int {
+		if r.Header.Get(name) != value {
+			return http.StatusUnauthorized
+		}
+		return http.StatusOK
+	})
+}
+
+func TestFilesAreReadAgain(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.endpoints(fmt.Sprintf("{url: '%s', secret_file: %s, header_files: {X-Api-Key: %s}}", h.URL, h.file("secret", receiver.Secret), h.file("key", "k1\n")))
+	h.SetUp(letters)
+	h.require("X-Api-Key", "k2")
+	h.SetSecret(nextSecret)
+	h.Write("a1")
+	bridge := h.Run()
+	bridge.AwaitState("streaming", "answers 401")
+	h.file("secret", "")
+	bridge.AwaitState("streaming", "secret_file names an empty file")
+	h.file("key", "k2\r\n")
+	h.file("secret", "\ufeff"+nextSecret+"\r\n"+receiver.Secret+"\r\n")
+	h.Expect("a1")
+	h.SetSecret(receiver.Secret)
+	h.Write("a2")
+	h.Expect("a1 a2")
+}
+
+func TestOAuth(t *testing.T) {
+	h := newHook(t, site.WAL)
+	var tokens atomic.Int32
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "ferry" || password != "right" || r.FormValue("scope") != "events" {
+			http.Error(w, plantedInAnswer, http.StatusUnauthorized)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"access_token": "t%d", "expires_in": 3600}`, tokens.Add(1))
+	}))
+	t.Cleanup(issuer.Close)
+	h.Options = fmt.Sprintf(", oauth: {token_url: '%s', client_id: ferry, client_secret_file: %s, parameters: {scope: events}}",
+		issuer.URL, h.file("client", "wrong"))
+	h.SetUp(letters)
+	h.Do(1, "doctor", "sink.webhook.oauth.token_url answers with HTTP status 401")
+	h.require("Authorization", "Bearer t1")
+	h.Write("a1", "b1", "c1")
+	h.Run().AwaitState("streaming", "has no login")
+	h.file("client", "right")
+	h.Expect("a1 b1 c1")
+	h.require("Authorization", "Bearer t2")
+	h.Write("a2")
+	h.Expect("a1 b1 c1 a2")
+}
+
+func TestCertificates(t *testing.T) {
+	h := newHook(t, site.WAL)
+	ours, foreign, clients := world.NewAuthority(t, "ours"), world.NewAuthority(t, "foreign"), x509.NewCertPool()
+	clients.AppendCertsFromPEM([]byte(ours.Pem))
+	server, wrong, right := ours.Server(), foreign.Client("walferry"), ours.Client("walferry")
+	certificate, err := tls.X509KeyPair([]byte(server.Cert), []byte(server.Key))
+	h.Check(err)
+	h.Endpoint = brokers.NewEndpoint(h.Site, &tls.Config{
+		Certificates: []tls.Certificate{certificate}, ClientCAs: clients, ClientAuth: tls.RequireAndVerifyClientCert,
+	})
+	h.endpoints(strings.Replace(h.YAML(), "https:", "http:", 1)) // the server answers 400
+	h.SetUp(letters)
+	h.Write("a1")
+	bridge := h.Run()
+	bridge.AwaitOutput("check the scheme")
+	bridge.Kill()
+
+	h.Options = fmt.Sprintf(", ca_file: %s, cert_file: %s, key_file: %[2]s", h.file("ca", foreign.Pem), h.file("pair", wrong.Cert+wrong.Key))
+	h.endpoints(h.YAML())
+	h.Use(letters)
+	h.Do(1, "doctor", "unknown authority")
+	bridge = h.Run()
+	bridge.AwaitOutput("unknown authority")
+	h.file("ca", ours.Pem)
+	bridge.AwaitOutput("certificate required")
+	h.file("pair", right.Cert+right.Key)
+	h.Expect("a1")
+	h.awaitLetters("")
+}
