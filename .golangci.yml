@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  build-tags: [browser, capture, debezium, engine, faults, helm, interop, memory, pooler, profile, prometheus, rabbitmq, redis, snippets, speed]
+  build-tags: [browser, capture, debezium, engine, faults, helm, interop, memory, pooler, profile, prometheus, rabbitmq, redis, snippets, speed, webhook]
 
 linters:
   default: none
@@ -102,6 +102,7 @@ linters:
           files:
             - ${base-path}/consume/subscribe/**
             - ${base-path}/consume/internal/**
+            - ${base-path}/consume/webhook/**
           allow:
             - $gostd
             - github.com/walferry/walferry/consume/event

@@ -92,7 +92,7 @@ lint: $(GOLANGCI_LINT) ## Run golangci-lint with all build tags, vet and formatt
 	for module in $(MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI_LINT) run ./...) || exit 1; done
 
 .PHONY: demo
-demo: build ## Run the demo on this machine (SINK=nats|rabbitmq: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
+demo: build ## Run the demo on this machine (SINK=nats|rabbitmq|webhook: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
 	$(if $(filter rabbitmq,$(SINK)),sh test/servers/rabbitmq.sh)
 	bin/walferry-demo $(EVENTS:%=--events %) $(SINK:%=--sink %) $(SOURCE:%=--source %)
 
@@ -160,6 +160,12 @@ rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 	$(in_memory); cd examples/shop && $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test
 	$(in_memory); $(with_binary); cd test/services && $(TEST) -tags rabbitmq -count=1 -run 'RabbitMQ|TestSubscribe/rabbitmq' .
+
+.PHONY: webhook
+webhook: servers build ## Test webhooks behind nginx and with the reference verifiers, which it installs (needs pip and npm; KILLS=30)
+	sh test/servers/debian.sh nginx usr/sbin/nginx nginx
+	sh test/servers/verifiers.sh
+	$(call with_installed,nginx); $(in_memory); $(with_binary); $(TEST) -tags webhook -count=1 -timeout 30m -parallel 4 -v -run 'Nginx|Verifiers|Kills' ./test/webhook -kills $(or $(KILLS),30)
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH

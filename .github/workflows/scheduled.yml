@@ -34,6 +34,7 @@ jobs:
           - command: make poison memory million topics audit-mutants
           - command: make control outage
           - command: make drills
+          - command: make webhook
           - command: make interop snippets
           - command: make debezium switch
           - command: make temporal
