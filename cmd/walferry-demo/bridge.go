@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -65,6 +66,9 @@ func (p *place) config() (*config.Config, error) {
 	}
 	if p.url != "" {
 		broker = fmt.Sprintf(otherConfig, p.sink)
+	}
+	if p.sink == webhook {
+		broker += fmt.Sprintf("    secret: %s\n    topics: ['*', '%s*']\n", receiver.Secret, replayPrefix)
 	}
 	return config.Parse("the demo's configuration", []byte(source+broker), func(name string) (string, bool) {
 		value, ok := values[name]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptest"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -13,11 +14,11 @@ import (
 )
 
 // The values of --sink.
-const kafka, nats, rabbitMQ = "kafka", "nats", "rabbitmq"
+const kafka, nats, rabbitMQ, webhook = "kafka", "nats", "rabbitmq", "webhook"
 
 // brokerName returns the name of a value of --sink in a sentence, or "" if there is no such broker.
 func brokerName(sink string) string {
-	return map[string]string{kafka: "Kafka", nats: "NATS JetStream", rabbitMQ: "RabbitMQ"}[sink]
+	return map[string]string{kafka: "Kafka", nats: "NATS JetStream", rabbitMQ: "RabbitMQ", webhook: "an HTTP endpoint"}[sink]
 }
 
 // startBroker starts a broker of the demo's own. Its data is never kept.
@@ -40,6 +41,11 @@ func (p *place) startBroker(ctx context.Context, say func(string, ...any)) (err 
 		p.later(func(context.Context) error { return server.Close() })
 		p.url = server.URL()
 		say("rabbitmq  runs, on %s", server.Addr())
+	case webhook:
+		server := httptest.NewServer(&p.endpoint)
+		p.later(func(context.Context) error { server.Close(); return nil })
+		p.url = server.URL
+		say("webhook   a receiver in this process verifies the signatures, on %s", p.url)
 	default:
 		if p.cluster, err = kfake.NewCluster(kfake.NumBrokers(1)); err != nil {
 			return fmt.Errorf("start an in-process Kafka: %w", err)
@@ -58,6 +64,8 @@ func (p *place) consumer(ctx context.Context, topic string) (c demo.Consumer, er
 		c.Reader, err = demo.ReadNATS(ctx, p.url, topic)
 	case rabbitMQ:
 		c.Reader, err = demo.ReadRabbitMQ(p.url, topic)
+	case webhook:
+		c.Reader = demo.ReadEndpoint(&p.endpoint, topic)
 	default:
 		c.Reader, err = demo.ReadKafka(p.brokers, topic)
 	}
@@ -79,7 +87,7 @@ func (p *place) bindQueue(ctx context.Context, topic string) error {
 func (o *options) checkChoices() error {
 	switch {
 	case brokerName(o.sink) == "":
-		return errors.New("--sink must be kafka, nats or rabbitmq")
+		return errors.New("--sink must be kafka, nats, rabbitmq or webhook")
 	case o.sink != kafka && len(o.brokers) > 0:
 		return errors.New("--kafka needs --sink kafka: the demo starts the other brokers itself")
 	case o.source != "wal" && !o.polls():

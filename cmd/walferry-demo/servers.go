@@ -17,6 +17,7 @@ import (
 
 	"github.com/walferry/walferry/internal/demo"
 	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -25,7 +26,7 @@ type place struct {
 	options                // with dsn and brokers filled in
 	server  *servers.PG    // nil: the user's
 	cluster *kfake.Cluster // nil: the user's, or another broker
-	url     string         // of NATS or RabbitMQ
+	url     string         // of another sink than Kafka
 	restart string         // the command that starts the server again, if it is kept
 	dsnFile string         // where its connection string is then
 
@@ -34,6 +35,8 @@ type place struct {
 	publication string
 	prefix      string // of logical messages
 	topics      string // prefix of topic names
+
+	endpoint receiver.Receiver // gets the webhooks
 
 	undo []func(context.Context) error // from the last to the first
 }
