@@ -23,7 +23,7 @@ func TestAWrongEndpointBlocksAndMakesNoDeadLetters(t *testing.T) {
 	for i, status := range []int{301, 302, 303, 307, 401, 403, 404, 405, 410, 429, 500, 502, 503} {
 		h.answer(status, "")
 		h.Write(fmt.Sprint("a", status))
-		bridge.AwaitState("streaming", fmt.Sprintf("sink.webhook (%s) answers %d", h.Server.URL, status))
+		bridge.AwaitState("blocked", fmt.Sprintf("sink.webhook (%s) answers %d", h.Server.URL, status))
 		if _, page := bridge.Get("/"); i == 0 && (!strings.Contains(page, "redirects are not followed") || strings.Contains(page, "pl4nted")) {
 			t.Errorf("the page lacks the reason, or has a secret: %s", page)
 		}
@@ -37,7 +37,7 @@ func TestAWrongEndpointBlocksAndMakesNoDeadLetters(t *testing.T) {
 		return http.StatusInternalServerError
 	})
 	h.Write("b1")
-	bridge.AwaitState("streaming", "without a valid HTTP answer")
+	bridge.AwaitState("blocked", "without a valid HTTP answer")
 	h.awaitLetters("")
 }
 
@@ -95,7 +95,7 @@ func TestASilentEndpointTimesOut(t *testing.T) {
 		return http.StatusInternalServerError
 	})
 	h.Write("a1")
-	h.Run().AwaitState("streaming", "does not answer: timeout")
+	h.Run().AwaitState("blocked", "does not answer: timeout")
 	h.SetJudge(nil)
 	h.awaitEvents(1)
 }
@@ -107,7 +107,7 @@ func TestAnEndpointThatIsDownLetsOthersPass(t *testing.T) {
 	h.Do(1, "doctor", "sink.webhook[0]", "connection refused")
 	h.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('invoice', 'i', 't', '"i1"')`)
 	bridge := h.Run()
-	bridge.AwaitState("streaming", "sink.webhook[0]", "cannot be reached: connection refused")
+	bridge.AwaitState("blocked", "sink.webhook[0]", "cannot be reached: connection refused")
 	h.Write("a1", "a2")
 	h.Expect("a1 a2")
 	bridge.Kill()

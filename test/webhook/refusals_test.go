@@ -69,7 +69,7 @@ func TestAKeyThatKeepsFailingIsParked(t *testing.T) {
 		h.SetUp(parking)
 		h.answer(http.StatusInternalServerError, "bad")
 		h.Write("a-bad", "a2")
-		h.Run().AwaitState("streaming", "answers 500")
+		h.Run().AwaitState("blocked", "answers 500")
 		h.awaitLetters("") // so far the endpoint may be at fault
 		h.pass("b1")
 		h.awaitLetters("1 parked, 1 refused")
