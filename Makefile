@@ -240,6 +240,10 @@ broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with ea
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(GO) test -tags rabbitmq -count=1 -timeout 0 -v -run TestKills ./test/scenarios -bridge-kills 30 -broker-kills 10
 
+.PHONY: batch-kills
+batch-kills: servers ## Kill walferry 30 times and the leader of three NATS servers 10 times, while busy keys go in atomic batches
+	$(in_memory); $(GO) test -count=1 -timeout 30m -v -run TestKillsWithBusyKeys ./test/nats -bridge-kills 30 -server-kills 10
+
 .PHONY: catch-up-kills
 catch-up-kills: servers ## Kill walferry 50 times while it catches up, with each delivery
 	$(in_memory); $(GO) test -count=1 -v -timeout 30m -run TestKills ./test/catchup -kills 50

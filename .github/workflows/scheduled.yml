@@ -28,7 +28,7 @@ jobs:
           - command: make sequences
           - command: make mutants
           - command: make fuzz
-          - command: make broker-kills catch-up-kills poll-kills poll-switches poll-rewrites
+          - command: make broker-kills batch-kills catch-up-kills poll-kills poll-switches poll-rewrites
           - command: make consumer-kills
           - command: make neighbours poll-pooler
           - command: make poison memory million topics audit-mutants

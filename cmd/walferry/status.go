@@ -127,6 +127,9 @@ func printUpkeep(w io.Writer, r status.Report) {
 func printBridge(w io.Writer, r status.Report) {
 	b := r.Bridge
 	printf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
+	if k := b.BusyKey; k != nil {
+		printf(w, "  busy key\tone key limits the speed: %d of its events wait; the first is %s, for topic %s\n", k.Events, k.EventID, k.Topic)
+	}
 	if b.Reason != "" && (r.Progress == nil || b.Reason != r.Progress.Reason) {
 		printf(w, "  reason\t%s\n", b.Reason)
 	}

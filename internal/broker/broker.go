@@ -49,7 +49,10 @@ type Config struct {
 	Acked func(Receipt)
 	// Waiting is called serially with what must change for the broker to take an event, and with "" when nothing must. It must be quick.
 	Waiting func(why string)
+	// Busy is called serially with the key whose order limits the speed, or with nil if there is none. It must be quick.
+	Busy func(*BusyKey)
 	// Using is called before the first event goes to a topic that has an Identity, and maybe again. If it fails, the event is not sent.
+	// If only the broker's answer tells the topic, it is called before the acknowledgement. Calls are serial.
 	Using func(context.Context, Identity) error
 
 	// Resumes says that the sink is a bridge's, which repeats events only because it does not know that they are stored. The broker may drop those.
@@ -58,6 +61,13 @@ type Config struct {
 	Ends map[string][]byte
 	// Lost is called serially, also during Open. LossWatcher.Ends reflects a loss only after it has returned.
 	Lost func(Loss)
+}
+
+// BusyKey describes a key whose events wait for each other. It leaves out the key itself, which may be personal data.
+type BusyKey struct {
+	Topic   string `json:"topic"`
+	EventID string `json:"event_id"` // of the oldest event that waits
+	Events  int    `json:"waiting_events"`
 }
 
 // Receipt says where a broker has stored an event. Partition and Offset are -1 if the broker has no such thing.

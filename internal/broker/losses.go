@@ -16,6 +16,8 @@ type Loss struct {
 	Events uint64 // an estimate
 	// Deleted is the topic, if it has lost all of its events because it was deleted.
 	Deleted Identity
+	// Unproven says that nothing shows whether the events are lost.
+	Unproven bool
 }
 
 // Identity tells a topic, or a stream, from earlier and later ones with its name.
@@ -24,6 +26,12 @@ type Identity struct {
 	ID   string `json:"id"`
 	// Hidden is set in a settled loss if the broker did not tell whether the topic was gone. A deletion that shows later is another loss.
 	Hidden bool `json:"hidden,omitempty"`
+}
+
+// Recognizer is a Reader whose broker may give a topic another ID without replacing it.
+type Recognizer interface {
+	// Recognize reports whether its stored end proves that t still exists, under its present ID.
+	Recognize(ctx context.Context, t Identity, end []byte) (bool, error)
 }
 
 // Deleted is the ID of a topic that does not exist.

@@ -71,12 +71,12 @@ func (b *Book) trust(ctx context.Context, o database.DB) error {
 		return err
 	}
 	used := without(usedTopics(o, b.streak.values), b.streak.Lost)
-	gone, err := missing(ctx, o, used)
+	present, gone, err := lookUp(ctx, o, b.streak.values, used)
 	if err != nil {
 		return err
 	}
 	b.lost = without(gone, b.streak.Lost)
-	b.topics, b.unproven = without(used, gone), expired != b.streak.Expired || len(b.lost) > 0
+	b.topics, b.unproven = present, expired != b.streak.Expired || len(b.lost) > 0
 	if b.unproven || b.streak.ByRows() {
 		return nil
 	}

@@ -100,14 +100,15 @@ func usedTopics(o database.DB, values state.Values) []broker.Identity {
 	return slices.Compact(topics)
 }
 
-// missing returns the topics that the broker does not show. Those of which it does not tell are Hidden.
-func missing(ctx context.Context, o database.DB, topics []broker.Identity) (gone []broker.Identity, _ error) {
+// lookUp returns the topics that may still exist, with their present IDs, and those that the broker does not show. One of which it does not tell
+// is in both lists, and Hidden in the second.
+func lookUp(ctx context.Context, o database.DB, values state.Values, topics []broker.Identity) (present, gone []broker.Identity, _ error) {
 	if len(topics) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	reader, err := o.NewReader(ctx, broker.Patience{Timeout: time.Minute})
 	if reader == nil {
-		return nil, err
+		return topics, nil, err
 	}
 	defer reader.Close()
 	var names []string
@@ -117,15 +118,26 @@ func missing(ctx context.Context, o database.DB, topics []broker.Identity) (gone
 	slices.Sort(names)
 	now, err := reader.IDs(ctx, slices.Compact(names))
 	if err != nil {
-		return nil, fmt.Errorf("check that the topics of delivered events still exist: %w", err)
+		return nil, nil, fmt.Errorf("check that the topics of delivered events still exist: %w", err)
 	}
 	for _, t := range topics {
-		if id := now[t.Name]; id != t.ID {
-			t.Hidden = id == ""
+		id := now[t.Name]
+		exists := id == t.ID
+		if r, ok := reader.(broker.Recognizer); ok && !exists {
+			exists, err = r.Recognize(ctx, t, state.Ends.Key(t.Name).In(values, o.CheckpointKey()))
+		}
+		switch {
+		case err != nil:
+			return nil, nil, fmt.Errorf("check that %s still exists: %w", Title(t), err)
+		case exists:
+			present = append(present, broker.Identity{Name: t.Name, ID: id})
+		case id == "":
+			present, gone = append(present, t), append(gone, broker.Identity{Name: t.Name, ID: t.ID, Hidden: true})
+		default:
 			gone = append(gone, t)
 		}
 	}
-	return gone, nil
+	return present, gone, nil
 }
 
 func without(topics, others []broker.Identity) []broker.Identity {
@@ -142,7 +154,8 @@ func LostTopics(ctx context.Context, o database.DB) ([]broker.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	return missing(ctx, o, usedTopics(o, values))
+	_, gone, err := lookUp(ctx, o, values, usedTopics(o, values))
+	return gone, err
 }
 
 // DeletedTopics returns the topics with a note that are certainly deleted, and whose events are neither repaired nor settled.
@@ -153,7 +166,7 @@ func DeletedTopics(ctx context.Context, o database.DB, values state.Values) ([]b
 	)
 	key := o.CheckpointKey()
 	_, _ = json.Unmarshal(state.StreakKey.In(values, key), &r), json.Unmarshal(state.SettledKey.In(values, key), &s) // if one is unreadable, it settles nothing
-	lost, err := missing(ctx, o, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
+	_, lost, err := lookUp(ctx, o, values, without(notedTopics(key, values), slices.Concat(r.Lost, s.Lost)))
 	return slices.DeleteFunc(lost, func(t broker.Identity) bool { return t.Hidden }), err
 }
 

@@ -10,6 +10,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/rs/zerolog"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/replication"
 )
@@ -26,6 +27,8 @@ type Monitor struct {
 	Acknowledged atomic.Uint64 // number of events that the sink has acknowledged since the process started
 	LetterParts  atomic.Uint64 // number of records of dead letters that it has acknowledged
 	Confirmed    atomic.Uint64 // the last LSN that was confirmed to Postgres
+
+	BusyKey atomic.Pointer[broker.BusyKey] // see Status.BusyKey
 
 	blocked atomic.Pointer[blockage] // nil until the broker has held an event up
 

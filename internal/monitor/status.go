@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/state"
@@ -85,6 +86,9 @@ type Status struct {
 	Ignored *IgnoredMessages `json:"ignored_messages,omitempty"`
 	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
 	Synchronous bool `json:"synchronous_standby,omitempty"`
+	// BusyKey is nil unless the order of one key limits the speed.
+	BusyKey *broker.BusyKey `json:"busy_key,omitempty"`
+
 	// Unanswered is the reason why Kafka is not acknowledging events, if known.
 	Unanswered string `json:"unacknowledged_because,omitempty"`
 	// Retention is the status of the slot that keeps WAL for replays. It is nil if there is no such slot or it has not been checked yet.
@@ -147,6 +151,7 @@ func (m *Monitor) Status(catchUp *catchup.Tracker) Status {
 			s.Reason += ": " + s.LastError
 		}
 	}
+	s.BusyKey = m.BusyKey.Load()
 	s.Ignored = s.Ignored.recent()
 	s.CatchUp = catchUp.Status(s.Role == "leader")
 	s.addGuard(m.Watcher.Report())

@@ -57,6 +57,9 @@ func (s *Session) reportLost(ctx context.Context, l broker.Loss) {
 func (s *Session) announceLoss(l broker.Loss) {
 	s.feed.WithdrawTotals()
 	what := s.DB.Sink.Name() + " has lost events that it had acknowledged"
+	if l.Unproven {
+		what = "it is unknown whether " + s.DB.Sink.Name() + " has kept the events that it had acknowledged"
+	}
 	s.deleted.Store(l.Deleted, true)
 	s.Monitor.Lost.Add(float64(l.Events))
 	s.DB.Log.Error().Str("reason", l.What).Str("hint", repairHint).Msg(what)

@@ -99,6 +99,7 @@ func New(db database.DB, m *monitor.Monitor, topics *kafkasink.Topics) *Outlet {
 func (o *Outlet) SinkConfig() broker.Config {
 	cfg := o.DB.Publishing()
 	cfg.Observe, cfg.Resumes = o.Monitor.Observer(), true
+	cfg.Busy = o.Monitor.BusyKey.Store
 	logWaiting := cfg.Waiting
 	cfg.Waiting = func(why string) {
 		logWaiting(why)

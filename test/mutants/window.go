@@ -41,6 +41,23 @@ var ofWindow = []mutant{
 		says:    "order:",
 	},
 	{
+		name:    "window-split-frees-batch",
+		repeats: "the messages of a refused batch are sent side by side",
+		edits:   []edit{{"internal/broker/window/batches.go", "\t\ts.answered(m)\n", "\t\ts.answered(m)\n\t\ts.release(m)\n"}},
+		checker: checker{"./internal/broker/window", "TestRefusedBatchGoesOneAtATime"},
+		says:    "are unanswered",
+	},
+	{
+		name:    "window-split-as-ack",
+		repeats: "a batch that the broker has refused counts as delivered",
+		edits: []edit{{
+			"internal/broker/window/batches.go", "Split(batch []*Message[T]) {\n",
+			"Split(batch []*Message[T]) {\n\tfor _, m := range batch {\n\t\ts.Ack(m, -1)\n\t}\n\tif batch != nil {\n\t\treturn\n\t}\n",
+		}},
+		checker: checker{"./test/sim", "TestWindow"},
+		says:    "not in Kafka",
+	},
+	{
 		name:    "window-waits-for-ever",
 		repeats: "a lost answer holds its key up until the process is restarted",
 		edits:   []edit{{"internal/broker/window/window.go", "\ts.goroutines.Go(s.watch)\n", ""}},

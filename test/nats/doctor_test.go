@@ -27,7 +27,7 @@ func TestDoctorExplainsAStream(t *testing.T) {
 		"warning: has discard: old":                             func(c *c) { c.Discard, c.MaxMsgs = jetstream.DiscardOld, 10 },
 		"warning: keeps only 1 messages for each subject":       func(c *c) { c.MaxMsgsPerSubject = 1 },
 		"warning: is kept in memory":                            func(c *c) { c.Storage = jetstream.MemoryStorage },
-		"warning: has persist_mode: async":                      func(c *c) { c.PersistMode = jetstream.AsyncPersistMode },
+		"warning: has persist_mode: async":                      func(c *c) { c.PersistMode, c.AllowAtomicPublish = jetstream.AsyncPersistMode, false },
 		"warning: max_msg_size is 64KiB":                        func(c *c) { c.MaxMsgSize = 64 << 10 },
 		"warning: is at least 80 % full":                        func(c *c) { c.MaxMsgs = 1 },
 		"error: has interest retention and no consumer":         func(c *c) { c.Retention = jetstream.InterestPolicy },

@@ -96,6 +96,7 @@ func (w *world) config() broker.Config {
 func (w *world) stream(edit func(*jetstream.StreamConfig)) (s jetstream.Stream) {
 	w.t.Helper()
 	cfg := jetstream.StreamConfig{Name: w.name, Subjects: []string{w.name + ".>"}, Discard: jetstream.DiscardNew, Replicas: len(w.Nodes), Duplicates: 10 * time.Minute}
+	cfg.AllowAtomicPublish = true
 	if edit != nil {
 		edit(&cfg)
 	}

@@ -126,3 +126,8 @@ func TestFrozenServerIsGivenUp(t *testing.T) {
 	open(t, w.broker(), w.config()).send(order("a", 2), order("a", 3)).flush()
 	w.holds("a1 a2 a3")
 }
+
+func typed(ev *decode.Event, aggregateType string) *decode.Event {
+	ev.AggregateType = []byte(aggregateType)
+	return ev
+}

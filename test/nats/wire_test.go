@@ -39,6 +39,29 @@ func (w *wire) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return client, nil
 }
 
+// listen returns a URL that leads to a server through the wire.
+func (w *wire) listen(t *testing.T, addr string) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { listener.Close() })
+	go func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			server, err := net.Dial("tcp", addr)
+			if err != nil {
+				near.Close()
+				continue
+			}
+			go w.carry(near, server, &w.up)
+			go w.carry(server, near, &w.down)
+		}
+	}()
+	return "nats://" + listener.Addr().String()
+}
+
 func (w *wire) carry(from, to net.Conn, filter *func([]byte, func()) bool) {
 	defer to.Close()
 	for r := bufio.NewReaderSize(from, 64<<10); ; {

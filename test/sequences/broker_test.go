@@ -30,6 +30,9 @@ type broker interface {
 // A compactor is a broker that supports the option compacted. It removes no record until compact is called.
 type compactor interface{ compact() }
 
+// A batcher is a broker that gets batches if a transaction has so many rows of one key.
+type batcher interface{ busyRows() int }
+
 type message struct {
 	Topic, Key string
 	Headers    map[string]string

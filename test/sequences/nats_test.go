@@ -41,7 +41,7 @@ func natsBrokers(t *testing.T) func(*world) broker {
 }
 
 func (j *jetStream) createStream() {
-	config := jetstream.StreamConfig{Name: j.w.name, Subjects: []string{j.w.name + ".events.>"}, Discard: jetstream.DiscardNew}
+	config := jetstream.StreamConfig{Name: j.w.name, Subjects: []string{j.w.name + ".events.>"}, Discard: jetstream.DiscardNew, AllowAtomicPublish: true}
 	stream, err := j.client.CreateStream(j.w.ctx, config)
 	j.w.story.check(err)
 	j.stream, j.last = stream, 0
@@ -53,6 +53,7 @@ func (j *jetStream) recreate() []string {
 	return []string{"a", "b"}
 }
 
+func (*jetStream) busyRows() int  { return 30 }
 func (*jetStream) shared() bool   { return true }
 func (*jetStream) readable() bool { return true }
 
@@ -75,6 +76,9 @@ func (j *jetStream) read() (messages []message) {
 		headers := map[string]string{}
 		for name := range stored.Header {
 			headers[name] = stored.Header.Get(name)
+		}
+		if headers["Nats-Batch-Commit"] != "" {
+			j.w.story.tally["atomic batches"]++
 		}
 		messages = append(messages, keyedByHeader(stored.Subject, headers, stored.Data))
 	}

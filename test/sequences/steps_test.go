@@ -13,6 +13,9 @@ func do(w *world, s step) {
 		refuseWAL(w, s.pick)
 		return
 	}
+	if b, ok := w.broker.(batcher); ok && s.pick%2 == 0 && slices.Contains([]string{"write", "kill", "pause", "reload"}, s.verb) && len(s.rows) > 0 {
+		s.rows = slices.Concat(s.rows, slices.Repeat(s.rows[:1], b.busyRows()))
+	}
 	write := func() { w.db.transaction(func() { w.db.insert(t, s.rows, false) }) }
 	verb, variant, _ := strings.Cut(s.verb, "/")
 	map[string]func(){

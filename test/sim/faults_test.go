@@ -67,6 +67,7 @@ var faults = []*fault{
 	&huge, &ballast, &equalLSNs, &lostCommit, &freeze, &takenOver, &lateTaken, &lateRefused, &lateEnd, &lateInit,
 	&leg, &legEnded, &legBroken,
 	&linkCut, &linksCut, &messageLost, &answerLost, &messageRefused, &storedRefused, &messageFailed, &brokerBlocks, &overtaken, &lateMessage, &writeUnanswered,
+	&batchStored, &batchSplit,
 	&hiddenCrash, &commitUnanswered, &markFailed, &rowLocked, &tableLocked, &commitLost, &writeFenced, &leaseTakenOver, &lateCommit, &deadLetter,
 }
 

@@ -28,6 +28,8 @@ var (
 	messageFailed  = fault{name: "window: message failed", breaks: true, only: windows, plan: planNext}
 	brokerBlocks   = fault{name: "window: broker blocked", breaks: true, only: windows, plan: planNext}
 	overtaken      = fault{name: "window: message stored before an earlier one"}
+	batchStored    = fault{name: "window: batch stored"}
+	batchSplit     = fault{name: "window: batch refused or unanswered"}
 	lateMessage    = fault{name: "window: message of a former holder of the slot stored"}
 )
 
@@ -96,6 +98,7 @@ func (b windowBroker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, e
 	l.r = w.random(streamWire + w.wires)
 	w.wires++
 	w.mu.Unlock()
+	l.maxBatch = pick(l.r, 0, 3, 500)
 	l.sink = window.New(cfg, w.profile.window, l)
 	return l.sink, nil
 }
@@ -117,14 +120,18 @@ func (p *process) reach(ctx context.Context) error {
 	return nil
 }
 
-// link implements window.Link. Each message travels on its own, so it may overtake others. Message.Data says that it is stored.
+// storage says what has become of a message. The broker drops the repetition of one that it has stored in a batch, as JetStream does by its id.
+type storage struct{ stored, inBatch bool }
+
+// link implements window.Link and window.Batcher. Each message or batch travels on its own, so it may overtake others.
 type link struct {
-	process *process
-	sink    *window.Sink[bool]
-	to      receiver
-	closed  chan struct{}
-	r       *rand.Rand // belongs to Send, like sent
-	sent    int
+	process  *process
+	sink     *window.Sink[storage]
+	to       receiver
+	closed   chan struct{}
+	r        *rand.Rand // belongs to Send, like sent
+	sent     int
+	maxBatch int
 
 	mu     sync.Mutex // guards the following
 	cut    bool
@@ -133,7 +140,7 @@ type link struct {
 
 // message is a copy of what was sent, with what chance has decided about it.
 type message struct {
-	original     *window.Message[bool]
+	original     *window.Message[storage]
 	number       int
 	topic        string
 	record       kmsg.Record
@@ -142,17 +149,34 @@ type message struct {
 
 var errReset = &net.OpError{Op: "write", Net: "tcp", Err: syscall.ECONNRESET}
 
-func (l *link) Prepare(_ context.Context, m *window.Message[bool], ev *decode.Event) error {
-	m.Data = false
+func (l *link) Prepare(_ context.Context, m *window.Message[storage], ev *decode.Event) error {
+	m.Data = storage{}
 	l.to.publishes(string(ev.ID))
 	return nil
 }
 
-func (l *link) Send(m *window.Message[bool]) error {
+func (l *link) Joins(batch []*window.Message[storage], _ *window.Message[storage]) bool {
+	return len(batch) < l.maxBatch
+}
+
+func (l *link) Send(m *window.Message[storage]) error {
+	return l.SendBatch([]*window.Message[storage]{m})
+}
+
+func (l *link) SendBatch(batch []*window.Message[storage]) error {
 	if l.isCut() {
 		return errReset
 	}
 	l.process.requests(int16(kmsg.Produce))
+	var copies []*message
+	for _, m := range batch {
+		copies = append(copies, l.copyOf(m))
+	}
+	l.process.world.messages.Go(func() { l.carry(batch, copies) })
+	return nil
+}
+
+func (l *link) copyOf(m *window.Message[storage]) *message {
 	l.sent++
 	sent := &message{
 		original: m, number: l.sent, topic: m.Topic, record: kmsg.Record{Key: bytes.Clone(m.Key), Value: bytes.Clone(m.Value)},
@@ -161,8 +185,7 @@ func (l *link) Send(m *window.Message[bool]) error {
 	for _, h := range m.Headers {
 		sent.record.Headers = append(sent.record.Headers, kmsg.Header{Key: h.Key, Value: bytes.Clone(h.Value)})
 	}
-	l.process.world.messages.Go(func() { l.carry(sent) })
-	return nil
+	return sent
 }
 
 func (l *link) Close() {
@@ -197,9 +220,9 @@ func (l *link) wait(d time.Duration) bool {
 	return !l.isCut()
 }
 
-// carry takes a message to the broker, and its answer back. What a frozen process has sent arrives when it thaws, also on a link that it has closed.
-func (l *link) carry(m *message) {
-	p, w := l.process, l.process.world
+// carry takes messages to the broker, and the answer back. What a frozen process has sent arrives when it thaws, also on a link that it has closed.
+func (l *link) carry(batch []*window.Message[storage], copies []*message) {
+	p, w, m := l.process, l.process.world, copies[0]
 	if !l.wait(m.there) {
 		return
 	}
@@ -219,9 +242,14 @@ func (l *link) carry(m *message) {
 		}
 	}
 	if f != &messageLost && f != &messageRefused && f != &messageFailed {
-		l.store(m)
+		l.store(copies)
 	}
 	if !l.wait(w.answerDelay()) || p.reach(context.Background()) != nil {
+		return
+	}
+	if len(batch) > 1 && f != nil && f != &linkCut && f != &linksCut && f != &brokerBlocks {
+		w.struck(&batchSplit)
+		l.sink.Split(batch)
 		return
 	}
 	switch f {
@@ -233,19 +261,28 @@ func (l *link) carry(m *message) {
 	case &messageFailed:
 		l.sink.Fail(m.original, errReset)
 	default:
-		l.sink.Ack(m.original, -1)
+		for _, original := range batch {
+			l.sink.Ack(original, -1)
+		}
 	}
 }
 
-func (l *link) store(m *message) {
+func (l *link) store(copies []*message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if m.number < l.newest {
+	if copies[0].number < l.newest {
 		l.process.world.struck(&overtaken)
 	}
-	l.newest = max(l.newest, m.number)
-	l.to.stores(m.topic, &m.record, m.original.Data)
-	m.original.Data = true
+	if len(copies) > 1 {
+		l.process.world.struck(&batchStored)
+	}
+	for _, m := range copies {
+		l.newest = max(l.newest, m.number)
+		if was := m.original.Data; !was.inBatch {
+			l.to.stores(m.topic, &m.record, was.stored)
+			m.original.Data = storage{stored: true, inBatch: len(copies) > 1}
+		}
+	}
 }
 
 // answerDelay returns how long the answer to a message takes.

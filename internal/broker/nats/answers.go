@@ -2,6 +2,7 @@ package nats
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -25,45 +26,91 @@ func backOff(m *message) time.Duration { return min(retryPause<<min(m.Tries-1, 5
 type answer struct {
 	jetstream.PubAck
 	Error *jetstream.APIError
+	Count int // of the messages in a batch
 }
 
-// parseAnswer reads an answer. The usual one of the expected stream, which begins with usual, needs no allocation.
-func parseAnswer(data []byte, usual, stream string) (a answer) {
-	if len(data) > len(usual) && string(data[:len(usual)]) == usual && data[len(data)-1] == '}' {
-		digits := bytes.TrimLeft(data[len(usual):len(data)-1], " ")
-		if n, err := strconv.ParseUint(string(digits), 10, 64); err == nil {
-			return answer{PubAck: jetstream.PubAck{Stream: stream, Sequence: n}}
-		}
+// maxUsual limits the streams whose answers are read quickly.
+const maxUsual = 256
+
+// answerParser reads answers. One that differs from an earlier one only in the sequence at its end needs no allocation.
+type answerParser struct {
+	usual map[string]answer // by the text before the sequence
+}
+
+func (p *answerParser) parse(data []byte) answer {
+	head, tail, _ := bytes.Cut(data, []byte(`,"seq":`))
+	digits, closed := bytes.CutSuffix(bytes.TrimLeft(tail, " "), []byte("}"))
+	sequence, err := strconv.ParseUint(string(digits), 10, 64)
+	plain := closed && err == nil
+	if a, ok := p.usual[string(head)]; ok && plain {
+		a.Sequence = sequence
+		return a
 	}
 	parsed := new(answer)
-	_ = json.Unmarshal(data, parsed) // another subscriber may reply with anything
+	err = json.Unmarshal(data, parsed) // another subscriber may reply with anything
+	if err == nil && plain && parsed.Error == nil && len(p.usual) < maxUsual {
+		if p.usual == nil {
+			p.usual = map[string]answer{}
+		}
+		p.usual[string(head)] = *parsed
+	}
 	return *parsed
 }
 
 // answered handles a reply. The client calls it serially.
 func (l *link) answered(reply *nats.Msg) {
-	m := l.take(reply.Subject)
-	if m == nil {
+	a := l.answers.parse(reply.Data)
+	unheard := len(reply.Data) == 0 && reply.Header.Get("Status") == "503" // no responders: the stream has no leader, or there is none
+	foreign := !unheard && a.Error == nil && (a.Sequence == 0 || a.Stream == "")
+	switch m := l.take(reply.Subject, foreign); {
+	case m == nil:
+	case m.Data.batch != nil:
+		l.batchAnswered(m, a)
+	case a.Error != nil:
+		l.refused(m, cmp.Or(a.Stream, m.Data.target.name()), a.Error)
+	case unheard:
+		l.out.Again(m, backOff(m), l.whyUnanswered(m, m.Tries > 6, "has no leader"))
+	default:
+		l.accepted(m, a)
+	}
+}
+
+// accepted handles an acknowledgement. It may come from another stream than expected, if the subject is mapped or has moved.
+func (l *link) accepted(m *message, a answer) {
+	t, floor := m.Data.target, m.Data.floor
+	l.targets.went(t.name(), a.Stream)
+	trusted := t.name() == a.Stream
+	if !trusted {
+		t, floor = m.Data.known.named(a.Stream), 0
+		trusted = t != nil && t.refuses(anySubject) == ""
+		t.use(anySubject)
+	}
+	if !trusted || a.Duplicate || !t.noted.Load() {
+		l.doubts <- doubt{m, a} // there is room for all that are sent
 		return
 	}
-	t := m.Data.target
-	switch a := parseAnswer(reply.Data, t.usualAnswer, t.Config.Name); {
-	case a.Error != nil:
-		l.refused(m, a.Error)
-	case len(reply.Data) == 0 && reply.Header.Get("Status") == "503": // no responders: the stream has no leader, or is gone
-		l.targets.forget(m.Topic)
-		l.out.Again(m, backOff(m), lasting(m.Tries > 6, fmt.Sprintf("stream %s has no leader: start a majority of its servers", t.Config.Name)))
-	case a.Sequence == 0:
-		l.out.Again(m, backOff(m), fmt.Sprintf("a subscriber of %s replies before stream %s does: stop it", m.Topic, t.Config.Name))
-	case a.Stream != t.Config.Name: // it may keep nothing, so it is looked at first
-		l.targets.forget(m.Topic)
-		l.out.Again(m, backOff(m), "")
-	case a.Duplicate:
-		l.doubts <- doubt{m, a.Sequence} // there is room for all that are sent
-	default:
-		l.losses.stored(t.end, m.Data.floor, a.Sequence, m.Data.fields[0].value)
-		l.out.Ack(m, int64(a.Sequence))
+	l.acknowledge(m, t, floor, a.Sequence)
+}
+
+// acknowledge ends a message that a stream has stored. See lossWatch.stored for floor.
+func (l *link) acknowledge(m *message, t *target, floor, sequence uint64) {
+	l.losses.stored(t.end, floor, sequence, m.Data.id())
+	m.Data.batch, m.Data.known = nil, nil
+	l.out.Ack(m, int64(sequence))
+}
+
+// whyUnanswered returns the reason to wait for a message that no stream has answered.
+func (l *link) whyUnanswered(m *message, long bool, symptom string) string {
+	t, subject := l.targets.likely(m.Topic)
+	switch {
+	case t == nil:
+		return fmt.Sprintf("no stream takes subject %s: run `walferry init`, or add the subject to a stream", m.Topic)
+	case m.Data.foreign:
+		return fmt.Sprintf("a subscriber of %s replies, but stream %s does not: start a majority of its servers", m.Topic, t.Config.Name)
+	case subject == anySubject:
+		return lasting(long, fmt.Sprintf("no stream takes subject %s, unless it is mapped to stream %s, which then %s", m.Topic, t.Config.Name, symptom))
 	}
+	return lasting(long, fmt.Sprintf("stream %s %s: start a majority of its servers, and check that no mapping leads its subjects away", t.Config.Name, symptom))
 }
 
 // lasting returns why if a condition has lasted longer than an election does.
@@ -74,8 +121,7 @@ func lasting(long bool, why string) string {
 	return ""
 }
 
-func (l *link) refused(m *message, refusal *jetstream.APIError) {
-	stream := m.Data.target.Config.Name
+func (l *link) refused(m *message, stream string, refusal *jetstream.APIError) {
 	switch code := refusal.ErrorCode; {
 	case code == codeNotStored, code == codeAccountFull, code == codeServerFull:
 		l.out.Again(m, backOff(m), fmt.Sprintf("stream %s is full (%s): raise its limits or those of its account and server, or let messages expire or be consumed",
@@ -83,12 +129,16 @@ func (l *link) refused(m *message, refusal *jetstream.APIError) {
 	case passes(refusal):
 		l.out.Again(m, backOff(m), lasting(m.Tries > 6, fmt.Sprintf("stream %s answers: %s", stream, refusal.Description)))
 	default:
+		if code == jetstream.JSErrCodeStreamMessageExceedsMaximum && stream != m.Data.target.name() {
+			l.refusals.add(m.Topic, stream)
+		}
 		l.out.Fail(m, explain(fmt.Errorf("stream %s: %w", stream, refusal)))
 	}
 }
 
 // expire sends messages again that got no answer, until the connection ends. If the first try is stored after all, the id drops the later of the two.
-// It cannot overtake a message of its key: those before it are stored, and those after it wait.
+// It cannot overtake a message of its key: those before it are stored, and those after it wait. A late batch is refused as soon as its first
+// message is stored.
 func (l *link) expire() {
 	ticker := time.NewTicker(firstTry / 8)
 	defer ticker.Stop()
@@ -100,9 +150,12 @@ func (l *link) expire() {
 		case <-ticker.C:
 		}
 		for _, m := range l.overdue(time.Now()) {
+			if m.Data.batch != nil {
+				l.out.Split(m.Data.batch)
+				continue
+			}
 			m.Data.silences++
-			l.targets.forget(m.Topic)
-			l.out.Again(m, 0, lasting(m.Data.silences > 2, fmt.Sprintf("stream %s does not answer: start a majority of its servers", m.Data.target.Config.Name)))
+			l.out.Again(m, 0, l.whyUnanswered(m, m.Data.silences > 2, "does not answer"))
 		}
 	}
 }
@@ -117,41 +170,4 @@ func (l *link) overdue(now time.Time) (all []*message) {
 		}
 	}
 	return all
-}
-
-// doubt is a message that a stream has dropped, because it remembers its id at a sequence.
-type doubt struct {
-	*message
-	sequence uint64
-}
-
-// verifiers is how many duplicates are looked up at a time. After a crash, the events of about a second are duplicates.
-const verifiers = 16
-
-func (l *link) settleDoubts() {
-	for {
-		select {
-		case d := <-l.doubts:
-			l.verify(d.message, d.sequence)
-		case <-l.alive.Done():
-			return
-		}
-	}
-}
-
-// verify acknowledges a duplicate if its stream has the first message, or may have handed it to its consumers. Otherwise that one was purged or
-// never stored, and the message is sent with its next id, which is again the same after a crash.
-func (l *link) verify(m *message, sequence uint64) {
-	t, id := m.Data.target, &m.Data.fields[0].value
-	first, err := l.get(l.alive, t.Config.Name, query{Sequence: sequence})
-	switch {
-	case err != nil:
-		l.end(err)
-	case first == nil && t.Config.Retention != jetstream.LimitsPolicy, first != nil && first.Header.Get(jetstream.MsgIDHeader) == *id:
-		l.losses.stored(t.end, 0, sequence, *id)
-		l.out.Ack(m, int64(sequence))
-	default:
-		*id += "+"
-		l.out.Again(m, 0, "")
-	}
 }

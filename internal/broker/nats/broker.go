@@ -1,7 +1,9 @@
 // Package nats is the broker NATS JetStream. The subject of a message is its topic, and any stream may take it.
 //
 // The traps of JetStream, and of its client:
-//   - It may refuse one message and store the next. So each key has one unanswered message: see package window.
+//   - It may refuse one message and store the next. So each key has one unanswered message or atomic batch: see package window.
+//   - It refuses a whole batch for one id that it remembers. See link.batchAnswered and link.recall.
+//   - An account may map a subject to another, so only the answer tells which stream has a message. See link.answered.
 //   - It answers nothing while a leader moves, and the client's asynchronous publisher then waits without end or reorders. So the sink uses
 //     plain requests, and sends a message again with the same id.
 //   - It acknowledges and drops a message whose id it remembers, even if it no longer has the first one. See link.identify and link.verify.
@@ -26,10 +28,11 @@ import (
 // Broker implements broker.Broker, broker.Prepared, broker.Checked and broker.Readable.
 type Broker struct {
 	config.NATS
-	Database    string   // the key of the database's checkpoint
-	Topics      []string // patterns for the topics of its events
-	CloudEvents []string // patterns for the topics that may get CloudEvents
-	MaxRecords  int      // limits the number of unacknowledged messages
+	Database    string    // the key of the database's checkpoint
+	Topics      []string  // patterns for the topics of its events
+	CloudEvents []string  // patterns for the topics that may get CloudEvents
+	MaxRecords  int       // limits the number of unacknowledged messages
+	Refusals    *Refusals // may be nil
 	Log         zerolog.Logger
 	Dial        func(ctx context.Context, network, addr string) (net.Conn, error) // may be nil
 }

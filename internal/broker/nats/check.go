@@ -36,7 +36,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 	checkSize(&found.List, name, "max_payload", c.MaxPayload(), largest)
 	var checked []string
 	for _, pattern := range slices.Compact(slices.Sorted(slices.Values(topics))) {
-		streams, err := c.checkSubjects(ctx, &found.List, pattern)
+		streams, err := b.checkDestination(ctx, c, &found.List, pattern)
 		for _, info := range streams {
 			if err == nil && !slices.Contains(checked, info.Config.Name) {
 				checked = append(checked, info.Config.Name)
@@ -169,6 +169,7 @@ func (c *Conn) checkStream(ctx context.Context, found *finding.List, info *jetst
 		found.Add(finding.Note, name, "deletes what was consumed, or changes subjects",
 			"`walferry reconcile` cannot tell whether a row is missing, and `walferry recover` may send rows again")
 	}
+	checkBatches(found, cfg)
 	c.CheckCopies(found, name, info)
 	return nil
 }

@@ -36,6 +36,8 @@ type Conn struct {
 	end      context.CancelCauseFunc
 	replicas int
 	domain   string // of JetStream; "" for that of the connected server
+
+	roundTrip time.Duration // to the connected server
 }
 
 // Connect connects to one of the servers, with freshly read secrets. ctx bounds only that.
@@ -59,6 +61,9 @@ func (b Broker) Connect(ctx context.Context) (*Conn, error) {
 	logIn(&o, login)
 	stop := context.AfterFunc(ctx, c.socket.close)
 	c.nc, err = o.Connect()
+	if err == nil {
+		c.roundTrip, err = c.nc.RTT() // the server tells the account's max_payload only after the login
+	}
 	if !stop() {
 		err = context.Cause(ctx)
 	} else if errors.Is(err, nats.ErrNoServers) {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/route"
@@ -27,7 +29,7 @@ func (r *reader) Ends(ctx context.Context, patterns []string) (broker.Offsets, e
 		if !isSubject(filter) || strings.ContainsAny(pattern, " \t\r\n>") {
 			continue
 		}
-		streams, err := r.eventStreams(ctx, filter)
+		streams, err := r.streamsOf(ctx, filter)
 		if err != nil {
 			return nil, err
 		}
@@ -40,6 +42,19 @@ func (r *reader) Ends(ctx context.Context, patterns []string) (broker.Offsets, e
 		}
 	}
 	return ends, nil
+}
+
+// streamsOf returns the streams that get the subjects of a filter.
+func (r *reader) streamsOf(ctx context.Context, filter string) ([]*jetstream.StreamInfo, error) {
+	mapped, err := r.mappings.streamOf(ctx, filter)
+	if err != nil {
+		return nil, err
+	}
+	if mapped == "" {
+		return r.eventStreams(ctx, filter)
+	}
+	info, err := r.existing(ctx, mapped)
+	return []*jetstream.StreamInfo{info}, err
 }
 
 func (r *reader) inGroup(subject string) bool {

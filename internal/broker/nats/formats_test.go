@@ -39,7 +39,9 @@ func FuzzAnswer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rest string) {
 		const usual = `{"stream":"s","seq":`
 		var want answer
-		got := parseAnswer([]byte(usual+rest), usual, "s")
+		var p answerParser
+		p.parse([]byte(usual + "7}"))
+		got := p.parse([]byte(usual + rest))
 		if json.Unmarshal([]byte(usual+rest), &want) == nil && (got.PubAck != want.PubAck || (got.Error == nil) != (want.Error == nil)) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

@@ -7,9 +7,11 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -33,13 +35,19 @@ type message = window.Message[flight]
 // flight is what the link keeps with a message.
 type flight struct {
 	fields []field // the first is the id
+	via    string  // the stream that a mapping leads it to, if that stream has not kept it
 
 	// The following are set for each try.
-	target   *target
-	floor    uint64 // the last sequence that its stream had acknowledged
+	target   *target    // nil if no stream takes its subject
+	known    known      // the streams as they were before it was sent
+	batch    []*message // not nil if it ends a batch
+	foreign  bool       // a subscriber has replied; guarded by link.mu
+	floor    uint64     // the last sequence that its stream had acknowledged
 	due      time.Time
 	silences int // how many tries got no answer
 }
+
+func (f *flight) id() string { return f.fields[0].value }
 
 // link implements window.Link.
 type link struct {
@@ -47,9 +55,11 @@ type link struct {
 	out         *window.Sink[flight]
 	targets     targets
 	losses      *lossWatch
-	maxPayload  int
-	prefix      string   // of topics
-	cloudEvents []string // see Broker
+	refusals    *Refusals
+	recalled    recalled
+	maxPayload  atomic.Int64 // see readMaxPayload
+	prefix      string       // of topics
+	cloudEvents []string     // see Broker
 	goroutines  sync.WaitGroup
 
 	// Publish uses these.
@@ -57,9 +67,10 @@ type link struct {
 	scratch []byte
 	encoder encoder
 
-	// Prepare uses these.
-	using func(context.Context, broker.Identity) error // may be nil
-	used  *target                                      // of its last call
+	noting sync.Mutex                                   // serializes the calls of using
+	using  func(context.Context, broker.Identity) error // may be nil
+
+	answers answerParser // answered uses it
 
 	// Send uses these.
 	msg    nats.Msg
@@ -96,10 +107,10 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		return nil, err
 	}
 	l := &link{
-		Conn: c, losses: newLossWatch(cfg), maxPayload: c.MaxPayload(), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, scope: []byte(b.Database),
+		Conn: c, refusals: b.Refusals, losses: newLossWatch(cfg), prefix: cfg.Route.TopicPrefix, cloudEvents: b.CloudEvents, scope: []byte(b.Database),
 		msg: nats.Msg{Header: nats.Header{}}, inbox: c.nc.NewInbox() + ".", waiting: map[uint64]*message{}, doubts: make(chan doubt, maxSent), using: cfg.Using,
 	}
-	l.targets = targets{conn: c, losses: l.losses, log: b.Log, byName: map[string]*target{}, byTopic: map[string]lookup{}}
+	l.targets = targets{conn: c, losses: l.losses, log: b.Log, directory: b.directory(c, l.prefix), looked: map[string]time.Time{}}
 	if !cfg.Resumes {
 		l.scope = []byte(rand.Text())
 	}
@@ -113,7 +124,8 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		c.Close()
 		return nil, err
 	}
-	l.out = window.New(cfg, window.Limits{Pending: min(b.MaxRecords, maxPending), Sent: maxSent, Answer: 2 * (lastTry + patience)}, l)
+	limits := window.Limits{Pending: min(b.MaxRecords, maxPending), Sent: maxSent, Answer: 2 * (lastTry + patience), MinBatch: minBatch, RoundTrip: c.roundTrip}
+	l.out = window.New(cfg, limits, l)
 	if _, err := c.nc.Subscribe(l.inbox+"*", l.answered); err != nil {
 		l.out.Close()
 		return nil, explain(err)
@@ -137,23 +149,50 @@ func (l *link) Prepare(ctx context.Context, m *message, ev *decode.Event) error 
 	if size > maxHeaders {
 		return route.Reject(route.TooLarge, "its key and headers have %d bytes, JetStream allows %d", size, maxHeaders)
 	}
-	if size += len(m.Value); size > l.maxPayload {
-		return route.Reject(route.TooLarge, "it has %d bytes with its headers, max_payload of the NATS server allows %d", size, l.maxPayload)
+	size += len(m.Value)
+	if size > int(l.maxPayload.Load()) && size > l.readMaxPayload() {
+		return route.Reject(route.TooLarge, "it has %d bytes with its headers, max_payload of the NATS server allows %d", size, l.maxPayload.Load())
 	}
 	t, err := l.targets.find(ctx, m.Topic)
-	if err == nil && t.tooSmallFor(size) {
-		t, err = l.targets.findAnew(ctx, m.Topic)
+	if err != nil {
+		return err
 	}
-	if err == nil && t.tooSmallFor(size) {
-		return route.Reject(route.Refused, "it has %d bytes with its headers, max_msg_size of stream %s allows %d", size, t.Config.Name, t.Config.MaxMsgSize)
+	limit, err := l.limiting(ctx, t, m.Topic, size)
+	if err != nil {
+		return err
 	}
-	if err == nil && t != nil && t != l.used && l.using != nil {
+	if limit.tooSmallFor(size) {
+		return route.Reject(route.Refused, "it has %d bytes with its headers, max_msg_size of stream %s allows %d", size, limit.Config.Name, limit.Config.MaxMsgSize)
+	}
+	if t == nil {
+		m.Data.fields[0].value = unchecked + m.Data.id()[len(unchecked):]
+		return nil
+	}
+	return l.note(ctx, t)
+}
+
+// readMaxPayload reads the limit, which a server may change at any time. Events within the last one do not ask, because the client holds its
+// lock while a write blocks. If the client then refuses one, the next sink rejects it.
+func (l *link) readMaxPayload() int {
+	limit := l.MaxPayload()
+	l.maxPayload.Store(int64(limit))
+	return limit
+}
+
+// note tells broker.Config.Using of a stream, once. No acknowledgement of the stream counts before that.
+func (l *link) note(ctx context.Context, t *target) error {
+	if t.noted.Load() {
+		return nil
+	}
+	l.noting.Lock()
+	defer l.noting.Unlock()
+	if l.using != nil {
 		if err := l.using(ctx, identity(t.Config.Name, t.Created)); err != nil {
 			return err
 		}
-		l.used = t
 	}
-	return err
+	t.noted.Store(true)
+	return nil
 }
 
 // identify returns the id by which a stream drops a repeated message. It is valid until the next call.
@@ -183,14 +222,43 @@ func appendParts(b []byte, parts ...[]byte) []byte {
 
 // Send implements window.Link.
 func (l *link) Send(m *message) error {
-	t, err := l.targets.find(l.alive, m.Topic)
+	if seen, ok := l.recalled.find(m.Data.id()); ok {
+		l.acknowledge(m, seen.target, 0, seen.sequence)
+		return nil
+	}
+	t, why, err := l.destination(m)
 	if err != nil {
 		return err
 	}
-	if why := t.refuses(m.Topic); why != "" {
+	if why != "" {
 		l.out.Again(m, backOff(m), why)
 		return nil
 	}
+	t.use(m.Topic)
+	l.fill(m)
+	l.expect(m, t, nil)
+	return l.publish()
+}
+
+// destination returns the stream that is expected to take m, or nil. why is not empty if m must not be sent yet.
+func (l *link) destination(m *message) (t *target, why string, err error) {
+	switch {
+	case m.Data.via != "":
+		t, err = l.targets.named(l.alive, m.Data.via)
+		if t == nil {
+			return nil, fmt.Sprintf("stream %s has answered, but is not in walferry's account and domain: log in to those of the stream", m.Data.via), err
+		}
+		return t, t.refuses(anySubject), err
+	case m.Tries > 1:
+		t, err = l.targets.findAnew(l.alive, m.Topic)
+	default:
+		t, err = l.targets.find(l.alive, m.Topic)
+	}
+	return t, t.refuses(m.Topic), err
+}
+
+// fill makes l.msg the message m.
+func (l *link) fill(m *message) {
 	clear(l.msg.Header)
 	l.values = l.values[:0]
 	for _, f := range m.Data.fields {
@@ -202,15 +270,31 @@ func (l *link) Send(m *message) error {
 		l.values = append(l.values, f.value)
 		l.msg.Header[f.name] = l.values[n : n+1 : n+1]
 	}
-	l.msg.Subject, l.msg.Data = m.Topic, m.Value
-	m.Data.target, m.Data.floor, m.Data.due = t, t.end.last.Load(), time.Now().Add(min(firstTry<<min(m.Data.silences, 4), lastTry))
+	l.msg.Subject, l.msg.Data, l.msg.Reply = m.Topic, m.Value, ""
+}
+
+// expect lets l.msg ask for an answer, for m or for the batch that it ends.
+func (l *link) expect(m *message, t *target, batch []*message) {
+	f := &m.Data
+	f.target, f.known, f.batch, f.foreign = t, l.targets.known(), batch, false
+	f.due = time.Now().Add(min(firstTry<<min(f.silences, 4), lastTry))
+	if t != nil {
+		f.floor = t.end.last.Load()
+	}
 	l.mu.Lock()
 	l.tries++
 	l.waiting[l.tries] = m
 	l.mu.Unlock()
 	l.reply = strconv.AppendUint(append(l.reply[:0], l.inbox...), l.tries, 36)
 	l.msg.Reply = string(l.reply)
+}
+
+// publish sends l.msg.
+func (l *link) publish() error {
 	if err := l.nc.PublishMsg(&l.msg); err != nil {
+		if errors.Is(err, nats.ErrMaxPayload) {
+			return broker.NewError(sink.Retry, "", fmt.Errorf("max_payload of the NATS server was just lowered to %d: %w", l.readMaxPayload(), err))
+		}
 		if errors.Is(err, nats.ErrConnectionClosed) {
 			<-l.alive.Done() // the client is about to say why
 		}
@@ -220,12 +304,16 @@ func (l *link) Send(m *message) error {
 	return nil
 }
 
-// take returns the message that a reply is for, or nil if its try was given up.
-func (l *link) take(reply string) *message {
+// take returns the message that a reply is for, or nil if its try was given up. A foreign reply is only noted: the stream's may follow.
+func (l *link) take(reply string, foreign bool) *message {
 	try, _ := strconv.ParseUint(strings.TrimPrefix(reply, l.inbox), 36, 64) // no try has the number 0
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.waiting[try]
+	if m != nil && foreign {
+		m.Data.foreign = true
+		return nil
+	}
 	delete(l.waiting, try)
 	return m
 }

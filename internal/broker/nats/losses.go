@@ -21,10 +21,12 @@ const endPrefix = "stream:"
 
 // savedEnd is the stored form of an end.
 type savedEnd struct {
-	Version int       `json:"version"`
-	Created time.Time `json:"created"`
-	Last    uint64    `json:"last"`
-	ID      string    `json:"message_id"`
+	Version int         `json:"version"`
+	Created time.Time   `json:"created"`
+	Last    uint64      `json:"last"`
+	ID      string      `json:"message_id"`
+	Checked receipt     `json:"checked,omitzero"`
+	Earlier []time.Time `json:"earlier,omitempty"`
 }
 
 // end says how far a stream has acknowledged events.
@@ -34,6 +36,13 @@ type end struct {
 	id      string        // of the message at last; "" if it is not known
 	created time.Time     // tells a stream from a later one with its name
 	rewound uint64        // what last was before the latest loss
+	checked receipt       // was acknowledged before the stream last showed that time of creation
+	earlier []time.Time   // the times of creation that the same stream has shown before
+}
+
+// saved returns the stored form. The caller holds lossWatch.mu.
+func (e *end) saved() savedEnd {
+	return savedEnd{Version: 1, Created: e.created.UTC(), Last: e.last.Load(), ID: e.id, Checked: e.checked, Earlier: e.earlier}
 }
 
 // lossWatch finds acknowledged events that a stream has lost. A server syncs its files only every two minutes by default, and a stream
@@ -53,7 +62,7 @@ func newLossWatch(cfg broker.Config) *lossWatch {
 	for key, value := range cfg.Ends {
 		if name, saved, ok := parseEnd(key, value); ok {
 			e := w.end(name)
-			e.created, e.id = saved.Created, saved.ID
+			e.created, e.id, e.checked, e.earlier = saved.Created, saved.ID, saved.Checked, saved.Earlier
 			e.last.Store(saved.Last)
 		}
 	}
@@ -111,7 +120,7 @@ func (w *lossWatch) Ends() map[string][]byte {
 	defer w.mu.Unlock()
 	values := map[string][]byte{}
 	for name, e := range w.ends {
-		values[endPrefix+name], _ = json.Marshal(savedEnd{1, e.created.UTC(), e.last.Load(), e.id}) // cannot fail for this type
+		values[endPrefix+name], _ = json.Marshal(e.saved()) // cannot fail for this type
 	}
 	return values
 }
@@ -147,9 +156,14 @@ func (w *lossWatch) stored(e *end, floor, sequence uint64, id string) {
 // inspect reads a stream, and compares it with what it has acknowledged. It returns nil if the stream does not exist.
 func (w *lossWatch) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.StreamInfo, error) {
 	w.mu.Lock()
-	acknowledged, id := e.last.Load(), e.id // first, because the stream grows meanwhile
+	saved := e.saved() // first, because the stream grows meanwhile
 	w.mu.Unlock()
+	acknowledged, id := saved.Last, saved.ID
 	info, err := c.Info(ctx, e.stream)
+	if err != nil {
+		return nil, err
+	}
+	result, err := saved.compare(ctx, c, info)
 	if err != nil {
 		return nil, err
 	}
@@ -167,13 +181,23 @@ func (w *lossWatch) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.St
 	defer w.mu.Unlock()
 	switch {
 	case acknowledged == 0:
-	case !created.Equal(e.created):
+	case result == undecided:
+		what := fmt.Sprintf("has another time of creation, and no longer has the message at sequence %d, which would tell whether it was replaced", acknowledged)
+		w.rewind(e, 0, broker.Loss{What: what, Unproven: true, Deleted: identity(e.stream, e.created)})
+	case result == replaced:
 		what := fmt.Sprintf("was deleted after it had acknowledged sequence %d", acknowledged)
 		w.rewind(e, 0, broker.Loss{What: what, Events: acknowledged, Deleted: identity(e.stream, e.created)})
 	case info.State.LastSeq < acknowledged:
 		w.shortened(e, acknowledged, info.State.LastSeq)
-	case last != nil && last.Header.Get(jetstream.MsgIDHeader) != id && e.last.Load() >= acknowledged:
+	case last != nil && !hasID(last, id) && e.last.Load() >= acknowledged:
 		w.rewind(e, 0, broker.Loss{What: fmt.Sprintf("has lost sequence %d and maybe more, and has other messages in their place", acknowledged), Events: 1})
+	default:
+		e.checked = receipt{acknowledged, id}
+	}
+	if result != same {
+		e.earlier = nil
+	} else if !created.Equal(e.created) {
+		e.earlier = append(e.earlier, saved.Created)
 	}
 	e.created = created
 	return info, nil

@@ -29,7 +29,7 @@ func (b Broker) Prepare(ctx context.Context, topics []string, did func(string)) 
 		return err
 	}
 	defer c.Close()
-	return c.provide(ctx, b.liveStream(), topics, did)
+	return c.provide(ctx, b.liveStream(), b.unmapped(ctx, topics, did), did)
 }
 
 // providePrefixed gives the topics of a replay a stream of their own.
@@ -88,9 +88,13 @@ func (c *Conn) provide(ctx context.Context, want wantedStream, patterns []string
 }
 
 func (c *Conn) createForEvents(ctx context.Context, want wantedStream, subjects, patterns []string, did func(string)) error {
+	account, err := c.accountInfo(ctx)
+	if err != nil {
+		return err
+	}
 	info, err := c.create(ctx, jetstream.StreamConfig{
 		Name: want.Name, Description: "Events, published by walferry", Subjects: subjects, Metadata: map[string]string{ownKey: "1"},
-		MaxAge: want.MaxAge, MaxBytes: int64(want.MaxBytes), Duplicates: want.DuplicateWindow,
+		MaxAge: want.MaxAge, MaxBytes: int64(want.MaxBytes), Duplicates: want.DuplicateWindow, AllowAtomicPublish: account.API.Level >= batchLevel,
 	}, want.exact)
 	if err != nil {
 		return err

@@ -20,6 +20,7 @@ type reader struct {
 	*Conn
 	cloudEvents []string
 	directory   *directory
+	mappings    mappings
 	grouped     []string              // the patterns of the last Ends, or else those of the database
 	ended       map[string]string     // the stream of each topic or group that Ends or Describe has returned
 	starts      map[string]knownStart // by stream, since the last Read
@@ -37,15 +38,21 @@ func (b Broker) NewReader(ctx context.Context, _ broker.Patience) (broker.Reader
 	if err != nil {
 		return nil, err
 	}
-	return &reader{
+	r := &reader{
 		Conn: c, cloudEvents: b.CloudEvents, directory: b.directory(c, ""), grouped: b.Topics, ended: map[string]string{}, starts: map[string]knownStart{},
-	}, nil
+	}
+	r.mappings = mappings{broker: b, directory: r.directory, traced: map[string]bool{}, streams: map[string]string{}}
+	return r, nil
 }
 
 // streamOf returns the name of the stream of a subject or a group, or "".
 func (r *reader) streamOf(ctx context.Context, topic string) (string, error) {
 	if name := r.ended[topic]; name != "" || !isSubject(topic) || topic == withoutStream {
 		return name, nil
+	}
+	name, err := r.mappings.streamOf(ctx, topic)
+	if name != "" || err != nil {
+		return name, err
 	}
 	return r.directory.find(ctx, topic)
 }
@@ -125,7 +132,7 @@ func (r *reader) start(ctx context.Context, stream string) (start uint64, err er
 	}
 	cfg, state := &info.Config, &info.State
 	switch start = state.LastSeq + 1; {
-	case cfg.SubjectTransform != nil: // its messages have other subjects
+	case cfg.SubjectTransform != nil, r.mappings.leadTo(stream): // its messages have other subjects
 		return start, nil
 	case state.Msgs == state.LastSeq:
 		return 0, nil

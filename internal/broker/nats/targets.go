@@ -1,12 +1,11 @@
 package nats
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -15,28 +14,41 @@ import (
 	"github.com/walferry/walferry/internal/finding"
 )
 
-const (
-	reviewEvery = 2 * time.Second // how often a sink looks at its streams
-	maxTopics   = 10_000          // that it remembers, because rows choose them
-)
+// reviewEvery is how often a sink looks at its streams.
+const reviewEvery = 2 * time.Second
 
 // target is a stream as it was when the sink last looked. It does not change.
 type target struct {
 	*jetstream.StreamInfo
-	wanted      []string // with interest retention, the filters of its consumers
-	end         *end
-	usualAnswer string
+	wanted []string // with interest retention, the filters of its consumers
+	end    *end
+	*experience
 }
+
+// experience is what a sink keeps from one look at a stream to the next.
+type experience struct {
+	noted    atomic.Bool // see link.note
+	batching batching
+	used     usage
+}
+
+func (t *target) name() string {
+	if t == nil {
+		return ""
+	}
+	return t.Config.Name
+}
+
+func (t *target) takes(subject string) bool { return anyCovers(t.Config.Subjects, subject) }
 
 func (t *target) tooSmallFor(size int) bool {
 	return t != nil && t.Config.MaxMsgSize > 0 && size > int(t.Config.MaxMsgSize)
 }
 
-// refuses returns why a message must not be sent to a subject yet, or "". t is nil if no stream takes the subject.
+// refuses returns why a message must not be sent to a subject yet, or "".
 func (t *target) refuses(subject string) string {
 	switch {
-	case t == nil:
-		return fmt.Sprintf("no stream takes subject %s: run `walferry init`, or add the subject to a stream", subject)
+	case t == nil: // the account may map it to the subject of a stream
 	case t.Config.NoAck:
 		return fmt.Sprintf("stream %s acknowledges nothing: turn no_ack off", t.Config.Name)
 	case t.Config.Retention == jetstream.InterestPolicy && !t.keeps(subject):
@@ -45,43 +57,29 @@ func (t *target) refuses(subject string) string {
 	return ""
 }
 
-// keeps reports whether a consumer wants a subject. What a transform makes of the subject is not worked out, so then a consumer must want all.
-func (t *target) keeps(subject string) bool {
-	if t.Config.SubjectTransform != nil {
-		subject = ">"
-	}
-	return anyCovers(t.wanted, subject)
-}
+// known is the streams that a sink has looked at. It does not change.
+type known []*target
 
-// wanted returns the filters of a stream's consumers.
-func (c *Conn) wanted(ctx context.Context, stream string) (filters []string, err error) {
-	for offset := 0; ; {
-		var page struct {
-			Total     int
-			Consumers []jetstream.ConsumerInfo
-		}
-		if err := c.call(ctx, "CONSUMER.LIST."+stream, map[string]int{"offset": offset}, &page); err != nil {
-			return nil, fmt.Errorf("list the consumers of stream %s: %w", stream, err)
-		}
-		for _, consumer := range page.Consumers {
-			if cfg := &consumer.Config; len(cfg.FilterSubjects) > 0 {
-				filters = append(filters, cfg.FilterSubjects...)
-			} else {
-				filters = append(filters, cmp.Or(cfg.FilterSubject, ">"))
-			}
-		}
-		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
-			return filters, nil
+func (k known) taking(subject string) *target {
+	for _, t := range k {
+		if t.takes(subject) {
+			return t
 		}
 	}
+	return nil
 }
 
-// lookup says which stream takes a topic.
-type lookup struct {
-	stream  string // "" if none
-	at      time.Time
-	doubted bool
+func (k known) named(name string) *target {
+	for _, t := range k {
+		if t.Config.Name == name {
+			return t
+		}
+	}
+	return nil
 }
+
+// detour says that a stream has acknowledged a message whose subject belongs to another stream, or with "" to none.
+type detour struct{ from, to string }
 
 // targets knows the streams of a sink. It is safe for concurrent use.
 type targets struct {
@@ -89,76 +87,85 @@ type targets struct {
 	losses *lossWatch
 	log    zerolog.Logger
 
-	asking sync.Mutex // one question at a time, so that an older answer never replaces a newer one
+	asking    sync.Mutex           // one question at a time, so that an older answer never replaces a newer one
+	directory *directory           // guarded by asking, like looked
+	looked    map[string]time.Time // by stream
 
-	mu      sync.Mutex
-	byName  map[string]*target
-	byTopic map[string]lookup
+	all    atomic.Pointer[known]
+	detour atomic.Pointer[detour] // the latest
+}
+
+func (s *targets) known() known {
+	if all := s.all.Load(); all != nil {
+		return *all
+	}
+	return nil
 }
 
 // find returns the stream that takes a topic, or nil.
 func (s *targets) find(ctx context.Context, topic string) (*target, error) {
-	if t, ok := s.known(topic); ok {
+	if t := s.known().taking(topic); t != nil {
 		return t, nil
 	}
 	s.asking.Lock()
 	defer s.asking.Unlock()
-	if t, ok := s.known(topic); ok {
-		return t, nil
+	name, err := s.directory.find(ctx, topic)
+	if err == nil && name != "" {
+		err = s.look(ctx, name)
 	}
-	var names struct{ Streams []string }
-	if err := s.conn.call(ctx, "STREAM.NAMES", map[string]string{"subject": topic}, &names); err != nil {
-		return nil, fmt.Errorf("look up the stream of subject %s: %w", topic, err)
-	}
-	var t *target
-	var name string
-	if len(names.Streams) > 0 {
-		var err error
-		name = names.Streams[0]
-		if t, err = s.look(ctx, name); err != nil {
+	return s.known().taking(topic), err
+}
+
+// findAnew is find with an answer that is not older than knownFor.
+func (s *targets) findAnew(ctx context.Context, topic string) (*target, error) {
+	if t := s.known().taking(topic); t != nil {
+		if _, err := s.named(ctx, t.Config.Name); err != nil {
 			return nil, err
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.byTopic) >= maxTopics {
-		clear(s.byTopic)
-	}
-	s.byTopic[topic] = lookup{stream: name, at: time.Now()}
-	return t, nil
-}
-
-func (s *targets) known(topic string) (t *target, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l, ok := s.byTopic[topic]
-	t = s.byName[l.stream]
-	return t, ok && (t != nil && !l.doubted || time.Since(l.at) < knownFor)
-}
-
-// forget makes find ask about a topic again.
-func (s *targets) forget(topic string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l := s.byTopic[topic]
-	l.doubted = true
-	s.byTopic[topic] = l
-}
-
-func (s *targets) findAnew(ctx context.Context, topic string) (*target, error) {
-	s.forget(topic)
 	return s.find(ctx, topic)
+}
+
+// named returns a stream, or nil. The answer is not older than knownFor.
+func (s *targets) named(ctx context.Context, name string) (*target, error) {
+	s.asking.Lock()
+	defer s.asking.Unlock()
+	var err error
+	if time.Since(s.looked[name]) >= knownFor {
+		err = s.look(ctx, name)
+	}
+	return s.known().named(name), err
+}
+
+// likely returns the known stream that will probably get a topic, or nil, and the subject that it has there.
+func (s *targets) likely(topic string) (t *target, subject string) {
+	all := s.known()
+	t = all.taking(topic)
+	if d := s.detour.Load(); d != nil && d.from == t.name() {
+		return all.named(d.to), anySubject
+	}
+	return t, topic
+}
+
+// went notes which stream has answered a message that was meant for one.
+func (s *targets) went(from, to string) {
+	switch d := s.detour.Load(); {
+	case from != to && (d == nil || *d != detour{from, to}):
+		s.detour.Store(&detour{from, to})
+	case from == to && d != nil && d.from == from:
+		s.detour.Store(nil)
+	}
 }
 
 // review looks at the streams with these names, and at those that are known.
 func (s *targets) review(ctx context.Context, names []string) error {
 	s.asking.Lock()
 	defer s.asking.Unlock()
-	s.mu.Lock()
-	names = slices.AppendSeq(names, maps.Keys(s.byName))
-	s.mu.Unlock()
+	for _, t := range s.known() {
+		names = append(names, t.Config.Name)
+	}
 	for _, name := range names {
-		if _, err := s.look(ctx, name); err != nil {
+		if err := s.look(ctx, name); err != nil {
 			return err
 		}
 	}
@@ -166,48 +173,39 @@ func (s *targets) review(ctx context.Context, names []string) error {
 }
 
 // look reads a stream, and has the lossWatch compare it with what it has acknowledged. The caller holds s.asking.
-func (s *targets) look(ctx context.Context, name string) (*target, error) {
-	end := s.losses.end(name)
+func (s *targets) look(ctx context.Context, name string) error {
+	end, before := s.losses.end(name), s.known().named(name)
 	info, err := s.losses.inspect(ctx, s.conn, end)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var t *target
-	if info != nil {
-		t = &target{StreamInfo: info, end: end, usualAnswer: `{"stream":"` + name + `","seq":`}
-		if info.Config.Retention == jetstream.InterestPolicy {
-			if t.wanted, err = s.conn.wanted(ctx, name); err != nil {
-				return nil, err
-			}
-		}
-	}
-	s.mu.Lock()
-	before := s.byName[name]
-	if s.byName[name] = t; t == nil {
-		delete(s.byName, name)
-	}
-	topics := s.unwanted(before, t)
-	s.mu.Unlock()
-	if t != nil && before == nil {
-		s.warn(info)
-	}
-	if len(topics) > 0 {
-		s.losses.dropped(name, slices.Min(topics), before.State.LastSeq)
-	}
-	return t, nil
-}
-
-// unwanted returns the topics in use that have lost their last consumer, if the stream has got messages meanwhile. The caller holds s.mu.
-func (s *targets) unwanted(before, now *target) (topics []string) {
-	if before == nil || now == nil || now.Config.Retention != jetstream.InterestPolicy || now.end.last.Load() <= before.State.LastSeq {
+	s.looked[name] = time.Now()
+	others := slices.DeleteFunc(slices.Clone(s.known()), func(t *target) bool { return t == before })
+	if info == nil {
+		delete(s.directory.subjects, name)
+		s.all.Store(&others)
 		return nil
 	}
-	for topic, l := range s.byTopic {
-		if l.stream == now.Config.Name && before.refuses(topic) == "" && !now.keeps(topic) {
-			topics = append(topics, topic)
+	t := &target{StreamInfo: info, end: end}
+	if info.Config.Retention == jetstream.InterestPolicy {
+		t.wanted, err = s.conn.wanted(ctx, name)
+		if err != nil {
+			return err
 		}
 	}
-	return topics
+	if before != nil && before.Created.Equal(info.Created) {
+		t.experience = before.experience
+	} else {
+		t.experience = &experience{used: usage{subjects: map[string]bool{}}}
+		t.batching.limit.Store(maxBatch)
+		s.warn(info)
+	}
+	s.directory.subjects[name] = info.Config.Subjects
+	s.all.Store(new(append(others, t)))
+	if subjects := unwanted(before, t); len(subjects) > 0 {
+		s.losses.dropped(name, slices.Min(subjects), before.State.LastSeq)
+	}
+	return nil
 }
 
 // warn logs the settings by which a stream deletes events that nobody has read.
@@ -229,6 +227,7 @@ func (l *link) watch() {
 			return
 		case <-time.After(reviewEvery):
 		}
+		l.readMaxPayload()
 		if err := l.targets.review(l.alive, nil); err != nil {
 			l.end(err)
 		}

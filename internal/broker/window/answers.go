@@ -1,6 +1,7 @@
 package window
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,6 +11,12 @@ import (
 
 // maxKept is the size of the largest buffer that is reused. Otherwise each message could come to hold a buffer of the largest size.
 const maxKept = 2 << 10
+
+// A message may be sent quietTries times without a reason. Then the Sink gives one itself, and pauses for at least leastPause.
+const (
+	quietTries = 8
+	leastPause = 100 * time.Millisecond
+)
 
 // Ack reports that the broker has stored m, at an offset or at -1.
 func (s *Sink[T]) Ack(m *Message[T], offset int64) {
@@ -48,6 +55,9 @@ func (s *Sink[T]) Again(m *Message[T], pause time.Duration, why string) {
 	defer s.calls.Unlock()
 	s.mu.Lock()
 	failed := s.failed
+	if why == "" && m.Tries > quietTries {
+		why, pause = cmp.Or(m.refused, "an event for topic "+m.Topic+" is sent again and again, and not acknowledged: see the broker's log"), max(pause, leastPause)
+	}
 	if m.index >= 0 {
 		s.answered(m)
 		s.waits.refuse(&m.refused, why)
@@ -102,7 +112,7 @@ func (s *Sink[T]) Drop(m *Message[T], err error) {
 // pass removes m, and releases the next message of its key. The caller holds s.mu.
 func (s *Sink[T]) pass(m *Message[T]) {
 	s.remove(m)
-	if m.next != nil {
+	if m.next != nil && m.next.sent.IsZero() { // otherwise it is in the same batch
 		s.release(m.next)
 	} else if s.last[m.key] == m {
 		delete(s.last, m.key)

@@ -3,7 +3,6 @@ package window
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 )
@@ -40,7 +39,10 @@ func (w *waits) reason() string {
 	case w.refused[w.told] > 0:
 		return w.told
 	}
-	return slices.Min(slices.Collect(maps.Keys(w.refused)))
+	for why := range w.refused { // not the first in any order: thousands of topics may lose their reasons in that order, and each would be logged
+		return why
+	}
+	return ""
 }
 
 // Block reports why the broker takes no message for now, or with "" that it does again. Meanwhile no answer is overdue.

@@ -2,7 +2,7 @@
 //
 // Such a broker keeps the order of a key only if the key has one unanswered message at a time. So later messages of that key wait here, while
 // other keys are pipelined. The topic is no part of the key, because one stream or queue may get several topics. Messages without a key have
-// no order.
+// no order. A Link that is a Batcher gets several messages of a busy key at a time.
 package window
 
 import (
@@ -37,6 +37,10 @@ type Limits struct {
 	Pending int           // messages that are not acknowledged
 	Sent    int           // those of them that wait for an answer
 	Answer  time.Duration // if an answer takes longer while the Sink is not blocked, it fails with ErrUnanswered
+
+	// These are for a Batcher.
+	MinBatch  int           // the least number of messages in a batch
+	RoundTrip time.Duration // to the broker
 }
 
 // ErrUnanswered reports a message that the broker may or may not have stored.
@@ -52,6 +56,7 @@ type Message[T any] struct {
 	Data  T
 
 	key     uint64
+	place   int // one more than that of the message before it with its key
 	size    int
 	at      time.Time // when the event was received
 	sent    time.Time // zero unless it waits for an answer
@@ -63,11 +68,12 @@ type Message[T any] struct {
 
 // Sink implements sink.Sink.
 type Sink[T any] struct {
-	cfg    broker.Config
-	limits Limits
-	link   Link[T]
-	router *route.Router
-	seed   maphash.Seed
+	cfg     broker.Config
+	limits  Limits
+	link    Link[T]
+	batcher Batcher[T] // link, or nil
+	router  *route.Router
+	seed    maphash.Seed
 
 	work, progress chan struct{} // wake the sender, and Publish or Flush
 	closing        chan struct{}
@@ -98,8 +104,12 @@ func New[T any](cfg broker.Config, limits Limits, link Link[T]) *Sink[T] {
 		cfg: cfg, limits: limits, link: link, router: route.New(cfg.Route), seed: maphash.MakeSeed(), began: time.Now(),
 		work: make(chan struct{}, 1), progress: make(chan struct{}, 1), closing: make(chan struct{}), last: map[uint64]*Message[T]{},
 	}
+	s.batcher, _ = link.(Batcher[T])
 	s.goroutines.Go(s.send)
 	s.goroutines.Go(s.watch)
+	if cfg.Busy != nil {
+		s.goroutines.Go(s.watchKeys)
+	}
 	return s
 }
 
@@ -156,7 +166,7 @@ func (s *Sink[T]) add(m *Message[T]) (added bool, err error) {
 		before, s.last[m.key] = s.last[m.key], m
 	}
 	if before != nil {
-		before.next = m
+		before.next, m.place = m, before.place+1
 	} else {
 		s.release(m)
 	}
@@ -183,24 +193,37 @@ func (s *Sink[T]) send() {
 		case <-s.closing:
 			return
 		}
-		for m := s.nextReady(); m != nil; m = s.nextReady() {
-			if err := s.link.Send(m); err != nil {
+		for m, batch := s.nextReady(); m != nil; m, batch = s.nextReady() {
+			if err := s.transmit(m, batch); err != nil {
 				s.Abort(err)
 			}
 		}
 	}
 }
 
-func (s *Sink[T]) nextReady() *Message[T] {
+func (s *Sink[T]) transmit(m *Message[T], batch []*Message[T]) error {
+	if batch != nil {
+		return s.batcher.SendBatch(batch)
+	}
+	return s.link.Send(m)
+}
+
+// nextReady returns the next message to send, or nil. batch is not nil if it begins one.
+func (s *Sink[T]) nextReady() (m *Message[T], batch []*Message[T]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.ready) == 0 || s.sent >= s.limits.Sent || s.failed != nil {
-		return nil
+		return nil, nil
 	}
-	m := s.ready[0]
+	m = s.ready[0]
 	s.ready[0], s.ready = nil, s.ready[1:]
-	m.sent, m.Tries, s.sent = time.Now(), m.Tries+1, s.sent+1
-	return m
+	batch = s.gather(m)
+	now, each := time.Now(), m
+	for range max(len(batch), 1) {
+		each.sent, each.Tries, s.sent = now, each.Tries+1, s.sent+1
+		each = each.next
+	}
+	return m, batch
 }
 
 // FlushLinger implements sink.Sink. No message waits for a batch.
