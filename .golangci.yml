@@ -263,6 +263,7 @@ linters:
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/internal/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/quote
             - github.com/walferry/walferry/route
             - github.com/walferry/walferry/sink$
         # Knows positions in the WAL; knows nothing of outbox rows, events and brokers.

@@ -21,6 +21,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/quote"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -261,7 +262,18 @@ func encode(buffer *bytes.Buffer, m *route.Message, ev *decode.Event) error {
 	buffer.Reset()
 	encoder := json.NewEncoder(buffer)
 	encoder.SetEscapeHTML(false)
-	return encoder.Encode(&out)
+	err := encoder.Encode(&out)
+	if encoded := buffer.Bytes(); slices.ContainsFunc(encoded, mayBeginControl) { // lines are read in terminals too
+		escaped := quote.JSON(string(encoded))
+		buffer.Reset()
+		buffer.WriteString(escaped)
+	}
+	return err
+}
+
+// mayBeginControl reports whether b is the first byte of a character that quote.JSON escapes.
+func mayBeginControl(b byte) bool {
+	return b >= 0x7f && (b == 0x7f || b == 0xc2 || b == 0xd8 || b == 0xe2)
 }
 
 // text returns b as a string if it is valid UTF-8, and as bytes otherwise.
