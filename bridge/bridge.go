@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/retryafter"
@@ -188,6 +189,7 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 		v.hint = n.NotDiverted + "; " + v.hint
 	}
 	cure := b.cure(v.hint, err)
+	err = halt.Naming(b.out.NoteOf(err), err)
 	b.monitor.Update(func(r *monitor.Record) {
 		if state != Waiting || r.LastError != err.Error() || now.Sub(r.Logged) >= time.Minute {
 			line := b.options.Log.WithLevel(level).Err(err).Str("class", string(v.class))

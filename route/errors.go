@@ -1,6 +1,7 @@
 package route
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -56,6 +57,28 @@ type PoisonError struct {
 // It is also stored and compared, so a released text must not change.
 func Reject(kind Kind, format string, args ...any) error {
 	return &PoisonError{Kind: kind, Reason: fmt.Sprintf(format, args...)}
+}
+
+// InColumn names the column that is at fault in an error of Reject, and returns that error. i is an index in the columns of ev, such as
+// decode.RolePayload. Any other error stays as it is.
+func InColumn(ev *decode.Event, i int, err error) error {
+	poison, ok := errors.AsType[*PoisonError](err)
+	if !ok || ev.Layout == nil || i >= len(ev.Layout.Columns) {
+		return err
+	}
+	named := *poison // a step may return the same error for many events
+	named.Column = ev.Layout.Columns[i].Name
+	return &named
+}
+
+// inLargeColumn is InColumn for the value that makes up most of a record's size, if there is one.
+func inLargeColumn(ev *decode.Event, size int, err error) error {
+	for i := decode.RolePayload; i >= 0; i-- {
+		if len(ev.Value(i)) > (size-ev.Omitted)/2 {
+			return InColumn(ev, i, err)
+		}
+	}
+	return err
 }
 
 // Why returns the reason that the event cannot be published.

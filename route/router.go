@@ -123,7 +123,7 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 	}
 	// Check the size before sending. By the time the brokers reject a record, later records of its partition may be in flight (docs/adr/0006).
 	if err == nil && size > rt.cfg.MaxRecord {
-		err = Reject(TooLarge, "the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord)
+		err = inLargeColumn(ev, size, Reject(TooLarge, "the record has %d bytes, kafka.max_record allows %d", size, rt.cfg.MaxRecord))
 	}
 	if err != nil {
 		if poison, ok := errors.AsType[*PoisonError](err); ok {
@@ -146,7 +146,7 @@ func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, refer
 	}
 	if ev.PayloadHex && ev.Payload != nil {
 		if !decodeBytea(&rt.payload, ev.Payload) {
-			return 0, Reject(Invalid, "the bytea payload is not in hex form")
+			return 0, InColumn(ev, decode.RolePayload, Reject(Invalid, "the bytea payload is not in hex form"))
 		}
 		m.Value = rt.payload
 	}
@@ -181,7 +181,7 @@ func (rt *Router) Key(ev *decode.Event) ([]byte, error) {
 		return ev.AggregateID, nil
 	}
 	if !decodeBytea(&rt.key, ev.AggregateID) {
-		return nil, Reject(Invalid, "the bytea key is not in hex form")
+		return nil, InColumn(ev, decode.RoleAggregateID, Reject(Invalid, "the bytea key is not in hex form"))
 	}
 	return rt.key, nil
 }

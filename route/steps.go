@@ -34,7 +34,7 @@ func RoleSteps(columns decode.Columns, positionHeader string) (steps []Step) {
 		steps = append(steps, func(_ context.Context, m *Message, ev *decode.Event) error {
 			if value := ev.Value(i); value != nil {
 				if problem := effect(m, value); problem != "" {
-					return Reject(Invalid, "%s %s", name, problem)
+					return InColumn(ev, i, Reject(Invalid, "%s %s", name, problem))
 				}
 			}
 			return nil

@@ -17,7 +17,8 @@ func noLargeObjects(_ context.Context, _ *route.Message, ev *decode.Event) error
 	}
 	for i, t := range ev.Layout.Types {
 		if t.OID == pgtype.OIDOID && ev.Layout.Columns.Needed(i) && ev.Value(i) != nil {
-			return route.Reject(route.Invalid, "%s has the type oid: it holds the number of a large object, not its content", ev.Layout.Columns[i].Name)
+			return route.InColumn(ev, i,
+				route.Reject(route.Invalid, "%s has the type oid: it holds the number of a large object, not its content", ev.Layout.Columns[i].Name))
 		}
 	}
 	return nil

@@ -4,6 +4,8 @@ package finding
 import (
 	"fmt"
 	"strings"
+
+	"github.com/walferry/walferry/internal/plural"
 )
 
 // Status is the severity of a finding.
@@ -51,7 +53,7 @@ func (l *List) Add(status Status, name, found, why string, cure ...string) {
 
 // OK adds a check that has passed.
 func (l *List) OK(name, format string, args ...any) {
-	l.Add(OK, name, fmt.Sprintf(format, args...), "")
+	l.Add(OK, name, plural.Sprintf(format, args...), "")
 }
 
 // Fail adds a check that has failed with err.

@@ -83,7 +83,7 @@ func (c *cloudEvents) step(_ context.Context, m *route.Message, ev *decode.Event
 	}
 	data := c.configured.of(m, ev)
 	if c.structured && m.Value != nil { // a tombstone has no value, so it needs binary mode
-		return c.structure(m, data)
+		return c.structure(m, ev, data)
 	}
 	if data.encoding != noData {
 		m.Add(headerContentType, data.mediaType)
@@ -94,7 +94,12 @@ func (c *cloudEvents) step(_ context.Context, m *route.Message, ev *decode.Event
 // checkAttributes rejects an event whose columns would make an invalid CloudEvent.
 func checkAttributes(m *route.Message, ev *decode.Event) error {
 	if !isString(ev.ID) || !isString(ev.Type) {
-		return route.Reject(route.Format, "its id or its type is NULL, empty or has a control character, which CloudEvents forbids")
+		role := decode.RoleType
+		if !isString(ev.ID) {
+			role = decode.RoleID
+		}
+		return route.InColumn(ev, role,
+			route.Reject(route.Format, "its id or its type is NULL, empty or has a control character, which CloudEvents forbids"))
 	}
 	for _, h := range m.Headers {
 		switch {
@@ -143,7 +148,7 @@ func addOptional(m *route.Message, key string, value []byte) {
 }
 
 // structure moves the attributes and the data of a message into a JSON object.
-func (c *cloudEvents) structure(m *route.Message, data content) (err error) {
+func (c *cloudEvents) structure(m *route.Message, ev *decode.Event, data content) (err error) {
 	b := c.value[:0]
 	for _, h := range m.Headers {
 		if isAttribute(h) {
@@ -159,7 +164,7 @@ func (c *cloudEvents) structure(m *route.Message, data content) (err error) {
 		}
 		b = appendString(append(b, `,"datacontenttype":`...), data.mediaType)
 		if b, err = data.append(append(b, member...), m.Value); err != nil {
-			return err
+			return route.InColumn(ev, decode.RolePayload, err)
 		}
 	}
 	c.value, m.Headers = append(b, '}'), slices.DeleteFunc(m.Headers, isAttribute)

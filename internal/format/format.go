@@ -36,7 +36,7 @@ func Envelope(contentType string) route.Step {
 		}
 		b = appendVersion(append(b, `","version":`...), ev.Value(roleVersion))
 		if b, err = configured.of(m, ev).append(append(b, `,"data":`...), m.Value); err != nil {
-			return err
+			return route.InColumn(ev, decode.RolePayload, err)
 		}
 		b = append(b, '}')
 		return setJSON(m, b)

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -39,8 +40,16 @@ func NoteOf(db *database.DB, where func(source int) string, err error) *PoisonNo
 		ev := e.Event()
 		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, cmp.Or(ev.Table, where(ev.Source)), ev.ID, e.Why(), ev.Source
 	}
-	n.Position, n.kind = n.at.String(), publish.KindOf(db, err)
+	n.Position, n.Column, n.kind = n.at.String(), publish.ColumnOf(err), publish.KindOf(db, err)
 	return n
+}
+
+// Naming adds the table, the id and the column of n to the error that it is about. The id is shortened and quoted, because a writer has chosen it.
+func Naming(n *PoisonNote, err error) error {
+	if n == nil || n.XID != 0 || n.Where == "" {
+		return err
+	}
+	return fmt.Errorf("%w (in %s%s)", err, n.Where, table.Naming(n.ID, n.Column))
 }
 
 // Cause is what a PoisonNote knows besides its stored fields.

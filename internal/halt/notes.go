@@ -20,8 +20,9 @@ import (
 // at the event. Another is written when the operator decides to dead-letter the event.
 type PoisonNote struct {
 	Position string    `json:"position"`
-	Where    string    `json:"where"`        // outbox table or message prefix
-	ID       string    `json:"id,omitempty"` // event ID, truncated to MaxID bytes; empty if it cannot be read
+	Where    string    `json:"where"`            // outbox table or message prefix
+	ID       string    `json:"id,omitempty"`     // event ID, truncated to MaxID bytes; empty if it cannot be read
+	Column   string    `json:"column,omitempty"` // that is at fault, if it is known
 	Reason   string    `json:"reason"`
 	Time     time.Time `json:"time"` // when the bridge halted or the operator decided, by the writing host's clock
 	// NotDiverted says why the bridge has halted although on_poison is dead_letter.

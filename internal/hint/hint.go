@@ -1,7 +1,9 @@
 // Package hint provides an error type that carries advice on how to fix the problem.
 package hint
 
-import "fmt"
+import (
+	"github.com/walferry/walferry/internal/plural"
+)
 
 // Error is an error that retrying cannot fix, with advice for the operator.
 type Error struct {
@@ -16,5 +18,5 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Errorf returns an *Error with the given hint, and a Reason formatted as by fmt.Sprintf.
 func Errorf(hint, format string, args ...any) error {
-	return &Error{Reason: fmt.Sprintf(format, args...), Hint: hint}
+	return &Error{Reason: plural.Sprintf(format, args...), Hint: hint}
 }

@@ -20,9 +20,7 @@ func ReadMessages(ctx context.Context, s *table.Snapshot, router *route.Router, 
 		}
 		err := router.Fill(ctx, m, &row.Event)
 		if e, ok := errors.AsType[*route.PoisonError](err); ok {
-			broken = row.Refuse("", e.Why())
-			broken.Kind = e.Kind
-			return visit(row, nil, broken)
+			return visit(row, nil, row.Poisoned(e))
 		}
 		if err != nil {
 			return err

@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -137,7 +138,7 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 	s, err := c.unlessWithheld(ctx, &it)
 	c.Unordered = c.Unordered || s == delivery.Delivered && it.Known == delivery.Unknown
 	if e, ok := errors.AsType[*route.PoisonError](err); ok && c.LeftOut == nil {
-		err = row.Refuse("", e.Why()) // the row has no position to name it by
+		err = row.Poisoned(e) // the row has no position to name it by
 	}
 	return s, err
 }
@@ -206,15 +207,15 @@ func (c *Command) Close() {
 func (c *Counts) Lines() (lines []string) {
 	say := func(n int64, text string) {
 		if n > 0 {
-			lines = append(lines, fmt.Sprintf("%d events %s", n, text))
+			lines = append(lines, plural.Sprintf("%d event{|s} "+text, n))
 		}
 	}
-	say(c[delivery.DeadLetter], "are dead letters: `walferry dlq list` says why, and `walferry dlq retry` publishes them")
-	say(c[delivery.Parked], "wait for a dead letter with their key")
-	say(c[delivery.Waiting], "are left to the bridge, which halts before an earlier event of their key")
-	say(c[delivery.HeldBack], "are left to polling, which publishes them when they meet progress.where")
-	say(c[delivery.Discarded], "are left out, because their dead letters were discarded")
-	say(c[delivery.Superseded], "are left out as superseded: their topic is compacted, and a later event of their key was delivered")
-	say(c[delivery.Unknown], "are left out, because their topic is compacted, and may have had a later event of their key")
+	say(c[delivery.DeadLetter], "{is a dead letter|are dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
+	say(c[delivery.Parked], "wait{s|} for a dead letter with {its|their} key")
+	say(c[delivery.Waiting], "{is|are} left to the bridge, which halts before an earlier event of {its|their} key")
+	say(c[delivery.HeldBack], "{is|are} left to polling, which publishes {it when it meets|them when they meet} progress.where")
+	say(c[delivery.Discarded], "{is|are} left out, because {its dead letter was|their dead letters were} discarded")
+	say(c[delivery.Superseded], "{is|are} left out as superseded: {its|their} topic is compacted, and a later event of {its|their} key was delivered")
+	say(c[delivery.Unknown], "{is|are} left out, because {its|their} topic is compacted, and may have had a later event of {its|their} key")
 	return lines
 }

@@ -58,3 +58,14 @@ func Why(err error) string {
 
 // Late is how every command says that it has delivered events out of the order of their key.
 const Late = "they may arrive after later events of their keys"
+
+// ColumnOf returns the column that keeps an event from being published, or "" if err names none.
+func ColumnOf(err error) string {
+	if e, ok := errors.AsType[*decode.ContractError](err); ok {
+		return e.Column
+	}
+	if e, ok := errors.AsType[*route.PoisonError](err); ok {
+		return e.Column
+	}
+	return ""
+}

@@ -164,7 +164,7 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 		return s, cause
 	}
 	l := p.letterOf(ev)
-	l.Kind, l.Reason = kind, Why(cause)
+	l.Kind, l.Reason, l.Column = kind, Why(cause), ColumnOf(cause)
 	if !p.Save(l) {
 		return s, &UnsavedError{cause}
 	}

@@ -94,7 +94,8 @@ func (f *framer) query(m *route.Message, ev *decode.Event) (query, error) {
 	q := query{topic: m.Topic, version: f.Version}
 	if f.usesType {
 		if q.eventType = ev.Type; !isName(ev.Type) {
-			return q, route.Reject(route.Format, "its type cannot name a schema: it must be 1 to %d of a-z A-Z 0-9 . _ -", maxType)
+			return q, route.InColumn(ev, decode.RoleType,
+				route.Reject(route.Format, "its type cannot name a schema: it must be 1 to %d of a-z A-Z 0-9 . _ -", maxType))
 		}
 	}
 	switch bytea, version := ev.Layout.Types[decode.RolePayload].OID == decode.ByteaOID, ev.Value(roleVersion); {
@@ -104,15 +105,16 @@ func (f *framer) query(m *route.Message, ev *decode.Event) (query, error) {
 		return q, route.Reject(route.Format, "the option schema needs a message that is an array of bytea")
 	case f.Framed:
 		if q.frame = m.Value[:FrameLength(m.Value, f.Protobuf)]; len(q.frame) == 0 {
-			return q, route.Reject(route.Format, "the payload does not begin with a schema ID, although schema.framed is true")
+			return q, route.InColumn(ev, decode.RolePayload,
+				route.Reject(route.Format, "the payload does not begin with a schema ID, although schema.framed is true"))
 		}
 	case version != nil:
 		n, err := strconv.ParseUint(string(version), 10, 31)
 		if q.version = int(n); err != nil || n == 0 {
-			return q, route.Reject(route.Format, "its version is not a positive whole number")
+			return q, route.InColumn(ev, roleVersion, route.Reject(route.Format, "its version is not a positive whole number"))
 		}
 	case f.Version == 0:
-		return q, route.Reject(route.Format, "its version is NULL, and schema.version is not set")
+		return q, route.InColumn(ev, roleVersion, route.Reject(route.Format, "its version is NULL, and schema.version is not set"))
 	}
 	return q, nil
 }

@@ -24,6 +24,7 @@ type Letter struct {
 	KeyHash   string // if the letter has parked its key: Hash of the aggregate ID
 	Kind      route.Kind
 	Reason    string
+	Column    string        // that is at fault, for the log; it is not stored
 	Columns   []string      // of a row, in the order of its values
 	Types     []decode.Type // of Columns
 	WAL       []byte        // the pgoutput message, or a Stub

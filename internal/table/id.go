@@ -1,9 +1,13 @@
 package table
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -31,3 +35,18 @@ func (s *Snapshot) WithID(ctx context.Context, q Query, id string) (_ Query, pos
 	}
 	return q, true, nil
 }
+
+// WithKey narrows q to the rows whose aggregate ID is key. If it is a bytea, key may have its bytes, so a few other rows may be among them.
+func WithKey(q Query, key []byte) Query {
+	texts := replication.QuoteLiteral(fmt.Sprintf(`\x%x`, key))
+	if utf8.Valid(key) && bytes.IndexByte(key, 0) < 0 {
+		texts += ", " + replication.QuoteLiteral(string(key))
+	}
+	q.Where = "format('%s', " + column(q.Table.Columns[decode.RoleAggregateID].Name) + ") in (" + texts + ")"
+	return q
+}
+
+var uuid = regexp.MustCompile(`(?i)^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+
+// SameID reports whether two texts are the same id. A UUID may be in either case.
+func SameID(a, b string) bool { return a == b || strings.EqualFold(a, b) && uuid.MatchString(a) }

@@ -58,7 +58,7 @@ type Row struct {
 	Unsent   bool         // Postgres cannot send the row, so Event has no values
 }
 
-// RowError reports an outbox row that cannot become an event. Its message contains names and the row's location, never column values.
+// RowError reports an outbox row that cannot become an event. Its message contains names, the row's location and its id, but no other value.
 type RowError struct {
 	Table    string // schema.table
 	TableOID uint32 // OID of the table or partition that stores the row
@@ -67,6 +67,8 @@ type RowError struct {
 	Reason   string
 	ID       string     // the event ID, or empty if it cannot be read
 	Kind     route.Kind // empty if Postgres cannot send the row, so that no dead letter can be made of it
+
+	blamed string // like Column, but no part of Why, which is stored
 }
 
 func (e *RowError) Error() string {
@@ -74,7 +76,19 @@ func (e *RowError) Error() string {
 	if e.Column != "" {
 		where += "." + e.Column
 	}
-	return fmt.Sprintf("the row of %s with tableoid %d and ctid '%s' breaks the outbox contract: %s: %s", e.Table, e.TableOID, e.CTID, where, e.Reason)
+	return fmt.Sprintf("the row of %s with tableoid %d and ctid '%s' breaks the outbox contract: %s: %s%s",
+		e.Table, e.TableOID, e.CTID, where, e.Reason, Naming(e.ID, e.blamed))
+}
+
+// Naming returns an id and a column as the end of a list. It leaves out what is empty.
+func Naming(id, column string) (text string) {
+	if id != "" {
+		text = fmt.Sprintf("; id %.100q", id)
+	}
+	if column != "" {
+		text += "; column " + column
+	}
+	return text
 }
 
 // Why returns column and reason, without the row's place.
@@ -100,6 +114,13 @@ func parseCTID(text string) (uint64, error) {
 // Refuse returns a RowError which says why r cannot become an event.
 func (r *Row) Refuse(column, reason string) *RowError {
 	return &RowError{Table: r.Table(), TableOID: r.TableOID, CTID: r.CTID, Column: column, Reason: reason, ID: string(r.Event.ID)}
+}
+
+// Poisoned is Refuse for an error of the router or of a sink.
+func (r *Row) Poisoned(e *route.PoisonError) *RowError {
+	broken := r.Refuse("", e.Why())
+	broken.Kind, broken.blamed = e.Kind, e.Column
+	return broken
 }
 
 // Done returns the completion callback for publishing r. If publishing fails, the callback adds the row's table and ctid to the error and calls fail.

@@ -152,7 +152,8 @@ func (s *step) read(i int) (of *schema, v value) {
 	if of = &s.columns[i].schema; b != nil {
 		var ok bool
 		if v, ok = s.columns[i].read(string(b)); !ok {
-			v, s.err = value{}, route.Reject(route.Format, "%s has a value that does not fit Debezium's type %s", s.ev.Layout.Columns[i].Name, of.kind)
+			v, s.err = value{}, route.InColumn(s.ev, i,
+				route.Reject(route.Format, "%s has a value that does not fit Debezium's type %s", s.ev.Layout.Columns[i].Name, of.kind))
 		}
 	}
 	if v.kind == null && of.required { // the row is older than NOT NULL; consumers could not read a null with that schema

@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/jsondepth"
 	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink/file"
 )
@@ -57,7 +58,7 @@ func Print(ctx context.Context, o database.DB, s Sample, w io.Writer) error {
 		err = route.Reject(route.Invalid, "%s", e.Why())
 	}
 	if e, ok := errors.AsType[*route.PoisonError](err); ok {
-		return fmt.Errorf("the sample is poison of the kind %s: %s", e.Kind, e.Reason)
+		return fmt.Errorf("the sample is poison of the kind %s: %s%s", e.Kind, e.Reason, table.Naming("", e.Column))
 	}
 	return fmt.Errorf("the sample gives no record: %w", err)
 }

@@ -171,7 +171,8 @@ func (p *Poller) publish(ctx, reads context.Context, out Output, fail func(error
 			b.values.load(i, layout)
 			var broken error
 			if null := layout.Finish(); null >= 0 {
-				broken = &route.PoisonError{EventRef: route.Ref(&row.Event, ""), Kind: route.Invalid, Reason: layout.Columns[null].Name + " is NULL"}
+				column := layout.Columns[null].Name
+				broken = &route.PoisonError{EventRef: route.Ref(&row.Event, ""), Kind: route.Invalid, Reason: column + " is NULL", Column: column}
 			}
 			b.values.noteOmitted(i, &row.Event)
 			if b.sent != nil {
