@@ -380,7 +380,7 @@ func TestEntriesAreReadAsTheyAreWritten(t *testing.T) {
 	s := suspect{row: row{topic: 2, partition: 3, relation: 4, tuple: 5, key: 6, xid: 7, rank: 8, source: 9}, missing: true, offset: 10, at: position{1, 2, 3, 4}, positioned: true}
 	var s2 suspect
 	check(suspectWidth, s.fields(), s2.fields(), &s2, &s)
-	f := defect{1, 2, Different, 3, 4, -1, 5, -1}
+	f := defect{1, 2, Different, 3, 4, -1, 5, -1, 1 << keyPart}
 	var f2 defect
 	check(defectWidth, f.fields(), f2.fields(), &f2, &f)
 }

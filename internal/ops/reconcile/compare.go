@@ -36,11 +36,17 @@ type comparison struct {
 	entries  *spill.Sorter // outbox rows and Kafka records, sorted by the hash of topic and event id
 	suspects *spill.Sorter // events that may be missing or out of order, sorted by topic, partition and key
 	defects  *spill.Sorter // the mismatches found, sorted by the tableoid and ctid of their rows
+	sparse   *spill.Sorter // records that lack a header
 	buffer   []byte
 	findings *audit.Findings // nil except during a repair with the audit on
 
 	// owed is called for each row that is not accounted for. missing says that a repair publishes it.
 	owed func(r *row, missing bool)
+
+	headers   []string            // see namedHeaders
+	firstUse  map[headerUse]int64 // the offset of the first record with the header
+	added     partSet             // the headers that are newer than some records
+	differing map[string]int64    // the number of different records, by the name of a part
 
 	newestMissing uint64 // the highest transaction ID among the rows that are missing from Kafka
 }
@@ -53,31 +59,41 @@ type ordering struct {
 	parks   bool   // park_keys promises that a retry keeps the order
 }
 
-func newComparison(dir string, memory int) *comparison {
+func newComparison(dir string, memory int, headers ...string) *comparison {
 	return &comparison{
-		dir:      dir,
-		owed:     func(*row, bool) {},
-		entries:  spill.New(dir, entryWidth, memory/2),
-		suspects: spill.New(dir, suspectWidth, memory/8*3),
-		defects:  spill.New(dir, defectWidth, memory/8),
+		headers:   headers,
+		firstUse:  map[headerUse]int64{},
+		differing: map[string]int64{},
+		dir:       dir,
+		owed:      func(*row, bool) {},
+		entries:   spill.New(dir, entryWidth+partsWidth(headers), memory/2),
+		suspects:  spill.New(dir, suspectWidth, memory/8*3),
+		defects:   spill.New(dir, defectWidth, memory/16),
+		sparse:    spill.New(dir, sparseWidth, memory/16),
 	}
 }
 
 // Close removes the temporary files.
 func (c *comparison) Close() error {
-	return errors.Join(c.entries.Close(), c.suspects.Close(), c.defects.Close())
+	return errors.Join(c.entries.Close(), c.suspects.Close(), c.defects.Close(), c.sparse.Close())
 }
 
 // row adds an outbox row to the comparison. The row's topic must already be in c.topics.
 func (c *comparison) row(r *row) error {
 	c.topics[r.topic].counts.Rows++
-	return c.add(c.entries, entryWidth, r.fields())
+	return c.addEntry(r.fields(), r.parts)
 }
 
 // record adds a Kafka record to the comparison.
 func (c *comparison) record(r *record) error {
 	c.topics[r.topic].counts.Records++
-	return c.add(c.entries, entryWidth, r.fields())
+	return c.addEntry(r.fields(), r.parts)
+}
+
+func (c *comparison) addEntry(fields []any, p parts) error {
+	c.buffer = pack(c.buffer, entryWidth+partsWidth(c.headers), fields)
+	copy(c.buffer[entryWidth:], p)
+	return c.entries.Add(c.buffer)
 }
 
 func (c *comparison) add(to *spill.Sorter, width int, fields []any) error {
@@ -95,6 +111,9 @@ func (c *comparison) finish(history []snapshot, step func() error) error {
 		}
 	}
 	if err := c.pair(step); err != nil {
+		return err
+	}
+	if err := c.judgeSparse(step); err != nil {
 		return err
 	}
 	for _, t := range c.topics {
@@ -133,6 +152,9 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Different {
 		c.findings.Doubt(int(r.source), r.minute)
+		for _, name := range c.partNames(f.parts) {
+			c.differing[name]++
+		}
 	}
 	*c.topics[f.topic].counts.of(f.kind)++
 	f.relation, f.tuple = r.relation, r.tuple

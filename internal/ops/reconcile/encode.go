@@ -26,6 +26,7 @@ type row struct {
 	state     delivery.State // what has become of its event, if no record is found
 	counted   bool           // another table may have its id
 	minute    audit.Minute   // its age, during a repair with the audit on
+	parts     parts          // follows the fields in an entry
 }
 
 // record is the fixed-size summary of a Kafka record that is compared with outbox rows.
@@ -36,6 +37,7 @@ type record struct {
 	offset     int64
 	content    uint64
 	key        uint64
+	parts      parts // follows the fields in an entry
 	at         position
 	positioned bool // the Kafka record has a header with its WAL position, stored in the field at
 	replayed   bool // published by `walferry replay`
@@ -74,13 +76,14 @@ type defect struct {
 	// The location of a related Kafka record: the original of a duplicate, or the later event that precedes an out-of-order record.
 	otherPartition int32
 	otherOffset    int64
+	parts          partSet // in which the record differs
 }
 
 // The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
 	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 5
 	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4
-	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8
+	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8 + 8
 
 	locationWidth = 4 + 8 // the size of a row's tableoid and ctid
 	positionWidth = 8 + 4 + 8 + 8
@@ -117,7 +120,7 @@ func (s *suspect) fields() []any {
 }
 
 func (f *defect) fields() []any {
-	return []any{&f.relation, &f.tuple, (*uint8)(&f.kind), &f.topic, &f.partition, &f.offset, &f.otherPartition, &f.otherOffset}
+	return []any{&f.relation, &f.tuple, (*uint8)(&f.kind), &f.topic, &f.partition, &f.offset, &f.otherPartition, &f.otherOffset, &f.parts}
 }
 
 // pack encodes fields into b and pads the result with zeros to width. It uses big-endian order, so that sorting the bytes sorts by the fields.

@@ -14,11 +14,11 @@ func (c *comparison) pair(step func() error) error {
 			*e = group{comparison: c, id: id, rows: e.rows[:0]}
 		}
 		if b[len(id)] == recordSide {
-			var k record
+			k := record{parts: parts(b[entryWidth:])}
 			unpack(b, k.fields())
 			return e.record(&k)
 		}
-		var r row
+		r := row{parts: parts(b[entryWidth:])}
 		unpack(b, r.fields())
 		return e.row(r)
 	})
@@ -71,6 +71,11 @@ func (e *group) record(k *record) error {
 		return nil
 	}
 	t, same := e.match(k)
+	if same {
+		if err := e.noteHeaders(&t.row, k); err != nil {
+			return err
+		}
+	}
 	switch {
 	case !same && t.counted:
 		if counts.Pruned++; len(e.strangers) < maxTwins {
@@ -99,11 +104,20 @@ func (e *group) record(k *record) error {
 	return nil
 }
 
-// match returns the outbox row with the same content as Kafka record k, preferring a row that is still unmatched. If no content matches,
-// it returns another row with k's event id, and false.
+// match returns the outbox row with the same content as Kafka record k, preferring a row that is still unmatched. Next best is a row
+// that only has more headers: see noteHeaders. If there is none, it returns another row with k's event id, and false.
 func (e *group) match(k *record) (t *twin, same bool) {
 	for i := range e.rows {
 		if r := &e.rows[i]; r.content == k.content && (t == nil || t.taken && !r.taken) {
+			t = r
+		}
+	}
+	if t != nil {
+		return t, true
+	}
+	for i := range e.rows {
+		r := &e.rows[i]
+		if all, lacking := differences(&r.row, k); lacking != 0 && all == lacking && (t == nil || t.taken && !r.taken) {
 			t = r
 		}
 	}
@@ -152,6 +166,9 @@ func (e *group) noteFirstCopy(t *twin, k *record) {
 
 func (e *group) report(kind Kind, t *twin, k *record) error {
 	f := defect{kind: kind, topic: k.topic, partition: k.partition, offset: k.offset, otherOffset: -1}
+	if kind == Different {
+		f.parts, _ = differences(&t.row, k)
+	}
 	if e.hasFirst {
 		f.otherPartition, f.otherOffset = e.first.partition, e.first.offset
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/tally"
 	"github.com/walferry/walferry/route"
@@ -68,7 +69,7 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 		s.undated = true
 	case updates > 0:
 		s.undated = true
-		w.hints = append(w.hints, fmt.Sprintf("rows of table %s were updated (%d times, says pg_stat_all_tables.n_tup_upd), %s. Do not update rows of an outbox. "+
+		w.hints = append(w.hints, plural.Sprintf("rows of table %s were updated (%d time{|s}, says pg_stat_all_tables.n_tup_upd), %s. Do not update rows of an outbox. "+
 			"Once that has stopped, and those rows are deleted: %s", name, updates, so, reset))
 	case wrapped(oldest, next):
 		s.undated = true
@@ -90,6 +91,7 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 		id: w.hash.identity(k.Topic, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
 		content: w.content(k), key: w.hash.bytes([]byte(k.Topic), k.Key), xid: t.XID, source: uint16(t.Event.Source), minute: w.comparison.findings.See(t),
 	}
+	r.parts = w.parts(k)
 	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
 		r.partition = anyPartition
 	} else if k.Partition >= 0 {
@@ -200,6 +202,7 @@ func (w *run) record(k *broker.Stored) error {
 		id: w.hash.identity(k.Topic, k.ID()), topic: number, partition: k.Partition, offset: k.Offset,
 		content: w.content(&k.Message), key: w.hash.bytes([]byte(k.Topic), k.Key), fullCount: w.fullCount(k, len(t.partitions)),
 	}
+	r.parts = w.parts(&k.Message)
 	for _, h := range k.Headers {
 		switch h.Key {
 		case event.HeaderReplay:

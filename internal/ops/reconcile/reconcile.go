@@ -126,7 +126,7 @@ func (w *run) run(ctx context.Context) (err error) {
 	cfg := w.o.RouteConfig()
 	cfg.PositionHeader = ""
 	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
-	w.comparison = newComparison(w.o.Dir, w.o.Memory)
+	w.comparison = newComparison(w.o.Dir, w.o.Memory, namedHeaders(columns, w.o.Database.Sources())...)
 	if w.o.Repair {
 		w.comparison.findings = database.NewFindings(w.o.DB)
 	}

@@ -28,6 +28,8 @@ type line struct {
 	OtherPartition *int32 `json:"other_partition,omitempty"`
 	OtherOffset    *int64 `json:"other_offset,omitempty"`
 	Repaired       bool   `json:"repaired,omitempty"`
+
+	Differs []string `json:"differs,omitempty"` // the parts of a record that differ from its row
 }
 
 // reportDefects writes the mismatches to Options.Report, if set, and publishes the missing outbox rows if Options.Repair is set.
@@ -90,7 +92,7 @@ func (w *run) checkMaxRepair() error {
 	}
 	return hint.Errorf("check them with --report first: if topics were copied or created again, or outbox.topic was changed, consumers may already have these events. "+
 		"To publish them all, raise --max-repair",
-		"%d rows are missing, which is more than --max-repair %d: nothing was published", missing, w.o.MaxRepair)
+		"%d {row is|rows are} missing, which is more than --max-repair %d: nothing was published", missing, w.o.MaxRepair)
 }
 
 // reportDefect writes one mismatch of row t to the JSON report. If the row is missing from Kafka and a repair is running (to != nil), it
@@ -101,6 +103,7 @@ func (w *run) reportDefect(ctx context.Context, to *publish.Command, t *table.Ro
 		Database: w.o.Database.Name, Kind: f.kind.String(), ID: string(t.Event.ID), Table: t.Table(),
 		Topic: topic, Partition: f.partition,
 	}
+	l.Differs = w.comparison.partNames(f.parts)
 	if f.offset >= 0 {
 		l.Offset = &f.offset
 	}

@@ -2,12 +2,14 @@ package reconcile
 
 import (
 	"cmp"
-	"fmt"
+	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/publish"
 )
 
@@ -25,6 +27,8 @@ type Result struct {
 	Topics  []TopicResult `json:"topics"`
 	Tables  []TableResult `json:"tables"`
 	Hints   []string      `json:"hints,omitempty"` // advice for the user: what the mismatches mean, and what to do
+	// Differs counts the different records by the part that differs.
+	Differs map[string]int64 `json:"differs,omitempty"`
 }
 
 // Verdict sums up a Result.
@@ -84,6 +88,8 @@ type Counts struct {
 	Replayed int64 `json:"replayed"` // Kafka records written by `walferry replay`
 	Foreign  int64 `json:"foreign"`  // Kafka records without an event id header, which other producers wrote
 	Repaired int64 `json:"repaired"` // missing rows that --repair published
+
+	BeforeHeader int64 `json:"before_header"` // records that only lack a header which was added later
 }
 
 // of returns a pointer to the counter for the given kind of mismatch.
@@ -136,7 +142,7 @@ func (c *Counts) defects(exactlyOnce bool) int64 {
 func (w *run) result() *Result {
 	r := &Result{
 		Database: w.o.Database.Name, Delivery: "at_least_once", Time: w.taken.UTC().Truncate(time.Second), LSN: w.lsn.String(),
-		Total: w.comparison.total(), Topics: []TopicResult{}, Tables: w.rows, Hints: w.hints,
+		Total: w.comparison.total(), Topics: []TopicResult{}, Tables: w.rows, Hints: w.hints, Differs: w.comparison.differing,
 	}
 	if w.o.ExactlyOnce {
 		r.Delivery = "exactly_once"
@@ -157,36 +163,44 @@ func (w *run) result() *Result {
 func (w *run) advice(c *Counts) (hints []string) {
 	say := func(n int64, format string, args ...any) {
 		if n > 0 {
-			hints = append(hints, fmt.Sprintf(format, args...))
+			hints = append(hints, plural.Sprintf(format, args...))
 		}
 	}
 	if c.Missing > 0 && len(w.history) > 0 && w.comparison.newestMissing < w.history[0].xmin {
 		say(1, "all missing rows are older than the index of checkpoints. They may be older than the slot: `walferry init` publishes such rows only with --backfill")
 	}
 	say(c.Missing-c.Repaired, "`walferry reconcile --repair` publishes the missing events, after the existing records and with the header walferry-source: table")
+	for _, part := range slices.Sorted(maps.Keys(w.comparison.differing)) {
+		say(1, "%d {record differs from its row|records differ from their rows} in: %s", w.comparison.differing[part], part)
+	}
 	say(c.Different, "a record differs if its row was updated, if another event has the same id, or if the configuration was changed since: --report lists them")
 	say(c.OutOfOrder, "events of one key are out of order, as after a record that the brokers rejected. Consumers have read them in that order, and --repair does not change it")
 	if !w.o.ExactlyOnce {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")
 	}
-	say(c.Unknown, "%d rows have no record, but it may have expired: they do not count as missing, and --repair does not publish them. "+
-		"If consumers have them: `walferry settle --assume-delivered`. If not: `walferry replay --from-table --in-place`", c.Unknown)
-	say(c.Repaired, "%d rows are published now: %s", c.Repaired, publish.Late)
-	say(c.Late, "%d events first arrived after a later one of their key, through a repair, recovery, retry or replay", c.Late)
-	say(c.DeadLetters+c.Parked, "%d rows are open dead letters, and %d more are parked behind them: `walferry dlq list`, then `walferry dlq retry`", c.DeadLetters, c.Parked)
+	say(c.Unknown, "%d {row has|rows have} no record, but it may have expired: {it does|they do} not count as missing, "+
+		"and --repair does not publish {it|them}. If consumers have {it|them}: `walferry settle --assume-delivered`. If not: `walferry replay --from-table --in-place`", c.Unknown)
+	say(c.Repaired, "%d {row is|rows are} published now: %s", c.Repaired, publish.Late)
+	say(c.Late, "%d event{|s} first arrived after a later one of {its|their} key, through a repair, recovery, retry or replay", c.Late)
+	say(c.DeadLetters+c.Parked, "%d {row is an open dead letter|rows are open dead letters}, and %d more {is|are} parked: "+
+		"`walferry dlq list`, then `walferry dlq retry`", c.DeadLetters, c.Parked)
 	if others := w.book.Open - c.DeadLetters - c.Parked; others > 0 {
-		say(1, "%d open dead letters have no row that waits for them: `walferry dlq list`", others)
+		say(1, "%d open dead {letter has|letters have} no row that waits for {it|them}: `walferry dlq list`", others)
 	}
-	say(c.Blocked, "%d rows cannot be published, and are no dead letters: correct the configuration, or delete them. With on_poison: dead_letter, --repair moves them", c.Blocked)
-	say(c.Discarded, "%d rows were discarded as dead letters", c.Discarded)
+	say(c.Blocked, "%d row{|s} cannot be published, and {is not a dead letter|are no dead letters}: correct the configuration, or delete {it|them}. "+
+		"With on_poison: dead_letter, --repair moves {it|them}", c.Blocked)
+	say(c.Discarded, "%d {row was|rows were} discarded as {a dead letter|dead letters}", c.Discarded)
 	if w.polled {
-		say(c.LeftOut, "%d rows were left alone by polling, because an earlier relay had marked them, or their status is not a pending one. --repair does not publish them", c.LeftOut)
+		say(c.LeftOut, "%d {row was|rows were} left alone by polling, because an earlier relay had marked {it|them}, "+
+			"or the status is not a pending one. --repair does not publish {it|them}", c.LeftOut)
 	} else {
-		say(c.LeftOut, "%d rows were left out by `walferry init --backfill --where`, and --repair does not publish them", c.LeftOut)
+		say(c.LeftOut, "%d {row was|rows were} left out by `walferry init --backfill --where`, and --repair does not publish {it|them}", c.LeftOut)
 	}
-	say(c.HeldBack, "%d rows are held back by progress.where, and --repair does not publish them", c.HeldBack)
-	say(c.Superseded, "%d rows are superseded: their topic is compacted, and a later event of their key was delivered", c.Superseded)
-	say(c.Recorded, "%d rows have no record to compare, but walferry has recorded their delivery", c.Recorded)
-	say(c.OrderUnknown, "the order of %d records cannot be checked: they have no position, or earlier copies may have expired", c.OrderUnknown)
+	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and --repair does not publish {it|them}", c.HeldBack)
+	say(c.Superseded, "%d {row is|rows are} superseded: the topic is compacted, and a later event of {its|their} key was delivered", c.Superseded)
+	say(c.Recorded, "%d {row has|rows have} no record to compare, but walferry has recorded {its|their} delivery", c.Recorded)
+	say(c.BeforeHeader, "%d {record is|records are} older than the first use of %s, which is not a defect",
+		c.BeforeHeader, strings.Join(w.comparison.partNames(w.comparison.added), ", "))
+	say(c.OrderUnknown, "the order of %d record{|s} cannot be checked: {it has|they have} no position, or earlier copies may have expired", c.OrderUnknown)
 	return hints
 }
