@@ -123,7 +123,8 @@ databases:
           framed: false
 
         # A column that orders the rows of one key, a sequence or a time stamp, for what reads the table itself (polling, walferry
-        # recover, init --backfill); "" if there is none.
+        # recover, init --backfill); "" if there is none. `walferry init` adds it to a table that it creates. With the WAL,
+        # a table may lack the column walferry_order, which `walferry config new` writes here.
         order_column: ""
 
         # The column that tells `walferry prune` the age of a row: a timestamptz, or a timestamp or date in UTC.

@@ -66,6 +66,14 @@ func (s *SlotCreator) Persist(ctx context.Context, slot string) error {
 	return s.Copy(ctx, s.name, slot)
 }
 
+// Drop drops the temporary slot, if there is one. After Close, the server would do so only a moment later.
+func (s *SlotCreator) Drop(ctx context.Context) error {
+	if s.Start == 0 {
+		return nil
+	}
+	return pglogrepl.DropReplicationSlot(ctx, s.conn, s.name, pglogrepl.DropReplicationSlotOptions{})
+}
+
 // Copy creates a permanent slot at the position of the slot from, and calls SetFailover. It does not wait for open transactions.
 func (s *SlotCreator) Copy(ctx context.Context, from, slot string) error {
 	if _, err := s.conn.Exec(ctx, fmt.Sprintf(copySQL, QuoteLiteral(from), QuoteLiteral(slot), false)).ReadAll(); err != nil {

@@ -8,7 +8,8 @@ CREATE TABLE public.outbox (
     aggregatetype varchar(255) NOT NULL, -- names the topic
     aggregateid   varchar(255) NOT NULL, -- the record's key: order is kept per key
     type          varchar(255) NOT NULL,
-    payload       json                   -- the record's value, published as it was written
+    payload       json,                  -- the record's value, published as it was written
+    walferry_order timestamptz DEFAULT clock_timestamp() -- sorts the rows in a recovery
 );
 
 -- Only inserts are events: deleting old rows costs nothing on the wire.

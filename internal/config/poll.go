@@ -63,6 +63,10 @@ func (p *ProgressOptions) Marks() bool { return p.By != "" && p.By != BySnapshot
 // SnapshotOrder is the default of [Outbox.OrderColumn] if progress is kept by snapshot.
 const SnapshotOrder = "seq"
 
+// OwnOrder is the [Outbox.OrderColumn] of a new configuration. That is written without a look at the table, so with the WAL the column is
+// optional: `walferry init` gives it to a new table, and a table that lacks it has no order column.
+const OwnOrder = "walferry_order"
+
 // Polls reports whether events are found by queries, instead of in the WAL.
 func (db *Database) Polls() bool { return db.Source == SourcePoll }
 

@@ -2,11 +2,13 @@ package database
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -42,7 +44,7 @@ func (o *Settings) OpenTables(ctx context.Context) (*table.Snapshot, error) {
 }
 
 // Resolve adds the tables that match Database.Patterns now to Database.Outbox. Commands that read or change tables call it first. Like the
-// bridge, it ignores a table that is neither published nor written to.
+// bridge, it ignores a table that is neither published nor written to. It also clears config.OwnOrder for tables without that column.
 func (o *Settings) Resolve(ctx context.Context, conn *pgx.Conn) error {
 	return o.resolve(ctx, conn, false)
 }
@@ -53,6 +55,38 @@ func (o *Settings) ResolveAll(ctx context.Context, conn *pgx.Conn) error {
 }
 
 func (o *Settings) resolve(ctx context.Context, conn *pgx.Conn, all bool) error {
+	if err := o.resolvePatterns(ctx, conn, all); err != nil {
+		return err
+	}
+	return o.resolveOrder(ctx, conn)
+}
+
+func (o *Settings) resolveOrder(ctx context.Context, conn *pgx.Conn) error {
+	var schemas, names []string
+	var indexes []int
+	for i, t := range o.Database.Outbox {
+		if schema, name, _ := strings.Cut(t.Table, "."); t.OrderColumn == config.OwnOrder && t.Progress.By == "" {
+			schemas, names, indexes = append(schemas, schema), append(names, name), append(indexes, i)
+		}
+	}
+	if indexes == nil {
+		return nil
+	}
+	rows, _ := conn.Query(ctx, `/* walferry:unordered */ select i from unnest($1::name[], $2::name[], $3::int[]) as w(schema, name, i)
+		join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name
+		where not exists (select from pg_catalog.pg_attribute where attrelid = c.oid and attname = $4)`, schemas, names, indexes, config.OwnOrder)
+	lacking, err := pgx.CollectRows(rows, pgx.RowTo[int]) // it returns the error of Query
+	if err != nil {
+		return fmt.Errorf("look up the order columns: %w", err)
+	}
+	o.Database.Outbox = slices.Clone(o.Database.Outbox) // copies of o share the array
+	for _, i := range lacking {
+		o.Database.Outbox[i].OrderColumn = ""
+	}
+	return nil
+}
+
+func (o *Settings) resolvePatterns(ctx context.Context, conn *pgx.Conn, all bool) error {
 	db, known := &o.Database, map[string]bool{}
 	var patterns []string
 	for _, p := range db.Patterns {

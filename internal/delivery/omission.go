@@ -139,7 +139,7 @@ func (m *Omission) CheckSettled() error {
 			"some rows were neither pending nor sent when polling ended, and nothing proves that they were delivered")
 	}
 	return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`",
-		"`walferry init --backfill --where` has left out %d rows, and nothing proves that they were delivered", m.Rows)
+		"`walferry init --backfill --where` has left out %d row{|s}, and nothing proves that {it was|they were} delivered", m.Rows)
 }
 
 // SettleOmission records a person's word that the rows that a backfill has left out may be deleted.

@@ -67,6 +67,9 @@ func (r *Ranks) read(ctx context.Context) error {
 	}
 	defer snapshot.Close(ctx)
 	queries := slices.DeleteFunc(o.Queries(), func(q table.Query) bool { return q.OrderColumn == "" })
+	if len(queries) == 0 { // see config.OwnOrder
+		return nil
+	}
 	if r.comparable, err = snapshot.Comparable(ctx, queries); err != nil {
 		return err
 	}

@@ -24,6 +24,9 @@ func SavedCheckpoint(values map[string][]byte, key, name string) (*checkpoint.Ch
 	return checkpoint.Parse(value)
 }
 
+// Selective ends the ID of a replay of selected events. One of its records is no sign that the events before it were published.
+const Selective = "_selected"
+
 // Steps runs steps, one after another, until one fails.
 func Steps(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {

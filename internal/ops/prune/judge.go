@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -159,19 +160,19 @@ func (j *judge) close() {
 // summary continues the summary of a table.
 func (k kept) summary(o database.DB) (text string) {
 	if k.letters > 0 {
-		text += fmt.Sprintf("; kept %d old rows of open dead letters: `walferry dlq retry` settles them", k.letters)
+		text += plural.Sprintf("; kept %d old row{|s} of open dead letters: `walferry dlq retry` settles {it|them}", k.letters)
 	}
 	if k.unsent > 0 {
-		text += fmt.Sprintf("; kept %d old rows that polling has not sent", k.unsent)
+		text += plural.Sprintf("; kept %d old row{|s} that polling has not sent", k.unsent)
 	}
 	if k.suspect > 0 {
-		text += fmt.Sprintf("; kept %d old rows of periods that have unsent rows, or may have: `walferry audit` names them", k.suspect)
+		text += plural.Sprintf("; kept %d old row{|s} of periods that have unsent rows, or may have: `walferry audit` names them", k.suspect)
 	}
 	if k.evidence > 0 {
-		text += fmt.Sprintf("; kept %d old rows until the other events of their keys are settled, because a topic is compacted", k.evidence)
+		text += plural.Sprintf("; kept %d old row{|s} until the other events of their keys are settled, because a topic is compacted", k.evidence)
 	}
 	if k.unknown > 0 {
-		text += fmt.Sprintf("; kept %d old rows that are not known to be delivered: %s", k.unknown, delivery.HowToSettle(o))
+		text += plural.Sprintf("; kept %d old {row that is|rows that are} not known to be delivered: %s", k.unknown, delivery.HowToSettle(o))
 	}
 	return text
 }

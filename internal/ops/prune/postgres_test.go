@@ -63,7 +63,9 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		tag = match[1]
 	}
 	switch tag {
-	case "begin", "commit", "rollback", "select", "set", "lock", "do", "adopt":
+	case "begin", "commit", "rollback", "select", "set", "lock", "do", "adopt", "explain":
+	case "owner":
+		add(true)
 	case "settings":
 		add("statement_timeout", "0")
 	case "server":

@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -32,6 +33,7 @@ type Options struct {
 	DryRun  bool          // count, and change nothing
 	Timeout time.Duration // limits the wait for the bridge
 	Say     func(string)  // gets each line for the user
+	Pruned  func(Result)  // if not nil, gets the result of each table
 	// Background is for a running bridge: it rests between its steps, and gives way to writers and to commands.
 	Background bool
 
@@ -98,7 +100,7 @@ func AssumeDelivered(ctx context.Context, o Options) error {
 		if err := o.settleTotals(ctx, conn); err != nil {
 			return err
 		}
-		o.Say(fmt.Sprintf("the rows of %d tables count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))
+		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))
 		return nil
 	}))
 }
@@ -158,6 +160,9 @@ func (o Options) remove(ctx context.Context, j *judge, tables []*pruned) (err er
 		failed := t.prune(ctx)
 		if failed == nil && (!o.Background || t.kept != kept{}) || t.deleted > 0 || t.dropped > 0 {
 			o.Say(t.summary() + t.kept.summary(o.DB))
+			if o.Pruned != nil {
+				o.Pruned(t.result())
+			}
 		}
 		err = errors.Join(err, t.explain(ctx, failed))
 		if t.conn.IsClosed() || ctx.Err() != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -105,7 +106,7 @@ func (t *pruned) prune(ctx context.Context) error {
 	}
 	if t.undated > 0 {
 		return hint.Errorf("set outbox.time_column to a column that has the time of each row",
-			"%d rows of table %s were kept, because column %q does not tell their age: it is NULL, or no UUIDv7", t.undated, t.name, t.column)
+			"%d row{|s} of table %s {was|were} kept, because column %q does not tell {its|their} age: it is NULL, or no UUIDv7", t.undated, t.name, t.column)
 	}
 	return nil
 }
@@ -139,7 +140,7 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 	return t.deleteRows(ctx, l)
 }
 
-// ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and settled. A dry run only checks the rows.
+// ifRemovable takes a lock, and runs a command on the partition if all of its rows are old and settled. A dry run only checks.
 func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) (removable bool, err error) {
 	check := func() error {
 		sql := fmt.Sprintf(`/* walferry:removable */ select not exists (select from %s where (%s and %s) is not true)`, l.Name, t.old, t.passed(l))
@@ -154,6 +155,9 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 	}
 	if t.dryRun {
 		err = t.transact(ctx, func(pgx.Tx) error { return check() })
+		if removable && err == nil {
+			err = t.checkOwner(ctx, l)
+		}
 		return removable && err == nil, err
 	}
 	err = t.transact(ctx, func(tx pgx.Tx) error {
@@ -167,6 +171,17 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 		return err
 	})
 	return removable && err == nil, err
+}
+
+// checkOwner fails if the role may not drop a partition.
+func (t *pruned) checkOwner(ctx context.Context, l leaf) error {
+	var may bool
+	err := t.conn.QueryRow(ctx, `/* walferry:owner */ select pg_has_role(relowner, 'USAGE') and has_table_privilege($2::text, 'UPDATE, DELETE, TRUNCATE')
+		from pg_catalog.pg_class where oid = $1::regclass`, l.Name, l.Parent).Scan(&may)
+	if err == nil && !may {
+		return hint.Errorf("pass the table's owner with --admin-dsn", "prune table %s: the role may not drop partition %s", t.name, l.Name)
+	}
+	return err
 }
 
 // deleteRows deletes the rows that are old and settled, in one transaction per step. Its lock keeps the rows in their places.
@@ -191,6 +206,11 @@ func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 }
 
 func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Removal, err error) {
+	if t.dryRun && page == 0 { // EXPLAIN checks the rights of a statement, and does not run it
+		if _, err := t.conn.Exec(ctx, "explain delete from only "+l.Name+" where false"); err != nil {
+			return deleted, err
+		}
+	}
 	pages := fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
 	passed := " and " + t.old + " and " + t.passed(l)
 	var undated, unconfirmed int64
@@ -216,17 +236,31 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Re
 	return t.delete(ctx, `/* walferry:prune */ delete from only `+l.Name+` as t where ctid = any(`+chosen+`)`+passed)
 }
 
+// Result is what was removed from one table. After a dry run, it is what would be removed.
+type Result struct {
+	Table   string `json:"table"`
+	Deleted int64  `json:"deleted_rows"`
+	Dropped int    `json:"dropped_partitions"`
+	Kept    int64  `json:"kept_rows"` // old enough, but not known to be delivered, or still needed
+}
+
+func (t *pruned) result() Result {
+	k := t.kept
+	return Result{t.outbox.Table, t.deleted, t.dropped, t.unconfirmed + k.letters + k.unknown + k.evidence + k.unsent + k.suspect}
+}
+
 // summary says what was removed, and what was left for the next run.
 func (t *pruned) summary() string {
-	text := fmt.Sprintf("table %s: deleted %d rows, dropped %d partitions", t.name, t.deleted, t.dropped)
+	text := plural.Sprintf("table %s: deleted %d row{|s}, dropped %d partition{|s}", t.name, t.deleted, t.dropped)
 	if t.dryRun {
-		text = fmt.Sprintf("table %s: would delete %d rows and drop %d partitions", t.name, t.deleted, t.dropped)
+		text = plural.Sprintf("table %s: would delete %d row{|s} and drop %d partition{|s}", t.name, t.deleted, t.dropped)
 	}
 	if t.unconfirmed > 0 {
-		text += fmt.Sprintf("; %d old rows stay until the next run, because they were written just now or after a transaction that is still open", t.unconfirmed)
+		text += plural.Sprintf("; %d old {row stays|rows stay} until the next run, because {it was|they were} written just now "+
+			"or after a transaction that is still open", t.unconfirmed)
 	}
 	if t.busy > 0 {
-		text += fmt.Sprintf("; %d partitions stay until the next run, because other transactions hold locks", t.busy)
+		text += plural.Sprintf("; %d {partition stays|partitions stay} until the next run, because other transactions hold locks", t.busy)
 	}
 	return text
 }

@@ -18,25 +18,21 @@ func (r *recovery) announce(context.Context) error {
 	if r.Where != "" {
 		which = "the rows of the outbox tables that meet the condition"
 	}
-	will := "will publish "
-	if r.DryRun {
-		will = "would publish "
-	}
 	if _, readable := r.Broker.(broker.Readable); readable {
-		r.Say(will + which + ", except those that a topic already has")
+		r.note("selected " + which + ", except those that a topic already has")
 	} else {
-		r.Say(will + which + ". What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again")
+		r.note("selected " + which + ". What was published cannot be read back, so the rows of the last seconds before the checkpoint are sent again")
 	}
 	messages := ""
 	if r.Database.Messages[0].Prefix != "" || !r.Database.PrefixGiven {
 		messages = " and logical messages"
 	}
-	r.Say("cannot publish deleted rows" + messages + ", because only the WAL had them")
+	r.note("cannot publish deleted rows" + messages + ", because only the WAL had them")
 	if r.kept != nil {
-		r.Say("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
+		r.note("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
 			"Those that precede a row which it lacks are duplicated, to keep the order")
 	}
-	r.Say(r.bound.String())
-	r.Say("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
+	r.note(r.bound.String())
+	r.note("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
 	return nil
 }

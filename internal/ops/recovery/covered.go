@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
@@ -39,6 +40,9 @@ func (s *search) checkCovered(ctx context.Context) error {
 		return err
 	}
 	err = s.readTopics(ctx, []string{t.name}, s.byCommit(earliestRecord(w.xid, s.entries)), func(_ delivery.Digest, k *broker.Stored) error {
+		if replay, _ := k.Header(event.HeaderReplay); bytes.HasSuffix(replay, []byte(ops.Selective)) {
+			return nil
+		}
 		if k.Topic == w.topic && bytes.Equal(k.Key, w.key) && bytes.Equal(k.ID(), w.header) { // its value may be that of an earlier configuration
 			return errFound
 		}
@@ -49,7 +53,7 @@ func (s *search) checkCovered(ctx context.Context) error {
 	}
 	if err == nil {
 		s.doubted = w.recorded && (!t.Compacted || t.Assumed)
-		s.tell("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
+		s.notef("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
 			"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry reconcile --repair` publishes such rows",
 			w.id, w.table, w.topic)
 	}

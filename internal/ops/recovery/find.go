@@ -53,9 +53,9 @@ func (r *recovery) find(ctx context.Context, missing *spill.Table) (err error) {
 		return err
 	}
 	if r.reader != nil {
-		r.tell("%d of them are in no topic", r.report.Missing)
+		r.notef("found %d row{|s} in no topic", r.report.Missing)
 	} else {
-		r.tell("%d of them are not known to be delivered: %s cannot be read back", r.report.Missing, o.Broker.Traits().Name)
+		r.notef("found %d {row that is|rows that are} not known to be delivered: %s cannot be read back", r.report.Missing, o.Broker.Traits().Name)
 	}
 	if compacted && r.kept != nil && r.unpublished && !r.drained && !r.DryRun {
 		return errDrainFirst
@@ -167,6 +167,9 @@ func (s *search) candidate(ctx context.Context, row *table.Row, m *route.Message
 		s.byName = true
 	case t.Compacted && !t.Assumed:
 		needs = sendingCompacted
+	}
+	if needs != nothing {
+		s.writes.To(m.Topic)
 	}
 	s.counted = s.counted || !row.HasUUID()
 	return s.row(s.namer.Identity(m), uint64(s.read), placeOf(row), needs)

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -38,7 +39,7 @@ func (r *recovery) finish(ctx context.Context) error {
 		return err
 	}
 	r.report.Start = resume.From.Flushed
-	r.tell("wrote the checkpoint, at %s, to %s", resume.From.Flushed, r.Store.Place())
+	r.notef("wrote the checkpoint, at %s, to %s", resume.From.Flushed, r.Store.Place())
 	if r.kept != nil {
 		return nil
 	}
@@ -48,7 +49,22 @@ func (r *recovery) finish(ctx context.Context) error {
 	if err := r.creator.Persist(ctx, r.Database.Slot); err != nil {
 		return err
 	}
-	r.tell("created slot %s", r.Database.Slot)
+	r.notef("created slot %s", r.Database.Slot)
+	return nil
+}
+
+// restoreRetention creates the slot for replays again, which is mostly lost together with the other. Events flow without it, so it never fails.
+func (r *recovery) restoreRetention(ctx context.Context) error {
+	if r.backfill || r.Database.RetentionSlot() == "" { // `walferry init` does it itself
+		return nil
+	}
+	err := r.creator.Drop(ctx) // the server may have no room for a third slot
+	if err == nil {
+		_, err = ops.EnsureRetention(ctx, r.DB, r.conn, r.primary, r.note)
+	}
+	if err != nil {
+		r.notef("warning: no WAL is kept for replays until `walferry init` has created slot %s: %v", r.Database.RetentionSlot(), err)
+	}
 	return nil
 }
 
@@ -79,7 +95,7 @@ func (r *recovery) dropLostSlot(ctx context.Context) error {
 	if _, err := r.conn.Exec(ctx, `/* walferry:drop */ select pg_drop_replication_slot($1)`, r.Database.Slot); err != nil {
 		return fmt.Errorf("drop the lost slot %q: %w", r.Database.Slot, err)
 	}
-	r.tell("dropped the lost slot %s", r.Database.Slot)
+	r.notef("dropped the lost slot %s", r.Database.Slot)
 	return nil
 }
 

@@ -166,7 +166,7 @@ func (r *recovery) openSnapshot(ctx context.Context) error {
 			return err
 		}
 		r.server.Start = r.creator.Start
-		r.tell("a new slot starts at %s, and sends everything after that", r.creator.Start)
+		r.notef("a new slot starts at %s, and sends everything after that", r.creator.Start)
 	}
 	cfg, err := r.ConnConfig()
 	if err != nil {
@@ -177,7 +177,7 @@ func (r *recovery) openSnapshot(ctx context.Context) error {
 	}
 	if _, next, ok := table.SnapshotLimits(r.snapshot.XIDs); !ok || r.bound.since > next {
 		r.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", r.bound.since)}
-		r.Say(r.bound.String())
+		r.note(r.bound.String())
 		r.streak.Forget(0)
 	}
 	return nil
@@ -207,7 +207,7 @@ func (r *recovery) count(ctx context.Context) error {
 			return err
 		}
 		r.report.Candidates += n
-		r.tell("%d rows of %s.%s are candidates, ordered %s", n, q.Table.Schema, q.Table.Name, r.snapshot.Order(q))
+		r.notef("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, r.snapshot.Order(q))
 	}
 	return nil
 }

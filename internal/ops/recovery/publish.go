@@ -21,7 +21,7 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	o, cfg := r.DB, r.PublishingRows()
-	cfg.Created = func(topic string) { r.Say("created topic " + topic) }
+	cfg.Created = func(topic string) { r.note("created topic " + topic) }
 	cfg.Acked = func(s Sent) {
 		if err := r.sent(s); err != nil {
 			fail(err)
@@ -66,10 +66,10 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	for _, line := range out.Counts.Lines() {
-		r.Say(line)
+		r.note(line)
 	}
 	if r.report.Sent > 0 && (late || out.Unordered) && r.value != nil {
-		r.Say("the bridge may have passed some of these rows: " + publish.Late)
+		r.note("the bridge may have passed some of these rows: " + publish.Late)
 	}
 	return nil
 }

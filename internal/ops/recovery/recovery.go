@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/spill"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -39,6 +40,8 @@ type Options struct {
 	DryRun bool
 	// Say is called with each line of text for the user.
 	Say func(string)
+	// Note, if not nil, takes the place of Say for details and caveats, which can wait until the result is known.
+	Note func(string)
 	// Progress, if not nil, is called about once per row with the progress of the current recovery stage.
 	Progress func(stage string, done, total int64)
 	// Sent, if not nil, is called for each published row once all in-sync replicas have it. The calls come from another goroutine, one at
@@ -113,6 +116,7 @@ type recovery struct {
 	reader   broker.Reader      // nil if the broker cannot be read back
 	topics   map[string]*topic
 	snapshot *table.Snapshot
+	writes   ops.Writes
 	report   Report
 }
 
@@ -130,8 +134,13 @@ type recovery struct {
 func (r *recovery) run(ctx context.Context) (*Report, error) {
 	defer r.close(ctx)
 	err := ops.Steps(ctx, r.inspect, r.plan, r.checkKeptSlot, r.announce, r.nameOpenTransactions, r.fence, r.openSnapshot, r.checkFormer, r.publishMissing)
-	if err == nil && !r.DryRun {
-		err = r.finish(ctx)
+	switch {
+	case err != nil:
+	case r.DryRun:
+		r.writes.SystemID = r.server.SystemID
+		err = r.writes.Check(ctx, r.DB, r.note)
+	default:
+		err = ops.Steps(ctx, r.finish, r.restoreRetention)
 	}
 	if err != nil {
 		return nil, err
@@ -162,7 +171,17 @@ func (r *recovery) publishMissing(ctx context.Context) error {
 	return r.publish(ctx, missing, left)
 }
 
-func (r *recovery) tell(format string, args ...any) { r.Say(fmt.Sprintf(format, args...)) }
+func (r *recovery) tell(format string, args ...any) { r.Say(plural.Sprintf(format, args...)) }
+
+func (r *recovery) notef(format string, args ...any) { r.note(plural.Sprintf(format, args...)) }
+
+func (r *recovery) note(line string) {
+	if r.Note == nil {
+		r.Say(line)
+		return
+	}
+	r.Note(line)
+}
 
 func (r *recovery) progress(stage string, done, total int64) {
 	if r.Progress != nil {

@@ -35,9 +35,9 @@ func (r *recovery) publishTransaction(ctx context.Context, t decode.Transaction)
 	if err := r.publishMissing(ctx); err != nil {
 		return err
 	}
-	r.Say("lost: logical messages that it wrote after that, and rows that were deleted since")
+	r.note("lost: logical messages that it wrote after that, and rows that were deleted since")
 	if !r.snapshot.CommitTimes {
-		r.Say("without track_commit_timestamp, rows that it wrote after a SAVEPOINT cannot be found. Once walferry has caught up, `walferry reconcile --repair` publishes them")
+		r.note("without track_commit_timestamp, rows that it wrote after a SAVEPOINT cannot be found. Once walferry has caught up, `walferry reconcile --repair` publishes them")
 	}
 	return nil
 }
@@ -46,7 +46,7 @@ func (r *recovery) publishTransaction(ctx context.Context, t decode.Transaction)
 func (r *recovery) reportLost(e *table.RowError) {
 	r.report.Lost++
 	if r.report.Lost <= maxNamedRows {
-		r.tell("lost: %v", e)
+		r.notef("lost: %v", e)
 	}
 }
 

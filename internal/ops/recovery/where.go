@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops/shape"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -44,7 +44,7 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 	if total == 0 {
 		return nil
 	}
-	r.tell("the condition leaves out %d rows. recover and reconcile --repair will not publish them, and prune waits for `walferry settle --assume-delivered`", total)
+	r.tell("the condition leaves out %d row{|s}. recover and reconcile --repair will not publish {it|them}, and prune waits for `walferry settle --assume-delivered`", total)
 	if !r.omission.ByContent() {
 		r.tell("more than %d rows are known only by their transactions: delete them before you update them, rewrite the table or move the database", delivery.MaxNamed)
 	}
@@ -89,7 +89,7 @@ func (r *recovery) checkEarlierOmission() error {
 		return err
 	}
 	return hint.Errorf("give a condition with --where again. If those rows are deleted: --where true",
-		"an earlier backfill has left out %d rows, which cannot be recognized in another cluster", m.Rows)
+		"an earlier backfill has left out %d row{|s}, which cannot be recognized in another cluster", m.Rows)
 }
 
 // checkRelay looks for the work of a polling relay, if a backfill without a condition is about to publish rows. Records without an id cannot be
@@ -103,12 +103,12 @@ func (s *search) checkRelay(ctx context.Context) error {
 		advice, err = RelayAdvice(ctx, conn, s.queries())
 		return err
 	})
-	unnamed := fmt.Sprintf("the topics have %d records without an id, which cannot be matched with rows", s.unnamed)
+	unnamed := plural.Sprintf("the topics have %d record{|s} without an id, which cannot be matched with rows", s.unnamed)
 	switch {
 	case err != nil:
 		return err
 	case s.unnamed > 0 && advice != "":
-		return hint.Errorf(advice+". --where true publishes all rows", "%s: %d rows would be published, perhaps for the second time", unnamed, s.report.Missing)
+		return hint.Errorf(advice+". --where true publishes all rows", "%s: %d row{|s} would be published, perhaps for the second time", unnamed, s.report.Missing)
 	case s.unnamed > 0:
 		s.Say("note: " + unnamed + ". If a polling relay wrote them, their rows are published again; --where leaves rows out")
 	case advice != "":

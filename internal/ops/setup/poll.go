@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/replication"
@@ -167,11 +168,11 @@ func (s *pollSetup) begin(ctx context.Context) error {
 		t := &s.db.Tables[i]
 		var n source.RowCount
 		if n, err = t.At(lease.Places[t.Name()]).Waiting(ctx, s.conn); n > 0 {
-			s.did(fmt.Sprintf("%s rows of table %s are not delivered: `walferry run` publishes them", n, t.SQLName()))
+			s.did(plural.Sprintf("%s row{|s} of table %s {is|are} not delivered: `walferry run` publishes {it|them}", n, t.SQLName()))
 		}
 		if err == nil && t.Progress.Where != "" {
 			if n, err = t.HeldBack(ctx, s.conn); err == nil {
-				s.did(fmt.Sprintf("progress.where holds back %s rows of table %s", n, t.SQLName()))
+				s.did(plural.Sprintf("progress.where holds back %s row{|s} of table %s", n, t.SQLName()))
 			}
 		}
 	}

@@ -24,6 +24,44 @@ func BeforeSlot(ctx context.Context, o database.DB, did func(string)) error {
 	return ops.Steps(ctx, s.connect, s.ensureReplicationRole, s.prepareState, s.ensureTables)
 }
 
+// CheckBeforeSlot fails if BeforeSlot would lack a right in Postgres. It tries the statements in a transaction that it rolls back.
+func CheckBeforeSlot(ctx context.Context, o database.DB) error {
+	s := &setup{target: target{DB: o, did: func(string) {}}}
+	defer s.close(ctx)
+	_, s.tables = s.Tables()
+	begin := func(ctx context.Context) error {
+		_, err := s.owner.Exec(ctx, "begin; set local lock_timeout = '10s'")
+		return err
+	}
+	if err := ops.Steps(ctx, s.connect, begin, s.ensureReplicationRole); err != nil {
+		return err
+	}
+	err := s.tryPublication(ctx)
+	_, _ = s.owner.Exec(ctx, "rollback") // if it fails, closing the connection does the same
+	if err != nil {
+		return s.explainPublish(ctx, fmt.Errorf("set up publication %q: %w", s.Database.Publication, err))
+	}
+	return nil
+}
+
+// tryPublication is ensurePublication within the open transaction, and without blocking writers.
+func (s *setup) tryPublication(ctx context.Context) error {
+	name := s.Database.Publication
+	exists, err := s.hasPublication(ctx)
+	if err != nil {
+		return err
+	}
+	if !exists {
+		_, err = s.owner.Exec(ctx, publicationSQL(name, s.tables))
+		return err
+	}
+	missing, err := replication.Unpublished(ctx, s.owner, name, s.tables)
+	for i := 0; i < len(missing) && err == nil; i++ {
+		_, err = s.owner.Exec(ctx, addSQL(name, missing[i]))
+	}
+	return err
+}
+
 // readPolling returns the record of polling under the name of a database that reads the WAL, or nil.
 func (s *target) readPolling(ctx context.Context) (*poll.Record, error) {
 	return poll.Entry{Name: s.Database.Name}.Find(ctx, s.owner)

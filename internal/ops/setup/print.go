@@ -59,9 +59,10 @@ BEGIN
 {{end}}END $walferry$;
 {{range .Patterns}}
 -- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
+-- Let walferry read it, for a recovery:  GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
 {{end}}{{with .Published}}
--- The commands that read the tables need SELECT: recover, reconcile, replay --from-table and init --backfill.
-{{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO {{$role}}; {{end}}GRANT SELECT ON {{.}} TO {{$role}};
+-- The commands that read the tables need SELECT: recover, find, reconcile, replay --from-table and init --backfill.
+{{range .}}{{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO {{$role}}; {{end}}GRANT SELECT ON {{.}} TO {{$role}};
 {{end}}
 -- A service that writes events with a role of its own needs INSERT:
 {{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO your_service; {{end}}GRANT INSERT ON {{.}} TO your_service;
@@ -74,7 +75,7 @@ BEGIN
 `))
 
 // SQL returns a script, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
-// LOGIN and REPLICATION, and the table privileges that audit and keep need.
+// LOGIN, REPLICATION and SELECT on the tables, and with the option keep also DELETE.
 // The script is safe to rerun, even if some of the objects already exist.
 func SQL(databases []config.Database) (string, error) {
 	var b strings.Builder

@@ -50,7 +50,7 @@ func lockSQL(tables []replication.Table) string {
 func (s *setup) ensurePublication(ctx context.Context) error {
 	name := s.Database.Publication
 	quoted := replication.QuoteIdentifier(name)
-	exists, err := s.ask(ctx, "publication "+quoted, `/* walferry:exists */ select exists(select from pg_catalog.pg_publication where pubname = $1)`, name)
+	exists, err := s.hasPublication(ctx)
 	if err != nil {
 		return err
 	}
@@ -74,6 +74,12 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 		s.did(fmt.Sprintf("added %s to publication %s", t, quoted))
 	}
 	return nil
+}
+
+func (s *setup) hasPublication(ctx context.Context) (bool, error) {
+	name := s.Database.Publication
+	return s.ask(ctx, "publication "+replication.QuoteIdentifier(name),
+		`/* walferry:exists */ select exists(select from pg_catalog.pg_publication where pubname = $1)`, name)
 }
 
 // explainPublish adds a hint to a permission error from CREATE or ALTER PUBLICATION: the role needs table ownership, or CREATE on the database.

@@ -6,15 +6,11 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/replication"
 )
-
-const moreSlots = "Drop a slot that nobody needs, or raise max_replication_slots and restart Postgres"
 
 // ensureRetention creates the slot that retains WAL for replays, if one is configured, and says what can be replayed. Publishing does not need that
 // slot, so a server without room for it is only a warning.
@@ -23,46 +19,18 @@ func (s *setup) ensureRetention(ctx context.Context) error {
 	if name == "" {
 		return nil
 	}
-	slot, err := replication.ReadSlot(ctx, s.conn, name)
-	if err == nil {
-		err = slot.Check(s.server.Database)
-	}
-	switch _, lost := errors.AsType[*replication.SlotLostError](err); {
-	case err == nil:
-		s.did("slot " + name + " exists")
-		return s.describeRetention(ctx, name)
-	case lost:
-		if err := wal.DropSlot(ctx, s.conn, name); err != nil {
-			return fmt.Errorf("drop slot %q, which is lost: %w", name, err)
-		}
-		s.did("dropped slot " + name + ", which was lost")
-	case !errors.Is(err, replication.ErrNoSlot):
-		return err
-	}
-	err = s.copySlot(ctx, name)
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "53400" { // configuration_limit_exceeded
-		s.did("warning: no WAL is kept for replays, because there is no spare slot for " + name + ". " + moreSlots + ". Then run `walferry init` again")
+	switch created, err := ops.EnsureRetention(ctx, s.DB, s.conn, s.server, s.did); {
+	case errors.Is(err, ops.ErrNoSpareSlot):
+		s.did("warning: no WAL is kept for replays, because " + err.Error() + ". Then run `walferry init` again")
 		return nil
-	}
-	if err != nil {
+	case err != nil:
 		return err
-	}
-	s.did("created slot " + name)
-	if s.slot != nil && s.slot.Active {
+	case !created:
+		s.did("slot " + name + " exists")
+	case s.slot != nil && s.slot.Active:
 		s.did("restart `walferry run`: it does not advance slot " + name + " yet")
 	}
 	return s.describeRetention(ctx, name)
-}
-
-// copySlot creates the retention slot as a copy of the bridge's slot, which is never after the checkpoint. A new slot would begin at the end of WAL,
-// and a checkpoint that is saved now could not be replayed.
-func (s *setup) copySlot(ctx context.Context, name string) error {
-	creator, err := s.slotCreator(ctx)
-	if err != nil {
-		return err
-	}
-	defer creator.Close(ctx)
-	return creator.Copy(ctx, s.Database.Slot, name)
 }
 
 // describeRetention says how far back a replay reaches and what that costs, and warns of settings that are in its way.
@@ -88,7 +56,7 @@ func (s *setup) describeRetention(ctx context.Context, name string) error {
 	spare, err := s.ask(ctx, "spare slots", `/* walferry:spare */ select count(*) < current_setting('max_replication_slots')::int
 		from pg_catalog.pg_replication_slots where not temporary`)
 	if err == nil && !spare {
-		s.did("warning: there is no spare slot, which `walferry replay` and `walferry recover` need while they run. " + moreSlots)
+		s.did("warning: there is no spare slot, which `walferry replay` and `walferry recover` need while they run. " + ops.MoreSlots)
 	}
 	return err
 }

@@ -75,18 +75,38 @@ func (s *target) noteSuperuser(context.Context) error {
 	return nil
 }
 
-// grantSelect grants walferry's role SELECT on the outbox tables. Without --admin-dsn it does nothing.
+// grantSelect lets walferry's role read the outbox tables, which `walferry recover` needs. REPLICATION already shows it every new row. Events flow
+// without that right, so a failure is only a warning. Without --admin-dsn it does nothing.
 func (s *setup) grantSelect(ctx context.Context) error {
 	if s.Admin == nil {
 		return nil
 	}
 	for _, t := range s.tables {
+		before, err := s.mayRead(ctx, t)
+		if err != nil {
+			return err
+		}
+		if before {
+			continue
+		}
 		sql := grantSQL("SELECT", t, s.role)
-		if _, err := s.owner.Exec(ctx, sql); err != nil {
-			return s.explain(fmt.Errorf("let role %s read table %s: %w", s.role, t, err), "as the owner of the table: "+sql)
+		_, _ = s.owner.Exec(ctx, sql) // only the catalog tells: without a grant option, Postgres may just warn
+		switch granted, err := s.mayRead(ctx, t); {
+		case err != nil:
+			return err
+		case granted:
+			s.did(fmt.Sprintf("let role %s read table %s", s.role, t))
+		default:
+			s.did(fmt.Sprintf("warning: role %s cannot read table %s, which `walferry recover` needs (hint: as the owner of the table: %s)", s.role, t, sql))
 		}
 	}
 	return nil
+}
+
+func (s *setup) mayRead(ctx context.Context, t replication.Table) (bool, error) {
+	return s.ask(ctx, "the rights on table "+t.String(), `/* walferry:role */ select has_schema_privilege($3::name, n.oid, 'USAGE')
+		and has_table_privilege($3::name, c.oid, 'SELECT') from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace
+		where nspname = $1 and relname = $2`, t.Schema, t.Name, s.conn.Config().User)
 }
 
 // cannotLogIn reports whether the server rejects the role or its password.

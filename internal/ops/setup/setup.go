@@ -54,15 +54,15 @@ func (s *setup) run(ctx context.Context) (err error) {
 	defer s.close(ctx)
 	// Prepare the store before creating the slot: a slot retains WAL as soon as it exists, even if no bridge can start.
 	err = ops.Steps(ctx, s.connect, s.look, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, s.checkStream, s.prepareState,
-		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.prepareUpkeep)
+		s.ensureTables, s.checkSlotAge, s.warnOfTables, s.grantSelect, s.prepareUpkeep)
 	if err != nil {
 		return err
 	}
 	s.unfinished = s.unfinished || s.slot == nil
 	if s.backfill != nil {
-		return ops.Steps(ctx, s.grantSelect, s.backfill, s.endFailover, s.ensureRetention, s.prepareCatchUp)
+		return ops.Steps(ctx, s.backfill, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks)
 	}
-	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteSuperuser)
+	return ops.Steps(ctx, s.createSlot, s.noteOldRows, s.firstCheckpoint, s.endFailover, s.ensureRetention, s.prepareCatchUp, s.noteRisks, s.noteSuperuser)
 }
 
 func (s *setup) prepareState(ctx context.Context) error {

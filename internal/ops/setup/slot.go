@@ -74,3 +74,11 @@ func (s *setup) checkUnread(ctx context.Context) error {
 	}
 	return err
 }
+
+func (s *setup) noteRisks(ctx context.Context) error {
+	found, err := wal.Risks(ctx, s.DB, s.conn)
+	for _, f := range found {
+		s.did(f.Label() + ": " + f.Sentence())
+	}
+	return err
+}

@@ -19,6 +19,10 @@ import (
 const uuidv7 = `encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
     PLACING substring(int8send((extract(epoch FROM clock_timestamp()) * 1000)::bigint) FROM 3) FROM 1 FOR 6), 52, 1), 53, 1), 'hex')::uuid`
 
+// ownOrderSQL defines config.OwnOrder. A sequence would silently begin again in a table that is made with LIKE, or after a move by logical
+// replication, and the sequences of two tables cannot be compared.
+const ownOrderSQL = "timestamptz DEFAULT clock_timestamp()"
+
 // tableSQL returns the statement that creates an outbox table, for the given server_version_num.
 //
 // The payload column is json, not jsonb: Postgres stores json exactly as written, and needs less CPU to output it.
@@ -43,7 +47,9 @@ func tableSQL(t decode.Table, outbox config.Outbox, version int) string {
 	if name := outbox.TimeColumn; name != "" {
 		columns = withColumn(columns, name, ops.TimeColumnSQL)
 	}
-	if name := outbox.OrderColumn; name != "" {
+	if name := outbox.OrderColumn; name == config.OwnOrder && outbox.Progress.By == "" {
+		columns = withColumn(columns, name, ownOrderSQL)
+	} else if name != "" {
 		columns = withColumn(columns, name, ops.OrderColumnSQL)
 	}
 	sql := fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (\n  %s\n)", database.Published(t), strings.Join(columns, ",\n  "))

@@ -24,6 +24,7 @@ type File struct {
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
 	nullKeys, byteaKey      bool
+	fitted                  bool // the columns are those of a table that exists
 	unaudited               bool
 }
 
@@ -89,7 +90,11 @@ func (f *File) YAML() string {
 	if f.byteaKey {
 		b.WriteString("        bytea_key: bytes # the default is hex, the text that Postgres prints\n")
 	}
-	line(8, "order_column", literal(f.orderColumn))
+	if f.Polls || f.fitted {
+		line(8, "order_column", literal(f.orderColumn))
+	} else {
+		line(8, "order_column", config.OwnOrder)
+	}
 	line(8, "time_column", f.timeColumn)
 	b.WriteString(f.progressYAML() + retain)
 	if f.sink == "" {

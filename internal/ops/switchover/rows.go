@@ -37,7 +37,10 @@ func (s *switchover) pending() []table.Query {
 
 // screen counts the pending rows, and fails if a bridge would halt at one. So nothing is published whose delivery is not stored afterwards.
 func (s *switchover) screen(ctx context.Context) error {
-	return ops.ReadMessages(ctx, s.snapshot, route.New(s.RouteConfig()), s.pending(), func(row *table.Row, _ *route.Message, broken *table.RowError) error {
+	return ops.ReadMessages(ctx, s.snapshot, route.New(s.RouteConfig()), s.pending(), func(row *table.Row, m *route.Message, broken *table.RowError) error {
+		if m != nil {
+			s.writes.To(m.Topic)
+		}
 		if s.account.pending++; broken == nil || publish.Diverts(&s.Database.Outbox[row.Event.Source].Routing, broken.Kind) {
 			return nil
 		}
@@ -70,7 +73,7 @@ func (s *switchover) readExceptions(ctx context.Context) error {
 	a.omission, a.owed = delivery.NewOmission(s.server.SystemID, s.snapshot.XIDs, total), delivery.NewSettlement(s.wal, s.snapshot.XIDs, a.expired)
 	a.omission.Polled, a.omission.Settled = true, true
 	if !a.omission.ByContent() {
-		s.tell("note: the %d rows that polling has left alone are known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
+		s.tell("note: the %d row{|s} that polling has left alone {is|are} known only by their transactions: delete them before you update them, rewrite the table or move the database", total)
 	}
 	return s.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
 		switch a.book.ByClass(row.Table(), row.Class, row.XID) {
@@ -113,7 +116,7 @@ func (s *switchover) publish(ctx context.Context) error {
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	s.tell("published the last %d rows of polling", out.Counts[delivery.Delivered])
+	s.tell("published the last %d row{|s} of polling", out.Counts[delivery.Delivered])
 	for _, line := range out.Counts.Lines() {
 		s.Say(line)
 	}
@@ -139,6 +142,6 @@ func (s *switchover) markPublished(ctx context.Context) {
 	if unmarked, err := s.lease.MarkPending(ctx, s.conn, s.snapshot); err != nil {
 		s.tell("note: rows may be published again: %v", err)
 	} else if unmarked > 0 {
-		s.tell("note: %d rows are published again, because they were locked and could not be marked", unmarked)
+		s.tell("note: %d {row is|rows are} published again, because {it was|they were} locked and could not be marked", unmarked)
 	}
 }

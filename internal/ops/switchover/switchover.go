@@ -17,7 +17,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -28,6 +27,7 @@ import (
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -61,6 +61,7 @@ type switchover struct {
 	publication *replication.Publication
 	snapshot    *table.Snapshot
 	account     account
+	writes      ops.Writes
 }
 
 // Run switches the database, and returns the Border. If it is killed, run it again. Its errors are *bridge.Error.
@@ -98,7 +99,7 @@ func (s *switchover) run(ctx context.Context) (*Border, error) {
 	return s.border(), nil
 }
 
-func (s *switchover) tell(format string, args ...any) { s.Say(fmt.Sprintf(format, args...)) }
+func (s *switchover) tell(format string, args ...any) { s.Say(plural.Sprintf(format, args...)) }
 
 func (s *switchover) limited(step func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
@@ -147,7 +148,7 @@ func (s *switchover) refuseWhere(ctx context.Context) error {
 			return err
 		}
 		return hint.Errorf("keep polling if events must wait. Otherwise wait for those rows, or mark or delete them; then remove progress.where and restart walferry",
-			"the WAL has no condition, and each new row is published at once: progress.where of table %s holds back %s rows now", t.SQLName(), n)
+			"the WAL has no condition, and each new row is published at once: progress.where of table %s holds back %s row{|s} now", t.SQLName(), n)
 	}
 	return nil
 }
@@ -259,12 +260,14 @@ func (s *switchover) rehearse(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := ops.Steps(ctx, s.openSnapshot, s.openBook, s.screen); err != nil {
+	checkRights := func(ctx context.Context) error { return setup.CheckBeforeSlot(ctx, s.wal) }
+	if err := ops.Steps(ctx, s.limited(checkRights), s.openSnapshot, s.openBook, s.screen); err != nil {
 		return err
 	}
-	s.tell("would create publication %s unless it exists, stop the pollers for good, create slot %s, and publish the pending rows, of which there are %d now",
+	s.tell("would create publication %s unless it exists, stop the pollers for good, create slot %s, and publish the pending rows, currently %d",
 		replication.QuoteIdentifier(s.Publication), s.wal.Database.Slot, s.account.pending)
-	return nil
+	s.writes.SystemID = s.server.SystemID
+	return s.writes.Check(ctx, s.wal, s.Say)
 }
 
 // abandon says what a failure leaves behind. If polling has not ended, it lets the pollers continue at once.

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
@@ -118,14 +119,14 @@ func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) 
 	if n, err := t.HeldBack(ctx, conn); err != nil {
 		found.Add(finding.Warning, "where", "it is unknown how many rows of table "+name+" are held back", err.Error())
 	} else if t.Progress.Where != "" {
-		found.OK("where", "progress.where holds back %s rows of table %s", n, name)
+		found.OK("where", "progress.where holds back %s row{|s} of table %s", n, name)
 	}
 	if p := t.Progress; p.By == config.ByStatus || t.deletes() && p.Column != "" {
 		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.At(Place{}).unsent()+" or "+t.At(Place{}).Delivered()+") is not true")
 		if err != nil {
 			found.Add(finding.Note, "status", "it is unknown whether table "+name+" has rows with another status", err.Error())
 		} else if n > 0 {
-			found.Add(finding.Warning, "status", fmt.Sprintf("%s rows of table %s are neither pending nor sent", n, name), "they are never published",
+			found.Add(finding.Warning, "status", plural.Sprintf("%s row{|s} of table %s {is|are} neither pending nor sent", n, name), "they are never published",
 				fmt.Sprintf("SELECT %s, count(*) FROM %s GROUP BY 1;", replication.QuoteIdentifier(p.Column), name),
 				"if they are to be published, add their status to progress.pending, or set progress.null_is_pending")
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/match"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -160,7 +161,7 @@ func (r Rows) checkWhereChanged(ctx context.Context, conn *pgx.Conn) (*GapError,
 	if err != nil || held+due == 0 {
 		return nil, err
 	}
-	reason := fmt.Sprintf("progress.where of table %s is new: %s rows that were pending would be held back", t.SQLName(), held)
+	reason := plural.Sprintf("progress.where of table %s is new: %s {row that was|rows that were} pending would be held back", t.SQLName(), held)
 	if p.Way.Where != "" {
 		reason = fmt.Sprintf("progress.where of table %s was %q: of the rows that are not sent, %s would be published now, and %s would be held back",
 			t.SQLName(), p.Way.Where, due, held)

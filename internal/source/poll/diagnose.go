@@ -82,7 +82,7 @@ func diagnoseProgress(ctx context.Context, d *diagnosis.Database, db *Database, 
 		case err != nil:
 			return err
 		case r.Held:
-			d.OK("progress", "%s has the lease, and %s rows of %s wait", r.Holder, n, t.SQLName())
+			d.OK("progress", "%s has the lease, and %s row{|s} of %s wait{s|}", r.Holder, n, t.SQLName())
 		case n > 0:
 			d.Add(finding.Warning, "progress", n.String()+" rows of "+t.SQLName()+" wait, and no instance polls", "consumers do not get them", "walferry run")
 		default:

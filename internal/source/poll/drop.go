@@ -3,13 +3,13 @@ package poll
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -34,9 +34,9 @@ func (s Source) Removals(ctx context.Context, d source.Drop) ([]source.Removal, 
 		lost += ". It is not known whether some of them are open dead letters"
 	case open > 0 && !d.Tables:
 		return nil, hint.Errorf("`walferry dlq list` shows them, and `walferry dlq retry` publishes or discards them",
-			"nothing was dropped: %d dead letters are open, and a later walferry may take their rows for delivered", open)
+			"nothing was dropped: %d dead {letter is|letters are} open, and a later walferry may take {its row|their rows} for delivered", open)
 	case open > 0:
-		lost = fmt.Sprintf("%d dead letters are open", open)
+		lost = plural.Sprintf("%d dead {letter is|letters are} open", open)
 	case !d.Tables:
 		switch t, err := s.doubtedMarks(ctx, d.Conn); {
 		case err != nil:

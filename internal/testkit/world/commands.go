@@ -101,7 +101,7 @@ func (cmds Commands) Init() []string {
 	return did
 }
 
-// TryInit leaves out what its lines say of a checkpoint, the topic of all checkpoints, and the note on superusers.
+// TryInit leaves out what its lines say of a checkpoint, the topic of all checkpoints, and the notes on superusers and on the server's defaults.
 func (cmds Commands) TryInit(acceptGap bool) (did []string, err error) {
 	cmds.w.T.Helper()
 	o := cmds.w.Wiring()
@@ -111,6 +111,9 @@ func (cmds Commands) TryInit(acceptGap bool) (did []string, err error) {
 			if strings.HasPrefix(line, varies) {
 				line = varies
 			}
+		}
+		if strings.HasPrefix(line, "note: max_slot_wal_keep_size") || strings.HasPrefix(line, "note: no column gives") {
+			return
 		}
 		if !strings.HasPrefix(line, "created topic ") && !strings.HasPrefix(line, OpenTransactions) && !strings.Contains(line, "a superuser") { // which all worlds share
 			did = append(did, line)

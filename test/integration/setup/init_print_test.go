@@ -34,8 +34,8 @@ func TestPrintedSQLMakesALeastPrivilegeRole(t *testing.T) {
 				t.Errorf("the role has %s", not)
 			}
 		}
-		if w.Query("SELECT has_table_privilege($1, 'outbox', 'SELECT, INSERT, UPDATE, DELETE')::text", role) != "false" {
-			t.Error("the role may use the table")
+		if w.Query("SELECT (has_table_privilege($1, 'outbox', 'SELECT') AND NOT has_table_privilege($1, 'outbox', 'INSERT, UPDATE, DELETE'))::text", role) != "true" {
+			t.Error("want SELECT as the role's only right on the table")
 		}
 		mustDo(t, w.Commands().Init(), `table "public"."outbox" exists`, `publication "walferry" exists`, "created slot "+w.Prefix, world.FirstCheckpoint)
 		want := w.Order("k", "1")

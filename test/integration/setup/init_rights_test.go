@@ -20,7 +20,7 @@ func roleWorld(t *testing.T, admin string) (w *world.World, role string) {
 	return w, role
 }
 
-// With an administrator's DSN nothing but the configuration needs to exist, and walferry's role gets no right on any table.
+// With an administrator's DSN nothing but the configuration needs to exist, and walferry's role may only read the tables.
 func TestInitWithAnAdministrator(t *testing.T) {
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w, role := roleWorld(t, admin)
@@ -31,8 +31,8 @@ func TestInitWithAnAdministrator(t *testing.T) {
 				t.Errorf("init does not say %q:\n%s", line, stdout)
 			}
 		}
-		if w.Query("SELECT has_table_privilege($1, 'outbox', 'SELECT, INSERT, UPDATE, DELETE')::text", role) != "false" {
-			t.Error("the role may use the table")
+		if w.Query("SELECT (has_table_privilege($1, 'outbox', 'SELECT') AND NOT has_table_privilege($1, 'outbox', 'INSERT, UPDATE, DELETE'))::text", role) != "true" {
+			t.Error("want SELECT as the role's only right on the table")
 		}
 		want := w.Order("k", "1")
 		if version := w.Query("SELECT substr(id::text, 15, 1) FROM outbox WHERE abs(extract(epoch FROM now()) - ('x' || translate(left(id::text, 13), '-', ''))::bit(48)::bigint / 1000) < 60"); version != "7" {

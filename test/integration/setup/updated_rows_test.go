@@ -79,7 +79,7 @@ func TestDoctorWarnsOfUpdatedRows(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec("ALTER TABLE outbox ADD created_at timestamptz NOT NULL DEFAULT now()")
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type) VALUES ('order', 'k', 'T'); UPDATE outbox SET payload = '1'")
-	awaitDoctor(w, `warning updated rows: rows of "public"."outbox" were updated 1 times`)
+	awaitDoctor(w, `warning updated rows: rows of "public"."outbox" were updated 1 time`)
 	w.Exec("ALTER TABLE outbox ADD status text")
 	if all := awaitDoctor(w, "note updated rows"); !strings.Contains(all, "harmless if only status changed") {
 		t.Errorf("with a status, doctor says %s", all)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/diagnosis"
 	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
 )
@@ -65,7 +66,7 @@ func (c *checker) checkRows(ctx context.Context) error {
 // updated reports that rows of a table were updated. The statistics do not name the columns, so it warns only if no unpublished column explains them.
 func (c *checker) updated(t replication.Table, updates int64, partitioned bool, unpublished []string) {
 	const name, why = "updated rows", "an event has the values of the INSERT: a payload that an UPDATE sets is never published"
-	found := fmt.Sprintf("rows of %s were updated %d times", t, updates)
+	found := plural.Sprintf("rows of %s were updated %d time{|s}", t, updates)
 	if len(unpublished) > 0 {
 		c.Add(finding.Note, name, found,
 			"that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise `walferry reconcile` finds records that differ from their rows")

@@ -39,7 +39,7 @@ func (c *checker) checkPublication(ctx context.Context) error {
 		c.Fail("publication", why, problem)
 	}
 	if len(problems) == 0 && (len(tables) > 0 || len(c.DB.Database.Patterns) == 0) {
-		c.OK("publication", "%s has all %d outbox tables", name, len(tables))
+		c.OK("publication", "%s has the %d outbox table{|s}", name, len(tables))
 	}
 	return nil
 }
@@ -74,7 +74,9 @@ func (c *checker) checkTables(ctx context.Context) error {
 	if subscribed != "" && !c.DB.Database.SkipReplicated {
 		c.Add(finding.Note, "subscription", "a subscription writes to "+subscribed, "its rows are events here too; skip_replicated: true leaves them out")
 	}
-	return nil
+	risks, err := wal.Risks(ctx, c.DB, c.Conn)
+	c.Take(risks)
+	return err
 }
 
 func (c *checker) checkStore(ctx context.Context) error {

@@ -1,0 +1,64 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// maxChecked limits the topics for which a dry run asks the broker.
+const maxChecked = 1000
+
+// Writes collects what a dry run would have written.
+type Writes struct {
+	Notes bool // values beside the checkpoint
+	// SystemID is set if it would write the checkpoint itself.
+	SystemID string
+
+	topics map[string]bool
+	more   bool
+}
+
+// To adds a topic.
+func (w *Writes) To(topic string) {
+	switch {
+	case w.topics == nil:
+		w.topics = map[string]bool{topic: true}
+	case len(w.topics) < maxChecked:
+		w.topics[topic] = true
+	case !w.topics[topic]:
+		w.more = true
+	}
+}
+
+// Check fails if the store or the broker would refuse the writes. It changes nothing, and says what it cannot check.
+func (w *Writes) Check(ctx context.Context, o database.DB, say func(string)) error {
+	if _, inTables := o.Store.(state.Tables); o.Store != nil && w.SystemID != "" || w.Notes && inTables {
+		for _, f := range o.Store.Check(ctx, w.SystemID, finding.Broker{Answered: true}).List {
+			if f.Status == finding.Failure {
+				return cmp.Or(f.Err, errors.New(f.Sentence()))
+			}
+		}
+	}
+	b, ok := o.Broker.(broker.Authorizing)
+	if !ok {
+		say("not checked: the right to publish to " + o.Broker.Traits().Name)
+		return nil
+	}
+	if w.more {
+		say(fmt.Sprintf("not checked: the right to publish to more than the first %d topics", maxChecked))
+	}
+	topics := slices.Sorted(maps.Keys(w.topics))
+	if (w.Notes || w.SystemID != "") && o.Store != nil && o.State.Store == "" {
+		topics = append(topics, o.Checkpoint.Topic)
+	}
+	return b.MayPublish(ctx, topics)
+}
