@@ -22,6 +22,8 @@ func TestNoAdviceAcceptsAGapBeforeRecover(t *testing.T) {
 			return fs.SkipDir
 		case entry.IsDir() || strings.HasSuffix(path, "_test.go") || !slices.Contains([]string{".go", ".md", ".yml", ".yaml"}, ext):
 			return nil
+		case entry.Name() == "commands.md": // generated from the help, which is judged in the code
+			return nil
 		case entry.Name() == "polling.md": // without a slot, there is nothing to recover
 			return nil
 		}

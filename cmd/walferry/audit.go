@@ -25,21 +25,21 @@ type auditResult struct {
 func auditCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "audit",
-		Short: "Check that each row of the outbox tables was sent",
-		Long: "Compare the outbox tables with the totals that the bridge keeps of the rows that\n" +
-			"it has sent. Each period of row age is verified, has unsent rows, or is unknown.\n" +
-			"This needs `audit: true`, SELECT on the tables, and a running `walferry run`.\n\n" +
-			"The exit code is 68 if there are unsent rows, and 1 if a table cannot be\n" +
-			"audited. Unknown rows are no error.\n\n" +
-			"The audit cannot see a loss inside the broker; `walferry reconcile` can.",
-		Example: "  walferry audit\n  walferry audit --repair --database shop",
-		Args:    noArgs,
+		Short: "Check that each outbox row was sent",
+		Long: "Compare the outbox tables with the checksums that walferry keeps of the rows it has sent. Rows are grouped into periods by their age. " +
+			"Each period is verified, has unsent rows, or is unknown.\n\n" +
+			"This needs `audit: true`, SELECT on the tables, and a running walferry. The audit cannot detect a loss inside the broker; `walferry " +
+			"reconcile` can.\n\n" +
+			"The exit code is 68 if there are unsent rows, and 1 if a table cannot be audited. Unknown periods are not an error.",
+		Example: "  walferry audit\n" +
+			"  walferry audit --repair --database shop",
+		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	o := auditing.Options{Ages: audit.Always()}
-	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	out := jsonFlag[[]auditResult](cmd)
 	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows; may repeat events")
-	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "wait for the bridge for this `duration` at most")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, databases, err := chosen(*path, *name, needsState)
 		if err != nil {
@@ -63,8 +63,8 @@ func auditCommand() *cobra.Command {
 		if !audited {
 			return &configError{errors.New("this needs `audit: true` for the database (hint: add it, run `walferry init`, and reload `walferry run`)")}
 		}
-		if *asJSON {
-			err = errors.Join(err, printJSON(cmd.OutOrStdout(), results))
+		if out.on {
+			err = errors.Join(err, out.print(results))
 		} else {
 			printAudits(cmd.OutOrStdout(), results)
 		}

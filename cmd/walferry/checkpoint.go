@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops/replay"
@@ -21,8 +22,13 @@ import (
 
 func checkpointCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "checkpoint", Short: "Show checkpoints, and save one under a name for a replay",
-		Example: "  walferry checkpoint save before-deploy\n  walferry checkpoint list\n  walferry checkpoint show", Args: noArgs, RunE: help,
+		Use:   "checkpoint",
+		Short: "Show checkpoints, or save one as the start of a replay",
+		Long: "A checkpoint is the position in the WAL up to which all events are published. walferry stores it in the broker, or in state.store. " +
+			"Polling has no checkpoints.",
+		Example: "  walferry checkpoint save before-deploy\n" +
+			"  walferry checkpoint list",
+		Args: noArgs, RunE: help,
 	}
 	cmd.AddCommand(checkpointListCommand(), checkpointShowCommand(), checkpointSaveCommand(), checkpointForgetCommand())
 	return cmd
@@ -31,21 +37,21 @@ func checkpointCommand() *cobra.Command {
 func checkpointListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the LSN that was reached at each time, and the saved checkpoints",
-		Long: "List the LSN that each database had reached, for every minute of the last two hours and every ten minutes of the\n" +
-			"week before. Also list the saved checkpoints. It needs only the broker or state.store. `walferry replay window` shows what can be\n" +
-			"replayed.",
-		Example: "  walferry checkpoint list\n  walferry checkpoint list --database shop --json",
-		Args:    noArgs,
+		Short: "List past and saved checkpoints",
+		Long: "List the saved checkpoints, and the LSN that each database had reached in the past: for every minute of the last two hours, and every " +
+			"ten minutes of the week before. `walferry replay window` shows which of them can be replayed.",
+		Example: "  walferry checkpoint list\n" +
+			"  walferry checkpoint list --database shop --json",
+		Args: noArgs,
 	}
-	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	out := jsonLinesFlag[*replay.Positions](cmd, "database")
 	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, o)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
-			return jsonEncoder(w).Encode(p)
+		if out.on {
+			return out.line(p)
 		}
 		return printPositions(w, p)
 	})
@@ -64,24 +70,30 @@ func printPositions(out io.Writer, p *replay.Positions) error {
 	return w.Flush()
 }
 
+// namedCheckpoint is the result of `walferry checkpoint show` and `save`.
+type namedCheckpoint struct {
+	Database   string                 `json:"database"`
+	Name       string                 `json:"name,omitempty"`
+	Checkpoint *checkpoint.Checkpoint `json:"checkpoint"`
+}
+
 func checkpointShowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show",
 		Short: "Show the current checkpoint",
-		Long: "Show the current checkpoint of each database as JSON: the LSN before which all is published, the server's\n" +
-			"identity and timeline, and when it was written. It needs only the broker or state.store.",
+		Long: "Print the current checkpoint of each database as JSON: its LSN, the server's identity and timeline, and the time at which it was " +
+			"written.",
 		Example: "  walferry checkpoint show --database shop",
 		Args:    noArgs,
 	}
-	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, _ string) error {
+	jsonFlag[namedCheckpoint](cmd)
+	cmd.Flag("json").Usage = "the default: print a JSON object for each database"
+	forDatabases(cmd, func(ctx context.Context, o database.DB, _ io.Writer, _ string) error {
 		p, err := replay.ReadPositions(ctx, o)
 		if err != nil {
 			return err
 		}
-		return printJSON(w, struct {
-			Database   string `json:"database"`
-			Checkpoint any    `json:"checkpoint"`
-		}{p.Database, p.Current})
+		return printJSON(cmd.OutOrStdout(), namedCheckpoint{Database: p.Database, Checkpoint: p.Current})
 	})
 	return cmd
 }
@@ -89,15 +101,16 @@ func checkpointShowCommand() *cobra.Command {
 func checkpointSaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "save NAME",
-		Short: "Save the current checkpoint under a name, for `walferry replay --from NAME`",
-		Long: "Save the current checkpoint of each database under a name, for example before a deployment. `walferry run` can\n" +
-			"be running. A replay needs the WAL, which Postgres keeps only if retain is configured, or else --from-table.\n\n" +
-			"NAME is 1 to 63 of a-z, 0-9, _, . and -. If it exists, the command fails, unless --replace is given. It needs\n" +
-			"only the broker or state.store.",
-		Example: "  walferry checkpoint save before-deploy\n  walferry checkpoint save before-deploy --replace",
-		Args:    oneName,
+		Short: "Save the current checkpoint under a name",
+		Long: "Save the current checkpoint of each database, so that `walferry replay --from NAME` can start there. Postgres keeps the WAL for such a " +
+			"replay only if retain is configured.\n\n" +
+			"NAME has 1 to 63 characters: lowercase letters, digits, underscores, dots and hyphens.",
+		Example: "  walferry checkpoint save before-deploy\n" +
+			"  walferry checkpoint save before-deploy --replace",
+		Args: oneName,
 	}
 	replace := cmd.Flags().Bool("replace", false, "replace the checkpoint if the name exists")
+	out := jsonLinesFlag[namedCheckpoint](cmd, "database")
 	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
 		if err := database.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
@@ -112,7 +125,7 @@ func checkpointSaveCommand() *cobra.Command {
 				"Set retain.max_bytes, run `walferry init`, restart `walferry run`, and then save the checkpoint again with --replace to replay all events\n",
 				o.Database.Name, name)
 		}
-		return nil
+		return out.line(namedCheckpoint{o.Database.Name, name, c})
 	})
 	return cmd
 }
@@ -124,6 +137,11 @@ func checkpointForgetCommand() *cobra.Command {
 		Example: "  walferry checkpoint forget before-deploy",
 		Args:    oneName, ValidArgsFunction: savedNames,
 	}
+	type forgotten struct {
+		Database string `json:"database"`
+		Name     string `json:"name"`
+	}
+	out := jsonLinesFlag[forgotten](cmd, "database")
 	forDatabases(cmd, func(ctx context.Context, o database.DB, w io.Writer, name string) error {
 		if err := database.RefuseForeign(ctx, o); err != nil {
 			return bridge.Explain(o.Database.Name, err)
@@ -131,6 +149,7 @@ func checkpointForgetCommand() *cobra.Command {
 		err := replay.Forget(ctx, o, name)
 		if err == nil {
 			printf(w, "%s: deleted checkpoint %s\n", o.Database.Name, name)
+			err = out.line(forgotten{o.Database.Name, name})
 		}
 		return err
 	})
@@ -148,20 +167,20 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// forDatabases adds --config and --database to cmd, and makes cmd call do for each selected database that is not polled. arg is the command's
+// forDatabases adds storeFlags to cmd, and makes cmd call do for each selected database that is not polled. arg is the command's
 // positional argument, if it has one.
 func forDatabases(cmd *cobra.Command, do func(ctx context.Context, o database.DB, w io.Writer, arg string) error) {
-	path, name := configFlag(cmd), databaseFlag(cmd)
+	storeFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var refused error
 		done := false
-		err := eachDatabase(cmd, *path, *name, func(ctx context.Context, o database.DB, w io.Writer) error {
+		err := eachDatabase(cmd, func(ctx context.Context, o database.DB) error {
 			if err := needsWAL(o.Database, noCheckpoints); err != nil {
 				refused = errors.Join(refused, err)
 				return nil
 			}
 			done = true
-			return do(ctx, o, w, strings.Join(args, ""))
+			return do(ctx, o, textOut(cmd), strings.Join(args, ""))
 		})
 		if !done {
 			return cmp.Or(err, refused)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"strings"
 	"time"
 
@@ -30,19 +29,18 @@ func savedNames(cmd *cobra.Command, args []string, _ string) (names []string, _ 
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	err := eachDatabase(cmd, cmd.Flag("config").Value.String(), cmd.Flag("database").Value.String(),
-		func(ctx context.Context, o database.DB, _ io.Writer) error {
-			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // short, because the user is waiting at a shell prompt
-			defer cancel()
-			p, err := replay.ReadPositions(ctx, o)
-			if err != nil {
-				return err
-			}
-			for _, s := range p.Saved {
-				names = append(names, s.Name)
-			}
-			return nil
-		})
+	err := eachDatabase(cmd, func(ctx context.Context, o database.DB) error {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // short, because the user is waiting at a shell prompt
+		defer cancel()
+		p, err := replay.ReadPositions(ctx, o)
+		if err != nil {
+			return err
+		}
+		for _, s := range p.Saved {
+			names = append(names, s.Name)
+		}
+		return nil
+	})
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}

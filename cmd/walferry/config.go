@@ -1,8 +1,19 @@
 package main
 
 import (
+	"cmp"
+
 	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/internal/plural"
 )
+
+// validation is the result of `walferry config validate`.
+type validation struct {
+	Valid    bool     `json:"valid"`
+	Error    string   `json:"error,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+}
 
 func configCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -15,17 +26,17 @@ func configCommand() *cobra.Command {
 		Example: "  walferry config validate --config walferry.yaml",
 		Args:    noArgs,
 	}
-	path := configFlag(validate)
+	path, out := configFlag(validate), jsonFlag[validation](validate)
 	validate.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := loadConfig(*path)
 		if err != nil {
-			return err
+			return cmp.Or(err, out.print(validation{Error: err.Error()}))
 		}
 		for _, w := range cfg.Warnings() {
 			printf(cmd.ErrOrStderr(), "warning: %s\n", w)
 		}
-		printf(cmd.OutOrStdout(), "%s is valid: %d database(s)\n", sourceName(*path), len(cfg.Databases))
-		return nil
+		printf(textOut(cmd), "%s is valid: %s\n", sourceName(*path), plural.Sprintf("%d database{|s}", len(cfg.Databases)))
+		return out.print(validation{Valid: true, Warnings: cfg.Warnings()})
 	}
 	cmd.AddCommand(configNewCommand(), fromDebeziumCommand(), validate)
 	return cmd

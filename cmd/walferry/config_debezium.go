@@ -14,15 +14,17 @@ import (
 func fromDebeziumCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "from-debezium FILE",
-		Short: "Write a configuration file that does what a Debezium connector does",
-		Long: "Write a configuration file with the slot, the topics and the records of a Debezium connector. FILE has the connector\n" +
-			"as JSON, as properties or as a resource of Strimzi, or the properties or variables of Debezium Server; - is standard input.\n" +
-			"An existing file is not replaced.\n\n" +
-			"Settings without an equivalent are listed. If one of them may change the records, the file is still written, but the\n" +
-			"exit code is 78. Passwords are copied into the file, which only you can read.",
+		Short: "Convert the configuration of a Debezium connector",
+		Long: "Write a configuration file that uses the slot and the topics of a Debezium connector, and produces the same records. An existing file " +
+			"is not replaced.\n\n" +
+			"FILE contains the connector as JSON, as properties or as a Strimzi resource, or the settings of Debezium Server. Use - for standard " +
+			"input.\n\n" +
+			"Settings without an equivalent are listed. If one of them may change the records, the file is still written, but the exit code is 78. " +
+			"Passwords are copied into the file, which only you can read.",
 		Example: "  walferry config from-debezium application.properties\n" +
-			"  walferry config from-debezium connector.json --worker connect-distributed.properties\n" +
-			"  kubectl get kafkaconnect,kafkaconnector -o yaml | walferry config from-debezium - --connector orders",
+			"  walferry config from-debezium connector.json --worker worker.properties\n" +
+			"  kubectl get kafkaconnect,kafkaconnector -o yaml |\n" +
+			"    walferry config from-debezium - --connector orders",
 		Args: oneArg,
 	}
 	const stdin = "standard input"

@@ -18,17 +18,16 @@ func configNewCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "new",
 		Short: "Write a short configuration file to start with",
-		Long: "Write a short configuration file to start with. An existing file is not replaced. walferry.example.yaml has every key.\n" +
-			"The event's type is published as the header eventType. Postgres keeps 24 hours of WAL for `walferry replay`,\n" +
-			"or about 1 GiB if that is less.\n" +
-			"With --table, look at an outbox table that exists, and choose its columns by their names. This needs no right on the\n" +
-			"table. If walferry's role does not exist yet, add --admin-dsn.\n" +
-			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC stand for flags that are not given.",
-		Example: "  walferry config new --dsn postgres://walferry:secret@127.0.0.1/shop --brokers 127.0.0.1:9092\n" +
-			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --table public.events\n" +
+		Long: "Write a short configuration file. An existing file is not replaced. walferry.example.yaml describes all options.\n\n" +
+			"The file publishes the type of each event in the header eventType. It keeps 24 hours of WAL for replays, but at most about 1 GiB.\n\n" +
+			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. If walferry's role does not exist yet, " +
+			"add --admin-dsn.\n\n" +
+			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
+		Example: "  walferry config new --dsn postgres://walferry@db/shop --brokers kafka:9092\n" +
+			"  walferry config new --dsn \"$DSN\" --table public.events\n" +
 			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
-			"  walferry config new --dsn postgres://walferry@db/shop --source poll --table outbox_events\n" +
-			"  walferry config new --config -       # to standard output",
+			"  walferry config new --dsn \"$DSN\" --source poll --table outbox_events\n" +
+			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --config -",
 		Args: noArgs,
 	}
 	path, admin := newFileFlag(cmd), adminFlags(cmd)
@@ -38,7 +37,7 @@ func configNewCommand() *cobra.Command {
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
 	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq or webhook")
 	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook")
-	source := sourceFlags(cmd)
+	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
 		if cmd.Flags().Changed("sink") {
@@ -69,7 +68,7 @@ func configNewCommand() *cobra.Command {
 				return err
 			}
 			o = withAdmin(o, administrator)
-			if err := fitToTable(cmd, o, file); err != nil {
+			if err := fitToTable(cmd, o, file, *timeout); err != nil {
 				return err
 			}
 		}
@@ -94,8 +93,8 @@ func parseNew(path string, file *starter.File) (*config.Config, error) {
 }
 
 // fitToTable chooses the columns of file, and prints the choices.
-func fitToTable(cmd *cobra.Command, o database.DB, file *starter.File) error {
-	ctx, stop := within(cmd, time.Minute)
+func fitToTable(cmd *cobra.Command, o database.DB, file *starter.File, timeout time.Duration) error {
+	ctx, stop := within(cmd, timeout)
 	defer stop()
 	lines, err := file.Fit(ctx, o)
 	for _, line := range lines {

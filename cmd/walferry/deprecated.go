@@ -6,7 +6,7 @@ import "github.com/spf13/cobra"
 func poisonCommand() *cobra.Command {
 	show, add := dlqShowCommand(), dlqAddCommand()
 	show.Deprecated = "use `walferry dlq show`"
-	add.Use, add.Deprecated = "dead-letter POSITION", "use `walferry dlq add`"
+	add.Use, add.Deprecated = "dead-letter EVENT", "use `walferry dlq add`"
 	cmd := &cobra.Command{
 		Use: "poison", Short: "The former name of dlq", Deprecated: "use `walferry dlq`",
 		Example: "  walferry poison show\n  walferry poison dead-letter 7312345678901234567/1/0/15A1DB3/0", Args: noArgs, RunE: help,

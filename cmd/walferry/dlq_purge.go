@@ -7,20 +7,28 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/plural"
 )
+
+type purgeResult struct {
+	Database string `json:"database"`
+	Purged   int64  `json:"purged"`
+	Kept     int64  `json:"kept"`
+}
 
 func dlqPurgeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "purge",
-		Short: "Delete the events in the bridge's closed dead letters",
-		Long: "Delete the key, the payload and the other columns of each dead letter that was published, discarded or superseded.\n" +
-			"Its id, reason and outcome stay. Open dead letters are not changed. `walferry run` can be running.\n\n" +
-			"Kafka deletes only the oldest records of a topic, so the events after its first open dead letter stay.",
-		Example: "  walferry dlq purge\n  walferry dlq purge --database shop",
-		Args:    noArgs,
+		Short: "Delete the payloads of closed dead letters",
+		Long: "Delete the key, the payload and the other columns of each dead letter that was published, discarded or superseded. Its id, reason and " +
+			"outcome are kept. Open dead letters are not changed.\n\n" +
+			"Kafka can delete only the oldest records of a topic, so it keeps everything after the first open dead letter.",
+		Example: "  walferry dlq purge\n" +
+			"  walferry dlq purge --database shop",
+		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
-	timeout := cmd.Flags().Duration("timeout", 10*time.Minute, "give up after this `duration`")
+	timeout, out := timeoutFlag(cmd, 10*time.Minute), jsonFlag[[]purgeResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, databases, err := chosen(*path, *name, needsState)
 		if err != nil {
@@ -28,18 +36,21 @@ func dlqPurgeCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
+		var results []purgeResult
 		for _, db := range databases {
 			n, err := deadletter.Purge(ctx, options(cfg, db))
 			if err != nil {
 				return bridge.Explain(db.Name, err)
 			}
-			printf(cmd.OutOrStdout(), "%s: deleted the events of %d closed dead letters\n", db.Name, n.Letters)
+			results = append(results, purgeResult{db.Name, int64(n.Letters), int64(n.Held)})
+			say := sayTo(textOut(cmd), db.Name)
+			say(plural.Sprintf("deleted the events of %d closed dead letter{|s}", n.Letters))
 			if n.Held > 0 {
-				printf(cmd.OutOrStdout(), "%s: %d more follow a record that is still needed: an open dead letter, one of a consumer, "+
-					"or one of a database that is not purged yet\n", db.Name, n.Held)
+				say(plural.Sprintf("%d more follow{s|} a record that is still needed: an open dead letter, one of a consumer, "+
+					"or one of a database that is not purged yet", n.Held))
 			}
 		}
-		return nil
+		return out.print(results)
 	}
 	return cmd
 }

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -9,67 +12,125 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/outlet"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/publish"
 )
 
 func dlqRetryCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "retry",
-		Short: "Publish the bridge's dead letters, after their cause is corrected",
-		Long: "Publish each dead letter of a database that the configuration and the topics now allow, in the original order. The others\n" +
-			"stay, and the first reasons are printed. Records get the header walferry-replay-id: " + deadletter.ReplayID + ". If the command is\n" +
-			"interrupted, run it again. With dead letters in Kafka, consumers that read only committed records get no event twice.\n\n" +
-			"With park_keys, the running bridge does the work, with the configuration that it was started with. New events wait\n" +
-			"meanwhile. Without park_keys, no bridge is needed, and none is disturbed.\n\n" +
-			"--discard gives up a dead letter that can never be published. That frees the events that are parked behind it.\n" +
-			"If a position is not that of a dead letter, nothing is retried.\n\n" +
-			"Exits with 0 if no dead letter is left, and otherwise with 1.",
-		Example: "  walferry dlq retry\n  walferry dlq retry --database shop --discard 7312345678901234567/1/0/15A1DB3/0",
-		Args:    noArgs,
+		Short: "Publish dead letters after their cause is corrected",
+		Long: "Publish the open dead letters in their original order. Those that still fail stay open, and the first reasons are printed. The records " +
+			"get the header `walferry-replay-id: dlq-retry`.\n\n" +
+			"With park_keys, the running walferry does the work with its own configuration, and new events wait meanwhile. Otherwise walferry need " +
+			"not be running.\n\n" +
+			"If the command is interrupted, run it again. The exit code is 1 if any dead letter is still open.",
+		Example: "  walferry dlq retry\n" +
+			"  walferry dlq retry --discard 0199c2b0-7c2e-7000-8000-000000000001",
+		Args: noArgs,
 	}
-	path, name := configFlag(cmd), databaseFlag(cmd)
-	discard := cmd.Flags().StringSlice("discard", nil, "never publish the dead letters with these `positions`")
-	timeout := cmd.Flags().Duration("timeout", 10*time.Minute, "give up after this `duration`")
+	f := newRetryFlags(cmd)
+	discard := cmd.Flags().StringSlice("discard", nil, "first discard these `events`, given by id or position")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		for i, text := range *discard {
-			at, err := position(text)
-			if err != nil {
-				return &usageError{fmt.Errorf("--discard: %w", err)}
-			}
-			(*discard)[i] = at.String()
+		r, err := f.run(cmd, *discard, outlet.RetryDeadLetters)
+		if err == nil && r.Open > 0 {
+			err = errors.New(plural.Sprintf("%d dead letter{|s} still cannot be published, and %d {is|are} parked (hint: correct the configuration or the topic; "+
+				"or write the event again, as the newest of its key, and then run `walferry dlq discard`)", r.Open-r.Parked, r.Parked))
 		}
-		cfg, db, err := chosenOne(*path, *name, needsState)
-		if err != nil {
-			return err
-		}
-		ctx, stop := within(cmd, *timeout)
-		defer stop()
-		if err := database.CheckOwner(ctx, options(cfg, db)); err != nil {
-			return bridge.Explain(db.Name, err)
-		}
-		if db.ParksKeys() {
-			printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
-		}
-		r, err := outlet.RetryDeadLetters(ctx, options(cfg, db), *discard)
-		if err != nil {
-			return bridge.Explain(db.Name, err)
-		}
-		printf(cmd.OutOrStdout(), "%s: dead letters: %d published, %d discarded, %d left\n", db.Name, r.Published, r.Discarded, r.Open)
-		if r.Late > 0 {
-			printf(cmd.OutOrStdout(), "%s: %d of them had not parked their keys in the stream: %s\n", db.Name, r.Late, publish.Late)
-		}
-		if r.Superseded > 0 {
-			printf(cmd.OutOrStdout(), "%s: %d more are closed as superseded: their topic is compacted, and a later event of their key was delivered\n", db.Name, r.Superseded)
-		}
-		for _, reason := range r.Reasons {
-			printf(cmd.OutOrStdout(), "  %s\n", reason)
-		}
-		if r.Open > 0 {
-			return fmt.Errorf("%d dead letters still cannot be published, and %d are parked behind them "+
-				"(hint: correct the configuration or the topic; or write the event again, as the newest of its key, and then --discard its dead letter)", r.Open-r.Parked, r.Parked)
-		}
-		return nil
+		return err
 	}
 	return cmd
+}
+
+func dlqDiscardCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "discard EVENT...",
+		Short: "Close dead letters without publishing them",
+		Long: "Give up dead letters. This cannot be undone: their events are never published, and `walferry prune` may delete their rows.\n\n" +
+			"EVENT is an id or a position, as `walferry dlq list` prints them. If an EVENT is unknown, or several dead letters have that id, nothing " +
+			"is discarded.\n\n" +
+			"Other dead letters are not changed. With park_keys, walferry must be running; afterwards, `walferry dlq retry` publishes the parked " +
+			"events.",
+		Example: "  walferry dlq discard 0199c2b0-7c2e-7000-8000-000000000001\n" +
+			"  walferry dlq discard --database shop 7312345678901234567/1/0/15A1DB3/0",
+		Args: func(cmd *cobra.Command, args []string) error { return oneArg(cmd, args[:min(1, len(args))]) },
+	}
+	f := newRetryFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		r, err := f.run(cmd, args, outlet.DiscardDeadLetters)
+		if err == nil && len(r.Reasons) > 0 {
+			return errors.New("the dead letters listed above stay open")
+		}
+		if r.Parked > 0 {
+			printf(textOut(cmd), "%s\n", plural.Sprintf("%d {event is|events are} still parked: `walferry dlq retry` publishes {it|them}", r.Parked))
+		}
+		return err
+	}
+	return cmd
+}
+
+type retryResult struct {
+	Database string `json:"database"`
+	deadletter.Result
+}
+
+// retryFlags are those that `walferry dlq retry` and `discard` share.
+type retryFlags struct {
+	path, name *string
+	timeout    *time.Duration
+	json       *jsonOutput[retryResult]
+}
+
+func newRetryFlags(cmd *cobra.Command) retryFlags {
+	return retryFlags{configFlag(cmd), databaseFlag(cmd), timeoutFlag(cmd, 10*time.Minute), jsonFlag[retryResult](cmd)}
+}
+
+type retryFunc func(ctx context.Context, o database.DB, discard []string) (deadletter.Result, error)
+
+// run calls do with the positions of the events to discard, and prints the result.
+func (f retryFlags) run(cmd *cobra.Command, discard []string, do retryFunc) (r deadletter.Result, err error) {
+	names := make([]dlq.Name, len(discard))
+	for i, text := range discard {
+		if names[i], err = eventName(text); err != nil {
+			return r, &usageError{err}
+		}
+	}
+	cfg, db, err := chosenOne(*f.path, *f.name, needsState)
+	if err != nil {
+		return r, err
+	}
+	ctx, stop := within(cmd, *f.timeout)
+	defer stop()
+	o := options(cfg, db)
+	if err := database.CheckOwner(ctx, o); err != nil {
+		return r, bridge.Explain(db.Name, err)
+	}
+	positions, err := dlq.Positions(ctx, o, names)
+	if err != nil {
+		return r, bridge.Explain(db.Name, err)
+	}
+	if db.ParksKeys() {
+		printf(cmd.ErrOrStderr(), "%s: waiting for the running bridge, because of park_keys\n", db.Name)
+	}
+	if r, err = do(ctx, o, positions); err != nil {
+		return r, bridge.Explain(db.Name, err)
+	}
+	printRetried(textOut(cmd), db.Name, r)
+	return r, f.json.print(retryResult{db.Name, r})
+}
+
+func printRetried(w io.Writer, name string, r deadletter.Result) {
+	say := sayTo(w, name)
+	say(fmt.Sprintf("dead letters: %d published, %d discarded, %d left", r.Published, r.Discarded, r.Open))
+	if r.Late > 0 {
+		say(plural.Sprintf("%d of them had not parked {its key|their keys} in the stream: %s", r.Late, publish.Late))
+	}
+	if r.Superseded > 0 {
+		say(plural.Sprintf("%d more {is|are} closed as superseded: the topic is compacted, and a later event with the same key was delivered", r.Superseded))
+	}
+	for _, reason := range r.Reasons {
+		printf(w, "  %s\n", reason)
+	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -20,29 +21,28 @@ import (
 func dlqListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list [TOPIC]",
-		Short: "List the dead letters of the bridge or of consumers",
-		Long: "Print a line for each dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads\n" +
-			"are not shown. TOPIC is what a consumer has in Config.DeadLetters: a topic of Kafka, a subject of JetStream or a queue\n" +
-			"of RabbitMQ. Without TOPIC, list the dead letters of the bridge.",
-		Example: "  walferry dlq list\n  walferry dlq list billing.dead-letters --json",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return nil
-			}
-			return oneArg(cmd, args)
-		},
+		Short: "List the open dead letters of walferry or of consumers",
+		Long: "Print a line for each open dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads are not shown.\n\n" +
+			"With TOPIC, list the dead letters that consumers have written with the Go package consume. TOPIC is their Config.DeadLetters: a Kafka " +
+			"topic, a JetStream subject or a RabbitMQ queue.",
+		Example: "  walferry dlq list\n" +
+			"  walferry dlq list billing.dead-letters --json",
+		Args: optionalArg,
 	}
-	path, asJSON := configFlag(cmd), cmd.Flags().Bool("json", false, "print a line of JSON for each dead letter")
+	path, name, timeout, out := configFlag(cmd), databaseFlag(cmd), timeoutFlag(cmd, 0), jsonLinesFlag[dlq.Letter](cmd, "dead letter")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		needs := needsState
 		if len(args) > 0 {
 			needs = needsConsumers
 		}
-		cfg, databases, err := chosen(*path, "", needs)
+		if len(args) > 0 && *name != "" {
+			return &usageError{errors.New("the dead letters of consumers belong to no database: give either TOPIC or --database")}
+		}
+		cfg, databases, err := chosen(*path, *name, needs)
 		if err != nil {
 			return err
 		}
-		ctx, stop := untilSignalled(cmd.Context())
+		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		topic, n := strings.Join(args, ""), 0
 		if topic != "" {
@@ -58,14 +58,20 @@ func dlqListCommand() *cobra.Command {
 			databases = databases[:1] // they share the topic
 		}
 		show := func(l dlq.Letter) error {
-			if n++; *asJSON {
-				return jsonEncoder(cmd.OutOrStdout()).Encode(l)
+			n++
+			if out.on {
+				return out.line(l)
 			}
 			_, err := io.WriteString(cmd.OutOrStdout(), quote.Sprintf("%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason))
 			return err
 		}
 		for _, db := range databases {
-			if err := dlq.List(ctx, options(cfg, db), topic, show); err != nil {
+			if *name != "" {
+				err = dlq.ListOpen(ctx, first.Letters, show)
+			} else {
+				err = dlq.List(ctx, options(cfg, db), topic, show)
+			}
+			if err != nil {
 				return withAdvice(first, err)
 			}
 		}
@@ -75,22 +81,32 @@ func dlqListCommand() *cobra.Command {
 	return cmd
 }
 
+// groupReplay is the result of `walferry dlq replay`.
+type groupReplay struct {
+	Group   string `json:"group"`
+	To      string `json:"sent_to"`
+	Sent    int64  `json:"sent"`
+	Earlier int64  `json:"sent_earlier"`
+	Expired int64  `json:"expired"`
+}
+
 func dlqReplayCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replay TOPIC",
-		Short: "Send the dead letters of a consumer group back to that group",
-		Long: "Send the dead letters that a group has written to TOPIC, with the Go package consume, to where only that group reads them.\n" +
-			"Dead letters with the same key are sent in order. The next replay sends only new ones. If the command fails or is\n" +
-			"killed, run it again. That may send duplicates, with the same id. It needs only the broker.\n\n" +
-			"Kafka: they go to the topic GROUP.replay, and are remembered for as long as Kafka keeps the offsets of the group\n" +
-			"GROUP.replay. Many dead letters are sorted in temporary files, in TMPDIR.\n" +
-			"JetStream: TOPIC is a subject. They go to the stream walferry_group_GROUP, which is created if it is missing.\n" +
-			"RabbitMQ: TOPIC is a queue. They move from there to the queue of the group.\n\n" +
-			"For the dead letters of the bridge, use `walferry dlq retry`.",
+		Short: "Send the dead letters of a consumer group back to it",
+		Long: "Send the dead letters that a group has written to TOPIC, with the Go package consume, back to that group only. Those with the same key " +
+			"stay in order. They are sent to:\n\n" +
+			"  Kafka:      the topic GROUP.replay\n" +
+			"  JetStream:  the stream walferry_group_GROUP\n" +
+			"  RabbitMQ:   the queue of the group\n\n" +
+			"The next run sends only new dead letters. With Kafka, that holds as long as it keeps the offsets of the group GROUP.replay. If the " +
+			"command is interrupted, run it again; this may send duplicates.\n\n" +
+			"For walferry's own dead letters, use `walferry dlq retry`.",
 		Example: "  walferry dlq replay billing.dead-letters --group billing",
 		Args:    oneArg,
 	}
 	path, group := configFlag(cmd), cmd.Flags().String("group", "", "`name` of the consumer group; required")
+	timeout, out := timeoutFlag(cmd, 0), jsonFlag[groupReplay](cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *group == "" {
 			return &usageError{fmt.Errorf("--group is required, because only dead letters of consumers can be replayed: `walferry dlq list %s` shows the groups", quote.Word(args[0]))}
@@ -99,14 +115,15 @@ func dlqReplayCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ctx, stop := untilSignalled(cmd.Context())
+		ctx, stop := within(cmd, *timeout)
 		defer stop()
 		o := options(cfg, databases[0])
 		r, err := dlq.Replay(ctx, o, args[0], *group, func(origin string) {
 			printf(cmd.ErrOrStderr(), "not sent: the dead letter from %s\n", origin)
 		})
 		if err == nil || r.Sent > 0 {
-			printf(cmd.OutOrStdout(), "dead letters of group %s: %d sent to %s, %d replayed earlier\n", *group, r.Sent, letterPlace(o, r.Topic), r.Earlier)
+			printf(textOut(cmd), "dead letters of group %s: %d sent to %s, %d replayed earlier\n", *group, r.Sent, letterPlace(o, r.Topic), r.Earlier)
+			err = cmp.Or(err, out.print(groupReplay{*group, r.Topic, int64(r.Sent), int64(r.Earlier), int64(r.Expired)}))
 		}
 		if err != nil && ctx.Err() != nil {
 			return errors.New("interrupted: run the command again, which may repeat the dead letters that were sent now")

@@ -19,18 +19,19 @@ import (
 func dropCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drop",
-		Short: "Undo init: drop slot, publication and checkpoints, so that Postgres keeps no WAL for walferry",
-		Long: "Undo `walferry init`. Drop the slots, so that Postgres keeps no WAL for walferry any more. Drop the checkpoints, and the\n" +
-			"publication if init created it. Outbox tables stay, unless you add --tables. Topics with events and walferry's role\n" +
-			"always stay.\n\n" +
-			"walferry says first what it would drop and what is lost with it, and asks. It fails while `walferry run` runs.",
-		Example: "  walferry drop\n  walferry drop --database shop --yes",
-		Args:    noArgs,
+		Short: "Undo init, so that Postgres keeps no WAL for walferry",
+		Long: "Drop the replication slots and the checkpoints, and the publication if init created it. The outbox tables are kept unless you add " +
+			"--tables. Topics and walferry's role are always kept.\n\n" +
+			"The command lists what would be lost, and asks for confirmation. Stop `walferry run` first.",
+		Example: "  walferry drop\n" +
+			"  walferry drop --database shop --yes",
+		Args: noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
-	tables := cmd.Flags().Bool("tables", false, "drop also the outbox tables, with their rows, and dead letters that are kept in Postgres")
-	yes := cmd.Flags().Bool("yes", false, "do not ask")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	tables := cmd.Flags().Bool("tables", false, "also drop the outbox tables, with their rows, and dead letters that are kept in Postgres")
+	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
+	timeout := timeoutFlag(cmd, time.Minute)
+	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		cfg, databases, err := chosen(*path, *name, needsNothing)
 		if err != nil {
 			return err
@@ -39,8 +40,8 @@ func dropCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		limit := time.Minute
-		if !*yes {
+		limit := *timeout
+		if !*yes && !cmd.Flags().Changed("timeout") {
 			limit = 0 // no timeout, because the user may take a while to answer the confirmation prompt
 		}
 		ctx, stop := within(cmd, limit)
@@ -50,26 +51,26 @@ func dropCommand() *cobra.Command {
 				return err
 			}
 			o := withAdmin(options(cfg, db), administrator)
-			say := func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
+			say := t.say(db.Name)
 			agree := func(lines []string) (bool, error) {
 				if *yes {
 					return true, nil
 				}
 				say("this will be dropped, with what is lost:")
 				for _, line := range lines {
-					printf(cmd.OutOrStdout(), "  %s\n", line)
+					printf(textOut(cmd), "  %s\n", line)
 				}
-				if !isatty.IsTerminal(os.Stdin.Fd()) {
+				if t.out.on || !isatty.IsTerminal(os.Stdin.Fd()) {
 					return false, &usageError{errors.New("nothing was dropped: add --yes to drop it")}
 				}
 				return confirm(ctx, cmd, "Drop it?")
 			}
-			if err := setup.Drop(ctx, o, *tables, agree, say); err != nil {
+			if err := t.end(db.Name, setup.Drop(ctx, o, *tables, agree, say)); err != nil {
 				return err
 			}
 		}
 		return nil
-	}
+	})
 	return cmd
 }
 

@@ -14,11 +14,11 @@ func TestTheEnvironmentIsUsedOnlyWithoutAFile(t *testing.T) {
 	t.Setenv("WALFERRY_BROKERS", "nonsense")
 	walferry(t, "config", "validate").exits(exitConfig, "WALFERRY_BROKERS must be host:port")
 	t.Setenv("WALFERRY_BROKERS", "127.0.0.1:1")
-	walferry(t, "config", "validate").exits(0).says("the environment is valid: 1 database(s)")
+	walferry(t, "config", "validate").exits(0).says("the environment is valid: 1 database")
 	walferry(t, "config", "validate", "-c", "walferry.yaml").exits(exitConfig, "no such file")
 
 	t.Setenv("WALFERRY_CONFIG", file)
-	walferry(t, "config", "validate").exits(0).says("2 database(s)")
+	walferry(t, "config", "validate").exits(0).says("2 databases")
 	t.Setenv("WALFERRY_CONFIG", "missing.yaml")
 	walferry(t, "config", "validate").exits(exitConfig, "missing.yaml")
 	walferry(t, "config", "validate", "-c", file).exits(0)
@@ -47,7 +47,7 @@ func TestTheDefaultFileIsUsedIfItExists(t *testing.T) {
 	walferry(t, "config", "validate").exits(exitConfig, "missing.yaml")
 	t.Setenv("WALFERRY_CONFIG", "")
 	walferry(t, "config", "new").exits(0, "wrote walferry.yaml")
-	walferry(t, "config", "validate").exits(0).says("walferry.yaml is valid: 1 database(s)")
+	walferry(t, "config", "validate").exits(0).says("walferry.yaml is valid: 1 database")
 }
 
 func TestAConfigurationFromStandardInput(t *testing.T) {

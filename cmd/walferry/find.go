@@ -1,13 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/input"
@@ -16,27 +19,29 @@ import (
 
 func findCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "find ID",
-		Short: "Say what has become of the event with this id",
-		Long: "Say whether an event waits, is parked, is a dead letter, or was delivered, and where the broker has it. No bridge is needed.\n" +
-			"If nothing proves any of these, the answer is unknown, with the reason, and the exit code is 1.\n\n" +
-			"The event's row tells its topic and key, and a UUIDv7 its time, so only few records are read. If the row is deleted, or\n" +
-			"the role may not read the table, --topic, --key and --since narrow the search. The payload is not printed.",
-		Example: "  walferry find 0199c2b0-7c2e-7000-8000-000000000001\n  walferry find 4711 --topic outbox.event.order --key 42 --since 2h\n" +
-			"  walferry find 4711 --all --json",
-		Args: oneArg,
+		Use:   "find [ID]",
+		Short: "Show what happened to an event, or to the events of a key",
+		Long: "Show whether an event is waiting, parked, a dead letter or delivered, and where the broker has it. With --key instead of ID, show the " +
+			"latest events of that key. Payloads are not printed, and walferry need not be running.\n\n" +
+			"If the row is deleted or cannot be read, use --topic, --key and --since to narrow the search in the broker.\n\n" +
+			"The exit code is 1 if the state is unknown. The output says why.",
+		Example: "  walferry find 0199c2b0-7c2e-7000-8000-000000000001\n" +
+			"  walferry find --key 42 --topic outbox.event.order\n" +
+			"  walferry find 4711 --key 42 --since 2h",
+		Args: optionalArg,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	var o find.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "read only these `topics`; * stands for any text")
-	key := keyFlag(cmd, "the event's `key`, which tells its partition")
-	since := cmd.Flags().String("since", "", "read the records from this `time` on, such as 2h or 2026-01-31T12:00:00Z")
+	key := keyFlag(cmd, "the `key` of the events")
+	since := cmd.Flags().String("since", "", "read the broker's records from this "+timeUsage)
 	cmd.Flags().BoolVar(&o.All, "all", false, "read every record, and list duplicates too")
-	cmd.Flags().DurationVar(&o.Timeout, "timeout", 30*time.Second, "wait for each server for this `duration` at most")
-	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", 30*time.Second, "maximum `duration` of the wait for each server")
+	out := jsonFlag[[]*find.Report](cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if o.ID = args[0]; o.ID == "" || input.HasPassword(o.ID) || o.Timeout <= 0 {
-			return &usageError{errors.New("find needs the id of an event, and a --timeout above 0")}
+		o.ID = strings.Join(args, "")
+		if o.ID == "" && (len(args) > 0 || !cmd.Flags().Changed("key")) || input.HasPassword(o.ID) || o.Timeout <= 0 {
+			return &usageError{errors.New("find needs the id of an event or --key, and a --timeout above 0")}
 		}
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
@@ -57,8 +62,8 @@ func findCommand() *cobra.Command {
 				return err
 			}
 		}
-		if *asJSON {
-			err = printJSON(cmd.OutOrStdout(), reports)
+		if out.on {
+			err = out.print(reports)
 		} else {
 			printFound(cmd.OutOrStdout(), reports, o.Broker.Traits().Sequenced)
 		}
@@ -74,7 +79,7 @@ func printFound(w io.Writer, reports []*find.Report, sequenced bool) {
 	const milli = "2006-01-02T15:04:05.000Z07:00"
 	for _, r := range reports {
 		for _, e := range r.Events {
-			printf(w, "%s: %s: %s\n", r.Database, r.ID, e.State)
+			printf(w, "%s: %s: %s\n", r.Database, cmp.Or(r.ID, e.ID, "(no id)"), e.State)
 			if e.Reason != "" {
 				printf(w, "  why          %s\n", e.Reason)
 			}
@@ -101,6 +106,6 @@ func printFound(w io.Writer, reports []*find.Report, sequenced bool) {
 		for _, note := range r.Notes {
 			printf(w, "  note         %s\n", note)
 		}
-		printf(w, "  read         %s record(s)\n", humanize.Comma(r.Read))
+		printf(w, "  read         %s %s\n", humanize.Comma(r.Read), english.PluralWord(int(r.Read), "record", ""))
 	}
 }

@@ -89,3 +89,6 @@ func given(cmd *cobra.Command, name string) (spelling string) {
 	})
 	return spelling
 }
+
+// timeUsage ends the description of a flag that timeFlag parses.
+const timeUsage = "`time`, such as 2026-01-31T12:00:00Z, or 45m for 45 minutes ago"

@@ -8,10 +8,11 @@ import (
 
 func healthcheckCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "healthcheck",
-		Short:   "Ask a running walferry whether it is alive; for container health checks",
-		Example: "  walferry healthcheck --config walferry.yaml\n  walferry healthcheck --url http://127.0.0.1:9400/readyz",
-		Args:    noArgs,
+		Use:   "healthcheck",
+		Short: "Check that the local process is alive, for containers",
+		Example: "  walferry healthcheck\n" +
+			"  walferry healthcheck --url http://127.0.0.1:9400/readyz",
+		Args: noArgs,
 	}
 	path := configFlag(cmd)
 	url := cmd.Flags().String("url", "", "`URL` to ask; default /healthz on the configured admin.listen")

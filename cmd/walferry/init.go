@@ -22,41 +22,40 @@ import (
 	"github.com/walferry/walferry/internal/quote"
 )
 
-const initLong = "Create what is missing, in this order: outbox tables, publication, slot, and the slot's first checkpoint in\n" +
-	"the broker or in state.store. Check what exists. `walferry drop` undoes it.\n\n" +
-	"Who may do this:\n" +
-	"  - An administrator, with --admin-dsn. It creates walferry's role, the tables and the publication. The role of the\n" +
-	"    configuration creates the rest, and needs no right on any table.\n" +
-	"  - Or a migration, which runs what --print prints. Then `walferry init` creates the slot.\n" +
-	"  - Or one role that owns the tables and has REPLICATION, such as a superuser on a test server.\n\n" +
-	"A new slot sends only rows that are written after it was created. If a table has rows already, choose --backfill,\n" +
-	"which publishes them first, or --no-backfill. In a terminal, walferry asks.\n\n" +
-	"With source: poll there is no publication and no slot. init creates the tables, and the schema walferry_poll for the\n" +
-	"progress. All rows that are not marked as sent will be published."
+const initLong = "Create whatever is missing: the outbox tables, the publication, the replication slot and the first checkpoint. It is safe to run init " +
+	"again. `walferry drop` undoes it.\n\n" +
+	"There are three ways to get the necessary rights:\n\n" +
+	"  - Pass --admin-dsn. The administrator creates the tables, the publication,\n" +
+	"    and walferry's role, which gets REPLICATION and SELECT on the tables.\n" +
+	"  - Run the SQL of --print in a migration, and then run init.\n" +
+	"  - Use one role that owns the tables and has REPLICATION, such as a superuser.\n\n" +
+	"A new slot sends only rows that are written after it was created. If a table already has rows, choose --backfill to publish them first, " +
+	"or --no-backfill. In a terminal, walferry asks.\n\n" +
+	"With source: poll, init creates the schema walferry_poll instead of a publication and a slot. All rows that are not marked as sent will " +
+	"be published."
 
 const initExample = "  walferry init --admin-dsn postgres://postgres@127.0.0.1/\n" +
-	"  walferry init --print > outbox.sql   # for a migration; then: walferry init\n" +
-	"  walferry init --backfill             # publish also the rows that the tables already have\n" +
-	"  walferry init --backfill --where \"status = 'pending'\"   # only those that a polling relay has not sent"
+	"  walferry init --print > outbox.sql\n" +
+	"  walferry init --backfill --where \"status = 'pending'\""
 
 func initCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "init",
-		Short:   "Create outbox tables, publication, slot and first checkpoint where they are missing",
+		Short:   "Create the outbox table, the publication and the slot",
 		Long:    initLong,
 		Example: initExample,
 		Args:    noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
 	onlyPrint := cmd.Flags().Bool("print", false, "change nothing: print the SQL for role, tables and publication")
-	acceptGap := cmd.Flags().Bool("accept-gap", false, "create the slot again even if its checkpoint says that there was one; the events in between are not published (recover does that, also later with --from)")
-	backfill := cmd.Flags().Bool("backfill", false, "publish also the rows that are older than the slot, which must not exist; needs SELECT on the tables")
-	where := cmd.Flags().String("where", "", "with --backfill: publish only the older rows that meet this SQL `condition`, such as those that a polling relay has not sent")
+	acceptGap := cmd.Flags().Bool("accept-gap", false, "replace a lost slot without publishing the events that it missed; recover --from can do that later")
+	backfill := cmd.Flags().Bool("backfill", false, "also publish the rows that the tables already have; the slot must not exist yet")
+	where := cmd.Flags().String("where", "", "with --backfill: publish only the rows that meet this SQL `condition`")
 	noBackfill := cmd.Flags().Bool("no-backfill", false, "do not publish rows that are older than the slot")
 	report := reportFlag(cmd)
-	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; creating a slot waits for open transactions. A backfill has no limit unless this is set")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if err := checkBackfillFlags(cmd, *backfill, *noBackfill, *where); err != nil {
+	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; a backfill has no limit unless this is given")
+	runWithTranscript(cmd, func(t *transcript, _ []string) (err error) {
+		if err := checkInitFlags(cmd, *backfill, *noBackfill, *where); err != nil {
 			return err
 		}
 		cfg, databases, err := chosen(*path, *name, needsStateIf(*backfill))
@@ -81,7 +80,7 @@ func initCommand() *cobra.Command {
 			}
 			o = withAdmin(o, administrator)
 			if db.Polls() {
-				if err := initPolled(cmd, o, *noBackfill, *where, *timeout); err != nil {
+				if err := t.end(db.Name, initPolled(cmd, t, o, *noBackfill, *where, *timeout)); err != nil {
 					return err
 				}
 				continue
@@ -92,17 +91,17 @@ func initCommand() *cobra.Command {
 					return err
 				}
 			}
-			if err := initDatabase(cmd, cfg, o, older, *where, *report, *timeout); err != nil {
+			if err := t.end(db.Name, initDatabase(cmd, t, cfg, o, older, *where, *report, *timeout)); err != nil {
 				return err
 			}
 			slots = append(slots, db)
 			if db.RetentionSlot() == "" {
-				printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, noRetention)
+				t.say(db.Name)(noRetention)
 			}
 		}
 		printNextSteps(cmd, len(slots) > 0)
 		return nil
-	}
+	})
 	return cmd
 }
 
@@ -117,16 +116,16 @@ func printSQL(cmd *cobra.Command, cfg *config.Config, databases []config.Databas
 }
 
 func printNextSteps(cmd *cobra.Command, hasSlots bool) {
-	printf(cmd.OutOrStdout(), "\n")
+	printf(textOut(cmd), "\n")
 	if hasSlots {
-		printf(cmd.OutOrStdout(), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
+		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
 	}
-	printf(cmd.OutOrStdout(), "Next:\n\n  walferry run%s\n\n"+
+	printf(textOut(cmd), "Next:\n\n  walferry run%s\n\n"+
 		"If walferry is running already, restart it. A service with a role of its own needs GRANT INSERT on the outbox table.\n", sameConfig(cmd))
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
-func initPolled(cmd *cobra.Command, o database.DB, noBackfill bool, where string, timeout time.Duration) error {
+func initPolled(cmd *cobra.Command, t *transcript, o database.DB, noBackfill bool, where string, timeout time.Duration) error {
 	switch {
 	case where != "":
 		return &usageError{errors.New("--where does not work with source: poll: outbox.progress says which rows are published")}
@@ -135,11 +134,13 @@ func initPolled(cmd *cobra.Command, o database.DB, noBackfill bool, where string
 	}
 	ctx, stop := within(cmd, timeout)
 	defer stop()
-	return setup.Poll(ctx, o, noBackfill, func(what string) { printf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
+	return setup.Poll(ctx, o, noBackfill, t.say(o.Database.Name))
 }
 
-func checkBackfillFlags(cmd *cobra.Command, backfill, noBackfill bool, where string) error {
+func checkInitFlags(cmd *cobra.Command, backfill, noBackfill bool, where string) error {
 	switch {
+	case cmd.Flags().Changed("print") && cmd.Flags().Changed("json"):
+		return &usageError{errors.New("--print prints SQL, so it cannot be combined with --json")}
 	case backfill && noBackfill:
 		return &usageError{errors.New("choose one of --backfill and --no-backfill")}
 	case cmd.Flags().Changed("where") && (!backfill || strings.TrimSpace(where) == ""):
@@ -165,20 +166,23 @@ func sameConfig(cmd *cobra.Command) string {
 	return ""
 }
 
-func initDatabase(cmd *cobra.Command, cfg *config.Config, o database.DB, backfill bool, where, report string, timeout time.Duration) error {
+func initDatabase(cmd *cobra.Command, t *transcript, cfg *config.Config, o database.DB, backfill bool, where, report string, timeout time.Duration) error {
 	if backfill && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
 	ctx, stop := within(cmd, timeout)
 	defer stop()
 	if !backfill {
-		return setup.Run(ctx, o, func(what string) { printf(cmd.OutOrStdout(), "%s: %s\n", o.Database.Name, what) })
+		return setup.Run(ctx, o, t.say(o.Database.Name))
 	}
-	return recovering(cfg, o.Database, report, cmd.OutOrStdout(), func(r recovery.Options) (*recovery.Report, error) {
+	progress := newProgress(o.Database.Name)
+	say := t.keep(o.Database.Name, progress.say(textOut(cmd)))
+	_, err := recovering(progress, recovery.Options{DB: progress.options(cfg, o.Database), Say: say}, report, func(r recovery.Options) (*recovery.Report, error) {
 		r.DB = withAdmin(r.DB, o.Admin)
 		r.AcceptGap, r.Where = o.AcceptGap, where
 		return setup.Backfill(ctx, r)
 	})
+	return err
 }
 
 // askForBackfill asks the user whether to publish outbox rows written before the slot is created. If there are no such rows, it returns false.
@@ -196,14 +200,14 @@ func askForBackfill(cmd *cobra.Command, o database.DB, timeout time.Duration) (b
 	if !isatty.IsTerminal(os.Stdin.Fd()) {
 		return false, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
 	}
-	printf(cmd.OutOrStdout(), "%s%s.\n", what, advice)
+	printf(textOut(cmd), "%s%s.\n", what, advice)
 	return confirm(cmd.Context(), cmd, "Publish the older rows first?")
 }
 
 // confirm asks a question in the terminal until the answer is yes or no, or ctx ends.
 func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, error) {
 	for answers := bufio.NewReader(cmd.InOrStdin()); ; {
-		printf(cmd.OutOrStdout(), "%s [y/n] ", question)
+		printf(textOut(cmd), "%s [y/n] ", question)
 		var answer string
 		var err error
 		answered := make(chan struct{})
@@ -233,8 +237,8 @@ func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, er
 func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
 	const variable = "WALFERRY_ADMIN_DSN"
 	var admin config.Database
-	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for what walferry's own role may not do; better in "+variable+" if it has a password")
-	cmd.Flags().StringVar(&admin.DSNFile, "admin-dsn-file", "", "`file` that holds this DSN")
+	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for steps that need more rights; to hide its password, set "+variable)
+	cmd.Flags().StringVar(&admin.DSNFile, "admin-dsn-file", "", "`file` that contains the administrator's DSN")
 	return func(databases []config.Database) (*pgx.ConnConfig, error) {
 		if *dsn == "" && admin.DSNFile == "" {
 			*dsn = os.Getenv(variable)

@@ -147,7 +147,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 
 // deletes reports whether the command with that name deletes something, or gives up events. No suggestion leads to such a command.
 func deletes(name string) bool {
-	return slices.Contains([]string{"drop", "prune", "settle", "forget", "skip"}, name)
+	return slices.Contains([]string{"drop", "prune", "settle", "forget", "skip", "discard", "purge"}, name)
 }
 
 // oneArg requires exactly one positional argument. Its error message takes the argument's name from cmd.Use.
@@ -156,17 +156,32 @@ func oneArg(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	_, name, _ := strings.Cut(cmd.Use, " ")
-	return &usageError{fmt.Errorf("`%s` needs one argument, %s, but got %d", cmd.CommandPath(), name, len(args))}
+	return &usageError{fmt.Errorf("`%s` needs one argument, %s, but got %d", cmd.CommandPath(), strings.Trim(name, "[]."), len(args))}
+}
+
+// optionalArg allows one positional argument.
+func optionalArg(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	return oneArg(cmd, args)
 }
 
 // help prints the help of cmd. It is the RunE function of commands that only group subcommands.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 func versionCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "version", Short: "Print the version", Example: "  walferry version", Args: noArgs,
-		Run: func(cmd *cobra.Command, _ []string) {
-			printRaw(cmd.OutOrStdout(), versionText())
-		},
+	type build struct {
+		Version string `json:"version"`
+		Commit  string `json:"commit"`
 	}
+	cmd := &cobra.Command{Use: "version", Short: "Print the version", Example: "  walferry version", Args: noArgs}
+	out := jsonFlag[build](cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if !out.on {
+			printRaw(cmd.OutOrStdout(), versionText())
+		}
+		return out.print(build{version, commit})
+	}
+	return cmd
 }

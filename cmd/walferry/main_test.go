@@ -141,15 +141,26 @@ func TestAWrongCommandLine(t *testing.T) {
 		{[]string{"init", "--config", one, "--admin-dsn", "postgres://a:" + secret + "@127.0.0.1:x/"}, "the administrator's DSN: dsn"},
 		{[]string{"init", "--backfill", "--no-backfill"}, "choose one of --backfill and --no-backfill"},
 		{[]string{"dlq", "nonsense"}, `unknown command "nonsense"`},
-		{[]string{"dlq", "show", "7000/1/0/1/0"}, `takes no argument, but got "7000/1/0/1/0"`},
+		{[]string{"dlq", "show", "a", "b"}, "needs one argument, EVENT, but got 2"},
+		{[]string{"dlq", "discard"}, "needs one argument, EVENT, but got 0"},
+		{[]string{"dlq", "discard", "7000/1/0/1"}, "is not a position"},
+		{[]string{"dlq", "list", "billing", "--database", "shop"}, "either TOPIC or --database"},
+		{[]string{"find"}, "the id of an event or --key"},
+		{[]string{"find", "", "--key", "42"}, "the id of an event or --key"},
+		{[]string{"init", "--print", "--json"}, "--print prints SQL"},
+		{[]string{"replay", "--id", ""}, "--id needs the id"},
+		{[]string{"replay", "--topic", ""}, "--topic needs the name"},
+		{[]string{"replay", "--resume", "x", "--key", "42"}, "--resume uses the flags"},
+		{[]string{"replay", "--since", "5m", "--until", "6m"}, "--until is before --since"},
+		{[]string{"replay", "--key", "42", "--to", "stdout", "--json"}, "both write to standard output"},
 		{[]string{"dlq", "show", "--config", one, "--database", "other"}, `--database: the configuration has no database "other"`},
-		{[]string{"dlq", "add"}, "`walferry dlq add` needs one argument, POSITION, but got 0 (see walferry dlq add --help)"},
+		{[]string{"dlq", "add"}, "`walferry dlq add` needs one argument, EVENT, but got 0 (see walferry dlq add --help)"},
 		{[]string{"dlq", "add", "--config", one, "0/1"}, `"0/1" is not a position such as 7312345678901234567/1/0/15A1DB3/0`},
 		{[]string{"dlq", "add", "--config", two, "7000/1/0/1/0"}, "the configuration has 2 databases: choose one with --database"},
 		{[]string{"recover", "shop"}, "`walferry recover` takes no argument, but got \"shop\""},
 		{[]string{"recover", "--config", two}, "the configuration has 2 databases: choose one with --database"},
 		{[]string{"recover", "--config", one, "--report", "/nowhere/report"}, "--report: open /nowhere/report"},
-		{[]string{"replay", "--config", one}, "give one of --from-lsn, --from-time, --from, --from-table and --resume"},
+		{[]string{"replay", "--config", one}, "give one of --from-lsn, --since, --from, --from-table and --resume"},
 		{[]string{"replay", "--config", one, "--from-lsn", "nonsense"}, `--from-lsn: "nonsense" is not an LSN such as 16/B374D848`},
 		{[]string{"replay", "--config", one, "--from-time", "yesterday"}, `--from-time: "yesterday" is neither a time such as`},
 		{[]string{"replay", "--config", one, "--from-time", "5m", "--to-time", "6m"}, "--to-time is before --from-time"},
@@ -266,7 +277,7 @@ func TestCommandsThatNeedKafka(t *testing.T) {
 func TestConfigValidate(t *testing.T) {
 	path := configFile(t, "", "a@"+servers.FreeAddr(t), "b@"+servers.FreeAddr(t))
 	s := walferry(t, "config", "validate", "--config", path).exits(0)
-	if want := path + " is valid: 2 database(s)\n"; s.stdout != want || s.stderr != "" {
+	if want := path + " is valid: 2 databases\n"; s.stdout != want || s.stderr != "" {
 		t.Errorf("got %q and %q, want %q", s.stdout, s.stderr, want)
 	}
 	t.Setenv("WALFERRY_TEST_PASSWORD", secret)
@@ -275,7 +286,7 @@ kafka: {brokers: "kafka.example:9092", sasl: {mechanism: PLAIN, username: walfer
 `)
 	walferry(t, "config", "validate", "--config", path).exits(0,
 		"warning: "+path+":1:", "may connect to another host without TLS",
-		"warning: "+path+":2:", "the password travels in clear text").says(path + " is valid: 1 database(s)\n")
+		"warning: "+path+":2:", "the password travels in clear text").says(path + " is valid: 1 database\n")
 }
 
 func TestConfigNew(t *testing.T) {
@@ -295,8 +306,8 @@ func TestConfigNew(t *testing.T) {
 		t.Fatal(err)
 	}
 	db := cfg.Databases[0]
-	if db.Outbox[0].Headers["eventType"] != "type" || db.Retain.MaxBytes != 1<<30 || db.Retain.MaxAge.Hours() != 24 || strings.Count(text, "\n") > 20 {
-		t.Errorf("got\n%s\nwant at most 20 lines, with the type as a header and a small retain", text)
+	if db.Outbox[0].Headers["eventType"] != "type" || db.Retain.MaxBytes != 1<<30 || db.Retain.MaxAge.Hours() != 24 || strings.Count(text, "\n") > 21 {
+		t.Errorf("got\n%s\nwant at most 21 lines, with the type as a header and a small retain", text)
 	}
 }
 

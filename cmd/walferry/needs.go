@@ -77,6 +77,6 @@ func needsWAL(db config.Database, instead string) error {
 }
 
 const (
-	replayRows    = "`walferry replay --from-table` replays the rows that the tables still hold, all or with --from-time"
+	replayRows    = "`walferry replay --from-table` replays the rows that the tables still hold, all or with --since"
 	noCheckpoints = "polling has no checkpoints. `walferry status` shows its progress, and " + replayRows
 )

@@ -70,20 +70,31 @@ func chosen(path, name string, needs need) (cfg *config.Config, databases []conf
 	return cfg, databases, nil
 }
 
-// eachDatabase calls do for the configured database with the given name, or for all databases if name is "". The calls share a one-minute timeout.
-func eachDatabase(cmd *cobra.Command, path, name string, do func(context.Context, database.DB, io.Writer) error) error {
-	cfg, databases, err := chosen(path, name, needsState)
+// eachDatabase calls do for the database that the flags of cmd choose, or for all. The calls share its --timeout.
+func eachDatabase(cmd *cobra.Command, do func(context.Context, database.DB) error) error {
+	cfg, databases, err := chosen(cmd.Flag("config").Value.String(), cmd.Flag("database").Value.String(), needsState)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), time.Minute)
-	defer cancel()
+	timeout, err := cmd.Flags().GetDuration("timeout")
+	if err != nil {
+		return err
+	}
+	ctx, stop := within(cmd, timeout)
+	defer stop()
 	for _, db := range databases {
-		if err := do(ctx, options(cfg, db), cmd.OutOrStdout()); err != nil {
+		if err := do(ctx, options(cfg, db)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// storeFlags adds the flags that eachDatabase reads.
+func storeFlags(cmd *cobra.Command) {
+	configFlag(cmd)
+	databaseFlag(cmd)
+	timeoutFlag(cmd, time.Minute)
 }
 
 // chosenOne loads the configuration and returns the database with the given name. If only one database is configured, name may be "".

@@ -22,18 +22,19 @@ const maxReason = 200
 func pauseCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pause",
-		Short: "Stop publishing on all instances, until walferry resume",
-		Long: "Make every walferry with this configuration stop publishing, in order, and wait until that has happened. The processes keep\n" +
-			"running. The pause is stored beside the checkpoint, so it outlasts a restart. Without --database, all databases pause.\n\n" +
-			"Events wait in Postgres meanwhile, and a slot keeps their WAL: watch it with `walferry status`.\n" +
-			"Commands that publish by themselves, such as replay, are not paused.",
-		Example: "  walferry pause --reason 'new brokers, until noon'\n  walferry pause --database shop",
-		Args:    noArgs,
+		Short: "Stop publishing on all instances",
+		Long: "Make all instances stop publishing until `walferry resume`, and wait until they have stopped. The processes keep running. The pause is " +
+			"stored next to the checkpoint, so it survives a restart.\n\n" +
+			"Events wait in Postgres meanwhile, and the slot keeps their WAL. Watch its size with `walferry status`. Commands such as replay can " +
+			"still publish.",
+		Example: "  walferry pause --reason 'new brokers, until noon'\n" +
+			"  walferry pause --database shop",
+		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
-	reason := cmd.Flags().String("reason", "", "`text` that status, page and log show")
-	timeout := cmd.Flags().Duration("timeout", time.Minute, "wait for this `duration` at most; the pause stays")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	reason := cmd.Flags().String("reason", "", "`text` to show in the status, on the page and in the log")
+	timeout := cmd.Flags().Duration("timeout", time.Minute, "maximum `duration` of the wait; the pause stays in effect afterwards")
+	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		if len(*reason) > maxReason || input.HasPassword(*reason) {
 			return &usageError{fmt.Errorf("--reason must have at most %d bytes, and no password", maxReason)}
 		}
@@ -43,35 +44,36 @@ func pauseCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		stored, err := forEach(cfg, databases, func(o database.DB) (bool, error) { return true, pause.Begin(ctx, o, *reason) })
-		_, waitErr := forEach(cfg, stored, func(o database.DB) (bool, error) {
+		stored, err := t.forEach(cfg, databases, func(o database.DB) (bool, error) { return true, pause.Begin(ctx, o, *reason) })
+		_, waitErr := t.forEach(cfg, stored, func(o database.DB) (bool, error) {
 			err := pause.AwaitEffect(ctx, o)
 			if err != nil {
 				return true, err
 			}
-			printf(cmd.OutOrStdout(), "%s: paused: no walferry publishes its events until `walferry resume`\n", o.Database.Name)
+			t.say(o.Database.Name)("paused: no walferry publishes its events until `walferry resume`")
 			if limit := pause.IdleLimit(ctx, o); limit > 0 {
-				printf(cmd.OutOrStdout(), "%s: keep `walferry run` running: without it, Postgres invalidates the slot within %s (idle_replication_slot_timeout)\n",
-					o.Database.Name, limit)
+				t.say(o.Database.Name)(fmt.Sprintf("keep `walferry run` running: without it, Postgres invalidates the slot within %s (idle_replication_slot_timeout)", limit))
 			}
 			return true, nil
 		})
 		return errors.Join(err, waitErr)
-	}
+	})
 	return cmd
 }
 
 func resumeCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "resume",
-		Short:   "End a pause",
-		Long:    "End the pause of all databases, or of one, and say which walferry continues. If none runs, the next one starts without the pause.",
-		Example: "  walferry resume\n  walferry resume --database shop",
-		Args:    noArgs,
+		Use:   "resume",
+		Short: "Continue publishing after a pause",
+		Long:  "End the pause, and show which instance continues. If no instance is running, the next one starts without the pause.",
+		Example: "  walferry resume\n" +
+			"  walferry resume --database shop",
+		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
-	wait := cmd.Flags().Duration("wait", 10*time.Second, "wait for this `duration` at most until a walferry continues")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	wait := cmd.Flags().Duration("timeout", 10*time.Second, "maximum `duration` of the wait for an instance to continue")
+	aliasFlag(cmd, "wait", "timeout")
+	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		cfg, databases, err := chosen(*path, *name, needsStore)
 		if err != nil {
 			return err
@@ -79,11 +81,11 @@ func resumeCommand() *cobra.Command {
 		ctx, stop := within(cmd, time.Minute+*wait)
 		defer stop()
 		before := map[string]source.Hold{}
-		resumed, err := forEach(cfg, databases, func(o database.DB) (bool, error) {
+		resumed, err := t.forEach(cfg, databases, func(o database.DB) (bool, error) {
 			before[o.Database.Name] = pause.Hold(ctx, o)
 			ended, err := pause.End(ctx, o)
 			if err == nil && !ended {
-				printf(cmd.OutOrStdout(), "%s: is not paused\n", o.Database.Name)
+				t.say(o.Database.Name)("is not paused")
 			}
 			return ended, err
 		})
@@ -92,15 +94,15 @@ func resumeCommand() *cobra.Command {
 		for _, db := range resumed {
 			switch holder, taken := pause.AwaitBridge(ctx, options(cfg, db), before[db.Name]); {
 			case taken:
-				printf(cmd.OutOrStdout(), "%s: resumed: %s has taken the source of its events\n", db.Name, holder)
+				t.say(db.Name)(fmt.Sprintf("resumed: %s has taken the source of its events", holder))
 			case holder != "":
-				printf(cmd.OutOrStdout(), "%s: resumed, but %s has never let go of the source, and may hang: `walferry status` says whether events move\n", db.Name, holder)
+				t.say(db.Name)(fmt.Sprintf("resumed, but %s has never let go of the source, and may hang: `walferry status` says whether events move", holder))
 			default:
-				printf(cmd.OutOrStdout(), "%s: resumed, but no walferry was seen to continue: `walferry status` says whether one runs\n", db.Name)
+				t.say(db.Name)("resumed, but no walferry was seen to continue: `walferry status` says whether one runs")
 			}
 		}
 		return err
-	}
+	})
 	return cmd
 }
 
@@ -113,10 +115,10 @@ func needsStore(o database.DB) error {
 }
 
 // forEach calls do for each database, also after an error. It returns those for which do has returned true and no error.
-func forEach(cfg *config.Config, databases []config.Database, do func(database.DB) (bool, error)) (done []config.Database, all error) {
+func (t *transcript) forEach(cfg *config.Config, databases []config.Database, do func(database.DB) (bool, error)) (done []config.Database, all error) {
 	for _, db := range databases {
 		ok, err := do(options(cfg, db))
-		if all = errors.Join(all, bridge.Explain(db.Name, err)); ok && err == nil {
+		if all = errors.Join(all, t.end(db.Name, bridge.Explain(db.Name, err))); ok && err == nil {
 			done = append(done, db)
 		}
 	}

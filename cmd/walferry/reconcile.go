@@ -32,20 +32,21 @@ func (e *defectsError) Error() string {
 func reconcileCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reconcile",
-		Short: "Compare outbox tables with topics, and publish what is missing",
-		Long: "Compare a snapshot of the outbox tables with the topics that their rows go to. Report rows without a record\n" +
-			"(missing), further records of a row (duplicated), records that differ from their row (different), and events of\n" +
-			"one key in the wrong order. If the record of a row may have expired or been compacted, the row is unknown,\n" +
-			"unless its delivery is recorded. Open dead letters and unknown rows are no agreement.\n" +
-			"Records without a row are ignored: the row was deleted, or is newer than the snapshot.\n\n" +
-			"`walferry run` must be running, because only confirmed events are compared. The role needs SELECT on the tables.\n" +
-			"With Kafka, the client needs READ, DESCRIBE and DESCRIBE_CONFIGS on the topics, and WRITE for --repair. While the tables\n" +
-			"are read, VACUUM cannot remove rows that were deleted since.\n\n" +
-			"Exit codes: 0 if tables and topics agree, 68 if not, 1 if they could not be compared. Repaired rows are not\n" +
-			"defects. Duplicates are not defects with delivery at_least_once. For each slot, only one --repair or\n" +
-			"`walferry recover` can run at a time.",
-		Example: "  walferry reconcile --config walferry.yaml --report defects.ndjson\n" +
-			"  walferry reconcile --json --metrics /var/lib/node_exporter/walferry.prom\n  walferry reconcile --database shop --repair",
+		Short: "Compare the tables with the topics, and publish missing rows",
+		Long: "Compare a snapshot of the outbox tables with their topics, and count:\n\n" +
+			"  missing:       rows without a record\n" +
+			"  duplicated:    further records of the same row\n" +
+			"  different:     records whose key, value or headers differ from their row\n" +
+			"  out of order:  events that follow a later event of their key\n" +
+			"  unknown:       rows whose record may have expired or been compacted\n" +
+			"  without row:   records whose row is deleted, or newer than the snapshot\n\n" +
+			"walferry must be running. This needs SELECT on the tables, and the right to read the topics. While the tables are read, VACUUM cannot " +
+			"remove rows that were deleted since.\n\n" +
+			"The exit code is 68 if tables and topics differ, or if rows are unknown or open dead letters. Repaired rows and records without a row " +
+			"do not count, and duplicates count only with exactly_once. The exit code is 1 if the comparison failed.",
+		Example: "  walferry reconcile --report defects.ndjson\n" +
+			"  walferry reconcile --json --metrics /var/lib/node_exporter/walferry.prom\n" +
+			"  walferry reconcile --database shop --repair",
 		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
@@ -53,7 +54,7 @@ func reconcileCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.repair, "repair", false, "publish missing events")
 	flags.Uint32Var(&f.maxRepair, "max-repair", 1000, "if a database has more missing events than this `number`, publish none and fail")
-	flags.BoolVar(&f.asJSON, "json", false, "print JSON")
+	f.json = jsonFlag[[]*reconcile.Result](cmd)
 	flags.StringVar(&f.report, "report", "", "write each defect as a line of JSON to this `file`: kind, id and place, without payload and key")
 	flags.StringVar(&f.metrics, "metrics", "", "write metrics to this `file` for node_exporter's textfile collector")
 	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "fail after this `duration` without an answer from the broker, or if the slot needs longer to confirm the rows")
@@ -68,7 +69,8 @@ func reconcileCommand() *cobra.Command {
 }
 
 type reconcileFlags struct {
-	repair, asJSON       bool
+	json                 *jsonOutput[[]*reconcile.Result]
+	repair               bool
 	maxRepair            uint32
 	report, metrics, dir string
 	memory               byteSize
@@ -159,8 +161,8 @@ func (f *reconcileFlags) run(ctx context.Context, out io.Writer, path, name stri
 }
 
 func (f *reconcileFlags) print(out io.Writer, results []*reconcile.Result) error {
-	if f.asJSON {
-		return printJSON(out, results)
+	if f.json.on {
+		return f.json.print(results)
 	}
 	for _, r := range results {
 		if err := printResult(out, r); err != nil {
@@ -177,7 +179,7 @@ func printResult(out io.Writer, r *reconcile.Result) error {
 	}[r.Verdict]
 	printf(out, "%s: %s, up to %s at %s, delivery %s, in %.1f s\n", r.Database, verdict, r.LSN, r.Time.Format(time.RFC3339), r.Delivery, r.Seconds)
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', tabwriter.AlignRight)
-	printf(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\tpruned\t  topic\n")
+	printf(w, "rows\trecords\tmissing\trepaired\tduplicated\tdifferent\tout of order\tunknown\twithout row\t  topic\n")
 	line := func(c *reconcile.Counts, topic string) {
 		for _, n := range []int64{c.Rows, c.Records, c.Missing, c.Repaired, c.Duplicated, c.Different, c.OutOfOrder, c.Unknown, c.Pruned} {
 			printf(w, "%d\t", n)

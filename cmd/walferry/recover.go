@@ -4,39 +4,38 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/plural"
 )
 
 func recoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Publish the rows that a lost slot has not sent, and create a new slot",
-		Long: "Recover a slot that is lost: invalidated, dropped, left behind by a failover, or moved ahead of its checkpoint.\n" +
-			"Create a new slot, and publish the older rows that no topic has. Then start `walferry run` again.\n\n" +
-			"Every row that is still in an outbox table is published. Rows that were deleted and logical messages are lost.\n" +
-			"Rows with the same key are in commit order only with track_commit_timestamp or outbox.order_column. The output\n" +
-			"says which order is used.\n\n" +
-			"Stop `walferry run` first. The role needs SELECT on the outbox tables. If the command is killed, run it again.\n" +
-			"If the slot is intact and agrees with its checkpoint, recover fails, unless --from names an older checkpoint. To\n" +
-			"recover an accepted gap, name the checkpoint that --accept-gap saved: `walferry checkpoint list` shows it.",
-		Example: "  walferry recover --dry-run\n  walferry recover --database shop --report resent.ndjson\n" +
-			"  walferry recover --from gap-20261130-174500   # what --accept-gap left out",
+		Short: "Replace a lost slot, and publish the rows that it missed",
+		Long: "Recover from a slot that was invalidated, dropped, left behind by a failover, or moved ahead of its checkpoint. The command publishes " +
+			"the missing rows, and creates the slot and the retention slot again. Then start `walferry run`.\n\n" +
+			"Only rows that are still in an outbox table can be published. Deleted rows and logical messages are lost. Events with the same key are " +
+			"sure to keep their order only with outbox.order_column or track_commit_timestamp.\n\n" +
+			"Stop `walferry run` first. The role needs SELECT on the outbox tables. If the command is interrupted, run it again.\n\n" +
+			"To recover a gap that was skipped with --accept-gap, pass its checkpoint to --from. `walferry checkpoint list` shows the name.",
+		Example: "  walferry recover --dry-run\n" +
+			"  walferry recover --database shop --report resent.ndjson\n" +
+			"  walferry recover --from gap-20261130-174500",
 		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	from := cmd.Flags().String("from", "", "publish the rows after the saved checkpoint with this `name`, not after the current one")
-	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing; print how many rows would be published")
+	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing: check the rights, and count the rows that would be published")
 	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
 	report := reportFlag(cmd)
-	timeout := cmd.Flags().Duration("timeout", 0, "fail after this `duration`; 0: no limit")
+	timeout, out := timeoutFlag(cmd, 0), jsonFlag[*recoverResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, db, err := chosenOne(*path, *name, needsState)
 		if err != nil {
@@ -47,10 +46,13 @@ func recoverCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		return recovering(cfg, db, *report, cmd.OutOrStdout(), func(o recovery.Options) (*recovery.Report, error) {
-			o.From, o.DryRun = *from, *dryRun
-			return recovery.Run(ctx, o)
-		})
+		progress := newProgress(db.Name)
+		o := recovery.Options{DB: progress.options(cfg, db), Say: progress.say(textOut(cmd)), From: *from, DryRun: *dryRun}
+		r, err := recovering(progress, o, *report, func(o recovery.Options) (*recovery.Report, error) { return recovery.Run(ctx, o) })
+		if err != nil {
+			return err
+		}
+		return out.print(r)
 	}
 	return cmd
 }
@@ -60,40 +62,65 @@ func reportFlag(cmd *cobra.Command) *string {
 	return cmd.Flags().String("report", "", "append a line of JSON to this `file` for each published row: id, topic, partition, offset")
 }
 
-// recovering calls run, which publishes rows from the outbox tables for a recovery or a backfill. It displays progress and prints the result to w. If
+// recoverResult is the result of `walferry recover` and `walferry dlq skip`.
+type recoverResult struct {
+	Database  string           `json:"database"`
+	DryRun    bool             `json:"dry_run"`
+	Checked   int64            `json:"checked_rows"`
+	Missing   int64            `json:"missing_rows"`
+	Published int64            `json:"published_rows"`
+	Lost      int64            `json:"lost_rows"`
+	Topics    map[string]int64 `json:"topics,omitempty"`
+	Start     event.LSN        `json:"start_lsn,omitzero"`
+	Notes     []string         `json:"notes,omitempty"`
+}
+
+// recovering calls run, which publishes rows from the outbox tables, and ends progress. It prints the result, and then the details. If
 // file is not "", it appends a line of JSON to that file for each published row.
-func recovering(cfg *config.Config, db config.Database, file string, w io.Writer, run func(recovery.Options) (*recovery.Report, error)) (err error) {
+func recovering(progress *progress, o recovery.Options, file string, run func(recovery.Options) (*recovery.Report, error)) (_ *recoverResult, err error) {
 	collectEarly(1)
-	progress := newProgress(db.Name)
 	defer progress.end()
-	say := progress.say(w)
-	o := recovery.Options{DB: progress.options(cfg, db), Say: say, Progress: progress.show}
+	details := &notes{say: o.Say}
+	o.Note, o.Progress = details.add, progress.show
 	if file != "" {
 		var f *os.File
 		// Append, because the report may list rows that an earlier, killed run published. This run does not publish them again.
 		f, err = os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
-			return &usageError{fmt.Errorf("--report: %w", err)}
+			return nil, &usageError{fmt.Errorf("--report: %w", err)}
 		}
 		lines := json.NewEncoder(f) // unbuffered: each line of JSON is a single write
 		o.Sent = func(s recovery.Sent) error { return lines.Encode(s) }
 		defer func() { err = errors.Join(err, f.Close()) }()
 	}
-	report, err := run(o)
+	r, err := run(o)
 	progress.end()
 	if err != nil {
-		return err
+		details.flush()
+		return nil, err
 	}
-	for _, topic := range slices.Sorted(maps.Keys(report.Topics)) {
-		say(fmt.Sprintf("published %d rows to topic %s", report.Topics[topic], topic))
+	printRecovered(o.Say, r, o.DryRun)
+	result := &recoverResult{o.Database.Name, o.DryRun, r.Candidates, r.Missing, r.Sent, r.Lost, r.Topics, r.Start, details.flush()}
+	if r.Start != 0 { // 0 after a dry run
+		o.Say(fmt.Sprintf("start `walferry run` now: it continues at %s", r.Start))
 	}
-	if report.Sent > 0 {
-		say(fmt.Sprintf("the first is %s, the last %s", place(report.First), place(report.Last)))
+	return result, nil
+}
+
+func printRecovered(say func(string), r *recovery.Report, dryRun bool) {
+	if dryRun {
+		say(plural.Sprintf("would publish %d row{|s}; nothing was changed", r.Missing))
+		return
 	}
-	if report.Start != 0 { // 0 after a dry run
-		say(fmt.Sprintf("start `walferry run` now: it continues at %s", report.Start))
+	if len(r.Topics) != 1 {
+		say(plural.Sprintf("published %d row{|s}", r.Sent))
 	}
-	return nil
+	for _, topic := range slices.Sorted(maps.Keys(r.Topics)) {
+		say(plural.Sprintf("published %d row{|s} to topic %s", r.Topics[topic], topic))
+	}
+	if r.Sent > 0 {
+		say(fmt.Sprintf("the first is %s, the last %s", place(r.First), place(r.Last)))
+	}
 }
 
 func place(s recovery.Sent) string {

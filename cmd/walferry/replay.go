@@ -15,9 +15,11 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/quote"
 )
 
@@ -27,44 +29,33 @@ type replayFlags struct {
 	fromLSN, fromTime, toLSN, toTime string
 	to                               string
 	table                            bool
+	selection                        replay.Selection
+	key                              func(config.Database) []byte
+	json                             *jsonOutput[replayResult]
 }
 
 func replayCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replay",
-		Short: "Publish events again, from a saved checkpoint, an LSN or a time",
-		Long: "Publish events again. They are read from the WAL that the retention slot keeps (retain in the configuration).\n" +
-			"The bridge can run meanwhile; its slot and its checkpoint do not change.\n\n" +
-			"A range contains complete transactions: --from-lsn <= commit LSN < --to-lsn, or the commit times from --from-time\n" +
-			"to --to-time, by Postgres' clock. Without an end, it ends at the last published event. `walferry replay window`\n" +
-			"shows what can be replayed; other ranges are rejected.\n\n" +
-			"Records go to topics with a prefix, unless --in-place is given. They have the headers walferry-replay-id and\n" +
-			"walferry-position. --resume continues an interrupted replay, and repeats its last second.\n\n" +
-			"--from-table replays the rows that are still in the outbox tables. It needs no retention slot. Deleted rows,\n" +
-			"logical messages, positions and a certain order are missing. With --from, --from-lsn or --from-time it replays\n" +
-			"every row since then, and perhaps some earlier ones: it says how exact the start is.",
-		Example: "  walferry replay --from-time 45m --dry-run\n" +
+		Short: "Publish past events again, by time, key, id or topic",
+		Long: "Publish past events again, while walferry keeps running. They go to topics with a prefix, or with --in-place to their original topics. " +
+			"The records get the header walferry-replay-id.\n\n" +
+			"With a start (--since, --from or --from-lsn), events are read from the WAL that the option retain keeps. `walferry replay window` shows " +
+			"how far back that reaches. Without an end, the replay stops at the last published event. If it is interrupted, --resume continues it.\n\n" +
+			"With --from-table, the rows that are still in the outbox tables are read instead. Deleted rows and logical messages are missing, and " +
+			"the start and the order may be approximate.\n\n" +
+			"--key, --id, --topic and --table select events; an event must match all of them. Without a start, they imply --from-table. The exit " +
+			"code is 1 if nothing matches, or if an id is missing or occurs in several tables.",
+		Example: "  walferry replay --key 42 --topic outbox.event.order --in-place\n" +
+			"  walferry replay --since 45m --dry-run\n" +
 			"  walferry replay --from before-deploy --in-place\n" +
-			"  walferry replay --from-lsn 16/B374D848 --to-lsn 16/B3800000 --to stdout > events.ndjson\n" +
-			"  walferry replay --from-table --from before-deploy --topic-prefix again.",
+			"  walferry replay --from-lsn 16/B374D848 --to stdout > events.ndjson",
 		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	var f replayFlags
-	flags := cmd.Flags()
-	flags.StringVar(&f.fromLSN, "from-lsn", "", "start at the first transaction with a commit LSN >= this `LSN`, or at that of an event's position")
-	flags.StringVar(&f.fromTime, "from-time", "", "start at this `time`, such as 2026-11-30T02:15:00Z, or so long ago, such as 45m")
-	flags.StringVar(&f.Request.FromName, "from", "", "start at the saved checkpoint with this `name`")
-	flags.StringVar(&f.toLSN, "to-lsn", "", "end before this `LSN`")
-	flags.StringVar(&f.toTime, "to-time", "", "end at this `time`, written as in --from-time")
-	flags.StringVar(&f.to, "to", "kafka", "`broker` or kafka publishes to the configured broker, whichever it is; stdout prints lines of JSON")
-	flags.StringVar(&f.Target.Prefix, "topic-prefix", "replay.", "`prefix` for the name of each topic")
-	flags.BoolVar(&f.Target.InPlace, "in-place", false, "publish to the original topics")
-	flags.BoolVar(&f.DryRun, "dry-run", false, "publish nothing; print the number of events, the first and the last")
-	flags.Float64Var(&f.Rate, "rate", 0, "publish at most this number of `events` a second; 0: no limit")
-	flags.StringVar(&f.Resume, "resume", "", "continue the interrupted replay with this `ID`")
-	flags.BoolVar(&f.table, "from-table", false, "replay the rows that the outbox tables still hold, not the WAL")
-	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
+	f.register(cmd)
+	timeout := timeoutFlag(cmd, 0)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := f.check(cmd); err != nil {
 			return &usageError{err}
@@ -79,17 +70,45 @@ func replayCommand() *cobra.Command {
 		progress := newProgress(db.Name)
 		defer progress.end()
 		f.DB = progress.options(cfg, db)
-		return f.run(cmd.Context(), cmd.OutOrStdout(), progress)
+		if key := f.key(db); key != nil {
+			f.selection.SetKey(key)
+		}
+		ctx, stop := within(cmd, *timeout)
+		defer stop()
+		return f.run(ctx, textOut(cmd), progress)
 	}
 	cmd.AddCommand(windowCommand())
 	return cmd
 }
 
+func (f *replayFlags) register(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.fromLSN, "from-lsn", "", "start at this commit `LSN`, or at the position of an event")
+	flags.StringVar(&f.fromTime, "since", "", "start at this "+timeUsage)
+	flags.StringVar(&f.Request.FromName, "from", "", "start at the saved checkpoint with this `name`")
+	flags.StringVar(&f.toLSN, "to-lsn", "", "end before this `LSN`")
+	flags.StringVar(&f.toTime, "until", "", "end at this `time`, written as in --since")
+	aliasFlag(cmd, "from-time", "since")
+	aliasFlag(cmd, "to-time", "until")
+	flags.StringVar(&f.to, "to", "kafka", "`destination`: stdout for lines of JSON, or broker; kafka means the configured broker too")
+	flags.StringVar(&f.Target.Prefix, "topic-prefix", "replay.", "`prefix` for the name of each topic")
+	flags.BoolVar(&f.Target.InPlace, "in-place", false, "publish to the original topics")
+	flags.BoolVar(&f.DryRun, "dry-run", false, "publish nothing: check the rights, and count the events")
+	flags.Float64Var(&f.Rate, "rate", 0, "publish at most this number of `events` a second; 0: no limit")
+	flags.StringVar(&f.Resume, "resume", "", "continue the interrupted replay with this `ID`")
+	flags.BoolVar(&f.table, "from-table", false, "replay the rows that the outbox tables still hold, not the WAL")
+	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
+	flags.StringArrayVar(&f.selection.IDs, "id", nil, "only the event with this `id`; may be repeated")
+	flags.StringSliceVar(&f.selection.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
+	flags.StringVar(&f.selection.Table, "table", "", "only rows of this outbox `table`")
+	f.key, f.json = keyFlag(cmd, "only events with this `key`"), jsonFlag[replayResult](cmd)
+}
+
 // check validates the flags and fills in the replay options that are derived from them.
 func (f *replayFlags) check(cmd *cobra.Command) error {
-	given := func(names ...string) (n int) {
+	count := func(names ...string) (n int) {
 		for _, name := range names {
-			if cmd.Flags().Changed(name) {
+			if given(cmd, name) != "" {
 				n++
 			}
 		}
@@ -98,64 +117,77 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 	if f.to, _ = input.Choice(f.to, "broker", "kafka", "stdout"); f.to == "kafka" {
 		f.to = "broker"
 	}
-	froms := given("from-lsn", "from-time", "from")
-	request, target, now := &f.Request, &f.Target, time.Now()
+	froms := count("from-lsn", "since", "from")
+	request, target, selection := &f.Request, &f.Target, &f.selection
+	if count("id", "key", "topic", "table") > 0 {
+		f.Selection, f.table = selection, f.table || froms == 0
+	}
 	for _, rule := range []struct {
 		broken bool
 		text   string
 	}{
 		{
-			f.Resume != "" && given("from-lsn", "from-time", "from", "to-lsn", "to-time", "to", "topic-prefix", "in-place", "dry-run", "from-table") > 0,
-			"--resume uses the flags of the interrupted replay: only --rate can be given with it",
+			f.Resume != "" && (f.Selection != nil || froms+count("to-lsn", "until", "to", "topic-prefix", "in-place", "dry-run", "from-table") > 0),
+			"--resume uses the flags of the interrupted replay: it takes no range, selection or destination",
 		},
-		{f.table && given("to-lsn") > 0, "--from-table has no LSNs to end at: use --to-time, which needs track_commit_timestamp"},
-		{f.table && froms > 1, "give at most one of --from-lsn, --from-time and --from"},
-		{given("from") > 0 && request.FromName == "", "--from needs the name of a saved checkpoint"},
-		{given("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
-		{f.Resume == "" && !f.table && froms != 1, "give one of --from-lsn, --from-time, --from, --from-table and --resume"},
-		{given("to-lsn", "to-time") > 1, "give one of --to-lsn and --to-time"},
+		{f.table && count("to-lsn") > 0, "--from-table has no LSNs to end at: use --until, which needs track_commit_timestamp"},
+		{f.table && froms > 1, "give at most one of --from-lsn, --since and --from"},
+		{count("from") > 0 && request.FromName == "", "--from needs the name of a saved checkpoint"},
+		{count("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
+		{f.Resume == "" && !f.table && froms != 1, "give one of --from-lsn, --since, --from, --from-table and --resume, or select events with --key, --id or --topic"},
+		{count("to-lsn", "until") > 1, "give one of --to-lsn and --until"},
 		{f.to != "broker" && f.to != "stdout", "--to must be broker or stdout"},
-		{target.InPlace && given("topic-prefix") > 0, "--in-place and --topic-prefix exclude each other"},
+		{target.InPlace && count("topic-prefix") > 0, "--in-place and --topic-prefix exclude each other"},
 		{target.InPlace && f.to == "stdout", "--in-place and --to stdout exclude each other"},
 		{!target.InPlace && target.Prefix == "" && f.to == "broker", "--topic-prefix must not be empty: to publish to the original topics, use --in-place"},
+		{slices.Contains(selection.IDs, "") || slices.ContainsFunc(selection.IDs, input.HasPassword), "--id needs the id of an event"},
+		{count("topic") > 0 && len(selection.Topics) == 0, "--topic needs the name of a topic"},
+		{count("table") > 0 && selection.Table == "", "--table needs the name of an outbox table"},
+		{f.json.on && f.to == "stdout" && !f.DryRun, "--json and --to stdout both write to standard output"},
 		{f.Rate < 0, "--rate must not be negative"},
 	} {
 		if rule.broken {
 			return errors.New(rule.text)
 		}
 	}
+	if selection.Table != "" {
+		schema, table, _ := input.Table(selection.Table) // a pattern may match a name with a dot
+		selection.Table = schema + "." + table
+	}
+	if target.InPlace || f.to == "stdout" {
+		target.Prefix = ""
+	}
+	return f.parseRange(given(cmd, "since"), given(cmd, "until"))
+}
+
+// parseRange fills in the LSNs and times of the request. since and until are the names that the user has chosen for these flags.
+func (f *replayFlags) parseRange(since, until string) error {
+	request, now := &f.Request, time.Now()
 	var errs [4]error
 	from, to := &request.Positions[0], &request.Positions[1]
 	*from, errs[0] = lsnFlag("--from-lsn", f.fromLSN)
 	*to, errs[1] = lsnFlag("--to-lsn", f.toLSN)
 	request.FromLSN, request.ToLSN = from.CommitLSN, to.CommitLSN
-	request.FromTime, errs[2] = timeFlag("--from-time", f.fromTime, now)
-	request.ToTime, errs[3] = timeFlag("--to-time", f.toTime, now)
+	request.FromTime, errs[2] = timeFlag(since, f.fromTime, now)
+	request.ToTime, errs[3] = timeFlag(until, f.toTime, now)
 	switch err := cmp.Or(errs[:]...); {
 	case err != nil:
 		return err
 	case request.FromTime.After(now):
-		return fmt.Errorf("--from-time: %s is in the future", f.fromTime)
+		return fmt.Errorf("%s: %s is in the future", since, f.fromTime)
 	case !request.ToTime.IsZero() && request.ToTime.Before(request.FromTime):
-		return errors.New("--to-time is before --from-time")
-	}
-	if target.InPlace || f.to == "stdout" {
-		target.Prefix = ""
+		return fmt.Errorf("%s is before %s", until, since)
 	}
 	return nil
 }
 
 func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progress) error {
-	ctx, stop := untilSignalled(ctx)
-	defer stop()
 	messages := stdout
 	if f.to == "stdout" {
-		messages = os.Stderr
-		if !f.DryRun {
-			f.Lines = stdout
-		}
+		messages, f.Lines = os.Stderr, stdout
 	}
-	f.Say = progress.say(messages)
+	details := &notes{say: progress.say(messages)}
+	f.Say, f.Note = details.say, details.add
 	f.Progress = func(events int64, part float64) { progress.showPart("events replayed", events, part) }
 	if f.Lines != nil && isatty.IsTerminal(os.Stdout.Fd()) {
 		f.Progress = nil // no progress line while the replayed events are printed to the terminal
@@ -167,9 +199,24 @@ func (f *replayFlags) run(ctx context.Context, stdout io.Writer, progress *progr
 	report, err := replayed(ctx, f.Options)
 	progress.end()
 	if err == nil || report.Events > 0 {
-		f.summarize(messages, report, err == nil)
+		f.summarize(messages, report, report.Complete)
 	}
-	return err
+	result := replayResult{f.Database.Name, report.ID, f.DryRun, report.Complete, report.Events, report.Unpublished, report.Topics, details.flush()}
+	if report.ID == "" { // it has not begun
+		return err
+	}
+	return cmp.Or(err, f.json.print(result))
+}
+
+type replayResult struct {
+	Database string           `json:"database"`
+	ID       string           `json:"replay_id"`
+	DryRun   bool             `json:"dry_run"`
+	Complete bool             `json:"complete"`
+	Events   int64            `json:"events"`
+	Skipped  int64            `json:"skipped"`
+	Topics   map[string]int64 `json:"topics"`
+	Notes    []string         `json:"notes,omitempty"`
 }
 
 func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
@@ -193,30 +240,31 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
 			r.Last.Position, r.Last.Committed.UTC().Format(time.RFC3339Nano))
 	}
 	if r.Unpublished > 0 {
-		printf(w, "  skipped %d events that cannot be published: dead letters, or larger than the current max_record\n", r.Unpublished)
+		printf(w, "  skipped %s that cannot be published: dead letters, or larger than the current max_record\n", plural.Sprintf("%d event{|s}", r.Unpublished))
 	}
 }
 
 func windowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "window",
-		Short: "Show the range that can be replayed, and replays that can be resumed",
-		Long: "Show which transactions the retention slot of each database keeps. Use the LSNs with --from-lsn and --from, and\n" +
-			"the times with --from-time. The range ends at the last published event.",
-		Example: "  walferry replay window\n  walferry replay window --database shop --json",
-		Args:    noArgs,
+		Short: "Show what can be replayed or resumed",
+		Long:  "Show the range of LSNs and times that the retention slot of each database keeps, and list the interrupted replays.",
+		Example: "  walferry replay window\n" +
+			"  walferry replay window --database shop --json",
+		Args: noArgs,
 	}
-	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	type window struct {
+		Database string `json:"database"`
+		*replay.Window
+	}
+	result := jsonLinesFlag[window](cmd, "database")
 	forDatabases(cmd, func(ctx context.Context, o database.DB, out io.Writer, _ string) error {
 		w, err := replay.ReadWindow(ctx, o)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
-			return jsonEncoder(out).Encode(struct {
-				Database string `json:"database"`
-				*replay.Window
-			}{o.Database.Name, w})
+		if result.on {
+			return result.line(window{o.Database.Name, w})
 		}
 		printf(out, "%s: %s (slot %s)\n", o.Database.Name, w, w.Slot)
 		for _, s := range w.Interrupted {

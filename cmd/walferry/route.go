@@ -15,13 +15,15 @@ import (
 func routeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "route",
-		Short: "Show the record that a row would become, without any server",
-		Long: "Read a row as a JSON object, and print its record as a line of JSON: topic, key, headers and value. Position and commit\n" +
-			"time are placeholders. The types of columns are guessed from their values. Where that matters, add the type to the name:\n" +
-			"\"id::uuid\". With --prefix, the sample is the content of a logical message.\n\n" +
-			"Exits with 1 if the event could not be published, and says why. What only the brokers know is not checked.",
+		Short: "Show the record that a sample row would become",
+		Long: "Read a row as a JSON object, and print its topic, key, headers and value as a line of JSON. No server is needed. The position and the " +
+			"commit time are placeholders.\n\n" +
+			"The types of columns are guessed from their values. To set a type, add it to the name, as in \"id::uuid\". With --prefix, the sample is " +
+			"the content of a logical message.\n\n" +
+			"The exit code is 1 if the event could not be published. Limits that only the broker knows are not checked.",
 		Example: "  walferry route --sample row.json\n" +
-			"  psql -Atc 'SELECT row_to_json(o) FROM acme.outbox o LIMIT 1' | walferry route --table acme.outbox --sample -",
+			"  psql -Atc 'SELECT row_to_json(o) FROM acme.outbox o LIMIT 1' |\n" +
+			"    walferry route --table acme.outbox --sample -",
 		Args: noArgs,
 	}
 	var s sample.Sample

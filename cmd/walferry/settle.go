@@ -12,18 +12,18 @@ import (
 func settleCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "settle",
-		Short: "Declare rows delivered whose delivery cannot be proven",
-		Long: "Record that all rows of the outbox tables so far count as delivered, except for dead letters. Then `walferry prune`\n" +
-			"deletes them, and `walferry reconcile` no longer calls them unknown. Nothing is published, and nothing is checked.\n\n" +
-			"Try `walferry reconcile --repair` first. This command is for what remains: rows whose records have expired before\n" +
-			"walferry kept a record of them, and rows that you do not want published. `walferry run` must be running.",
+		Short: "Declare rows delivered when that cannot be proven",
+		Long: "Record that all current outbox rows count as delivered, except for dead letters. Afterwards `walferry prune` deletes them, and " +
+			"`walferry reconcile` no longer reports them as unknown. Nothing is published or checked.\n\n" +
+			"Try `walferry reconcile --repair` first. Use settle for the remaining rows: those whose records have expired, and those that you do not " +
+			"want published. walferry must be running.",
 		Example: "  walferry settle --assume-delivered --database shop",
 		Args:    noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	assume := cmd.Flags().Bool("assume-delivered", false, "accept that a row which was never sent may be deleted; required")
-	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "wait for the bridge for this `duration` at most")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
+	runWithTranscript(cmd, func(t *transcript, _ []string) error {
 		if !*assume {
 			return &usageError{errors.New("--assume-delivered is required: a row that was never sent may be deleted afterwards")}
 		}
@@ -33,8 +33,7 @@ func settleCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		say := func(line string) { printf(cmd.OutOrStdout(), "%s: %s\n", db.Name, line) }
-		return prune.AssumeDelivered(ctx, prune.Options{DB: options(cfg, db), Timeout: *timeout, Say: say})
-	}
+		return t.end(db.Name, prune.AssumeDelivered(ctx, prune.Options{DB: options(cfg, db), Timeout: *timeout, Say: t.say(db.Name)}))
+	})
 	return cmd
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/ops/shadow"
+	"github.com/walferry/walferry/internal/plural"
 )
 
 // errShadowDiffers has the exit code exitDefects.
@@ -18,23 +19,24 @@ var errShadowDiffers = errors.New("the records are not those of Debezium: docs/d
 func shadowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "shadow",
-		Short: "Publish beside a running Debezium, to other topics, and compare the records",
-		Long: "Read a temporary copy of Debezium's slot, and publish its events to topics with a prefix. Then find Debezium's record\n" +
-			"of each event by topic and id, and compare key, value, headers and partition. The report names records as\n" +
-			"topic/partition@offset, and shows none of their content.\n\n" +
-			"Debezium's slot and topics do not change, and no slot is left behind. Delete the topics with the prefix afterwards.\n" +
-			"The Kafka client needs READ on both kinds of topics.\n\n" +
-			"Exit codes: 0 if the records are equal, 68 if not, 1 if they could not be compared or there was no event.",
-		Example: "  walferry shadow --duration 10m\n  walferry shadow --events 1000 --json",
-		Args:    noArgs,
+		Short: "Compare walferry's records with those of a running Debezium",
+		Long: "Read a temporary copy of Debezium's slot, and publish its events to topics with a prefix. Then compare the key, value, headers and " +
+			"partition of each record with Debezium's. The report does not show their content.\n\n" +
+			"Debezium's slot and topics are not changed. The Kafka client needs READ on both sets of topics. Delete the topics with the prefix " +
+			"afterwards.\n\n" +
+			"The exit code is 68 if records differ, and 1 if they could not be compared or there was no event.",
+		Example: "  walferry shadow --duration 10m\n" +
+			"  walferry shadow --events 1000 --json",
+		Args: noArgs,
 	}
 	path, name, flags := configFlag(cmd), databaseFlag(cmd), cmd.Flags()
 	o := shadow.Options{Say: func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }}
 	flags.StringVar(&o.Prefix, "topic-prefix", "shadow.", "put this `text` before the names of walferry's topics")
 	flags.DurationVar(&o.Duration, "duration", time.Minute, "publish for this `duration`")
 	flags.IntVar(&o.Events, "events", 100_000, "stop publishing earlier, after this `number` of events")
-	flags.DurationVar(&o.Wait, "wait", time.Minute, "then wait for Debezium's records for this `duration` at most")
-	asJSON := flags.Bool("json", false, "print JSON")
+	flags.DurationVar(&o.Wait, "timeout", time.Minute, "maximum `duration` of the wait for Debezium's records")
+	aliasFlag(cmd, "wait", "timeout")
+	out := jsonFlag[*shadow.Report](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if o.Duration <= 0 || o.Events <= 0 {
 			return &usageError{errors.New("--duration and --events must be positive")}
@@ -53,8 +55,8 @@ func shadowCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if *asJSON {
-			err = printJSON(cmd.OutOrStdout(), report)
+		if out.on {
+			err = out.print(report)
 		} else {
 			printShadow(cmd.OutOrStdout(), report)
 		}
@@ -67,7 +69,7 @@ func shadowCommand() *cobra.Command {
 }
 
 func printShadow(w io.Writer, r *shadow.Report) {
-	printf(w, "%7d events\n%7d equal\n", r.Events, r.Equal)
+	printRaw(w, plural.Sprintf("%7d event{|s}\n%7d equal\n", r.Events, r.Equal))
 	if r.Reordered > 0 {
 		printf(w, "%7d equal except for the order of fields inside arrays, which Debezium changes at each start\n", r.Reordered)
 	}

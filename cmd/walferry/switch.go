@@ -15,25 +15,35 @@ import (
 	"github.com/walferry/walferry/internal/quote"
 )
 
+type switchResult struct {
+	Database    string `json:"database"`
+	DryRun      bool   `json:"dry_run"`
+	Slot        string `json:"slot"`
+	Publication string `json:"publication"`
+}
+
 func switchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "switch-to-wal",
-		Short: "Go from polling to a replication slot, while services write",
-		Long: "Take a database with source: poll to the WAL. No event is lost or repeated, and events of a key keep their order.\n\n" +
-			"The command creates the publication, lets a running walferry stop in order, creates the slot, and publishes the rows\n" +
-			"that are pending where the slot begins. Polling then ends for good. It prints what to change in the configuration.\n" +
-			"Events wait until you start `walferry run` with that. From then on rows are neither marked nor deleted.\n\n" +
-			"It needs wal_level = logical, and a dsn without a pooler. With --admin-dsn, that role creates the publication, and\n" +
-			"gives walferry's role REPLICATION. If the command is killed, run it again: that may repeat events, but loses none.",
-		Example: "  walferry switch-to-wal --dry-run\n  walferry switch-to-wal --admin-dsn postgres://postgres@127.0.0.1/",
-		Args:    noArgs,
+		Short: "Switch from polling to a replication slot",
+		Long: "Switch a database from polling to the WAL while services keep writing. No event is lost or repeated, and events with the same key keep " +
+			"their order.\n\n" +
+			"The command creates the publication, stops the polling permanently, creates the slot, and publishes the pending rows. It then prints " +
+			"what to change in the configuration. Events wait until you start `walferry run` with that change. From then on, rows are neither marked " +
+			"nor deleted.\n\n" +
+			"This needs wal_level = logical, and a connection without a pooler. With --admin-dsn, the administrator creates the publication and " +
+			"gives walferry's role REPLICATION. If the command is interrupted, run it again; this may repeat events.",
+		Example: "  walferry switch-to-wal --dry-run\n" +
+			"  walferry switch-to-wal --admin-dsn postgres://postgres@127.0.0.1/",
+		Args: noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
 	var o switchover.Options
 	cmd.Flags().StringVar(&o.Publication, "publication", "walferry", "`name` of the publication; it is created if it does not exist")
 	cmd.Flags().BoolVar(&o.WithoutFailover, "slot-without-failover", false, "create the slot as the option slot_without_failover does, for Patroni")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server and the pending rows, and print the next steps")
-	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "wait for pollers, open transactions and the broker for this `duration` at most; then polling continues")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server, the rights and the pending rows, and print the next steps")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "maximum `duration` of each wait; after a timeout, polling continues")
+	result := jsonFlag[switchResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch p := o.Publication; {
 		case p == "" || len(p) > 63 || quote.Text(p) != p:
@@ -53,7 +63,7 @@ func switchCommand() *cobra.Command {
 			return err
 		}
 		o.DB = withAdmin(options(cfg, db), administrator)
-		out := cmd.OutOrStdout()
+		out := textOut(cmd)
 		if cfg.Sink.File == "-" {
 			out = cmd.ErrOrStderr()
 		}
@@ -63,6 +73,7 @@ func switchCommand() *cobra.Command {
 		border, err := switchover.Run(ctx, o)
 		if err == nil {
 			printChanges(out, &o, border, sameConfig(cmd))
+			err = result.print(switchResult{db.Name, o.DryRun, border.Slot, border.Publication})
 		}
 		return err
 	}

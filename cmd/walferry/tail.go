@@ -16,19 +16,21 @@ func tailCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "tail",
 		Short: "Show events as they are published",
-		Long: "Print a line for each new event, with its payload, until Ctrl-C. Consumers lose nothing: tail has no group and no queue.\n\n" +
-			"If the broker cannot be read back, tail shows what is committed in Postgres instead, delivered or not. That takes a\n" +
+		Long: "Print a line for each new event, with its payload, until Ctrl-C. This does not affect consumers.\n\n" +
+			"If the broker cannot be read back, tail shows what is committed in Postgres instead, whether it was delivered or not. That needs a " +
 			"temporary replication slot.",
-		Example: "  walferry tail\n  walferry tail --topic 'outbox.event.order*' --key 42\n  walferry tail --since 10m --count 100 --json",
-		Args:    noArgs,
+		Example: "  walferry tail\n" +
+			"  walferry tail --topic 'outbox.event.order*' --key 42\n" +
+			"  walferry tail --since 10m --count 100 --json",
+		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	var o tail.Options
 	cmd.Flags().StringSliceVar(&o.Topics, "topic", nil, "only events of these `topics`; * stands for any text")
 	key := keyFlag(cmd, "only events with this `key`")
-	since := cmd.Flags().String("since", "", "begin at this `time`, such as 10m or 2026-01-31T12:00:00Z")
+	since := cmd.Flags().String("since", "", "start at this "+timeUsage)
 	count := cmd.Flags().Uint32("count", 0, "end after this `number` of events")
-	asJSON := cmd.Flags().Bool("json", false, "print a line of JSON for each event")
+	out := jsonLinesFlag[*tail.Event](cmd, "event")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if o.Since, err = timeFlag("--since", *since, time.Now()); err != nil {
 			return &usageError{err}
@@ -44,8 +46,8 @@ func tailCommand() *cobra.Command {
 		o.Say = func(line string) { printf(cmd.ErrOrStderr(), "%s\n", line) }
 		sequenced := o.Broker.Traits().Sequenced
 		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }
-		if *asJSON {
-			o.Show = func(e *tail.Event) error { return jsonEncoder(cmd.OutOrStdout()).Encode(e) }
+		if out.on {
+			o.Show = out.line
 		}
 		return bridge.Explain(db.Name, tail.Run(ctx, o))
 	}

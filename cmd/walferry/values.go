@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
 // parseAsInFiles makes the flags of cmd and of all its subcommands read durations as the configuration does.
@@ -57,13 +59,18 @@ func timeFlag(name, text string, now time.Time) (time.Time, error) {
 	return at, nil
 }
 
-// position parses an argument as the position of an event.
-func position(text string) (event.Position, error) {
-	at, ok := input.Position(text)
-	if !ok {
-		return at, fmt.Errorf("%s is not a position such as 7312345678901234567/1/0/15A1DB3/0", shown(text))
+// positionLike matches a position that was mistyped or cut off.
+var positionLike = regexp.MustCompile(`(?i)^(row/\d*|[0-9a-f]+(/[0-9a-f]*)+)$`)
+
+// eventName parses an argument as the position of an event, or else as its id.
+func eventName(text string) (dlq.Name, error) {
+	switch at, ok := input.Position(text); {
+	case ok:
+		return dlq.Name{Position: at}, nil
+	case text == "" || positionLike.MatchString(text) || input.HasPassword(text):
+		return dlq.Name{}, fmt.Errorf("%s is not a position such as 7312345678901234567/1/0/15A1DB3/0", shown(text))
 	}
-	return at, nil
+	return dlq.Name{ID: text}, nil
 }
 
 // flagError is the error for a flag that cannot be parsed. pflag's own repeats the word.

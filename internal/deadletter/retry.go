@@ -45,18 +45,19 @@ const (
 
 // retry is one call of Retry.
 type retry struct {
-	o          database.DB
-	from       *checkpoint.Checkpoint
-	owner      string // retries with different owners do not fence each other
-	opener     *delivery.Opener
-	lastValues *delivery.LastValues
-	types      catalog
-	places     *places
-	discard    []string
-	refused    map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
-	batch      int                       // maximum number of dead letters in a commit
-	sent       event.Position            // the last dead letter that was published
-	result     Result
+	o           database.DB
+	from        *checkpoint.Checkpoint
+	owner       string // retries with different owners do not fence each other
+	opener      *delivery.Opener
+	lastValues  *delivery.LastValues
+	types       catalog
+	places      *places
+	discard     []string
+	onlyDiscard bool
+	refused     map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
+	batch       int                       // maximum number of dead letters in a commit
+	sent        event.Position            // the last dead letter that was published
+	result      Result
 
 	// The following fields belong to one attempt.
 	letters state.Retry
@@ -72,13 +73,22 @@ type retry struct {
 //
 // If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
 func Retry(ctx context.Context, o database.DB, discard []string) (Result, error) {
+	return resolve(ctx, o, discard, false)
+}
+
+// Discard is like Retry, but publishes nothing. Result.Reasons names only dead letters that could not be discarded.
+func Discard(ctx context.Context, o database.DB, positions []string) (Result, error) {
+	return resolve(ctx, o, positions, true)
+}
+
+func resolve(ctx context.Context, o database.DB, discard []string, only bool) (Result, error) {
 	c, values, err := o.ReadProgress(ctx)
 	if err != nil || c == nil {
 		return Result{}, cmp.Or(err, o.NoCheckpoint())
 	}
 	o = o.Remember(values)
 	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
-	r.owner = o.Source().Writer(values)
+	r.owner, r.onlyDiscard = o.Source().Writer(values), only
 	r.lastValues = &delivery.LastValues{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
 	r.places, err = r.findPlaces(ctx, o.Letters)
 	defer r.places.close()
@@ -191,6 +201,12 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	s := delivery.NeverSent
 	switch r.reason = r.refused[l.Position]; {
 	case l.Outcome != state.Open:
+		return nil
+	case r.onlyDiscard && !slices.Contains(r.discard, l.Position.String()):
+		r.result.Open++
+		if l.Kind == state.KindParked {
+			r.result.Parked++
+		}
 		return nil
 	case !delivery.Passed(l, r.from.SystemID, r.from.Progress()):
 		r.reason = "it is newer than the checkpoint: let the bridge run, and retry again"

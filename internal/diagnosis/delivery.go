@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -49,7 +50,7 @@ func (d *Database) checkBook(ctx context.Context) {
 	if book.Open == 0 {
 		d.OK(name, "none is open")
 	} else {
-		d.Add(finding.Warning, name, fmt.Sprintf("%d are open, and %d keys are parked", book.Open, len(book.Keys)), why,
+		d.Add(finding.Warning, name, plural.Sprintf("%d {is|are} open, and %d {key is|keys are} parked", book.Open, len(book.Keys)), why,
 			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
 	}
 	if err := book.Omission.CheckSettled(); err != nil {

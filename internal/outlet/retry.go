@@ -21,30 +21,49 @@ import (
 
 // retryNote is a request to retry dead letters, or the bridge's answer.
 type retryNote struct {
-	Requested time.Time         `json:"requested"` // identifies the request
-	Discard   []string          `json:"discard,omitempty"`
-	Result    deadletter.Result `json:"result,omitzero"`
-	Error     string            `json:"error,omitempty"`
+	Requested time.Time `json:"requested"` // identifies the request
+	Discard   []string  `json:"discard,omitempty"`
+	// Only says that nothing is to be published. An earlier version does not know it, and retries the other dead letters.
+	Only   bool              `json:"only_discard,omitempty"`
+	Result deadletter.Result `json:"result,omitzero"`
+	Error  string            `json:"error,omitempty"`
+}
+
+func (n retryNote) carryOut(ctx context.Context, o database.DB) (deadletter.Result, error) {
+	if n.Only {
+		return deadletter.Discard(ctx, o, n.Discard)
+	}
+	return deadletter.Retry(ctx, o, n.Discard)
 }
 
 // RetryDeadLetters does what deadletter.Retry does. If a source has park_keys, or only the running bridge can publish, it asks that
 // bridge, and waits for its answer.
-func RetryDeadLetters(ctx context.Context, o database.DB, discard []string) (result deadletter.Result, err error) {
+func RetryDeadLetters(ctx context.Context, o database.DB, discard []string) (deadletter.Result, error) {
+	return requestRetry(ctx, o, retryNote{Discard: discard})
+}
+
+// DiscardDeadLetters is RetryDeadLetters for deadletter.Discard.
+func DiscardDeadLetters(ctx context.Context, o database.DB, positions []string) (deadletter.Result, error) {
+	return requestRetry(ctx, o, retryNote{Discard: positions, Only: true})
+}
+
+func requestRetry(ctx context.Context, o database.DB, request retryNote) (result deadletter.Result, err error) {
 	if o.Store == nil {
 		return result, halt.ErrNeedsCheckpoints
 	}
-	if err := deadletter.CheckDiscard(ctx, o, discard); err != nil {
+	if err := deadletter.CheckDiscard(ctx, o, request.Discard); err != nil {
 		return result, err
 	}
 	if !o.Database.ParksKeys() {
-		if result, err = deadletter.Retry(ctx, o, discard); !errors.Is(err, broker.ErrBusy) {
+		if result, err = request.carryOut(ctx, o); !errors.Is(err, broker.ErrBusy) {
 			return result, err
 		}
 	}
 	if p, err := o.ReadPause(ctx); err != nil || p != nil {
 		return result, cmp.Or(err, p.Err())
 	}
-	request, answer := retryNote{Requested: time.Now().UTC(), Discard: discard}, retryNote{}
+	var answer retryNote
+	request.Requested = time.Now().UTC()
 	if err := halt.Write(ctx, o, state.RetryKey, request); err != nil {
 		return result, err
 	}
@@ -82,7 +101,7 @@ func (s *Session) answerRetry(ctx context.Context) (err error) {
 		return nil
 	}
 	s.DB.Log.Info().Msg("retrying dead letters; new events wait")
-	if n.Result, err = deadletter.Retry(ctx, s.DB, n.Discard); err != nil {
+	if n.Result, err = n.carryOut(ctx, s.DB); err != nil {
 		n.Error = err.Error()
 	}
 	s.DB.Log.Info().Err(err).Int("published", n.Result.Published).Int("discarded", n.Result.Discarded).Int("open", n.Result.Open).Msg("retried dead letters")

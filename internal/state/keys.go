@@ -43,11 +43,12 @@ type Family string
 
 // The values of which a database has many. Package checkpoint also keeps its index and saved checkpoints.
 const (
-	Decisions Family = "/dead/"          // by the position of the event that is to become a dead letter
-	Ends      Family = checkpoint.EndKey // by topic: how far it has acknowledged events
-	Topics    Family = "/topic/1/"       // by the hash of a topic's identity, so that no writer replaces the note of another
-	Replays   Family = "/replay/"        // by the ID of a replay
-	Asides    Family = "/unreadable/"    // by hash: values that could not be read, and whose own key was needed
+	Decisions        Family = "/dead/"               // by the position of the event that is to become a dead letter
+	Ends             Family = checkpoint.EndKey      // by topic: how far it has acknowledged events
+	Topics           Family = "/topic/1/"            // by the hash of a topic's identity, so that no writer replaces the note of another
+	Replays          Family = "/replay/"             // by the ID of a replay
+	SelectiveReplays Family = "/selective-replay/1/" // apart from Replays, because an earlier version would resume them with all events
+	Asides           Family = "/unreadable/"         // by hash: values that could not be read, and whose own key was needed
 )
 
 // Key returns the key of a member.

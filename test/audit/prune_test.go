@@ -80,7 +80,7 @@ func TestADroppedPartitionLeavesTheTotals(t *testing.T) {
 		s.send(2, 5)
 		s.send(2, 7)
 		s.smuggle()
-		s.AwaitDo(0, "prune --keep 1d", "dropped 1 partitions")
+		s.AwaitDo(0, "prune --keep 1d", "dropped 1 partition")
 		s.send(1, 7)
 		s.expect(verdict{Verified: 1, Unsent: 1})
 		s.expectAlarm("1 unsent row", 5)

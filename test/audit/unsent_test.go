@@ -92,7 +92,7 @@ func TestTheBridgeReportsUnsentRowsEverywhere(t *testing.T) {
 			s.T.Errorf("the metric is %q, and the page says:\n%s", got, page)
 		}
 
-		s.Do(0, "reconcile --repair", "1 rows are published now")
+		s.Do(0, "reconcile --repair", "1 row is published now")
 		standby.AwaitState("standby", "unsent_rows:0")
 		s.expect(verdict{Verified: 1200})
 		s.pruneUntil("0")

@@ -25,7 +25,7 @@ func TestPruneWithTheAuditAfterAnUpgradeAndARollback(t *testing.T) {
 			d.ok(today, "audit")
 			audits(ids[2], "(1 row)\n")
 			d.database = ""
-			contains(d.T, d.ok(latest, "prune", "--keep", "7d"), "deleted 1 rows")
+			contains(d.T, d.ok(latest, "prune", "--keep", "7d"), "deleted 1 row")
 			bridge.stop().exits(0)
 		}
 	})

@@ -124,7 +124,7 @@ func TestUpgradeDoubtsAPolledTableThatWasRewritten(t *testing.T) {
 	d := newDeployment(t, "snapshot-jetstream")
 	d.ok(latest, "init")
 	d.publish(latest, "a1")
-	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 rows")
+	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
 	d.publish(latest, "a2")
 	d.exec("alter table outbox alter payload type json")
 	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows", "not known to be delivered")

@@ -71,7 +71,7 @@ func commandsWork(w *world, way way) {
 	poller := w.run()
 	w.Do(0, "reconcile", "tables and topics agree")
 	w.Exec(tooLarge)
-	w.Do(68, "reconcile", "1 rows are open dead letters")
+	w.Do(68, "reconcile", "1 row is an open dead letter")
 	w.Do(0, "find "+w.Query("SELECT id FROM outbox WHERE payload::text = '1'"), "delivered")
 	w.Do(0, "replay --from-table --topic-prefix again.", "replayed 2 rows")
 	poller.Stop()
@@ -117,7 +117,7 @@ func TestRowsThatInitHasSkippedAreNotPruned(t *testing.T) {
 	w.run()
 	w.Exec(insert(3))
 	w.pruneUntil("1")
-	w.Do(0, "reconcile --repair", "1 rows are published now")
+	w.Do(0, "reconcile --repair", "1 row is published now")
 	w.expect("2 3 1")
 	w.pruneUntil("")
 }

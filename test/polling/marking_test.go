@@ -163,7 +163,7 @@ func TestSwitchThatFailsLateRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	w := toFile(apart(t)).setUp(byStatus.keys)
 	w.Exec("ALTER TABLE walferry_poll.pollers ADD CONSTRAINT stay CHECK (switched IS NULL);" + insert(1))
-	w.Do(1, "switch-to-wal", "published the last 1 rows", "polling continues")
+	w.Do(1, "switch-to-wal", "published the last 1 row", "polling continues")
 	w.Exec("ALTER TABLE walferry_poll.pollers DROP CONSTRAINT stay;" + insert(2))
 	w.Do(0, "switch-to-wal")
 	w.expect("1 2")

@@ -65,7 +65,7 @@ func TestCommandsKnowAnAttachedPartitionBeforeThePoller(t *testing.T) {
 	w := partitioned(toFile(apart(t)))
 	w.stage().Stop()
 	w.Exec(attachStaged)
-	w.Do(0, "prune --keep 7d", "deleted 1 rows", "kept 2 old rows that polling has not sent")
+	w.Do(0, "prune --keep 7d", "deleted 1 row", "kept 2 old rows that polling has not sent")
 	w.Do(1, "status", "2 rows wait")
 	w.Do(0, "switch-to-wal")
 	w.expect("1 2001 2002")

@@ -59,7 +59,7 @@ func TestHaltEndsByADecisionOrACorrection(t *testing.T) {
 		w.Exec("UPDATE outbox SET aggregatetype = 'order' WHERE payload::text = '4'")
 		w.expect("1 3 4 5")
 		site.Await(t, "the end of the notes", func() error {
-			if shown := w.Do(0, "dlq show"); !strings.Contains(shown, "no event is known") {
+			if shown := w.Do(0, "dlq show"); !strings.Contains(shown, "no halt is recorded") {
 				return fmt.Errorf("got %s", shown)
 			}
 			return nil

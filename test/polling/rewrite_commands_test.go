@@ -85,7 +85,7 @@ func TestRewriteDuringPrune(t *testing.T) {
 	p = w.Start("prune", "--keep", "7d")
 	locked.commitWhenAwaited()
 	p.Exit(0)
-	w.Do(0, "prune --keep 7d", "kept 1 old rows that polling has not sent")
+	w.Do(0, "prune --keep 7d", "kept 1 old row that polling has not sent")
 	if got := w.Query("SELECT string_agg(payload::text, ' ') FROM outbox"); !strings.HasSuffix(got, "3") {
 		t.Errorf("got the rows %q, want row 3 among them", got)
 	}

@@ -113,11 +113,11 @@ func TestSwitchKeepsWhatIsKnownOfOlderRows(t *testing.T) {
 	poller.Stop()
 	w.Exec(insert(5) + strings.ReplaceAll(insert(6), "'k'", "'other'"))
 
-	w.Do(0, "switch-to-wal --dry-run", "of which there are 2 now", "After the switch")
+	w.Do(0, "switch-to-wal --dry-run", "currently 2", "After the switch")
 	if got := w.Query("SELECT (SELECT count(*) FROM pg_publication) + (SELECT count(*) FROM pg_replication_slots) + count(switched) FROM walferry_poll.pollers"); got != "0" {
 		t.Errorf("the dry run has made %s changes", got)
 	}
-	w.Do(0, "switch-to-wal", "published the last 1 rows", "1 events wait for a dead letter", "start no other relay")
+	w.Do(0, "switch-to-wal", "published the last 1 row", "1 event waits for a dead letter", "start no other relay")
 	w.Do(0, "switch-to-wal", "an earlier run has switched", "slot: walferry_shop")
 	for _, command := range []string{"run", "init", "drop --yes", "prune --keep 1ms", "reconcile"} {
 		w.Do(1, command, "polling has ended for good")
@@ -126,7 +126,7 @@ func TestSwitchKeepsWhatIsKnownOfOlderRows(t *testing.T) {
 	w.Do(0, "init")
 	bridge := w.run()
 	w.Exec(insert(7))
-	w.Do(68, "reconcile --repair", "1 rows are open dead letters, and 3 more are parked", "2 rows were left alone by polling")
+	w.Do(68, "reconcile --repair", "1 row is an open dead letter, and 3 more are parked", "2 rows were left alone by polling")
 	w.expect("3 6")
 	w.Do(1, "prune --keep 1ms", "neither pending nor sent")
 	w.Do(0, "settle --assume-delivered")
@@ -135,7 +135,7 @@ func TestSwitchKeepsWhatIsKnownOfOlderRows(t *testing.T) {
 	w.AwaitQuery("false", "SELECT active FROM pg_replication_slots")
 	w.Exec("SELECT pg_drop_replication_slot('walferry_shop')")
 	w.Exec(strings.ReplaceAll(insert(8), "'k'", "'other'"))
-	w.Do(0, "recover", "published 1 rows")
+	w.Do(0, "recover", "published 1 row")
 	w.edit(`max_record: 1KiB, `, "")
 	bridge = w.run()
 	w.Do(0, "prune --keep 1ms", "deleted 5 rows", "kept 4 old rows of open dead letters")

@@ -72,7 +72,7 @@ func TestOnUnroutableDeadLetter(t *testing.T) {
 		t.Errorf("got %s and %s dead letters, want 1 3 and 2", got, letters)
 	}
 	w.bind("q", orders)
-	w.Do(1, "dlq retry", "1 dead letters still cannot be published")
+	w.Do(1, "dlq retry", "1 dead letter still cannot be published")
 	if got := numbers(w.read("q")); got != "1 3 4" {
 		t.Errorf("got %s after a retry with one binding, want 1 3 4", got)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,7 +32,9 @@ func page(t *testing.T) string {
 // those of limited.
 type shop struct {
 	*site.Site
-	user string // in Kafka
+	user   string             // in Kafka
+	kafka  *kadm.Client       // the administrator's
+	writes []*kadm.ACLBuilder // where the user may write
 }
 
 const configuration = `
@@ -93,6 +96,23 @@ func (s *shop) limited(line string, parts ...string) {
 	}
 }
 
+// rehearsed is limited, after dry runs. These must fail while any one of the rights to write is taken away, and succeed with all.
+func (s *shop) rehearsed(line string, parts ...string) {
+	s.T.Helper()
+	admin := s.Env
+	s.Env = append(slices.Clip(admin), "DSN="+s.DSNOf(s.Name), "KAFKA_USER="+s.user)
+	for _, acls := range s.writes {
+		_, err := s.kafka.DeleteACLs(s.T.Context(), acls.Operations(kadm.OpWrite))
+		s.Check(err)
+		s.AwaitDo(1, line+" --dry-run", "uthoriz")
+		_, err = s.kafka.CreateACLs(s.T.Context(), acls)
+		s.Check(err)
+		s.AwaitDo(0, line+" --dry-run", "would")
+	}
+	s.Env = admin
+	s.limited(line, parts...)
+}
+
 // uses has the rows of the table, each with a use of the command that has work to do.
 func uses() map[string]func(*shop) {
 	return map[string]func(*shop){
@@ -102,24 +122,28 @@ func uses() map[string]func(*shop) {
 			s.Exec("CREATE PUBLICATION " + s.Name + " FOR TABLE outbox")
 			s.limited("init --no-backfill", "created slot")
 		},
-		"status":              func(s *shop) { s.streaming(); s.limited("status") },
-		"doctor":              func(s *shop) { s.streaming(); s.doctor() },
-		"find":                func(s *shop) { s.limited("find 0199c2b0-7c2e-7000-8000-000000000001", "delivered", "offset") },
-		"tail":                func(s *shop) { s.limited("tail --since 1h --count 1", "private-payload") },
-		"checkpoint show":     func(s *shop) { s.limited("checkpoint show") },
-		"checkpoint save":     func(s *shop) { s.limited("checkpoint save other") },
-		"pause":               func(s *shop) { p := s.streaming(); s.limited("pause"); p.AwaitState("paused") },
-		"resume":              func(s *shop) { p := s.streaming(); s.Do(0, "pause"); s.limited("resume"); p.AwaitState("streaming") },
-		"dlq show":            func(s *shop) { _, at := s.halted(); s.limited("dlq show", at) },
+		"status":          func(s *shop) { s.streaming(); s.limited("status") },
+		"doctor":          func(s *shop) { s.streaming(); s.doctor() },
+		"find":            func(s *shop) { s.limited("find 0199c2b0-7c2e-7000-8000-000000000001", "delivered", "offset") },
+		"tail":            func(s *shop) { s.limited("tail --since 1h --count 1", "private-payload") },
+		"checkpoint show": func(s *shop) { s.limited("checkpoint show") },
+		"checkpoint save": func(s *shop) { s.limited("checkpoint save other") },
+		"pause":           func(s *shop) { p := s.streaming(); s.limited("pause"); p.AwaitState("paused") },
+		"resume":          func(s *shop) { p := s.streaming(); s.Do(0, "pause"); s.limited("resume"); p.AwaitState("streaming") },
+		"dlq show": func(s *shop) {
+			s.limited("dlq show", "allowed_topics")
+			_, at := s.halted()
+			s.limited("dlq show", at)
+		},
 		"dlq list":            func(s *shop) { s.limited("dlq list", "allowed_topics") },
 		"dlq add":             func(s *shop) { p, at := s.halted(); s.limited("dlq add " + at); p.AwaitState("streaming") },
 		"dlq retry":           func(s *shop) { s.Env = append(s.Env, "ALLOWED=*"); s.limited("dlq retry") },
-		"replay":              func(s *shop) { s.limited("replay --from start", "1 to replay.") },
-		"replay --from-table": func(s *shop) { s.limited("replay --from-table", "1 to replay.") },
+		"replay":              func(s *shop) { s.rehearsed("replay --from start", "1 to replay.") },
+		"replay --from-table": func(s *shop) { s.rehearsed("replay --from-table", "1 to replay.") },
 		"recover": func(s *shop) {
 			s.Exec("SELECT pg_drop_replication_slot($1)", s.Name)
 			s.insert(3, "order")
-			s.limited("recover", "1 of them are in no topic")
+			s.rehearsed("recover", "found 1 row in no topic")
 		},
 		"reconcile": func(s *shop) { s.withoutLetter(); s.streaming(); s.limited("reconcile") },
 		"reconcile --repair": func(s *shop) {
@@ -138,9 +162,11 @@ func uses() map[string]func(*shop) {
 		},
 		"prune": func(s *shop) {
 			s.streaming()
+			s.limited("prune --keep 1ms --dry-run")
 			s.limited("prune --keep 1ms")
 			s.AwaitQuery("1", "SELECT count(*) FROM outbox")
 		},
+		"dlq discard": func(s *shop) { s.limited("dlq discard 0199c2b0-7c2e-7000-8000-000000000002", "1 discarded") },
 		"dlq purge": func(s *shop) {
 			s.Env = append(s.Env, "ALLOWED=*")
 			s.Do(0, "dlq retry")
@@ -194,7 +220,8 @@ func TestEachCommandWorksWithItsRights(t *testing.T) {
 	for i, row := range rows {
 		t.Run(row[1], func(t *testing.T) {
 			t.Parallel()
-			s, admin := &shop{site.On(t, pg), fmt.Sprint("u", i)}, kadm.NewClient(client)
+			admin := kadm.NewClient(client)
+			s := &shop{Site: site.On(t, pg), user: fmt.Sprint("u", i), kafka: admin}
 			s.Configure(configuration)
 			s.Env = []string{"DSN=" + s.DSN, "BROKERS=" + broker.ListenerAddr("LOGIN"), "KAFKA_USER=admin", "ALLOWED=*.order", "POISON=dead_letter"}
 			s.Do(0, "init")
@@ -236,6 +263,9 @@ func (s *shop) grantInPostgres(rights string) {
 func (s *shop) allow(admin *kadm.Client, acls *kadm.ACLBuilder, rights string) {
 	if rights == "-" {
 		return
+	}
+	if strings.Contains(rights, "WRITE") {
+		s.writes = append(s.writes, acls)
 	}
 	var operations []kadm.ACLOperation
 	for right := range strings.SplitSeq(rights, ", ") {

@@ -147,7 +147,7 @@ func cutByOutage(c *cell) {
 	})
 	proxy.cutAt("no event")
 	c.expectFirst("a1 a2 b1 c1 z1")
-	c.AwaitDo(0, "dlq show", "no event is known")
+	c.AwaitDo(0, "dlq show", "no halt is recorded")
 	if strings.Contains(bridge.Output(), "is a dead letter") {
 		c.T.Error("the outage has made a dead letter")
 	}

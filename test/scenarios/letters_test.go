@@ -25,7 +25,7 @@ func halt(c *cell) {
 		c.T.Errorf("dlq add does not say where the event goes: %s", said)
 	}
 	c.Expect("a1 a2")
-	c.AwaitDo(0, "dlq show", "no event is known")
+	c.AwaitDo(0, "dlq show", "no halt is recorded")
 	c.AwaitDo(0, "dlq list", at, ": 1\n")
 	bridge.Stop()
 

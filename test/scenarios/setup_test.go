@@ -177,7 +177,7 @@ func lostState(c *cell) {
 	c.Write("a1!", "b1")
 	c.Expect("b1")
 	bridge.Stop()
-	if said := c.AwaitDo(1, "doctor", "1 are open"); strings.Contains(said, unknown) {
+	if said := c.AwaitDo(1, "doctor", "1 is open"); strings.Contains(said, unknown) {
 		c.T.Errorf("doctor doubts the delivery without a gap: %s", said)
 	}
 
@@ -238,7 +238,7 @@ func switchToWAL(c *cell) {
 	c.Expect("a1 b1")
 	poller.Stop()
 	c.Write("a3", "b2")
-	c.Do(0, "switch-to-wal", "published the last 1 rows")
+	c.Do(0, "switch-to-wal", "published the last 1 row")
 	c.Write("a4", "b3")
 	c.Source = site.Source{Keys: site.Keys{Database: "slot: walferry_$NAME, publication: walferry"}}
 	c.Use(parking)

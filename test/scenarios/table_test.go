@@ -39,6 +39,8 @@ var table = []scenario{
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},
 	{"odd values", []string{"run"}, nil, oddValues},
 	{"large letters", []string{"dlq show"}, nil, largeLetters},
+	{"bad rows", []string{"dlq show", "dlq add", "dlq discard"}, nil, badRows},
+	{"namesakes", []string{"dlq discard", "replay"}, nil, namesakes},
 	{"purge", []string{"dlq purge"}, nil, purge},
 	{"deleted letters", []string{"prune", "settle"}, nil, deletedLetters},
 	{"skip", []string{"dlq skip row/1"}, []need{transactions}, skip},
@@ -50,6 +52,11 @@ var table = []scenario{
 	}, []need{wal}, replay},
 	{"replay of rows", []string{"replay"}, nil, replayOfRows},
 	{"replay behind a halt", []string{"replay"}, nil, replayBehindAHalt},
+	{"one key", []string{"replay", "find"}, nil, oneKey},
+	{"selective replay", []string{"replay --key a --since 1m"}, []need{wal}, selectiveReplay},
+	{"replay before a recovery", []string{"recover"}, []need{wal}, replayBeforeARecovery},
+	{"own role", []string{"init", "find", "replay", "prune"}, nil, ownRole},
+	{"new header", []string{"reconcile"}, []need{reading}, newHeader},
 	{"lost slot", []string{"recover", "recover --dry-run"}, []need{wal}, lostSlot},
 	{"repair", []string{"reconcile"}, []need{reading}, repair},
 	{"older rows", []string{"settle", "prune"}, nil, olderRows},
@@ -57,7 +64,7 @@ var table = []scenario{
 	{"shadow", []string{"shadow"}, []need{reading, kafka, wal}, shadow},
 }
 
-// The exit codes of docs/operate.md.
+// The exit codes of `walferry --help`.
 const (
 	exitUsage   = 64
 	exitGap     = 67

@@ -122,7 +122,7 @@ func repairAudit(w *world) {
 
 var (
 	loggedAlarm    = regexp.MustCompile(`table (\S+) has at least \d+ unsent rows? from (.{16}) to (.{16}) UTC`)
-	loggedDeletion = regexp.MustCompile(`deleted (\d+) rows`)
+	loggedDeletion = regexp.MustCompile(`deleted (\d+) row`)
 )
 
 // readLogs returns the alarms that bridges have logged since the last call, and counts the rows that they have deleted.

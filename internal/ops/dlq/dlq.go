@@ -51,6 +51,11 @@ func List(ctx context.Context, o database.DB, place string, visit func(Letter) e
 		shared.Topic, shared.Database = place, ""
 		letters = shared
 	}
+	return ListOpen(ctx, letters, visit)
+}
+
+// ListOpen visits the open dead letters of a bridge.
+func ListOpen(ctx context.Context, letters state.Letters, visit func(Letter) error) error {
 	return letters.Scan(ctx, func(l *state.Letter) error {
 		if l.Outcome != state.Open || l.Reason == "" {
 			return nil

@@ -1,4 +1,4 @@
-// Package find says what has become of the event with an id: `walferry find`. It asks the outbox tables, the dead letters, the recorded
+// Package find says what has become of the event with an id, or of the events of a key: `walferry find`. It asks the outbox tables, the dead letters, the recorded
 // ranges of delivery and the broker. It needs no bridge and changes nothing. What it cannot ask becomes a note, not an error.
 package find
 
@@ -8,23 +8,24 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/route"
 )
 
 // Options say what to find.
 type Options struct {
 	database.DB
-	ID string
+	ID string // if it is empty, the events of Key are found
 	// Databases has all of the configuration, because they may share a topic.
 	Databases []database.DB
 	// Topics, Key and Since narrow the search where no row tells them. Each may be empty.
@@ -46,12 +47,13 @@ type run struct {
 	halt       *bridge.PoisonNote // nil unless the bridge has halted
 	decided    *bridge.PoisonNote // the event of a halt that `walferry dlq add` has ended
 	neighbours map[string]*run    // see neighbour
+	byKey      bool               // no id was given; Options.ID is then that of the event at hand
 	blind      bool               // an outbox table could not be read
 }
 
 // Run finds an event. It fails only if ctx ends.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}, neighbours: map[string]*run{}}
+	r := &run{Options: o, report: Report{Database: o.Database.Name, ID: o.ID}, byKey: o.ID == "", neighbours: map[string]*run{}}
 	r.try(ctx, "the checkpoint cannot be read", r.readState)
 	r.blind = !r.try(ctx, "the outbox tables cannot be read", func(ctx context.Context) error {
 		return table.Retry(func() error { return r.readRows(ctx) })
@@ -59,14 +61,23 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if r.values != nil || o.Store == nil {
 		r.try(ctx, "the dead letters cannot be read", r.readLetters)
 	}
+	if r.byKey {
+		r.readKey(ctx)
+	}
+	if r.byKey && len(r.report.Events) == 0 {
+		r.report.Events = []*Event{{State: delivery.Unknown.String(), Reason: "no row, dead letter or record with this key was found" + r.haltSuffix()}}
+		return &r.report, context.Cause(ctx)
+	}
 	if len(r.report.Events) == 0 {
 		r.report.Events = []*Event{{}}
 	}
 	for _, e := range r.report.Events {
+		e.ID = cmp.Or(e.ID, r.ID)
+		r.ID = e.ID
 		var found outcome
 		if r.names(r.halt, e) || r.names(r.decided, e) {
 			e.state = delivery.Waiting
-		} else if !e.state.Withheld() {
+		} else if !e.state.Withheld() && len(e.Records) == 0 {
 			found = r.look(ctx, e)
 		}
 		r.judge(ctx, e, found)
@@ -122,13 +133,14 @@ func (r *run) readLetters(ctx context.Context) error {
 	if letters == nil {
 		return nil
 	}
-	opener, hash := delivery.NewOpener(r.DB), state.Hash([]byte(r.ID))
+	opener, router := delivery.NewOpener(r.DB), route.New(r.RouteConfig())
 	return letters.Scan(ctx, func(l *state.Letter) error {
-		if l.IDHash != hash && (l.IDHash != "" || !sameID(l.ID, r.ID)) {
+		if !r.wantsLetter(opener, router, l) {
 			return nil
 		}
-		where, e := opener.Where(l), &Event{state: delivery.StateOf(l)}
-		if i := slices.IndexFunc(r.report.Events, func(e *Event) bool { return e.Table == where && e.Letter == nil }); i >= 0 {
+		where, e := opener.Where(l), &Event{ID: cmp.Or(r.ID, l.ID), state: delivery.StateOf(l)}
+		ofRow := func(e *Event) bool { return e.Table == where && e.Letter == nil && deadletter.HasID(l, e.ID) }
+		if i := slices.IndexFunc(r.report.Events, ofRow); i >= 0 {
 			e, r.report.Events[i].state = r.report.Events[i], cmp.Or(r.report.Events[i].state, e.state)
 		} else if !r.add(e) {
 			return nil
@@ -140,9 +152,12 @@ func (r *run) readLetters(ctx context.Context) error {
 
 // add adds an event to the report, unless that is full.
 func (r *run) add(e *Event) bool {
-	if len(r.report.Events) == maxEvents {
+	if !r.byKey && len(r.report.Events) == maxEvents {
 		r.note("the id is not unique", fmt.Errorf("only %d of its events are shown", maxEvents))
 		return false
+	}
+	if r.byKey {
+		r.makeRoom(e)
 	}
 	r.report.Events = append(r.report.Events, e)
 	return true
@@ -190,13 +205,8 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 			e.Reason += "; " + gap
 		}
 	case r.blind:
-		e.Reason = "its row could not be looked for, and " + found.why
+		e.Reason = "its row could not be looked for, and " + found.why + r.haltSuffix()
 	default:
-		e.Reason = "no outbox table has a committed row with this id, and " + found.why
+		e.Reason = "no outbox table has a committed row with this id, and " + found.why + r.haltSuffix()
 	}
-}
-
-// sameID reports whether two texts are the same id. A UUID may be in either case.
-func sameID(a, b string) bool {
-	return a == b || len(a) == uuidLength && uuid.MatchString(a) && strings.EqualFold(a, b)
 }

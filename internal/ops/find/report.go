@@ -32,6 +32,7 @@ func (r *Report) Known() bool {
 
 // Event is what has become of one event.
 type Event struct {
+	ID      string   `json:"id,omitempty"`
 	State   string   `json:"state"` // see delivery.State
 	Reason  string   `json:"reason,omitempty"`
 	Table   string   `json:"table,omitempty"` // only if its row is there

@@ -1,6 +1,7 @@
 package find
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"regexp"
@@ -43,7 +44,7 @@ func (r *run) readRows(ctx context.Context) error {
 	defer snapshot.Close(ctx)
 	var queries []table.Query
 	for _, q := range book.Classify(o.Queries()) {
-		q, possible, err := snapshot.WithID(ctx, q, r.ID)
+		q, possible, err := r.narrow(ctx, snapshot, q)
 		switch {
 		case errors.Is(err, table.ErrForbidden):
 			r.blind = true
@@ -57,11 +58,11 @@ func (r *run) readRows(ctx context.Context) error {
 	namer, index := delivery.NewNamer(o), checkpoint.Index(r.values, o.CheckpointKey())
 	router := route.New(o.PublishingRows().Route)
 	return ops.ReadMessages(ctx, snapshot, router, queries, func(t *table.Row, m *route.Message, _ *table.RowError) (err error) {
-		e := &Event{Table: t.Table()}
-		if !r.add(e) {
+		e := &Event{ID: cmp.Or(string(t.Event.ID), r.ID), Table: t.Table()}
+		if r.byKey && !r.hasKey(router, &t.Event) || !r.add(e) {
 			return nil
 		}
-		if t.Event.ID != nil {
+		if t.Event.ID != nil && !r.byKey {
 			r.ID = string(t.Event.ID) // as Postgres spells it
 		}
 		if m != nil {
@@ -148,8 +149,6 @@ func endedAfter(index []checkpoint.Entry, xid uint64) (at time.Time) {
 	}
 	return at
 }
-
-const uuidLength = 36
 
 var uuid = regexp.MustCompile(`(?i)\b([0-9a-f]{8})-([0-9a-f]{4})-([0-9a-f])[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}\b`)
 

@@ -14,6 +14,8 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/plural"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 
@@ -41,8 +43,9 @@ type search struct {
 	namer  *delivery.Namer
 	ends   broker.Offsets
 	starts broker.Offsets
-	since  time.Time // zero if nothing tells
-	idTime int64     // see timeOf
+	since  time.Time            // zero if nothing tells
+	visit  func(*broker.Stored) // if not nil, gets each record in the place of event
+	idTime int64                // see timeOf
 
 	before  int64                     // Report.Read at the start
 	whole   map[broker.Partition]bool // those that were read from start to end
@@ -91,7 +94,7 @@ func (s *search) outcome() outcome {
 
 // whatWasRead describes a search that has left records out.
 func (s *search) whatWasRead() string {
-	text, all := fmt.Sprintf("it is not among the %d record(s) that were read", s.report.Read-s.before), "--all"
+	text, all := plural.Sprintf("it is not among the %d {record that was|records that were} read", s.report.Read-s.before), "--all"
 	if !s.since.IsZero() {
 		text += ", from about " + s.since.UTC().Format(time.RFC3339) + " on"
 	}
@@ -307,7 +310,9 @@ func (s *search) read(ctx context.Context, p broker.Partition, since time.Time, 
 		if seen.n == 1 {
 			seen.first, seen.began = seen.last, k.Time
 		}
-		if s.matches(k) && !s.isForeign(ctx, k) {
+		if s.visit != nil {
+			s.visit(k)
+		} else if s.matches(k) && !s.isForeign(ctx, k) {
 			s.keep(k)
 		}
 		if seen.n == limit || s.found() {
@@ -330,7 +335,7 @@ func (s *search) matches(k *broker.Stored) bool {
 	case !s.namer.Ours(m):
 		return false
 	case r == nil:
-		return sameID(strings.Trim(string(m.ID()), `"`), strings.Trim(s.ID, `"`))
+		return table.SameID(strings.Trim(string(m.ID()), `"`), strings.Trim(s.ID, `"`))
 	}
 	return delivery.Named(m) == r.named && (r.identity == delivery.Digest{} || s.namer.Identity(m) == r.identity)
 }

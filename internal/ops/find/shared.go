@@ -40,7 +40,7 @@ func (s *search) isForeign(ctx context.Context, k *broker.Stored) bool {
 func (r *run) neighbour(ctx context.Context, o database.DB) *run {
 	other := r.neighbours[o.Database.Name]
 	if other == nil {
-		other = &run{Options: Options{DB: o, ID: r.ID, Timeout: r.Timeout}}
+		other = &run{Options: Options{DB: o, ID: r.ID, Key: r.Key, Timeout: r.Timeout}, byKey: r.byKey}
 		other.try(ctx, "", other.readRows)
 		r.neighbours[o.Database.Name] = other
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -65,7 +66,7 @@ func (r *run) notePoison(p *bridge.Poisoned) {
 
 // names reports whether a note, which may be nil, is about e.
 func (r *run) names(n *bridge.PoisonNote, e *Event) bool {
-	return n != nil && e.Letter == nil && sameID(n.ID, r.ID) && (e.Table == "" || e.Table == n.Where)
+	return n != nil && e.Letter == nil && table.SameID(n.ID, r.ID) && (e.Table == "" || e.Table == n.Where)
 }
 
 func (r *run) whyWaiting(e *Event) string {
@@ -87,4 +88,12 @@ func (r *run) whyWaiting(e *Event) string {
 		return "no checkpoint covers it yet: `walferry status` says what the bridge does"
 	}
 	return strings.Join(why, "; ")
+}
+
+// haltSuffix continues the reason of an event of which nothing was found.
+func (r *run) haltSuffix() string {
+	if r.halt == nil {
+		return ""
+	}
+	return "; it may be waiting, because the bridge has halted before event " + r.halt.Position + ": `walferry dlq show` says why"
 }

@@ -33,7 +33,7 @@ func (r *run) openOutput(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.router = route.New(cfg.Route)
+	r.router, r.selector = route.New(cfg.Route), newSelector(r.Selection, r.DB)
 	o := publish.Options{DB: r.DB, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail, Rate: r.Rate}
 	o.Open = publish.To(filebroker.Broker{Writer: r.Lines}, cfg)
 	if r.Lines == nil {
@@ -71,7 +71,7 @@ func (r *run) sinkConfig() (broker.Config, error) {
 		cfg.Route.TopicPrefix = r.Target.Prefix
 		cfg.Like = func(topic string) string { return strings.TrimPrefix(topic, r.Target.Prefix) }
 	}
-	cfg.Created = func(topic string) { r.Say("created topic " + topic) }
+	cfg.Created = func(topic string) { r.Note("created topic " + topic) }
 	return cfg, nil
 }
 
@@ -87,7 +87,7 @@ func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err err
 	o.Book, o.Parked = r.book, r.book.Keys
 	if r.Target.InPlace {
 		r.lastValues = &delivery.LastValues{DB: o.DB, Book: r.book, Say: r.Say, Before: r.checkSlot}
-		o.LastValues, o.Partial = r.lastValues, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil
+		o.LastValues, o.Partial = r.lastValues, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil || r.Selection.splitsKeys()
 	}
 	return nil
 }
@@ -134,6 +134,9 @@ func (r *run) count(ev *decode.Event, s delivery.State) {
 		return
 	}
 	topic, _ := r.router.Topic(ev) // it was sent, so it has one
+	if r.DryRun {
+		r.writes.To(topic)
+	}
 	place := Place{ev.Position, ev.Committed}
 	if r.report.Events == 0 {
 		r.report.First = place
@@ -146,13 +149,17 @@ func (r *run) count(ev *decode.Event, s delivery.State) {
 // flush waits for the acknowledgements, and says what was left out.
 func (r *run) flush(ctx context.Context) error {
 	for _, line := range r.out.Counts.Lines() {
-		r.Say(line)
+		r.Note(line)
 	}
-	if r.DryRun {
+	switch {
+	case r.DryRun && r.Lines == nil:
+		r.writes.Notes = r.stream != nil
+		return r.writes.Check(ctx, r.DB, r.Note)
+	case r.DryRun:
 		return nil
 	}
 	if r.lastValues != nil && r.report.Events > 0 {
-		r.Say("consumers get these events now: " + publish.Late)
+		r.Note("consumers get these events now: " + publish.Late)
 	}
 	return r.out.Finish(ctx)
 }

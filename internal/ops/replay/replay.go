@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/known"
 	"github.com/walferry/walferry/internal/source/wal"
@@ -28,8 +29,9 @@ import (
 // Options say what to replay, and where to.
 type Options struct {
 	database.DB
-	Request Request
-	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved range and target override Request and Target.
+	Request   Request
+	Selection *Selection // nil: all events of the range
+	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved state overrides Request, Selection and Target.
 	Resume string
 	// Target selects the topics that receive the replayed events.
 	Target Target
@@ -38,6 +40,8 @@ type Options struct {
 	Rate   float64   // maximum events per second; 0 means unlimited
 	// Say is called with each line of text for the user.
 	Say func(string)
+	// Note, if not nil, takes the place of Say for details and caveats, which can wait until the result is known.
+	Note func(string)
 	// Progress, if not nil, is called frequently, always from the same goroutine. events is the number of events published so far. part
 	// is the fraction (0 to 1) of the WAL range or of the table's rows that has been read.
 	Progress func(events int64, part float64)
@@ -65,6 +69,8 @@ type run struct {
 	out        *publish.Command
 	book       *delivery.Book       // nil if the events are only printed
 	lastValues *delivery.LastValues // nil unless they go to their own topics
+	selector   *selector            // nil without a Selection
+	writes     ops.Writes           // of a dry run
 	report     Report
 	fail       context.CancelCauseFunc
 	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
@@ -79,12 +85,23 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 
 // start sets up a new run and passes it to replay. If replay fails, start adds a hint for the user to the error.
 func start(ctx context.Context, o Options, replay func(context.Context, *run) error) (*Report, error) {
+	if o.Note == nil {
+		o.Note = o.Say
+	}
+	if o.mayBeAmbiguous() {
+		if _, err := start(ctx, o.probe(), replay); err != nil {
+			return &Report{}, err
+		}
+	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	r := &run{Options: o, fail: fail, report: Report{Topics: map[string]int64{}}}
 	err := o.Request.checkPositions(ctx, o.DB)
 	if err == nil {
 		err = replay(ctx, r)
+	}
+	if err == nil {
+		err = r.checkSelected()
 	}
 	if err != nil && ctx.Err() != nil {
 		err = cmp.Or(context.Cause(ctx), err)
@@ -148,13 +165,16 @@ func (r *run) prepare() error {
 		_, _ = rand.Read(random[:]) // crypto/rand.Read never fails
 		r.started = time.Now().UTC()
 		r.report.ID = r.started.Format("20060102_150405_") + hex.EncodeToString(random[:])
+		if r.Selection != nil {
+			r.report.ID += ops.Selective
+		}
 		return nil
 	}
 	s, err := r.positions.state(r.Resume)
 	if err != nil {
 		return err
 	}
-	r.resumed = s
+	r.resumed, r.Selection = s, s.Selection
 	r.report.ID, r.started, r.span, r.Target = s.ID, s.Started, s.Range, s.Target
 	r.from = replication.Progress{Flushed: s.Reached, Commit: s.OpenCommit, Index: s.OpenIndex, Last: replication.AnyTransaction}
 	return nil

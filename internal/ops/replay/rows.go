@@ -42,21 +42,21 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (rows ro
 	byTime := !q.FromTime.IsZero()
 	switch {
 	case !q.ToTime.IsZero() && !snapshot.CommitTimes:
-		return rows, hint.Errorf("leave out --to-time to replay up to the newest row. "+trackCommits,
+		return rows, hint.Errorf("leave out --until to replay up to the newest row. "+trackCommits,
 			"the commit times of rows are unknown, because track_commit_timestamp is off")
 	case !byTime && q.FromName == "" && q.FromLSN == 0:
 		return rows, nil
 	case q.FromLSN > snapshot.LSN:
 		return rows, hint.Errorf("`walferry checkpoint list` shows past LSNs", "LSN %s is after the end of this server's WAL, %s", q.FromLSN, snapshot.LSN)
 	case byTime && snapshot.CommitTimes && r.timedSince(ctx, q.FromTime):
-		r.Say("the start is exact: rows are chosen by their commit time, which for an updated row is that of the update")
+		r.Note("the start is exact: rows are chosen by their commit time, which for an updated row is that of the update")
 		rows.untimed = false
 		return rows, nil
 	}
 	start, err := r.startOfRows(ctx, snapshot)
 	if _, none := errors.AsType[*database.NoCheckpointError](err); none && byTime {
 		if err = nil; !snapshot.CommitTimes {
-			err = hint.Errorf("leave out --from-time to replay all rows. "+trackCommits,
+			err = hint.Errorf("leave out --since to replay all rows. "+trackCommits,
 				"the commit times of rows are unknown, because track_commit_timestamp is off and there are no checkpoints")
 		}
 	}
@@ -64,11 +64,11 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot) (rows ro
 	case err != nil:
 		return rows, err
 	case start == nil:
-		r.Say("the start is not exact: no checkpoint of this server says which rows are older. No row of the range is left out, " +
+		r.Note("the start is not exact: no checkpoint of this server says which rows are older. No row of the range is left out, " +
 			"but all earlier ones may be replayed too")
 	default:
 		rows.since, _, _ = table.SnapshotLimits(start.Snapshot)
-		r.Say(fmt.Sprintf("the start is not exact: it is transaction %d, by the checkpoint of %s at %s. No row of the range is left out. Rows from before "+
+		r.Note(fmt.Sprintf("the start is not exact: it is transaction %d, by the checkpoint of %s at %s. No row of the range is left out. Rows from before "+
 			"that checkpoint are replayed too if they were written just before it, or while an older transaction was open, or were updated since",
 			rows.since, start.Time.UTC().Format(time.RFC3339), start.Pos))
 	}

@@ -4,21 +4,23 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
 )
 
 // State holds what is needed to resume an interrupted replay. It is stored in the checkpoint topic.
 type State struct {
-	ID     string `json:"id"`
-	Range  Range  `json:"range"`
-	Target Target `json:"target"`
+	ID        string     `json:"id"`
+	Range     Range      `json:"range"`
+	Target    Target     `json:"target"`
+	Selection *Selection `json:"selection,omitempty"`
 	// SystemID and Timeline identify the Postgres cluster and timeline that the saved LSNs belong to.
 	SystemID string    `json:"system_id"`
 	Timeline uint32    `json:"timeline"`
@@ -34,14 +36,21 @@ type State struct {
 // saveInterval is how often a replay saves its progress. If it is killed and resumed, events published since the last save are duplicated.
 const saveInterval = time.Second
 
+func stateKey(id string) state.Key {
+	if strings.HasSuffix(id, ops.Selective) {
+		return state.SelectiveReplays.Key(id)
+	}
+	return state.Replays.Key(id)
+}
+
 // state returns the state of an interrupted replay.
 func (p *positions) state(id string) (*State, error) {
-	value := p.values[state.Replays.Key(id).Of(p.key)]
+	value := p.values[stateKey(id).Of(p.key)]
 	if value == nil {
 		return nil, hint.Errorf("`walferry replay window` lists the replays that can be resumed", "there is no interrupted replay %q: it is complete, or never started", id)
 	}
 	var s State
-	if err := json.Unmarshal(value, &s); err != nil || s.ID != id {
+	if err := json.Unmarshal(value, &s); err != nil || s.ID != id || strings.HasSuffix(id, ops.Selective) != (s.Selection != nil) {
 		return nil, &checkpoint.CorruptError{Reason: fmt.Sprintf("the state of replay %q cannot be read", id)}
 	}
 	return &s, nil
@@ -61,13 +70,14 @@ func (s *State) checkResumable(w *Window, found checkpoint.ServerState) error {
 
 // states returns all interrupted replays, the oldest first.
 func (p *positions) states() (states []*State) {
-	for _, key := range slices.Sorted(maps.Keys(p.values)) {
-		if id, ok := state.Replays.Name(key, p.key); ok {
+	for _, family := range []state.Family{state.Replays, state.SelectiveReplays} {
+		for id := range family.In(p.values, p.key) {
 			if s, err := p.state(id); err == nil {
 				states = append(states, s)
 			}
 		}
 	}
+	slices.SortFunc(states, func(a, b *State) int { return strings.Compare(a.ID, b.ID) })
 	return states
 }
 
@@ -89,14 +99,14 @@ func (r *run) saveState(ctx context.Context) (err error) {
 	if !r.report.Complete {
 		p := checkpoint.Merge(r.from, r.inflight.Progress())
 		if value, err = json.Marshal(&State{
-			ID: id, Range: r.span, Target: r.Target, Started: r.started, Time: time.Now().UTC(),
+			ID: id, Range: r.span, Target: r.Target, Selection: r.Selection, Started: r.started, Time: time.Now().UTC(),
 			SystemID: r.stream.Server.SystemID, Timeline: r.stream.Server.Timeline,
 			Reached: p.Flushed, OpenCommit: p.Commit, OpenIndex: p.Index,
 		}); err != nil {
 			return fmt.Errorf("encode the state of the replay: %w", err)
 		}
 	}
-	return r.notes.Put(ctx, state.Replays.Key(id).Of(r.positions.key), value)
+	return r.notes.Put(ctx, stateKey(id).Of(r.positions.key), value)
 }
 
 // saveRegularly saves the replay's progress every saveInterval until ctx is done.

@@ -2,8 +2,8 @@ package replay
 
 import (
 	"context"
-	"fmt"
 
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -47,7 +47,11 @@ func (r *run) fromTable(ctx context.Context) error {
 }
 
 func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows rowRange) error {
-	queries, total, read := r.book.Classify(r.Queries()), int64(0), int64(0)
+	queries, err := r.Selection.narrow(ctx, snapshot, r.book.Classify(r.Queries()))
+	if err != nil {
+		return err
+	}
+	var total, read int64
 	for i := range queries {
 		q := &queries[i]
 		q.Since = rows.since
@@ -56,7 +60,8 @@ func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows row
 			return err
 		}
 		total += n
-		r.Say(fmt.Sprintf("replay %s: %d rows of %s.%s, %s. Deleted rows and logical messages are missing", r.report.ID, n, q.Table.Schema, q.Table.Name, snapshot.Order(*q)))
+		r.Note(plural.Sprintf("replay %s: read %d row{|s} of %s.%s, %s. Deleted rows and logical messages are missing",
+			r.report.ID, n, q.Table.Schema, q.Table.Name, snapshot.Order(*q)))
 	}
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		if read++; r.Progress != nil {
@@ -64,6 +69,9 @@ func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, rows row
 		}
 		if !rows.has(row) && !row.Unsent {
 			return nil
+		}
+		if selected, err := r.selectsRow(row); !selected {
+			return err
 		}
 		s, err := r.out.Row(ctx, row, broken)
 		if err == nil {

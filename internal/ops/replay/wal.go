@@ -62,6 +62,9 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 	if h.outside(ev.Position) {
 		return nil
 	}
+	if selected, err := h.selector.has(ev); !selected {
+		return err
+	}
 	s, err := h.out.Event(ctx, ev, m.At, broken)
 	if err != nil {
 		return err

@@ -7,7 +7,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/replication"
@@ -71,7 +71,7 @@ func (r *run) run(ctx context.Context) (err error) {
 		return hint.Errorf("write events while the command runs, raise --duration, or check the outbox tables of the configuration",
 			"there was no event to compare in %s", r.Duration)
 	}
-	r.Say(fmt.Sprintf("read %d events; comparing with Debezium's records", r.report.Events))
+	r.Say(plural.Sprintf("read %d event{|s}; comparing with Debezium's records", r.report.Events))
 	return r.compare(ctx)
 }
 
@@ -109,7 +109,7 @@ func (r *run) publish(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	defer end()
-	r.Say(fmt.Sprintf("publishing to %s* from a copy of slot %s, for %s or %d events", r.Prefix, r.Database.Slot, r.Duration, r.Events))
+	r.Say(plural.Sprintf("publishing to %s* from a copy of slot %s, for %s or %d event{|s}", r.Prefix, r.Database.Slot, r.Duration, r.Events))
 	reading, cancel := context.WithTimeout(ctx, r.Duration)
 	defer cancel()
 	defer context.AfterFunc(reading, slot.Stream.Interrupt)()

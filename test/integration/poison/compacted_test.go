@@ -36,7 +36,7 @@ func TestRecoverDrainsTheSlotBeforeACompactedTopic(t *testing.T) {
 	d.Unpublished("2, 'k', 'new'", "3, 'l', 'x'")
 	d.Write("a", "4, 'l', 'y'")
 	d.Do(1, "replay --in-place --from-table", "run `walferry recover` first")
-	d.Do(0, "recover", "1 events are left out as superseded")
+	d.Do(0, "recover", "1 event is left out as superseded")
 	d.PruneUntil("a", "", "reconcile --repair")
 	d.MustHave("old y new")
 }

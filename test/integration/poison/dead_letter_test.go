@@ -65,7 +65,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 		good := func() []world.Content {
 			return w.Emit("INSERT INTO outbox VALUES (gen_random_uuid()::text, '" + w.Prefix + ".order', 'k', 'T', '1')" + world.Returning)
 		}
-		if got := show(); !strings.Contains(got, "no event is known") {
+		if got := show(); !strings.Contains(got, "no halt is recorded") {
 			t.Errorf("without poison: %s", got)
 		}
 		var want []world.Content
@@ -144,7 +144,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 			}
 			world.MustEqual(t, "order", got, want)
 		}
-		if got := show(); !strings.Contains(got, "no event is known") {
+		if got := show(); !strings.Contains(got, "no halt is recorded") {
 			t.Errorf("in the end: %s", got)
 		}
 	})

@@ -72,7 +72,7 @@ func TestADiscardedIDCanBeWrittenAgain(t *testing.T) {
 	d.Do(0, "recover")
 	d.MustHave("ok BBB")
 	d.Stream()
-	d.Do(0, "reconcile --repair", "1 rows were discarded")
+	d.Do(0, "reconcile --repair", "1 row was discarded")
 	d.MustHave("ok BBB")
 }
 

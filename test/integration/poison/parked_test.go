@@ -33,7 +33,7 @@ func TestEveryCommandKeepsAKeyParked(t *testing.T) {
 	d.Do(0, "recover", "2 events wait for a dead letter")
 	d.LateTenant("4, 'k', 4")
 	d.Write("a", "5, 'k', 5") // it is parked before 4 is
-	d.Do(68, "reconcile --repair", "1 rows are open dead letters, and 4 more are parked")
+	d.Do(68, "reconcile --repair", "1 row is an open dead letter, and 4 more are parked")
 	d.MustHave("")
 	d.Configure(world.Parking, "")
 	d.Stream()
@@ -85,7 +85,7 @@ func TestReconcileSaysThatARetryWasLate(t *testing.T) {
 	d.Configure("on_poison: dead_letter", "")
 	d.Stream()
 	d.Do(0, "dlq retry", "after later events")
-	d.Do(0, "reconcile", "1 events first arrived after a later one")
+	d.Do(0, "reconcile", "1 event first arrived after a later one")
 	d.Configure(world.Parking, "")
 	d.Stream()
 	d.Do(68, "reconcile --json", `"out_of_order": 1`)
@@ -112,7 +112,7 @@ func TestRecoverAndRepairApplyThePoisonPolicy(t *testing.T) {
 	d.Bridge.AwaitStreaming()
 	d.Write("a", "5, 'k', 5", "6, 'other', 6")
 	d.LateTenant("7, 'third', " + world.TooBig)
-	d.Do(68, "reconcile", "1 rows cannot be published, and are no dead letters")
+	d.Do(68, "reconcile", "1 row cannot be published, and is not a dead letter")
 	d.Do(68, "reconcile --repair", "3 rows are open dead letters")
 	world.Await(t, "the bridge to read the parked keys again", func() error {
 		if n := strings.Count(d.Bridge.Stderr(), `"streaming"`); n < 2 {
@@ -188,7 +188,7 @@ func TestOpenDeadLettersAreShownForAsLongAsTheyExist(t *testing.T) {
 		r.Drain()
 	}
 	d.Do(0, "status", "2 open", "1 parked keys")
-	d.Do(1, "doctor", "2 are open, and 1 keys are parked")
+	d.Do(1, "doctor", "2 are open, and 1 key is parked")
 	d.Start(o)
 	file := filepath.Join(t.TempDir(), "metrics")
 	d.Do(68, "reconcile --json --metrics "+file, `"verdict": "undelivered"`, `"agree": false`)

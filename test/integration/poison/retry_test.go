@@ -170,7 +170,7 @@ func TestDiscardingADeadLetterFreesItsKey(t *testing.T) {
 	w.Exec(`SELECT pg_logical_emit_message(true, 'outbox', array_send(ARRAY[[NULL, 'a', 'k', 'T', 'p'], ['1', 'b', 'k', 'T', 'p'], ['2', 'a', 'k', 'T', 'p']]))`)
 	r := w.Run("")
 	w.CaughtUp()
-	if _, stderr := world.Walferry(t, "dlq", "retry", "-c", path).Exit(1); !strings.Contains(stderr, "1 dead letters still cannot be published, and 1 are parked") {
+	if _, stderr := world.Walferry(t, "dlq", "retry", "-c", path).Exit(1); !strings.Contains(stderr, "1 dead letter still cannot be published, and 1 is parked") {
 		t.Error(stderr)
 	}
 	w.Kafka().MustHaveRecords("b k p id=1")

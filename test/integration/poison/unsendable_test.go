@@ -122,7 +122,7 @@ func TestATransactionThatPostgresCannotSendIsSkipped(t *testing.T) {
 				world.MustExit(t, 1, []string{"dlq", "add", "--config", path, command[len(command)-1]}, "dlq show")
 				said, _ := world.Walferry(t, command...).Exit(0)
 				mustHoldNoSecret(w, shown+said)
-				for _, part := range []string{"ctid '(0,3)'", "published 1 rows", "SAVEPOINT", "continues within seconds"} {
+				for _, part := range []string{"ctid '(0,3)'", "published 1 row", "SAVEPOINT", "continues within seconds"} {
 					if !strings.Contains(said, part) {
 						t.Errorf("skip does not say %q:\n%s", part, said)
 					}
@@ -132,7 +132,7 @@ func TestATransactionThatPostgresCannotSendIsSkipped(t *testing.T) {
 				if got := strings.Join(world.IdsOf(w.Records()), " "); got != "1 2 3 4" {
 					t.Errorf("published %s", got)
 				}
-				if got, _ := world.Walferry(t, "dlq", "show", "--config", path).Exit(0); !strings.Contains(got, "no event is known") {
+				if got, _ := world.Walferry(t, "dlq", "show", "--config", path).Exit(0); !strings.Contains(got, "no halt is recorded") {
 					t.Errorf("in the end: %s", got)
 				}
 				w.Postgres().ConfirmAll()

@@ -58,7 +58,7 @@ func TestPrune(t *testing.T) {
 		t.Errorf("after a dry run the outbox has %q", got)
 	}
 	w.Exec(insertWithID(uuidOf(8, 4), "random"))
-	world.MustSay(t, world.AsError(t, w.Commands().PruneTo(w.Commands().PruneOptions(), "random young/")), bridge.Fatal, "1 rows", "outbox.time_column")
+	world.MustSay(t, world.AsError(t, w.Commands().PruneTo(w.Commands().PruneOptions(), "random young/")), bridge.Fatal, "1 row", "outbox.time_column")
 	if n := len(w.Records()); n != 3002 {
 		t.Errorf("%d records, want 3002", n)
 	}

@@ -102,7 +102,7 @@ func TestReconcileDoesNotCallMissingARowThatWasUpdated(t *testing.T) {
 	deleteRecords(w, topic, 0, 10)
 	w.Postgres().Update("UPDATE outbox SET type = 'U' WHERE id = '3'")
 	r, report := w.Commands().Reconcile(true)
-	if len(report) != 0 || r.Total.Unknown != 13 || r.Total.Repaired != 0 || !strings.Contains(strings.Join(r.Hints, " "), "rows of table public.outbox were updated (1 times") {
+	if len(report) != 0 || r.Total.Unknown != 13 || r.Total.Repaired != 0 || !strings.Contains(strings.Join(r.Hints, " "), "rows of table public.outbox were updated (1 time") {
 		t.Errorf("%+v, %+v", r, report)
 	}
 	_, reset, _ := strings.Cut(strings.Join(r.Hints, " "), "are deleted: ")

@@ -84,7 +84,7 @@ func TestAContainerNeedsOnlyItsTemporaryDirectory(t *testing.T) {
 	c.run("init --backfill", 0)
 	want = world.Concat(want, w.Order("k", "1"))
 	w.Postgres().DropOwnSlot()
-	c.run("recover", 0, "published 1 rows")
+	c.run("recover", 0, "published 1 row")
 	want = world.Concat(want, w.Order("k", "2"))
 	w.Postgres().DropOwnSlot()
 	c.run("run --recover --until-lsn "+w.Postgres().WALEnd(), 0)

@@ -101,7 +101,7 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 // Wherever it is interrupted the next run does the rest, and nothing is sent twice.
 func TestRecoverIsInterrupted(t *testing.T) {
 	pg := forgetfulPostgres(t, "18")
-	for _, at := range []string{"a new slot starts", "are candidates", "in no topic", "3 sent", "wrote the checkpoint", "dropped the lost slot", "created slot"} {
+	for _, at := range []string{"a new slot starts", "checked ", "in no topic", "3 sent", "wrote the checkpoint", "dropped the lost slot", "created slot"} {
 		t.Run(at, func(t *testing.T) {
 			w := world.New(t, pg.DSN("postgres"), nil)
 			w.Exec("CREATE TABLE filler (id int, filler text)")
@@ -232,7 +232,7 @@ func TestRecoverTablesOfAnyKind(t *testing.T) {
 	if r.Report.Sent != 19 || !maps.Equal(r.Topics, map[string]int64{w.Prefix + ".order": 10, w.Prefix + ".second": 5, w.Prefix + ".invoice": 4}) {
 		t.Errorf("sent %+v", r.Report)
 	}
-	r.MustSay(t, "public.outbox_0 are candidates, ordered by the order column", "public.outbox_1 are candidates, ordered by transaction ID")
+	r.MustSay(t, "public.outbox_0, ordered by the order column", "public.outbox_1, ordered by transaction ID")
 	insert(12, 13)
 	w.DrainAll()
 	var got []world.Content
@@ -399,7 +399,7 @@ func TestRecoverCommand(t *testing.T) {
 	}
 	checkpointed := checkpointValue(w)
 	stdout, _ := world.Walferry(t, "recover", "--dry-run", "--config", path).Exit(0)
-	for _, part := range []string{"shop: slot ", "that the slot has not sent", "shop: 2 of them are in no topic"} {
+	for _, part := range []string{"shop: slot ", "that the slot has not sent", "shop: found 2 rows in no topic"} {
 		if !strings.Contains(stdout, part) {
 			t.Errorf("a dry run does not say %q:\n%s", part, stdout)
 		}
@@ -515,7 +515,7 @@ func TestBackfillCommand(t *testing.T) {
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
 	path, report := w.ConfigFile(""), filepath.Join(t.TempDir(), "report")
 	stdout, _ := world.Walferry(t, "init", "--backfill", "--report", report, "--config", path).Exit(0)
-	for _, part := range []string{`created publication "walferry"`, "all rows of the outbox tables", "2 of them are in no topic", "created slot " + w.Prefix, "published 2 rows"} {
+	for _, part := range []string{`created publication "walferry"`, "all rows of the outbox tables", "found 2 rows in no topic", "created slot " + w.Prefix, "published 2 rows"} {
 		if !strings.Contains(stdout, part) {
 			t.Errorf("it does not say %q:\n%s", part, stdout)
 		}

@@ -246,7 +246,7 @@ func TestDecisionsOutliveANewTypeOfThePayload(t *testing.T) {
 	d.Exec("ALTER TABLE outbox ALTER payload TYPE jsonb")
 	d.Path = d.WithSources("outbox: [{table: public.outbox, topic: '@.{aggregatetype}', on_poison: dead_letter}]", "topics: {partitions: 1}")
 	d.Stream()
-	d.Do(68, "reconcile --repair", "1 rows were discarded", "1 rows are open dead letters")
+	d.Do(68, "reconcile --repair", "1 row was discarded", "1 row is an open dead letter")
 	d.MustHave("")
 }
 
@@ -255,7 +255,7 @@ func TestADeadLetterWithoutARow(t *testing.T) {
 	d.Write("a", "1, 'k', "+world.TooBig)
 	d.Exec("DELETE FROM a.outbox")
 	d.Stream()
-	d.Do(0, "reconcile", "1 open dead letters have no row")
+	d.Do(0, "reconcile", "1 open dead letter has no row")
 	d.LoseTheSlot()
 	d.Do(1, "reconcile", "`walferry recover`")
 }
@@ -267,6 +267,6 @@ func TestABackfillLeavesOutTheNewerValueOfAKey(t *testing.T) {
 	d.Write("a", "1, 'k', 'old'", "2, 'k', 'new'", "3, 'l', 'x'")
 	d.Configure("order_column: id", "")
 	d.Kafka().NewTopic("t", 1, "cleanup.policy=compact")
-	d.Do(0, "init --backfill --where id<>2", "1 events are left out as superseded")
+	d.Do(0, "init --backfill --where id<>2", "1 event is left out as superseded")
 	d.MustHave("x")
 }

@@ -1,0 +1,200 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/ops/dlq"
+	"github.com/walferry/walferry/internal/quote"
+)
+
+func dlqShowCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "show [EVENT]",
+		Short: "Show why an event cannot be published",
+		Long: "Show the event before which walferry has halted, with its table, id, column and reason. If it has not halted, show the first open dead " +
+			"letters. Keys and payloads are never shown.\n\n" +
+			"With EVENT, which is an id or a position, show the halt or the dead letters of that event. The exit code is 1 if there are none.\n\n" +
+			"walferry records a halt next to the checkpoint. If that was not possible, only its log names the event.",
+		Example: "  walferry dlq show\n" +
+			"  walferry dlq show 0199c2b0-7c2e-7000-8000-000000000001",
+		Args: optionalArg,
+	}
+	storeFlags(cmd)
+	out := jsonFlag[[]*shownEvents](cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var name *dlq.Name
+		if len(args) > 0 {
+			named, err := eventName(args[0])
+			if err != nil {
+				return &usageError{err}
+			}
+			name = &named
+		}
+		var all []*shownEvents
+		err := eachDatabase(cmd, func(ctx context.Context, o database.DB) error {
+			w := cmd.OutOrStdout()
+			if out.on {
+				w = io.Discard
+			}
+			s, err := showEvents(ctx, w, cmd.Flag("config").Value.String(), o, name)
+			all = append(all, s)
+			return bridge.Explain(o.Database.Name, err)
+		})
+		if err != nil {
+			return err
+		}
+		if name != nil && !slices.ContainsFunc(all, func(s *shownEvents) bool { return s.Halted != nil || len(s.Decided)+len(s.Letters) > 0 }) {
+			err = fmt.Errorf("no halt and no dead letter is about an event with the %s (hint: `walferry find` looks for any event)", name)
+		}
+		return cmp.Or(err, out.print(all))
+	}
+	return cmd
+}
+
+// shownEvents is the result of `walferry dlq show` for a database.
+type shownEvents struct {
+	Database string             `json:"database"`
+	Halted   *halt.PoisonNote   `json:"halted,omitempty"`
+	Decided  []*halt.PoisonNote `json:"decided,omitempty"`
+	Letters  []dlq.Detail       `json:"dead_letters,omitempty"`
+	More     bool               `json:"more_dead_letters,omitempty"`
+	Error    string             `json:"dead_letters_error,omitempty"`
+}
+
+// lettersPatience limits the look at the dead letters if nobody has asked for one.
+const lettersPatience = 10 * time.Second
+
+// showEvents prints what is known of the event with a name. If name is nil, it prints the halt, or else the first open dead letters.
+func showEvents(ctx context.Context, w io.Writer, path string, o database.DB, name *dlq.Name) (*shownEvents, error) {
+	p, err := halt.Read(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	other := func(n *halt.PoisonNote) bool { return name != nil && !name.IsNote(n) }
+	maps.DeleteFunc(p.Decided, func(_ event.Position, n *halt.PoisonNote) bool { return other(n) })
+	if p.Note != nil && (other(p.Note) || p.Decided[halt.CauseOf(p.Note).At] != nil) {
+		p.Note = nil
+	}
+	s := &shownEvents{Database: o.Database.Name, Halted: p.Note}
+	s.Decided = slices.SortedFunc(maps.Values(p.Decided), func(a, b *halt.PoisonNote) int { return a.Time.Compare(b.Time) })
+	printPoison(w, path, s.Database, p)
+	switch {
+	case name != nil:
+		s.Letters, s.More, err = dlq.Describe(ctx, o, name)
+		s.printLetters(w, true)
+	case s.Halted == nil && len(s.Decided) == 0:
+		s.showOpen(ctx, w, o)
+	}
+	return s, err
+}
+
+// showOpen does not fail, because a role that may read only the checkpoints can ask for a halt.
+func (s *shownEvents) showOpen(ctx context.Context, w io.Writer, o database.DB) {
+	ctx, cancel := context.WithTimeout(ctx, lettersPatience)
+	defer cancel()
+	var err error
+	s.Letters, s.More, err = dlq.Describe(ctx, o, nil)
+	switch {
+	case err != nil:
+		s.Error = err.Error()
+		printf(w, "%s: no halt is recorded; the dead letters cannot be read: %v\n", s.Database, err)
+	case len(s.Letters) == 0:
+		printf(w, "%s: no halt is recorded, and no dead letter is open\n", s.Database)
+	default:
+		printf(w, "%s: no halt is recorded. Open dead letters need `walferry dlq retry` or `walferry dlq discard`:\n", s.Database)
+		s.printLetters(w, false) // scripts take any position in this output for that of a halt
+	}
+}
+
+func (s *shownEvents) printLetters(w io.Writer, withPositions bool) {
+	for _, l := range s.Letters {
+		printf(w, "%s: %s; set aside at %s\n", s.Database, l.State, l.Time.Format(time.RFC3339))
+		if withPositions {
+			printf(w, "  event   %s\n", l.Position)
+		}
+		printCause(w, l.Where, l.ID, l.Column, l.Reason)
+	}
+	if s.More {
+		printf(w, "%s: there are more: `walferry dlq list` shows all open ones\n", s.Database)
+	}
+}
+
+// printCause quotes the id, because it may contain any bytes.
+func printCause(w io.Writer, where, id, column, reason string) {
+	printf(w, "  from    %s\n", where)
+	if id != "" {
+		printf(w, "  id      %q\n", id)
+	}
+	if column != "" {
+		printf(w, "  column  %s\n", column)
+	}
+	printf(w, "  reason  %s\n", reason)
+}
+
+// printPoison prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events.
+func printPoison(w io.Writer, path, db string, p *bridge.Poisoned) {
+	for _, key := range p.Unreadable {
+		printf(w, "%s: the stored value %s cannot be read: it stays, and has no effect\n", db, key)
+	}
+	n := p.Note
+	for at, d := range p.Decided {
+		printf(w, "%s: event %s becomes a dead letter when walferry comes to it%s\n", db, at, andOthers(d))
+	}
+	if n == nil {
+		return
+	}
+	if n.Unproven {
+		printf(w, "%s: failing at event %s since %s: %s\n", db, n.Position, n.Time.Format(time.RFC3339), halt.WhyUnproven)
+	} else {
+		printf(w, "%s: halted before event %s at %s\n", db, n.Position, n.Time.Format(time.RFC3339))
+	}
+	printCause(w, n.Where, n.ID, n.Column, n.Reason)
+	if n.NotDiverted != "" {
+		printf(w, "  policy  %s\n", n.NotDiverted)
+	}
+	command := func(name string) string {
+		if path == fromEnvironment {
+			return quote.Command("walferry dlq %s --database %s %s", name, db, n.Position)
+		}
+		return quote.Command("walferry dlq %s --config %s --database %s %s", name, path, db, n.Position)
+	}
+	if at, _ := event.ParsePosition(n.Position); at.IsRowName() { // the note was parsed before
+		printf(w, "  next    correct the row or delete it, and walferry continues. If the configuration or a topic is wrong, correct it and\n"+
+			"          reload walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", command("add"))
+		return
+	}
+	if n.XID != 0 {
+		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in\n"+
+			"          that transaction is lost:\n          %s\n", command("skip"))
+		return
+	}
+	printf(w, "  next    if the configuration or a topic is wrong, correct it and reload walferry. Otherwise move the event to the\n"+
+		"          dead letters, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
+		"          For more events at once, add --same-reason or --until-lsn LSN\n", command("add"))
+}
+
+// andOthers returns a clause that describes the additional events covered by the operator's dead-letter decision d, or "" if there are none.
+func andOthers(d *bridge.PoisonNote) (text string) {
+	switch {
+	case d.Until != 0:
+		text = fmt.Sprintf(", and so do later ones that are committed before %s and cannot be published", d.Until)
+	case d.SameReason:
+		text = ", and so do others that were committed before " + d.Time.Format(time.RFC3339)
+	}
+	if d.SameReason {
+		text += ", from the same source and for the same reason"
+	}
+	return text
+}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"github.com/spf13/cobra"
+)
+
+// outcome is the JSON of a command that changes something and has nothing to count.
+type outcome struct {
+	Database string   `json:"database"`
+	OK       bool     `json:"ok"`
+	Messages []string `json:"messages"`
+}
+
+// transcript collects an outcome for each database.
+type transcript struct {
+	out *jsonOutput[[]*outcome]
+	all []*outcome
+}
+
+// runWithTranscript adds --json to cmd, and makes it call run. The outcomes are also printed if that fails.
+func runWithTranscript(cmd *cobra.Command, run func(t *transcript, args []string) error) {
+	t := &transcript{out: jsonFlag[[]*outcome](cmd)}
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		err := run(t, args)
+		if t.all == nil {
+			return err
+		}
+		return cmp.Or(err, t.out.print(t.all))
+	}
+}
+
+func (t *transcript) of(database string) *outcome {
+	if i := slices.IndexFunc(t.all, func(o *outcome) bool { return o.Database == database }); i >= 0 {
+		return t.all[i]
+	}
+	t.all = append(t.all, &outcome{Database: database, Messages: []string{}})
+	return t.all[len(t.all)-1]
+}
+
+// say returns a function that prints and keeps a line about a database.
+func (t *transcript) say(database string) func(string) {
+	return t.keep(database, sayTo(textOut(t.out.cmd), database))
+}
+
+// keep returns a function that keeps a line, and passes it on to say.
+func (t *transcript) keep(database string, say func(string)) func(string) {
+	return func(line string) {
+		o := t.of(database)
+		o.Messages = append(o.Messages, line)
+		say(line)
+	}
+}
+
+// end notes whether the command has succeeded for a database, and returns err.
+func (t *transcript) end(database string, err error) error {
+	t.of(database).OK = err == nil
+	return err
+}
+
+// notes holds back details and caveats until the result is printed. It is safe for concurrent use.
+type notes struct {
+	mu    sync.Mutex
+	lines []string
+	say   func(string)
+}
+
+// maxNotes limits the lines that are held back, because there may be one for each topic. Further ones are printed at once.
+const maxNotes = 1000
+
+func (n *notes) add(line string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(n.lines) == maxNotes {
+		n.say(line)
+		return
+	}
+	n.lines = append(n.lines, line)
+}
+
+// flush prints the lines, and returns them.
+func (n *notes) flush() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, line := range n.lines {
+		n.say(line)
+	}
+	return n.lines
+}
