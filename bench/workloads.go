@@ -118,17 +118,23 @@ type Burst struct {
 	Contestant string  `json:"contestant"`
 	Round      int     `json:"round"`
 	Events     int64   `json:"events"`
-	Delivered  int64   `json:"delivered"`     // less than Events if --limit has ended the run
-	Seconds    float64 `json:"seconds"`       // from the commit until the broker had Delivered events
-	Start      float64 `json:"start_seconds"` // from the start of the process until the broker had an earlier event
-	RoundTrip  float64 `json:"round_trip_ms"` // of the longer delay, as measured just before
+	Topics     int     `json:"new_topics,omitempty"` // that have to be created, by the first events
+	Delivered  int64   `json:"delivered"`            // less than Events if --limit has ended the run
+	Seconds    float64 `json:"seconds"`              // from the commit until the broker had Delivered events
+	Start      float64 `json:"start_seconds"`        // from the start of the process until the broker had an earlier event
+	RoundTrip  float64 `json:"round_trip_ms"`        // of the longer delay, as measured just before
 	PeakRSS    int64   `json:"peak_rss_bytes"`
 }
 
 func (b Burst) rate() float64 { return float64(b.Delivered) / b.Seconds }
 
-// whole returns the seconds that all events take at that rate.
-func (b Burst) whole() float64 { return float64(b.Events) / b.rate() }
+// whole returns the seconds that all events take at that rate. Once all new topics exist, the other events take next to no time.
+func (b Burst) whole() float64 {
+	if b.Topics > 0 {
+		return max(b.Seconds, float64(b.Topics)/b.rate())
+	}
+	return float64(b.Events) / b.rate()
+}
 
 func (b Burst) withStart() float64 { return b.Start + b.whole() }
 

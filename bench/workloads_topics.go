@@ -61,11 +61,15 @@ func (k kafkaOutlet) family(ctx context.Context, name string, w workload) (famil
 	for i := range f.topics {
 		names = append(names, fmt.Sprintf("%s%s.%d", topicPrefix, f.name, i))
 	}
+	const ahead = 50 // missing topics come into being in their order, and asking for all of them would keep the broker busy
+	reach := len(names)
 	f.count = func(ctx context.Context) (int64, error) {
-		records, _, err := k.countAll(ctx, names)
+		records, ready, err := k.countAll(ctx, names[:min(reach, len(names))])
+		reach = max(reach, ready+ahead)
 		return records, err
 	}
 	if w.missing {
+		reach = ahead
 		return f, nil
 	}
 	created, err := kadm.NewClient(k.client).CreateTopics(ctx, each, 1, nil, names...)

@@ -45,6 +45,9 @@ func (t *trial) run(ctx context.Context) (b Burst, err error) {
 	if err != nil {
 		return b, err
 	}
+	if t.missing {
+		b.Topics = min(t.family.topics, int(t.events))
+	}
 	if b.RoundTrip, err = realRoundTrip(max(near, t.toBroker, t.toPostgres)); err != nil {
 		return b, err
 	}
