@@ -175,8 +175,8 @@ redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it inst
 .PHONY: page
 page: servers build ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
 	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
-	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images ../../docs/images)
-	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images '$(CURDIR)/docs/images')
 
 .PHONY: alerts
 alerts: servers prometheus ## Test the alert rules, their runbooks and the dashboard's queries, with a real Prometheus
@@ -289,9 +289,10 @@ memory: servers ## Compare the peak memory of commands at 20,000 and 200,000 dea
 	cd test/integration/poison && $(GO) test -tags memory -count=1 -timeout 0 -run '^TestMemoryWithDeadLetters$$' $(LETTERS:%=-letters %) $(ROUNDS:%=-rounds %)
 
 .PHONY: drills
-drills: servers prometheus ## Cause stalls and losses on real servers, and measure when alerts fire; about 12 minutes (HEALTHY=2m: shorter)
+drills: servers prometheus ## Cause stalls and losses on real servers, and measure when alerts fire; about 12 minutes (HEALTHY=2m: shorter; DRILL='killed|broker-nats': only these)
 	sh test/servers/rabbitmq.sh
-	$(in_memory); $(GO) test -count=1 -tags prometheus,rabbitmq -timeout 0 -v -run Drills ./test/oncall $(HEALTHY:%=-healthy %)
+	$(in_memory); $(GO) test -count=1 -tags prometheus,rabbitmq -timeout 0 -v -run Drills ./test/oncall -drills '$(DRILL)' $(HEALTHY:%=-healthy %)
+	$(if $(DRILL),,$(in_memory); $(GO) test -count=1 -tags rabbitmq -timeout 30m -run Outage ./test/scenarios -outages 'kafka|nats|rabbitmq')
 
 ##@ With other software
 

@@ -119,7 +119,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	stop, reached := context.WithCancel(ctx)
 	defer reached()
 	b.out.Finish = reached
-	defer wait.Background(stop, func(error) {}, b.countLetters, b.followPause, b.Guard)()
+	defer wait.Background(stop, func(error) {}, b.countLetters, b.Guard)()
 	var drained event.Position // what was sent by the last session that ended in order
 	for backoff := backoffFirst; ; backoff = min(2*backoff, backoffLast) {
 		began := time.Now()

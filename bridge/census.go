@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wait"
 )
 
@@ -23,6 +24,7 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 	}
 	var (
 		found   *Undelivered
+		oldest  *[]state.Letter
 		version string
 		looked  time.Time
 		changed = time.Now() // a new letter may take a while to be stored
@@ -40,12 +42,13 @@ func (b *Bridge) countLetters(ctx context.Context) error {
 			var census delivery.Census
 			census, err = delivery.Count(ctx, b.out.DB, nil)
 			found, version = &Undelivered{DeadLetters: census.Open, ParkedKeys: len(census.Keys)}, now
+			oldest = new(census.Oldest)
 		}
 		if err != nil {
-			found = nil
+			found, oldest = nil, nil
 			b.options.Log.Debug().Err(err).Msg("dead letters cannot be counted")
 		}
-		b.monitor.Update(func(r *monitor.Record) { r.Undelivered = found })
+		b.monitor.Update(func(r *monitor.Record) { r.Undelivered, r.Local.Letters = found, oldest })
 		wait.For(ctx, min(censusRest*time.Since(looked), 5*censusIdle))
 	}
 	return nil

@@ -93,7 +93,7 @@ func gauge(name, help string, label ...string) *prometheus.Desc {
 var (
 	stateGauge         = gauge("state", "1 for the bridge's present state.", "state")
 	inflightGauge      = gauge("inflight_events", "Events that are not acknowledged yet.")
-	behindGauge        = gauge("seconds_behind", "Seconds since the commit of the oldest event that is not acknowledged, 0 if there is none.")
+	behindGauge        = gauge("seconds_behind", "For how long the oldest event that is not acknowledged has waited, 0 if there is none.")
 	overdueGauge       = gauge("checks_overdue", "1 while slot and publication could not be checked for a minute: a gap would go unnoticed.")
 	restartLagGauge    = gauge("slot_restart_lag_bytes", "WAL that Postgres keeps for the slot: disk.")
 	confirmedLagGauge  = gauge("slot_confirmed_lag_bytes", "WAL that is not confirmed: delivery.")

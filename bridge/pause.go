@@ -49,13 +49,18 @@ func (v *pauseView) set(p *Pause) (changed bool) {
 	return changed
 }
 
-// followPause keeps the bridge's view of its pause and its audit up to date until ctx ends. While the store cannot be read, the last view holds.
-func (b *Bridge) followPause(ctx context.Context) error {
+// followStore keeps the bridge's view of its pause, its audit and the other instances up to date until ctx ends.
+// While the store cannot be read, the last view holds.
+func (b *Bridge) followStore(ctx context.Context) error {
 	if b.out.DB.Store == nil {
 		return nil
 	}
+	src := b.out.DB.Source()
 	b.out.AwaitNotes(ctx, func(values state.Values) bool {
 		b.seeAudit(values)
+		passed, _ := src.Passed(values) // a session reports a checkpoint that cannot be read
+		stored := monitor.StoredOf(values, b.out.DB.CheckpointKey(), passed)
+		b.monitor.Update(func(r *monitor.Record) { r.Local.Stored = stored })
 		if p := b.out.SeePause(values); b.pause.set(p) && p == nil {
 			b.options.Log.Info().Msg("the pause has ended")
 		}

@@ -339,6 +339,25 @@ func TestSecondsBehind(t *testing.T) {
 	})
 }
 
+func TestANewSessionForgetsTheLagOfTheLast(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		r := newRig(t, time.Minute, nil)
+		r.start()
+		sleep(time.Second)
+		r.commit(outboxRow(0))
+		r.finishAfter(time.Millisecond)
+		sleep(100 * time.Second)
+		r.start()
+		for range 20 {
+			sleep(50 * time.Millisecond)
+			if s := r.bridge.Status(); s.Behind != 0 || s.Events != 1 {
+				t.Errorf("got %g s behind after %d events, want 0 after 1", s.Behind, s.Events)
+			}
+		}
+		r.finishAfter(time.Second)
+	})
+}
+
 // In a backlog Kafka may be quicker than Postgres, so that there are moments without an event in flight.
 func TestABacklogIsNotForgottenBetweenTwoTransactions(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 func doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check Postgres and the broker, and print what cures each problem",
+		Short: "Check Postgres and the broker, and say how to fix problems",
 		Long: "Check everything that walferry needs of Postgres and the broker, before or after `walferry init`, also while walferry\n" +
 			"runs. Nothing is changed. For each problem it prints why it matters and what to type: in psql, as an administrator\n" +
 			"of that database, or in a shell.\n\n" +
@@ -23,9 +23,9 @@ func doctorCommand() *cobra.Command {
 		Args:    noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
-	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	adminListenFlag(cmd)
+	out, timeout := jsonFlag[[]doctor.Check](cmd), timeoutFlag(cmd, time.Minute)
 	probe := cmd.Flags().Bool("send-test-event", false, "post an event of the type walferry.test to each endpoint of sink.webhook")
-	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, databases, err := chosen(*path, *name, needsProbeIf(*probe))
 		if err != nil {
@@ -33,13 +33,13 @@ func doctorCommand() *cobra.Command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		o := doctor.Options{Config: cfg, Databases: databases, Probe: *probe}
+		o := doctor.Options{Config: cfg, Databases: databases, Version: version, Probe: *probe}
 		if cmd.Flags().Changed("config") {
 			o.File = *path
 		}
 		checks := doctor.Run(ctx, o)
-		if *asJSON {
-			err = printJSON(cmd.OutOrStdout(), checks)
+		if out.on {
+			err = out.print(checks)
 		} else {
 			err = printChecks(cmd.OutOrStdout(), checks)
 		}
@@ -66,6 +66,9 @@ func printChecks(out io.Writer, checks []doctor.Check) error {
 	for i, c := range checks {
 		if i == 0 || c.On != checks[i-1].On {
 			printf(w, "%s\n", c.On)
+		}
+		if c.Name == "poison" { // with polling, JSON has this name for the check that finds a halt
+			c.Name = "bridge"
 		}
 		printf(w, "  %s\t%s\t%s\n", c.Status, c.Name, c.Found)
 		if c.Why != "" && c.Status != doctor.OK {

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/source/catchup"
 )
 
@@ -84,7 +85,7 @@ func sum(statuses []bridge.Status) (t totals) {
 
 // line formats the totals for the terminal's status line. If no database is streaming, the lag is unknown and is omitted.
 func (t totals) line(lastSecond int64) string {
-	line := humanize.Comma(t.events) + " events"
+	line := eventCount(t.events)
 	if t.streaming > 0 {
 		line += fmt.Sprintf(", %s/s, %.1f s behind, %s in flight", humanize.Comma(lastSecond), t.behind, humanize.Comma(t.inflight))
 	}
@@ -93,9 +94,13 @@ func (t totals) line(lastSecond int64) string {
 	}
 	switch {
 	case t.databases == 1 && t.streaming == 0:
-		line += ", state " + string(t.state)
+		line += ", state " + monitor.Name(t.state)
 	case t.streaming < t.databases:
 		line += fmt.Sprintf(", %d of %d streaming", t.streaming, t.databases)
 	}
 	return line
+}
+
+func eventCount(n int64) string {
+	return humanize.Comma(n) + " " + english.PluralWord(int(n), "event", "")
 }

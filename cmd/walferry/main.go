@@ -71,7 +71,7 @@ func rootCommand() *cobra.Command {
 	root.SetFlagErrorFunc(flagError)
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { printRaw(cmd.OutOrStdout(), helpText(cmd)) })
 	addGroup(root, "Set up", configCommand(), initCommand(), routeCommand(), shadowCommand(), switchCommand())
-	addGroup(root, "Run", runCommand(), pauseCommand(), resumeCommand())
+	addGroup(root, "Run", runCommand(), reloadCommand(), pauseCommand(), resumeCommand())
 	addGroup(root, "Inspect", statusCommand(), doctorCommand(), healthcheckCommand(), findCommand(), tailCommand(), auditCommand())
 	addGroup(root, "Repair and resend", dlqCommand(), replayCommand(), recoverCommand(), reconcileCommand(), checkpointCommand())
 	addGroup(root, "Clean up", pruneCommand(), settleCommand(), dropCommand())

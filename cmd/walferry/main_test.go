@@ -21,6 +21,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/internal/source"
@@ -339,10 +340,10 @@ func TestWithoutPostgres(t *testing.T) {
 	addr := servers.FreeAddr(t)
 	path := configFile(t, "", "shop@"+addr)
 	walferry(t, "init", "--config", path).exits(1, "walferry: database shop: connect to Postgres: ", addr, "connection refused")
-	s := walferry(t, "status", "--config", path).exits(1, "walferry: 1 of 1 databases have halted, or their slots are lost or cannot be read")
-	s.says("shop\n", "connection refused", "admin.listen is empty")
+	s := walferry(t, "status", "--config", path).exits(1, "walferry: database shop: its source is lost or cannot be read")
+	s.says("shop: unknown: ", "connection refused", "admin.listen is empty")
 
-	s = walferry(t, "status", "--json", "--config", path).exits(1, "1 of 1 databases")
+	s = walferry(t, "status", "--json", "--config", path).exits(1, "cannot be read")
 	var reports []status.Report
 	if err := json.Unmarshal([]byte(s.stdout), &reports); err != nil {
 		t.Fatalf("status --json prints %q: %v", s.stdout, err)
@@ -506,22 +507,27 @@ func TestReportsForPeople(t *testing.T) {
 				Name: "walferry", Active: true, WALStatus: "reserved", RestartLSN: "0/1500000", ConfirmedFlushLSN: "0/1500100",
 				RestartLagBytes: 3 << 20, ConfirmedLagBytes: 2048, SafeWALSizeBytes: -1,
 			},
-			Bridge: &bridge.Status{
+			Assessment: guard.Assessment{Progress: &guard.Judgement{Verdict: guard.Flowing}}, Behind: new(0.5),
+			Running: &bridge.Status{
 				State: bridge.Streaming, Role: "leader", Ready: true, Inflight: 7, Sessions: 2, LastEvent: time.Now().Add(-3 * time.Minute),
 				Retention: &bridge.RetentionStatus{Slot: "keep", From: "0/1400000", WAL: 4 << 20, Problem: "nothing advances it"},
 			},
 		},
-		{Database: "billing", Bridge: &bridge.Status{State: bridge.Starting, Role: "none", Reason: "starting"}, Errors: []string{"no slot"}},
+		{
+			Database: "billing", Assessment: guard.Assessment{Progress: new(guard.Lost(false))},
+			Running: &bridge.Status{State: bridge.SlotLost, Role: "none"}, Errors: []string{"no slot"},
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	words := regexp.MustCompile(` +`).ReplaceAllString(b.String(), " ")
 	for _, want := range []string{
-		"shop\n slot walferry active true, wal_status reserved", "confirmed_flush_lsn 0/1500100 2.0 KiB behind", "restart_lsn 0/1500000 3.0 MiB of WAL kept",
-		"bridge streaming role leader, ready true", "in flight 7 events 2 session(s) so far", "last event 3 minutes ago",
+		"2 databases: 1 halted (billing), 1 flowing (shop)\nshop: flowing\n behind 0.5 seconds\n",
+		"slot walferry active true, wal_status reserved", "confirmed_flush_lsn 0/1500100 2.0 KiB behind", "restart_lsn 0/1500000 3.0 MiB of WAL kept",
+		"bridge streaming role leader, ready true", "in flight 7 events 2 sessions so far", "last event 3 minutes ago",
 		"replay from 0/1400000 4.0 MiB of WAL kept by slot keep\n problem nothing advances it\n",
-		"billing\n bridge starting role none, ready false\n reason starting\n", "last event none yet", "problem no slot",
+		"billing: halted: the slot is lost", "bridge halted role none", "last event none yet", "problem no slot",
 	} {
 		if !strings.Contains(words, want) {
 			t.Errorf("no %q in\n%s", want, words)

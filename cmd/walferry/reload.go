@@ -1,14 +1,89 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
+	"slices"
+	"strings"
 	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/daemon"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/ops/reload"
 )
+
+func reloadCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "reload",
+		Short: "Make all instances read their configuration again",
+		Long: "Ask every running instance to read its own configuration file again, as SIGHUP\n" +
+			"does, and print the result of each. The request goes through the store.\n" +
+			"--database chooses whose instances are asked; each reloads its whole file.\n\n" +
+			"Exit with code 1 if none runs, if one fails or does not answer, or if their\n" +
+			"configurations differ afterwards.",
+		Example: "  walferry reload\n  walferry reload --json",
+		Args:    noArgs,
+	}
+	path, name := configFlag(cmd), databaseFlag(cmd)
+	out, timeout := jsonFlag[[]reload.Result](cmd), timeoutFlag(cmd, time.Minute)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		cfg, databases, err := chosen(*path, *name, needsInstances)
+		if err != nil {
+			return err
+		}
+		ctx, stop := within(cmd, *timeout)
+		defer stop()
+		var opened []database.DB
+		for _, db := range databases {
+			opened = append(opened, options(cfg, db))
+		}
+		results := reload.Run(ctx, opened)
+		if out.on {
+			err = out.print(results)
+		} else {
+			printReloads(cmd.OutOrStdout(), results, opened, cfg)
+		}
+		if err == nil && slices.ContainsFunc(results, func(r reload.Result) bool { return !r.OK() }) {
+			err = errors.New("not all instances are known to have reloaded the same configuration")
+		}
+		return err
+	}
+	return cmd
+}
+
+func needsInstances(o database.DB) error {
+	if o.Store == nil {
+		return errors.New(instance.NoStore + " (hint: send SIGHUP to each, or set `state: {store: postgres}`)")
+	}
+	return nil
+}
+
+func printReloads(w io.Writer, results []reload.Result, databases []database.DB, cfg *config.Config) {
+	for n, r := range results {
+		own := config.Fingerprint(cfg, databases[n].Database)
+		for _, a := range r.Instances {
+			printf(w, "%s: %s: %s, configuration %s", r.Database, a.Name(), a.Outcome, a.Config)
+			switch {
+			case a.Reason != "":
+				printf(w, ": %s", a.Reason)
+			case a.Version == version && a.Config != own:
+				printf(w, ": its file differs from that of this command, %s", own)
+			}
+			printf(w, "\n")
+		}
+		for _, e := range r.Errors {
+			printf(w, "%s: %s\n", r.Database, strings.TrimPrefix(e, "database "+r.Database+": "))
+		}
+	}
+}
 
 // hangups returns a channel that gets each SIGHUP. Until the process ends, that signal does not kill it. Signals that come during a reload cause one more.
 func hangups() <-chan os.Signal {

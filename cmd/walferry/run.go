@@ -23,7 +23,7 @@ func runCommand() *cobra.Command {
 		Long: "Publish the outbox events of every configured database.\n\n" +
 			"The first SIGTERM or SIGINT stops in order: walferry reads an open transaction to its COMMIT, waits for the broker\n" +
 			"up to drain_timeout, and confirms the LSN to Postgres. A signal more than a second later kills it. Neither loses an event.\n\n" +
-			"SIGHUP reloads the configuration file. A wrong file changes nothing, and unchanged databases keep their sessions.\n\n" +
+			"`walferry reload` or SIGHUP reloads the file. A wrong file changes nothing, and unchanged databases keep their sessions.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
 			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
@@ -43,7 +43,7 @@ func runCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		reload := hangups()
+		hangup := hangups()
 		cfg, _, err := chosen(*path, "", needsStateIf(*recovers))
 		if err != nil {
 			return err
@@ -67,7 +67,7 @@ func runCommand() *cobra.Command {
 		o.AwaitDecisions = *until == "" && !*exits
 		return run(ctx, cfg, daemon.Options{
 			Bridge: o, Recover: *recovers, Version: version, Commit: commit,
-			Reload: reload, Load: reloader(*path, needsStateIf(*recovers), *until != ""),
+			Reload: hangup, Load: reloader(*path, needsStateIf(*recovers), *until != ""),
 		})
 	}
 	return cmd

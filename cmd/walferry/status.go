@@ -2,12 +2,12 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"maps"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -16,56 +16,130 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/ops/status"
+	"github.com/walferry/walferry/internal/plural"
 )
 
 func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show slots, lag and running bridges",
-		Long: "Show the state of each slot in Postgres, and of each bridge in the process that answers at admin.listen.\n" +
-			"Fail if a slot cannot be read, is lost or keeps 80 % of its limit, if a bridge has halted, if events are stalled,\n" +
-			"or if the audit has found unsent rows.\n" +
-			"If no walferry answers, that is shown but does not fail, because it may run on another host. `walferry healthcheck`\n" +
-			"fails then.",
+		Short: "Show whether events move, the instances, and their lag",
+		Long: "Say whether the events of each database move. Then show its instances, the\n" +
+			"figures of the one that publishes, and its slot or its waiting rows. This works\n" +
+			"wherever Postgres and the store can be reached, and changes nothing.\n\n" +
+			"Exit with code 1 if a database is halted or stalled, if events wait and the\n" +
+			"broker cannot be reached, if a slot cannot be read or keeps 80 % of its limit,\n" +
+			"or if the audit has found unsent rows.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",
 		Args:    noArgs,
 	}
-	path := configFlag(cmd)
+	path, name := configFlag(cmd), databaseFlag(cmd)
 	adminListenFlag(cmd)
-	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	out, timeout := jsonFlag[[]status.Report](cmd), timeoutFlag(cmd, 30*time.Second)
 	ignoreHalt := cmd.Flags().Bool("ignore-halt", false, "show a halted bridge, but fail only if a slot is lost or cannot be read")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := loadConfig(*path)
+		cfg, databases, err := chosen(*path, *name, needsNothing)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), 15*time.Second)
+		ctx, cancel := within(cmd, *timeout)
 		defer cancel()
-		reports, bad := status.Collect(ctx, cfg, warnings(cfg, os.Stderr))
-		if *asJSON {
-			err = printJSON(cmd.OutOrStdout(), reports)
+		reports := status.Collect(ctx, cfg, databases, version)
+		if out.on {
+			err = out.print(reports)
 		} else {
 			err = printReports(cmd.OutOrStdout(), reports)
 		}
-		if err == nil && bad > 0 && (!*ignoreHalt || slices.ContainsFunc(reports, status.Report.SlotUnusable)) {
-			err = fmt.Errorf("%d of %d databases have halted, or their slots are lost or cannot be read", bad, len(reports))
-		}
-		if err == nil && !*ignoreHalt && slices.ContainsFunc(reports, status.Report.Alarming) {
-			err = errors.New("events are stalled, or a slot is close to its limit")
-		}
-		if err == nil && !*ignoreHalt && slices.ContainsFunc(reports, func(r status.Report) bool { return r.Audit.Alarming() }) {
-			err = errors.New("the audit has found unsent rows")
-		}
-		return err
+		return cmp.Or(err, statusError(reports, *ignoreHalt))
 	}
 	return cmd
 }
 
+// statusError returns why `walferry status` fails, or nil.
+func statusError(reports []status.Report, ignoreHalt bool) error {
+	var all []error
+	for _, r := range reports {
+		switch {
+		case r.Progress.Lost():
+			all = append(all, fmt.Errorf("database %s: the slot is lost", r.Database))
+		case r.SlotUnusable():
+			all = append(all, fmt.Errorf("database %s: its source is lost or cannot be read", r.Database))
+		case ignoreHalt:
+		case r.Progress.Is(guard.Stalled):
+			all = append(all, fmt.Errorf("database %s is %s", r.Database, r.Progress.Name()))
+		case r.Progress.Alarming():
+			all = append(all, fmt.Errorf("database %s may be stalled", r.Database))
+		case danger(r) != "":
+			all = append(all, fmt.Errorf("database %s: %s", r.Database, danger(r)))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// danger returns what needs a person even if events move, or "".
+func danger(r status.Report) string {
+	switch {
+	case r.Room.Critical():
+		return "the slot is close to its limit"
+	case r.Audit.Alarming():
+		return "the audit has found unsent rows"
+	}
+	return ""
+}
+
+// overall returns the verdicts of several databases in one line.
+func overall(reports []status.Report) string {
+	names := map[string][]string{}
+	for _, r := range reports {
+		verdict := r.Progress.Name()
+		if danger(r) != "" && !r.Progress.Alarming() {
+			verdict += " but in danger"
+		}
+		names[verdict] = append(names[verdict], r.Database)
+	}
+	var parts []string
+	for _, verdict := range slices.Backward(slices.Sorted(maps.Keys(names))) {
+		parts = append(parts, fmt.Sprintf("%d %s (%s)", len(names[verdict]), verdict, finding.Some(names[verdict])))
+	}
+	return fmt.Sprintf("%d databases: %s", len(reports), strings.Join(parts, ", "))
+}
+
+// printVerdict prints whether events move, and who moves them.
+func printVerdict(w io.Writer, r status.Report) {
+	verdict := r.Progress.Sentence()
+	if text := danger(r); text != "" {
+		verdict += "; " + text
+	}
+	printf(w, "%s: %s\n", r.Database, verdict)
+	if r.Progress.Cure != "" {
+		printf(w, "  next\t%s\n", r.Progress.Cure)
+	}
+	if r.Behind == nil {
+		printf(w, "  behind\tunknown\n")
+	} else {
+		printf(w, "  behind\t%.1f seconds\n", *r.Behind)
+	}
+	for _, i := range r.Instances {
+		printf(w, "  instance\t%s\n", i)
+	}
+	if r.Unlisted != "" {
+		printf(w, "  instances\tunknown: %s\n", r.Unlisted)
+	}
+	for _, warning := range r.Warnings {
+		printf(w, "  warning\t%s\n", warning)
+	}
+}
+
 func printReports(out io.Writer, reports []status.Report) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
+	if len(reports) > 1 {
+		printf(w, "%s\n", overall(reports))
+	}
 	for _, r := range reports {
-		printf(w, "%s\n", r.Database)
+		printVerdict(w, r)
 		if s := r.Slot; s != nil {
 			printf(w, "  slot\t%s\tactive %t, wal_status %s %s\n", s.Name, s.Active, s.WALStatus, s.InvalidationReason)
 			if s.Holder != "" {
@@ -75,16 +149,16 @@ func printReports(out io.Writer, reports []status.Report) error {
 			printf(w, "  restart_lsn\t%s\t%s of WAL kept\n", s.RestartLSN, humanize.IBytes(uint64(s.RestartLagBytes)))
 		}
 		if p := r.Polling; p != nil {
-			printf(w, "  polling\t%s rows wait\tlease: %s\n", p.Waiting, cmp.Or(p.Holder, "free"))
+			printf(w, "  polling\t%s\tlease: %s\n", plural.Sprintf("%s {row waits|rows wait}", p.Waiting), cmp.Or(p.Holder, "free"))
 			if p.HeldBack > 0 {
-				printf(w, "  held back\t%s rows\tby progress.where\n", p.HeldBack)
+				printf(w, "  held back\t%s\tby progress.where\n", plural.Sprintf("%s row{|s}", p.HeldBack))
 			}
 			for _, warning := range p.Warnings {
 				printf(w, "  warning\t%s\n", warning)
 			}
 		}
 		printGuard(w, r)
-		if r.Bridge != nil {
+		if r.Running != nil {
 			printBridge(w, r)
 		}
 		if r.Pause != nil {
@@ -93,7 +167,7 @@ func printReports(out io.Writer, reports []status.Report) error {
 		if u := r.Undelivered; u == nil {
 			printf(w, "  dead letters\tunknown\n")
 		} else {
-			printf(w, "  dead letters\t%s open\t%d parked keys\n", humanize.Comma(u.DeadLetters), u.ParkedKeys)
+			printf(w, "  dead letters\t%s open\t%s\n", humanize.Comma(u.DeadLetters), plural.Sprintf("%d parked key{|s}", u.ParkedKeys))
 		}
 		printUpkeep(w, r)
 		for _, e := range r.Errors {
@@ -115,33 +189,32 @@ func printUpkeep(w io.Writer, r status.Report) {
 		printf(w, "  next\t%s\n", audit.RepairHint)
 	}
 	switch {
-	case r.Bridge == nil || r.Bridge.Pruned == nil:
-	case r.Bridge.Pruned.Failed():
-		printf(w, "  pruned\tfailed %s: %s\n", ago(r.Bridge.Pruned.Time), r.Bridge.Pruned.Error)
+	case r.Running == nil || r.Running.Pruned == nil:
+	case r.Running.Pruned.Failed():
+		printf(w, "  pruned\tfailed %s: %s\n", ago(r.Running.Pruned.Time), r.Running.Pruned.Error)
 	default:
-		printf(w, "  pruned\t%s\n", ago(r.Bridge.Pruned.Time))
+		printf(w, "  pruned\t%s\n", ago(r.Running.Pruned.Time))
 	}
 }
 
-// printBridge prints what the running process reports.
+// printBridge prints the figures of the instance that knows best.
 func printBridge(w io.Writer, r status.Report) {
-	b := r.Bridge
-	printf(w, "  bridge\t%s\trole %s, ready %t\n", b.State, b.Role, b.Ready)
+	b := r.Running
+	printf(w, "  bridge\t%s\trole %s, ready %t, %s\n", monitor.Name(b.State), b.Role, b.Ready, cmp.Or(r.Speaker, "at admin.listen"))
 	if k := b.BusyKey; k != nil {
 		printf(w, "  busy key\tone key limits the speed: %d of its events wait; the first is %s, for topic %s\n", k.Events, k.EventID, k.Topic)
 	}
-	if b.Reason != "" && (r.Progress == nil || b.Reason != r.Progress.Reason) {
-		printf(w, "  reason\t%s\n", b.Reason)
+	switch {
+	case b.Role == "leader" && b.Unanswered != "" && !strings.Contains(r.Progress.Reason, b.Unanswered):
+		printf(w, "  reason\t%s\n", b.Unanswered)
+	case b.State == bridge.Waiting:
+		printf(w, "  last error\t%s\n", b.LastError)
 	}
-	if b.Hint != "" && (r.Progress == nil || b.Hint != r.Progress.Cure) {
+	if b.Hint != "" && b.Hint != r.Progress.Cure && (b.Progress == nil || b.Hint != b.Progress.Cure) {
 		printf(w, "  next\t%s\n", b.Hint)
 	}
-	behind := "unknown how far behind"
-	if b.Role == "leader" {
-		behind = fmt.Sprintf("%.1f seconds behind", b.Behind)
-	}
-	printf(w, "  published\t%s events\t%s\n", humanize.Comma(b.Events), behind)
-	printf(w, "  in flight\t%d events\t%d session(s) so far\n", b.Inflight, b.Sessions)
+	printf(w, "  published\t%s\n", eventCount(b.Events))
+	printf(w, "  in flight\t%s\t%s so far\n", eventCount(b.Inflight), plural.Sprintf("%d session{|s}", b.Sessions))
 	if backlog := b.CatchUp.String(); backlog != "" {
 		printf(w, "  backlog\t%s\n", backlog)
 	}
@@ -166,18 +239,8 @@ func printBridge(w io.Writer, r status.Report) {
 	}
 }
 
-// printGuard prints whether events move, and what endangers the slot.
+// printGuard prints what endangers the slot.
 func printGuard(w io.Writer, r status.Report) {
-	if p := r.Progress; p != nil {
-		verdict := string(p.Verdict)
-		if p.Side != "" {
-			verdict += " by " + string(p.Side)
-		}
-		printf(w, "  progress\t%s\t%s\n", verdict, p.Reason)
-		if p.Cure != "" {
-			printf(w, "  next\t%s\n", p.Cure)
-		}
-	}
 	if r.Room != nil {
 		printf(w, "  room\t%s\n", r.Room)
 	}

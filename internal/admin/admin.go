@@ -7,21 +7,27 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/instance"
 )
 
-// Handler serves /metrics, /healthz, /readyz, /status, and an HTML status page at /, all read-only. statuses returns the current status of each
-// bridge. Until ctx is done, it is sampled every second for the page's charts of the last hour.
-func Handler(ctx context.Context, statuses func() []bridge.Status, metrics prometheus.Gatherer, version string) http.Handler {
+// Handler serves /metrics, /healthz, /readyz, /status, /instances, and an HTML status page at /, all read-only. statuses returns the current status of
+// each bridge, and roster the instances of a database. Until ctx is done, they are sampled every second for the page's charts.
+func Handler(ctx context.Context, statuses func() []bridge.Status, roster func(string) instance.Roster, metrics prometheus.Gatherer, version string) http.Handler {
 	past := new(histories)
-	go watch(ctx, statuses, past)
+	views := func() (all []view) {
+		for _, s := range statuses() {
+			all = append(all, newView(s, roster(s.Database)))
+		}
+		return all
+	}
+	go watch(ctx, views, past)
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", servePage(statuses, past, metrics, version, time.Now))
+	mux.HandleFunc("GET /{$}", servePage(views, past, metrics, version))
 	mux.Handle("GET /page.css", http.FileServerFS(files))
 	mux.Handle("GET /page.js", http.FileServerFS(files))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
@@ -30,6 +36,14 @@ func Handler(ctx context.Context, statuses func() []bridge.Status, metrics prome
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(statuses()) // an error means that the client has disconnected
+	})
+	mux.HandleFunc("GET /instances", func(w http.ResponseWriter, _ *http.Request) {
+		all := map[string]instance.Roster{}
+		for _, s := range statuses() {
+			all[s.Database] = roster(s.Database)
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(all) // an error means that the client has disconnected
 	})
 	return mux
 }

@@ -11,14 +11,17 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
+	"github.com/walferry/walferry/internal/instance"
 )
+
+func alone(string) instance.Roster { return instance.Roster{} }
 
 func ask(bridges []bridge.Status, method, path string) *httptest.ResponseRecorder {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	answer := httptest.NewRecorder()
 	statuses := func() []bridge.Status { return bridges }
-	admin.Handler(ctx, statuses, prometheus.NewRegistry(), "").ServeHTTP(answer, httptest.NewRequest(method, path, http.NoBody))
+	admin.Handler(ctx, statuses, alone, prometheus.NewRegistry(), "").ServeHTTP(answer, httptest.NewRequest(method, path, http.NoBody))
 	return answer
 }
 
@@ -43,7 +46,7 @@ func TestSeveralBridges(t *testing.T) {
 }
 
 func TestTheAdminAPIOnlyAnswersGET(t *testing.T) {
-	for _, path := range []string{"/metrics", "/healthz", "/readyz", "/status", "/", "/page.css", "/page.js"} {
+	for _, path := range []string{"/metrics", "/healthz", "/readyz", "/status", "/instances", "/", "/page.css", "/page.js"} {
 		if code := ask(nil, http.MethodGet, path).Code; code != 200 {
 			t.Errorf("GET %s answers %d", path, code)
 		}

@@ -31,7 +31,7 @@ func Get(url string) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = response.Body.Close() }() // a close error does not matter once the body has been read
-	body, err := io.ReadAll(io.LimitReader(response.Body, 1<<20))
+	body, err := io.ReadAll(io.LimitReader(response.Body, 16<<20))
 	if err == nil && response.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s answers %s: %s", url, response.Status, body)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -13,22 +12,25 @@ import (
 	"github.com/walferry/walferry/internal/guard"
 )
 
+const stalled = "Stalled: events wait"
+
 // words returns a short description of a bridge. mood is "good", "busy" or "bad", and selects the color and icon on the status page.
 // What the guard sees can only make it worse.
 func words(s bridge.Status) (mood, text string) {
 	switch mood, text = stateWords(s); {
 	case s.Progress.Lost() && s.State != bridge.SlotLost:
-		return "bad", "The slot is lost"
-	case mood == "bad":
+		return "bad", "Halted: the slot is lost"
+	case s.State.Halted():
 	case s.Progress.Is(guard.Stalled):
-		return "bad", "Stalled: nobody publishes"
+		return "bad", stalled
+	case mood == "bad":
 	case s.Room.Critical():
 		return "bad", "The slot is close to its limit"
 	case s.Audit.Alarming():
 		return "bad", "The outbox has unsent rows"
 	case mood == "busy":
 	case s.Progress.Is(guard.Decoding):
-		return "busy", "Waiting for a large transaction"
+		return "busy", "Decoding a large transaction"
 	case s.Progress.Is(guard.Unknown):
 		return "busy", "Unknown whether events move"
 	case s.Room.Tight():
@@ -53,9 +55,6 @@ func findings(s bridge.Status) (lines []string) {
 	}
 	if s.HeldBackBy != nil {
 		lines = append(lines, "the slot is held back by "+s.HeldBackBy.String())
-	}
-	if s.Audit != nil {
-		lines = append(append(lines, "audit: "+s.Audit.String()), s.Audit.Details()...)
 	}
 	if s.Pruned.Failed() {
 		lines = append(lines, "old rows are not deleted: "+s.Pruned.Error)
@@ -88,16 +87,16 @@ func cures(s bridge.Status) (lines []string) {
 
 const mebibyte = 1 << 20
 
-// walChart shows the WAL that the slot keeps. If there is a limit, that is the top of the chart, unless the slot has exceeded it.
-func walChart(s bridge.Status, past []minute, now time.Time) chart {
+// walChart shows the WAL that the slots keep. If there is a limit, that is the top of the chart, unless they have exceeded it.
+func walChart(s view, h *history) chart {
 	present, limit := "unknown", cmp.Or(s.Room, &guard.Room{}).Limit
 	if s.WALStatus != "" {
-		present = short(float64(s.RestartLag) / mebibyte)
+		present = short(float64(s.kept()) / mebibyte)
 	}
-	c := newChart("MiB of WAL kept", "MiB kept", present, float64(limit)/mebibyte, past, now, func(m minute) float64 { return float64(m.WAL) / mebibyte })
+	c := newChart("MiB of WAL kept", "MiB kept", present, float64(limit)/mebibyte, h, func(m period) float64 { return float64(m.WAL) / mebibyte })
 	switch {
 	case limit > 0:
-		c.Note = fmt.Sprintf("%.0f %% of the limit of %s", 100*s.Room.Used, humanize.IBytes(uint64(limit)))
+		c.Note = fmt.Sprintf("%.0f %% of the limit of %s", 100*max(s.Room.Used, float64(s.Retained)/float64(limit)), humanize.IBytes(uint64(limit)))
 		c.Limit = &line{chartHeight * (1 - float64(limit)/mebibyte/c.top)}
 	case s.WALStatus == "lost":
 		c.Note = "the slot is lost"
@@ -111,6 +110,6 @@ func walChart(s bridge.Status, past []minute, now time.Time) chart {
 type line struct{ Y float64 }
 
 // hasSlot reports whether there is a slot to show.
-func hasSlot(s bridge.Status, past []minute) bool {
-	return s.WALStatus != "" || slices.ContainsFunc(past, func(m minute) bool { return m.WAL > 0 })
+func hasSlot(s bridge.Status, past []period) bool {
+	return s.WALStatus != "" || slices.ContainsFunc(past, func(m period) bool { return m.WAL > 0 })
 }

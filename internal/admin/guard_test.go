@@ -19,10 +19,10 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 		edit func(*bridge.Status)
 		want []string
 	}{
-		"flowing": {func(*bridge.Status) {}, []string{`class="good"`, "Caught up", "no limit: watch the disk"}},
+		"flowing": {func(*bridge.Status) {}, []string{`class="good"`, "Flowing: caught up", "no limit: watch the disk"}},
 		"a standby whose leader stalls": {
 			func(s *bridge.Status) { s.State, s.Role, s.Progress = bridge.OnStandby, "standby", stalled },
-			[]string{`class="bad"`, "Stalled: nobody publishes", "it does not move", "What to do: <code>SELECT pg_terminate_backend(7)</code>"},
+			[]string{`class="bad"`, "Stalled: events wait", "it does not move", "What to do: <code>SELECT pg_terminate_backend(7)</code>"},
 		},
 		"blind": {
 			func(s *bridge.Status) {
@@ -33,7 +33,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 		"decoding": {func(s *bridge.Status) { s.Progress = &guard.Judgement{Verdict: guard.Decoding} }, []string{`class="busy"`, "large transaction"}},
 		"blocked": {
 			func(s *bridge.Status) { s.State, s.Reason = bridge.Blocked, "no queue is bound" },
-			[]string{`class="busy"`, "The broker does not take an event", "no queue is bound"},
+			[]string{`class="bad"`, "Stalled: events wait", "no queue is bound"},
 		},
 		"paused, and close to the limit": {
 			func(s *bridge.Status) {
@@ -44,7 +44,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 		},
 		"catching up, between two batches": {
 			func(s *bridge.Status) { s.CatchUp = &catchup.Status{Active: true, Left: 3 << 30, Seconds: 89.5} },
-			[]string{`class="busy"`, "Catching up", "3.0 GiB of WAL left, about 1m30s"},
+			[]string{`class="busy"`, "Flowing: catching up", "3.0 GiB of WAL left, about 1m30s"},
 		},
 		"a backlog that is streamed": {
 			func(s *bridge.Status) { s.CatchUp = &catchup.Status{Refused: "a right is missing", Hint: "GRANT it"} },
@@ -60,7 +60,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 				Database: "shop", State: bridge.Streaming, Role: "leader", Ready: true, WALStatus: "reserved", Progress: &guard.Judgement{Verdict: guard.Flowing},
 			}}
 			b.tell(test.edit)
-			mustShow(t, read(t, admin.Handler(t.Context(), b.statuses, prometheus.NewRegistry(), "")), test.want...)
+			mustShow(t, read(t, admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")), test.want...)
 		})
 	}
 }
@@ -73,7 +73,7 @@ func TestThePageShowsTheBusiestTopics(t *testing.T) {
 		published.WithLabelValues("shop", fmt.Sprint("topic-", i)).Add(float64(100 * i))
 	}
 	published.WithLabelValues("billing", "invoices").Add(1e6)
-	page := read(t, admin.Handler(t.Context(), (&told{status: bridge.Status{Database: "shop"}}).statuses, registry, ""))
+	page := read(t, admin.Handler(t.Context(), (&told{status: bridge.Status{Database: "shop"}}).statuses, alone, registry, ""))
 	mustShow(t, page, "<td>topic-29</td><td>2,900</td>", "<td>20 more topics</td><td>19,000</td>")
 	if strings.Contains(page, "invoices") || strings.Contains(page, "topic-19<") {
 		t.Errorf("the page shows a topic of another database, or a quiet one:\n%s", page)

@@ -3,8 +3,6 @@ package admin
 import (
 	"slices"
 	"sync"
-
-	"github.com/walferry/walferry/bridge"
 )
 
 // histories has a history for each database. A reload may add and remove databases at any time.
@@ -16,9 +14,9 @@ func (h *histories) of(database string) *history {
 }
 
 // keep forgets the databases that have no status.
-func (h *histories) keep(all []bridge.Status) {
+func (h *histories) keep(all []view) {
 	for name := range h.byName.Range {
-		if !slices.ContainsFunc(all, func(s bridge.Status) bool { return s.Database == name }) {
+		if !slices.ContainsFunc(all, func(s view) bool { return s.Database == name }) {
 			h.byName.Delete(name)
 		}
 	}

@@ -13,9 +13,10 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/instance"
 )
 
 //go:embed page.html page.css page.js
@@ -31,7 +32,7 @@ var page = template.Must(template.New("page.html").Funcs(template.FuncMap{
 
 // card holds the data that the status page shows for one database.
 type card struct {
-	bridge.Status
+	view
 	Mood, Words  string // severity ("good", "busy" or "bad") and a short description of the state
 	Why          string
 	Findings     []string
@@ -42,22 +43,24 @@ type card struct {
 	Changes      []change
 }
 
-// chart is a bar chart of one metric over the last hour, with one bar per minute.
+// chart is a bar chart of one metric over the time that there are samples for, at most an hour.
 type chart struct {
 	Title, Unit string
 	Now         string
 	Peak        float64
 	Bars        []bar
+	Width       int    // in SVG units
+	Span        string // the time that it covers
 	Note        string // if not "", it is shown instead of Peak
 	Limit       *line
 
 	top float64 // the value of a bar of full height
 }
 
-// bar is one minute in a chart. Its position and height are in SVG units.
+// bar is one period in a chart. Its position and height are in SVG units.
 type bar struct {
 	X, Y, Height float64
-	Bad          bool // the bridge was unhealthy at some point in this minute
+	Bad          bool // the bridge was unhealthy at some point in this period
 	Label        string
 }
 
@@ -67,21 +70,23 @@ const (
 )
 
 // servePage returns the handler for the status page. The page is read-only, loads no external resources, and cannot be embedded in a frame.
-func servePage(statuses func() []bridge.Status, past *histories, metrics prometheus.Gatherer, version string, clock func() time.Time) http.HandlerFunc {
+func servePage(views func() []view, past *histories, metrics prometheus.Gatherer, version string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		var cards []card
+		var self *instance.Instance
 		var bad []string                // names of the databases whose bridge is unhealthy
 		families, _ := metrics.Gather() // after an error, it returns what it has
 		topics := topicsOf(families)
-		for _, s := range statuses() {
-			c := newCard(s, past.of(s.Database), clock())
+		for _, s := range views() {
+			c := newCard(s, past.of(s.Database), time.Now())
+			self = s.Instances.Find(func(i instance.Instance) bool { return i.Self })
 			c.Topics = topics[s.Database]
 			if cards = append(cards, c); c.Mood == "bad" {
 				bad = append(bad, s.Database)
 			}
 		}
 		var out bytes.Buffer
-		if err := page.Execute(&out, map[string]any{"Version": version, "Cards": cards, "Bad": bad, "ReloadFailed": reloadFailed(families)}); err != nil {
+		if err := page.Execute(&out, map[string]any{"Version": version, "Cards": cards, "Bad": bad, "Self": self}); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
@@ -92,44 +97,44 @@ func servePage(statuses func() []bridge.Status, past *histories, metrics prometh
 	}
 }
 
-// reloadFailed reports whether the last reload of the configuration has failed.
-func reloadFailed(families []*dto.MetricFamily) bool {
-	return slices.ContainsFunc(families, func(f *dto.MetricFamily) bool {
-		return f.GetName() == "walferry_config_last_reload_successful" && f.GetMetric()[0].GetGauge().GetValue() == 0
-	})
-}
-
-func newCard(s bridge.Status, h *history, now time.Time) card {
+func newCard(v view, h *history, now time.Time) card {
+	s := v.Status
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := card{Status: s, Why: why(s), Findings: findings(s), ToDo: toDo(s), LastEventAgo: ago(s.LastEvent, now), Changes: slices.Clone(h.changes)}
+	c := card{view: v, Why: why(s), Findings: findings(s), ToDo: toDo(s), LastEventAgo: ago(s.LastEvent, now), Changes: slices.Clone(h.changes)}
 	if len(c.Changes) > 0 {
 		c.Changes[0].Reason = "" // c.Why already shows the reason for the current state
 	}
 	c.Mood, c.Words = words(s)
 	behind := "unknown"
-	if s.Role == "leader" {
+	if s.Role == "leader" || s.Behind > 0 {
 		behind = short(s.Behind)
+	}
+	if s.Role == "leader" {
 		switch {
 		case c.Mood != "good":
 		case s.CatchUp.Runs():
-			c.Mood, c.Words = "busy", "Catching up"
+			c.Mood, c.Words = "busy", "Flowing: catching up"
 		case s.Behind >= laggingFrom:
-			c.Mood, c.Words = "busy", "Lagging by "+behind+" s"
+			c.Mood, c.Words = "busy", "Flowing: "+behind+" s behind"
 		case s.Inflight == 0:
-			c.Words = "Caught up"
+			c.Words = "Flowing: caught up"
 		}
 	}
-	rate := func(m minute) float64 {
-		over := min(time.Minute, max(sampleEvery, now.Sub(m.Start))) // for the current minute, use only the time elapsed so far
-		return float64(m.Events) / over.Seconds()
+	if c.Mood == "good" && slices.ContainsFunc(v.Instances.Findings(), func(f finding.Finding) bool { return f.Status == finding.Warning }) {
+		c.Mood, c.Words = "busy", "Flowing, but an instance needs a reload"
+	}
+	rate := h.rate()
+	if v.Remote != nil {
+		rate = v.Remote.Rate
 	}
 	c.Charts = []chart{
-		newChart("Events a second", "events/s", short(h.rate()), 0, h.minutes, now, rate),
-		newChart("Seconds behind", "s behind", behind, 0, h.minutes, now, func(m minute) float64 { return m.Behind }),
+		newChart("Events a second", "events/s", short(rate), 0, h, period.rate),
+		newChart("Seconds behind", "s behind", behind, 0, h, func(p period) float64 { return p.Behind }),
 	}
-	if hasSlot(s, h.minutes) {
-		c.Charts = append(c.Charts, walChart(s, h.minutes, now))
+	c.Charts[0].Peak, c.Charts[1].Peak = max(c.Charts[0].Peak, rate), max(c.Charts[1].Peak, s.Behind) // the present is newer than the last sample
+	if hasSlot(s, h.periods) {
+		c.Charts = append(c.Charts, walChart(v, h))
 	}
 	return c
 }
@@ -161,13 +166,11 @@ func stateWords(s bridge.Status) (mood, text string) {
 	}
 	switch {
 	case !s.Ready:
-		return "bad", "Not delivering"
-	case s.State == bridge.Blocked:
-		return "busy", "The broker does not take an event"
+		return "bad", stalled
 	case s.Reason != "":
 		return "busy", "Waiting for the broker"
 	}
-	return "good", "Publishing"
+	return "good", "Flowing"
 }
 
 // why returns s.Reason without the leading state name, because the page shows the state separately.
@@ -195,19 +198,23 @@ func toDo(s bridge.Status) (todo []string) {
 	return todo
 }
 
-func newChart(title, unit, present string, limit float64, past []minute, now time.Time, value func(minute) float64) chart {
-	c := chart{Title: title, Unit: unit, Now: present}
-	for _, m := range past {
-		c.Peak = max(c.Peak, value(m))
+func newChart(title, unit, present string, limit float64, h *history, value func(period) float64) chart {
+	c, step := chart{Title: title, Unit: unit, Now: present}, steps[h.step]
+	bars := 1
+	for _, m := range h.periods {
+		c.Peak, bars = max(c.Peak, value(m)), 1+int(m.Start.Sub(h.periods[0].Start)/step)
 	}
-	c.top = max(1, c.Peak, limit)
-	for _, m := range past {
-		ago := int(now.Truncate(time.Minute).Sub(m.Start) / time.Minute)
-		if v := value(m); ago < minutes && (v > 0 || m.Bad) {
+	span := time.Duration(bars) * step
+	c.top, c.Width, c.Span = max(1, c.Peak, limit), bars*barWidth, fmt.Sprintf("%.0f s", span.Seconds())
+	if span >= 2*time.Minute {
+		c.Span = fmt.Sprintf("%.0f min", span.Minutes())
+	}
+	for _, m := range h.periods {
+		if v := value(m); v > 0 || m.Bad {
 			height := v / c.top * chartHeight
 			b := bar{
-				X: float64((minutes - 1 - ago) * barWidth), Y: chartHeight - height, Height: height, Bad: m.Bad,
-				Label: m.Start.UTC().Format("15:04") + " UTC: " + short(v) + " " + unit,
+				X: float64(m.Start.Sub(h.periods[0].Start) / step * barWidth), Y: chartHeight - height, Height: height, Bad: m.Bad,
+				Label: m.Start.UTC().Format(time.TimeOnly) + " UTC: " + short(v) + " " + unit,
 			}
 			if m.Bad {
 				b.Label += ", with trouble"

@@ -11,6 +11,7 @@ function update(old, fresh) {
     if (old.data !== fresh.data) old.data = fresh.data
     return
   }
+  for (const a of [...old.attributes ?? []]) if (!fresh.hasAttribute(a.name)) old.removeAttribute(a.name)
   for (const a of fresh.attributes ?? []) if (old.getAttribute(a.name) !== a.value) old.setAttribute(a.name, a.value)
   const children = [...fresh.childNodes]
   ;[...old.childNodes].forEach((child, i) => update(child, children[i]))

@@ -58,7 +58,7 @@ func mustShow(t *testing.T, page string, parts ...string) {
 func TestThePageShowsTheLastHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &told{status: bridge.Status{Database: "shop", State: bridge.Starting, Reason: "starting"}}
-		h := admin.Handler(t.Context(), b.statuses, prometheus.NewRegistry(), "1.2.3")
+		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "1.2.3")
 		sleep(time.Second / 2) // from here on, the status changes between two samples
 		mustShow(t, read(t, h), "1.2.3", "Starting", "none yet")
 
@@ -74,19 +74,30 @@ func TestThePageShowsTheLastHour(t *testing.T) {
 			})
 		}
 		running := read(t, h)
-		mustShow(t, running, "Caught up", "<b>100</b>", "UTC: 100 events/s", "at most 42 in the last hour", "UTC: 42 s behind")
+		mustShow(t, running, "Flowing: caught up", "<b>100</b>", "UTC: 100 events/s", "in the last 60 min, at most 42", "UTC: 42 s behind")
 		if bars := strings.Count(running, "events/s</title>"); bars != 60 {
 			t.Errorf("%d bars of events, want 60", bars)
 		}
 
-		b.tell(func(s *bridge.Status) { s.Behind, s.Inflight = 75, 1234 })
-		mustShow(t, read(t, h), "Lagging by 75 s", "1,234")
+		b.tell(func(s *bridge.Status) { s.Behind, s.Inflight, s.LastProgress = 75, 1234, time.Now() })
+		mustShow(t, read(t, h), "Flowing: 75 s behind", "1,234")
 		b.tell(func(s *bridge.Status) {
 			s.State, s.Role, s.Ready, s.Reason, s.Hint = bridge.Failed, "none", false, "failed: an event of <b>x</b>", "see `walferry dlq show`"
 		})
 		sleep(time.Second)
 		mustShow(t, read(t, h), "(1) walferry", "Halted until somebody acts", ">an event of <b>x</b>", "What to do: see <code>walferry dlq show</code>",
-			"keeps the WAL", `class="trouble"`, "<td>Starting</td>", "<td>Publishing</td>", "<td>Halted until somebody acts</td>")
+			"keeps the WAL", `class="trouble"`, "<td>Starting</td>", "<td>Flowing</td>", "<td>Halted until somebody acts</td>")
+	})
+}
+
+func TestChartsCoverTheTimeThatHasData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &told{status: bridge.Status{Database: "shop", WALStatus: "reserved", RestartLag: 3 << 20, Retention: &bridge.RetentionStatus{WAL: 40 << 20}}}
+		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")
+		sleep(19 * time.Second)
+		mustShow(t, read(t, h), "20 s ago", `viewBox="0 0 200 100"`, "40 MiB kept")
+		sleep(220 * time.Second)
+		mustShow(t, read(t, h), "4 min ago", `viewBox="0 0 480 100"`)
 	})
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/instance"
 )
 
 // Options are the settings that do not come from the configuration file.
@@ -44,8 +45,14 @@ type Daemon struct {
 	closeAdmin  func()
 	scrapes     scrapes
 
-	mu      sync.Mutex // only Run changes members, so it reads them without
-	members []*member  // in the order of the configuration
+	process    instance.Process
+	asked      chan request
+	obeyed     map[string]string // by database: the ID of the last request
+	unanswered string            // the ID of a request whose reload has no final result yet
+
+	mu       sync.Mutex // only Run changes members, so it reads them without
+	members  []*member  // in the order of the configuration
+	reloaded instance.Reload
 }
 
 // Open creates the bridges and starts the admin server, which answers until Close, also after ctx has ended.
@@ -54,6 +61,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	o.Bridge.Metrics = bridge.NewMetrics(registry, o.Version, o.Commit)
 	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
+	d.process, d.asked, d.obeyed = instance.ThisProcess(o.Version, cfg.Admin.Listen), make(chan request), map[string]string{}
 	d.pruneFailed = promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{
 		Namespace: "walferry", Name: "prune_failed", Help: "1 if the latest attempt to delete the rows that are older than keep has failed.",
 	}, []string{"database"})
@@ -79,14 +87,19 @@ func (d *Daemon) Statuses() (all []bridge.Status) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, m := range d.members {
-		s := m.bridge.Status()
-		s.Pruned = m.upkeep.pruned.Load()
-		all = append(all, s)
+		all = append(all, m.status())
 	}
 	return all
 }
 
-func (d *Daemon) setMembers(members []*member) {
+// setMembers replaces the members, and their records in the store.
+func (d *Daemon) setMembers(ctx context.Context, members []*member) {
+	d.withdrawAllBut(members)
+	for _, m := range members {
+		if m.withdraw == nil {
+			d.announce(ctx, m)
+		}
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.members = members
@@ -96,11 +109,16 @@ func (d *Daemon) setMembers(members []*member) {
 func (d *Daemon) Run(ctx context.Context) error {
 	for _, m := range d.members {
 		d.start(ctx, m)
+		d.announce(ctx, m)
 	}
+	defer d.withdrawAllBut(nil)
 	for {
 		select {
 		case <-d.o.Reload:
 			d.reload(ctx)
+		case r := <-d.asked:
+			d.obey(ctx, r)
+		case <-d.answer(ctx):
 		case <-d.ended:
 			over := !slices.ContainsFunc(d.members, (*member).running)
 			if !d.fallBack(ctx) && over {
@@ -120,7 +138,7 @@ func (d *Daemon) serveAdmin(ctx context.Context, addr, version string, statuses 
 		return nil, fmt.Errorf("admin.listen: %w (is another walferry running? choose another address, or \"\" for none)", err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	server := &http.Server{Handler: d.scrapes.noted(admin.Handler(ctx, statuses, metrics, version)), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Handler: d.scrapes.noted(admin.Handler(ctx, statuses, d.Roster, metrics, version)), ReadHeaderTimeout: 5 * time.Second}
 	go func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			log.Error().Err(err).Msg("the admin server ended")

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/internal/wiring"
@@ -19,6 +20,9 @@ type member struct {
 	db     config.Database
 	bridge *bridge.Bridge
 	upkeep *upkeep
+
+	presence *instance.Presence
+	withdraw func(cause error) // ends the presence; nil until that runs
 
 	stop  context.CancelFunc
 	ended chan struct{} // closed when err is set
@@ -41,6 +45,7 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), ended: make(chan struct{})}
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneFailed)
+	m.presence = d.newPresence(m)
 	return m
 }
 
@@ -78,6 +83,12 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 	o := recovery.Options{DB: d.open(m)}
 	o.Say = func(line string) { o.Log.Info().Msg(line) }
 	return recovery.RunBridge(ctx, m.bridge, o)
+}
+
+func (m *member) status() bridge.Status {
+	s := m.bridge.Status()
+	s.Pruned = m.upkeep.pruned.Load()
+	return s
 }
 
 func (m *member) running() bool {

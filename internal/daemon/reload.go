@@ -31,11 +31,6 @@ func newReloadMetrics(reg prometheus.Registerer) reloadMetrics {
 	return reloadMetrics{total.WithLabelValues("applied"), total.WithLabelValues("failed"), lastOK}
 }
 
-func (m reloadMetrics) fail() {
-	m.lastOK.Set(0)
-	m.failed.Inc()
-}
-
 // step is what a reload does for one database of the new configuration.
 type step struct {
 	db      config.Database
@@ -52,6 +47,7 @@ func (d *Daemon) reload(ctx context.Context) {
 	cfg, err := d.o.Load()
 	if errors.Is(err, ErrNoReload) {
 		log.Warn().Msg(err.Error())
+		d.noteReload(err)
 		return
 	}
 	var steps []step
@@ -64,7 +60,7 @@ func (d *Daemon) reload(ctx context.Context) {
 	}
 	if err != nil {
 		log.Error().Err(err).Msg("the configuration is not reloaded, and nothing has changed")
-		d.reloads.fail()
+		d.noteReload(err)
 		return
 	}
 	for _, w := range cfg.Warnings() {
@@ -80,8 +76,7 @@ func (d *Daemon) reload(ctx context.Context) {
 	}
 	started := d.apply(ctx, cfg, steps)
 	log.Info().Int("databases", len(steps)).Int("started", started).Msg("the configuration is reloaded")
-	d.reloads.lastOK.Set(1)
-	d.reloads.applied.Inc()
+	d.noteReload(nil)
 }
 
 // maxShares is how many times the limits of the process its bridges may have together. A bridge that keeps its session also keeps the
@@ -168,7 +163,7 @@ func (d *Daemon) apply(ctx context.Context, cfg *config.Config, steps []step) (s
 		next[i] = m
 		started++
 	}
-	d.setMembers(next)
+	d.setMembers(ctx, next)
 	return started
 }
 
@@ -184,10 +179,10 @@ func (d *Daemon) fallBack(ctx context.Context) (started bool) {
 		next[i] = d.newMember(m.fallback.cfg, m.fallback.db, false)
 		next[i].bridge.Succeed(m.bridge)
 		d.start(ctx, next[i])
-		d.reloads.fail()
+		d.noteReload(m.err)
 		started = true
 	}
-	d.setMembers(next)
+	d.setMembers(ctx, next)
 	return started
 }
 

@@ -64,7 +64,7 @@ func readValues(ctx context.Context, db DB) (state.Values, error) {
 }
 
 func checkOwner(ctx context.Context, db DB, values state.Values) error {
-	if len(values) == 0 {
+	if state.Empty(values, db.CheckpointKey()) {
 		return nil
 	}
 	err := db.WithSQL(ctx, func(conn *pgx.Conn) error {

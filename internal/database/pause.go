@@ -24,6 +24,21 @@ func (db DB) PeekPause(ctx context.Context) *state.Pause {
 	return p
 }
 
+// PeekHold says who holds the source. It returns nil if Postgres does not tell soon.
+func (db DB) PeekHold(ctx context.Context) *source.Hold {
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
+	defer cancel()
+	var hold source.Hold
+	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+		hold, err = db.Source().Hold(ctx, conn)
+		return err
+	})
+	if err != nil {
+		return nil
+	}
+	return &hold
+}
+
 // AwaitBridge is source.Source.Await for a command. If the bridge is paused before, or by the time that fails, the error says so.
 func AwaitBridge(ctx context.Context, db DB, conn *pgx.Conn, m source.Moment, w source.Wait) error {
 	paused := func() error {

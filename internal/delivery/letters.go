@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"fmt"
 	"iter"
 
 	"github.com/walferry/walferry/decode"
@@ -92,7 +93,12 @@ func Passed(l *state.Letter, systemID string, progress replication.Progress) boo
 type Census struct {
 	Open int64 // dead letters, the parked ones too
 	Keys ParkedKeys
+	// Oldest has the first open letters that are not just parked, without their events.
+	Oldest []state.Letter
 }
+
+// oldestKept limits Census.Oldest.
+const oldestKept = 10
 
 // Count reads the dead letters of a database. A letter parks the later events of its key. If passed is true for it, it parks all: after a crash,
 // earlier events may be redelivered, and must not be queued after later ones. passed may be nil.
@@ -127,6 +133,9 @@ func count(ctx context.Context, o database.DB, recall func(database.DB, context.
 			for key := range opener.Keys(l) {
 				c.Keys.Add(key, from)
 			}
+		}
+		if StateOf(l) == DeadLetter && len(c.Oldest) < oldestKept {
+			c.Oldest = append(c.Oldest, state.Letter{Position: l.Position, Where: l.Where, ID: fmt.Sprintf("%.100s", l.ID), Reason: l.Reason, Time: l.Time})
 		}
 		return each(opener, l)
 	})

@@ -24,7 +24,11 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 	if err != nil {
 		return err
 	}
-	if poison.Note != nil && !held { // a bridge that halts releases its source
+	switch n := poison.Note; {
+	case n == nil:
+	case n.Unproven:
+		d.Add(finding.Warning, name, "sessions fail at event "+n.Position+": "+n.Reason, halt.WhyUnproven, "walferry dlq show")
+	case !held: // a bridge that halts releases its source
 		d.Add(finding.Failure, name, "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
 			"no later event is published, and all wait in Postgres", "walferry dlq show")
 	}

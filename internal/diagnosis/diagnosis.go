@@ -2,6 +2,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"context"
 	"regexp"
 	"time"
@@ -27,8 +28,10 @@ type Database struct {
 	Broker         finding.Broker
 	Databases      int           // how many the configuration has
 	TransactionAge time.Duration // older transactions are reported; zero means one hour
-	// Running returns the status of the database's bridge, or nil if none answers: it may run on another host.
+	// Running returns the status of the instance that knows best whether events move, or nil.
 	Running func() *monitor.Status
+	// Conclude turns the verdict of a source into that of `walferry status`. waits says that the source has something to deliver.
+	Conclude func(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement
 	// InspectTables returns the warnings about the outbox tables that `walferry init` prints too.
 	InspectTables func(context.Context, database.DB, *pgx.Conn) (finding.List, error)
 
@@ -45,17 +48,15 @@ func (d *Database) InspectStore(ctx context.Context, systemID string) (found fin
 }
 
 // ReportProgress reports a verdict, which may be nil, unless events move.
-func (d *Database) ReportProgress(v *guard.Judgement, running *monitor.Status) {
+func (d *Database) ReportProgress(v *guard.Judgement) {
 	const name, why = "progress", "no event is published meanwhile"
 	switch {
-	case v.Is(guard.Stalled) && v.Cure == "": // only a bridge knows that it has halted
-		d.Add(finding.Failure, name, v.Reason, why, running.Hint)
-	case v.Is(guard.Stalled):
-		d.Add(finding.Failure, name, v.Reason, why, withSQL(v.Cure)...)
+	case v.Alarming():
+		d.Add(finding.Failure, name, v.Sentence(), why, withSQL(cmp.Or(v.Cure, "walferry status"))...)
 	case v.Is(guard.Decoding):
-		d.Add(finding.Note, name, v.Reason, why, v.Cure)
+		d.Add(finding.Note, name, v.Sentence(), why, v.Cure)
 	case v.Is(guard.Unknown):
-		d.Add(finding.Note, name, "unknown: "+v.Reason, "events may be waiting")
+		d.Add(finding.Note, name, v.Sentence(), "events may be waiting")
 	}
 }
 

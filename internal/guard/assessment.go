@@ -8,4 +8,4 @@ type Assessment struct {
 }
 
 // Alarming reports whether events are stalled, or the slot will soon be lost.
-func (a Assessment) Alarming() bool { return a.Progress.Is(Stalled) || a.Room.Critical() }
+func (a Assessment) Alarming() bool { return a.Progress.Alarming() || a.Room.Critical() }

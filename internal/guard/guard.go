@@ -55,12 +55,16 @@ func Sides() []Side {
 // Judgement says whether events move.
 type Judgement struct {
 	Verdict Verdict `json:"verdict"`
-	Side    Side    `json:"side,omitempty"`  // if stalled
+	Side    Side    `json:"side,omitempty"`  // if stalled; if unknown, who is suspected
 	Seconds float64 `json:"waiting_seconds"` // for how long something has waited, and nothing has moved
 	Reason  string  `json:"reason,omitempty"`
 	Cure    string  `json:"cure,omitempty"`
 	// SlotLost is true if the stall is that the slot is lost or dropped.
 	SlotLost bool `json:"slot_lost,omitempty"`
+	// Halted is true if the stall lasts until a person acts on walferry.
+	Halted bool `json:"halted,omitempty"`
+	// Cause is the part of Reason that does not depend on who asks, or when. It is empty if that is all of it.
+	Cause string `json:"cause,omitempty"`
 }
 
 // Lost returns the judgement of a slot that is invalidated, or else dropped.
@@ -81,6 +85,35 @@ func (p *Judgement) Lost() bool { return p != nil && p.SlotLost }
 // Is reports whether p, which may be nil, has the verdict.
 func (p *Judgement) Is(v Verdict) bool { return p != nil && p.Verdict == v }
 
+// Alarming reports whether p, which may be nil, has found or suspects a stall.
+func (p *Judgement) Alarming() bool { return p.Is(Stalled) || p.Is(Unknown) && p.Side != "" }
+
+// Blank reports whether p, which may be nil, tells nothing.
+func (p *Judgement) Blank() bool { return p == nil || p.Is(Unknown) && p.Side == "" }
+
+// Halted is the one name, in text for people, of all states that wait for a person.
+const Halted = "halted"
+
+// Name returns the name of the verdict in text for people.
+func (p *Judgement) Name() string {
+	if p.Halted || p.SlotLost {
+		return Halted
+	}
+	return string(p.Verdict)
+}
+
+// Sentence returns the verdict with its reason.
+func (p *Judgement) Sentence() string {
+	text := p.Name()
+	if text == string(Stalled) {
+		text += " by " + string(p.Side)
+	}
+	if p.Reason != "" {
+		text += ": " + p.Reason
+	}
+	return text
+}
+
 // Report is all that the guard says about a slot.
 type Report struct {
 	Progress     Judgement
@@ -90,6 +123,8 @@ type Report struct {
 	RestartLag   int64
 	ConfirmedLag int64
 	ServerLSN    event.LSN // the end of WAL
+	Lag          Lag
+	Retained     int64 // bytes that the retention slot keeps; 0 while a session watches that
 
 	blind bool // there is no sample
 }

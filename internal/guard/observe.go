@@ -38,8 +38,7 @@ func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.S
 		}
 		samples = append(samples, Sample{At: time.Now(), Slot: *now})
 	}
-	const page = 8192
-	if c == nil || samples[len(samples)-1].Slot.ServerLSN%page == 0 && slot.ConfirmedLag() < page { // the WAL may end inside of a record
+	if c == nil || samples[len(samples)-1].Slot.ServerLSN%walPage == 0 && slot.ConfirmedLag() < walPage { // the WAL may end inside of a record
 		return unknown("WAL waits, and none was confirmed within " + observeFor.String()).Progress
 	}
 	if again := t.checkpoint(ctx); again != nil && again.Progress() != c.Progress() {
@@ -83,7 +82,7 @@ func (t Target) Unread(ctx context.Context, conn *pgx.Conn, slot *replication.Sl
 	}
 	age := time.Since(c.Time)
 	return Judgement{
-		Verdict: Stalled, Side: Bridge, Seconds: age.Seconds(), Cure: nobody.Cure,
+		Verdict: Stalled, Side: Bridge, Seconds: age.Seconds(), Cure: nobody.Cure, Cause: "no walferry reads the slot",
 		Reason: size(slot.ConfirmedLag()) + " of WAL wait, no walferry reads the slot, and its checkpoint is " + rough(age.Seconds()) + " old",
 	}
 }

@@ -65,10 +65,10 @@ func progress(samples []Sample, patience time.Duration) Judgement {
 	if large && mayDecode(p.Side, recent) {
 		p = Judgement{
 			Verdict: Decoding, Reason: fmt.Sprintf("the walsender, pid %s, seems to work on a large transaction", last.Slot.ActivePID),
-			Cure: "wait. If that process uses no CPU, it hangs: " + terminate(last.Slot.ActivePID),
+			Cure: "wait. If it stops working, that is reported as a stall",
 		}
 	}
-	p.Seconds = waited.Seconds()
+	p.Seconds, p.Cause = waited.Seconds(), p.Reason
 	p.Reason = fmt.Sprintf("%s of WAL wait, and nothing was confirmed for %s: %s", size(last.Slot.ConfirmedLag()), waited.Round(time.Second), p.Reason)
 	return p
 }
@@ -79,9 +79,11 @@ func mayDecode(side Side, recent []Sample) bool {
 	return side == Walsender && decodes || side == Other && (decodes || recent[len(recent)-1].Blind)
 }
 
+// Reasons and cures that several verdicts share.
 const (
-	repairBroker = "repair the broker, or the network to it; walferry then continues by itself"
-	readLog      = "correct the cause of the last error in the log; walferry then continues by itself"
+	Unacknowledged = "the broker does not acknowledge"
+	RepairBroker   = "repair the broker, or the network to it; walferry then continues by itself"
+	readLog        = "correct the cause of the last error in the log; walferry then continues by itself"
 )
 
 // blame names who stalls.
@@ -104,7 +106,7 @@ func blame(recent []Sample) Judgement {
 	case last.Own.Halted:
 		return stalled(Bridge, "the bridge has halted", "")
 	case waits == Broker && !foreign:
-		return stalled(Broker, "the broker does not acknowledge", repairBroker)
+		return stalled(Broker, Unacknowledged, RepairBroker)
 	case waits == Store && !foreign:
 		return stalled(Store, "the store does not take the checkpoint", "repair the server that keeps the checkpoints; walferry then continues by itself")
 	case !kept:
@@ -115,9 +117,9 @@ func blame(recent []Sample) Judgement {
 		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", "start the standby, or take its slot out of that setting")
 	case foreign:
 		return stalled(Other, "another process holds the slot and does not move it ("+last.Slot.Holder+")",
-			"if that process waits for the broker, repair the broker. If it or its walsender hangs, free the slot: "+terminate(pid))
+			"it may wait for the broker: `walferry status` asks both. If that finds no cause, see WalferryStalled in docs/runbooks.md")
 	case !last.Own.Session:
-		return stalled(OldWalsender, "the walsender of this instance's own last session, pid "+pid+", hangs and still holds the slot", terminate(pid))
+		return stalled(OldWalsender, "the walsender of a session that has ended, pid "+pid+", hangs and still holds the slot", terminate(pid))
 	}
 	return stalled(Walsender, "the walsender, pid "+pid+", sends nothing", terminate(pid))
 }

@@ -24,7 +24,7 @@ func rowsStalled(s *Sample, waited time.Duration) Judgement {
 	case s.Own.Standby && s.Rows.Holder != "":
 		p.Side, p.Reason, p.Cure = Other, "another process has the lease ("+s.Rows.Holder+")", "if that process waits for the broker, repair the broker. Otherwise stop it"
 	case s.Own.Waits == Broker:
-		p.Side, p.Reason, p.Cure = Broker, "the broker does not acknowledge", repairBroker
+		p.Side, p.Reason, p.Cure = Broker, Unacknowledged, RepairBroker
 	case s.Own.Waits == Postgres:
 		p.Side, p.Reason, p.Cure = Postgres, s.Own.Why, "correct that in Postgres; walferry then continues by itself"
 	case s.Own.Session:
@@ -32,6 +32,7 @@ func rowsStalled(s *Sample, waited time.Duration) Judgement {
 	default:
 		p.Side, p.Reason, p.Cure = Bridge, "no session polls", readLog
 	}
+	p.Cause = p.Reason
 	p.Reason = fmt.Sprintf("rows wait, and none was delivered for %s: %s", waited.Round(time.Second), p.Reason)
 	return p
 }

@@ -19,7 +19,7 @@ import (
 // Target is the slot that is watched.
 type Target struct {
 	Slot string
-	// Retention is the slot that keeps WAL for replays, or "". It and Publication are needed only to keep the slots from idling out.
+	// Retention is the slot that keeps WAL for replays, or "". Publication is needed only to keep the slots from idling out.
 	Retention, Publication string
 	Connect                func(context.Context) (*pgx.Conn, error)
 	// Checkpoint reads the slot's checkpoint. It returns nil if there is none.
@@ -43,6 +43,7 @@ type Watcher struct {
 	used    time.Time // when conn was last used
 	asked   time.Time // when the oldest transaction was last asked for
 	samples []Sample
+	meter   lagMeter
 	stall   *Report // the last report, if it is a stall
 	carried bool    // samples and stall are those of an earlier Watcher
 
@@ -71,7 +72,11 @@ func (w *Watcher) Report() *Report { return w.report.Load() }
 func (w *Watcher) Succeed(earlier *Watcher) {
 	earlier.running.Lock()
 	defer earlier.running.Unlock()
-	if earlier.stall == nil || earlier.target.Slot != w.target.Slot || (earlier.target.Rows == nil) != (w.target.Rows == nil) {
+	if earlier.target.Slot != w.target.Slot || (earlier.target.Rows == nil) != (w.target.Rows == nil) {
+		return
+	}
+	w.meter = earlier.meter
+	if earlier.stall == nil {
 		return
 	}
 	w.samples, w.stall, w.journal.stall, w.carried = slices.Clone(earlier.samples), earlier.stall, earlier.journal.stall, true
@@ -172,10 +177,26 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 	if suspectsTransaction(w.samples) {
 		s.Oldest = w.oldest(ctx)
 	}
+	lag, retained := w.meter.add(s), w.retained(ctx, s)
 	w.samples = forget(w.samples)
 	report := Judge(w.samples, w.target.Patience)
+	report.Lag, report.Retained = lag, retained
 	w.keepAlive(ctx, slot, &report)
 	return &report
+}
+
+// retained returns Report.Retained.
+func (w *Watcher) retained(ctx context.Context, s *Sample) int64 {
+	if w.target.Retention == "" || s.Own.Session || w.conn == nil {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	slot, err := replication.ReadSlot(ctx, w.conn, w.target.Retention)
+	if err != nil { // a session reports that
+		return 0
+	}
+	return slot.RestartLag()
 }
 
 // checkpoint returns the checkpoint, or nil if there is none to be had.

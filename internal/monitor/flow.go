@@ -17,6 +17,9 @@ func (m *Monitor) InFlight(inflight, oldest int64) State {
 		m.status.LastProgress, m.lastAcknowledged = now, acknowledged
 	}
 	m.status.Inflight, m.status.Oldest = inflight, oldest
+	if oldest != 0 {
+		m.backlog = backlog{time.UnixMicro(oldest), now}
+	}
 	m.explainStall(inflight > 0 && time.Since(m.status.LastProgress) > stallExplainedAfter)
 	return m.status.State
 }

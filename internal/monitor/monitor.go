@@ -36,6 +36,7 @@ type Monitor struct {
 	status           Record
 	lastAcknowledged uint64   // at the session's last call of InFlight
 	loggedReasons    []string // reasons for the current stall that have been logged
+	backlog          backlog
 }
 
 // Counters are the metrics that sessions count. They are already labeled with the database.

@@ -52,7 +52,7 @@ type Status struct {
 	Events         int64     `json:"events"`   // number of events that Kafka has acknowledged
 	DeadLetters    int64     `json:"dead_letters"`
 	Inflight       int64     `json:"in_flight_events"`
-	Behind         float64   `json:"seconds_behind"` // seconds since the oldest unacknowledged event was committed, 0 if there is none
+	Behind         float64   `json:"seconds_behind"` // for how long the oldest undelivered event has waited, 0 if there is none
 	ConfirmedLSN   string    `json:"confirmed_lsn"`  // the last LSN confirmed to Postgres
 	Checkpoint     string    `json:"checkpoint_lsn,omitempty"`
 	LastProgress   time.Time `json:"last_progress,omitzero"` // the last time that Kafka acknowledged an event or none was in flight
@@ -93,6 +93,9 @@ type Status struct {
 	Unanswered string `json:"unacknowledged_because,omitempty"`
 	// Retention is the status of the slot that keeps WAL for replays. It is nil if there is no such slot or it has not been checked yet.
 	Retention *RetentionStatus `json:"retention,omitempty"`
+
+	// Local is for `walferry run` itself, and no part of the API.
+	Local Local `json:"-"`
 }
 
 // stalledAfter is how long events may be in flight without progress before the bridge reports that it is not ready.
@@ -154,7 +157,9 @@ func (m *Monitor) Status(catchUp *catchup.Tracker) Status {
 	s.BusyKey = m.BusyKey.Load()
 	s.Ignored = s.Ignored.recent()
 	s.CatchUp = catchUp.Status(s.Role == "leader")
-	s.addGuard(m.Watcher.Report())
+	report := m.Watcher.Report()
+	s.addGuard(report)
+	s.addLag(report, m.backlog)
 	return s
 }
 
@@ -165,6 +170,7 @@ func (s *Status) addGuard(r *guard.Report) {
 	}
 	s.Progress, s.Room, s.HeldBackBy = &r.Progress, r.Room, r.HeldBackBy
 	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
+	s.Local.Retained = r.Retained
 	switch {
 	case !r.Progress.SlotLost:
 	case s.Role == "leader": // the slot has been recovered since

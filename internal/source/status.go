@@ -16,6 +16,14 @@ type Status struct {
 	Obstacle error
 }
 
+// Waits reports whether the source may have something to deliver.
+func (s Status) Waits() bool {
+	if s.Polling != nil {
+		return s.Polling.Waiting > 0
+	}
+	return s.Slot == nil || s.Slot.ConfirmedLagBytes > 0
+}
+
 // SlotStatus is the state of the slot in Postgres.
 type SlotStatus struct {
 	Name               string `json:"name"`

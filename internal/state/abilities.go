@@ -3,6 +3,7 @@ package state
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/replication"
@@ -30,6 +31,14 @@ func Hurry(ctx context.Context, s Store) (end func()) {
 		return h.Hurry(ctx)
 	}
 	return func() {}
+}
+
+// Pulser is implemented by Notes that can show without a write that their user lives.
+type Pulser interface {
+	// Pulse shows that the writer of a key lives now. Each Pulser is for one key.
+	Pulse(ctx context.Context, key string) error
+	// Pulses returns the time of the last pulse of each key, by the caller's clock. It is zero if that Pulser has no connection.
+	Pulses(ctx context.Context, keys []string) (map[string]time.Time, error)
 }
 
 // Copied is a Store that a restore of the database may take back too. It keeps a copy of the checkpoint elsewhere.

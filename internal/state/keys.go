@@ -25,6 +25,7 @@ const (
 	HaltKey    Key = "/poison"     // the note about the event before which the bridge has halted
 	RetryKey   Key = "/retry"      // asks the running bridge to retry dead letters
 	RetriedKey Key = "/retried"    // the answer to that
+	ReloadKey  Key = "/reload/1"   // asks instances to reload their configuration
 
 	TotalsKey       Key = "/totals/1"        // the audit's totals of a slot; written with checkpoints
 	RecentTotalsKey Key = "/totals/1/recent" // what is to be added to them
@@ -49,6 +50,7 @@ const (
 	Replays          Family = "/replay/"             // by the ID of a replay
 	SelectiveReplays Family = "/selective-replay/1/" // apart from Replays, because an earlier version would resume them with all events
 	Asides           Family = "/unreadable/"         // by hash: values that could not be read, and whose own key was needed
+	Instances        Family = "/instance/1/"         // by the ID of a running process
 )
 
 // Key returns the key of a member.
@@ -72,3 +74,17 @@ func (f Family) In(values Values, base string) iter.Seq2[string, []byte] {
 
 // AsideKey returns the key that keeps a value which could not be read.
 func AsideKey(value []byte) Key { return Asides.Key(Hash(value)[:16]) }
+
+// OfInstances returns the values that are about running processes. They are no state of a database, and prove nothing about its owner.
+func OfInstances(values Values, base string) Values {
+	found, records, request := Values{}, Instances.Key("").Of(base), ReloadKey.Of(base)
+	for key, value := range values {
+		if key == request || strings.HasPrefix(key, records) {
+			found[key] = value
+		}
+	}
+	return found
+}
+
+// Empty reports whether values have no state of a database.
+func Empty(values Values, base string) bool { return len(values) == len(OfInstances(values, base)) }

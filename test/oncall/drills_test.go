@@ -5,6 +5,9 @@ package oncall
 import (
 	"flag"
 	"fmt"
+	"maps"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +19,8 @@ import (
 )
 
 var healthyFor = flag.Duration("healthy", 10*time.Minute, "for how long the healthy deployments of the drills must raise no alert")
+
+var chosenDrills = flag.String("drills", "", "run only the drills whose names match this `regexp`")
 
 // What the drills promise, from the moment of the fault.
 const (
@@ -41,7 +46,7 @@ func TestDrills(t *testing.T) {
 	defer all.Wait()
 	drills := map[string]script{
 		"dead-letter": deadLetter, "frozen-walsender": frozenWalsender, "filling-slot": fillingSlot, "killed": killed, "polling": stalledPolling,
-		"idle": idle, "busy": busy, "large-transaction-14": largeTransaction("14"), "large-transaction-18": largeTransaction("18"),
+		"frozen-leader": frozenLeader, "idle": idle, "busy": busy, "large-transaction-14": largeTransaction("14"), "large-transaction-18": largeTransaction("18"),
 	}
 	for name, start := range drilled {
 		drills["broker-"+name] = func(t *testing.T, deploy func(options) *drill) {
@@ -49,6 +54,11 @@ func TestDrills(t *testing.T) {
 			badRow(b.deploy(deploy))
 			frozenBroker(b.deploy(deploy), b)
 		}
+	}
+	names := slices.Sorted(maps.Keys(drills))
+	maps.DeleteFunc(drills, func(name string, _ script) bool { return !regexp.MustCompile(*chosenDrills).MatchString(name) })
+	if len(drills) == 0 {
+		t.Fatalf("%q matches none of %s", *chosenDrills, names)
 	}
 	for name, run := range drills {
 		all.Go(func() { // t.Parallel would run only as many as there are cores
@@ -63,19 +73,16 @@ func TestDrills(t *testing.T) {
 	}
 }
 
-// start starts so many instances, of which the first leads, and waits until Prometheus has scraped each.
-func (d *drill) start(instances int) (all []*site.Process) {
+// start starts two instances, of which the first leads, and waits until Prometheus has scraped each.
+func (d *drill) start() (all []*site.Process) {
 	d.T.Helper()
-	all = append(all, d.lead())
-	for len(all) < instances {
-		all = append(all, d.Run())
-		all[len(all)-1].AwaitState("standby")
-	}
+	all = append(all, d.lead(), d.Run())
+	all[1].AwaitState("standby")
 	for _, p := range all {
 		d.Check(d.monitor.Scrape(d.job, p.Admin))
 	}
 	site.Await(d.T, "the first scrapes", func() error {
-		if up, err := d.monitor.Query(d.T.Context(), fmt.Sprintf("up{job=%q} == 1", d.job)); len(up) != instances {
+		if up, err := d.monitor.Query(d.T.Context(), fmt.Sprintf("up{job=%q} == 1", d.job)); len(up) != len(all) {
 			return fmt.Errorf("got %v, %v", up, err) //nolint:errorlint // err may be nil
 		}
 		return nil
@@ -98,6 +105,26 @@ func (d *drill) names(p *site.Process, what string, parts ...string) {
 	d.T.Helper()
 	awaitText(d.T, p, "/", parts...)
 	d.took("the page names "+what, namedWithin)
+}
+
+// agree waits until status and doctor give one cause from everywhere. They must advise to end the backend with this pid, or none if it is 0.
+func (d *drill) agree(all []*site.Process, cause string, pid int) {
+	d.T.Helper()
+	for _, said := range d.AwaitCause(cause, all...) {
+		if pid == 0 && strings.Contains(said, "pg_terminate_backend") || pid != 0 && !strings.Contains(said, fmt.Sprintf("pg_terminate_backend(%d)", pid)) {
+			d.T.Errorf("got wrong advice about backends, want pid %d:\n%s", pid, said)
+		}
+	}
+	d.T.Logf("status and doctor say %q from everywhere", cause)
+}
+
+// everywhere runs a command beside each instance, and where no admin server answers.
+func (d *drill) everywhere(all []*site.Process, code int, line string, parts ...string) {
+	d.T.Helper()
+	d.Do(code, line, parts...)
+	for _, p := range all {
+		d.ask(p, code, line, parts...)
+	}
 }
 
 // firing returns the descriptions of the deployment's firing alerts, by name.
@@ -139,11 +166,12 @@ func (d *drill) ends(alert string) {
 }
 
 func badRow(d *drill) {
-	all := d.start(2)
+	all := d.start()
 	p := all[0]
 	d.write("order item")
 	d.names(p, "the bad row", "Halted until somebody acts", "<code>walferry dlq add --database shop ", "the event with id")
 	d.fires("WalferryHalted", time.Minute)
+	d.agree(all, "halted: event "+strings.TrimPrefix(position(d.T, p), "POSITION="), 0)
 	d.follow("WalferryHalted", p, position(d.T, p))
 	d.ends("WalferryHalted")
 	all[1].Stop()
@@ -152,14 +180,17 @@ func badRow(d *drill) {
 
 func deadLetter(_ *testing.T, deploy func(options) *drill) {
 	d := deploy(options{table: "on_poison: dead_letter"})
-	p := d.start(1)[0]
+	all := d.start()
+	p := all[0]
 	d.write("order item")
 	d.names(p, "the dead letter", "1 open", "walferry dlq retry")
 	d.fires("WalferryDeadLetters", firesWithin)
+	d.everywhere(all, 0, "status", "shop: flowing", "1 open")
+	d.everywhere(all, 1, "doctor", "walferry dlq retry")
 }
 
 func frozenBroker(d *drill, b broker) {
-	all := d.start(2)
+	all := d.start()
 	thaw := d.freeze(b.pid)
 	d.write("order")
 	var witness *site.Process // if sessions fail, the instances take turns
@@ -174,12 +205,12 @@ func frozenBroker(d *drill, b broker) {
 		}
 		return fmt.Errorf("got %+v", got)
 	})
-	d.names(witness, "the broker", `class="bad"`, "of WAL wait")
+	d.names(witness, "the broker", `class="bad"`, "repair the ")
 	for _, p := range all {
-		d.names(p, "the stall", `class="bad"`, "of WAL wait, and nothing was confirmed")
+		d.names(p, "the stall", `class="bad"`, "Stalled: events wait")
 	}
 	d.fires("WalferryStalled", firesWithin)
-	d.ask(witness, 1, "status", "stalled by ")
+	d.agree(all, " cannot be reached: ", 0)
 	if !b.keepsState && strings.Contains(d.Said(), `"side":"store"`) {
 		d.T.Error("walferry has blamed the store, which is healthy")
 	}
@@ -190,7 +221,7 @@ func frozenBroker(d *drill, b broker) {
 
 func frozenWalsender(t *testing.T, deploy func(options) *drill) {
 	d := deploy(options{})
-	all := d.start(2)
+	all := d.start()
 	pid := d.walsender()
 	d.freeze(pid)
 	d.write("order")
@@ -203,9 +234,8 @@ func frozenWalsender(t *testing.T, deploy func(options) *drill) {
 
 	all[0].AwaitState("standby") // its session has given up
 	all[0].AwaitOutput(`"side":"old_walsender"`)
-	for i, side := range []guard.Side{guard.OldWalsender, guard.Other} {
-		d.ask(all[i], 1, "status", "stalled by "+string(side), cure)
-		d.ask(all[i], 1, "doctor", cure+";")
+	d.agree(all, fmt.Sprintf("pid %d, hangs and still holds the slot", pid), pid)
+	for i := range all {
 		ready, _ := all[i].Get("/readyz")
 		if alive, _ := all[i].Get("/healthz"); ready != 503 || alive != 200 {
 			t.Errorf("instance %d: /readyz is %d and /healthz %d, want 503 and 200", i, ready, alive)
@@ -216,15 +246,34 @@ func frozenWalsender(t *testing.T, deploy func(options) *drill) {
 	d.Do(0, "reconcile")
 }
 
+// frozenLeader keeps Postgres from ending the leader's connection, as it would after a minute.
+func frozenLeader(t *testing.T, deploy func(options) *drill) {
+	d := deploy(options{})
+	d.Check(d.pg.SetConf(t.Context(), map[string]string{"wal_sender_timeout": "1h"}))
+	all := d.start()
+	d.AwaitDo(0, "status", ": leader, admin")
+	d.freeze(all[0].PID())
+	d.write("order")
+	d.fires("WalferryStalled", firesWithin)
+	d.agree(all, fmt.Sprint("the instance that holds the source, pid ", all[0].PID()), 0)
+	all[0].Kill()
+	d.ends("WalferryStalled")
+	d.Do(0, "reconcile")
+}
+
 func fillingSlot(t *testing.T, deploy func(options) *drill) {
 	d := deploy(options{})
-	p := d.start(1)[0]
+	all := d.start()
+	p := all[0]
 	_, pid := d.begin()
 	d.fill(57)
 	d.names(p, "the slot at 89 %", "The slot is close to its limit", "89 % of the limit")
 	d.names(p, "the transaction", "the transaction of pid "+pid, "report", "open for")
 	d.fires("WalferrySlotFilling", firesWithin)
 	d.fires("WalferrySlotHeldBack", firesWithin)
+	for _, command := range []string{"status", "doctor"} {
+		d.everywhere(all, 1, command, "the transaction of pid "+pid, "max_slot_wal_keep_size")
+	}
 	if got := d.Query("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", d.Name); got != "reserved" {
 		t.Errorf("the alerts came when wal_status was %s", got)
 	}
@@ -234,32 +283,36 @@ func fillingSlot(t *testing.T, deploy func(options) *drill) {
 	p.AwaitOutput(`"class":"slot_lost"`)
 	d.took("the log names the lost slot", namedWithin)
 	p.Exit(66)
+	all[1].Exit(66)
 	d.took("the process has ended with 66", firesWithin)
 	d.fires("WalferrySlotLost", firesWithin)
 	d.fires("WalferryDatabaseGone", firesWithin)
 	if d.firing()["WalferrySlotLost"] == "" {
 		t.Error("WalferrySlotLost has ended with its process")
 	}
+	d.AwaitCause(" is lost")
 	d.Exec("SELECT pg_terminate_backend(" + pid + ")")
 	d.follow("WalferrySlotLost", p)
-	d.start(1)
+	d.start()
 	d.ends("WalferrySlotLost")
 	d.Do(0, "reconcile")
 }
 
 func killed(_ *testing.T, deploy func(options) *drill) {
 	d := deploy(options{})
-	d.start(1)[0].Kill()
+	for _, p := range slices.Backward(d.start()) {
+		p.Kill()
+	}
 	d.write("order")
 	d.Do(0, "status", "unknown", "no walferry read")
 	d.fires("WalferryDatabaseGone", firesWithin)
 	d.fires("WalferryDown", firesWithin)
-	d.Do(1, "status", "stalled by bridge", "no walferry reads the slot, and its checkpoint is")
+	d.agree(nil, "no walferry reads the slot, and its checkpoint is", 0)
 }
 
 func stalledPolling(t *testing.T, deploy func(options) *drill) {
 	d := deploy(options{polls: true})
-	all := d.start(2)
+	all := d.start()
 	d.Load(site.InsertOutbox, 20)
 	if seen := d.staysHealthy(time.Minute, all); seen[guard.Unknown] > seen[guard.Flowing]/4 {
 		t.Error("an instance does not see the rows move")
@@ -268,11 +321,10 @@ func stalledPolling(t *testing.T, deploy func(options) *drill) {
 	_, err := d.Connect().Exec(t.Context(), "BEGIN; SELECT FROM walferry_poll.pollers FOR UPDATE") // no progress can be stored
 	d.Check(err)
 	for _, p := range all {
-		d.names(p, "the rows that wait", `class="bad"`, "rows wait, and none was delivered")
+		d.names(p, "the rows that wait", `class="bad"`, "Stalled: events wait")
 	}
 	d.fires("WalferryStalled", firesWithin)
-	d.ask(all[1], 1, "status", "stalled by", "rows wait")
-	d.ask(all[1], 1, "doctor", "none was delivered for")
+	d.agree(all, "stalled by ", 0)
 	if _, metrics := all[0].Get("/metrics"); strings.Contains(metrics, "\nwalferry_slot_") {
 		t.Error("polling has metrics of a slot")
 	}
@@ -302,7 +354,7 @@ func (d *drill) staysHealthy(duration time.Duration, all []*site.Process) map[gu
 
 func idle(_ *testing.T, deploy func(options) *drill) {
 	d := deploy(options{})
-	d.staysHealthy(*healthyFor, d.start(2))
+	d.staysHealthy(*healthyFor, d.start())
 }
 
 // busy has a database under load, and beside it one without events, whose checkpoints make WAL themselves.
@@ -310,7 +362,7 @@ func busy(t *testing.T, deploy func(options) *drill) {
 	d := deploy(options{})
 	quiet := deploy(options{pg: d.pg, stateInPostgres: true})
 	d.Load(site.InsertOutbox, 40)
-	all, others := d.start(2), quiet.start(2)
+	all, others := d.start(), quiet.start()
 	var both sync.WaitGroup
 	defer both.Wait()
 	both.Go(func() {

@@ -26,7 +26,7 @@ func TestAReloadDoesNotEndAPause(t *testing.T) {
 		d.configure(d.entry("", ""))
 		p.Reload("failed")
 		p.AwaitOutput("is paused, and the new configuration would end that")
-		awaitText(d.T, p, "/", "The last reload has failed", "Paused")
+		awaitText(d.T, p, "/", "the last reload of pid ", "would end that", "Paused")
 	}, onKafka)
 }
 

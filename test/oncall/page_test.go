@@ -3,6 +3,7 @@
 package oncall
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -10,17 +11,20 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 var (
 	chromium    = flag.String("chromium", "chromium", "the browser")
 	screenshots = flag.String("screenshots", "", "a directory for an image of each page")
+	images      = flag.String("images", "", "the directory for the pictures of the documentation")
 )
 
-// browse opens the page of p in Chromium, and lets its script refresh it. It must show all parts, and nothing green.
-func browse(t *testing.T, p *site.Process, name string, parts ...string) {
+// render opens the page of p in Chromium, lets its script refresh it, and returns the document.
+func render(t *testing.T, p *site.Process, flags ...string) string {
 	t.Helper()
 	args := []string{
 		"--headless", "--disable-gpu", "--hide-scrollbars", "--no-first-run", "--disable-background-networking", "--disable-component-update",
@@ -29,20 +33,25 @@ func browse(t *testing.T, p *site.Process, name string, parts ...string) {
 	if os.Geteuid() == 0 {
 		args = append(args, "--no-sandbox") // it does not start as root otherwise
 	}
-	if *screenshots != "" {
-		args = append(args, "--screenshot="+filepath.Join(*screenshots, name+".png"))
-	}
+	args = append(args, flags...)
 	document, err := exec.CommandContext(t.Context(), *chromium, append(args, "http://"+p.Admin+"/")...).Output()
 	if err != nil {
 		t.Fatalf("%v: install Chromium (Debian: apt-get install chromium), or name it with -chromium", err)
 	}
+	return string(document)
+}
+
+// browse renders the page of p. It must show all parts, and nothing green.
+func browse(t *testing.T, p *site.Process, name string, parts ...string) {
+	t.Helper()
+	document := render(t, p, "--screenshot="+filepath.Join(cmp.Or(*screenshots, t.TempDir()), name+".png"))
 	for _, part := range append(parts, `class="bad"`, "<title>(1) walferry</title>", `role="alert" hidden`) {
-		if !strings.Contains(string(document), part) {
+		if !strings.Contains(document, part) {
 			t.Errorf("%s: the page does not show %q:\n%s", name, part, document)
 		}
 	}
 	for _, part := range []string{`class="good"`, secret, "<form", "<button"} {
-		if strings.Contains(string(document), part) {
+		if strings.Contains(document, part) {
 			t.Errorf("%s: the page has %q", name, part)
 		}
 	}
@@ -56,10 +65,17 @@ func TestAFrozenWalsenderInABrowser(t *testing.T) {
 	pid := s.walsender()
 	s.freeze(pid)
 	s.write("order")
+	written := time.Now()
 	awaitText(t, leader, "/status", `"side":"old_walsender"`, `"state":"standby"`)
 	cure := fmt.Sprintf("<code>SELECT pg_terminate_backend(%d)</code>", pid)
-	browse(t, leader, "own-walsender", "Stalled: nobody publishes", "own last session", cure)
-	browse(t, standby, "standby", "Stalled: nobody publishes", "another process holds the slot", cure)
+	browse(t, leader, "own-walsender", "Stalled: events wait", "session that has ended", cure)
+	awaitText(t, standby, "/", "session that has ended")
+	browse(t, standby, "standby", "Stalled: events wait", fmt.Sprint("figures are those of pid ", leader.PID()), cure)
+	for _, p := range []*site.Process{leader, standby} {
+		if want, got := time.Since(written).Seconds(), statusOf(p).Behind; got < want {
+			t.Errorf("got %.1f seconds behind, want at least %.1f", got, want)
+		}
+	}
 }
 
 func TestAFillingSlotInABrowser(t *testing.T) {
@@ -71,4 +87,50 @@ func TestAFillingSlotInABrowser(t *testing.T) {
 	awaitText(t, p, "/status", `"held_back_by"`, `"left_seconds"`)
 	browse(t, p, "filling", "The slot is close to its limit", "89 % of the limit of 64 MiB", "at this rate", `<line class="limit"`, "57 MiB kept",
 		"<code>SELECT pg_terminate_backend("+pid+")</code>", "<td>"+s.Name+".order</td><td>1</td>", "0 open")
+}
+
+// With -images, this test takes the pictures of the documentation.
+func TestADeploymentInABrowser(t *testing.T) {
+	t.Parallel()
+	pg := limited(t)
+	s := &scene{Site: site.On(t, pg)}
+	s.Exec("CREATE DATABASE shop")
+	s.Exec("CREATE DATABASE billing")
+	s.DSN = pg.DSN("shop")
+	billing := &scene{Site: &site.Site{T: t, DSN: pg.DSN("billing")}}
+	file := fmt.Sprintf(`sink: {%s}
+databases:
+  - {name: shop, dsn: '$DSN', slot: shop, publication: p, audit: true, retain: {max_bytes: 16MiB},
+     outbox: [{table: outbox, time_column: created_at, on_poison: dead_letter}]}
+  - {name: billing, dsn: '%s', slot: billing, publication: p, outbox: [{table: outbox}]}`, brokers.JetStream(s.Site).Keys().Sink, billing.DSN)
+	s.Configure(file)
+	s.Do(0, "init")
+	leader := s.Run()
+	awaitText(t, leader, "/readyz", "shop ready role=leader", "billing ready role=leader")
+	standby := s.Run()
+	s.Load(site.InsertOutbox, 40)
+	billing.Load(site.InsertOutbox, 10)
+	s.write("order line")
+	awaitText(t, leader, "/", "verified up to", "Oldest open dead letters", "<td>standby</td>")
+	if *images != "" {
+		<-time.After(25 * time.Second) // for the charts
+	}
+	billing.write("credit note")
+	awaitText(t, leader, "/", "Halted until somebody acts")
+	if *images != "" {
+		<-time.After(15 * time.Second)
+		for scheme, name := range []string{"status-dark.png", "status.png"} {
+			render(t, leader, "--window-size=1200,1540", "--screenshot="+filepath.Join(*images, name), fmt.Sprint("--blink-settings=preferredColorScheme=", scheme))
+		}
+	}
+
+	s.Configure(file + "\nmistake: 1")
+	leader.Reload("failed")
+	parts := []string{
+		fmt.Sprint("the last reload of pid ", leader.PID()), "mistake", "an instance needs a reload", fmt.Sprint("figures are those of pid ", leader.PID()),
+		"admin " + leader.Admin, "admin " + standby.Admin, "/shop → NATS", "WAL for replays", "verified up to", "Halted until somebody acts",
+		"Oldest open dead letters", s.Query("SELECT id FROM outbox WHERE aggregatetype = 'order line'"),
+	}
+	awaitText(t, standby, "/", parts...)
+	browse(t, standby, "deployment", parts...)
 }

@@ -102,6 +102,6 @@ func TestTheEnvironmentSuffices(t *testing.T) {
 		d.write("no topic", "a", "2")
 		p.AwaitState("failed")
 		d.Bare("dlq", "show").Exit(0, "walferry dlq add --database "+d.Name)
-		d.Bare("status", "--admin-listen", address).Exit(1, "failed")
+		d.Bare("status", "--admin-listen", address).Exit(1, "halted")
 	}, onKafka)
 }

@@ -134,7 +134,7 @@ func cures() map[string]cure {
 			p.Signal(syscall.SIGHUP)
 			awaitText(s.T, p, "/metrics", "walferry_config_last_reload_successful 0")
 			s.edit("kafak:", "kafka:")
-			follow(fmt.Sprint("PID=", p.PID()))
+			follow()
 			awaitText(s.T, p, "/metrics", "walferry_config_last_reload_successful 1")
 		}},
 	}

@@ -44,7 +44,7 @@ func TestHaltEndsByADecisionOrACorrection(t *testing.T) {
 		p := w.configure(strict + way.keys).Run()
 		p.AwaitState("failed")
 		w.expect("1")
-		w.Do(1, "status", "stalled")
+		w.Do(1, "status", "halted")
 		name := rowName.FindString(w.Do(0, "dlq show", "correct the row or delete it"))
 		w.Do(64, "dlq skip "+name, "correct the row")
 		w.Do(1, "dlq add row/1", "has not halted")

@@ -135,6 +135,7 @@ func uses() map[string]func(*shop) {
 			_, at := s.halted()
 			s.limited("dlq show", at)
 		},
+		"reload":              func(s *shop) { s.streaming(); s.limited("reload", "unchanged") },
 		"dlq list":            func(s *shop) { s.limited("dlq list", "allowed_topics") },
 		"dlq add":             func(s *shop) { p, at := s.halted(); s.limited("dlq add " + at); p.AwaitState("streaming") },
 		"dlq retry":           func(s *shop) { s.Env = append(s.Env, "ALLOWED=*"); s.limited("dlq retry") },

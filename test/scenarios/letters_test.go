@@ -19,7 +19,7 @@ func halt(c *cell) {
 	bridge := c.Run()
 	bridge.AwaitState("failed")
 	c.Expect("a1")
-	c.Do(1, "status --admin-listen "+bridge.Admin, "failed")
+	c.Do(1, "status --admin-listen "+bridge.Admin, ": halted: ")
 	at := position.FindString(c.AwaitDo(0, "dlq show", "dlq add"))
 	if said := c.Do(0, "dlq add "+at); c.lettersInPostgres() != strings.Contains(said, "table walferry_state.dead_letters") {
 		c.T.Errorf("dlq add does not say where the event goes: %s", said)

@@ -34,6 +34,8 @@ var table = []scenario{
 	{"find", []string{"find"}, nil, find},
 	{"tail", []string{"tail"}, []need{following}, tail},
 	{"reload", []string{"run"}, nil, reload},
+	{"instances", []string{"reload", "status", "doctor"}, nil, instances},
+	{"one verdict", []string{"status", "doctor"}, nil, oneVerdict},
 
 	{"halt", []string{"dlq show", "dlq add"}, nil, halt},
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},

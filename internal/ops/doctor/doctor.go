@@ -62,6 +62,8 @@ type Options struct {
 	Databases []config.Database // the databases to check, a subset of Config.Databases
 	// File is the path of the configuration file. If it is set, suggested walferry commands get it as --config.
 	File string
+	// Version is that of the command.
+	Version string
 	// TransactionAge is how long a Postgres transaction may be open before it is reported. Zero means one hour.
 	TransactionAge time.Duration
 	// Probe allows a test event, if the broker is a broker.Probed.

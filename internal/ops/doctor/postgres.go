@@ -25,18 +25,19 @@ type postgres struct{ diagnosis.Database }
 
 // checkDatabase returns all findings about one database. b is what the broker has found out about itself.
 func (o *Options) checkDatabase(ctx context.Context, db config.Database, b finding.Broker) finding.List {
+	opened := wiring.Open(wiring.New(o.Config, db, zerolog.Nop()))
+	view := status.Look(ctx, o.Config, opened, status.AskLocal(o.Config.Admin.Listen))
+	view.Broker = &b
 	p := &postgres{diagnosis.Database{
-		DB: wiring.Open(wiring.New(o.Config, db, zerolog.Nop())), Broker: b, Databases: len(o.Config.Databases), TransactionAge: o.TransactionAge,
+		DB: opened, Broker: b, Databases: len(o.Config.Databases), TransactionAge: o.TransactionAge,
 		InspectTables: ops.InspectTables,
-		Running: func() *bridge.Status {
-			running, _ := status.Running(o.Config.Admin.Listen) // it may run on another host
-			return status.Of(running, db.Name)
-		},
+		Running:       func() *bridge.Status { return view.Running }, Conclude: view.Conclude,
 	}}
 	p.checkSource(ctx)
 	p.checkSchemas(ctx)
 	p.checkPause(ctx)
 	p.checkMessages()
+	p.checkInstances(view, o.Version)
 	return p.List
 }
 

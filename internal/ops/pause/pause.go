@@ -3,6 +3,7 @@
 package pause
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -50,7 +51,7 @@ func read(ctx context.Context, o database.DB) (state.Values, error) {
 		return nil, err
 	}
 	values, err := o.Store.Read(ctx)
-	if err != nil || len(values) > 0 {
+	if err != nil || !state.Empty(values, o.CheckpointKey()) {
 		return values, err
 	}
 	if passed, _ := o.Source().Passed(values); passed == nil { // there is no value that it could fail to parse
@@ -90,10 +91,7 @@ func IdleLimit(ctx context.Context, o database.DB) (limit time.Duration) {
 
 // Hold says who holds the source. It returns the zero Hold if nobody does, or if Postgres does not tell soon.
 func Hold(ctx context.Context, o database.DB) source.Hold {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	hold, _ := await(ctx, o, func(source.Hold) bool { return true }) // a pause can end without Postgres
-	return hold
+	return *cmp.Or(o.PeekHold(ctx), &source.Hold{}) // a pause can end without Postgres
 }
 
 // AwaitBridge waits until a bridge has taken the source, and describes it. before is the Hold during the pause. If ctx ends first, taken

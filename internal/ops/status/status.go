@@ -1,7 +1,8 @@
-// Package status collects what `walferry status` shows: the sources, and the bridges of a running walferry.
+// Package status collects what `walferry status` shows: the sources, the instances, and one verdict for each database.
 package status
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,8 +19,11 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -29,14 +33,24 @@ type Report struct {
 	Database string                `json:"database"`
 	Slot     *source.SlotStatus    `json:"slot,omitempty"`
 	Polling  *source.PollingStatus `json:"polling,omitempty"` // instead of Slot, with source: poll
-	Bridge   *bridge.Status        `json:"bridge,omitempty"`  // as reported by the admin server of a running walferry
+	Bridge   *bridge.Status        `json:"bridge,omitempty"`  // of the process at admin.listen
 	Pause    *bridge.Pause         `json:"pause,omitempty"`
 	// Audit is nil if the audit is off, or if its result cannot be read.
 	Audit *audit.Report `json:"audit,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
-	Undelivered *bridge.Undelivered `json:"undelivered,omitempty"`
-	Errors      []string            `json:"errors,omitempty"`
-	guard.Assessment
+	Undelivered      *bridge.Undelivered `json:"undelivered,omitempty"`
+	Errors           []string            `json:"errors,omitempty"`
+	guard.Assessment                     // its Progress is never nil
+
+	// Behind is for how many seconds events have waited. It is nil if that is not known.
+	Behind    *float64      `json:"seconds_behind,omitempty"`
+	Instances instance.List `json:"instances,omitempty"`
+	Unlisted  string        `json:"instances_unknown,omitempty"` // why some may be missing
+	Warnings  []string      `json:"warnings,omitempty"`          // about the instances
+
+	// Running and Speaker are those of View.
+	Running *bridge.Status `json:"-"`
+	Speaker string         `json:"-"`
 }
 
 // SlotUnusable reports whether the slot is lost or cannot be read. With polling, that is the progress.
@@ -47,99 +61,116 @@ func (r Report) SlotUnusable() bool {
 	return r.Slot == nil || r.Slot.Lost()
 }
 
-// Collect returns a report for each database. bad counts those that have halted, or whose slot is lost or cannot be read.
-func Collect(ctx context.Context, cfg *config.Config, log zerolog.Logger) (reports []Report, bad int) {
-	running, runningErr := Running(cfg.Admin.Listen)
-	reports, free := make([]Report, len(cfg.Databases)), make([]bool, len(cfg.Databases))
-	var databases []database.DB
+// Collect returns a report for each of the databases. version is that of the command.
+func Collect(ctx context.Context, cfg *config.Config, databases []config.Database, version string) []Report {
+	local, reports, views := AskLocal(cfg.Admin.Listen), make([]Report, len(databases)), make([]*View, len(databases))
 	var reads sync.WaitGroup // each may take seconds
-	for i, db := range cfg.Databases {
-		o, r := wiring.Open(wiring.New(cfg, db, log)), &reports[i]
-		databases = append(databases, o)
-		r.Database, r.Bridge = db.Name, Of(running, db.Name)
-		if r.Bridge != nil {
-			r.Pause = r.Bridge.Pause
-		} else {
-			r.Pause = o.PeekPause(ctx)
-		}
-		reads.Go(func() { free[i] = r.readSource(ctx, o) })
+	for i, db := range databases {
 		reads.Go(func() {
-			r.Audit = database.PeekAudit(ctx, o)
-			if r.Audit == nil && r.Bridge != nil {
-				r.Audit = r.Bridge.Audit
-			}
+			views[i] = Look(ctx, cfg, wiring.Open(wiring.New(cfg, db, zerolog.Nop())), local)
+			reports[i] = views[i].report(ctx, local, version)
 		})
 	}
 	reads.Wait()
-	for i, o := range databases {
-		r := &reports[i]
-		if runningErr != nil {
-			r.Errors = append(r.Errors, "no running walferry answers: "+runningErr.Error())
-		}
-		halted := r.Bridge != nil && r.Bridge.State.Halted()
-		if r.Bridge == nil && free[i] {
-			if problem := haltedBefore(ctx, o); problem != "" {
-				halted = true
-				r.Errors = append(r.Errors, problem)
-			}
-		}
-		if halted || r.SlotUnusable() {
-			bad++
-		}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for i, v := range views {
+		reports[i].Undelivered = v.countLetters(ctx)
 	}
-	countLetters(ctx, cfg, reports)
-	return reports, bad
+	return reports
 }
 
-// readSource adds what the source says of itself, and reports whether it is free. Call it when Bridge and Pause are set.
-func (r *Report) readSource(ctx context.Context, o database.DB) (free bool) {
-	s, err := o.Source().Status(ctx, r.Bridge, r.Pause != nil)
+func (v *View) report(ctx context.Context, local Local, version string) Report {
+	name := v.DB.Database.Name
+	r := Report{
+		Database: name, Bridge: Of(local.statuses, name), Pause: v.Pause, Instances: v.Instances, Unlisted: v.Unlisted, Running: v.Running, Speaker: v.Speaker,
+	}
+	for _, f := range v.Findings(version) {
+		r.Warnings = append(r.Warnings, instance.Sentence(f))
+	}
+	r.judge(ctx, v)
+	r.Audit = database.PeekAudit(ctx, v.DB)
+	if r.Audit == nil && r.Bridge != nil {
+		r.Audit = r.Bridge.Audit
+	}
+	if local.err != nil && len(v.Instances.Live()) == 0 {
+		r.Errors = append(r.Errors, "no running walferry answers: "+local.err.Error())
+	}
+	return r
+}
+
+// judge adds what the source says of itself, and the verdict.
+func (r *Report) judge(ctx context.Context, v *View) {
+	s, err := v.DB.Source().Status(ctx, v.Running, v.Pause != nil)
+	r.Slot, r.Polling, r.Assessment = s.Slot, s.Polling, s.Assessment
 	if err != nil {
 		r.Errors = append(r.Errors, err.Error())
 	}
-	r.Slot, r.Polling, r.Assessment = s.Slot, s.Polling, s.Assessment
-	if e, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle)); ok && e.Class == bridge.Gap {
-		r.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "there is a gap: " + s.Obstacle.Error(), Cure: e.Hint}
+	halted := func(reason, cure string) {
+		r.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Halted: true, Reason: reason, Cure: cure}
 	}
-	return s.Free
+	obstacle, _ := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle))
+	switch note := v.haltedBefore(ctx, s.Free); {
+	case r.Progress.Lost():
+	case v.Running != nil && v.Running.State.Halted():
+		r.Progress = monitor.Verdict(v.Running)
+	case obstacle != nil && obstacle.Class == bridge.Gap:
+		halted("there is a gap: "+s.Obstacle.Error(), obstacle.Hint)
+	case note != nil && !note.Unproven:
+		halted("event "+note.Position+" cannot be published: "+note.Reason, "`walferry dlq show`")
+		r.Errors = append(r.Errors, fmt.Sprintf("halted before event %s: `walferry dlq show`", note.Position))
+	case r.SlotUnusable() && err != nil && !r.Progress.Is(guard.Stalled):
+		r.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: finding.Line(err), Cure: "`walferry doctor`"}
+	case r.Progress == nil:
+		r.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "nothing waits, and no instance publishes now", Cure: "`walferry run`"}
+	default:
+		r.Progress = v.Conclude(ctx, r.Progress, s.Waits())
+	}
+	if !r.SlotUnusable() {
+		r.Behind = v.behind(r.Progress, s.Waits())
+	}
 }
 
-// countLetters sets Undelivered in each report. If reading the dead letters takes too long, it takes the last count of the running bridge.
-func countLetters(ctx context.Context, cfg *config.Config, reports []Report) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	for i, db := range cfg.Databases {
-		r := &reports[i]
-		if c, err := delivery.Count(ctx, wiring.Open(wiring.New(cfg, db, zerolog.Nop())), nil); err == nil {
-			r.Undelivered = &bridge.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
-		} else if r.Bridge != nil {
-			r.Undelivered = r.Bridge.Undelivered
+// countLetters counts the dead letters. If that takes too long, it returns the last count of a running bridge, or nil.
+func (v *View) countLetters(ctx context.Context) *bridge.Undelivered {
+	if v.storeErr == nil {
+		if c, err := delivery.Count(ctx, v.DB, nil); err == nil {
+			return &bridge.Undelivered{DeadLetters: c.Open, ParkedKeys: len(c.Keys)}
 		}
 	}
+	return cmp.Or(v.Running, &bridge.Status{}).Undelivered
 }
 
-// haltedBefore returns a message naming the unpublishable event that halted an earlier `walferry run`, as recorded in Kafka. If there is no such
-// event, or Kafka is unreachable, it returns "".
-func haltedBefore(ctx context.Context, o database.DB) string {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	if p, err := halt.Read(ctx, o); err == nil && p.Note != nil {
-		return fmt.Sprintf("halted before event %s: `walferry dlq show`", p.Note.Position)
+// haltedBefore returns the stored note about the event that has halted an earlier `walferry run`, if the source is free and no instance tells.
+func (v *View) haltedBefore(ctx context.Context, free bool) *halt.PoisonNote {
+	if !free || v.Running != nil {
+		return nil
 	}
-	return ""
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	p, err := halt.Read(ctx, v.DB)
+	if err != nil {
+		return nil
+	}
+	return p.Note
 }
 
 // Running asks the walferry that answers at listen for the status of its bridges.
 func Running(listen string) (statuses []bridge.Status, err error) {
-	url, err := admin.URL(listen, "/status")
+	err = ask(listen, "/status", &statuses)
+	return statuses, err
+}
+
+func ask(listen, path string, answer any) error {
+	url, err := admin.URL(listen, path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	body, err := admin.Get(url)
-	if err == nil {
-		err = json.Unmarshal(body, &statuses)
+	if err != nil {
+		return err
 	}
-	return statuses, err
+	return json.Unmarshal(body, answer)
 }
 
 // Of returns the status of a database's bridge among those of Running, or nil.

@@ -8,6 +8,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/diagnosis"
 	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -83,14 +84,20 @@ func diagnoseProgress(ctx context.Context, d *diagnosis.Database, db *Database, 
 			return err
 		case r.Held:
 			d.OK("progress", "%s has the lease, and %s row{|s} of %s wait{s|}", r.Holder, n, t.SQLName())
+		case n > 0 && d.Running() != nil: // the verdict says why
 		case n > 0:
 			d.Add(finding.Warning, "progress", n.String()+" rows of "+t.SQLName()+" wait, and no instance polls", "consumers do not get them", "walferry run")
 		default:
 			d.OK("progress", "no row of %s waits; no instance polls", t.SQLName())
 		}
 	}
-	if running := d.Running(); running != nil {
-		d.ReportProgress(running.Progress, running)
+	running := d.Running()
+	now, err := NewSource(d.DB).Status(ctx, running, state.PauseOf(values, d.DB.CheckpointKey()) != nil)
+	if err != nil {
+		return err
+	}
+	if p := d.Conclude(ctx, now.Progress, now.Waits()); p != nil && (running != nil || p.Side != guard.Bridge) { // or else it was said for each table
+		d.ReportProgress(p)
 	}
 	if !d.Readable {
 		return nil

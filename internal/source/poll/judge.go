@@ -29,9 +29,9 @@ func (s Source) Status(ctx context.Context, running *monitor.Status, paused bool
 		}
 		status.Free = status.Polling.Holder == ""
 		switch waits := status.Polling.Waiting > 0; {
-		case paused:
+		case paused && (told == nil || !told.Halted):
 			status.Progress = &guard.Judgement{Verdict: guard.Paused}
-		case told != nil && !told.Is(guard.Unknown):
+		case !told.Blank():
 			status.Progress = told
 		case status.Free && waits:
 			status.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Reason: "rows wait, and no instance polls", Cure: "`walferry run`"}

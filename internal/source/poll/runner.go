@@ -62,6 +62,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 		return false, err
 	}
 	defer func() { _ = conn.Close(ctx) }() // it has no open transaction
+	r.Monitor.Update(func(m *monitor.Record) { m.Local.Turn = r.holder })
 	s := &session{runner: r}
 	s.Session = r.Begin(s, fail, renew)
 	defer s.CloseStore()

@@ -51,6 +51,8 @@ const storeMoment = 2 * time.Second
 // holdSlot shows the session to the guard until end is called.
 func (s *session) holdSlot() (end func()) {
 	s.latest.Store(&tenure{s, s.stream.PID(), time.Now(), cmp.Or(s.latest.Load(), &tenure{}).failed})
+	s.Monitor.Update(func(r *monitor.Record) { r.Local.Turn = s.stream.PID() })
+	s.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
 	return func() {
 		ended := &tenure{pid: s.stream.PID()}
 		switch {

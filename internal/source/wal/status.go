@@ -80,7 +80,7 @@ func (s Slot) Assess(ctx context.Context, conn *pgx.Conn, slot *replication.Slot
 	if running != nil && running.Slot == slot.Name {
 		g = guard.Assessment{Progress: running.Progress, Room: running.Room, HeldBackBy: running.HeldBackBy}
 	}
-	if slot.Active && (g.Progress == nil || g.Progress.Is(guard.Unknown)) {
+	if slot.Active && g.Progress.Blank() {
 		g.Progress = new(s.Target().Observe(ctx, conn, slot))
 	}
 	if g.Progress == nil {

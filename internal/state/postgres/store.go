@@ -82,7 +82,12 @@ func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
 }
 
 // Notes implements state.Store.
-func (s Store) Notes() (state.Notes, error) { return notes{s.link()}, nil }
+func (s Store) Notes() (state.Notes, error) {
+	if s.Pooled { // a lock would stay with the pooler's session
+		return notes{s.link()}, nil
+	}
+	return &pulser{notes: notes{s.link()}}, nil
+}
 
 type notes struct{ *link }
 

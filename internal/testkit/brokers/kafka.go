@@ -16,23 +16,26 @@ import (
 )
 
 type kafka struct {
-	site  *site.Site
-	seeds []string
-	topic string // the only topic of events, if it is not ""
+	site   *site.Site
+	seeds  []string
+	server *servers.Broker // nil unless it is breakable
+	topic  string          // the only topic of events, if it is not ""
 }
 
 // Kafka returns the Kafka that the tests of this process share. The Site's topics of events are those that have its name and a dot.
 func Kafka(s *site.Site) site.Broker { return kafka{site: s, seeds: site.Kafka(s.T)} }
 
 // KafkaTopic is Kafka for a Site whose events are all in one topic.
-func KafkaTopic(s *site.Site, topic string) site.Broker { return kafka{s, site.Kafka(s.T), topic} }
+func KafkaTopic(s *site.Site, topic string) site.Broker {
+	return kafka{site: s, seeds: site.Kafka(s.T), topic: topic}
+}
 
 // BreakableKafka starts a Kafka for one Site. crash kills it, and starts it again.
 func BreakableKafka(s *site.Site) (_ site.Broker, crash func()) {
 	server, err := servers.Kafka(s.T.Context(), servers.KafkaOptions{})
 	s.Check(err)
 	s.T.Cleanup(func() { _ = server.Close() })
-	return kafka{site: s, seeds: []string{server.Addr()}}, func() {
+	return kafka{site: s, seeds: []string{server.Addr()}, server: server}, func() {
 		s.Check(server.Kill())
 		s.Check(server.Start(s.T.Context()))
 	}

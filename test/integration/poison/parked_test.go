@@ -187,7 +187,7 @@ func TestOpenDeadLettersAreShownForAsLongAsTheyExist(t *testing.T) {
 		}
 		r.Drain()
 	}
-	d.Do(0, "status", "2 open", "1 parked keys")
+	d.Do(0, "status", "2 open", "1 parked key\n")
 	d.Do(1, "doctor", "2 are open, and 1 key is parked")
 	d.Start(o)
 	file := filepath.Join(t.TempDir(), "metrics")

@@ -75,7 +75,7 @@ func TestSlotIsLost(t *testing.T) {
 				if err := json.Unmarshal([]byte(stdout), &reports); err != nil || len(reports) != 1 || reports[0].Slot.WALStatus != "lost" {
 					t.Errorf("status of a lost slot: %v: %s", err, stdout)
 				}
-				if !strings.Contains(stderr, "1 of 1 databases have halted, or their slots are lost") {
+				if !strings.Contains(stderr, "the slot is lost") {
 					t.Errorf("status says %q", stderr)
 				}
 			})

@@ -79,7 +79,7 @@ func TestAdminAddressAndStatus(t *testing.T) {
 	running, _ := world.Walferry(t, "status", "--json", "--config", path).Exit(0)
 	mustHaveReport(t, w, running, true)
 	text, _ := world.Walferry(t, "status", "--config", path).Exit(0)
-	for _, part := range []string{"shop\n", w.Prefix, "active true", "confirmed_flush_lsn", "restart_lsn", "streaming", "role leader", "in flight", "last event"} {
+	for _, part := range []string{"shop: flowing\n", w.Prefix, "active true", "confirmed_flush_lsn", "restart_lsn", "streaming", "role leader", "in flight", "last event"} {
 		if !strings.Contains(text, part) {
 			t.Errorf("status does not say %q:\n%s", part, text)
 		}
@@ -132,9 +132,12 @@ func mustHaveReport(t *testing.T, w *world.World, text string, running bool) {
 			OpenDeadLetters int `json:"open_dead_letters"`
 			ParkedKeys      int `json:"parked_keys"`
 		} `json:"undelivered"`
-		Progress json.RawMessage `json:"progress"`
-		Bridge   *bridge.Status  `json:"bridge"`
-		Errors   []string        `json:"errors"`
+		Progress  json.RawMessage `json:"progress"`
+		Behind    float64         `json:"seconds_behind"`
+		Instances json.RawMessage `json:"instances"`
+		Warnings  []string        `json:"warnings"`
+		Bridge    *bridge.Status  `json:"bridge"`
+		Errors    []string        `json:"errors"`
 	}
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()

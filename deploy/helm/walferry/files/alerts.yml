@@ -414,4 +414,4 @@ groups:
           description: It runs with the earlier one, and may not start again after a restart.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryreloadfailed
           runbook: >-
-            The log has the reason. Correct the file, check it with `walferry config validate` and `walferry doctor`, and send SIGHUP again.
+            `walferry status` has the reason. Correct the file, check it with `walferry config validate`, and run `walferry reload`.

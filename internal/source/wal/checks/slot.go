@@ -10,7 +10,6 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/source/wal"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -246,9 +245,10 @@ func (c *checker) checkProgress(ctx context.Context, slot *replication.Slot) {
 	if err != nil {
 		c.Fail("catalog", "not everything could be checked", err)
 	}
-	c.judgeSlot(slot, g.Progress.Is(guard.Stalled))
-	if slot.Active || running != nil || !g.Progress.Is(guard.Unknown) { // or else judgeSlot has said it
-		c.ReportProgress(g.Progress, running)
+	g.Progress = c.Conclude(ctx, g.Progress, slot.ConfirmedLag() > 0)
+	c.judgeSlot(slot, g.Progress.Alarming())
+	if slot.Active || running != nil || !g.Progress.Blank() { // or else judgeSlot has said it
+		c.ReportProgress(g.Progress)
 	}
 	if t := g.HeldBackBy; t != nil {
 		severity := finding.Note

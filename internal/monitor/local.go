@@ -1,0 +1,42 @@
+package monitor
+
+import (
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Local is the part of a Status that only its own process uses. What it points to does not change.
+type Local struct {
+	// Turn is how the source knows the last session: by the pid of its walsender, or by its name in the lease.
+	Turn     string
+	Stored   *Stored         // nil until the store was read
+	Letters  *[]state.Letter // the oldest open dead letters, without their events
+	Retained int64           // bytes of WAL that the retention slot keeps, while there is no session to tell
+}
+
+// Stored is what a bridge has last read in its store.
+type Stored struct {
+	SetUp     bool         // the source may be set up, as far as the store tells
+	Moved     time.Time    // the earliest time since which events are known not to have moved, or zero
+	Instances state.Values // see state.OfInstances
+}
+
+// StoredOf returns what values say. passed is the result of source.Source.Passed for them.
+func StoredOf(values state.Values, base string, passed *checkpoint.Checkpoint) *Stored {
+	s := &Stored{SetUp: passed != nil, Instances: state.OfInstances(values, base)}
+	var times []time.Time
+	if passed != nil {
+		times = append(times, passed.Time)
+	}
+	if p := state.PauseOf(values, base); p != nil {
+		times = append(times, p.Since)
+	}
+	for _, t := range times {
+		if !t.IsZero() && (s.Moved.IsZero() || t.Before(s.Moved)) {
+			s.Moved = t
+		}
+	}
+	return s
+}

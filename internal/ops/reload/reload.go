@@ -1,0 +1,208 @@
+// Package reload asks all instances of a deployment to read their configuration again: `walferry reload`.
+package reload
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/wait"
+)
+
+// Outcome says what has become of the request at one instance.
+type Outcome string
+
+// The outcomes.
+const (
+	Applied    Outcome = "applied"
+	Unchanged  Outcome = "unchanged" // applied, and the fingerprint of the configuration is the same
+	Failed     Outcome = "failed"
+	Unanswered Outcome = "unanswered"
+	Silent     Outcome = "silent" // see instance.Instance
+)
+
+// Answer is the outcome at one instance.
+type Answer struct {
+	instance.Process
+	Outcome Outcome `json:"result"`
+	Config  string  `json:"config"`
+	Reason  string  `json:"reason,omitempty"`
+}
+
+// Result has the answers of a database's instances.
+type Result struct {
+	Database  string   `json:"database"`
+	Instances []Answer `json:"instances"`
+	Errors    []string `json:"errors,omitempty"`
+}
+
+// OK reports whether an instance has reloaded, all live ones have, and they agree.
+func (r Result) OK() bool {
+	return r.Errors == nil && r.has(Applied, Unchanged) && !r.has(Failed, Unanswered)
+}
+
+func (r Result) has(outcomes ...Outcome) bool {
+	return slices.ContainsFunc(r.Instances, func(a Answer) bool { return slices.Contains(outcomes, a.Outcome) })
+}
+
+const (
+	lookEvery = 500 * time.Millisecond
+	// grace is how long the command waits for an instance that it does not expect: one that has just started, or whose clock is wrong.
+	grace = 5 * time.Second
+)
+
+// Run stores one request for all databases, and waits for the answers until ctx ends.
+func Run(ctx context.Context, databases []database.DB) []Result {
+	id, calls := rand.Text(), make([]call, len(databases))
+	var all sync.WaitGroup
+	for n, db := range databases {
+		c := &calls[n]
+		c.db, c.request = db, id
+		all.Go(func() { c.err = c.list(ctx) })
+	}
+	all.Wait()
+	anybody := slices.ContainsFunc(calls, func(c call) bool { return len(c.before.Live()) > 0 })
+	results := make([]Result, len(databases))
+	for n := range calls {
+		all.Go(func() { results[n] = calls[n].run(ctx, anybody) })
+	}
+	all.Wait()
+	return results
+}
+
+// call is the request for one database.
+type call struct {
+	db          database.DB
+	request     string
+	before, now instance.List
+	unlisted    string // the holder of the source, unless it is a live instance
+	err         error
+}
+
+// list finds the instances to ask.
+func (c *call) list(ctx context.Context) error {
+	if _, err := c.read(ctx); err != nil {
+		return err
+	}
+	if err := database.RefuseForeign(ctx, c.db); err != nil {
+		return err
+	}
+	for began := time.Now(); ; wait.For(ctx, lookEvery) {
+		hold := c.db.PeekHold(ctx)
+		if _, err := c.read(ctx); err != nil {
+			return err
+		}
+		c.before = c.now
+		if hold == nil || hold.Holder == "" || c.now.Live().Find(func(i instance.Instance) bool { return i.Holds(*hold) }) != nil {
+			return nil
+		}
+		if time.Since(began) > grace {
+			c.unlisted = hold.Holder
+			return nil
+		}
+	}
+}
+
+// read sets c.now, and returns the stored request.
+func (c *call) read(ctx context.Context) (instance.Request, error) {
+	values, now, err := instance.Read(ctx, c.db)
+	if err != nil {
+		return instance.Request{}, fmt.Errorf("%s (hint: SIGHUP reloads an instance without the store)", instance.Unreachable(c.db, err))
+	}
+	c.now = now
+	return instance.RequestIn(values, c.db.CheckpointKey()), nil
+}
+
+// run asks and waits. anybody says that some database has a live instance, which may start to serve this one.
+func (c *call) run(ctx context.Context, anybody bool) Result {
+	if c.err == nil && len(c.before) > 0 {
+		c.err = c.ask(ctx)
+	}
+	if c.err != nil {
+		return Result{Database: c.db.Database.Name, Instances: []Answer{}, Errors: []string{bridge.Explain(c.db.Database.Name, c.err).Error()}}
+	}
+	for began := time.Now(); ctx.Err() == nil && c.waits(time.Since(began), anybody); {
+		wait.For(ctx, lookEvery)
+		stored, err := c.read(ctx)
+		if ctx.Err() == nil {
+			c.err = err
+		}
+		if len(c.before) > 0 {
+			c.request = cmp.Or(stored.ID, c.request) // the answer to a later request will do
+		}
+	}
+	return c.result()
+}
+
+func (c *call) ask(ctx context.Context) error {
+	request := instance.Request{ID: c.request}
+	for _, i := range c.before {
+		request.Instances = append(request.Instances, i.ID)
+	}
+	value, _ := json.Marshal(request) // marshaling strings cannot fail
+	return state.Put(ctx, c.db.Store, state.ReloadKey.Of(c.db.CheckpointKey()), value)
+}
+
+func (c *call) waits(waited time.Duration, anybody bool) bool {
+	for _, was := range c.before {
+		i := c.now.Find(was.Is)
+		// An instance that was live may be silent for a moment, while the reload replaces its connections.
+		if i != nil && i.Reload.Request != c.request && (!was.Silent || !i.Silent || waited < grace) {
+			return true
+		}
+	}
+	return anybody && len(c.now.Live()) == 0 && waited < 4*grace
+}
+
+func (c *call) result() Result {
+	r := Result{Database: c.db.Database.Name, Instances: []Answer{}}
+	for _, was := range c.before {
+		r.Instances = append(r.Instances, c.answerOf(was))
+	}
+	for _, i := range c.now.Live() {
+		if c.before.Find(i.Is) == nil {
+			r.Instances = append(r.Instances, Answer{i.Process, Applied, i.Config, "it has started to serve this database"})
+		}
+	}
+	switch {
+	case c.err != nil:
+		r.Errors = append(r.Errors, c.err.Error())
+	case c.unlisted != "":
+		r.Errors = append(r.Errors, "the holder of the source ("+c.unlisted+") is silent or not listed (hint: an earlier version needs SIGHUP)")
+	case !r.has(Applied, Unchanged, Failed, Unanswered):
+		r.Errors = append(r.Errors, "no instance is known to run")
+	}
+	if drift := c.now.Drift(); drift != "" {
+		r.Errors = append(r.Errors, drift)
+	}
+	return r
+}
+
+func (c *call) answerOf(was instance.Instance) Answer {
+	i := c.now.Find(was.Is)
+	a := Answer{Process: was.Process, Config: cmp.Or(i, &was).Config}
+	switch answered := i != nil && i.Reload.Request == c.request; {
+	case answered && i.Reload.Error != "":
+		a.Outcome, a.Reason = Failed, i.Reload.Error
+	case answered && i.Config == was.Config:
+		a.Outcome = Unchanged
+	case answered:
+		a.Outcome = Applied
+	case was.Silent && (i == nil || i.Silent):
+		a.Outcome, a.Reason = Silent, "if it still runs, it reloads when it reaches the store"
+	case i == nil:
+		a.Outcome, a.Reason = Unanswered, "it has stopped, or its file has this database no longer"
+	default:
+		a.Outcome, a.Reason = Unanswered, "the request stays stored, and `walferry status` shows the result"
+	}
+	return a
+}

@@ -1,0 +1,209 @@
+package status
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// View is what the instances of a deployment say about one database. `status` and `doctor` both draw their verdict from it.
+type View struct {
+	// DB is the database. If its store has not answered, it is not asked again.
+	DB        database.DB
+	Instances instance.List
+	Unlisted  string // why instances may be missing, or ""
+	// Running is the status of the instance that knows best whether events move, or nil. Speaker names that instance, if it has a record.
+	Running *bridge.Status
+	Speaker string
+	Pause   *state.Pause
+	// Broker is the result of the check of the broker. If the caller does not set it, the broker is checked when that is needed.
+	Broker *finding.Broker
+
+	cfg      *config.Config
+	values   state.Values
+	storeErr error
+	hold     *source.Hold // nil if Postgres has not told
+}
+
+// Local is what the process at admin.listen says.
+type Local struct {
+	statuses []bridge.Status
+	rosters  map[string]instance.Roster
+	err      error
+}
+
+// AskLocal asks the process at listen. Commands never connect to the addresses in the store.
+func AskLocal(listen string) (l Local) {
+	l.statuses, l.err = Running(listen)
+	if l.err == nil {
+		_ = ask(listen, "/instances", &l.rosters) // an earlier version has no such page
+	}
+	return l
+}
+
+// Look reads the store of db, and asks who holds its source.
+func Look(ctx context.Context, cfg *config.Config, db database.DB, local Local) *View {
+	v := &View{DB: db, cfg: cfg}
+	var reading sync.WaitGroup
+	reading.Go(func() { v.readStore(ctx) })
+	v.hold = db.PeekHold(ctx)
+	reading.Wait()
+
+	own := Of(local.statuses, db.Database.Name)
+	if self := local.rosters[db.Database.Name].Instances.Find(func(i instance.Instance) bool { return i.Self }); self != nil {
+		v.Instances = v.Instances.With(*self)
+	}
+	v.Pause = state.PauseOf(v.values, db.CheckpointKey())
+	if v.values == nil && own != nil {
+		v.Pause = own.Pause
+	}
+	holds := false
+	switch speaker := v.Instances.Speaker(v.hold); {
+	case speaker != nil:
+		v.Running, v.Speaker, holds = &speaker.Status, speaker.Name(), v.held() && speaker.Holds(*v.hold)
+	case own != nil:
+		v.Running = new(*own)
+		v.Running.Progress = monitor.Verdict(own)
+	default:
+		return v
+	}
+	if p := v.Running.Progress; v.Running.Role != "leader" && (v.storeErr != nil && p.Is(guard.Flowing) || v.held() && !holds && p.Is(guard.Unknown)) {
+		v.Running.Progress = nil // it knows less than the command can see
+	}
+	return v
+}
+
+func (v *View) held() bool { return v.hold != nil && v.hold.Holder != "" }
+
+// serverTimeout is how long a command waits for the store, and for the broker.
+const serverTimeout = 6 * time.Second
+
+func (v *View) readStore(ctx context.Context) {
+	if v.DB.Store == nil {
+		v.Unlisted = instance.NoStore
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	v.values, v.Instances, v.storeErr = instance.Read(ctx, v.DB)
+	if v.storeErr != nil {
+		v.Unlisted = instance.Unreachable(v.DB, v.storeErr)
+		v.DB.Store = unreadable{v.DB.Store, v.storeErr}
+	}
+}
+
+// unreadable is a store that fails at once.
+type unreadable struct {
+	state.Store
+	err error
+}
+
+func (u unreadable) Read(context.Context) (state.Values, error) { return nil, u.err }
+
+// Conclude returns the verdict, given that of the source, which may be nil. waits says that the source has something to deliver.
+func (v *View) Conclude(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement {
+	if found == nil {
+		return nil
+	}
+	p := *found
+	switch {
+	case p.SlotLost, p.Halted, p.Is(guard.Flowing), p.Is(guard.Paused):
+		return found
+	case p.Is(guard.Decoding) && (v.storeErr == nil || v.Running != nil && v.Running.Role == "leader"):
+		return found
+	case p.Is(guard.Unknown) && !waits:
+		p.Side = ""
+		return &p
+	case !slices.Contains([]guard.Side{"", guard.Other, guard.Bridge, guard.Broker, guard.Store}, p.Side), p.Side == guard.Store && v.storeErr == nil:
+		return found
+	}
+	blame := func(side guard.Side, cause, details, cure string) *guard.Judgement {
+		if !p.Is(guard.Stalled) {
+			p.Verdict = guard.Unknown
+		}
+		p.Side, p.Cause, p.Reason, p.Cure = side, cause, "events wait, and "+cause+": "+details, cure
+		return &p
+	}
+	if i := v.Instances.Find(func(i instance.Instance) bool { return i.Silent && v.held() && i.Holds(*v.hold) }); i != nil && p.Side == guard.Other {
+		return blame(guard.Other, "the instance that holds the source, "+i.Name()+", is silent", "it hangs, or is cut off",
+			"end that process. If its host is gone, another instance takes over after wal_sender_timeout, or with polling after poll.lease")
+	}
+	if why := v.brokerProblem(ctx); why != "" {
+		return blame(guard.Broker, v.DB.Sink.Name()+" cannot be reached", why, guard.RepairBroker)
+	}
+	if v.storeErr != nil && p.Side != guard.Broker {
+		return blame(guard.Store, v.DB.Store.Place()+" cannot be read", finding.Line(v.storeErr), "`walferry doctor` checks the store")
+	}
+	return found
+}
+
+// brokerProblem returns why the broker does not answer this command, or "".
+func (v *View) brokerProblem(ctx context.Context) string {
+	b, ok := v.DB.Broker.(broker.Checked)
+	if _, inPostgres := v.DB.Store.(state.Tables); !ok || ctx.Err() != nil || v.values != nil && !inPostgres { // then it has just answered
+		return ""
+	}
+	if v.Broker == nil {
+		ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+		defer cancel()
+		v.Broker = new(b.Check(ctx, v.cfg, nil))
+	}
+	for _, f := range v.Broker.List {
+		if !v.Broker.Answered && f.Status == finding.Failure && f.Err != nil {
+			return finding.Line(f.Err)
+		}
+	}
+	return ""
+}
+
+// Findings returns what is wrong with the instances. version is that of the command.
+func (v *View) Findings(version string) finding.List {
+	found, file := v.Instances.Findings(), config.Fingerprint(v.cfg, v.DB.Database)
+	if i := v.Instances.Live().Find(func(i instance.Instance) bool { return i.Version == version && i.Config != file }); i != nil && v.Instances.Drift() == "" {
+		found.Add(finding.Note, instance.Check, "the running configuration, "+i.Config+", is not that of this command, "+file,
+			"a change of the file may not be in effect", "if the instances have this file, run", "walferry reload")
+	}
+	if v.Unlisted == "" && v.held() && v.Instances.Find(func(i instance.Instance) bool { return i.Holds(*v.hold) }) == nil {
+		found.Add(finding.Note, instance.Check, "the holder of the source is not listed: "+v.hold.Holder, "it has just started, or is an earlier version")
+	}
+	return found
+}
+
+// behind returns for how many seconds events have waited, or nil if that is not known.
+func (v *View) behind(p *guard.Judgement, waits bool) *float64 {
+	leads, seconds := v.Running != nil && v.Running.Role == "leader", 0.0
+	if v.Running != nil {
+		seconds = v.Running.Behind
+	}
+	switch {
+	case !waits:
+		return new(0.0)
+	case leads && !p.Is(guard.Stalled):
+		return &seconds
+	case p.Is(guard.Flowing):
+		return nil
+	}
+	for _, i := range v.Instances.Live() {
+		seconds = max(seconds, i.Status.Behind)
+	}
+	if seconds > 0 {
+		return new(max(seconds, p.Seconds))
+	}
+	passed, _ := v.DB.Source().Passed(v.values) // doctor reports a checkpoint that cannot be read
+	if moved := monitor.StoredOf(v.values, v.DB.CheckpointKey(), passed).Moved; !moved.IsZero() {
+		return new(max(time.Since(moved).Seconds(), p.Seconds))
+	}
+	return nil
+}

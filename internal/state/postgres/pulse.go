@@ -1,0 +1,38 @@
+package postgres
+
+import (
+	"context"
+	"time"
+)
+
+// pulser implements state.Pulser. A pulse is a shared advisory lock whose two numbers are the hash of a key and the server's time. It makes no WAL,
+// ends with its connection, and every role sees it in pg_locks.
+type pulser struct {
+	notes
+	last *int32 // the time of the lock that is held, or nil
+}
+
+// pulseClock counts seconds, and fits into an integer until 2088.
+const pulseClock = "extract(epoch from now() - timestamptz '2020-01-01 00:00+00')::int"
+
+// Pulse implements state.Pulser. It takes the new lock before it releases the last, so that a reader always finds one.
+func (p *pulser) Pulse(ctx context.Context, key string) error {
+	return p.query(ctx, "select t, case when pg_try_advisory_lock_shared(hashtext($1), t) then pg_advisory_unlock_shared(hashtext($1), $2::int) end "+
+		"from (select "+pulseClock+") as clock(t)", []any{key, p.last}, []any{&p.last, nil}, nil)
+}
+
+// Pulses implements state.Pulser.
+func (p *pulser) Pulses(ctx context.Context, keys []string) (map[string]time.Time, error) {
+	var key string
+	var age *int64
+	found := map[string]time.Time{}
+	err := p.query(ctx, "select key, "+pulseClock+` - max(objid::bigint) from unnest($1::text[]) as key
+		left join pg_catalog.pg_locks on locktype = 'advisory' and objsubid = 2 and classid = hashtext(key)::oid group by key`,
+		[]any{keys}, []any{&key, &age}, func() {
+			found[key] = time.Time{}
+			if age != nil {
+				found[key] = time.Now().UTC().Add(-time.Duration(*age) * time.Second)
+			}
+		})
+	return found, err
+}
