@@ -45,12 +45,11 @@ type lateLetters struct {
 
 // fallback implements broker.Fallback.
 type fallback struct {
-	all     *lateLetters
-	letter  *state.Letter // nil if the bytes of the event were not kept
-	ref     route.EventRef
-	key     delivery.Key // zero unless the event parks its key
-	diverts bool
-	stored  route.Kind // empty until the letter is stored
+	all    *lateLetters
+	letter *state.Letter // nil if the bytes of the event were not kept
+	ref    route.EventRef
+	key    delivery.Key // zero unless the event parks its key
+	stored route.Kind   // empty until the letter is stored
 }
 
 func (all *lateLetters) Keep(ev *decode.Event) broker.Fallback {
@@ -58,7 +57,7 @@ func (all *lateLetters) Keep(ev *decode.Event) broker.Fallback {
 	if p.tracer != nil && p.tracer.kept != nil { // its span tells what has become of the event
 		f = p.tracer.kept
 	}
-	*f = fallback{all: all, ref: route.Ref(ev, ""), diverts: Diverts(source, route.Refused)}
+	*f = fallback{all: all, ref: route.Ref(ev, "")}
 	if source.ParkKeys {
 		f.key = delivery.KeyOf(p.router, ev)
 	}
@@ -89,10 +88,12 @@ func (f *fallback) Park(ctx context.Context) (stored bool, err error) {
 }
 
 func (f *fallback) Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error) {
-	if decided := f.all.p.Decided; f.letter == nil || !f.diverts && (decided == nil || !decided(cause, f.letter.Committed)) {
+	p := f.all.p
+	kind := KindOf(p.db, cause)
+	if f.letter == nil || !Diverts(p.sources[f.ref.Source], kind) && (p.Decided == nil || !p.Decided(cause, f.letter.Committed)) {
 		return false, nil
 	}
-	return f.store(ctx, route.Refused, cause.Why())
+	return f.store(ctx, kind, cause.Why())
 }
 
 func (f *fallback) store(ctx context.Context, kind route.Kind, reason string) (stored bool, err error) {
