@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -30,19 +32,22 @@ const (
 
 // RabbitOptions configure a RabbitMQ server. The zero value is a server without TLS.
 type RabbitOptions struct {
-	Config []string // more lines for rabbitmq.conf
+	Config  []string // more lines for rabbitmq.conf
+	Plugins []string // such as rabbitmq_consistent_hash_exchange
+	Join    *Rabbit  // the first node of a cluster, which must be closed last
 	// With CertFile, the server also listens with TLS, and wants a client certificate that CAFile has signed. With the mechanism EXTERNAL,
 	// the certificate's common name is the user.
 	CAFile, CertFile, KeyFile string
 }
 
-// A Rabbit is one RabbitMQ node, with a port mapper (epmd) of its own. Both listen on the loopback only.
+// A Rabbit is one RabbitMQ node, with a port mapper (epmd) for its cluster. Both listen on the loopback only.
 // Methods that start or end it must not run at the same time.
 type Rabbit struct {
 	script  string // rabbitmq-server
 	erts    string // the directory with epmd and erl_call
 	path    string // PATH with erl
 	cookie  string
+	first   *Rabbit // of its cluster; it has the port mapper
 	scratch *scratch
 	ports   []port
 	epmd    *process
@@ -54,6 +59,8 @@ type Rabbit struct {
 // A start takes several seconds of CPU, so tests share a server, and each asks for a [Rabbit.VHost].
 func RabbitMQ(ctx context.Context, opts RabbitOptions) (*Rabbit, error) {
 	r := &Rabbit{cookie: rand.Text()}
+	r.first = cmp.Or(opts.Join, r)
+	r.cookie = r.first.cookie
 	err := r.find()
 	if err != nil {
 		return nil, err
@@ -113,23 +120,37 @@ func (r *Rabbit) prepare(opts RabbitOptions) (err error) {
 	config, plugins := []string{
 		"listeners.tcp.1 = " + r.Addr(), "distribution.listener.interface = 127.0.0.1",
 		"default_user = walferry", "default_pass = " + RabbitPassword, "log.console = true", "log.file = false",
-	}, "[]."
+	}, slices.Clone(opts.Plugins)
+	if r.first != r {
+		config = append(config, "cluster_formation.peer_discovery_backend = classic_config",
+			"cluster_formation.classic_config.nodes.1 = "+r.first.name(), "cluster_formation.classic_config.nodes.2 = "+r.name())
+	}
 	if opts.CertFile != "" {
-		plugins = "[rabbitmq_auth_mechanism_ssl]."
+		plugins = append(plugins, "rabbitmq_auth_mechanism_ssl")
 		config = append(config, "listeners.ssl.1 = "+r.TLSAddr(),
 			"ssl_options.cacertfile = "+opts.CAFile, "ssl_options.certfile = "+opts.CertFile, "ssl_options.keyfile = "+opts.KeyFile,
 			"ssl_options.verify = verify_peer", "ssl_options.fail_if_no_peer_cert = true",
 			"auth_mechanisms.1 = PLAIN", "auth_mechanisms.2 = EXTERNAL", "ssl_cert_login_from = common_name")
 	}
 	for name, content := range map[string]string{
-		"rabbitmq.conf": strings.Join(append(config, opts.Config...), "\n"), "enabled_plugins": plugins, ".erlang.cookie": r.cookie,
+		"rabbitmq.conf": strings.Join(append(config, opts.Config...), "\n"), "enabled_plugins": "[" + strings.Join(plugins, ",") + "].", ".erlang.cookie": r.cookie,
 	} {
 		if err := os.WriteFile(r.scratch.path(name), []byte(content+"\n"), 0o600); err != nil {
 			return err
 		}
 	}
+	if r.first != r {
+		return nil
+	}
 	r.epmd, err = startProcess(r.command(filepath.Join(r.erts, "epmd"), "-relaxed_command_check"), nil, syscall.SIGKILL)
 	return err
+}
+
+func (r *Rabbit) name() string {
+	if r.first == r {
+		return "rabbit@localhost"
+	}
+	return fmt.Sprintf("rabbit%d@localhost", r.ports[rabbitErlang].number)
 }
 
 // command returns a command that sees nothing of another RabbitMQ on this machine.
@@ -138,8 +159,8 @@ func (r *Rabbit) command(program string, args ...string) *exec.Cmd {
 	cmd.Dir = r.scratch.dir
 	cmd.Env = []string{
 		"PATH=" + r.path, "LC_ALL=C.UTF-8", "HOME=" + r.scratch.dir,
-		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + strconv.Itoa(r.ports[rabbitEPMD].number), "ERL_CRASH_DUMP_SECONDS=0",
-		"RABBITMQ_NODENAME=rabbit@localhost", "RABBITMQ_DIST_PORT=" + strconv.Itoa(r.ports[rabbitErlang].number),
+		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + strconv.Itoa(r.first.ports[rabbitEPMD].number), "ERL_CRASH_DUMP_SECONDS=0",
+		"RABBITMQ_NODENAME=" + r.name(), "RABBITMQ_DIST_PORT=" + strconv.Itoa(r.ports[rabbitErlang].number),
 		"RABBITMQ_CONFIG_FILE=" + r.scratch.path("rabbitmq.conf"), "RABBITMQ_CONFIG_FILES=" + r.scratch.path("none"),
 		"RABBITMQ_ADVANCED_CONFIG_FILE=" + r.scratch.path("none.config"), "RABBITMQ_CONF_ENV_FILE=" + r.scratch.path("none"),
 		"RABBITMQ_ENABLED_PLUGINS_FILE=" + r.scratch.path("enabled_plugins"),
