@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"time"
 )
 
@@ -36,10 +37,20 @@ func Headers[V any](headers map[string]V) map[string]string {
 				all[name] = value[0]
 			}
 		default:
-			all[name] = fmt.Sprint(value)
+			all[name] = headerText(value)
 		}
 	}
 	return all
+}
+
+// headerText returns the lists, tables and fractions of RabbitMQ as JSON, which is how they arrive from other brokers.
+func headerText(value any) string {
+	if kind := reflect.TypeOf(value).Kind(); kind == reflect.Slice || kind == reflect.Map || kind == reflect.Float64 {
+		if text, err := json.Marshal(value); err == nil {
+			return string(text)
+		}
+	}
+	return fmt.Sprint(value)
 }
 
 // Event is an event without the wrapping of its format. What the message does not say is empty.

@@ -28,6 +28,13 @@ func ExampleHeaders() {
 	// e1 OrderPlaced 2 {"total":5} <nil>
 }
 
+func ExampleHeaders_typed() {
+	type amqpTable map[string]any
+	h := event.Headers(amqpTable{"n": int32(2), "price": 25000000.5, "list": []any{nil, amqpTable{"ok": true}}})
+	fmt.Println(h["n"], h["price"], h["list"])
+	// Output: 2 25000000.5 [null,{"ok":true}]
+}
+
 var cases = []struct {
 	format              event.Format
 	header, value, want string // want is in the error; empty: the value is the data

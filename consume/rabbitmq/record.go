@@ -80,7 +80,7 @@ func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) 
 	d, at := &r.delivery, a.Origin(r)
 	letter := amqp.Publishing{
 		Headers: amqp.Table{}, Body: d.Body, MessageId: d.MessageId, Type: d.Type, Timestamp: d.Timestamp, AppId: d.AppId,
-		ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo,
+		ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Priority: d.Priority,
 	}
 	maps.Copy(letter.Headers, d.Headers)
 	maps.DeleteFunc(letter.Headers, func(name string, _ any) bool { return engine.IsOwnHeader(name) || name == "CC" || name == "BCC" })
