@@ -87,6 +87,12 @@ databases:
         # them; NULL sends no header.
         headers: {}
 
+        # Only with RabbitMQ: the columns for correlation_id, reply_to, priority, expiration and content_encoding, such as {reply_to: sender}.
+        properties: {}
+
+        # Only with RabbitMQ: true sends the members of columns.headers as numbers, booleans, lists and tables. false: as text.
+        typed_headers: false
+
         # Deprecated: type_header: NAME means headers: {NAME: type}.
         type_header: ""
 
@@ -103,7 +109,7 @@ databases:
         # The value of a record: payload (as it is), envelope, cloudevents_binary or cloudevents_structured.
         format: payload
 
-        # Media type of the payloads, for envelope and CloudEvents. "": JSON for json and jsonb, bytes for bytea, else text.
+        # Media type of the payloads. "": JSON for json and jsonb, bytes for bytea, else text. With format: payload, it adds the header content-type.
         content_type: ""
 
         # The attribute source of CloudEvents. "": /NAME/{table.schema}/{table.name}, with the name of the database from above.
@@ -385,9 +391,10 @@ sink:
   # RabbitMQ; see docs/rabbitmq.md. The topic of an event is its routing key. Checkpoints and dead letters are kept in Postgres.
   rabbitmq:
     # amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS. Or a file with the URL, which is read again at every connect.
+    # For a cluster, write HOST1:5672,HOST2:5672 in the place of the host.
     url: ""
     url_file: ""
-    # `walferry init` creates it. {topic} stands for the topic; "" is the default exchange, where the topic names a queue.
+    # `walferry init` creates it, unless it has {topic} or a {column} that varies; "" is the default exchange, where the topic names a queue.
     exchange: walferry
     # If no queue takes an event: wait until one does, or make it a dead_letter. on_poison does not decide this.
     on_unroutable: wait

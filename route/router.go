@@ -63,6 +63,10 @@ type Message struct {
 	Value     []byte    // nil: a tombstone
 	Headers   []Header
 	Claimed   bool // it is a claim check: after the steps, a reference replaces Value
+	// Properties has the exchange and the properties that columns give to a message for RabbitMQ.
+	Properties map[string]string
+	// Typed names the headers whose values are JSON, and are sent to RabbitMQ with their types.
+	Typed []string
 	// Buffer holds the bytes of Key, Value and the event's headers. Fill overwrites it, and replaces it if it is too small.
 	Buffer []byte
 }
@@ -140,7 +144,7 @@ func (rt *Router) Fill(ctx context.Context, m *Message, ev *decode.Event) error 
 // value of a claim check.
 func (rt *Router) draft(ctx context.Context, m *Message, ev *decode.Event, reference []byte) (size int, err error) {
 	m.Partition, m.Time, m.Value, m.Headers = AnyPartition, ev.Committed, ev.Payload, m.Headers[:0]
-	m.Claimed = reference != nil
+	m.Claimed, m.Properties, m.Typed = reference != nil, nil, nil
 	if m.Key, err = rt.Key(ev); err != nil {
 		return 0, err
 	}

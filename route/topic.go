@@ -71,6 +71,32 @@ func (t Template) Pattern() (pattern string) {
 	return pattern
 }
 
+// HasColumn reports whether the name depends on a value of the event.
+func (t Template) HasColumn() bool {
+	return slices.ContainsFunc(t, func(p part) bool { return p.column >= 0 })
+}
+
+// Append appends the name for ev to b. If a value is NULL, it returns a *PoisonError.
+func (t Template) Append(b []byte, ev *decode.Event) ([]byte, error) {
+	for _, p := range t {
+		switch p.column {
+		case literal:
+			b = append(b, p.text...)
+		case tableSchema:
+			b = append(b, ev.Layout.Schema...)
+		case tableName:
+			b = append(b, ev.Layout.Table...)
+		default:
+			value := ev.Value(p.column)
+			if value == nil {
+				return b, &PoisonError{Ref(ev, ""), Unroutable, "{" + p.text + "} of its topic is NULL or missing", columnOf(ev, p)}
+			}
+			b = append(b, value...)
+		}
+	}
+	return b, nil
+}
+
 // Patterns returns patterns for decode.Match. Every topic of the source matches one of them.
 func (s Source) Patterns() []string {
 	switch pattern := s.Topic.Pattern(); {
@@ -93,22 +119,10 @@ const maxCached = 1000
 // Topic returns the topic for ev. It returns a *PoisonError if the name is reserved, not allowed, or illegal for the broker. The check is needed because
 // any writer to the outbox can choose the values of the placeholders.
 func (rt *Router) Topic(ev *decode.Event) (string, error) {
-	source, cache, b := &rt.cfg.Sources[ev.Source], rt.topics[ev.Source], rt.name[:0]
-	for _, p := range source.Topic {
-		switch p.column {
-		case literal:
-			b = append(b, p.text...)
-		case tableSchema:
-			b = append(b, ev.Layout.Schema...)
-		case tableName:
-			b = append(b, ev.Layout.Table...)
-		default:
-			value := ev.Value(p.column)
-			if value == nil {
-				return "", &PoisonError{Ref(ev, ""), Unroutable, "{" + p.text + "} of its topic is NULL or missing", columnOf(ev, p)}
-			}
-			b = append(b, value...)
-		}
+	source, cache := &rt.cfg.Sources[ev.Source], rt.topics[ev.Source]
+	b, err := source.Topic.Append(rt.name[:0], ev)
+	if err != nil {
+		return "", err
 	}
 	rt.name = b
 	if name, ok := cache[string(b)]; ok {

@@ -99,7 +99,6 @@ func (d routingRules) format(path string, r *Routing, table bool) {
 		name, _, err := mime.ParseMediaType(r.ContentType)
 		d.must(err == nil && strings.Contains(name, "/") && !strings.HasPrefix(name, "application/cloudevents"), path+".content_type",
 			"be the media type of the payloads, such as application/json")
-		d.must(r.Format != Payload, path+".content_type", "be left out with format: payload")
 	}
 	at := path + ".cloudevents_source"
 	if r.Format != CloudEventsBinary && r.Format != CloudEventsStructured {

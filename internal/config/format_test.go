@@ -9,7 +9,7 @@ func TestErrorsOfFormatsAndTokens(t *testing.T) {
 	const registry, oauth = "schema_registry: {url: 'https://r'", "sasl: {mechanism: OAUTHBEARER, oauth: {"
 	token := "token_file: " + write(t, "token", "hunter2\n")
 	for _, test := range []struct{ table, kafka, want string }{
-		{"content_type: text/plain", "", "content_type must be left out"},
+		{"content_type: text", "", "content_type must be the media type"},
 		{"format: envelope, content_type: json", "", "content_type must be the media type"},
 		{"cloudevents_source: /a", "", "cloudevents_source must be left out"},
 		{"format: cloudevents_binary, cloudevents_source: '/{type}'", "", "must be a URI reference"},

@@ -13,16 +13,19 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/amqpfields"
 	"github.com/walferry/walferry/route"
 )
 
 // RabbitMQ is the server that all databases publish to, by AMQP 0-9-1. The topic of an event is its routing key.
 type RabbitMQ struct {
-	// URL is amqp://USER:PASSWORD@HOST:PORT/VHOST, or amqps:// for TLS. Exactly one of URL and URLFile is set.
+	// URL is amqp://USER:PASSWORD@HOST:PORT/VHOST, or amqps:// for TLS. It may have several HOST:PORT with commas between them.
+	// Exactly one of URL and URLFile is set.
 	URL Secret `yaml:"url"`
 	// URLFile is a file that holds the URL. It is read again at every connect.
 	URLFile string `yaml:"url_file"`
-	// Exchange gets the events; {topic} stands for the topic of each. Default walferry; "" is the default exchange, where the topic names a queue.
+	// Exchange gets the events; it may have {topic}, and the placeholders of a topic.
+	// Default walferry; "" is the default exchange, where the topic names a queue.
 	Exchange string `yaml:"exchange" default:"walferry"`
 	// OnUnroutable says what happens to an event that no queue takes: wait (the default) until one does, or dead_letter.
 	OnUnroutable string `yaml:"on_unroutable" default:"wait" enum:"wait|dead_letter"`
@@ -37,10 +40,24 @@ type RabbitMQ struct {
 
 // RabbitLogin is what a connection to RabbitMQ needs.
 type RabbitLogin struct {
-	Addr, VHost string
-	User        string // empty: the client certificate is the login
-	Password    Secret
-	TLS         *tls.Config // nil without TLS
+	Addr     string // HOST:PORT, or several with commas between them: see Nodes
+	VHost    string
+	User     string // empty: the client certificate is the login
+	Password Secret
+	TLS      *tls.Config // nil without TLS
+}
+
+// Nodes returns a login for each host.
+func (l RabbitLogin) Nodes() (nodes []RabbitLogin) {
+	for addr := range strings.SplitSeq(l.Addr, ",") {
+		node := l
+		node.Addr, node.TLS = addr, l.TLS.Clone()
+		if node.TLS != nil && node.TLS.ServerName == "" {
+			node.TLS.ServerName, _, _ = net.SplitHostPort(addr)
+		}
+		nodes = append(nodes, node)
+	}
+	return nodes
 }
 
 const (
@@ -58,7 +75,7 @@ const (
 // IsSet reports whether events go to RabbitMQ.
 func (r RabbitMQ) IsSet() bool { return r.URL != "" || r.URLFile != "" }
 
-// ExchangeOf returns the exchange for the events of a topic.
+// ExchangeOf returns the exchange for the events of a topic. Placeholders for columns stay as they are.
 func (r RabbitMQ) ExchangeOf(topic string) string {
 	return strings.ReplaceAll(r.Exchange, "{topic}", topic)
 }
@@ -93,12 +110,31 @@ func (r RabbitMQ) Load() (login RabbitLogin, err error) {
 
 // parseRabbitURL reads the URL. Its errors show no part of it.
 func parseRabbitURL(text string, certificate bool) (login RabbitLogin, err error) {
+	scheme, rest, _ := strings.Cut(text, "://")
+	end := strings.IndexAny(rest+"/", "/?#")
+	start := strings.LastIndex(rest[:end], "@") + 1
+	hosts := strings.Split(rest[start:end], ",")
+	for i, host := range hosts {
+		if login, err = parseRabbitNode(scheme+"://"+rest[:start]+strings.TrimSpace(host)+rest[end:], certificate); err != nil {
+			return RabbitLogin{}, err
+		}
+		hosts[i] = login.Addr
+	}
+	if len(hosts) > 1 && login.TLS != nil {
+		login.TLS.ServerName = "" // each node has its own
+	}
+	login.Addr = strings.Join(hosts, ",")
+	return login, nil
+}
+
+// parseRabbitNode reads a URL with one host.
+func parseRabbitNode(text string, certificate bool) (login RabbitLogin, err error) {
 	u, err := url.Parse(text)
 	switch {
 	// With a slash in the password, the user passes for the host, and the rest of the password for the path.
 	case err != nil, u.Scheme != "amqp" && u.Scheme != "amqps", u.Hostname() == "", u.Port() != "" && !isPort(u.Port()),
 		strings.ContainsAny(strings.TrimPrefix(u.EscapedPath(), "/"), "/@"), strings.Contains(u.Host, ","), strings.Contains(text, "#"):
-		return login, errors.New("must give one URL such as amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS; " +
+		return login, errors.New("must give one URL such as amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS, with HOST1:5672,HOST2:5672 for a cluster; " +
 			"in user, password and virtual host, write special characters with a percent sign, such as %2F for /")
 	case u.RawQuery != "":
 		return login, errors.New("must give a URL without parameters: ca_file, cert_file, key_file and server_name are keys of their own")
@@ -130,14 +166,46 @@ func (d rabbitRules) check(c *Config) {
 	c.State.Store = cmp.Or(c.State.Store, StorePostgres)
 	login, err := r.Load()
 	d.unusable(err)
-	if host, _, _ := net.SplitHostPort(login.Addr); err == nil && login.TLS == nil && !isLoopback(host) {
+	if err == nil && login.TLS == nil && slices.ContainsFunc(login.Nodes(), isRemote) {
 		d.warnf(rabbitPath, "has no TLS: the password travels in clear text; use amqps://")
 	}
-	name := strings.ToLower(r.ExchangeOf("x"))
-	d.must(name == "" || consistsOf(name, lower+digits+"._:-") && len(name) <= MaxShortString, rabbitPath+".exchange",
-		"be at most %d of a-z, A-Z, 0-9, '.', _, : and -, and may have {topic}", MaxShortString)
+	if exchange, err := amqpfields.ParseExchange(r.Exchange, new(decode.DefaultColumns())); err != nil {
+		d.errorf(rabbitPath+".exchange", "%v", err)
+	} else if name := exchange.Pattern("x"); name != "" {
+		d.must(illegalShortText(name) == "" && !strings.Contains(r.Exchange, "*") && !strings.Contains(name, "}"), rabbitPath+".exchange",
+			"be a name of at most %d bytes without * and control characters, which may have {topic} and {column}", MaxShortString)
+	}
 	d.must(time.Second <= r.ConfirmTimeout && r.ConfirmTimeout <= 10*time.Minute, rabbitPath+".confirm_timeout", "be from 1s to 10m")
 	d.rabbitHeader("kafka.position_header", c.Kafka.PositionHeader)
+}
+
+func isRemote(node RabbitLogin) bool {
+	host, _, _ := net.SplitHostPort(node.Addr)
+	return !isLoopback(host)
+}
+
+// fields checks the options of a source that fill parts of an AMQP message. Other destinations refuse them.
+func (d rabbitRules) fields(path string, c *Config, r *Routing, table bool) {
+	if !c.Sink.RabbitMQ.IsSet() {
+		d.must(len(r.Properties) == 0, path+".properties", "be left out with %s: only RabbitMQ has properties; use headers", c.Sink.Name())
+		d.must(!r.TypedHeaders, path+".typed_headers", "be left out with %s: only RabbitMQ's headers have types", c.Sink.Name())
+		return
+	}
+	known := amqpfields.Properties()
+	for _, name := range slices.Sorted(maps.Keys(r.Properties)) {
+		at := path + ".properties." + name
+		if !slices.Contains(known, name) {
+			d.errorf(at, "is no property that a column can set: there are %s", strings.Join(known, ", "))
+		}
+		d.must(isIdentifier(r.Properties[name]), at, columnName)
+	}
+	if r.TypedHeaders && r.Columns[decode.Role("headers")] == "" {
+		d.errorf(path+".typed_headers", "needs columns.headers")
+	}
+	exchange := c.Sink.RabbitMQ.Exchange
+	d.must(table || !strings.Contains(exchange, "{table."), rabbitPath+".exchange", "have no {table.…} with logical messages")
+	d.must(r.Columns[decode.RoleAggregateType] != "" || !strings.Contains(exchange, "{aggregatetype}"), rabbitPath+".exchange",
+		"not have {aggregatetype} if %s.columns.aggregatetype is empty", path)
 }
 
 func (d rabbitRules) rabbitHeader(path, name string) {

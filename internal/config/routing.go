@@ -22,6 +22,10 @@ type Routing struct {
 	AllowedTopics []string `yaml:"allowed_topics"`
 	// Headers maps Kafka header names to the columns that supply their values. Values are sent in Postgres' text format, and NULL omits the header.
 	Headers map[string]string `yaml:"headers"`
+	// Properties maps properties of a RabbitMQ message, such as correlation_id, to the columns that supply their values. NULL omits the property.
+	Properties map[string]string `yaml:"properties"`
+	// TypedHeaders lets the members of the headers column keep their JSON types with RabbitMQ. Default false: each is sent as text.
+	TypedHeaders bool `yaml:"typed_headers" default:"false"`
 	// TypeHeader is the former spelling of headers: {NAME: type}. Parsing adds it to Headers, and warns.
 	TypeHeader string `yaml:"type_header"`
 	// AllowNullKey publishes events whose aggregate ID is NULL, as records without a key. Kafka spreads them over all partitions, so they have no
@@ -33,7 +37,8 @@ type Routing struct {
 	Tombstones string `yaml:"tombstones" default:"on_null" enum:"on_null|on_empty|never"`
 	// Format says what the value of a record is. Default payload: the payload as it is.
 	Format string `yaml:"format" default:"payload" enum:"payload|envelope|cloudevents_binary|cloudevents_structured"`
-	// ContentType is the media type of the payloads, for the other formats. Default "": the type of the payload column decides.
+	// ContentType is the media type of the payloads; with the format payload, it becomes the header content-type.
+	// Default "": the type of the payload column decides.
 	ContentType string `yaml:"content_type"`
 	// CloudEventsSource is the attribute source. Default /NAME/{table.schema}/{table.name}, or /NAME for logical messages; NAME is [Database.Name].
 	CloudEventsSource string `yaml:"cloudevents_source"`
@@ -178,6 +183,7 @@ func (d routingRules) routing(path string, c *Config, r *Routing, table bool) {
 	d.format(path, r, table)
 	d.schema(path, c, r)
 	d.policies(path, c, r, table)
+	rabbitRules(d).fields(path, c, r, table)
 	for _, chosen := range c.Sink.destinations() {
 		chosen.rules(d.document).routing(path, c, r)
 	}

@@ -29,6 +29,10 @@ func (o Settings) format(r *config.Routing, columns *decode.Columns, s *route.So
 		s.Steps = append(s.Steps, cfg.Step())
 	}
 	switch r.Format {
+	case config.Payload:
+		if r.ContentType != "" {
+			s.Steps = append(s.Steps, format.ContentType(r.ContentType))
+		}
 	case config.Envelope:
 		s.Format = format.Envelope(r.ContentType)
 	case config.CloudEventsBinary, config.CloudEventsStructured:

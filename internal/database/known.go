@@ -49,6 +49,9 @@ func (o Settings) uses(r *config.Routing) map[string]string {
 	for header, column := range r.Headers {
 		add("header "+header+known.Optional, column)
 	}
+	for property, column := range r.Properties {
+		add("property "+property+known.Optional, column)
+	}
 	columns, _ := o.columnsAndRoute(r)
 	others := 0
 	for i, c := range columns {

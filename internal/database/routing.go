@@ -38,6 +38,7 @@ func (o Settings) columnsAndRoute(r *config.Routing) (decode.Columns, route.Sour
 		s.Steps = append(s.Steps, route.NoTombstone)
 	}
 	o.format(r, &columns, &s)
+	s.Steps = append(s.Steps, o.amqpSteps(r, &columns)...)
 	return columns, s
 }
 

@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// exchange is walferry's default.
-const exchange = "walferry"
+// These are walferry's defaults.
+const liveExchange, replayPrefix = "walferry", "replay."
 
 // endMark is the type of the message that End puts behind all others.
 const endMark = "walferry-demo-end"
@@ -43,6 +44,10 @@ func ReadRabbitMQ(url, key string) (Reader, error) {
 func (r *rabbitReader) subscribe(key string) (err error) {
 	if r.channel, err = r.conn.Channel(); err != nil {
 		return err
+	}
+	exchange := liveExchange
+	if strings.HasPrefix(key, replayPrefix) {
+		exchange = replayPrefix + liveExchange
 	}
 	if err := r.channel.ExchangeDeclare(exchange, amqp.ExchangeTopic, true, false, false, false, nil); err != nil {
 		return err

@@ -102,15 +102,23 @@ func checkAttributes(m *route.Message, ev *decode.Event) error {
 			route.Reject(route.Format, "its id or its type is NULL, empty or has a control character, which CloudEvents forbids"))
 	}
 	for _, h := range m.Headers {
-		switch {
-		case !AllowsHeader(h.Key):
-			return route.Reject(route.Format, "it has a header ce_NAME with other characters than a-z and 0-9, which CloudEvents forbids")
-		case isAttribute(h) && !isString(h.Value):
-			return route.Reject(route.Format, "the value of a header ce_NAME is blank or has a control character, which CloudEvents forbids")
-		case h.Key == "ce_dataschema":
-			if u, err := url.Parse(string(h.Value)); err != nil || !u.IsAbs() {
-				return route.Reject(route.Format, "its header ce_dataschema is not an absolute URI")
-			}
+		if err := checkHeader(h); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkHeader rejects a header that would be an invalid attribute.
+func checkHeader(h route.Header) error {
+	switch {
+	case !AllowsHeader(h.Key):
+		return route.Reject(route.Format, "it has a header ce_NAME with other characters than a-z and 0-9, which CloudEvents forbids")
+	case isAttribute(h) && !isString(h.Value):
+		return route.Reject(route.Format, "the value of a header ce_NAME is blank or has a control character, which CloudEvents forbids")
+	case h.Key == "ce_dataschema":
+		if u, err := url.Parse(string(h.Value)); err != nil || !u.IsAbs() {
+			return route.Reject(route.Format, "its header ce_dataschema is not an absolute URI")
 		}
 	}
 	return nil

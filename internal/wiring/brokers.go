@@ -64,7 +64,9 @@ func openFile(o Options) broker.Broker { return filebroker.Broker{Path: o.Sink.F
 
 func openNATS(o Options) broker.Broker { return o.nats() }
 
-func openRabbitMQ(o Options) broker.Broker { return rabbitmq.Broker{Config: o.Sink.RabbitMQ} }
+func openRabbitMQ(o Options) broker.Broker {
+	return rabbitmq.Broker{Config: o.Sink.RabbitMQ, MaxRecords: o.Limits().Records}
+}
 
 func openWebhook(o Options) broker.Broker {
 	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, Sources: o.Database.Sources(), MaxRecords: o.Limits().Records}

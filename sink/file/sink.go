@@ -230,6 +230,9 @@ type line struct {
 	Key       *string           `json:"key,omitempty"`
 	KeyBase64 []byte            `json:"key_base64,omitempty"`
 	Headers   map[string]string `json:"headers"`
+	// Typed and Properties appear where a command shows a message for RabbitMQ.
+	Typed      []string          `json:"typed_headers,omitempty"`
+	Properties map[string]string `json:"properties,omitempty"`
 	// Value is null for a tombstone.
 	Value       *string `json:"value"`
 	ValueBase64 []byte  `json:"value_base64,omitempty"`
@@ -241,6 +244,7 @@ var lineStarts = []string{`{"position":"`, `{"committed":"`, `{"topic":"`}
 // encode replaces the content of buffer with the event, encoded as one line of JSON.
 func encode(buffer *bytes.Buffer, m *route.Message, ev *decode.Event) error {
 	out := line{Committed: ev.Committed.UTC(), Topic: m.Topic, Headers: make(map[string]string, len(m.Headers))}
+	out.Typed, out.Properties = m.Typed, m.Properties
 	if ev.Position.InWAL() {
 		out.Position = ev.Position.String()
 	}

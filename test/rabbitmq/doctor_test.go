@@ -66,3 +66,49 @@ func TestBadLogins(t *testing.T) {
 	w.configure(fmt.Sprintf("url: %q", w.at(servers.HeldAddr(t))), "", "")
 	w.Run().AwaitState("waiting", "connect to RabbitMQ")
 }
+
+func TestDoctorKnowsTheExchangesOfPlugins(t *testing.T) {
+	t.Parallel()
+	w, long := ready(t, "", "", ""), strings.Repeat("n", 200) // the server cuts its answer before the type
+	for name, want := range map[string]string{"hash": "hash is a durable x-consistent-hash exchange", long: "unknown which type"} {
+		w.exchange(name, "x-consistent-hash", nil)
+		w.configure("exchange: "+name, "", "")
+		w.Do(0, "doctor", want, "may publish")
+	}
+}
+
+func TestDoctorLeavesNothingInAnExchangeWithAHistory(t *testing.T) {
+	t.Parallel()
+	w := ready(t, "", "", "")
+	w.exchange("history", "x-recent-history", nil)
+	w.do(func(c *amqp.Channel) error { return c.ExchangeBind("history", "#", "walferry", false, nil) })
+	w.Do(0, "doctor", "may publish")
+	w.configure(fmt.Sprintf("url: %q, exchange: history", w.user("^$", "^history$")), "", "")
+	w.Do(0, "doctor", "may publish")
+	w.Run()
+	w.bindTo("history", "q", "")
+	w.insert("order", "k", 1)
+	w.CaughtUp()
+	w.await("q", 1)
+}
+
+func TestSeveralHosts(t *testing.T) {
+	t.Parallel()
+	w, down := newWorld(t), servers.HeldAddr(t)
+	hosts := func(all ...string) string { return fmt.Sprintf("url: %q", w.at(strings.Join(all, ","))) }
+	w.configure(hosts(down, w.server.Addr(), servers.HeldAddr(t)), "", "")
+	w.Do(0, "init", "created the exchange")
+	w.Do(1, "doctor", "warning  connection", down, "may publish")
+	w.queue("q", nil)
+	w.bind("q", "#")
+	p := w.Run()
+	w.insert("order", "k", 1)
+	w.await("q", 1)
+	p.Stop()
+
+	w.url = strings.Replace(w.url, "@", "-wrong@", 1)
+	w.configure(hosts(w.server.Addr(), w.server.Addr()), "", "")
+	w.Do(1, "run", "does not accept the login")
+	w.configure(hosts(w.server.Addr(), down), "", "")
+	w.Run().AwaitState("waiting", down, "does not accept the login")
+}

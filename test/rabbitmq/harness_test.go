@@ -34,8 +34,9 @@ var (
 		}
 		site.AtExit(func() error { return os.RemoveAll(certificates) })
 		r, err := servers.RabbitMQ(context.Background(), servers.RabbitOptions{
-			Config: []string{fmt.Sprint("max_message_size = ", maxMessage)},
-			CAFile: certificates + "/ca.pem", CertFile: certificates + "/server.pem", KeyFile: certificates + "/server.key",
+			Config:  []string{fmt.Sprint("max_message_size = ", maxMessage)},
+			Plugins: []string{"rabbitmq_consistent_hash_exchange", "rabbitmq_recent_history_exchange"},
+			CAFile:  certificates + "/ca.pem", CertFile: certificates + "/server.pem", KeyFile: certificates + "/server.key",
 		})
 		if err == nil {
 			site.AtExit(r.Close)
@@ -121,7 +122,12 @@ func (v *vhost) queue(name string, args amqp.Table) {
 // bind binds a queue to the exchange walferry.
 func (v *vhost) bind(queue, key string) {
 	v.t.Helper()
-	v.do(func(c *amqp.Channel) error { return c.QueueBind(queue, key, "walferry", false, nil) })
+	v.bindTo("walferry", queue, key)
+}
+
+func (v *vhost) bindTo(exchange, queue, key string) {
+	v.t.Helper()
+	v.do(func(c *amqp.Channel) error { return c.QueueBind(queue, key, exchange, false, nil) })
 }
 
 func (v *vhost) unbind(queue, key string) {
@@ -223,6 +229,9 @@ func (w world) insert(aggregate, key string, n int) {
 	w.T.Helper()
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ($1, $2, 'placed', $3)", aggregate, key, fmt.Sprint(n))
 }
+
+// letters returns the number of dead letters.
+func (w world) letters() string { return w.Query("SELECT count(*) FROM walferry_state.dead_letters") }
 
 // numbers returns the bodies of messages as one text.
 func numbers(all []amqp.Delivery) string {

@@ -6,17 +6,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/rabbitmq"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/site"
+	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/sinktest"
@@ -209,5 +212,28 @@ func TestValuesOfHeaders(t *testing.T) {
 	want[config.RabbitTimeHeader] = "1969-12-31T23:59:55Z"
 	if !reflect.DeepEqual(got.Headers, want) || got.ContentType != "a/b" || !got.Timestamp.IsZero() {
 		t.Errorf("got %+v, want the headers %v, the content type a/b, and no time", got, want)
+	}
+}
+
+func TestDatabasesShareTheLimitOfUnconfirmedEvents(t *testing.T) {
+	t.Parallel()
+	d := newDestination(t, nil) // without a binding, so no event ends
+	text := fmt.Sprintf("databases: [{name: a, dsn: host=localhost, slot: s, publication: p, outbox: [{table: t}]}]\nsink: {rabbitmq: {url: %q}}", d.url)
+	cfg, err := config.Parse("test", []byte(text), os.LookupEnv)
+	check(t, err)
+	options := wiring.New(cfg, cfg.Databases[0], zerolog.Nop())
+	options.Databases = 32
+	routes := route.Config{MaxRecord: 1 << 10, Sources: []route.Source{{Topic: route.MustTemplate("t")}}}
+	s, err := wiring.Open(options).Broker.Open(t.Context(), broker.Config{Config: sink.Config{MaxBuffered: 1 << 30, Route: routes}})
+	check(t, err)
+	defer s.Close()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // so Publish fails when it would have to wait
+	taken := 0
+	for s.Publish(ended, &decode.Event{ID: fmt.Append(nil, taken), AggregateID: []byte("k")}, time.Now(), func(error) {}) == nil {
+		taken++
+	}
+	if want := 16384 / options.Databases; taken != want {
+		t.Errorf("the sink takes %d events, want %d", taken, want)
 	}
 }

@@ -40,6 +40,7 @@ var brokerFormats = func() map[string]string {
 	for name, options := range map[string]string{
 		"payload": headers, "timestamp": headers + ", columns: {timestamp: written}",
 		"content_type": "headers: {eventType: type, content-type: media}",
+		"media_type":   headers + ", content_type: application/json",
 		"envelope":     columns + "envelope", "binary": columns + "cloudevents_binary", "structured": columns + "cloudevents_structured",
 	} {
 		all[name] = options + ", allow_null_key: true, topic: TOPIC"

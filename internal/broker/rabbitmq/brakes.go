@@ -10,13 +10,15 @@ const (
 	recheck = 200 * time.Millisecond
 	// A return costs nothing. After a nack, each attempt gives one more copy to the queues that have room.
 	maxReturnPause, maxNackPause = 2 * time.Second, 30 * time.Second
+	// maxNackBrakes keeps a full queue with many routing keys from getting an attempt for each. Further messages with a nack share one brake.
+	maxNackBrakes = 8
 )
 
 // brakes slow down the topics that RabbitMQ has refused a message of. Such a topic sends one message after each pause, and the pause grows.
 // Each confirm then allows two more, so that a queue with little room is not sent a whole window again.
 type brakes struct {
 	mu     sync.Mutex
-	topics map[string]*brake
+	topics map[address]*brake
 }
 
 type brake struct {
@@ -26,14 +28,29 @@ type brake struct {
 	pause, maxPause time.Duration
 }
 
+// brakeOf returns the name of the brake that applies to m.
+func brakeOf(m *message) address {
+	if m.Data.sharesBrake {
+		return address{}
+	}
+	return addressOf(m)
+}
+
+// crowded reports whether a topic gets no brake of its own after a nack.
+func (b *brakes) crowded(topic address) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.topics[topic] == nil && len(b.topics) >= maxNackBrakes
+}
+
 // apply notes a refusal.
-func (b *brakes) apply(topic, why string, maxPause time.Duration) {
+func (b *brakes) apply(topic address, why string, maxPause time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := b.topics[topic]
 	if t == nil {
 		if b.topics == nil || len(b.topics) >= maxPending {
-			b.topics = map[string]*brake{}
+			b.topics = map[address]*brake{}
 		}
 		t = &brake{pause: recheck}
 		b.topics[topic] = t
@@ -42,7 +59,7 @@ func (b *brakes) apply(topic, why string, maxPause time.Duration) {
 }
 
 // release notes a confirm.
-func (b *brakes) release(topic string) {
+func (b *brakes) release(topic address) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t := b.topics[topic]; t != nil {
@@ -53,7 +70,7 @@ func (b *brakes) release(topic string) {
 }
 
 // hold reports whether a message of the topic must not be sent now.
-func (b *brakes) hold(topic string) (why string, held bool) {
+func (b *brakes) hold(topic address) (why string, held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch t := b.topics[topic]; {

@@ -7,7 +7,7 @@ import (
 )
 
 // passing returns how many of a window of messages may be sent now.
-func passing(b *brakes, topic string) (n int) {
+func passing(b *brakes, topic address) (n int) {
 	for range maxSent {
 		if _, held := b.hold(topic); !held {
 			n++
@@ -19,16 +19,17 @@ func passing(b *brakes, topic string) (n int) {
 func TestBrakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b brakes
-		b.apply("full", "it is full", maxNackPause)
-		if why, _ := b.hold("full"); why != "it is full" || passing(&b, "other") != maxSent {
+		full := address{key: "full"}
+		b.apply(full, "it is full", maxNackPause)
+		if why, _ := b.hold(full); why != "it is full" || passing(&b, address{key: "other"}) != maxSent {
 			t.Errorf("got the reason %q, or another topic is held", why)
 		}
 		attempts := 0
 		for range 10 * time.Minute / time.Second {
 			<-time.After(time.Second)
-			for range passing(&b, "full") {
+			for range passing(&b, full) {
 				attempts++
-				b.apply("full", "it is full", maxNackPause)
+				b.apply(full, "it is full", maxNackPause)
 			}
 		}
 		if attempts < 20 || attempts > 30 {
@@ -36,9 +37,9 @@ func TestBrakes(t *testing.T) {
 		}
 		for confirmed := 1; confirmed < maxSent; confirmed *= 2 {
 			for range confirmed {
-				b.release("full")
+				b.release(full)
 			}
-			if got := passing(&b, "full"); got != 2*confirmed {
+			if got := passing(&b, full); got != 2*confirmed {
 				t.Fatalf("after %d confirms %d messages pass, want twice as many", confirmed, got)
 			}
 		}

@@ -11,21 +11,26 @@
 //   - When a channel closes, all its deferred confirmations look like nacks. Their messages may be stored or not.
 //   - A nack may come from one queue, while all others have taken the message. They get one more copy with each attempt.
 //   - A missing exchange, a missing right and a message that is too large close the channel, and the error does not name the message.
+//   - The server goes on with the messages after that one, and may confirm them with shifted numbers. So the connection is not used again.
+//   - A transaction is not atomic: a queue may refuse one of its messages and take the next. So it cannot keep the order of a key.
+//   - A message is routed at once, also in a transaction. Exchanges of plugins may keep it then, even if it is returned or rolled back.
 //   - An alarm makes the server stop reading. The client's writes then block while they hold its locks, so only closing the socket ends them.
 //   - A wrong password and a crash during the login look the same.
 package rabbitmq
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/amqpfields"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -36,28 +41,22 @@ const (
 
 // Broker implements broker.Broker, broker.Prepared and broker.Checked.
 type Broker struct {
-	Config config.RabbitMQ
+	Config     config.RabbitMQ
+	MaxRecords int // the database's share of the unconfirmed events of the process; 0: no limit of its own
 }
 
 // Open implements broker.Broker.
 func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) {
-	if cfg.Route.TopicPrefix != "" { // a replay makes no dead letters, and its routing keys are new
-		b.Config.OnUnroutable = "wait"
-	}
-	c, err := connect(ctx, b.Config)
+	c, err := openChannel(ctx, b.Config)
 	if err != nil {
 		return nil, err
 	}
-	l, err := newLink(ctx, c, b.Config, cfg.Route)
-	if err != nil {
-		c.close()
+	if err := c.conn.prepareReplay(ctx, b.Config.Exchange, cfg); err != nil {
+		c.conn.close()
 		return nil, err
 	}
-	l.start(window.New(cfg, window.Limits{Pending: maxPending, Sent: maxSent, Answer: b.Config.ConfirmTimeout}, l))
-	if b.Config.OnUnroutable == config.DeadLetter {
-		return &trying{Sink: l.sink, link: l, router: route.New(cfg.Route), taken: map[string]bool{}}, nil
-	}
-	return l.sink, nil
+	limits := window.Limits{Pending: min(maxPending, cmp.Or(b.MaxRecords, maxPending)), Sent: maxSent, Answer: b.Config.ConfirmTimeout}
+	return newSink(ctx, c, b.Config, cfg, limits), nil
 }
 
 // Classify implements broker.Broker.
@@ -85,22 +84,17 @@ func (b Broker) Prepare(ctx context.Context, topics []string, did func(string)) 
 		if t.exchange == "" || t.open() {
 			continue
 		}
-		err := c.find(ctx, t.exchange)
-		if code(err) != amqp.NotFound {
-			if err != nil && code(err) != amqp.AccessRefused { // a user who may only write cannot always look
-				return c.explain(err)
-			}
-			continue
-		}
-		if err := c.declare(ctx, t.exchange, amqp.ExchangeTopic); code(err) == amqp.AccessRefused {
+		switch created, err := c.create(ctx, t.exchange, nil); {
+		case code(err) == amqp.AccessRefused:
 			return broker.NewError(
 				sink.Fatal, "give the user the permission configure on it, or let an administrator create it as a durable topic exchange",
 				fmt.Errorf("create exchange %q: %w", t.exchange, reason(err)),
 			)
-		} else if err != nil {
+		case err != nil:
 			return c.explain(err)
+		case created:
+			did(fmt.Sprintf("created the exchange %s in RabbitMQ; events wait until a queue is bound to it", t.exchange))
 		}
-		did(fmt.Sprintf("created the exchange %s in RabbitMQ; events wait until a queue is bound to it", t.exchange))
 	}
 	return nil
 }
@@ -116,8 +110,9 @@ func (t target) open() bool { return strings.Contains(t.exchange, "*") }
 
 func (b Broker) targets(topics []string) (all []target) {
 	index := map[string]int{}
+	template, _ := amqpfields.ParseExchange(b.Config.Exchange, new(decode.DefaultColumns())) // config.Parse has checked it
 	for _, topic := range topics {
-		exchange := b.Config.ExchangeOf(topic)
+		exchange := template.Pattern(topic)
 		if _, known := index[exchange]; !known {
 			index[exchange], all = len(all), append(all, target{exchange: exchange})
 		}

@@ -31,6 +31,7 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 	defer k.close()
 	k.Answered = true
 	k.OK("connection", "RabbitMQ %v at %s, virtual host %s", k.Properties["version"], k.login.Addr, k.login.VHost)
+	k.otherNodes(ctx, b.Config)
 	k.queues(b.Config, topics)
 	for _, t := range b.targets(topics) {
 		if k.exchange(ctx, t) && !k.publishing(ctx, t) {
@@ -38,6 +39,27 @@ func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) 
 		}
 	}
 	return k.Broker
+}
+
+// otherNodes logs in to the other hosts of the URL.
+func (k *check) otherNodes(ctx context.Context, cfg config.RabbitMQ) {
+	login, err := cfg.Load()
+	if err != nil {
+		k.Fail("connection", "walferry reads the URL again at every connect", err)
+		return
+	}
+	for _, node := range login.Nodes() {
+		if node.Addr == k.login.Addr {
+			continue
+		}
+		c, err := connectNode(ctx, node, nodeLimit)
+		if err != nil {
+			k.Add(finding.Warning, "connection", err.Error(), "walferry cannot change to this node if another fails", "start it, or correct sink.rabbitmq.url")
+			continue
+		}
+		k.OK("connection", "RabbitMQ %v at %s", c.Properties["version"], node.Addr)
+		c.close()
+	}
 }
 
 // queues says what AMQP does not show.
@@ -55,8 +77,9 @@ func (k *check) queues(cfg config.RabbitMQ, topics []string) {
 		quote.Command("rabbitmqctl list_queues -p %s name type durable auto_delete arguments effective_policy_definition", k.login.VHost))
 }
 
-// difference finds the first setting in which a declaration differs from the exchange.
-var difference = regexp.MustCompile(`inequivalent arg '([^']*)'.* but current is (?:the value )?'?([^' ]*)`)
+// difference finds the first setting in which a declaration differs from the exchange. The type of a plugin is quoted twice.
+// The server cuts a long text, and the value is empty then.
+var difference = regexp.MustCompile(`inequivalent arg '([^']*)'(?:.* but current is (?:the value )?'+([^']+)')?`)
 
 // exchange checks the settings of an exchange, and reports whether it may exist.
 func (k *check) exchange(ctx context.Context, t target) bool {
@@ -65,19 +88,22 @@ func (k *check) exchange(ctx context.Context, t target) bool {
 		return true
 	}
 	if t.open() {
-		k.Add(finding.Note, name, "unknown: the names "+t.exchange+" depend on the events", "walferry halts at an event whose exchange does not exist")
+		k.Add(finding.Note, name, "unknown: the names "+t.exchange+" depend on the events", "an event whose exchange is missing or forbidden cannot be published")
 		return false
 	}
 	err := k.find(ctx, t.exchange)
 	if err == nil { // declaring what exists changes nothing
-		err = k.declare(ctx, t.exchange, amqp.ExchangeTopic)
+		err = k.declare(ctx, t.exchange, amqp.ExchangeTopic, nil)
 	}
 	differs := difference.FindStringSubmatch(fmt.Sprint(reason(err)))
 	kind := amqp.ExchangeTopic
-	if differs != nil && differs[1] == "type" {
+	if differs != nil && differs[1] == "type" && differs[2] != "" {
 		kind = differs[2]
-		err = k.declare(ctx, t.exchange, kind)
+		err = k.declare(ctx, t.exchange, kind, nil)
 		differs = difference.FindStringSubmatch(fmt.Sprint(reason(err)))
+	}
+	if kind == "x-delayed-message" {
+		k.Add(finding.Note, name, t.exchange+" is an x-delayed-message exchange", "an event with the header x-delay is poison, because no queue confirms it")
 	}
 	switch {
 	case err == nil:
@@ -87,13 +113,16 @@ func (k *check) exchange(ctx context.Context, t target) bool {
 		return false
 	case code(err) == amqp.AccessRefused:
 		k.Add(finding.Note, name, "unknown whether "+t.exchange+" is durable: the user may not configure it", "an exchange that is not durable loses its bindings at a restart")
+	case code(err) == amqp.PreconditionFailed && (differs == nil || differs[1] == "type"):
+		k.Add(finding.Note, name, "unknown which type and settings "+t.exchange+" has: RabbitMQ's answer does not show them",
+			"an exchange that is not durable loses its bindings at a restart", quote.Command("rabbitmqctl list_exchanges -p %s name type durable", k.login.VHost))
 	case differs == nil:
 		k.Fail(name, "walferry publishes the events there", k.explain(err))
 		return false
 	case differs[1] == "durable", differs[1] == "auto_delete":
 		k.Add(finding.Warning, name, t.exchange+" is not durable, or is auto-delete",
 			"it can vanish with its bindings; if only some queues are bound again, the others miss events", "delete it, run `walferry init`, and bind the queues again")
-	case differs[1] == "alternate-exchange":
+	case differs[1] == "alternate-exchange" && differs[2] != "":
 		k.Add(finding.Note, name, t.exchange+" has the alternate exchange "+differs[2], "an event without a binding counts as delivered if a queue of that exchange takes it")
 	default:
 		k.Add(finding.Note, name, t.exchange+" is durable, and has the setting "+differs[1], "")
@@ -101,11 +130,20 @@ func (k *check) exchange(ctx context.Context, t target) bool {
 	return true
 }
 
-// publishing sends a message of the largest size in a transaction, and rolls that back: no queue gets it. It reports whether the connection can
-// still be used.
+// probeExpiration is no number. RabbitMQ refuses it after it has checked size, permission and exchange, and before it routes the message.
+const probeExpiration = "probe of walferry doctor"
+
+// publishing sends a message of the largest size that RabbitMQ must refuse, so that no exchange gets it. The transaction is for other servers
+// that speak AMQP. It reports whether further exchanges can be checked.
 func (k *check) publishing(ctx context.Context, t target) bool {
 	const name = "publishing"
-	blocked, alarm := k.NotifyBlocked(make(chan amqp.Blocking, 8)), make(chan string, 1)
+	c, err := connectNode(ctx, k.login, callLimit) // the client ends a connection on which a closed channel still gets an answer
+	if err != nil {
+		k.Fail(name, "walferry publishes the events there", err)
+		return false
+	}
+	defer c.close()
+	blocked, alarm := c.NotifyBlocked(make(chan amqp.Blocking, 8)), make(chan string, 1)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -117,11 +155,12 @@ func (k *check) publishing(ctx context.Context, t target) bool {
 		}
 	}()
 	key := strings.ReplaceAll(t.topics[0], "*", "x")
-	err := k.ask(ctx, func(channel *amqp.Channel) error {
+	err = c.ask(ctx, func(channel *amqp.Channel) error {
 		if err := channel.Tx(); err != nil {
 			return err
 		}
-		if err := channel.PublishWithContext(ctx, t.exchange, key, false, false, amqp.Publishing{Body: make([]byte, k.maxRecord)}); err != nil {
+		probe := amqp.Publishing{Expiration: probeExpiration, Body: make([]byte, k.maxRecord)}
+		if err := channel.PublishWithContext(ctx, t.exchange, key, false, false, probe); err != nil {
 			return err
 		}
 		return channel.TxRollback()
@@ -130,8 +169,10 @@ func (k *check) publishing(ctx context.Context, t target) bool {
 	case len(alarm) > 0:
 		k.Add(finding.Failure, name, <-alarm, "events wait in the WAL until the alarm is over", "let consumers empty their queues, or give the node more memory or disk")
 		return false
-	case err == nil:
-		k.OK(name, "the user may publish %v to exchange %q", k.maxRecord, t.exchange)
+	case err == nil, strings.Contains(err.Error(), probeExpiration):
+		k.OK(name, "the user may publish %v to exchange %q, unless a topic permission forbids the routing key", k.maxRecord, t.exchange)
+	case code(err) == amqp.PreconditionFailed && !strings.Contains(err.Error(), "message size"):
+		k.Add(finding.Note, name, fmt.Sprintf("unknown whether the user may publish to exchange %q: %v", t.exchange, reason(err)), "")
 	case blame == nil:
 		k.Fail(name, "walferry publishes the events there", k.explain(err))
 		return false

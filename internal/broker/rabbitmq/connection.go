@@ -6,7 +6,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,11 +16,13 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/sink"
 )
 
 const (
 	callLimit  = 15 * time.Second // for a login, and for each question
+	nodeLimit  = 5 * time.Second  // for a login, if there are other nodes to try
 	closeLimit = 250 * time.Millisecond
 	heartbeat  = 20 * time.Second // the client gives up after 30 s of silence
 	// maxFrame is the default of RabbitMQ and its clients. A consumer cannot receive properties that exceed its frame.
@@ -32,15 +36,45 @@ type connection struct {
 	socket *socket
 }
 
-// connect logs in, with freshly read secrets.
+// connect logs in to one of the nodes, with freshly read secrets. It tries them in random order, so that a node which accepts logins but
+// cannot store messages does not get every session.
 func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
 	login, err := cfg.Load()
 	if err != nil {
 		return nil, &config.SecretsError{Err: err}
 	}
-	c, err := dial(ctx, login)
+	nodes := login.Nodes()
+	if len(nodes) == 1 {
+		return connectNode(ctx, nodes[0], callLimit)
+	}
+	failures := make([]error, len(nodes))
+	for _, i := range rand.Perm(len(nodes)) {
+		c, err := connectNode(ctx, nodes[i], nodeLimit)
+		if err == nil || ctx.Err() != nil {
+			return c, err
+		}
+		failures[i] = err
+	}
+	return nil, noNode(failures)
+}
+
+// noNode joins the failures of all nodes. The result is fatal only if each of them is: a node that was just replaced knows no users yet.
+func noNode(failures []error) error {
+	decisive := max(0, slices.IndexFunc(failures, func(err error) bool {
+		class, _, _ := broker.Classify(err)
+		return class != sink.Fatal && !match.Of[*tls.CertificateVerificationError](err)
+	}))
+	all := failures[decisive]
+	for _, other := range slices.Delete(failures, decisive, decisive+1) {
+		all = fmt.Errorf("%w; %s", all, other.Error())
+	}
+	return all
+}
+
+func connectNode(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*connection, error) {
+	c, err := dial(ctx, login, limit)
 	if errors.Is(err, amqp.ErrCredentials) { // a server that has crashed fails in another way now
-		c, err = dial(ctx, login)
+		c, err = dial(ctx, login, limit)
 	}
 	if err == nil {
 		return c, nil
@@ -63,8 +97,8 @@ func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
 	return nil, broker.NewError(sink.Retry, "if this lasts, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err)))
 }
 
-func dial(ctx context.Context, login config.RabbitLogin) (*connection, error) {
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+func dial(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*connection, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", login.Addr)
 	if err != nil {
@@ -138,10 +172,23 @@ func (c *connection) find(ctx context.Context, exchange string) error {
 	})
 }
 
+// create creates a durable topic exchange, unless one with that name exists.
+func (c *connection) create(ctx context.Context, exchange string, args amqp.Table) (created bool, err error) {
+	switch err := c.find(ctx, exchange); code(err) {
+	case amqp.NotFound:
+		err = c.declare(ctx, exchange, amqp.ExchangeTopic, args)
+		return err == nil, err
+	case amqp.AccessRefused: // a user who may only write cannot always look
+		return false, nil
+	default:
+		return false, err
+	}
+}
+
 // declare creates a durable exchange. If it exists and differs, the error says how.
-func (c *connection) declare(ctx context.Context, exchange, kind string) error {
+func (c *connection) declare(ctx context.Context, exchange, kind string, args amqp.Table) error {
 	return c.ask(ctx, func(channel *amqp.Channel) error {
-		return channel.ExchangeDeclare(exchange, kind, true, false, false, false, nil)
+		return channel.ExchangeDeclare(exchange, kind, true, false, false, false, args)
 	})
 }
 

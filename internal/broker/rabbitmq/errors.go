@@ -3,6 +3,7 @@ package rabbitmq
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -24,6 +25,11 @@ func code(err error) int {
 		return e.Code
 	}
 	return 0
+}
+
+// refusesMessage reports whether the server has closed a channel because of one of its messages.
+func refusesMessage(err error) bool {
+	return slices.Contains([]int{amqp.AccessRefused, amqp.NotFound, amqp.PreconditionFailed, amqp.ContentTooLarge}, code(err))
 }
 
 // reason returns err without the client's decoration.

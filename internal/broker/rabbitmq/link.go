@@ -1,11 +1,9 @@
 package rabbitmq
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -13,35 +11,26 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
-// maxTopics bounds what a link remembers about topics, whose names may come from the events.
-const maxTopics = 1024
-
-// link implements window.Link on one channel.
+// link implements window.Link on one channel at a time.
 //
-// A message that may close the channel is sent alone: the first one for each exchange and routing key, and each that is larger than all
-// before it. So the error is known to be its own, and the messages before it are not sent again with each attempt.
+// The server refuses a message by closing the channel, so only a message that was alone can be blamed. If there were several, the link connects
+// again and repeats each of them alone. That causes duplicates, so a message that is unlike those before it is sent alone in the first place.
 type link struct {
-	*connection
-	layout  layout
-	channel *amqp.Channel
-	sink    *window.Sink[properties]
-	brakes  brakes
-	trial   bool // of the event that is being published
+	layout layout
+	sink   *output
+	brakes brakes
 
-	closed  chan *amqp.Error // why the channel has closed
-	returns chan amqp.Return // has room for all messages that are sent
-	flights chan *flight     // in the order of sending
-	idle    chan struct{}    // a hint that flying is empty
-	closing chan struct{}
-	workers sync.WaitGroup
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	flights chan *flight  // in the order of sending
+	idle    chan struct{} // a hint that flying is empty
 
-	// What the server has accepted. Only Send uses these.
-	exchanges, topics map[string]bool
-	largest           int
+	// Only Send uses these.
+	channel  *channel
+	accepted accepted
 
 	mu     sync.Mutex
 	flying map[name]*flight
@@ -53,111 +42,101 @@ type name struct{ topic, id string }
 // flight is a message that waits for its confirm.
 type flight struct {
 	m               *message
-	confirm         *amqp.DeferredConfirmation
+	channel         *channel
+	confirm         *amqp.DeferredConfirmation // nil if the channel had closed before the message was sent
 	alone, returned bool
 }
 
-func newLink(ctx context.Context, c *connection, cfg config.RabbitMQ, routes route.Config) (*link, error) {
+// newSink returns a sink that owns c.
+func newSink(ctx context.Context, c *channel, options config.RabbitMQ, cfg broker.Config, limits window.Limits) *output {
 	l := &link{
-		connection: c, layout: layout{config: cfg, sources: routes.Sources, frame: c.Config.FrameSize, table: amqp.Table{}},
-		flights: make(chan *flight, maxSent), idle: make(chan struct{}, 1), closing: make(chan struct{}),
-		exchanges: map[string]bool{}, topics: map[string]bool{}, flying: map[name]*flight{},
+		layout:  layout{config: options, sources: cfg.Route.Sources, prefix: cfg.Route.TopicPrefix, table: amqp.Table{}},
+		flights: make(chan *flight, maxSent), idle: make(chan struct{}, 1), accepted: newAccepted(maxAddresses), flying: map[name]*flight{},
 	}
-	err := c.call(ctx, func() (err error) {
-		if l.channel, err = c.Channel(); err != nil {
-			return err
-		}
-		return l.channel.Confirm(false)
-	})
-	if err != nil {
-		return nil, c.explain(err)
-	}
-	l.closed, l.returns = l.channel.NotifyClose(make(chan *amqp.Error, 1)), l.channel.NotifyReturn(make(chan amqp.Return, maxSent))
-	return l, nil
+	l.ctx, l.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	l.sink = newOutput(window.New(cfg, limits, l), options, cfg)
+	l.use(c)
+	l.sink.workers.Go(l.collect)
+	return l.sink
 }
 
-// start makes the link answer to s.
-func (l *link) start(s *window.Sink[properties]) {
-	l.sink = s
-	blocked, ended := l.NotifyBlocked(make(chan amqp.Blocking, 1)), l.NotifyClose(make(chan *amqp.Error, 1))
-	l.workers.Go(func() { l.watch(blocked, ended) })
-	l.workers.Go(l.collect)
-}
-
-// watch follows the state of the connection until it ends.
-func (l *link) watch(blocked <-chan amqp.Blocking, ended <-chan *amqp.Error) {
-	for {
-		select {
-		case b, open := <-blocked:
-			switch {
-			case !open:
-				blocked = nil
-			case b.Active:
-				l.sink.Block(alarmed(b.Reason))
-			default:
-				l.sink.Block("")
-			}
-		case e := <-ended:
-			l.sink.Abort(l.explain(cmp.Or(e, amqp.ErrClosed)))
-			_ = l.socket.Close()
-			return
-		case <-l.closing:
-			return
-		}
-	}
+// use makes c the channel of the following messages.
+func (l *link) use(c *channel) {
+	l.channel = c
+	l.layout.frame.Store(int64(c.conn.Config.FrameSize))
+	l.sink.workers.Go(func() { c.watch(l.ctx, l.sink.Sink) })
 }
 
 // Prepare implements window.Link.
 func (l *link) Prepare(_ context.Context, m *message, ev *decode.Event) error {
-	m.Data.trial = l.trial
-	return l.layout.prepare(m, ev)
+	if err := l.layout.prepare(m, ev); err != nil {
+		return err
+	}
+	l.sink.prepare(m, ev)
+	return nil
 }
 
 // Send implements window.Link.
 func (l *link) Send(m *message) error {
-	if why, held := l.brakes.hold(m.Topic); held {
+	if ended, err := l.sink.divert(l.ctx, m); ended || err != nil {
+		return err
+	}
+	to, size := addressOf(m), len(m.Value) // m is reused once it is answered
+	if why, held := l.brakes.hold(brakeOf(m)); held {
 		l.sink.Again(m, recheck, why)
 		return nil
 	}
-	at, f := name{m.Topic, m.Ref.ID}, &flight{m: m, alone: l.isNews(m)}
-	for alone := f.alone; !l.takeOff(at, f, alone); alone = true {
+	f := &flight{m: m, alone: m.Data.suspect || !l.accepted.covers(to, size)}
+	if err := l.publish(f); err != nil || !f.alone {
+		return err
+	}
+	err := l.awaitIdle()
+	if !l.channel.IsClosed() {
+		l.accepted.add(to, size)
+	}
+	return err
+}
+
+// publish sends the message of f on an open channel, when it is its turn.
+func (l *link) publish(f *flight) (err error) {
+	m := f.m
+	at := name{m.Topic, m.Ref.ID}
+	l.mu.Lock()
+	taken := l.flying[at] != nil
+	l.mu.Unlock()
+	if f.alone || taken || l.channel.IsClosed() {
 		if err := l.awaitIdle(); err != nil {
 			return err
 		}
+		if err := l.reconnect(); err != nil {
+			return err
+		}
 	}
-	var err error
-	if f.confirm, err = l.channel.PublishWithDeferredConfirm(m.Data.exchange, m.Topic, true, false, l.layout.publishing(m)); err != nil {
-		return broker.NewError(sink.Retry, "", broker.Disconnected(l.explain(err)))
+	l.mu.Lock()
+	f.channel, l.flying[at] = l.channel, f
+	l.mu.Unlock()
+	f.confirm, err = l.channel.PublishWithDeferredConfirm(m.Data.exchange, m.Topic, true, false, l.layout.publishing(m))
+	if err != nil && !l.channel.IsClosed() {
+		return broker.NewError(sink.Retry, "", broker.Disconnected(l.channel.conn.explain(err)))
 	}
-	if l.flights <- f; f.alone {
-		return l.awaitIdle()
-	}
+	l.flights <- f
 	return nil
 }
 
-// isNews reports whether the server may close the channel for m, although it has accepted all earlier messages.
-func (l *link) isNews(m *message) (news bool) {
-	if len(m.Value) > l.largest {
-		l.largest, news = len(m.Value), true
+// reconnect replaces a channel that the server has closed because of a message.
+func (l *link) reconnect() error {
+	if !l.channel.IsClosed() {
+		return nil
 	}
-	if !l.exchanges[m.Data.exchange] {
-		l.exchanges[m.Data.exchange], news = true, true
+	<-l.channel.ended
+	if err := l.sink.Failed(); err != nil {
+		return err
 	}
-	if len(l.topics) < maxTopics && !l.topics[m.Topic] {
-		l.topics[m.Topic], news = true, true
+	c, err := openChannel(l.ctx, l.layout.config)
+	if err == nil {
+		l.use(c)
 	}
-	return news
-}
-
-// takeOff notes that f is on its way, unless another flight has its name, or it must be alone and is not.
-func (l *link) takeOff(at name, f *flight, alone bool) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.flying[at] != nil || alone && len(l.flying) > 0 {
-		return false
-	}
-	l.flying[at] = f
-	return true
+	return err
 }
 
 // awaitIdle returns when all messages are answered, and the sink's failure if it has one by then.
@@ -171,7 +150,7 @@ func (l *link) awaitIdle() error {
 		}
 		select {
 		case <-l.idle:
-		case <-l.closing:
+		case <-l.ctx.Done():
 			return l.sink.Failed()
 		}
 	}
@@ -183,25 +162,28 @@ func (l *link) collect() {
 		var f *flight
 		select {
 		case f = <-l.flights:
-		case <-l.closing:
+		case <-l.ctx.Done():
 			return
 		}
-		select {
-		case <-f.confirm.Done():
-		case <-l.closing:
-			return
+		if f.confirm != nil {
+			select {
+			case <-f.confirm.Done():
+			case <-f.channel.ended:
+			}
 		}
 		l.land(f)
 	}
 }
 
-// land handles a flight whose confirm has come. The server sends a return before the confirm, and the client reads both in one goroutine.
+// land handles a flight whose confirm has come, or never will. The server sends a return before the confirm, and the client reads both in one
+// goroutine.
 func (l *link) land(f *flight) {
 	at := name{f.m.Topic, f.m.Ref.ID} // f.m is reused once it is answered
+	acked := f.confirm != nil && f.confirm.Acked()
 	l.mu.Lock()
 	known := true
-	for len(l.returns) > 0 {
-		r := <-l.returns
+	for len(f.channel.returns) > 0 {
+		r := <-f.channel.returns
 		if returned := l.flying[name{r.RoutingKey, r.MessageId}]; returned != nil {
 			returned.returned = true
 		} else {
@@ -212,49 +194,21 @@ func (l *link) land(f *flight) {
 	if !known {
 		l.sink.Abort(broker.NewError(sink.Retry, "", errors.New("RabbitMQ has returned a message with a routing key or an ID that was not sent")))
 	}
-	l.answer(f)
+	l.answer(f, acked)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if delete(l.flying, at); len(l.flying) == 0 {
-		select {
-		case l.idle <- struct{}{}:
-		default:
-		}
+	delete(l.flying, at)
+	if len(l.flying) == 0 {
+		signal(l.idle)
 	}
 }
 
-func (l *link) answer(f *flight) {
-	m, acked := f.m, f.confirm.Acked()
-	switch exchange := m.Data.exchange; {
-	case acked && !f.returned:
-		l.brakes.release(m.Topic)
-		l.sink.Ack(m, -1)
-	case !acked && l.channel.IsClosed():
-		cause := cmp.Or(<-l.closed, amqp.ErrClosed)
-		if blame := l.blame(exchange, cause); blame != nil && f.alone {
-			l.sink.Fail(m, blame)
-		}
-		l.sink.Abort(l.explain(cause))
-	case !acked:
-		l.refused(m, nacked(exchange, m.Topic), maxNackPause)
-	case m.Data.trial:
-		l.sink.Drop(m, &route.PoisonError{EventRef: m.Ref, Kind: route.Unroutable, Reason: unbound(exchange, m.Topic)})
-	case l.layout.config.OnUnroutable == config.DeadLetter: // the next sink tries the topic again
-		l.sink.Fail(m, broker.NewError(sink.Retry, "", errors.New(unbound(exchange, m.Topic))))
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
 	default:
-		l.refused(m, unbound(exchange, m.Topic), maxReturnPause)
 	}
-}
-
-// refused has m sent again, once its topic may be tried.
-func (l *link) refused(m *message, why string, maxPause time.Duration) {
-	l.brakes.apply(m.Topic, why, maxPause)
-	l.sink.Again(m, recheck, why)
 }
 
 // Close implements window.Link.
-func (l *link) Close() {
-	close(l.closing)
-	l.close()
-	l.workers.Wait()
-}
+func (l *link) Close() { l.cancel() }

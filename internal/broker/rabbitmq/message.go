@@ -2,16 +2,22 @@ package rabbitmq
 
 import (
 	"bytes"
+	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/amqpfields"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
 )
 
 const (
@@ -36,21 +42,29 @@ type message = window.Message[properties]
 // properties are what a message has besides its route.Message.
 type properties struct {
 	exchange, eventType, contentType string
-	trial                            bool // see trying
+
+	suspect     bool // it was unanswered when the server closed a channel
+	sharesBrake bool // see maxNackBrakes
+
+	// See output.
+	trial    bool
+	fallback broker.Fallback
+	refusal  sink.EventError
 }
 
 // layout turns events into AMQP messages.
 type layout struct {
 	config  config.RabbitMQ
 	sources []route.Source
-	frame   int        // the negotiated size of a frame
-	table   amqp.Table // of the message that is being sent
+	prefix  string       // of a replay
+	frame   atomic.Int64 // the negotiated size of a frame
+	table   amqp.Table   // of the message that is being sent
 }
 
 // prepare sets the properties of m, and leaves in m.Headers the headers of the AMQP message. It rejects what would close the connection.
 func (l *layout) prepare(m *message, ev *decode.Event) error {
 	p := &m.Data
-	p.exchange, p.contentType = l.config.ExchangeOf(m.Topic), l.contentType(m, ev)
+	*p = properties{exchange: l.exchange(m), contentType: l.contentType(m, ev), eventType: p.eventType}
 	if p.eventType != string(ev.Type) {
 		p.eventType = string(ev.Type)
 	}
@@ -65,13 +79,50 @@ func (l *layout) prepare(m *message, ev *decode.Event) error {
 	}
 	size := fixedProperties + len(m.Ref.ID) + len(p.eventType) + len(p.contentType)
 	for _, h := range m.Headers {
-		size += fieldOverhead + len(h.Key) + len(h.Value)
+		value := len(h.Value)
+		if slices.Contains(m.Typed, h.Key) {
+			_, value, _ = amqpfields.Decode[amqp.Table](h.Value) // the router has checked it
+		}
+		size += fieldOverhead + len(h.Key) + value
 	}
+	for _, value := range m.Properties {
+		size += len(value)
+	}
+	frame := int(l.frame.Load())
 	// Queues add headers of their own, and the result must still fit into the frame of a consumer.
-	if limit := l.frame - min(l.frame/4, 4<<10); size > limit {
+	if limit := frame - min(frame/4, 4<<10); size > limit {
 		return route.Reject(route.Refused, "its key and headers need %d bytes, and RabbitMQ's frame_max leaves %d", size, limit)
 	}
 	return nil
+}
+
+// exchange returns the exchange of m. That of a replay always has the prefix in its name, because an exchange may ignore routing keys. The
+// default exchange needs none: there the routing key is the name of the queue.
+func (l *layout) exchange(m *message) string {
+	if name, ok := m.Properties[amqpfields.Exchange]; ok {
+		return l.prefix + name
+	}
+	if name := l.config.Exchange; name != "" && !strings.Contains(name, "{topic}") {
+		return l.prefix + name
+	}
+	return l.config.ExchangeOf(m.Topic)
+}
+
+// chosenByRow reports whether the exchange and the routing key of m depend on values of its row.
+func (l *layout) chosenByRow(m *message) (exchange, key bool) {
+	key = l.sources[m.Ref.Source].Topic.HasColumn()
+	template, _ := amqpfields.ParseExchange(l.config.Exchange, new(decode.DefaultColumns())) // config.Parse has checked it
+	return slices.ContainsFunc(template, route.Template.HasColumn) || key && len(template) > 1, key
+}
+
+// isDelayed reports whether an x-delayed-message exchange would keep m.
+func isDelayed(m *message) bool {
+	value, ok := m.Header("x-delay")
+	if !ok {
+		return false
+	}
+	delay, _ := strconv.ParseFloat(string(value), 64)
+	return delay > 0
 }
 
 func isShort(text string) bool { return len(text) <= config.MaxShortString && utf8.ValidString(text) }
@@ -146,6 +197,8 @@ func (l *layout) publishing(m *message) amqp.Publishing {
 		switch {
 		case h.Value == nil:
 			l.table[h.Key] = nil
+		case slices.Contains(m.Typed, h.Key):
+			l.table[h.Key], _, _ = amqpfields.Decode[amqp.Table](h.Value) // the router has checked it
 		case utf8.Valid(h.Value):
 			l.table[h.Key] = string(h.Value)
 		default: // clients decode a string as UTF-8
@@ -155,6 +208,12 @@ func (l *layout) publishing(m *message) amqp.Publishing {
 	p := amqp.Publishing{
 		DeliveryMode: amqp.Persistent, AppId: appID, MessageId: m.Ref.ID, Type: m.Data.eventType, ContentType: m.Data.contentType,
 		Headers: l.table, Body: m.Value,
+		CorrelationId: m.Properties[amqpfields.CorrelationID], ReplyTo: m.Properties[amqpfields.ReplyTo],
+		Expiration: m.Properties[amqpfields.Expiration], ContentEncoding: m.Properties[amqpfields.ContentEncoding],
+	}
+	if text, ok := m.Properties[amqpfields.Priority]; ok {
+		priority, _ := strconv.ParseUint(text, 10, 8) // the router has checked it
+		p.Priority = uint8(priority)
 	}
 	if m.Time.Unix() > 0 { // AMQP has no earlier time
 		p.Timestamp = m.Time

@@ -75,7 +75,11 @@ func (r *rabbit) with(do func(*amqp.Channel) error) {
 }
 
 func (r *rabbit) Listen() {
-	r.with(func(channel *amqp.Channel) error { return channel.QueueBind(allEvents, "#", "walferry", false, nil) })
+	r.with(func(channel *amqp.Channel) error {
+		const replays = "replay.walferry"
+		return errors.Join(channel.ExchangeDeclare(replays, amqp.ExchangeTopic, true, false, false, false, nil),
+			channel.QueueBind(allEvents, "#", "walferry", false, nil), channel.QueueBind(allEvents, "#", replays, false, nil))
+	})
 	r.site.Check(r.server.Settle(r.site.T.Context()))
 }
 
