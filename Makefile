@@ -244,6 +244,11 @@ broker-kills: servers ## Kill walferry 30 times and the broker 10 times, with ea
 batch-kills: servers ## Kill walferry 30 times and the leader of three NATS servers 10 times, while busy keys go in atomic batches
 	$(in_memory); $(GO) test -count=1 -timeout 30m -v -run TestKillsWithBusyKeys ./test/nats -bridge-kills 30 -server-kills 10
 
+.PHONY: rabbitmq-cluster
+rabbitmq-cluster: servers build ## Kill the leader of a quorum queue on three RabbitMQ nodes under load (KILLS=5)
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(with_binary); $(GO) test -tags faults,rabbitmq -count=1 -timeout 0 -v -run TestAClusterLosesItsLeader ./test/rabbitmq $(KILLS:%=-leader-kills %)
+
 .PHONY: catch-up-kills
 catch-up-kills: servers ## Kill walferry 50 times while it catches up, with each delivery
 	$(in_memory); $(GO) test -count=1 -v -timeout 30m -run TestKills ./test/catchup -kills 50
@@ -324,6 +329,18 @@ interop: servers .cache/interop/registry.jar ## Read the formats with a real sch
 	mvn -q -B org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy -DoutputDirectory='$(CURDIR)/$(@D)' \
 		-Dartifact=io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all
 	cd $(@D) && tar xzf apicurio-*.tar.gz && mv apicurio-*-runner.jar registry.jar
+
+.PHONY: rabbitmq-frameworks
+rabbitmq-frameworks: servers build .cache/frameworks/installed ## Read messages with a real Celery worker and Spring AMQP (needs Python 3.10+ and a JDK)
+	sh test/servers/rabbitmq.sh
+	$(in_memory); $(with_binary); $(GO) test -tags interop,rabbitmq -count=1 -v -run TestFramework ./test/rabbitmq
+
+.cache/frameworks/installed: test/rabbitmq/testdata/pom.xml
+	rm -rf $(@D)
+	python3 -m venv $(@D)/python
+	$(@D)/python/bin/pip install -q celery==5.7.0
+	mvn -q -B -f $< org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory='$(CURDIR)/$(@D)/java'
+	touch $@
 
 .PHONY: debezium
 debezium: servers build ## Compare records with a real Debezium, in Kafka Connect and as Server, on generated rows (needs what switch needs)

@@ -30,6 +30,7 @@ jobs:
           - command: make fuzz
           - command: make broker-kills batch-kills catch-up-kills poll-kills poll-switches poll-rewrites
           - command: make consumer-kills
+          - command: make rabbitmq-cluster rabbitmq-frameworks
           - command: make neighbours poll-pooler
           - command: make poison memory million topics audit-mutants
           - command: make control outage
