@@ -78,7 +78,7 @@ var ofPrune = []mutant{
 	{
 		name:    "proof-by-topic-name",
 		repeats: "a topic that was created again counts as the one that has acknowledged the events",
-		edits:   []edit{{delivery + "topics.go", "id != t.ID {", `id == broker.Deleted || id == "" {`}},
+		edits:   []edit{{delivery + "topics.go", "exists := id == t.ID", `exists := id != broker.Deleted && id != ""`}},
 		checker: checker{"./internal/delivery", "TestAnAcknowledgementCountsOnlyWhileItsTopicExists"},
 		says:    "created again",
 	},

@@ -83,6 +83,19 @@ func TestBusyKeyNeedsFewRoundTripsAlsoAfterACrash(t *testing.T) {
 	}
 }
 
+func TestEventsThatWereStoredSinglyAreNotRepeatedSingly(t *testing.T) {
+	t.Parallel()
+	w, between := shared(t), new(wire)
+	w.stream(func(c *jetstream.StreamConfig) { c.AllowAtomicPublish = false })
+	w.burst(new(wire), busy(200)).flush().Close()
+	w.stream(nil)
+	trips := between.countRoundTrips()
+	w.burst(between, busy(200)).flush().Close()
+	if w.holdsBusy(200); trips.Load() > 100 {
+		t.Errorf("200 events took %d round trips", trips.Load())
+	}
+}
+
 func TestBatchThatIsDelayedInPart(t *testing.T) {
 	t.Parallel()
 	for _, frame := range []string{"Nats-Batch-Sequence: 1\r", "Nats-Batch-Sequence: 20\r", "Nats-Batch-Commit"} {

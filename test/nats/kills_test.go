@@ -29,7 +29,7 @@ func writeBusyKeys(s *site.Site) (stop func() (committed int)) {
 			select {
 			case <-stopping:
 				return
-			case <-time.After(100 * time.Millisecond):
+			case <-time.After(200 * time.Millisecond):
 			}
 			_, err := conn.Exec(s.T.Context(), `INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 				SELECT 'type' || n % 3, CASE WHEN n % 10 = 0 THEN 'rare' || n % 1000 ELSE 'busy' || n % 2 END, 'placed', to_jsonb(n)
@@ -86,8 +86,10 @@ sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
 	s.Do(0, "init")
 	stop, random, bridge := writeBusyKeys(s), rand.New(rand.NewPCG(1, 2)), s.Run()
 	defer stop()
+	killed := s.Query("SELECT pg_current_wal_lsn()")
 	for _, kill := range random.Perm(*bridgeKills + *serverKills) {
-		site.AwaitMore(bridge)
+		// Without this, a slow machine kills each bridge while it repeats the same events, until the stream has forgotten their ids.
+		s.AwaitQuery("true", "SELECT confirmed_flush_lsn >= $1::text::pg_lsn FROM pg_replication_slots WHERE slot_name = $2", killed, s.Name)
 		<-time.After(time.Duration(random.IntN(1500)) * time.Millisecond) // anywhere between two checkpoints
 		leader := w.leader()
 		w.awaitBatch([]string{"Nats-Batch-Id", "Nats-Batch-Commit"}[kill%2])
@@ -98,6 +100,7 @@ sink: {nats: {url: '` + w.URL() + `', stream: {name: ` + w.name + `}}}`)
 			bridge.Kill()
 			bridge = s.Run()
 		}
+		killed = s.Query("SELECT pg_current_wal_lsn()")
 	}
 	site.AwaitMore(bridge)
 	committed := stop()

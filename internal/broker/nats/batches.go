@@ -105,7 +105,9 @@ func (l *link) batchAnswered(last *message, a answer) {
 		return
 	}
 	switch {
-	case a.Error == nil, a.Error.ErrorCode == codeBatchDuplicate, passes(a.Error):
+	case a.Error == nil, passes(a.Error):
+	case a.Error.ErrorCode == codeBatchDuplicate:
+		batch[0].Data.repeats = true
 	case a.Error.ErrorCode == codeBatchTooLarge:
 		t.batching.limit.Store(int64(len(batch) / 2))
 	case t.batching.refused.Swap(new(time.Now())) == nil:

@@ -69,7 +69,7 @@ func (l *link) verify(m *message, a answer) error {
 		l.out.Again(m, 0, "")
 		return nil
 	}
-	if retention == jetstream.LimitsPolicy && first.Header.Get(headerBatchID) != "" {
+	if retention == jetstream.LimitsPolicy && (m.Data.repeats || first.Header.Get(headerBatchID) != "") {
 		l.recall(t, m.Data.id(), a.Sequence)
 	}
 	l.acknowledge(m, t, 0, a.Sequence)

@@ -34,8 +34,9 @@ type message = window.Message[flight]
 
 // flight is what the link keeps with a message.
 type flight struct {
-	fields []field // the first is the id
-	via    string  // the stream that a mapping leads it to, if that stream has not kept it
+	fields  []field // the first is the id
+	via     string  // the stream that a mapping leads it to, if that stream has not kept it
+	repeats bool    // it began a batch that was refused for a duplicate
 
 	// The following are set for each try.
 	target   *target    // nil if no stream takes its subject
