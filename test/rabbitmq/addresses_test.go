@@ -92,7 +92,7 @@ func TestARetryLeavesALateUnroutableLetterOpen(t *testing.T) {
 	w.Run()
 	w.CaughtUp()
 	w.bind("q", "order.*")
-	w.Do(1, "dlq retry", "1 dead letters still cannot be published", "other.290")
+	w.Do(1, "dlq retry", "1 dead letter still cannot be published", "other.290")
 	if got := inOrder(t, w.read("q")); got != events-1 {
 		t.Errorf("got %d events, want %d", got, events-1)
 	}

@@ -17,8 +17,8 @@ import (
 
 // fieldColumns and fieldOptions give each event an exchange, all properties, and typed headers.
 const (
-	fieldColumns = `ALTER TABLE outbox ALTER payload TYPE text, ADD target text DEFAULT 'match', ADD request text DEFAULT 'r-ü', ADD sender text DEFAULT 'replies',
-		ADD rank int DEFAULT 7, ADD ttl bigint DEFAULT 3600000, ADD coding text DEFAULT 'utf-8',
+	fieldColumns = `ALTER TABLE outbox ALTER payload TYPE text, ADD target text DEFAULT 'match', ADD request text DEFAULT 'r-ü',
+		ADD sender text DEFAULT 'replies', ADD rank int DEFAULT 7, ADD ttl bigint DEFAULT 3600000, ADD coding text DEFAULT 'utf-8',
 		ADD extra jsonb DEFAULT '{"v": 2, "text": "2", "none": null, "list": [null, 1.5, {"big": 5000000000, "ok": true}]}'`
 	fieldOptions = `content_type: application/vnd.masstransit+json, columns: {headers: extra}, typed_headers: true, on_poison: dead_letter,
 		properties: {correlation_id: request, reply_to: sender, priority: rank, expiration: ttl, content_encoding: coding}`
@@ -30,7 +30,8 @@ func withFields(t *testing.T, source site.Source) (w world, configure func(more 
 	w = newWorld(t)
 	use := func(exchange, table string) {
 		w.Configure(fmt.Sprintf("databases: [{name: shop, dsn: '$DSN', %s, outbox: [{table: outbox, %s}]}]\n"+
-			"sink: {rabbitmq: {url: %q, exchange: %q}}\ncheckpoint: {interval: 100ms}\n", source.Keys.Database, strings.Join(strings.Fields(table), " "), w.url, exchange))
+			"sink: {rabbitmq: {url: %q, exchange: %q}}\ncheckpoint: {interval: 100ms}\n",
+			source.Keys.Database, strings.Join(strings.Fields(table), " "), w.url, exchange))
 	}
 	use("walferry", "")
 	w.Do(0, "init")
@@ -69,7 +70,10 @@ func TestEveryCommandSendsTheFields(t *testing.T) {
 			}
 			for i, d := range w.read("q") {
 				_, none := d.Headers["none"]
-				got := []any{d.ContentType, d.CorrelationId, d.ReplyTo, d.Priority, d.Expiration, d.ContentEncoding, d.Headers["v"], d.Headers["text"], none, d.Headers["list"]}
+				got := []any{
+					d.ContentType, d.CorrelationId, d.ReplyTo, d.Priority, d.Expiration, d.ContentEncoding,
+					d.Headers["v"], d.Headers["text"], none, d.Headers["list"],
+				}
 				want := []any{
 					"application/vnd.masstransit+json", "r-ü", "replies", uint8(7), "3600000", "utf-8", int32(2), "2", false,
 					[]any{nil, 1.5, amqp.Table{"big": int64(5000000000), "ok": true}},
