@@ -96,6 +96,10 @@ demo: build ## Run the demo on this machine (SINK=nats|rabbitmq|webhook: not to 
 	$(if $(filter rabbitmq,$(SINK)),sh test/servers/rabbitmq.sh)
 	bin/walferry-demo $(EVENTS:%=--events %) $(SINK:%=--sink %) $(SOURCE:%=--source %)
 
+.PHONY: reference
+reference: ## Write docs/reference from the commands, their flags and their JSON
+	$(GO) generate ./cmd/walferry
+
 .PHONY: fmt
 fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it
 	$(GOLANGCI_LINT) fmt ./...

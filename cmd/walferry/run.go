@@ -29,8 +29,8 @@ func runCommand() *cobra.Command {
 			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
 			"Rows that were deleted meanwhile and logical messages are lost, and the log says so.",
 		Example: "  walferry run --config walferry.yaml\n" +
-			"  walferry run --recover      # where something drops idle slots, as Patroni does\n" +
-			"  walferry run --adopt-slot   # once, for a slot that `walferry init` did not make\n" +
+			"  walferry run --recover      # if idle slots are dropped, as by Patroni\n" +
+			"  walferry run --adopt-slot   # once, for a slot that init did not create\n" +
 			"  walferry run --until-lsn \"$(psql -Atc 'select pg_current_wal_lsn()')\"",
 		Args: noArgs,
 	}

@@ -60,11 +60,6 @@ func TestPrintedRightsToRead(t *testing.T) {
 		t.Errorf("psql would change the password of another role: %s", sql)
 	}
 	psql(w, sql)
-	for line := range strings.Lines(sql) {
-		if grant, ok := strings.CutPrefix(line, "-- GRANT "); ok && strings.Contains(grant, role) {
-			w.Exec("GRANT " + grant)
-		}
-	}
 	w.Exec(`SET ROLE "` + role + `"`)
 	w.Exec(`SELECT FROM "Sales".outbox`)
 	w.Exec("RESET ROLE")
