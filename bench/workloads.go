@@ -166,7 +166,8 @@ func (h *harness) measureWorkloads(ctx context.Context, cells []cell, o options)
 
 func workloadTable(bursts []Burst) table {
 	t := table{title: "Workloads: median (min–max); ~ is projected from a run that --limit has ended", rows: [][]string{{
-		"broker", "workload", "contestant", "rounds", "round trip ms", "events/s", "seconds", "× keys", "× walferry", "start s", "with start, × keys", "peak RSS MB",
+		"broker", "workload", "contestant", "rounds", "round trip ms", "events/s", "seconds", "× keys", "× walferry",
+		"start s", "with start, × keys", "peak RSS MB",
 	}}}
 	var seen [][3]string
 	for _, b := range bursts {

@@ -9,7 +9,8 @@ import (
 
 func TestPlanCells(t *testing.T) {
 	for flags, want := range map[string]string{
-		"--brokers nats --workloads keys,onekey,newtopics --rounds 2":        "0 keys walferry, 1 keys walferry, 1 onekey walferry, 2 onekey walferry, 2 keys walferry, <nil>",
+		"--brokers nats --workloads keys,onekey,newtopics --rounds 2": "0 keys walferry, 1 keys walferry, 1 onekey walferry, " +
+			"2 onekey walferry, 2 keys walferry, <nil>",
 		"--brokers kafka --workloads databases,newtopics --rounds 1 --peers": "1 databases walferry, 1 newtopics walferry, 1 newtopics debezium, <nil>",
 		"--brokers redis":        "--brokers redis: the workloads have only kafka, nats, rabbitmq",
 		"--contestants debezium": "have only walferry",

@@ -172,7 +172,8 @@ func (t *trial) debezium(ctx context.Context, port int) (*exec.Cmd, error) {
 		return nil, err
 	}
 	dir := filepath.Join(t.h.bed.dir, t.id)
-	properties := strings.Replace(debeziumProperties(port, t.id, filepath.Join(dir, "offsets")), "debezium.transforms.outbox.route.topic.replacement="+t.id, "", 1)
+	properties := strings.Replace(debeziumProperties(port, t.id, filepath.Join(dir, "offsets")),
+		"debezium.transforms.outbox.route.topic.replacement="+t.id, "", 1)
 	return t.h.tools.debezium.command(ctx, dir, properties+t.viaProxy(t.out.debeziumKeys(t.id))+`debezium.sink.rabbitmq.routingKey.source=topic
 debezium.source.table.include.list=public.outbox.*
 debezium.source.database.dbname=`+t.conns[0].Config().Database+"\n")

@@ -133,7 +133,8 @@ func operated(t *testing.T, limits map[string]any) (conf string, account key) {
 // credentials returns the file of a user that the account k has signed.
 func (k key) credentials(t *testing.T, user key) string {
 	t.Helper()
-	return file(t, fmt.Sprintf("-----BEGIN NATS USER JWT-----\n%s\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n%s\n------END USER NKEY SEED------\n",
+	return file(t, fmt.Sprintf("-----BEGIN NATS USER JWT-----\n%s\n------END NATS USER JWT------\n\n"+
+		"-----BEGIN USER NKEY SEED-----\n%s\n------END USER NKEY SEED------\n",
 		k.sign(t, user, map[string]any{"type": "user", "subs": -1, "data": -1, "payload": -1}), user.seed))
 }
 

@@ -93,7 +93,8 @@ func explain(err error) error {
 	}
 	switch code := Code(err); {
 	case code == jetstream.JSErrCodeJetStreamNotEnabled, code == jetstream.JSErrCodeJetStreamNotEnabledForAccount: // also while a server starts or stops
-		return broker.NewError(sink.Retry, "start nats-server with --jetstream, and enable JetStream for the account; through a leaf node, set sink.nats.domain", err)
+		return broker.NewError(sink.Retry, "start nats-server with --jetstream, and enable JetStream for the account; "+
+			"through a leaf node, set sink.nats.domain", err)
 	case errors.Is(err, errUnanswered):
 		return broker.NewError(sink.Retry, "JetStream must be enabled, and a majority of its servers must run: `nats server report jetstream` shows them. "+
 			"Through a leaf node, sink.nats.domain must name their domain", err)
