@@ -14,6 +14,14 @@ type Refuser interface {
 	UseFallbacks(f Fallbacks)
 }
 
+// Parker is a Refuser that calls Keep and Park for every event. So a bridge also gives it the events of keys that are parked already. Otherwise
+// each of their letters would wait for all events in flight.
+type Parker interface {
+	Refuser
+	// ParksEach only marks the type.
+	ParksEach()
+}
+
 // Fallbacks prepares dead letters.
 type Fallbacks interface {
 	// Keep copies what the dead letter of ev would need. Call it within Publish, once that can no longer reject ev.

@@ -26,7 +26,23 @@ func (p *Publisher) AllowLateLetters(s sink.Sink, stored func(*state.Letter)) {
 		writer.Close()
 		return
 	}
+	_, parker := s.(broker.Parker)
+	_, command := p.out.(*direct) // its rows may move the place from which a key is parked
+	p.parker = parker && !command
 	refuser.UseFallbacks(&lateLetters{p: p, writer: storer, stored: stored, room: delivery.MaxParked - len(p.Parked)})
+}
+
+// sendParked has a broker.Parker store the letter of a parked event. If that is not possible, it returns the cause for an ordinary dead letter.
+func (p *Publisher) sendParked(ctx context.Context, it *Item) error {
+	if p.parker {
+		p.parking = true
+		err := p.out.Send(ctx, it.Event, it.At)
+		p.parking = false
+		if err == nil || p.out.Failed() != nil || KindOf(p.db, err) == "" {
+			return err
+		}
+	}
+	return &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: whyParked}
 }
 
 // lateLetters implements broker.Fallbacks.
@@ -50,6 +66,7 @@ type fallback struct {
 	ref    route.EventRef
 	key    delivery.Key // zero unless the event parks its key
 	stored route.Kind   // empty until the letter is stored
+	parked bool         // its key was parked before it was published
 }
 
 func (all *lateLetters) Keep(ev *decode.Event) broker.Fallback {
@@ -65,6 +82,7 @@ func (all *lateLetters) Keep(ev *decode.Event) broker.Fallback {
 		l.WAL = slices.Clone(l.WAL)
 		f.letter = l
 	}
+	f.parked = p.parking
 	return f
 }
 
@@ -78,7 +96,7 @@ func (f *fallback) Size() int {
 }
 
 func (f *fallback) Park(ctx context.Context) (stored bool, err error) {
-	if _, parked := f.all.parked.Load(f.key); !parked {
+	if _, parked := f.all.parked.Load(f.key); !parked && !f.parked {
 		return false, nil
 	}
 	if f.letter == nil {

@@ -61,6 +61,9 @@ type Publisher struct {
 	db      *database.DB
 	begun   bool    // an event has come, whose context says whether there is a tracer
 	tracer  *tracer // nil if traces are off
+
+	parker  bool // the sink is the broker.Parker of a bridge
+	parking bool // it gets the current event only to park it
 }
 
 // New returns a Publisher for the events of a database.
@@ -102,7 +105,7 @@ func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) 
 		return delivery.NeverSent, it.Broken
 	}
 	if it.Known != delivery.Delivered && p.isParked(it.Event) {
-		return delivery.Parked, &route.PoisonError{EventRef: route.Ref(it.Event, ""), Kind: state.KindParked, Reason: whyParked}
+		return delivery.Parked, p.sendParked(ctx, it)
 	}
 	if it.Known == delivery.Waiting && len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, it.Event), delivery.SinceEvent(it.Event)) {
 		return delivery.Waiting, nil

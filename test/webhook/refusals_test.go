@@ -56,7 +56,7 @@ func TestTheBridgeHaltsAtTheFirstRefusal(t *testing.T) {
 		bridge := h.Run()
 		bridge.AwaitState("failed", "the endpoint answers 400")
 		h.Expect("a1 a2 a3")
-		at := regexp.MustCompile(`dlq add (\S+)`).FindStringSubmatch(h.AwaitDo(0, "dlq show", "dlq add", h.IDOf("a-bad")))
+		at := regexp.MustCompile(`dlq add .* (\S+)\n`).FindStringSubmatch(h.AwaitDo(0, "dlq show", "dlq add", h.IDOf("a-bad")))
 		h.Do(0, "dlq add --same-reason "+at[1])
 		h.awaitLetters("2 refused")
 		h.Expect("a1 a2 a3 a4 b2")
@@ -69,15 +69,22 @@ func TestAKeyThatKeepsFailingIsParked(t *testing.T) {
 		h.SetUp(parking)
 		h.answer(http.StatusInternalServerError, "bad")
 		h.Write("a-bad", "a2")
-		h.Run().AwaitState("blocked", "answers 500")
+		bridge := h.Run()
+		bridge.AwaitState("blocked", "answers 500")
 		h.awaitLetters("") // so far the endpoint may be at fault
 		h.pass("b1")
 		h.awaitLetters("1 parked, 1 refused")
 		h.Do(0, "dlq list", "give_up_after")
 		h.Do(1, "dlq retry", "answers 500")
+
+		h.Write("c-bad", "a3") // a is parked from an earlier session now, and must not keep b2 from showing that the endpoint works
+		h.awaitLetters("2 parked, 1 refused")
+		bridge.AwaitState("blocked", "answers 500")
+		h.pass("b2")
+		h.awaitLetters("2 parked, 2 refused")
 		h.SetJudge(nil)
 		h.Do(0, "dlq retry")
-		h.Expect("b1 a-bad a2")
+		h.Expect("b1 b2 a-bad a2 a3 c-bad")
 	})
 }
 

@@ -86,13 +86,14 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 // Traits implements broker.Broker.
 func (Broker) Traits() broker.Traits { return broker.Traits{Name: "sink.webhook"} }
 
-// refuser is the usual sink. It implements broker.Refuser.
+// refuser is the usual sink. It implements broker.Parker.
 type refuser struct {
 	*window.Sink[flight]
 	link *link
 }
 
 func (r refuser) UseFallbacks(f broker.Fallbacks) { r.link.fallbacks = f }
+func (refuser) ParksEach()                        {}
 
 // serial is the sink for broker.Config.Retrying.
 type serial struct{ *window.Sink[flight] }
