@@ -121,10 +121,8 @@ func (c trip) events() []outbox.Event {
 	return events
 }
 
-func TestRoundTripOfEachFormat(t *testing.T) {
-	t.Parallel()
-	db, s, all := newDatabase(t, newest, ""), newStream(t, 1), trips()
-	pool := newInbox(t, db)
+// createTrips creates the tables. It returns the configuration of all sources, and their writers.
+func createTrips(t *testing.T, db *database, all map[string]trip) (string, map[string]*outbox.Writer) {
 	var tables, messages []string
 	writers := map[string]*outbox.Writer{}
 	for name, c := range all {
@@ -142,8 +140,24 @@ func TestRoundTripOfEachFormat(t *testing.T) {
 		db.exec(writers[name].Schema())
 	}
 	db.exec("ALTER TABLE debezium_schema_version ALTER version TYPE int USING NULL")
-	bridge := db.init("outbox: ["+strings.Join(tables, ", ")+"], messages: ["+strings.Join(messages, ", ")+"]",
-		"max_record: 16KiB", "schema_registry: {url: '"+registry(t)+"'}")
+	return "outbox: [" + strings.Join(tables, ", ") + "], messages: [" + strings.Join(messages, ", ") + "]", writers
+}
+
+// checkTrips compares what the handlers of each topic have noted with the events.
+func checkTrips(t *testing.T, db *database, all map[string]trip, seen map[string][]string) {
+	for name, c := range all {
+		const id = "00000000-0000-0000-0000-00000000000"
+		want := []string{id + "1 42 OrderPlaced v2 7 true", id + "2 42 is gone", id + "3 42 OrderPlaced v2 7 true"}[:len(c.events())]
+		equal(t, name, strings.Join(seen[db.name+"."+name], "\n"), strings.Join(want, "\n"))
+	}
+}
+
+func TestRoundTripOfEachFormat(t *testing.T) {
+	t.Parallel()
+	db, s, all := newDatabase(t, newest, ""), newStream(t, 1), trips()
+	pool := newInbox(t, db)
+	sources, writers := createTrips(t, db, all)
+	bridge := db.init(sources, "max_record: 16KiB", "schema_registry: {url: '"+registry(t)+"'}")
 	var mu sync.Mutex
 	seen, routers := map[string][]string{}, map[string]*consume.Router{}
 	note := func(topic, line string) error {
@@ -180,10 +194,6 @@ func TestRoundTripOfEachFormat(t *testing.T) {
 	})
 	s.drain(topics...)
 	m.stop(t)
-	for name, c := range all {
-		const id = "00000000-0000-0000-0000-00000000000"
-		want := []string{id + "1 42 OrderPlaced v2 7 true", id + "2 42 is gone", id + "3 42 OrderPlaced v2 7 true"}[:len(c.events())]
-		equal(t, name, strings.Join(seen[db.name+"."+name], "\n"), strings.Join(want, "\n"))
-	}
+	checkTrips(t, db, all, seen)
 	t.Log(len(all), "formats")
 }
