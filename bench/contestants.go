@@ -59,6 +59,7 @@ func contestants() map[string]contestant {
 		all[to+byDebezium] = contestant{to: to, reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords}
 		all[to+whileAway] = contestant{to: to, reads: true, publishes: true, command: endlessCommand, finished: awaitAfterOutage}
 	}
+	maps.Copy(all, posters())
 	maps.Copy(all, pollers())
 	maps.Copy(all, catchers())
 	return all

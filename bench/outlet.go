@@ -47,6 +47,8 @@ func (h *harness) outlet(ctx context.Context, name string) (o outlet, err error)
 		o, stop, err = startNATS(ctx, h.say)
 	case rabbitMQ:
 		o, stop, err = startRabbit(ctx)
+	case webhookName, webhookBatches:
+		o, stop = startEndpoint(name)
 	default:
 		return kafkaOutlet{h.bed.kafka, h.client}, nil
 	}

@@ -36,11 +36,12 @@ func comparisons(backlogs []Backlog) (pairs [][2]turn) {
 			}
 		}
 	}
-	for _, to := range []string{natsName, rabbitMQ} {
+	for _, to := range []string{natsName, rabbitMQ, webhookName} {
 		for _, other := range []string{to + bareClient, walferry, to + byDebezium} {
 			add(turn{to, to}, turn{to, other})
 		}
 	}
+	add(turn{webhookName, webhookBatches}, turn{webhookName, webhookBatches + byDebezium})
 	add(turn{pollBacklog, bySnapshot}, turn{pollBacklog, byWAL})
 	add(turn{heldBacklog, bySnapshot}, turn{pollBacklog, bySnapshot})
 	add(turn{statusBacklog, byStatus}, turn{statusBacklog, usualLoop})
