@@ -112,7 +112,11 @@ func (t *tracer) Publish(ctx context.Context, ev *decode.Event, at time.Time, do
 	span, kept := t.span, &fallback{}
 	t.kept = kept
 	err := t.Sink.Publish(ctx, ev, at, func(err error) {
-		span.End(cmp.Or(t.failure(err), string(kept.stored)))
+		if err != nil { // a letter may be on its way to the store
+			span.End(t.failure(err))
+		} else {
+			span.End(string(kept.stored))
+		}
 		done(err)
 	})
 	t.kept = nil
