@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -84,6 +85,12 @@ func (e *endpointOutlet) addr() string                                 { return 
 func (*endpointOutlet) PID() int                                       { return os.Getpid() }
 func (e *endpointOutlet) Freeze() error                                { e.frozen.Lock(); return nil }
 func (e *endpointOutlet) Thaw() error                                  { e.frozen.Unlock(); return nil }
+
+func (e *endpointOutlet) Addr() string { return strings.TrimPrefix(e.url, "http://") }
+
+func (*endpointOutlet) family(context.Context, string, workload) (none family, _ error) {
+	return none, errors.New("the workloads are not measured with webhooks")
+}
 
 func (e *endpointOutlet) walferryKeys() string {
 	return fmt.Sprintf("sink: {webhook: {url: %q, secret: %s, batch: %d}}\n", e.url, receiver.Secret, e.batch)
