@@ -78,13 +78,15 @@ func (e *endpointOutlet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-func (e *endpointOutlet) create(context.Context, string) error         { e.events.Store(0); return nil }
+func (e *endpointOutlet) create(context.Context, string) error { e.events.Store(0); return nil }
+
 func (e *endpointOutlet) count(context.Context, string) (int64, error) { return e.events.Load(), nil }
 func (*endpointOutlet) remove(context.Context, string) error           { return nil }
 func (e *endpointOutlet) addr() string                                 { return e.url }
 func (*endpointOutlet) PID() int                                       { return os.Getpid() }
 func (e *endpointOutlet) Freeze() error                                { e.frozen.Lock(); return nil }
-func (e *endpointOutlet) Thaw() error                                  { e.frozen.Unlock(); return nil }
+
+func (e *endpointOutlet) Thaw() error { e.frozen.Unlock(); return nil }
 
 func (e *endpointOutlet) Addr() string { return strings.TrimPrefix(e.url, "http://") }
 
