@@ -53,7 +53,7 @@ func helpText(cmd *cobra.Command) string {
 	if !isGroup(cmd) {
 		usage = "  " + cmd.UseLine() + "\n"
 	}
-	if cmd.HasAvailableSubCommands() {
+	if cmd.HasSubCommands() {
 		usage += "  " + cmd.CommandPath() + " COMMAND [flags]"
 	}
 	section("Usage", usage)

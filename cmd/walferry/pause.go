@@ -52,7 +52,8 @@ func pauseCommand() *cobra.Command {
 			}
 			t.say(o.Database.Name)("paused: no walferry publishes its events until `walferry resume`")
 			if limit := pause.IdleLimit(ctx, o); limit > 0 {
-				t.say(o.Database.Name)(fmt.Sprintf("keep `walferry run` running: without it, Postgres invalidates the slot within %s (idle_replication_slot_timeout)", limit))
+				t.say(o.Database.Name)(fmt.Sprintf("keep `walferry run` running: without it, Postgres invalidates the slot within %s (idle_replication_slot_timeout)",
+					limit))
 			}
 			return true, nil
 		})

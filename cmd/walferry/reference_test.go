@@ -62,7 +62,8 @@ func commandsPage(t *testing.T) string {
 	for _, e := range exitCodes {
 		fmt.Fprintf(b, "| %d | %s |\n", e.code, e.meaning)
 	}
-	b.WriteString("\n## Common flags\n\nA range of time is given with `--since` and `--until`. [Values](../values.md) describes how times and durations are written.\n\n" +
+	b.WriteString("\n## Common flags\n\nA range of time is given with `--since` and `--until`. " +
+		"[Values](../values.md) describes how times and durations are written.\n\n" +
 		"Every command has `--config`, `--database`, [`--json`](json.md) and `--timeout`, with these exceptions:\n\n| command | lacks | because |\n|---|---|---|\n")
 	for _, cmd := range actions() {
 		for _, name := range slices.Sorted(maps.Keys(without)) {

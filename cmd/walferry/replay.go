@@ -134,7 +134,10 @@ func (f *replayFlags) check(cmd *cobra.Command) error {
 		{f.table && froms > 1, "give at most one of --from-lsn, --since and --from"},
 		{count("from") > 0 && request.FromName == "", "--from needs the name of a saved checkpoint"},
 		{count("from-lsn") > 0 && f.fromLSN == "", "--from-lsn needs an LSN such as 16/B374D848"},
-		{f.Resume == "" && !f.table && froms != 1, "give one of --from-lsn, --since, --from, --from-table and --resume, or select events with --key, --id or --topic"},
+		{
+			f.Resume == "" && !f.table && froms != 1,
+			"give one of --from-lsn, --since, --from, --from-table and --resume, or select events with --key, --id or --topic",
+		},
 		{count("to-lsn", "until") > 1, "give one of --to-lsn and --until"},
 		{f.to != "broker" && f.to != "stdout", "--to must be broker or stdout"},
 		{target.InPlace && count("topic-prefix") > 0, "--in-place and --topic-prefix exclude each other"},

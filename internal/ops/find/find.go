@@ -1,5 +1,6 @@
-// Package find says what has become of the event with an id, or of the events of a key: `walferry find`. It asks the outbox tables, the dead letters, the recorded
-// ranges of delivery and the broker. It needs no bridge and changes nothing. What it cannot ask becomes a note, not an error.
+// Package find says what has become of the event with an id, or of the events of a key: `walferry find`. It asks the outbox tables,
+// the dead letters, the recorded ranges of delivery and the broker. It needs no bridge and changes nothing.
+// What it cannot ask becomes a note, not an error.
 package find
 
 import (

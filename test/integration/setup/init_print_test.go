@@ -80,6 +80,7 @@ func TestPrintedSQLOfSeveralDatabases(t *testing.T) {
 		return sql
 	}
 	t.Cleanup(func() { worlds[0].Postgres().DropRole(role) })
+	defer worlds[1].Exec("DROP OWNED BY " + role) // it has rights in both databases
 	for _, table := range []string{"second", "It's $1"} {
 		sql := printed(table)
 		psql(worlds[0], sql)
