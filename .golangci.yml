@@ -353,6 +353,7 @@ linters:
             - github.com/nats-io/nkeys # the seed of a login
             - github.com/walferry/walferry$ # the example configuration
             - github.com/walferry/walferry/decode # the roles of columns
+            - github.com/walferry/walferry/internal/amqpfields # the names of properties
             - github.com/walferry/walferry/internal/awsiam # the password of a login to RDS
             - github.com/walferry/walferry/internal/config
             - github.com/walferry/walferry/internal/format # the rules of CloudEvents

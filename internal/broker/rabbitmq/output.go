@@ -134,7 +134,7 @@ func (o *output) refusesUnroutable(m *message) bool {
 
 // refuse answers a message that is poison.
 func (o *output) refuse(m *message, cause sink.EventError) {
-	poison, rejected := cause.(*route.PoisonError) //nolint:errorlint // the link has just made it
+	poison, rejected := cause.(*route.PoisonError)
 	switch {
 	case m.Data.fallback != nil: // divert stores it, so that the answers to other messages do not wait
 		m.Data.refusal = cause

@@ -49,7 +49,8 @@ func TestOnlyAKeyWithMostMessagesIsBusy(t *testing.T) {
 type batches chan []*Message[struct{}]
 
 func (batches) Joins(batch []*Message[struct{}], _ *Message[struct{}]) bool { return len(batch) < 3 }
-func (b batches) SendBatch(batch []*Message[struct{}]) error                { b <- batch; return nil }
+
+func (b batches) SendBatch(batch []*Message[struct{}]) error { b <- batch; return nil }
 
 func TestRefusedBatchGoesOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
