@@ -17,7 +17,9 @@ import (
 
 // Handler serves /metrics, /healthz, /readyz, /status, /instances, and an HTML status page at /, all read-only. statuses returns the current status of
 // each bridge, and roster the instances of a database. Until ctx is done, they are sampled every second for the page's charts.
-func Handler(ctx context.Context, statuses func() []bridge.Status, roster func(string) instance.Roster, metrics prometheus.Gatherer, version string) http.Handler {
+func Handler(ctx context.Context, statuses func() []bridge.Status, roster func(string) instance.Roster,
+	metrics prometheus.Gatherer, version string,
+) http.Handler {
 	past := new(histories)
 	views := func() (all []view) {
 		for _, s := range statuses() {

@@ -324,7 +324,7 @@ func stalledPolling(t *testing.T, deploy func(options) *drill) {
 		d.names(p, "the rows that wait", `class="bad"`, "Stalled: events wait")
 	}
 	d.fires("WalferryStalled", firesWithin)
-	d.agree(all, "stalled by ", 0)
+	d.agree(all, "no session polls", 0)
 	if _, metrics := all[0].Get("/metrics"); strings.Contains(metrics, "\nwalferry_slot_") {
 		t.Error("polling has metrics of a slot")
 	}

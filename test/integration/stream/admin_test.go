@@ -79,7 +79,9 @@ func TestAdminAddressAndStatus(t *testing.T) {
 	running, _ := world.Walferry(t, "status", "--json", "--config", path).Exit(0)
 	mustHaveReport(t, w, running, true)
 	text, _ := world.Walferry(t, "status", "--config", path).Exit(0)
-	for _, part := range []string{"shop: flowing\n", w.Prefix, "active true", "confirmed_flush_lsn", "restart_lsn", "streaming", "role leader", "in flight", "last event"} {
+	for _, part := range []string{
+		"shop: flowing\n", w.Prefix, "active true", "confirmed_flush_lsn", "restart_lsn", "streaming", "role leader", "in flight", "last event",
+	} {
 		if !strings.Contains(text, part) {
 			t.Errorf("status does not say %q:\n%s", part, text)
 		}
