@@ -152,7 +152,7 @@ func (h *harness) measureWorkloads(ctx context.Context, cells []cell, o options)
 		}
 		h.attempt(ctx, c.String(), func() error {
 			h.runs++
-			t := &trial{cell: c, h: h, pg: pg, id: fmt.Sprint("bench_", h.runs), events: cmp.Or(o.events, 20_000), limit: o.limit}
+			t := &workloadTrial{cell: c, h: h, pg: pg, id: fmt.Sprint("bench_", h.runs), events: cmp.Or(o.events, 20_000), limit: o.limit}
 			b, err := t.run(ctx)
 			if err == nil && c.round > 0 {
 				h.results.Bursts = append(h.results.Bursts, b)

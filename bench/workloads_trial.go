@@ -18,8 +18,8 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// trial is the run of one cell. It has databases and slots of its own.
-type trial struct {
+// workloadTrial is the run of one cell. It has databases and slots of its own.
+type workloadTrial struct {
 	cell
 	h      *harness
 	pg     *servers.PG
@@ -34,7 +34,7 @@ type trial struct {
 	cleanups []func(context.Context) error
 }
 
-func (t *trial) run(ctx context.Context) (b Burst, err error) {
+func (t *workloadTrial) run(ctx context.Context) (b Burst, err error) {
 	defer func() {
 		for _, cleanup := range slices.Backward(t.cleanups) {
 			err = errors.Join(err, cleanup(context.WithoutCancel(ctx)))
@@ -73,7 +73,7 @@ func (t *trial) run(ctx context.Context) (b Burst, err error) {
 }
 
 // prepare makes topics, databases and proxies, and returns the command of the contestant.
-func (t *trial) prepare(ctx context.Context) (cmd *exec.Cmd, err error) {
+func (t *workloadTrial) prepare(ctx context.Context) (cmd *exec.Cmd, err error) {
 	if t.out, err = t.h.outlet(ctx, t.broker); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (t *trial) prepare(ctx context.Context) (cmd *exec.Cmd, err error) {
 	return t.walferry(ctx, port)
 }
 
-func (t *trial) proxyTo(server string) (*delayer, error) {
+func (t *workloadTrial) proxyTo(server string) (*delayer, error) {
 	d, err := newDelayer()
 	if err == nil {
 		go d.forward(server)
@@ -119,13 +119,13 @@ func (t *trial) proxyTo(server string) (*delayer, error) {
 }
 
 // viaProxy replaces the broker's port in a contestant's configuration.
-func (t *trial) viaProxy(keys string) string {
+func (t *workloadTrial) viaProxy(keys string) string {
 	_, direct, _ := net.SplitHostPort(t.out.Addr())
 	_, delayed, _ := net.SplitHostPort(t.proxy.Addr().String())
 	return strings.NewReplacer(":"+direct, ":"+delayed, "port="+direct, "port="+delayed).Replace(keys)
 }
 
-func (t *trial) tableNames() []string {
+func (t *workloadTrial) tableNames() []string {
 	names := []string{"outbox"}
 	for i := 1; i < t.tables; i++ {
 		names = append(names, fmt.Sprint("outbox_", i))
@@ -133,7 +133,7 @@ func (t *trial) tableNames() []string {
 	return names
 }
 
-func (t *trial) addDatabase(ctx context.Context, name string) error {
+func (t *workloadTrial) addDatabase(ctx context.Context, name string) error {
 	if err := execute(ctx, t.pg.DSN("postgres"), "CREATE DATABASE "+name); err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (t *trial) addDatabase(ctx context.Context, name string) error {
 	return err
 }
 
-func (t *trial) walferry(ctx context.Context, port int) (*exec.Cmd, error) {
+func (t *workloadTrial) walferry(ctx context.Context, port int) (*exec.Cmd, error) {
 	config := t.viaProxy(t.out.walferryKeys()) + "admin: {listen: \"\"}\ndatabases:\n"
 	for _, conn := range t.conns {
 		name := conn.Config().Database
@@ -167,7 +167,7 @@ func (t *trial) walferry(ctx context.Context, port int) (*exec.Cmd, error) {
 	return exec.CommandContext(ctx, binary, "run", "--config", path), t.h.bed.initialize(ctx, path)
 }
 
-func (t *trial) debezium(ctx context.Context, port int) (*exec.Cmd, error) {
+func (t *workloadTrial) debezium(ctx context.Context, port int) (*exec.Cmd, error) {
 	if _, err := t.conns[0].Exec(ctx, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", t.id); err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ debezium.source.database.dbname=`+t.conns[0].Config().Database+"\n")
 }
 
 // observe waits until the contestant has published one event of each database, commits the workload, and times it. The broker had before records.
-func (t *trial) observe(ctx context.Context, b *Burst, before int64) error {
+func (t *workloadTrial) observe(ctx context.Context, b *Burst, before int64) error {
 	start := time.Now()
 	for _, conn := range t.conns {
 		_, err := conn.Exec(ctx, "INSERT INTO outbox VALUES (DEFAULT, $1, 'first', 'Started', '{}')", t.family.name+".0")
@@ -214,7 +214,7 @@ func (t *trial) observe(ctx context.Context, b *Burst, before int64) error {
 }
 
 // inserts returns the statements that write the events of a database.
-func (t *trial) inserts(database int) (sql string) {
+func (t *workloadTrial) inserts(database int) (sql string) {
 	key, topics, tables := "aggregateid", 1, t.tableNames()
 	if t.busy > 0 {
 		key = fmt.Sprintf("CASE WHEN aggregateid::int %% %d = 0 THEN 'busy' ELSE aggregateid END", t.busy)
@@ -232,7 +232,7 @@ func (t *trial) inserts(database int) (sql string) {
 
 // await returns how many records the broker has, as soon as that is want or the deadline has passed.
 // The more work a count is for the broker, the longer is the pause after it.
-func (t *trial) await(ctx context.Context, want int64, deadline time.Time) (int64, error) {
+func (t *workloadTrial) await(ctx context.Context, want int64, deadline time.Time) (int64, error) {
 	for {
 		asked := time.Now()
 		records, err := t.family.count(ctx)
