@@ -4,6 +4,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -29,6 +30,7 @@ func main() {
 	if info, ok := debug.ReadBuildInfo(); ok && version == "dev" {
 		version, commit = stamped(info)
 	}
+	log.SetOutput(unquoted{os.Stderr})
 	os.Exit(execute(os.Args[1:]))
 }
 

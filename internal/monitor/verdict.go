@@ -32,7 +32,7 @@ func Verdict(s *Status) *guard.Judgement {
 	case s.State.Halted():
 		return judge(guard.Stalled, guard.Bridge, cmp.Or(s.LastError, s.Reason), s.Hint)
 	case s.State == Blocked:
-		return judge(guard.Stalled, guard.Broker, s.Reason, "change that in the broker; walferry then continues by itself")
+		return judge(guard.Stalled, guard.Broker, s.Reason, "correct that; walferry then continues by itself")
 	case p.Is(guard.Stalled), p.Is(guard.Decoding), p.Is(guard.Paused) && s.Pause != nil:
 		return p
 	case s.State == Paused:

@@ -123,12 +123,20 @@ func (r *Row) Poisoned(e *route.PoisonError) *RowError {
 	return broken
 }
 
-// Done returns the completion callback for publishing r. If publishing fails, the callback adds the row's table and ctid to the error and calls fail.
+// eventError is an error of a sink that names its event.
+type eventError interface {
+	error
+	Event() *route.EventRef
+}
+
+// Done returns the completion callback for publishing r. If publishing fails, the callback names the row at fault in the error and calls fail.
 // The callback remains valid after r is reused.
 func (r *Row) Done(fail func(error)) func(error) {
 	t, oid, ctid := r.Event.Layout, r.TableOID, r.CTID
 	return func(err error) {
-		if err != nil {
+		if e, ok := errors.AsType[eventError](err); ok && e.Event().Table != "" { // all rows in flight get the error of the one at fault
+			fail(fmt.Errorf("the row of %s with id %.100q: %w", e.Event().Table, e.Event().ID, err))
+		} else if err != nil {
 			fail(fmt.Errorf("the row of %s.%s with tableoid %d and ctid '%s', or one that shares its batch: %w", t.Schema, t.Table, oid, ctid, err))
 		}
 	}

@@ -124,3 +124,21 @@ func TestAnEndpointThatIsDownLetsOthersPass(t *testing.T) {
 		t.Errorf("got %s, want each event under one webhook-id", got)
 	}
 }
+
+func TestBytesAfterAnAnswerReachNoLog(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.SetUp()
+	h.SetJudge(func(w http.ResponseWriter, _ *http.Request, _ []receiver.Event) int {
+		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			_, _ = conn.Write([]byte("HTTP/1.1 204 No Content\r\n\r\ns3cret"))
+			_ = conn.Close()
+		}
+		panic(http.ErrAbortHandler)
+	})
+	h.Write("a1")
+	bridge := h.Run()
+	bridge.AwaitOutput("Unsolicited response")
+	if strings.Contains(bridge.Output(), "s3cret") {
+		t.Error("the log has a part of the answer")
+	}
+}

@@ -151,3 +151,12 @@ func TestKillsAmongRefusals(t *testing.T) {
 		load.Prove(func() [][]byte { return slices.DeleteFunc(h.Payloads(), func(p []byte) bool { return p[0] != '{' }) })
 	})
 }
+
+// The rows that wait behind the refused one fail too. The advice to delete a row must not be about one of those.
+func TestACommandNamesTheRefusedRow(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.SetUp()
+	h.answer(http.StatusUnprocessableEntity, "bad")
+	h.Write("a1", "a-bad", "a3", "a4", "a5")
+	h.Do(65, "replay --from-table --in-place", h.IDOf("a-bad"))
+}

@@ -55,7 +55,7 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 		parallel += w.Concurrency * w.Batch
 	}
 	if prefix := cfg.Route.TopicPrefix; len(l.endpoints) == 0 {
-		return nil, hint.Errorf(fmt.Sprintf("--in-place sends the events to the live endpoints; or add an endpoint with topics: [%q]", prefix+"*"),
+		return nil, hint.Errorf(fmt.Sprintf("--in-place sends the events to the live endpoints; or add an endpoint with topics: [%q], before the others", prefix+"*"),
 			"no endpoint of sink.webhook asks for topics that begin with %q", prefix)
 	}
 	pending := min(rounds*parallel, maxPending, b.MaxRecords)
