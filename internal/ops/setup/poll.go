@@ -94,7 +94,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	exists, err := t.Describe(ctx, s.owner)
 	if exists {
 		s.did("table " + name + " exists")
-	} else if err = cmp.Or(err, s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
+	} else if err = cmp.Or(err, s.db.CheckNotRenamed(ctx, s.conn, t, s.server.SystemID), s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
 		schema := replication.QuoteIdentifier(t.Query.Table.Schema)
 		err = run("created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
 	}
