@@ -6,13 +6,13 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wait"
@@ -116,7 +116,7 @@ func (c *call) list(ctx context.Context) error {
 func (c *call) read(ctx context.Context) (instance.Request, error) {
 	values, now, err := instance.Read(ctx, c.db)
 	if err != nil {
-		return instance.Request{}, fmt.Errorf("%s (hint: SIGHUP reloads an instance without the store)", instance.Unreachable(c.db, err))
+		return instance.Request{}, hint.Errorf("SIGHUP reloads an instance without the store", "%s", instance.Unreachable(c.db, err))
 	}
 	c.now = now
 	return instance.RequestIn(values, c.db.CheckpointKey()), nil
