@@ -44,12 +44,12 @@ func NoteOf(db *database.DB, where func(source int) string, err error) *PoisonNo
 	return n
 }
 
-// Naming adds the table, the id and the column of n to the error that it is about. The id is shortened and quoted, because a writer has chosen it.
+// Naming adds the table and the column of n to the error that it is about. The id is left out, because it is user data and the error is logged.
 func Naming(n *PoisonNote, err error) error {
 	if n == nil || n.XID != 0 || n.Where == "" {
 		return err
 	}
-	return fmt.Errorf("%w (in %s%s)", err, n.Where, table.Naming(n.ID, n.Column))
+	return fmt.Errorf("%w (in %s%s)", err, n.Where, table.Naming("", n.Column))
 }
 
 // Cause is what a PoisonNote knows besides its stored fields.

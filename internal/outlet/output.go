@@ -86,7 +86,7 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 func (s *Session) reportLetter(l *state.Letter) {
 	s.Monitor.DeadLetters.Inc()
 	s.letterLog.Warn().Stringer("position", l.Position).Str("from", l.Where).Str("kind", string(l.Kind)).Str("reason", l.Reason).
-		Str("id", l.ID[:min(len(l.ID), halt.MaxID)]).Str("column", l.Column).
+		Str("column", l.Column).
 		Str("topic", strings.TrimPrefix(s.DB.Letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
 }
 

@@ -45,7 +45,7 @@ func badRows(c *cell) {
 	bridge := c.Run()
 	for i, column := range []string{"aggregatetype", "payload", "aggregateid"} {
 		c.AwaitDo(0, "dlq show "+uuid(i), "halted before", "public.outbox", "column  "+column)
-		bridge.AwaitOutput(fmt.Sprintf(`in public.outbox; id \"%s\"; column %s`, uuid(i), column))
+		bridge.AwaitState("failed", "in public.outbox; column "+column, uuid(i))
 		c.Do(1, "dlq add "+uuid(9), "has not halted before an event with the id")
 		result[any](c, 0, "dlq add "+strings.ToUpper(uuid(i)), `"column": "`+column)
 	}

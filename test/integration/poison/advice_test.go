@@ -30,6 +30,6 @@ func TestAdviceClosesADeadLetter(t *testing.T) {
 	w.Postgres().AwaitNoWalsender()
 	w.Run("")
 	world.Walferry(t, "reconcile", "--config", path).Exit(68)
-	paste(added, "dlq retry")
+	paste(added, "dlq discard")
 	world.Walferry(t, "reconcile", "--config", path).Exit(0)
 }

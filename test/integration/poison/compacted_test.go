@@ -51,7 +51,7 @@ func TestRetryAndRepairDoNotReviveADeletedKey(t *testing.T) {
 	d.CompactTo("z")
 	d.Configure("on_poison: dead_letter", "")
 	d.Stream()
-	d.Do(0, "dlq retry", "1 published", "1 more are closed as superseded")
+	d.Do(0, "dlq retry", "1 published", "1 more is closed as superseded")
 	d.Do(0, "reconcile --repair", "2 rows are superseded")
 	d.MustHave("z BBB y")
 }

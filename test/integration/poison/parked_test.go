@@ -142,7 +142,7 @@ func TestAnArrayThatIsTooLargeParksAllItsKeys(t *testing.T) {
 	d.Exec(emit, 0, 4999)
 	d.Exec(emit, 5000, 5000)
 	d.Stream()
-	d.Do(1, "dlq retry", "one of its events: its topic is not among allowed_topics", "1 are parked")
+	d.Do(1, "dlq retry", "one of its events: its topic is not among allowed_topics", "1 is parked")
 	d.MustHave("")
 	configure("*")
 	d.Stream()

@@ -58,7 +58,7 @@ func TestNamesStayTextInEveryCommand(t *testing.T) {
 	cures := check(begin("doctor"), escaped)
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, payload) VALUES ('order', NULL, '1')")
 	world.Await(t, "the halt", func() error {
-		if !strings.Contains(check(begin("dlq show")), "halted before") || !strings.Contains(check(begin("status")), escaped) {
+		if !strings.Contains(check(begin("dlq show")), "halted before") || !strings.Contains(check(begin("status")), `a\x1b[2J FORGED\u009b`) {
 			return errors.New("not yet")
 		}
 		return nil
