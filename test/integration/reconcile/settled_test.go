@@ -73,7 +73,7 @@ func TestExpiredRecords(t *testing.T) {
 	d.Write("a", "1, 'k', 1")
 	d.Stream()
 	deleteRecords(d.World, d.Prefix+".t", 0, 1)
-	d.Do(0, "reconcile", "walferry has recorded their delivery")
+	d.Do(0, "reconcile", "walferry has recorded its delivery")
 	d.LateTenant("2, 'k', 2")
 	d.Do(68, "reconcile --repair --json", `"verdict": "unknown"`, "walferry settle")
 	d.PruneUntil("c", "2")

@@ -293,13 +293,13 @@ func TestRecoverHaltsBeforePoison(t *testing.T) {
 		world.Walferry(t, "dlq", "add", "--config", w.ConfigFile(""), w.Commands().PositionOfPoison()).Exit(0)
 	}
 	w.DrainAll()
-	w.Exec("INSERT INTO outbox VALUES ('secret-id', 'order', NULL, 'T', 'secret'), ('other', 'no/topic', 'k', 'T', 'secret')")
+	w.Exec("INSERT INTO outbox VALUES ('e7', 'order', NULL, 'T', 'secret'), ('other', 'no/topic', 'k', 'T', 'secret')")
 	good := w.Order2("good")
 	w.Postgres().DropOwnSlot()
 	for _, dry := range []bool{true, false} {
 		_, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.DryRun = dry })
 		e := world.AsError(t, err)
-		world.MustSay(t, e, bridge.Poison, "aggregateid: is NULL", "ctid '(", "(and 1 more)")
+		world.MustSay(t, e, bridge.Poison, "aggregateid: is NULL", "ctid '(", `id "e7"`, "(and 1 more)")
 		if strings.Contains(e.Error(), "secret") {
 			t.Errorf("it shows data: %v", e)
 		}
