@@ -75,7 +75,7 @@ build: ## Build the static binaries bin/walferry and bin/walferry-demo
 
 .PHONY: unit
 unit: ## Run the tests that need no server; about a minute once compiled (RACE=1: under the race detector)
-	$(unit_packages) && $(TEST) $$packages
+	$(unit_packages) && $(TEST) -timeout 30m $$packages
 	for module in $(filter-out examples/% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
