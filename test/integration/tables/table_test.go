@@ -182,7 +182,7 @@ func TestASnapshotReadsSinceATransaction(t *testing.T) {
 		}
 		w.Exec("INSERT INTO outbox_0 (id, aggregateid) VALUES ('bad', NULL)")
 		err = w.Postgres().Snapshot("").Read(t.Context(), q, func(*table.Row) error { return nil })
-		if e, ok := errors.AsType[*table.RowError](err); !ok || e.Column != "aggregateid" || e.ID != "bad" || strings.Contains(err.Error(), "bad") {
+		if e, ok := errors.AsType[*table.RowError](err); !ok || e.Column != "aggregateid" || e.ID != "bad" || !strings.Contains(err.Error(), `id "bad"`) {
 			t.Errorf("got %v, want a RowError", err)
 		}
 	})
