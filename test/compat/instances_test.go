@@ -22,6 +22,7 @@ func TestTheReleaseRunsBesideRecordedInstances(t *testing.T) {
 			d.Errorf("the release cannot read a value: %s", doctor.output())
 		}
 		d.ok(latest, "drop", "--yes")
-		d.ok(latest, "init", "--no-backfill")
+		d.exec("DELETE FROM outbox")
+		d.ok(latest, "init")
 	})
 }
