@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 )
 
@@ -15,6 +14,6 @@ func (w unquoted) Write(message []byte) (int, error) {
 	if !quotes {
 		return w.Writer.Write(message)
 	}
-	_, err := fmt.Fprintf(w.Writer, "%s(not shown)\n", before)
+	_, err := io.WriteString(w.Writer, string(before)+"(not shown)\n")
 	return len(message), err
 }

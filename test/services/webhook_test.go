@@ -39,9 +39,9 @@ func TestWebhooksOfEachFormatReachTheHandlersOnce(t *testing.T) {
 				Tombstone: func(_ context.Context, e event.Event) error { return note(e, "is gone") },
 				Resolve:   func(context.Context, event.ClaimCheck) ([]byte, error) { return c.events()[2].Payload, nil },
 			}
-			router.On("OrderPlaced", subscribe.EventHandler(c.typed(func(e event.Event, total int64) error {
+			router.On("OrderPlaced", c.typed(func(e event.Event, total int64) error {
 				return note(e, fmt.Sprintf("%s v%s %d %v", e.Type, e.Version, total, time.Since(e.Time).Abs() < time.Hour))
-			})), "2")
+			}), "2")
 			handlers[db.name+"."+name] = subscribe.WithInbox(inbox.Inbox{}.For(pool, name), func(ctx context.Context, _ pgx.Tx, m event.Message) error {
 				return router.Handle(ctx, m)
 			})
