@@ -150,11 +150,11 @@ func selectiveReplay(c *cell) {
 	c.Exec("DELETE FROM outbox")
 	c.CaughtUp()
 	bridge.Stop()
-	c.Do(0, "replay --from start --topic-prefix one. --id "+id, "replayed 1 event of 1 transaction")
-	c.ExpectIn("one."+c.Topic(), "b2")
+	c.Do(0, "replay --from start --id "+id, "replayed 1 event of 1 transaction")
+	c.ExpectIn("replay."+c.Topic(), "b2")
 
 	slow := c.Start("replay", "--from", "start", "--key", "a", "--rate", "0.0001")
-	c.ExpectIn("replay."+c.Topic(), "a1")
+	c.ExpectIn("replay."+c.Topic(), "b2 a1")
 	slow.Signal(syscall.SIGTERM)
 	slow.Exit(1, "--resume")
 	c.Do(0, "replay "+regexp.MustCompile(`--resume \w+`).FindString(c.Do(0, "replay window")))
@@ -166,6 +166,8 @@ func selectiveReplay(c *cell) {
 				got = append(got, m.Text())
 			}
 		}
+		first := slices.Index(got, "b2") // of the first replay
+		got = slices.Delete(got, first, first+1)
 		if !slices.Equal(slices.Compact(got), []string{"a1", "a2"}) { // a1 may be repeated
 			return fmt.Errorf("got %s, want a1 and a2", got)
 		}
