@@ -307,7 +307,7 @@ func TestRecoverHaltsBeforePoison(t *testing.T) {
 	if n := len(w.Records()); n != 0 {
 		t.Errorf("%d records", n)
 	}
-	w.Exec("DELETE FROM outbox WHERE id IN ('secret-id', 'other')")
+	w.Exec("DELETE FROM outbox WHERE id IN ('e7', 'other')")
 	r := w.Commands().Recover()
 	r.MustSend(t, good)
 	late := w.Order2("late")
