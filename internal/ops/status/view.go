@@ -181,6 +181,9 @@ func (v *View) Findings(version string) finding.List {
 	return found
 }
 
+// sampleSeconds is the time between two samples of the guard. It measures from the last progress, and the event of a halt may be a sample older.
+const sampleSeconds = 5
+
 // behind returns for how many seconds events have waited, or nil if that is not known.
 func (v *View) behind(p *guard.Judgement, waits bool) *float64 {
 	leads, seconds := v.Running != nil && v.Running.Role == "leader", 0.0
@@ -198,8 +201,14 @@ func (v *View) behind(p *guard.Judgement, waits bool) *float64 {
 	for _, i := range v.Instances.Live() {
 		seconds = max(seconds, i.Status.Behind)
 	}
+	if seconds > 0 && p.Halted {
+		seconds += sampleSeconds
+	}
 	if seconds > 0 {
 		return new(max(seconds, p.Seconds))
+	}
+	if p.Halted && v.Running != nil { // a halt stores progress after its event was written, so the age of that progress is too low
+		return nil
 	}
 	passed, _ := v.DB.Source().Passed(v.values) // doctor reports a checkpoint that cannot be read
 	if moved := monitor.StoredOf(v.values, v.DB.CheckpointKey(), passed).Moved; !moved.IsZero() {
