@@ -264,7 +264,7 @@ func (s *switchover) rehearse(ctx context.Context) error {
 	if err := ops.Steps(ctx, s.limited(checkRights), s.openSnapshot, s.openBook, s.screen); err != nil {
 		return err
 	}
-	s.tell("would create publication %s unless it exists, stop the pollers for good, create slot %s, and publish the pending rows, currently %d",
+	s.tell("would create publication %s unless it exists, stop the pollers permanently, create slot %s, and publish the pending rows, currently %d",
 		replication.QuoteIdentifier(s.Publication), s.wal.Database.Slot, s.account.pending)
 	s.writes.SystemID = s.server.SystemID
 	return s.writes.Check(ctx, s.wal, s.Say)

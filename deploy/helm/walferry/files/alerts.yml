@@ -200,7 +200,7 @@ groups:
           description: A standby that synchronized_standby_slots names does not have the WAL, so no event of {{ $labels.database }} is delivered.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrywaitsforstandby
           runbook: >-
-            Start the standby, or find out why it lags (pg_stat_replication). If it is gone for good, take its slot out of
+            Start the standby, or find out why it lags (pg_stat_replication). If it is permanently gone, take its slot out of
             synchronized_standby_slots (a reload is enough): from then on a promotion may lose what was delivered.
 
       - alert: WalferrySynchronousStandby
