@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/creack/pty"
+	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
@@ -533,4 +534,10 @@ func TestReportsForPeople(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, words)
 		}
 	}
+}
+
+func TestMain(m *testing.M) {
+	// Kafka's client may log just after it is closed. zerolog would report that on os.Stderr, which the next test has replaced by then.
+	zerolog.ErrorHandler = func(error) {}
+	os.Exit(m.Run())
 }

@@ -43,6 +43,7 @@ type Daemon struct {
 	pruneFailed *prometheus.GaugeVec
 	ended       chan struct{} // signals that a bridge has ended
 	closeAdmin  func()
+	running     sync.WaitGroup // the bridges, and the guards of those that have failed
 	scrapes     scrapes
 
 	process    instance.Process
@@ -79,8 +80,14 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	return d, nil
 }
 
-// Close stops the admin server.
-func (d *Daemon) Close() { d.closeAdmin() }
+// Close stops the admin server, and the guards of failed bridges. Run must not be in progress.
+func (d *Daemon) Close() {
+	d.closeAdmin()
+	for _, m := range d.members {
+		m.stop()
+	}
+	d.running.Wait()
+}
 
 // Statuses returns the status of each bridge.
 func (d *Daemon) Statuses() (all []bridge.Status) {

@@ -43,7 +43,7 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.CountDeadLetters = b.Until == 0
 	b.Options = wiring.New(cfg, db, d.o.Bridge.Log)
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
-	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), ended: make(chan struct{})}
+	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
 	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneFailed)
 	m.presence = d.newPresence(m)
 	return m
@@ -58,7 +58,7 @@ func (d *Daemon) open(m *member) database.DB {
 func (d *Daemon) start(ctx context.Context, m *member) {
 	ctx, m.stop = context.WithCancel(ctx)
 	m.began, m.sessions = time.Now(), m.bridge.Status().Sessions
-	go func() {
+	d.running.Go(func() {
 		defer m.stop()
 		m.err = d.runBridge(ctx, m)
 		failed := m.err != nil
@@ -70,7 +70,7 @@ func (d *Daemon) start(ctx context.Context, m *member) {
 		if failed { // its WAL grows while the other databases continue
 			_ = m.bridge.Guard(ctx) // it never fails
 		}
-	}()
+	})
 }
 
 func (d *Daemon) runBridge(ctx context.Context, m *member) error {
