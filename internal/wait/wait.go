@@ -31,3 +31,11 @@ func Background(ctx context.Context, fail func(error), run ...func(context.Conte
 		wg.Wait()
 	}
 }
+
+// Wake wakes the goroutine that waits for c, unless a signal is pending. c must have a buffer.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

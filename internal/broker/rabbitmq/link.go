@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -199,14 +200,7 @@ func (l *link) land(f *flight) {
 	defer l.mu.Unlock()
 	delete(l.flying, at)
 	if len(l.flying) == 0 {
-		signal(l.idle)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		wait.Wake(l.idle)
 	}
 }
 

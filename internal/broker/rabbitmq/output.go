@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/broker/window"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -107,7 +108,7 @@ func (o *output) prepare(m *message, ev *decode.Event) {
 func (o *output) release(c *call) {
 	if c.kept > 0 {
 		o.kept.Add(-c.kept)
-		signal(o.room)
+		wait.Wake(o.room)
 	}
 }
 

@@ -188,10 +188,7 @@ func (l *link) forget(m *message) {
 	}
 	if m.Data.fallback != nil {
 		l.kept, m.Data.fallback = l.kept-m.Data.fallback.Size(), nil
-		select {
-		case l.room <- struct{}{}:
-		default:
-		}
+		wait.Wake(l.room)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -46,7 +47,7 @@ func (s *Sink[T]) Ack(m *Message[T], offset int64) {
 	if cap(m.Buffer) <= maxKept {
 		s.free = append(s.free, m)
 	}
-	signal(s.progress)
+	wait.Wake(s.progress)
 }
 
 // Again has m sent once more after a pause. Later messages of its key wait. why, if not empty, says what must change for the broker to take it.
@@ -106,7 +107,7 @@ func (s *Sink[T]) Drop(m *Message[T], err error) {
 	s.mu.Unlock()
 	m.done(err)
 	s.tell()
-	signal(s.progress)
+	wait.Wake(s.progress)
 }
 
 // pass removes m, and releases the next message of its key. The caller holds s.mu.
@@ -146,7 +147,7 @@ func (s *Sink[T]) fail(err error, all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open -= len(ended)
-	signal(s.progress)
+	wait.Wake(s.progress)
 }
 
 // answered notes that m no longer waits for an answer. The caller holds s.mu.
@@ -155,7 +156,7 @@ func (s *Sink[T]) answered(m *Message[T]) {
 		return
 	}
 	if s.sent == s.limits.Sent {
-		signal(s.work)
+		wait.Wake(s.work)
 	}
 	m.sent, s.sent = time.Time{}, s.sent-1
 }

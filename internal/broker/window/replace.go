@@ -2,6 +2,8 @@ package window
 
 import (
 	"time"
+
+	"github.com/walferry/walferry/internal/wait"
 )
 
 // Replace ends m as done, because a dead letter is stored in its place. Unlike Ack, it does not count m as published.
@@ -14,5 +16,5 @@ func (s *Sink[T]) Replace(m *Message[T]) {
 	s.mu.Lock()
 	s.open--
 	s.mu.Unlock()
-	signal(s.progress)
+	wait.Wake(s.progress)
 }

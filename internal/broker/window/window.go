@@ -16,6 +16,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
@@ -176,14 +177,7 @@ func (s *Sink[T]) add(m *Message[T]) (added bool, err error) {
 // release lets the sender have m. The caller holds s.mu.
 func (s *Sink[T]) release(m *Message[T]) {
 	s.ready = append(s.ready, m)
-	signal(s.work)
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	wait.Wake(s.work)
 }
 
 func (s *Sink[T]) send() {

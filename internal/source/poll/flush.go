@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,7 +31,7 @@ func (r *reader) awaitFlush(ctx context.Context, rows []rowID, snapshot string) 
 	}
 	if !flushed { // a commit of the keeper flushes all WAL before it
 		r.wantsFlush.Store(true)
-		signal(r.queue.acked)
+		wait.Wake(r.queue.acked)
 		select {
 		case <-r.flushed:
 		case <-ctx.Done():

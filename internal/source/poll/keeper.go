@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/wait"
 )
 
 const (
@@ -52,18 +54,18 @@ func (k *keeper) run(ctx, finishing context.Context) error {
 }
 
 // step writes what is due, or all if now is true. It returns the time until more is due.
-func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err error) {
+func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	rows, final := k.queue.take(k.db.Tables, k.lease.Places)
 	k.dirty, k.final = k.dirty || rows > 0, k.final || final
-	wait, left := watchEvery, false
+	next, left := watchEvery, false
 	for i := range k.db.Tables {
 		if err := k.mark(ctx, i, now); err != nil {
 			return 0, err
 		}
 		if len(k.queue.toMark(i)) > 0 {
-			wait, left = markAgain, true
+			next, left = markAgain, true
 		}
 		if !now && time.Now().After(k.watches[i].due) {
 			k.notice(i, &ignoredRows, k.look(ctx, k.conn, i))
@@ -76,12 +78,12 @@ func (k *keeper) step(ctx context.Context, now bool) (wait time.Duration, err er
 		}
 	}
 	if flush {
-		signal(k.flushed)
+		wait.Wake(k.flushed)
 	}
 	if k.final && !k.dirty && !left {
 		k.caughtUp.Store(true)
 	}
-	return min(wait, k.period()-time.Since(k.written)), k.heed(ctx)
+	return min(next, k.period()-time.Since(k.written)), k.heed(ctx)
 }
 
 // period returns the time between two writes that mark no row.
@@ -115,7 +117,7 @@ func (k *keeper) writeMark(ctx context.Context, marking *counter, sql string) ([
 	k.lease.Writes, k.written, k.dirty, k.noticed = writes, began, false, false
 	k.writes.Store(writes)
 	k.renewedAt.Store(int64(began.Sub(k.started)))
-	signal(k.renewed)
+	wait.Wake(k.renewed)
 	return rows, nil
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -34,7 +35,7 @@ func (p *Poller) listen(ctx context.Context) {
 	for said := false; p.db.Notify != "" && ctx.Err() == nil; _ = sleep(ctx, listenAgain, nil) {
 		conn, err := p.db.Listen(ctx)
 		for err == nil {
-			signal(p.notified) // at first, for the rows from before LISTEN
+			wait.Wake(p.notified) // at first, for the rows from before LISTEN
 			if _, err = conn.WaitForNotification(ctx); err != nil {
 				closeConn(ctx, conn)
 			}

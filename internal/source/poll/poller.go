@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/route"
 )
 
@@ -201,7 +202,7 @@ func (p *Poller) done(b *batch, row int, fail func(error)) func(error) {
 		b.acked[row].Store(true)
 		p.unacknowledged.Add(-1)
 		if b.open.Add(-1) == 0 {
-			signal(p.queue.acked)
+			wait.Wake(p.queue.acked)
 		}
 	}
 }

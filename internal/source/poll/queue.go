@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/walferry/walferry/internal/wait"
 )
 
 // queue holds the rows that are read, and whose delivery is not stored.
@@ -18,13 +20,6 @@ type queue struct {
 	unmarked [][]rowID // by table: acknowledged rows that are not marked yet
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // push adds a batch. An empty one only carries a snapshot, so it is left out while others wait: the next has a later one.
 func (q *queue) push(b *batch) {
 	q.mu.Lock()
@@ -33,7 +28,7 @@ func (q *queue) push(b *batch) {
 		q.batches = append(q.batches, b)
 	}
 	if len(b.rows) == 0 {
-		signal(q.acked)
+		wait.Wake(q.acked)
 	}
 }
 
@@ -83,7 +78,7 @@ func (q *queue) inFlight(table int) []rowID {
 func (q *queue) take(tables []Table, places Places) (rows int, final bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	defer signal(q.room)
+	defer wait.Wake(q.room)
 	for len(q.batches) > 0 {
 		b := q.batches[0]
 		from, t := b.passed, &tables[b.table]
@@ -138,7 +133,7 @@ func (q *queue) marked(table int, left []rowID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.unmarked[table] = left
-	signal(q.room)
+	wait.Wake(q.room)
 }
 
 // oldest returns since when the first row in the queue is known to wait, or the zero time.
