@@ -184,12 +184,12 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 	case Poison:
 		text = "halted"
 	}
-	now := time.Now()
-	if n := b.out.NoteOf(err); n != nil && n.NotDiverted != "" {
+	now, n := time.Now(), b.out.NoteOf(err)
+	if n != nil && n.NotDiverted != "" {
 		v.hint = n.NotDiverted + "; " + v.hint
 	}
-	cure := b.cure(v.hint, err)
-	err = halt.Naming(b.out.NoteOf(err), err)
+	cure := b.cure(v.hint, n)
+	err = halt.Naming(n, err)
 	b.monitor.Update(func(r *monitor.Record) {
 		if state != Waiting || r.LastError != err.Error() || now.Sub(r.Logged) >= time.Minute {
 			line := b.options.Log.WithLevel(level).Err(err).Str("class", string(v.class))
@@ -202,5 +202,8 @@ func (b *Bridge) sessionEnded(v classification, err error) {
 		r.LastError, r.LastErrorAt = err.Error(), now
 		r.Enter(state)
 		r.Hint = cure
+		if n != nil && !n.Waiting.IsZero() {
+			r.Oldest = n.Waiting.UnixMicro()
+		}
 	})
 }

@@ -28,9 +28,8 @@ func (b *Bridge) own() guard.Own {
 	return b.source.Own(known, &r)
 }
 
-// cure returns the hint for the error that ended a session. After a halt it has the command itself, which `walferry dlq show` would print.
-func (b *Bridge) cure(hint string, err error) string {
-	n := b.out.NoteOf(err)
+// cure returns the hint for the error that ended a session. After a halt, whose note is n, it has the command itself, which `walferry dlq show` would print.
+func (b *Bridge) cure(hint string, n *PoisonNote) string {
 	if n == nil || b.out.DB.Store == nil {
 		return hint
 	}

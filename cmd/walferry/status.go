@@ -117,9 +117,12 @@ func printVerdict(w io.Writer, r status.Report) {
 	if r.Progress.Cure != "" {
 		printf(w, "  next\t%s\n", r.Progress.Cure)
 	}
-	if r.Behind == nil {
+	switch {
+	case r.Behind == nil:
 		printf(w, "  behind\tunknown\n")
-	} else {
+	case r.AtMost:
+		printf(w, "  behind\tat most %.1f seconds\n", *r.Behind)
+	default:
 		printf(w, "  behind\t%.1f seconds\n", *r.Behind)
 	}
 	for _, i := range r.Instances {

@@ -25,6 +25,8 @@ type PoisonNote struct {
 	Column   string    `json:"column,omitempty"` // that is at fault, if it is known
 	Reason   string    `json:"reason"`
 	Time     time.Time `json:"time"` // when the bridge halted or the operator decided, by the writing host's clock
+	// Waiting is since when the event has waited: the time of its commit, or with polling that of the last poll before. It may be zero.
+	Waiting time.Time `json:"waiting_since,omitzero"`
 	// NotDiverted says why the bridge has halted although on_poison is dead_letter.
 	NotDiverted string `json:"not_diverted,omitempty"`
 	// Unproven is true if the bridge has not halted, but keeps failing at the event. See WhyUnproven.

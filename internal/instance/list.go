@@ -19,7 +19,7 @@ import (
 type List []Instance
 
 // missedBeats is how many signs of life an instance may miss before it is silent.
-const missedBeats = 3
+const missedBeats = 2
 
 // pulses is the result of state.Pulser.Pulses.
 type pulses = map[string]time.Time
@@ -70,12 +70,19 @@ func parse(values state.Values, base string, felt pulses, now time.Time) (l List
 		l = append(l, i)
 	}
 	for n, i := range l {
-		replaces := func(o Instance) bool {
-			return o.ID != i.ID && i.Admin != "" && o.Admin == i.Admin && o.Host == i.Host && o.Started.After(i.Seen)
-		}
-		l[n].Silent = i.Silent || slices.ContainsFunc(l, replaces)
+		l[n].Silent = i.Silent || slices.ContainsFunc(l, func(o Instance) bool { return o.replaces(i, now) })
 	}
 	return l.sorted()
+}
+
+// handOver is how long a live instance may take to record that it no longer leads.
+const handOver = 2 * time.Second
+
+// replaces reports whether i has taken the address or the source of another instance, which has given no sign of life since.
+func (i Instance) replaces(old Instance, now time.Time) bool {
+	hasAddress := old.Admin != "" && i.Admin == old.Admin && i.Host == old.Host && i.Started.After(old.Seen)
+	hasSource := i.Leads() && old.Leads() && i.Status.Since.After(old.Seen) && now.Sub(i.Status.Since) > handOver
+	return !i.Is(old) && (hasAddress || hasSource)
 }
 
 func (l List) sorted() List {

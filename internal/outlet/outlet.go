@@ -75,6 +75,7 @@ type Outlet struct {
 	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
 	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
 	search    search
+	waiting   time.Time // see halt.PoisonNote.Waiting
 }
 
 // letterLines is the maximum number of dead letters logged per minute. The metric and the dead-letter topic still get every one.

@@ -69,7 +69,7 @@ func (o *Outlet) NoteOf(err error) *halt.PoisonNote {
 		return nil
 	}
 	n := halt.NoteOf(&o.DB, o.where, err)
-	n.NotDiverted = o.whyNotDiverted(n, err)
+	n.NotDiverted, n.Waiting = o.whyNotDiverted(n, err), o.waiting
 	return n
 }
 
@@ -114,8 +114,10 @@ func (s *Session) IsDecided(cause error, committed time.Time) bool {
 var errDecided = source.Restart(errors.New("the brokers refuse an event that is to become a dead letter"))
 
 // NotePoison stores a note if err is about an unpublishable event. The next session and `walferry dlq show` read the note. It returns
-// errDecided if the brokers rejected an event that is to be dead-lettered, and otherwise err.
-func (s *Session) NotePoison(ctx context.Context, err error) error {
+// errDecided if the brokers rejected an event that is to be dead-lettered, and otherwise err. waiting is since when the first undelivered event
+// has waited, or zero.
+func (s *Session) NotePoison(ctx context.Context, err error, waiting time.Time) error {
+	s.waiting = waiting.UTC()
 	err = s.continueSearch(ctx, err)
 	n := s.NoteOf(err)
 	if n == nil || s.Store == nil {
@@ -123,6 +125,9 @@ func (s *Session) NotePoison(ctx context.Context, err error) error {
 	}
 	if s.letterFailed(err) {
 		return err // keep the existing note, which says why the original event is unpublishable
+	}
+	if before := s.Poison.Note; before != nil && before.Position == n.Position && !before.Waiting.IsZero() {
+		n.Waiting, s.waiting = before.Waiting, before.Waiting // a row does not tell a later session its age
 	}
 	cause := halt.CauseOf(n)
 	if match.Of[*sink.PublishError](err) && (publish.Diverts(s.sources[cause.Source], cause.Kind) || halt.Covers(&s.Poison, n, time.Time{})) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -99,6 +100,33 @@ func oneVerdict(c *cell) {
 		}
 	}
 	c.awaitBehind(1, written)
+	leader.Kill()
+	standby.Kill()
+	c.awaitBehind(1, written)
+}
+
+// A frozen leader keeps its slot, and its record says that nothing waits.
+func TestAFrozenLeaderHidesNoLag(t *testing.T) {
+	t.Parallel()
+	for _, b := range allBrokers {
+		if b.name == "nats" || b.name == "webhook" { // the two kinds of signs of life
+			inCell(t, site.WAL, b, frozenLeader)
+		}
+	}
+}
+
+func frozenLeader(c *cell) {
+	c.open()
+	c.SetUp()
+	leader, standby := c.pair()
+	c.awaitDelivered("a1")
+	c.Check(syscall.Kill(leader.PID(), syscall.SIGSTOP))
+	c.Write("a2")
+	c.awaitBehind(0, time.Now())
+	c.AwaitDo(1, "status", nameOf(leader)+", is silent")
+	leader.Kill()
+	c.Expect("a1 a2")
+	c.AwaitDo(0, "status", c.Name+": flowing\n", nameOf(standby)+": leader", nameOf(leader)+": silent")
 }
 
 var outages = flag.String("outages", "nats", "the brokers that TestAnOutageHasOneCause stops, as a `regexp`; each cell starts servers of its own")

@@ -48,6 +48,8 @@ type Report struct {
 	Unlisted  string        `json:"instances_unknown,omitempty"` // why some may be missing
 	Warnings  []string      `json:"warnings,omitempty"`          // about the instances
 
+	// AtMost says that Behind includes the time since the leader's last sign of life.
+	AtMost bool `json:"-"`
 	// Running and Speaker are those of View.
 	Running *bridge.Status `json:"-"`
 	Speaker string         `json:"-"`
@@ -110,7 +112,8 @@ func (r *Report) judge(ctx context.Context, v *View) {
 		r.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Halted: true, Reason: reason, Cure: cure}
 	}
 	obstacle, _ := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle))
-	switch note := v.haltedBefore(ctx, s.Free); {
+	note := v.haltedBefore(ctx, s.Free)
+	switch {
 	case r.Progress.Lost():
 	case v.Running != nil && v.Running.State.Halted():
 		r.Progress = monitor.Verdict(v.Running)
@@ -127,7 +130,8 @@ func (r *Report) judge(ctx context.Context, v *View) {
 		r.Progress = v.Conclude(ctx, r.Progress, s.Waits())
 	}
 	if !r.SlotUnusable() {
-		r.Behind = v.behind(r.Progress, s.Waits())
+		r.Behind = v.behind(r.Progress, s.Waits(), note)
+		r.AtMost = s.Waits() && r.Progress.Is(guard.Flowing) && v.unseen() > 0
 	}
 }
 

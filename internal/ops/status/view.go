@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/finding"
 	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/source"
@@ -35,6 +36,7 @@ type View struct {
 	values   state.Values
 	storeErr error
 	hold     *source.Hold // nil if Postgres has not told
+	seen     time.Time    // the last sign of life of Speaker, unless it has answered itself
 }
 
 // Local is what the process at admin.listen says.
@@ -73,6 +75,9 @@ func Look(ctx context.Context, cfg *config.Config, db database.DB, local Local) 
 	switch speaker := v.Instances.Speaker(v.hold); {
 	case speaker != nil:
 		v.Running, v.Speaker, holds = &speaker.Status, speaker.Name(), v.held() && speaker.Holds(*v.hold)
+		if !speaker.Self {
+			v.seen = speaker.Seen
+		}
 	case own != nil:
 		v.Running = new(*own)
 		v.Running.Progress = monitor.Verdict(own)
@@ -118,7 +123,10 @@ func (v *View) Conclude(ctx context.Context, found *guard.Judgement, waits bool)
 		return nil
 	}
 	p := *found
+	silent := v.Instances.Find(func(i instance.Instance) bool { return i.Silent && v.held() && i.Holds(*v.hold) })
 	switch {
+	case p.Is(guard.Flowing) && waits && silent != nil && time.Since(v.moved()).Seconds() > silent.Every: // the source is more patient
+		p.Side = guard.Other
 	case p.SlotLost, p.Halted, p.Is(guard.Flowing), p.Is(guard.Paused):
 		return found
 	case p.Is(guard.Decoding) && (v.storeErr == nil || v.Running != nil && v.Running.Role == "leader"):
@@ -136,8 +144,8 @@ func (v *View) Conclude(ctx context.Context, found *guard.Judgement, waits bool)
 		p.Side, p.Cause, p.Reason, p.Cure = side, cause, "events wait, and "+cause+": "+details, cure
 		return &p
 	}
-	if i := v.Instances.Find(func(i instance.Instance) bool { return i.Silent && v.held() && i.Holds(*v.hold) }); i != nil && p.Side == guard.Other {
-		return blame(guard.Other, "the instance that holds the source, "+i.Name()+", is silent", "it hangs, or is cut off",
+	if silent != nil && p.Side == guard.Other {
+		return blame(guard.Other, "the instance that holds the source, "+silent.Name()+", is silent", "it hangs, or is cut off",
 			"end that process. If its host is gone, another instance takes over after wal_sender_timeout, or with polling after poll.lease")
 	}
 	if why := v.brokerProblem(ctx); why != "" {
@@ -181,11 +189,8 @@ func (v *View) Findings(version string) finding.List {
 	return found
 }
 
-// sampleSeconds is the time between two samples of the guard. It measures from the last progress, and the event of a halt may be a sample older.
-const sampleSeconds = 5
-
-// behind returns for how many seconds events have waited, or nil if that is not known.
-func (v *View) behind(p *guard.Judgement, waits bool) *float64 {
+// behind returns for how many seconds events have waited, or nil if that is not known. note is that of a halt which no instance reports, or nil.
+func (v *View) behind(p *guard.Judgement, waits bool, note *halt.PoisonNote) *float64 {
 	leads, seconds := v.Running != nil && v.Running.Role == "leader", 0.0
 	if v.Running != nil {
 		seconds = v.Running.Behind
@@ -193,26 +198,35 @@ func (v *View) behind(p *guard.Judgement, waits bool) *float64 {
 	switch {
 	case !waits:
 		return new(0.0)
+	case note != nil && !note.Waiting.IsZero():
+		return new(max(0, time.Since(note.Waiting).Seconds()))
 	case leads && !p.Is(guard.Stalled):
-		return &seconds
+		return new(seconds + v.unseen().Seconds())
 	case p.Is(guard.Flowing):
 		return nil
 	}
 	for _, i := range v.Instances.Live() {
 		seconds = max(seconds, i.Status.Behind)
 	}
-	if seconds > 0 && p.Halted {
-		seconds += sampleSeconds
-	}
 	if seconds > 0 {
 		return new(max(seconds, p.Seconds))
 	}
-	if p.Halted && v.Running != nil { // a halt stores progress after its event was written, so the age of that progress is too low
-		return nil
-	}
-	passed, _ := v.DB.Source().Passed(v.values) // doctor reports a checkpoint that cannot be read
-	if moved := monitor.StoredOf(v.values, v.DB.CheckpointKey(), passed).Moved; !moved.IsZero() {
+	if moved := v.moved(); !moved.IsZero() {
 		return new(max(time.Since(moved).Seconds(), p.Seconds))
 	}
 	return nil
+}
+
+// moved returns when progress was last stored, or the zero time.
+func (v *View) moved() time.Time {
+	passed, _ := v.DB.Source().Passed(v.values) // doctor reports a checkpoint that cannot be read
+	return monitor.StoredOf(v.values, v.DB.CheckpointKey(), passed).Moved
+}
+
+// unseen returns for how long the instance of Running may have been frozen. That is 0 if it has answered itself.
+func (v *View) unseen() time.Duration {
+	if v.seen.IsZero() {
+		return 0
+	}
+	return max(0, min(time.Since(v.seen), time.Since(v.moved())))
 }

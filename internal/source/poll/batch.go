@@ -36,7 +36,7 @@ type batch struct {
 	sent  []audit.Row // what each row adds to the totals; nil if they are not kept
 	acked []atomic.Bool
 	open  atomic.Int64 // how many rows are not acknowledged
-	since time.Time    // when its rows were first known to wait
+	since time.Time    // since when its rows may have waited
 
 	window Place // with progress by snapshot: the window of its rows, without After
 	closes bool  // no row of that window follows

@@ -50,6 +50,7 @@ type cursor struct {
 	due       time.Time
 	inspected time.Time
 	since     time.Time // zero unless more rows are known to wait
+	emptied   time.Time // the rows that are not read yet were committed after it; zero if that is not known
 	walks     bool      // an index has the pending rows in their order
 	ended     bool      // a query has found the end of the table
 
@@ -62,6 +63,14 @@ type cursor struct {
 	rows    int64 // how many rows the open window has; 0 if none is open
 	// first and last are the values of the order column between which the rest of the open window lies.
 	first, last int64
+}
+
+// notify makes the table due, because a row has just been committed.
+func (c *cursor) notify() {
+	c.due = time.Time{}
+	if c.since.IsZero() {
+		c.emptied = time.Now()
+	}
 }
 
 func (r *reader) run(ctx context.Context) error {
@@ -89,7 +98,7 @@ func (r *reader) run(ctx context.Context) error {
 		case <-time.After(time.Until(next)):
 		case <-r.notified:
 			for i := range r.cursors {
-				r.cursors[i].due = time.Time{}
+				r.cursors[i].notify()
 			}
 		}
 	}
@@ -101,7 +110,8 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 		return err
 	}
 	began := time.Now()
-	b := &batch{table: c.index, since: cmp.Or(c.since, began)}
+	since := cmp.Or(c.since, began)
+	b := &batch{table: c.index, since: cmp.Or(c.emptied, since)}
 	r.querying.begin("a query of table " + c.SQLName() + " does not return")
 	more, err := r.read(ctx, c, b)
 	r.querying.end()
@@ -117,12 +127,16 @@ func (r *reader) poll(ctx context.Context, c *cursor) error {
 		return c.explain(r.conn, err)
 	}
 	r.locked[c.index].end()
-	c.due, c.since = began, b.since
+	c.due, c.since = began, since
 	if !more {
 		c.due = began.Add(r.db.Interval)
 	}
 	if !more || b.closes { // all rows that follow are newer
 		c.since, c.ended, c.resumed = time.Time{}, !c.resumed, false
+		c.emptied = since
+		if c.Progress.Marks() { // each query has a new snapshot
+			c.emptied = began
+		}
 	}
 	b.acked = make([]atomic.Bool, len(b.rows))
 	if r.queue.counters[c.index] != nil {

@@ -86,7 +86,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.LastWriteTimeout(ctx, err))
 	defer cancel()
-	return r.Monitor.Acknowledged.Load() > before, s.NotePoison(last, err)
+	return r.Monitor.Acknowledged.Load() > before, s.NotePoison(last, err, s.poller.Status().Oldest)
 }
 
 // takeLease connects, and waits as a standby until it has the lease.

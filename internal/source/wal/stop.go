@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/schema"
@@ -35,7 +36,7 @@ func (s *session) confirm(ctx context.Context, err error) error {
 		confirmErr = k.Last(last)
 	}
 	if s.keeper.Load() != nil {
-		err = s.NotePoison(last, err)
+		err = s.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))
 	}
 	timedOut := errors.Is(err, outlet.ErrDrainTimeout)
 	if !s.draining.Load() && !timedOut && s.Classify(err) != sink.Poison {
@@ -96,4 +97,15 @@ func (s *session) tellPostgres(ctx context.Context, err error) error {
 			}
 		}
 	})
+}
+
+// firstUndelivered returns the commit time of the first event that is read and not acknowledged, or the zero time.
+func firstUndelivered(inflight *replication.Inflight, decoder *decode.Decoder) time.Time {
+	if oldest := inflight.Oldest(); oldest != 0 {
+		return time.UnixMicro(oldest)
+	}
+	if t, open := decoder.Transaction(); open {
+		return t.Committed
+	}
+	return time.Time{}
 }
