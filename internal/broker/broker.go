@@ -49,6 +49,9 @@ type Config struct {
 	Acked func(Receipt)
 	// Waiting is called serially with what must change for the broker to take an event, and with "" when nothing must. It must be quick.
 	Waiting func(why string)
+	// Failing is called after each attempt while the oldest event keeps failing in a way that may be its own fault, and with nil when that is over.
+	// Calls are serial, and must be quick.
+	Failing func(*Failure)
 	// Busy is called serially with the key whose order limits the speed, or with nil if there is none. It must be quick.
 	Busy func(*BusyKey)
 	// Using is called before the first event goes to a topic that has an Identity, and maybe again. If it fails, the event is not sent.

@@ -2,8 +2,10 @@ package broker
 
 import (
 	"context"
+	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -37,4 +39,11 @@ type Fallback interface {
 	Park(ctx context.Context) (stored bool, err error)
 	// Refuse stores the letter if the configuration or a decision of the operator says so.
 	Refuse(ctx context.Context, cause sink.EventError) (stored bool, err error)
+}
+
+// Failure describes an event that a sink keeps sending in vain.
+type Failure struct {
+	route.EventRef
+	Reason    string
+	Committed time.Time
 }

@@ -45,7 +45,7 @@ type PoisonNote struct {
 }
 
 // WhyUnproven explains PoisonNote.Unproven.
-const WhyUnproven = "this may be an outage, because no event of its topic with another key has passed since; walferry keeps trying"
+const WhyUnproven = "walferry keeps trying, because the cause may also be an outage"
 
 // Poisoned holds the notes from the checkpoint topic about unpublishable events that the bridge has not yet moved past.
 type Poisoned struct {

@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/route"
 )
@@ -71,9 +70,7 @@ func (s *search) suspects(at event.Position) bool {
 }
 
 // poison returns the error that blames the suspect.
-func (s *search) poison() error {
-	return &route.PoisonError{EventRef: *s.suspect, Kind: route.Refused, Reason: broker.EndsConnection}
-}
+func (s *search) poison() error { return refusal(*s.suspect, broker.EndsConnection) }
 
 func (s *search) advance() {
 	s.step = min(s.step+1, len(experiment))
@@ -174,12 +171,10 @@ func (s *Session) endControl(ctx context.Context, err error) error {
 
 // noteSuspect lets `walferry dlq show` name a suspect for which no control has passed, and `walferry dlq add` decide on it.
 func (s *Session) noteSuspect(ctx context.Context) {
-	n := halt.NoteOf(&s.DB, s.where, s.search.poison())
-	n.Unproven = true
+	n := s.unproven(s.search.poison())
 	if s.Store == nil || s.Poison.Note != nil && s.Poison.Note.Position == n.Position {
 		return
 	}
-	s.DB.Log.Warn().Str("position", n.Position).Str("hint", "if the broker is healthy, `walferry dlq show` has the command that makes it a dead letter").
-		Msg("the connection keeps ending at one event: " + halt.WhyUnproven)
+	s.logUnproven(n)
 	s.writeNote(ctx, n)
 }

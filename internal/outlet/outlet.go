@@ -75,6 +75,7 @@ type Outlet struct {
 	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
 	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
 	search    search
+	failing   *failing  // of the current session
 	waiting   time.Time // see halt.PoisonNote.Waiting
 }
 
@@ -100,7 +101,7 @@ func New(db database.DB, m *monitor.Monitor, topics *kafkasink.Topics) *Outlet {
 func (o *Outlet) SinkConfig() broker.Config {
 	cfg := o.DB.Publishing()
 	cfg.Observe, cfg.Resumes = o.Monitor.Observer(), true
-	cfg.Busy = o.Monitor.BusyKey.Store
+	cfg.Busy, cfg.Failing = o.Monitor.BusyKey.Store, o.failing.tell
 	logWaiting := cfg.Waiting
 	cfg.Waiting = func(why string) {
 		logWaiting(why)

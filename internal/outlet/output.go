@@ -20,11 +20,11 @@ func (s *Session) Send(ctx context.Context, ev *decode.Event, at time.Time) erro
 	switch noted := n != nil && halt.CauseOf(n).At == ev.Position; {
 	case s.attempt.control != nil:
 		return s.sendControl(ctx, ev, at)
-	case noted && n.Refused:
-		return &route.PoisonError{EventRef: route.Ref(ev, ""), Kind: route.Refused, Reason: n.Reason}
+	case noted && (n.Refused || n.Unproven && halt.Covers(&s.Poison, n, ev.Committed)):
+		return refusal(route.Ref(ev, ""), n.Reason)
 	case s.search.suspects(ev.Position):
 		return s.sendSuspect(ctx, ev, at)
-	case noted, s.suspects[ev.Position]:
+	case noted && !n.Unproven, s.suspects[ev.Position]:
 		return s.sendAlone(ctx, ev, at)
 	case s.search.careful:
 		return s.sendCarefully(ctx, ev, at)
@@ -76,7 +76,7 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 		return err
 	}
 	s.reportLetter(l)
-	if noted := s.Poison.Note; noted != nil && noted.Refused && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
+	if noted := s.Poison.Note; noted != nil && (noted.Refused || noted.Unproven) && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
 		return s.feed.Separate(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
 	return nil

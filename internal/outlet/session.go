@@ -52,6 +52,7 @@ type Session struct {
 // Begin returns a session that has opened nothing yet.
 func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.CancelFunc) *Session {
 	o.Monitor.BeginSession()
+	o.failing = &failing{told: make(chan struct{}, 1)}
 	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed, attempt: attempt{firsts: make([]event.Position, len(o.sources))}}
 }
 
@@ -68,7 +69,7 @@ func (s *Session) Prepare(save func(*state.Letter) bool, decided func(cause erro
 
 // Watch runs what every session needs beside its events, and the source's own functions, until end is called.
 func (s *Session) Watch(ctx context.Context, own ...func(context.Context) error) (end func()) {
-	return s.Background(ctx, append(own, s.watchTopics, s.awaitDisconnect, s.awaitRetry)...)
+	return s.Background(ctx, append(own, s.watchTopics, s.awaitDisconnect, s.awaitRetry, s.followFailures)...)
 }
 
 // Background runs each function in a goroutine until end is called. Any error ends the session.

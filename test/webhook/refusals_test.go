@@ -88,6 +88,52 @@ func TestAKeyThatKeepsFailingIsParked(t *testing.T) {
 	})
 }
 
+// No other key can show that the endpoint works, because the failing one fills the buffer.
+func TestAPersonCanGiveUpAnEventThatKeepsFailing(t *testing.T) {
+	eachWay(t, func(h hook) {
+		h.SetUp(parking)
+		h.answer(http.StatusInternalServerError, "bad")
+		h.Write("a-bad")
+		h.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'a', 't', '0' FROM generate_series(1, 1100)")
+		h.Write("b1")
+		h.Run()
+		h.AwaitDo(0, "dlq show", "failing at event", h.IDOf("a-bad"), "answers 500")
+		h.Do(0, "dlq add "+h.IDOf("a-bad"))
+		h.awaitLetters("1100 parked, 1 refused")
+		h.Expect("b1")
+	})
+}
+
+func TestAnEventThatPassesAfterAllIsNoLongerNamed(t *testing.T) {
+	eachWay(t, func(h hook) {
+		h.SetUp()
+		h.answer(http.StatusInternalServerError, "bad")
+		h.Write("a-bad")
+		bridge := h.Run()
+		h.AwaitDo(0, "dlq show", "failing at event", h.IDOf("a-bad"))
+		bridge.Kill()
+		h.Write("b1")
+		h.Run()
+		h.Expect("b1")
+		h.SetJudge(nil)
+		h.Expect("b1 a-bad")
+		h.AwaitDo(0, "dlq show", "no halt is recorded")
+	})
+}
+
+func TestLettersThatKeepFailingDoNotHideTheOthers(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.SetUp(letters)
+	h.answer(http.StatusUnprocessableEntity, "-")
+	h.Write(append(slices.Repeat([]string{"a-bad"}, 12), "a-good")...)
+	h.Run()
+	h.pass("z1")
+	h.answer(http.StatusServiceUnavailable, "-")
+	h.Do(1, "dlq retry", "0 published", "it was not tried")
+	h.answer(http.StatusInternalServerError, "bad")
+	h.Do(1, "dlq retry", "1 published", "12 left")
+}
+
 func TestRecoverKeepsTheIDsAndMakesDeadLetters(t *testing.T) {
 	h := newHook(t, site.WAL)
 	h.SetUp(parking)

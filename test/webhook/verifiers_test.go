@@ -43,7 +43,7 @@ func (h hook) manual() string {
 	return code
 }
 
-// During a rotation, each library has one of the two secrets. They run with their defaults, so they also parse each body as JSON.
+// During a rotation, each library has one of the two secrets. That for JavaScript runs with its defaults, so it also parses each body as JSON.
 func TestTheReferenceVerifiersAcceptTheRequests(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ secret, column, payload, options string }{

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -13,9 +14,28 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// New events may wait for a retry of dead letters, so that is not patient. It sends a letter this often, and leaves an endpoint alone after
-// this many letters have failed in a row.
-const letterTries, maxFailedLetters = 2, 10
+// New events may wait for a retry of dead letters, so that is not patient.
+const (
+	letterTries      = 2
+	maxFailedLetters = 10
+	maxLettersFail   = 30 * time.Second
+)
+
+// failedLetters are the dead letters that have failed in a row at an endpoint, with broker.Config.Retrying.
+type failedLetters struct {
+	count int
+	since time.Time
+	last  answer
+}
+
+func (f *failedLetters) add(a answer, began time.Time) {
+	*f = failedLetters{f.count + 1, cmp.Or(f.since, began), a}
+}
+
+// tooMany reports whether to leave the endpoint alone. If each letter may be at fault itself, a later one may still pass.
+func (f *failedLetters) tooMany() bool {
+	return f.count >= maxFailedLetters && (f.last.general || time.Since(f.since) >= maxLettersFail)
+}
 
 // errRefused is in the error of an event that its endpoint does not take.
 var errRefused = broker.NewError(sink.Poison, "the log of the receiver may say why", errors.New("the endpoint"))
@@ -59,7 +79,7 @@ func (l *link) deliver(e *endpoint, batch []*message) {
 func (l *link) accept(e *endpoint, batch []*message, began time.Time) {
 	l.mu.Lock()
 	e.pass(began)
-	e.letters = 0
+	e.letters = failedLetters{}
 	l.mu.Unlock()
 	for _, m := range batch {
 		l.forget(m)
@@ -97,11 +117,14 @@ func (l *link) repeat(e *endpoint, batch []*message, a answer, began time.Time) 
 		e.slow(a, began, now)
 	}
 	if spent {
-		e.letters, e.last = e.letters+1, a
+		e.letters.add(a, began)
 	}
 	overdue, why := len(batch) == 1 && e.overdue(&first.Data.record, e.GiveUpAfter, now), ""
 	if e.lasting(&first.Data.record, a) {
 		why = e.explain(a)
+	}
+	if len(batch) == 1 {
+		l.report(first, a)
 	}
 	l.mu.Unlock()
 	switch {
@@ -114,6 +137,15 @@ func (l *link) repeat(e *endpoint, batch []*message, a answer, began time.Time) 
 			l.out.Again(m, pause, why)
 		}
 	}
+}
+
+// report tells broker.Config.Failing of m, if that holds up the source and may be at fault. The caller holds l.mu.
+func (l *link) report(m *message, a answer) {
+	if l.failing == nil || a.general || m.Data.failures < few || m.Data.number != l.oldest {
+		return
+	}
+	m.Data.reported = true
+	l.failing(&broker.Failure{EventRef: m.Ref, Reason: refusalOf(m, a.what).Why(), Committed: m.Data.committed})
 }
 
 // refuse ends an event that its endpoint does not take.

@@ -24,12 +24,14 @@ type message = window.Message[flight]
 // flight is what the link keeps with a message.
 type flight struct {
 	record
-	number   uint64 // in the order of Publish
-	to       *endpoint
-	id       string
-	column   uint32          // the type of the payload; 0 if the value does not come from that column
-	batch    int             // the largest batch that it may be in
-	fallback broker.Fallback // nil if it cannot become a dead letter
+	number    uint64 // in the order of Publish
+	to        *endpoint
+	id        string
+	committed time.Time
+	column    uint32          // the type of the payload; 0 if the value does not come from that column
+	batch     int             // the largest batch that it may be in
+	fallback  broker.Fallback // nil if it cannot become a dead letter
+	reported  bool            // to broker.Config.Failing
 }
 
 // endpoint has the messages that may be sent to one URL. link.mu guards all but the client.
@@ -39,8 +41,7 @@ type endpoint struct {
 	queue   []*message
 	active  int  // requests
 	waking  bool // a timer will dispatch
-	letters int  // with broker.Config.Retrying: how many have failed in a row
-	last    answer
+	letters failedLetters
 }
 
 // link implements window.Link. The window gives it one message of each key at a time, so it may send them in any order.
@@ -50,6 +51,7 @@ type link struct {
 	endpoints []*endpoint
 	fallbacks broker.Fallbacks // may be nil
 	retrying  bool
+	failing   func(*broker.Failure) // may be nil
 	maxKept   int
 
 	alive    context.Context
@@ -71,7 +73,9 @@ type halt struct {
 }
 
 func newLink(cfg broker.Config, layout *layout) *link {
-	return &link{layout: layout, retrying: cfg.Retrying, maxKept: cfg.MaxBuffered, room: make(chan struct{}, 1), open: map[uint64]bool{}}
+	return &link{
+		layout: layout, retrying: cfg.Retrying, failing: cfg.Failing, maxKept: cfg.MaxBuffered, room: make(chan struct{}, 1), open: map[uint64]bool{},
+	}
 }
 
 // Prepare implements window.Link.
@@ -81,14 +85,14 @@ func (l *link) Prepare(ctx context.Context, m *message, ev *decode.Event) error 
 		return route.Reject(route.Unroutable, "no endpoint of sink.webhook takes its topic")
 	}
 	e := l.endpoints[i]
-	m.Data = flight{to: e, batch: e.Batch}
+	m.Data = flight{to: e, batch: e.Batch, committed: ev.Committed}
 	if err := cmp.Or(l.layout.prepare(m, ev), l.awaitRoom(ctx)); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if e.letters >= maxFailedLetters {
-		return route.Reject(route.Refused, "it was not tried, because %s", e.explain(e.last))
+	if e.letters.tooMany() {
+		return route.Reject(route.Refused, "it was not tried, because %s", e.explain(e.letters.last))
 	}
 	if l.fallbacks != nil {
 		m.Data.fallback = l.fallbacks.Keep(ev)
@@ -183,6 +187,9 @@ func (l *link) forget(m *message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.open, m.Data.number)
+	if m.Data.reported {
+		l.failing(nil)
+	}
 	for l.oldest < l.next && !l.open[l.oldest] {
 		l.oldest++
 	}
