@@ -22,6 +22,7 @@ type Writes struct {
 	Notes bool // values beside the checkpoint
 	// SystemID is set if it would write the checkpoint itself.
 	SystemID string
+	Prefix   string // of the topics of a replay
 
 	topics map[string]bool
 	more   bool
@@ -57,8 +58,12 @@ func (w *Writes) Check(ctx context.Context, o database.DB, say func(string)) err
 		say(fmt.Sprintf("not checked: the right to publish to more than the first %d topics", maxChecked))
 	}
 	topics := slices.Sorted(maps.Keys(w.topics))
-	if (w.Notes || w.SystemID != "") && o.Store != nil && o.State.Store == "" {
+	if (w.Notes || w.SystemID != "") && o.Store != nil && o.State.Store == "" && o.Sink.IsKafka() {
 		topics = append(topics, o.Checkpoint.Topic)
 	}
-	return b.MayPublish(ctx, topics)
+	unchecked, err := b.MayPublish(ctx, w.Prefix, topics)
+	if err == nil && unchecked != "" {
+		say("not checked: " + unchecked)
+	}
+	return err
 }

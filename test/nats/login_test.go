@@ -198,6 +198,7 @@ sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
 	s.Do(0, "dlq list", "no NATS subject")
 	s.Do(1, "doctor", "1 is open")
 	s.Start("reconcile").Wait()
+	s.Do(0, "replay --from-table --dry-run", "not checked: the right to publish to NATS")
 	s.Do(0, "replay --from-table")
 	bridge.Stop()
 	if strings.Contains(s.Said(), "ermission") {
@@ -207,4 +208,17 @@ sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
 	s.Do(0, "init", "added forbidden")
 	insert(s, 21, 21)
 	s.Do(1, "run", `Permissions Violation for Publish to \"forbidden\"`, "docs/nats.md")
+}
+
+func TestADryRunChecksTheRightToPublish(t *testing.T) {
+	t.Parallel()
+	const users = `authorization {users: [{user: u, password: p, permissions: {publish: {deny: ["replay.>"]}}}]}`
+	w := own(t, servers.NATSOptions{Config: users}, nats.UserInfo("u", "p"))
+	s := w.site("username: u, password: p", "", "")
+	s.Do(0, "init")
+	insert(s, 1, 1)
+	s.Do(1, "replay --from-table --dry-run", `Permissions Violation for Publish to "replay.`)
+	if said := s.Do(0, "replay --from-table --in-place --dry-run"); strings.Contains(said, "not checked") {
+		t.Errorf("the right was not checked:\n%s", said)
+	}
 }

@@ -46,6 +46,8 @@ func TestTheRightToWriteIsEnough(t *testing.T) {
 	w.insert("order", "k", 1)
 	w.await("q", 1)
 	p.Stop()
+	w.Do(0, "replay --from-table --in-place --dry-run", "not checked: RabbitMQ's topic permissions")
+	w.Do(1, "replay --from-table --dry-run", "needs the permission write", "replay.walferry")
 
 	w.configure(writer+", exchange: amq.topic", "", "on_poison: dead_letter")
 	w.Do(1, "doctor", "needs the permission write")

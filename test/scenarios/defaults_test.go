@@ -35,7 +35,8 @@ func ownRole(c *cell) {
 	bridge.Stop()
 	c.Write("b1")
 	c.Do(0, "find "+c.IDOf("b1"), ": waiting")
-	c.Do(0, "replay --from-table --dry-run", "would replay 2 rows")
+	c.Do(0, "replay --from-table --in-place --dry-run", "would replay 2 rows")
+	c.Expect("a1")
 	if c.Source.Polls {
 		c.Exec("ALTER ROLE " + c.Name + " REPLICATION")
 		c.Do(1, "switch-to-wal --dry-run", "only the owner")

@@ -41,6 +41,7 @@ func TestAReplayReachesALiveEndpointOnlyOnRequest(t *testing.T) {
 	h.SetUp(parking)
 	h.Run()
 	h.pass("a1")
+	h.Do(1, "replay --from-table --dry-run", "--in-place", `"replay.*"`)
 	h.Do(1, "replay --from-table", "--in-place", `"replay.*"`)
 
 	other := brokers.NewEndpoint(h.Site, nil)

@@ -13,7 +13,11 @@ import (
 )
 
 // MayPublish implements broker.Authorizing.
-func (b Broker) MayPublish(ctx context.Context, topics []string) error {
+func (b Broker) MayPublish(ctx context.Context, _ string, topics []string) (unchecked string, err error) {
+	return "", b.mayWrite(ctx, topics)
+}
+
+func (b Broker) mayWrite(ctx context.Context, topics []string) error {
 	options, err := b.Client()
 	if err != nil || len(topics) == 0 { // a request without topics would ask for all
 		return err

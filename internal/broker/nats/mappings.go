@@ -32,7 +32,7 @@ func (b Broker) mapping(ctx context.Context, subject string) (to string, known b
 	defer cancel()
 	defer context.AfterFunc(c.alive, cancel)()
 	sub, err := c.nc.SubscribeSync(c.nc.NewInbox())
-	if err != nil || c.nc.PublishMsg(&nats.Msg{Subject: subject, Header: nats.Header{"Nats-Trace-Dest": {sub.Subject}, "Nats-Trace-Only": {"true"}}}) != nil {
+	if err != nil || c.nc.PublishMsg(traceOnly(subject, sub.Subject)) != nil {
 		return "", false
 	}
 	for {
@@ -53,6 +53,11 @@ func (b Broker) mapping(ctx context.Context, subject string) (to string, known b
 			return "", true
 		}
 	}
+}
+
+// traceOnly returns a message that the server delivers to nobody. It sends a trace to inbox instead.
+func traceOnly(subject, inbox string) *nats.Msg {
+	return &nats.Msg{Subject: subject, Header: nats.Header{"Nats-Trace-Dest": {inbox}, "Nats-Trace-Only": {"true"}}}
 }
 
 // tracesMessages reports whether a server is 2.11 or newer. An older one would deliver the message.

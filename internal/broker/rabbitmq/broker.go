@@ -39,7 +39,7 @@ const (
 	maxSent    = 2048 // those of them that RabbitMQ has
 )
 
-// Broker implements broker.Broker, broker.Prepared and broker.Checked.
+// Broker implements broker.Broker, broker.Authorizing, broker.Prepared and broker.Checked.
 type Broker struct {
 	Config     config.RabbitMQ
 	MaxRecords int // the database's share of the unconfirmed events of the process; 0: no limit of its own

@@ -130,46 +130,21 @@ func (k *check) exchange(ctx context.Context, t target) bool {
 	return true
 }
 
-// probeExpiration is no number. RabbitMQ refuses it after it has checked size, permission and exchange, and before it routes the message.
-const probeExpiration = "probe of walferry doctor"
-
-// publishing sends a message of the largest size that RabbitMQ must refuse, so that no exchange gets it. The transaction is for other servers
-// that speak AMQP. It reports whether further exchanges can be checked.
+// publishing probes an exchange with a message of the largest size. It reports whether further exchanges can be checked.
 func (k *check) publishing(ctx context.Context, t target) bool {
 	const name = "publishing"
-	c, err := connectNode(ctx, k.login, callLimit) // the client ends a connection on which a closed channel still gets an answer
+	c, err := connectNode(ctx, k.login, callLimit)
 	if err != nil {
 		k.Fail(name, "walferry publishes the events there", err)
 		return false
 	}
-	defer c.close()
-	blocked, alarm := c.NotifyBlocked(make(chan amqp.Blocking, 8)), make(chan string, 1)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		for b := range blocked {
-			if b.Active && len(alarm) == 0 {
-				alarm <- alarmed(b.Reason)
-				cancel()
-			}
-		}
-	}()
 	key := strings.ReplaceAll(t.topics[0], "*", "x")
-	err = c.ask(ctx, func(channel *amqp.Channel) error {
-		if err := channel.Tx(); err != nil {
-			return err
-		}
-		probe := amqp.Publishing{Expiration: probeExpiration, Body: make([]byte, k.maxRecord)}
-		if err := channel.PublishWithContext(ctx, t.exchange, key, false, false, probe); err != nil {
-			return err
-		}
-		return channel.TxRollback()
-	})
+	alarm, err := c.probe(ctx, address{t.exchange, key}, int(k.maxRecord))
 	switch blame := k.blame(t.exchange, err); {
-	case len(alarm) > 0:
-		k.Add(finding.Failure, name, <-alarm, "events wait in the WAL until the alarm is over", "let consumers empty their queues, or give the node more memory or disk")
+	case alarm != "":
+		k.Add(finding.Failure, name, alarm, "events wait in the WAL until the alarm is over", "let consumers empty their queues, or give the node more memory or disk")
 		return false
-	case err == nil, strings.Contains(err.Error(), probeExpiration):
+	case err == nil:
 		k.OK(name, "the user may publish %v to exchange %q, unless a topic permission forbids the routing key", k.maxRecord, t.exchange)
 	case code(err) == amqp.PreconditionFailed && !strings.Contains(err.Error(), "message size"):
 		k.Add(finding.Note, name, fmt.Sprintf("unknown whether the user may publish to exchange %q: %v", t.exchange, reason(err)), "")

@@ -12,10 +12,15 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
+// createsForReplay reports whether a replay with a prefix creates its exchange, given the option exchange.
+func createsForReplay(prefix, live string) bool {
+	return prefix != "" && live != "" && !strings.Contains(live, "{") && len(prefix+live) <= config.MaxShortString
+}
+
 // prepareReplay creates the exchange of a replay with a prefix, if its name is known and it is missing.
 func (c *connection) prepareReplay(ctx context.Context, live string, cfg broker.Config) error {
 	exchange := cfg.Route.TopicPrefix + live
-	if cfg.Route.TopicPrefix == "" || live == "" || strings.Contains(live, "{") || len(exchange) > config.MaxShortString {
+	if !createsForReplay(cfg.Route.TopicPrefix, live) {
 		return nil
 	}
 	// A policy may give all exchanges an alternate exchange, whose queues would get the replay. An argument takes precedence over it.

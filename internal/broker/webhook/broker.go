@@ -34,7 +34,7 @@ const (
 	maxPending = 8192
 )
 
-// Broker implements broker.Broker, broker.Checked and broker.Probed.
+// Broker implements broker.Broker, broker.Authorizing, broker.Checked and broker.Probed.
 type Broker struct {
 	Endpoints  config.Webhooks
 	Database   string
@@ -44,19 +44,19 @@ type Broker struct {
 
 // Open implements broker.Broker. It connects to no endpoint, so that one that is down does not stop the others.
 func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) {
+	endpoints, err := b.endpointsFor(cfg.Route.TopicPrefix)
+	if err != nil {
+		return nil, err
+	}
 	l := newLink(cfg, newLayout(b, cfg))
 	parallel := 0
-	for _, w := range b.endpointsFor(cfg.Route.TopicPrefix) {
+	for _, w := range endpoints {
 		c, err := newClient(w)
 		if err != nil {
 			return nil, err
 		}
 		l.endpoints = append(l.endpoints, &endpoint{client: c, pace: pace{most: w.Concurrency, limit: w.Concurrency}})
 		parallel += w.Concurrency * w.Batch
-	}
-	if prefix := cfg.Route.TopicPrefix; len(l.endpoints) == 0 {
-		return nil, hint.Errorf(fmt.Sprintf("--in-place sends the events to the live endpoints; or add an endpoint with topics: [%q], before the others", prefix+"*"),
-			"no endpoint of sink.webhook asks for topics that begin with %q", prefix)
 	}
 	pending := min(rounds*parallel, maxPending, b.MaxRecords)
 	l.alive, l.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -68,14 +68,24 @@ func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) 
 }
 
 // endpointsFor returns the endpoints for topics with a prefix. Their patterns must spell it out, so that a replay reaches no live endpoint by a *.
-func (b Broker) endpointsFor(prefix string) (chosen config.Webhooks) {
+func (b Broker) endpointsFor(prefix string) (chosen config.Webhooks, err error) {
 	for _, w := range b.Endpoints {
 		w.Topics = slices.DeleteFunc(slices.Clone(w.Topics), func(pattern string) bool { return !strings.HasPrefix(pattern, prefix) })
 		if prefix == "" || len(w.Topics) > 0 {
 			chosen = append(chosen, w)
 		}
 	}
-	return chosen
+	if len(chosen) == 0 {
+		return nil, hint.Errorf(fmt.Sprintf("--in-place sends the events to the live endpoints; or add an endpoint with topics: [%q], before the others", prefix+"*"),
+			"no endpoint of sink.webhook asks for topics that begin with %q", prefix)
+	}
+	return chosen, nil
+}
+
+// MayPublish implements broker.Authorizing.
+func (b Broker) MayPublish(_ context.Context, prefix string, _ []string) (unchecked string, err error) {
+	_, err = b.endpointsFor(prefix)
+	return "whether the endpoints accept walferry's requests; `walferry doctor --send-test-event` tries that", err
 }
 
 // Classify implements broker.Broker.

@@ -43,6 +43,7 @@ func (r *run) openOutput(ctx context.Context) error {
 		o.Open, o.Timeout = publish.To(o.Broker, cfg), publish.Timeout
 	}
 	if r.DryRun {
+		r.writes.Prefix = cfg.Route.TopicPrefix
 		o.Open = func(context.Context) (sink.Sink, error) { return &counter{router: r.router}, nil }
 	}
 	o.Spans = publish.Spans{None: r.DryRun || r.Lines != nil, Copies: true, TopicPrefix: cfg.Route.TopicPrefix}

@@ -1,0 +1,41 @@
+package nats
+
+import (
+	"context"
+	"fmt"
+	"strings"
+)
+
+// MayPublish implements broker.Authorizing. It sends messages that the server only traces.
+func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) (unchecked string, err error) {
+	const untraced = "the right to publish to NATS; that needs nats-server 2.11 or newer, and the right to publish to walferry's inbox"
+	c, err := b.Connect(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	if !tracesMessages(c.Version()) {
+		return untraced, nil
+	}
+	inbox := c.nc.NewInbox()
+	for _, topic := range topics {
+		if !isSubject(topic) { // the event is poison
+			continue
+		}
+		if err := c.nc.PublishMsg(traceOnly(topic, inbox)); err != nil {
+			return "", explain(err)
+		}
+	}
+	if err := c.nc.FlushTimeout(connectTimeout); err != nil {
+		return "", explain(err)
+	}
+	switch err := c.nc.LastError(); {
+	case err != nil && strings.Contains(err.Error(), inbox):
+		return untraced, nil
+	case err != nil:
+		return "", explain(fmt.Errorf("check the right to publish: %w", err))
+	case prefix != "":
+		return "the right and the room to create the stream of the replay, if it is missing", nil
+	}
+	return "", nil
+}
