@@ -15,7 +15,6 @@ import (
 	"github.com/walferry/walferry/internal/ops/dlq"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/publish"
 )
 
 func dlqRetryCommand() *cobra.Command {
@@ -125,7 +124,7 @@ func printRetried(w io.Writer, name string, r deadletter.Result) {
 	say := sayTo(w, name)
 	say(fmt.Sprintf("dead letters: %d published, %d discarded, %d left", r.Published, r.Discarded, r.Open))
 	if r.Late > 0 {
-		say(plural.Sprintf("%d of them had not parked {its key|their keys} in the stream: %s", r.Late, publish.Late))
+		say(plural.Sprintf("%d of them may arrive after later events of {its key|their keys}", r.Late))
 	}
 	if r.Superseded > 0 {
 		say(plural.Sprintf("%d more {is|are} closed as superseded: the topic is compacted, and a later event with the same key was delivered", r.Superseded))

@@ -140,7 +140,7 @@ func (b *brokers) checkBrokers(ctx context.Context) error {
 			fmt.Sprintf("set advertised.listeners of broker %d to an address that this host can reach, and restart the broker", broker.NodeID))
 	}
 	if reached == len(brokers) {
-		b.OK("advertised.listeners", "%d of %d brokers can be reached", reached, reached)
+		b.OK("advertised.listeners", "each broker can be reached (%d of %d)", reached, reached)
 	}
 	return nil
 }
