@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"cmp"
 	"encoding/json"
 	"regexp"
 	"slices"
@@ -30,10 +31,17 @@ func replay(w *world, pick int) {
 	w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp})
 }
 
-func replayTable(w *world) {
+// replayTable replays all rows, or sometimes those of one key.
+func replayTable(w *world, pick int) {
 	state := w.makeRoom()
-	r := w.story.expect(w.command("replay --in-place --from-table"), w.exits(0, either(w.options[compacted], exitError, 0))...)
-	w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp, Replayed: r.exit == 0})
+	var args []string
+	if rows := w.db.rows(); pick%3 == 0 && len(rows) > 0 {
+		args = []string{"--key=" + cmp.Or(w.model.Event(slices.Max(rows)).Key, "k")}
+		w.story.tell("with %s", args[0])
+	}
+	mayFail := w.options[compacted] || args != nil // the key may have no row that can be published
+	r := w.story.expect(w.command("replay --in-place --from-table", args...), w.exits(0, either(mayFail, exitError, 0))...)
+	w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp, Replayed: r.exit == 0 && args == nil})
 }
 
 // decide makes a dead letter of the event that the bridge has halted before.
@@ -68,6 +76,10 @@ func retry(w *world, choose func() int) string {
 			args = append(args, "--discard", l.position)
 			w.story.tell("giving up %d", event)
 		}
+	}
+	if args != nil && event%2 == 0 { // the retry then finds it discarded
+		r := w.story.expect(w.command("dlq discard", args[1]), 0, exitError)
+		w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp, Discard: event})
 	}
 	r := w.story.expect(w.command("dlq retry", args...), 0, exitError)
 	w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp, Discard: event})

@@ -58,7 +58,7 @@ func do(w *world, s step) {
 		"run-recover":    func() { runRecover(w) },
 		"accept-gap":     func() { acceptGap(w, s.pick%2 == 0) },
 		"replay":         func() { replay(w, s.pick) },
-		"replay-table":   func() { replayTable(w) },
+		"replay-table":   func() { replayTable(w, s.pick) },
 		"dlq-add":        func() { decide(w) },
 		"retry":          func() { retry(w, func() int { return 0 }) },
 		"discard": func() {
