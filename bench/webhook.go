@@ -39,10 +39,10 @@ func webhooks(events int64) experiment {
 func posters() map[string]contestant {
 	all := map[string]contestant{
 		webhookName + bareClient: {to: webhookName, publishes: true, command: produceCommand},
-		webhookName + whileAway:  {to: webhookName, reads: true, publishes: true, command: endlessCommand, finished: awaitAfterOutage},
 	}
 	for _, to := range []string{webhookName, webhookBatches} {
 		all[to] = contestant{to: to, reads: true, publishes: true, command: walferryCommand("")}
+		all[to+whileAway] = contestant{to: to, reads: true, publishes: true, command: endlessCommand, finished: awaitAfterOutage}
 		all[to+byDebezium] = contestant{to: to, reads: true, publishes: true, peer: true, command: debeziumCommand, finished: awaitRecords}
 	}
 	return all
