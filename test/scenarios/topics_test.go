@@ -16,6 +16,9 @@ import (
 
 var topics = flag.Int("topics", 1500, "how many topics the test with a topic for each key has")
 
+// By default, reconcile sorts rows in 256 MiB, however many topics they have.
+const smallReconcile = "reconcile --memory 16MiB"
+
 // Kafka is left out, because its brokers cannot have that many topics.
 func TestScenarioOfATopicForEachKey(t *testing.T) {
 	t.Parallel()
@@ -55,7 +58,7 @@ func topicForEachKey(c *cell) {
 		c.T.Errorf("the scrape is too large, or the page lacks the other topics")
 	}
 	if c.readable {
-		c.bounded(0, "reconcile")
+		c.bounded(0, smallReconcile)
 	}
 	c.bounded(0, "find "+c.Query("SELECT id FROM outbox WHERE aggregateid = $1", key+"1200"))
 	bridge.Stop()
@@ -77,7 +80,7 @@ func topicForEachKey(c *cell) {
 func (c *cell) expectOneDifferent(key string) {
 	c.Exec("UPDATE outbox SET payload = '2' WHERE aggregateid = $1", key)
 	path := filepath.Join(c.Dir, "report")
-	c.bounded(exitDefects, "reconcile --report "+path)
+	c.bounded(exitDefects, smallReconcile+" --report "+path)
 	report, err := os.ReadFile(path)
 	c.Check(err)
 	if text := string(report); strings.Count(text, "\n") != 1 || !strings.Contains(text, `"different"`) || !strings.Contains(text, c.Name+"."+key) {
