@@ -159,11 +159,15 @@ func (h *harness) runCommand(ctx context.Context, r run, config string, args ...
 		}
 	}
 	cmd := exec.CommandContext(ctx, h.bed.binary(r.name), append([]string{"run", "--config", path}, args...)...)
-	if h.bed.profiles != "" && r.round > 0 {
-		name := fmt.Sprintf("%s-%s-%d.pprof", r.wal.Name, r.name, r.round)
-		cmd.Env = append(os.Environ(), "WALFERRY_CPU_PROFILE="+filepath.Join(h.bed.profiles, name))
-	}
+	h.profile(cmd, r.wal.Name+"-"+r.name, r.round)
 	return cmd, nil
+}
+
+// profile has walferry write a CPU profile, if --profile asks for that and the round is no warm-up.
+func (h *harness) profile(cmd *exec.Cmd, name string, round int) {
+	if h.bed.profiles != "" && round > 0 {
+		cmd.Env = append(os.Environ(), "WALFERRY_CPU_PROFILE="+filepath.Join(h.bed.profiles, fmt.Sprintf("%s-%d.pprof", name, round)))
+	}
 }
 
 // initialize runs `walferry init`.

@@ -123,6 +123,8 @@ type Burst struct {
 	Seconds    float64 `json:"seconds"`              // from the commit until the broker had Delivered events
 	Start      float64 `json:"start_seconds"`        // from the start of the process until the broker had an earlier event
 	RoundTrip  float64 `json:"round_trip_ms"`        // of the longer delay, as measured just before
+	CPU        float64 `json:"cpu_seconds"`          // of the contestant, with its start
+	BrokerCPU  float64 `json:"broker_cpu_seconds"`   // within Seconds
 	PeakRSS    int64   `json:"peak_rss_bytes"`
 }
 
@@ -167,7 +169,7 @@ func (h *harness) measureWorkloads(ctx context.Context, cells []cell, o options)
 func workloadTable(bursts []Burst) table {
 	t := table{title: "Workloads: median (min–max); ~ is projected from a run that --limit has ended", rows: [][]string{{
 		"broker", "workload", "contestant", "rounds", "round trip ms", "events/s", "seconds", "× keys", "× walferry",
-		"start s", "with start, × keys", "peak RSS MB",
+		"start s", "with start, × keys", "peak RSS MB", "CPU s, with start", "broker CPU s",
 	}}}
 	var seen [][3]string
 	for _, b := range bursts {
@@ -181,11 +183,11 @@ func workloadTable(bursts []Burst) table {
 // workloadRow sums up the bursts that are like first. Ratios are taken within a round.
 func workloadRow(all []Burst, first Burst) []string {
 	own := slices.DeleteFunc(slices.Clone(all), func(b Burst) bool { return b.row() != first.row() })
-	var trips, rates, seconds, starts []float64
+	var trips, rates, seconds, starts, cpu, brokerCPU []float64
 	mark, peak := "", int64(0)
 	for _, b := range own {
 		trips, rates, seconds, starts = append(trips, b.RoundTrip), append(rates, b.rate()), append(seconds, b.whole()), append(starts, b.Start)
-		peak = max(peak, b.PeakRSS)
+		peak, cpu, brokerCPU = max(peak, b.PeakRSS), append(cpu, b.CPU), append(brokerCPU, b.BrokerCPU)
 		if b.Delivered < b.Events {
 			mark = "~"
 		}
@@ -205,5 +207,6 @@ func workloadRow(all []Burst, first Burst) []string {
 		first.Broker, first.Workload, first.Contestant, strconv.Itoa(len(own)), fmt.Sprintf("%.2f", seriesOf(trips).median), thousands(seriesOf(rates).median),
 		mark + medianAndRange(seconds), ratio(usualWorkload, first.Contestant, Burst.whole), ratio(first.Workload, walferry, Burst.whole),
 		fmt.Sprintf("%.2f", seriesOf(starts).median), ratio(usualWorkload, first.Contestant, Burst.withStart), megabytes(peak),
+		fmt.Sprintf("%.2f", seriesOf(cpu).median), fmt.Sprintf("%.2f", seriesOf(brokerCPU).median),
 	}
 }

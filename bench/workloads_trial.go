@@ -68,7 +68,7 @@ func (t *workloadTrial) run(ctx context.Context) (b Burst, err error) {
 	if cmd.Process != nil {
 		<-observed
 	}
-	b.PeakRSS = used.peakRSS
+	b.PeakRSS, b.CPU = used.peakRSS, used.cpu.total()
 	return b, explain(err)
 }
 
@@ -164,7 +164,9 @@ func (t *workloadTrial) walferry(ctx context.Context, port int) (*exec.Cmd, erro
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		return nil, err
 	}
-	return exec.CommandContext(ctx, binary, "run", "--config", path), t.h.bed.initialize(ctx, path)
+	cmd := exec.CommandContext(ctx, binary, "run", "--config", path)
+	t.h.profile(cmd, t.broker+"-"+t.name+"-"+t.contestant, t.round)
+	return cmd, t.h.bed.initialize(ctx, path)
 }
 
 func (t *workloadTrial) debezium(ctx context.Context, port int) (*exec.Cmd, error) {
@@ -199,6 +201,10 @@ func (t *workloadTrial) observe(ctx context.Context, b *Burst, before int64) err
 			return err
 		}
 	}
+	idle, err := cpuSoFar(t.out)
+	if err != nil {
+		return err
+	}
 	start = time.Now()
 	for _, conn := range t.conns {
 		if _, err := conn.Exec(ctx, "COMMIT"); err != nil {
@@ -210,7 +216,9 @@ func (t *workloadTrial) observe(ctx context.Context, b *Burst, before int64) err
 	if err == nil && (b.Delivered <= 0 || b.Delivered > t.events) {
 		err = fmt.Errorf("after %.1f s the broker has %d records, want %d", b.Seconds, b.Delivered, t.events)
 	}
-	return err
+	busy, cpuErr := cpuSoFar(t.out)
+	b.BrokerCPU = busy.broker - idle.broker
+	return errors.Join(err, cpuErr)
 }
 
 // inserts returns the statements that write the events of a database.
