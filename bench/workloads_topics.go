@@ -22,6 +22,8 @@ type family struct {
 	topics int // at most
 	count  func(context.Context) (int64, error)
 	remove func(context.Context) error
+	// sample counts the records of one topic. It is nil unless counting all is much work for the broker.
+	sample func(context.Context) (int64, error)
 }
 
 // familyIn returns a family whose records are all in the stream or queue with its name.
@@ -71,6 +73,9 @@ func (k kafkaOutlet) family(ctx context.Context, name string, w workload) (famil
 	if w.missing {
 		reach = ahead
 		return f, nil
+	}
+	if w.topics {
+		f.sample = func(ctx context.Context) (int64, error) { return k.count(ctx, names[len(names)-1]) }
 	}
 	created, err := kadm.NewClient(k.client).CreateTopics(ctx, each, 1, nil, names...)
 	if err = errors.Join(err, created.Error()); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {

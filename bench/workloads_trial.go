@@ -191,7 +191,7 @@ func (t *workloadTrial) observe(ctx context.Context, b *Burst, before int64) err
 		}
 	}
 	before += int64(len(t.conns))
-	records, err := t.await(ctx, before, start.Add(5*time.Minute))
+	records, err := awaitCount(ctx, t.family.count, before, start.Add(5*time.Minute))
 	if err != nil || records != before {
 		return cmp.Or(err, fmt.Errorf("after the start the broker has %d records, want %d", records, before))
 	}
@@ -200,6 +200,10 @@ func (t *workloadTrial) observe(ctx context.Context, b *Burst, before int64) err
 		if _, err := conn.Exec(ctx, "BEGIN;"+t.inserts(i)); err != nil {
 			return err
 		}
+	}
+	awaitSample, err := t.watchSample(ctx)
+	if err != nil {
+		return err
 	}
 	idle, err := cpuSoFar(t.out)
 	if err != nil {
@@ -211,7 +215,10 @@ func (t *workloadTrial) observe(ctx context.Context, b *Burst, before int64) err
 			return err
 		}
 	}
-	records, err = t.await(ctx, before+t.events, start.Add(t.limit))
+	if err := awaitSample(start.Add(t.limit)); err != nil {
+		return err
+	}
+	records, err = awaitCount(ctx, t.family.count, before+t.events, start.Add(t.limit))
 	b.Delivered, b.Seconds = records-before, time.Since(start).Seconds()
 	if err == nil && (b.Delivered <= 0 || b.Delivered > t.events) {
 		err = fmt.Errorf("after %.1f s the broker has %d records, want %d", b.Seconds, b.Delivered, t.events)
@@ -238,12 +245,24 @@ func (t *workloadTrial) inserts(database int) (sql string) {
 	return sql
 }
 
-// await returns how many records the broker has, as soon as that is want or the deadline has passed.
+// watchSample returns a function that waits until the sampled topic has got its share of the events, if there is such a topic.
+func (t *workloadTrial) watchSample(ctx context.Context) (await func(deadline time.Time) error, err error) {
+	if t.family.sample == nil {
+		return func(time.Time) error { return nil }, nil
+	}
+	before, err := t.family.sample(ctx)
+	return func(deadline time.Time) error {
+		_, err := awaitCount(ctx, t.family.sample, before+t.events/int64(t.family.topics), deadline)
+		return err
+	}, err
+}
+
+// awaitCount returns how many records the broker has, as soon as that is want or the deadline has passed.
 // The more work a count is for the broker, the longer is the pause after it.
-func (t *workloadTrial) await(ctx context.Context, want int64, deadline time.Time) (int64, error) {
+func awaitCount(ctx context.Context, count func(context.Context) (int64, error), want int64, deadline time.Time) (int64, error) {
 	for {
 		asked := time.Now()
-		records, err := t.family.count(ctx)
+		records, err := count(ctx)
 		if err != nil || records >= want || time.Now().After(deadline) {
 			return records, err
 		}
