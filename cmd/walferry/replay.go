@@ -228,7 +228,7 @@ func (f *replayFlags) summarize(w io.Writer, r *replay.Report, complete bool) {
 	case f.DryRun:
 		verb = "would replay"
 	case !complete:
-		verb, doubt = "sent", ", of which the last may not have arrived"
+		verb, doubt = "sent", ", but the replay is incomplete, so some or all may not have arrived"
 	}
 	what := english.Plural(int(r.Events), "row", "")
 	if !f.table {

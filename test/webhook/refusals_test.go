@@ -98,6 +98,7 @@ func TestAPersonCanGiveUpAnEventThatKeepsFailing(t *testing.T) {
 		h.Write("b1")
 		h.Run()
 		h.AwaitDo(0, "dlq show", "failing at event", h.IDOf("a-bad"), "answers 500")
+		h.AwaitDo(1, "status", "`walferry dlq show` names the event")
 		h.Do(0, "dlq add "+h.IDOf("a-bad"))
 		h.awaitLetters("1100 parked, 1 refused")
 		h.Expect("b1")

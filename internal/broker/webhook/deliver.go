@@ -126,6 +126,9 @@ func (l *link) repeat(e *endpoint, batch []*message, a answer, began time.Time) 
 	if len(batch) == 1 {
 		l.report(first, a)
 	}
+	if first.Data.reported && !a.general {
+		why += "; `walferry dlq show` names the event"
+	}
 	l.mu.Unlock()
 	switch {
 	case spent:

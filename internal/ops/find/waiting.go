@@ -75,7 +75,7 @@ func (r *run) whyWaiting(e *Event) string {
 	case r.names(r.decided, e):
 		why = append(why, "after `walferry dlq add`, it becomes a dead letter as soon as the bridge continues")
 	case r.halt != nil && r.halt.Unproven:
-		why = append(why, "the connection to the broker keeps ending at event "+r.halt.Position+": see `walferry dlq show`")
+		why = append(why, "publishing keeps failing at event "+r.halt.Position+": see `walferry dlq show`")
 	case r.names(r.halt, e):
 		why = append(why, "the bridge has halted at this event, "+r.halt.Position+": "+r.halt.Reason+"; `walferry dlq show` says how it can continue")
 	case r.halt != nil:

@@ -32,7 +32,7 @@ func (r *recovery) announce(context.Context) error {
 		r.note("keeps the slot, which is at " + r.slot.ConfirmedFlush.String() + ", and leaves to it the rows that it still has. " +
 			"Those that precede a row which it lacks are duplicated, to keep the order")
 	}
-	r.note(r.bound.String())
+	r.note(r.bound.describe(r.Broker))
 	r.note("duplicates are possible: rows that were updated after they were published, and events that have expired from their topic and are not recorded as delivered")
 	return nil
 }

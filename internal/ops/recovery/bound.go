@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -18,7 +19,10 @@ type bound struct {
 	why   string
 }
 
-func (b bound) String() string {
+func (b bound) describe(to broker.Broker) string {
+	if _, readable := to.(broker.Readable); !readable {
+		return b.why
+	}
 	from := "from the beginning"
 	if !b.from.IsZero() {
 		from = "from " + b.from.UTC().Format(time.RFC3339) + " on"

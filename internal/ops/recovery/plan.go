@@ -177,7 +177,7 @@ func (r *recovery) openSnapshot(ctx context.Context) error {
 	}
 	if _, next, ok := table.SnapshotLimits(r.snapshot.XIDs); !ok || r.bound.since > next {
 		r.bound = bound{why: fmt.Sprintf("every row is a candidate, because the checkpoint has transaction %d, which this server has not reached", r.bound.since)}
-		r.note(r.bound.String())
+		r.note(r.bound.describe(r.Broker))
 		r.streak.Forget(0)
 	}
 	return nil
