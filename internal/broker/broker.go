@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -37,6 +38,8 @@ var ErrReopen = errors.New("its partitions or its configuration have changed")
 // Config says how a sink publishes. Its functions may be nil.
 type Config struct {
 	sink.Config
+	// Sources has the options of each of Route.Sources. A Broker cannot know them earlier, because a command adds the tables that match a pattern.
+	Sources []*config.Routing
 	// Screen checks each event against the limits of its topic, so that it is rejected alone, and before it is sent.
 	Screen bool
 	// Retrying says that the events are dead letters. A Refuser then waits in Publish for each answer, and rejects an event that is not accepted soon.

@@ -21,6 +21,7 @@ func (o Settings) Publishing() broker.Config {
 		Screen: slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
 
 		Waiting: o.logWaiting,
+		Sources: o.Database.Sources(),
 	}
 }
 

@@ -69,7 +69,7 @@ func openRabbitMQ(o Options) broker.Broker {
 }
 
 func openWebhook(o Options) broker.Broker {
-	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, Sources: o.Database.Sources(), MaxRecords: o.Limits().Records}
+	return webhook.Broker{Endpoints: *o.Sink.Webhook, Database: o.Database.Name, MaxRecords: o.Limits().Records}
 }
 
 func openKafka(o Options) broker.Broker { return o.kafka() }

@@ -41,7 +41,7 @@ func (o Options) OpenSink(ctx context.Context, cfg kafkasink.Config) (sink.Sink,
 	if k, ok := brokerOf(o).(kafkabroker.Broker); ok {
 		return k.OpenSink(ctx, cfg)
 	}
-	return brokerOf(o).Open(ctx, broker.Config{Config: cfg.Config})
+	return brokerOf(o).Open(ctx, broker.Config{Config: cfg.Config, Sources: o.Database.Sources()})
 }
 
 // Checkpoints returns the configuration of the database's checkpoint store in Kafka. systemID, the Postgres system identifier, may be empty unless

@@ -1,12 +1,16 @@
 package webhook
 
 import (
+	"fmt"
+	"net/http"
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -55,5 +59,27 @@ func TestAReplayReachesALiveEndpointOnlyOnRequest(t *testing.T) {
 	h.Do(0, "replay --from-table --in-place")
 	if got := h.firsts("a"); got != "a1 a1" {
 		t.Errorf("got %s, want a new webhook-id in the replay", got)
+	}
+}
+
+func TestACommandSendsTheTablesOfAPatternInTheirFormat(t *testing.T) {
+	h := newHook(t, site.WAL)
+	h.SetUp()
+	h.Write("a1")
+	for _, tenant := range []string{"t1", "t2", "t3"} {
+		h.Exec(fmt.Sprintf("CREATE SCHEMA %s; CREATE TABLE %[1]s.outbox (LIKE outbox INCLUDING ALL); INSERT INTO %[1]s.outbox OVERRIDING SYSTEM VALUE TABLE outbox", tenant))
+	}
+	h.Use(site.Keys{Table: "on_poison: halt}, {table: 't*.outbox', content_type: application/vnd.tenant"})
+	h.Do(0, "init --no-backfill")
+	var typed atomic.Int64
+	h.SetJudge(func(_ http.ResponseWriter, r *http.Request, _ []receiver.Event) int {
+		if r.Header.Get("Content-Type") == "application/vnd.tenant" {
+			typed.Add(1)
+		}
+		return http.StatusOK
+	})
+	h.Do(0, "replay --from-table --in-place", "4 rows")
+	if got := typed.Load(); got != 3 {
+		t.Errorf("got %d requests with the content type of the pattern, want 3", got)
 	}
 }

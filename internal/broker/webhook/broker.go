@@ -38,8 +38,7 @@ const (
 type Broker struct {
 	Endpoints  config.Webhooks
 	Database   string
-	Sources    []*config.Routing // indexed by decode.Event.Source
-	MaxRecords int               // limits the events that are not acknowledged
+	MaxRecords int // limits the events that are not acknowledged
 }
 
 // Open implements broker.Broker. It connects to no endpoint, so that one that is down does not stop the others.

@@ -98,7 +98,7 @@ func (c *client) probe(ctx context.Context, found *finding.List) {
 	m.Topic, m.Time = name, now
 	m.Value = fmt.Appendf(nil, `{"id":%q,"type":%q,"timestamp":%q,"version":null,"data":{}}`, id, name, now.UTC().Format(time.RFC3339))
 	m.Add(event.HeaderID, []byte(id))
-	l := newLayout(Broker{Sources: []*config.Routing{{}}}, broker.Config{})
+	l := newLayout(Broker{}, broker.Config{Sources: []*config.Routing{{}}})
 	r := l.single(m)
 	if c.Batch > 1 {
 		r = l.batch([]*message{m})

@@ -59,7 +59,7 @@ func (d *destination) judge(_ http.ResponseWriter, _ *http.Request, events []rec
 
 func (d *destination) Open(t *testing.T, cfg sink.Config) sink.Sink {
 	w := config.Webhook{URL: config.Secret(d.server.URL), Secret: receiver.Secret, Concurrency: 8, Batch: d.batch, Timeout: time.Minute}
-	s, err := Broker{Endpoints: config.Webhooks{w}, Sources: []*config.Routing{{}}, MaxRecords: 1000}.Open(t.Context(), broker.Config{Config: cfg})
+	s, err := Broker{Endpoints: config.Webhooks{w}, MaxRecords: 1000}.Open(t.Context(), broker.Config{Config: cfg, Sources: []*config.Routing{{}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,7 +72,7 @@ type layout struct {
 }
 
 func newLayout(b Broker, cfg broker.Config) *layout {
-	l := &layout{database: b.Database, sources: b.Sources, own: []string{
+	l := &layout{database: b.Database, sources: cfg.Sources, own: []string{
 		event.HeaderID, event.HeaderSource, event.HeaderReplay, event.HeaderClaimCheck, event.HeaderDatabase, "traceparent", "tracestate",
 	}}
 	if cfg.Route.PositionHeader != "" {
