@@ -168,7 +168,7 @@ func (d *drill) ends(alert string) {
 func badRow(d *drill) {
 	all := d.start()
 	p := all[0]
-	d.write("order item")
+	d.write("order\titem")
 	d.names(p, "the bad row", "Halted until somebody acts", "<code>walferry dlq add --database shop ", "the event with id")
 	d.fires("WalferryHalted", time.Minute)
 	d.agree(all, "halted: event "+strings.TrimPrefix(position(d.T, p), "POSITION="), 0)
@@ -182,7 +182,7 @@ func deadLetter(_ *testing.T, deploy func(options) *drill) {
 	d := deploy(options{table: "on_poison: dead_letter"})
 	all := d.start()
 	p := all[0]
-	d.write("order item")
+	d.write("order\titem")
 	d.names(p, "the dead letter", "1 open", "walferry dlq retry")
 	d.fires("WalferryDeadLetters", firesWithin)
 	d.everywhere(all, 0, "status", "shop: flowing", "1 open")
@@ -205,7 +205,7 @@ func frozenBroker(d *drill, b broker) {
 		}
 		return fmt.Errorf("got %+v", got)
 	})
-	d.names(witness, "the broker", `class="bad"`, "repair the ")
+	d.names(witness, "the broker", `class="bad"`, "What to do: ") // the hint of a failed session, or else the general one
 	for _, p := range all {
 		d.names(p, "the stall", `class="bad"`, "Stalled: events wait")
 	}
