@@ -83,12 +83,13 @@ func (s *Sink[T]) Again(m *Message[T], pause time.Duration, why string) {
 func (s *Sink[T]) Fail(m *Message[T], err error) {
 	s.calls.Lock()
 	defer s.calls.Unlock()
-	s.mu.Lock()
-	s.answered(m)
-	s.mu.Unlock()
 	if _, ok := err.(sink.EventError); !ok { //nolint:errorlint // only the outermost error names the event
 		err = &sink.PublishError{EventRef: m.Ref, Err: err}
 	}
+	s.mu.Lock()
+	s.failed = cmp.Or(s.failed, err) // before the sender can use the place of m
+	s.answered(m)
+	s.mu.Unlock()
 	s.fail(err, false)
 }
 

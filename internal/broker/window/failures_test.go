@@ -62,7 +62,7 @@ func (c *chaos) answer() {
 		c.dropped[n] = true
 		c.Drop(m, errAnswer)
 	case chance < 20:
-		c.Again(m, time.Duration(c.random.IntN(4))*900*time.Microsecond, "full") // a timer that is due together with that of collect could fire after it
+		c.Again(m, time.Duration(c.random.IntN(4))*900*time.Microsecond, "full")
 	default:
 		c.acked[n] = !c.aborted
 		c.Ack(m, -1)
