@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -29,6 +30,10 @@ func TestMaxPayloadOfTheAccount(t *testing.T) {
 			t.Fatalf("a new connection knows the limit %d", limit)
 		}
 	}
-	passesALargeEvent(w.site("", "on_poison: dead_letter", ""), "max_payload")
+	s := w.site("", "on_poison: dead_letter", "")
+	passesALargeEvent(s, "max_payload")
+	if strings.Contains(s.Said(), "maximum payload exceeded") {
+		t.Error("a session has failed, because it has not known the limit")
+	}
 	w.holds("1 2")
 }
