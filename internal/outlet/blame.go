@@ -155,12 +155,12 @@ func (s *Session) endControl(ctx context.Context, err error) error {
 			search.failed = map[event.Position]bool{}
 		}
 		search.failed[c.unanswered], search.step = true, 0
-	case c.passed > 0 && over:
+	case c.passed > 0 && (over || err == nil): // the leg of a catch-up may end first
 		search.advance()
 	default:
 		search.failed, search.step = nil, 0
 	}
-	if c.passed == 0 && (over || broker.IsDisconnected(err)) {
+	if c.passed == 0 && (over || err == nil || broker.IsDisconnected(err)) {
 		s.noteSuspect(ctx)
 	}
 	if over { // a halt at a later event must wait until the suspect is published

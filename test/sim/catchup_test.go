@@ -119,5 +119,6 @@ func (w *world) succeeded(s *stream) {
 func (w *world) followsLeg(s, other *stream) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return other.renewed && other.next == s
+	// After several cuts, a session may hold an event back and try later ones, which then come again.
+	return other.renewed && other.next == s && w.strikes[&linkCut]+w.strikes[&linksCut] < 3
 }
