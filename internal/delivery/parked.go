@@ -122,6 +122,16 @@ func (p ParkedKeys) Postpone(key Key, xid uint32) {
 	}
 }
 
+// DoubtRows parks a key for all events if its dead letter was made from a row. A rewrite may have given that row a later transaction ID than
+// events that follow it.
+func (p ParkedKeys) DoubtRows() {
+	for key, from := range p {
+		if from.commit == 0 {
+			p[key] = Since{}
+		}
+	}
+}
+
 // Passed parks each key for all events, because the caller publishes only events that follow the dead letters.
 func (p ParkedKeys) Passed() {
 	for key := range p {
