@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
@@ -89,7 +90,7 @@ func (d *exactlyOnce) receive(ctx context.Context) (*replication.Message, error)
 		// checkpointed until the next Kafka transaction.
 		d.unsent = d.inflight.InTransaction()
 		if !d.unsent {
-			notify(d.due)
+			wait.Wake(d.due)
 		}
 	}
 	d.release()
@@ -131,7 +132,7 @@ func (d *exactlyOnce) drain(ctx context.Context) error {
 
 // commit asks checkpoint.Keeper to commit the Kafka transaction now instead of at its next interval, and waits for the commit.
 func (d *exactlyOnce) commit(ctx context.Context) error {
-	notify(d.due)
+	wait.Wake(d.due)
 	select {
 	case <-d.committed:
 		return nil
@@ -154,14 +155,6 @@ func (d *exactlyOnce) release() {
 	}
 }
 
-// notify sends a signal on the buffered channel c without blocking.
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // a signal is pending
-	}
-}
-
 // Pause implements checkpoint.Transaction.
 func (d *exactlyOnce) Pause(ctx context.Context) (resume func(), err error) {
 	select {
@@ -181,5 +174,5 @@ func (d *exactlyOnce) Cut() { d.kafka.Cut() }
 // Committed implements checkpoint.Transaction.
 func (d *exactlyOnce) Committed() {
 	d.kafka.Committed()
-	notify(d.committed)
+	wait.Wake(d.committed)
 }
