@@ -5,10 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash/maphash"
+	"slices"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 
@@ -123,8 +125,11 @@ func (p ParkedKeys) Postpone(key Key, xid uint32) {
 }
 
 // DoubtRows parks a key for all events if its dead letter was made from a row. A rewrite may have given that row a later transaction ID than
-// events that follow it.
-func (p ParkedKeys) DoubtRows() {
+// events that follow it. It does nothing unless each of the tables has an order column, by which a retry finds the order again.
+func (p ParkedKeys) DoubtRows(tables []table.Query) {
+	if slices.ContainsFunc(tables, func(q table.Query) bool { return q.OrderColumn == "" }) {
+		return
+	}
 	for key, from := range p {
 		if from.commit == 0 {
 			p[key] = Since{}

@@ -104,6 +104,7 @@ func (r *repair) publish(ctx context.Context) error {
 	defer fail(nil)
 	lastValues := &delivery.LastValues{DB: r.DB, Book: r.book, Say: r.Say}
 	defer lastValues.Close()
+	r.book.Keys.DoubtRows(r.queries)
 	out, err := publish.Start(ctx, publish.Options{
 		DB: r.DB, Rules: publish.Rules{Parked: r.book.Keys, LastValues: lastValues}, Server: server, Late: true, Book: r.book, Doubted: true,
 		Open: publish.To(r.Broker, delivery.Noting(r.DB, r.PublishingRows())), Fail: fail, Timeout: r.Timeout,

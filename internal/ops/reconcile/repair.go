@@ -3,7 +3,6 @@ package reconcile
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/publish"
@@ -22,9 +21,7 @@ func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command
 		return nil, err
 	}
 	o := w.o.DB
-	if !slices.ContainsFunc(w.queries, func(q table.Query) bool { return q.OrderColumn == "" }) { // a retry then finds the order
-		w.book.Keys.DoubtRows()
-	}
+	w.book.Keys.DoubtRows(w.queries)
 	cfg := delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
 	return publish.Start(ctx, publish.Options{
 		DB: o, Rules: publish.Rules{Parked: w.book.Keys, LastValues: w.lastValues}, Server: w.server, Late: true, Book: w.book,
