@@ -211,7 +211,8 @@ func (r *Rabbit) Alarm(ctx context.Context, raised bool) error {
 // Settle makes the quorum queues that exist survive a kill. The server writes their names to disk with a delay, and a queue that is
 // killed before then loses its messages and never answers again.
 func (r *Rabbit) Settle(ctx context.Context) error {
-	return r.Eval(ctx, "[dets:sync(Table) || Table <- dets:all()]")
+	// A table that is named by a binary belongs to a virtual host, which another test may delete meanwhile.
+	return r.Eval(ctx, "[_|_] = [ok = dets:sync(Table) || Table <- dets:all(), not is_binary(Table)]")
 }
 
 // PID returns the process id of the server that was started last.
