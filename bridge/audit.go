@@ -10,8 +10,8 @@ import (
 
 var (
 	auditedGauge    = gauge("audit_timestamp_seconds", "When the latest audit began, Unix time; 0 before the first.")
-	verifiedGauge   = gauge("audit_verified_timestamp_seconds", "Up to when the rows of the outbox are verified, Unix time.")
-	unsentGauge     = gauge("audit_unsent_rows", "Rows of the outbox that the bridge has passed and not sent, at least.")
+	verifiedGauge   = gauge("audit_verified_timestamp_seconds", "Unix time up to which the outbox rows are verified.")
+	unsentGauge     = gauge("audit_unsent_rows", "Minimum number of outbox rows that the bridge has passed without sending them.")
 	unknownGauge    = gauge("audit_unknown_rows", "Rows of the outbox that the audit cannot judge.")
 	notAuditedGauge = gauge("audit_tables_not_audited", "Outbox tables that the latest audit could not compare.")
 )

@@ -8,7 +8,7 @@ import (
 
 var (
 	readersGauge     = gauge("catch_up_readers", "How many readers may decode the backlog at once; 0 while the stream is read.")
-	catchUpTimeGauge = gauge("catch_up_left_seconds", "Expected time until the backlog is read. No value unless readers make it shrink.")
+	catchUpTimeGauge = gauge("catch_up_left_seconds", "Expected time until the backlog is read. Absent unless the backlog shrinks during a catch-up.")
 )
 
 // collectCatchUp reports the gauges of a database with catch_up: auto.

@@ -145,7 +145,7 @@ var rules = []struct {
 	{match.When(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +
 		"first give the copy a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry run --accept-gap`: it publishes everything that the slot still has. Nothing is lost, and events that were published since are sent again"},
-	{match.Of[*replication.GapError], Gap, "`walferry recover` publishes what the outbox tables still hold of it, and makes a new slot if there is none. " +
+	{match.Of[*replication.GapError], Gap, "`walferry recover` publishes what the outbox tables still hold, and creates a new slot if there is none. " +
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
 	{match.Is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
 	{match.Of[*database.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +

@@ -47,11 +47,11 @@ func (b *Bridge) cure(hint string, n *PoisonNote) string {
 
 var (
 	progressGauge    = gauge("progress", "1 for the present verdict on whether events move.", "verdict")
-	stalledGauge     = gauge("stalled", "1 for the side that stalls while events wait and nothing moves.", "side")
-	waitingGauge     = gauge("waiting_seconds", "For how long something has waited while nothing has moved.")
+	stalledGauge     = gauge("stalled", "1 for the component that causes a stall.", "side")
+	waitingGauge     = gauge("waiting_seconds", "How long WAL or rows have waited without any progress.")
 	limitGauge       = gauge("slot_limit_bytes", "How much WAL Postgres keeps for the slot at most: max_slot_wal_keep_size.")
 	roomGauge        = gauge("slot_room_bytes", "How much more WAL the slot may keep before it can be lost.")
-	roomSecondsGauge = gauge("slot_room_seconds", "Time until the slot's room is used up, at the rate of the last minutes. No value unless the slot grows.")
+	roomSecondsGauge = gauge("slot_room_seconds", "Time until the slot reaches its limit, at the rate of the last five minutes. Absent unless it grows.")
 	heldBackGauge    = gauge("slot_held_back_seconds", "Age of the transaction that holds the slot back, 0 if there is none.")
 )
 

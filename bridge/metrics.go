@@ -41,22 +41,22 @@ func NewMetrics(reg prometheus.Registerer, version, commit string) *Metrics {
 		return v
 	}
 	register.NewGauge(prometheus.GaugeOpts{
-		Namespace: "walferry", Name: "build_info", Help: "Always 1.", ConstLabels: prometheus.Labels{"version": version, "commit": commit},
+		Namespace: "walferry", Name: "build_info", Help: "Always 1. The labels identify the build.", ConstLabels: prometheus.Labels{"version": version, "commit": commit},
 	}).Set(1)
 	m := &Metrics{
 		bridges:         map[string]*Bridge{},
 		topics:          topicLabels{byDatabase: map[string]map[string]bool{}},
 		published:       counter("events_published_total", "Events that the brokers acknowledged.", "database", "topic"),
 		bytes:           counter("published_bytes_total", "Bytes of keys, values and headers that the brokers acknowledged.", "database", "topic"),
-		publishLatency:  histogram("publish_latency_seconds", "From handing an event to the broker's client to its acknowledgement."),
-		commitToAck:     histogram("commit_to_ack_seconds", "From the commit, by Postgres' clock, to the acknowledgement of the transaction's last event."),
+		publishLatency:  histogram("publish_latency_seconds", "Time from handing an event to the broker's client until its acknowledgement."),
+		commitToAck:     histogram("commit_to_ack_seconds", "Time from the commit, by Postgres' clock, until the transaction's last event is acknowledged."),
 		restarts:        counter("session_restarts_total", "Sessions that ended with an error, by its class.", "database", "class"),
-		skipped:         counter("events_skipped_total", "Events that Postgres sent again and the checkpoint says are published.", "database"),
-		deadLetters:     counter("dead_letters_total", "Events that became dead letters.", "database"),
+		skipped:         counter("events_skipped_total", "Events that Postgres sent again although they were published. This is normal after a restart.", "database"),
+		deadLetters:     counter("dead_letters_total", "Events that became dead letters. After a crash, one may be counted again.", "database"),
 		lost:            counter("lost_offsets_total", "Offsets of partitions that the brokers had acknowledged and do not have any more.", "database"),
-		updated:         counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates. They are no events.", "database"),
+		updated:         counter("updates_ignored_total", "Updates that changed a published column of an outbox row, if the publication sends updates.", "database"),
 		ignoredRows:     counter("rows_ignored_total", "New polled rows that are neither pending nor marked by walferry; a sample under load.", "database"),
-		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer has changed before their mark.", "database"),
+		changedRows:     counter("rows_changed_by_others_total", "Polled rows that another writer changed before walferry marked them.", "database"),
 		ignoredMessages: counter("messages_ignored_total", "Logical messages that look like events, but are not transactional or have a prefix that is not configured.", "database"),
 	}
 	m.vectors = vectors
@@ -93,20 +93,20 @@ func gauge(name, help string, label ...string) *prometheus.Desc {
 var (
 	stateGauge         = gauge("state", "1 for the bridge's present state.", "state")
 	inflightGauge      = gauge("inflight_events", "Events that are not acknowledged yet.")
-	behindGauge        = gauge("seconds_behind", "For how long the oldest event that is not acknowledged has waited, 0 if there is none.")
+	behindGauge        = gauge("seconds_behind", "How long the oldest unacknowledged event has waited, or 0. Only the leader reports it.")
 	overdueGauge       = gauge("checks_overdue", "1 while slot and publication could not be checked for a minute: a gap would go unnoticed.")
-	restartLagGauge    = gauge("slot_restart_lag_bytes", "WAL that Postgres keeps for the slot: disk.")
-	confirmedLagGauge  = gauge("slot_confirmed_lag_bytes", "WAL that is not confirmed: delivery.")
+	restartLagGauge    = gauge("slot_restart_lag_bytes", "WAL that Postgres keeps on disk for the slot.")
+	confirmedLagGauge  = gauge("slot_confirmed_lag_bytes", "WAL that walferry has not confirmed yet.")
 	walStatusGauge     = gauge("slot_wal_status", "1 for the slot's present wal_status.", "status")
 	standbyGauge       = gauge("waits_for_standby", "1 while Postgres sends nothing until a standby has the WAL (synchronized_standby_slots).")
-	synchronousGauge   = gauge("synchronous_standby", "1 while synchronous_standby_names takes walferry for a standby, and a COMMIT may wait for the broker.")
-	openLettersGauge   = gauge("dead_letters_open", "Dead letters that are neither published nor given up, parked events too.")
+	synchronousGauge   = gauge("synchronous_standby", "1 while synchronous_standby_names matches walferry, so that a COMMIT may wait for the broker.")
+	openLettersGauge   = gauge("dead_letters_open", "Dead letters that are neither published nor discarded, including parked events.")
 	parkedKeysGauge    = gauge("parked_keys", "Keys whose events wait for a dead letter.")
 	checkpointGauge    = gauge("checkpoint_timestamp_seconds", "When the last checkpoint was written, Unix time.")
 	retentionGauge     = gauge("retention_slot_up", "1 if the retention slot is healthy, 0 if it needs attention.")
-	retentionWALGauge  = gauge("retention_slot_wal_bytes", "WAL that Postgres keeps for replays: disk.")
-	retentionAgeGauge  = gauge("retention_slot_catalog_transactions", "How many transactions ago VACUUM of the catalog is held up by the slot that keeps WAL for replays.")
-	retentionFromGauge = gauge("retention_slot_from_timestamp_seconds", "About when the oldest event that can be replayed was published, Unix time.")
+	retentionWALGauge  = gauge("retention_slot_wal_bytes", "WAL that Postgres keeps on disk for replays.")
+	retentionAgeGauge  = gauge("retention_slot_catalog_transactions", "Age of the retention slot's catalog_xmin in transactions. It holds back VACUUM of the catalog.")
+	retentionFromGauge = gauge("retention_slot_from_timestamp_seconds", "Approximate Unix time of the oldest event that can be replayed.")
 )
 
 // Describe implements prometheus.Collector.

@@ -72,8 +72,8 @@ func rootCommand() *cobra.Command {
 			"go to a receiver in this process.\n\n" +
 			"On servers given with --postgres and --kafka everything has a name of its own for the\n" +
 			"run, beginning with walferry_demo_, and is removed at the end. The role needs the\n" +
-			"rights to create a schema, a publication and a slot, and wal_level must be logical.\n" +
-			"With --source poll, the right to create a schema is enough.",
+			"permissions to create a schema, a publication and a slot, and wal_level must be logical.\n" +
+			"With --source poll, permission to create a schema is enough.",
 		Example: "  walferry-demo --events 20000\n" +
 			"  walferry-demo --sink nats --source poll\n" +
 			"  walferry-demo --postgres postgres://postgres@db/shop --kafka kafka-1:9092,kafka-2:9092",

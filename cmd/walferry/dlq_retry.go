@@ -36,7 +36,7 @@ func dlqRetryCommand() *cobra.Command {
 		r, err := f.run(cmd, *discard, outlet.RetryDeadLetters)
 		if err == nil && r.Open > 0 {
 			err = errors.New(plural.Sprintf("%d dead letter{|s} still cannot be published, and %d {is|are} parked (hint: correct the configuration or the topic; "+
-				"or write the event again, as the newest of its key, and then run `walferry dlq discard`)", r.Open-r.Parked, r.Parked))
+				"or insert a corrected row, and then run `walferry dlq discard`)", r.Open-r.Parked, r.Parked))
 		}
 		return err
 	}

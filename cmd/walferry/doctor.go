@@ -15,10 +15,10 @@ func doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check Postgres and the broker, and say how to fix problems",
-		Long: "Check everything that walferry needs of Postgres and the broker, before or after `walferry init`, also while walferry\n" +
+		Long: "Check everything that walferry needs of Postgres and the broker, before or after `walferry init`, and also while walferry\n" +
 			"runs. Nothing is changed. For each problem it prints why it matters and what to type: in psql, as an administrator\n" +
 			"of that database, or in a shell.\n\n" +
-			"Exit with code 1 if there is an error or a warning. Notes do not count.",
+			"The exit code is 1 if there is an error or a warning. Notes do not count.",
 		Example: "  walferry doctor --config walferry.yaml\n  walferry doctor --json",
 		Args:    noArgs,
 	}

@@ -24,7 +24,7 @@ import (
 
 const initLong = "Create whatever is missing: the outbox tables, the publication, the replication slot and the first checkpoint. It is safe to run init " +
 	"again. `walferry drop` undoes it.\n\n" +
-	"There are three ways to get the necessary rights:\n\n" +
+	"There are three ways to get the necessary permissions:\n\n" +
 	"  - Pass --admin-dsn. The administrator creates the tables, the publication,\n" +
 	"    and walferry's role, which gets REPLICATION and SELECT on the tables.\n" +
 	"  - Run the SQL of --print in a migration, and then run init.\n" +
@@ -121,7 +121,7 @@ func printNextSteps(cmd *cobra.Command, hasSlots bool) {
 		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
 	}
 	printf(textOut(cmd), "Next:\n\n  walferry run%s\n\n"+
-		"If walferry is running already, restart it. A service with a role of its own needs GRANT INSERT on the outbox table.\n", sameConfig(cmd))
+		"If walferry is already running, restart it. A service with its own role needs INSERT on the outbox table.\n", sameConfig(cmd))
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.
@@ -237,7 +237,7 @@ func confirm(ctx context.Context, cmd *cobra.Command, question string) (bool, er
 func adminFlags(cmd *cobra.Command) func([]config.Database) (*pgx.ConnConfig, error) {
 	const variable = "WALFERRY_ADMIN_DSN"
 	var admin config.Database
-	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for steps that need more rights; to hide its password, set "+variable)
+	dsn := cmd.Flags().String("admin-dsn", "", "`DSN` of an administrator, for steps that need more permissions; to hide its password, set "+variable)
 	cmd.Flags().StringVar(&admin.DSNFile, "admin-dsn-file", "", "`file` that contains the administrator's DSN")
 	return func(databases []config.Database) (*pgx.ConnConfig, error) {
 		if *dsn == "" && admin.DSNFile == "" {

@@ -95,7 +95,7 @@ func resumeCommand() *cobra.Command {
 		for _, db := range resumed {
 			switch holder, taken := pause.AwaitBridge(ctx, options(cfg, db), before[db.Name]); {
 			case taken:
-				t.say(db.Name)(fmt.Sprintf("resumed: %s has taken the source of its events", holder))
+				t.say(db.Name)(fmt.Sprintf("resumed: %s is publishing", holder))
 			case holder != "":
 				t.say(db.Name)(fmt.Sprintf("resumed, but %s has never let go of the source, and may hang: `walferry status` says whether events move", holder))
 			default:

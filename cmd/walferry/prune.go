@@ -34,7 +34,7 @@ func pruneCommand() *cobra.Command {
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
 	var o prune.Options
 	keep := cmd.Flags().String("keep", "", "keep rows that are younger than this `duration`, such as 7d or 12h; required")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the rights, and count what would be deleted")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the permissions, and count what would be deleted")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	out := jsonFlag[[]pruneResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -32,7 +32,7 @@ func recoverCommand() *cobra.Command {
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	from := cmd.Flags().String("from", "", "publish the rows after the saved checkpoint with this `name`, not after the current one")
-	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing: check the rights, and count the rows that would be published")
+	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing: check the permissions, and count the rows that would be published")
 	_ = cmd.RegisterFlagCompletionFunc("from", savedNames) // it fails only for an unknown flag
 	report := reportFlag(cmd)
 	timeout, out := timeoutFlag(cmd, 0), jsonFlag[*recoverResult](cmd)

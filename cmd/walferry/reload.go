@@ -27,7 +27,7 @@ func reloadCommand() *cobra.Command {
 		Long: "Ask every running instance to read its own configuration file again, as SIGHUP\n" +
 			"does, and print the result of each. The request goes through the store.\n" +
 			"--database chooses whose instances are asked; each reloads its whole file.\n\n" +
-			"Exit with code 1 if none runs, if one fails or does not answer, or if their\n" +
+			"The exit code is 1 if none runs, if one fails or does not answer, or if their\n" +
 			"configurations differ afterwards.",
 		Example: "  walferry reload\n  walferry reload --json",
 		Args:    noArgs,

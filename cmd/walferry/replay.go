@@ -93,7 +93,7 @@ func (f *replayFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.to, "to", "kafka", "`destination`: stdout for lines of JSON, or broker; kafka means the configured broker too")
 	flags.StringVar(&f.Target.Prefix, "topic-prefix", "replay.", "`prefix` for the name of each topic")
 	flags.BoolVar(&f.Target.InPlace, "in-place", false, "publish to the original topics")
-	flags.BoolVar(&f.DryRun, "dry-run", false, "publish nothing: check the rights, and count the events")
+	flags.BoolVar(&f.DryRun, "dry-run", false, "publish nothing: check the permissions, and count the events")
 	flags.Float64Var(&f.Rate, "rate", 0, "publish at most this number of `events` a second; 0: no limit")
 	flags.StringVar(&f.Resume, "resume", "", "continue the interrupted replay with this `ID`")
 	flags.BoolVar(&f.table, "from-table", false, "replay the rows that the outbox tables still hold, not the WAL")

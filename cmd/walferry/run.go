@@ -21,9 +21,9 @@ func runCommand() *cobra.Command {
 		Use:   "run",
 		Short: "Publish the outbox events of every configured database until stopped",
 		Long: "Publish the outbox events of every configured database.\n\n" +
-			"The first SIGTERM or SIGINT stops in order: walferry reads an open transaction to its COMMIT, waits for the broker\n" +
+			"The first SIGTERM or SIGINT stops walferry gracefully: it reads an open transaction to its COMMIT, waits for the broker\n" +
 			"up to drain_timeout, and confirms the LSN to Postgres. A signal more than a second later kills it. Neither loses an event.\n\n" +
-			"`walferry reload` or SIGHUP reloads the file. A wrong file changes nothing, and unchanged databases keep their sessions.\n\n" +
+			"`walferry reload` or SIGHUP reloads the file. An invalid file changes nothing, and unchanged databases are not interrupted.\n\n" +
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
 			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
@@ -39,7 +39,7 @@ func runCommand() *cobra.Command {
 	until := cmd.Flags().String("until-lsn", "", "exit 0 as soon as everything up to this `LSN` is confirmed, also by another walferry (one database only)")
 	var o bridge.Options
 	recovers := cmd.Flags().Bool("recover", false, "if the slot is lost, publish the rows that it has not sent, create a new one, and continue")
-	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "begin where the slot stands if it has no checkpoint; what it skipped before is not known")
+	cmd.Flags().BoolVar(&o.AdoptSlot, "adopt-slot", false, "start at the slot's position if there is no checkpoint; earlier events are not checked")
 	cmd.Flags().BoolVar(&o.AcceptGap, "accept-gap", false, "continue once after a gap, without its events; recover publishes them instead, or later with --from")
 	exits := cmd.Flags().Bool("exit-on-poison", false, "do not wait for a decision about an event that can never be published: exit with 65")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

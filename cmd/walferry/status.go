@@ -26,11 +26,11 @@ import (
 func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show whether events move, the instances, and their lag",
-		Long: "Say whether the events of each database move. Then show its instances, the\n" +
-			"figures of the one that publishes, and its slot or its waiting rows. This works\n" +
+		Short: "Show whether events are published, the instances, and the lag",
+		Long: "Show whether the events of each database are being published. Then show its instances, the\n" +
+			"figures of the leader, and its slot or its waiting rows. This works\n" +
 			"wherever Postgres and the store can be reached, and changes nothing.\n\n" +
-			"Exit with code 1 if a database is halted or stalled, if events wait and the\n" +
+			"The exit code is 1 if a database is halted or stalled, if events wait and the\n" +
 			"broker cannot be reached, if a slot cannot be read or keeps 80 % of its limit,\n" +
 			"or if the audit has found unsent rows.",
 		Example: "  walferry status --config walferry.yaml\n  walferry status --json",

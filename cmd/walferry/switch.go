@@ -41,7 +41,7 @@ func switchCommand() *cobra.Command {
 	var o switchover.Options
 	cmd.Flags().StringVar(&o.Publication, "publication", "walferry", "`name` of the publication; it is created if it does not exist")
 	cmd.Flags().BoolVar(&o.WithoutFailover, "slot-without-failover", false, "create the slot as the option slot_without_failover does, for Patroni")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server, the rights and the pending rows, and print the next steps")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "change nothing: check the server, the permissions and the pending rows, and print the next steps")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", time.Minute, "maximum `duration` of each wait; after a timeout, polling continues")
 	result := jsonFlag[switchResult](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

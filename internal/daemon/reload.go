@@ -25,7 +25,7 @@ func newReloadMetrics(reg prometheus.Registerer) reloadMetrics {
 		Name: "walferry_config_reloads_total", Help: "Reloads of the configuration, by result: applied or failed.",
 	}, []string{"result"})
 	lastOK := promauto.With(reg).NewGauge(prometheus.GaugeOpts{
-		Name: "walferry_config_last_reload_successful", Help: "0 if the last reload has failed, so that the process does not run by its file.",
+		Name: "walferry_config_last_reload_successful", Help: "0 if the last reload failed, so that the old configuration is still used.",
 	})
 	lastOK.Set(1)
 	return reloadMetrics{total.WithLabelValues("applied"), total.WithLabelValues("failed"), lastOK}

@@ -51,11 +51,11 @@ func (w *Writes) Check(ctx context.Context, o database.DB, say func(string)) err
 	}
 	b, ok := o.Broker.(broker.Authorizing)
 	if !ok {
-		say("not checked: the right to publish to " + o.Broker.Traits().Name)
+		say("not checked: the permission to publish to " + o.Broker.Traits().Name)
 		return nil
 	}
 	if w.more {
-		say(fmt.Sprintf("not checked: the right to publish to more than the first %d topics", maxChecked))
+		say(fmt.Sprintf("not checked: the permission to publish to more than the first %d topics", maxChecked))
 	}
 	topics := slices.Sorted(maps.Keys(w.topics))
 	if (w.Notes || w.SystemID != "") && o.Store != nil && o.State.Store == "" && o.Sink.IsKafka() {

@@ -59,7 +59,7 @@ func InspectTables(ctx context.Context, o database.DB, conn *pgx.Conn) (found fi
 		})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the rights and columns of the outbox tables: %w", err)
+		return nil, fmt.Errorf("read the permissions and columns of the outbox tables: %w", err)
 	}
 	reviewed, err := reviewTables(ctx, o, conn)
 	return append(found, reviewed...), err

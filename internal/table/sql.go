@@ -45,7 +45,7 @@ const (
 func (o Order) String() string {
 	switch o {
 	case ByColumn:
-		return "by the order column: it is the order of commits as far as the column's values are"
+		return "by the order column"
 	case ByCommit:
 		return "by the time of the commit, as the server's clock had it"
 	}

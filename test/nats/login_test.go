@@ -198,7 +198,7 @@ sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
 	s.Do(0, "dlq list", "no NATS subject")
 	s.Do(1, "doctor", "1 is open")
 	s.Start("reconcile").Wait()
-	s.Do(0, "replay --from-table --dry-run", "not checked: the right to publish to NATS")
+	s.Do(0, "replay --from-table --dry-run", "not checked: the permission to publish to NATS")
 	s.Do(0, "replay --from-table")
 	bridge.Stop()
 	if strings.Contains(s.Said(), "ermission") {

@@ -79,7 +79,7 @@ func TestResumeSaysWhoContinues(t *testing.T) {
 		d.Do(0, "pause")
 		p := d.Run()
 		p.AwaitState("paused")
-		d.Do(0, "resume --wait 1m", "resumed: ", "has taken the source of its events")
+		d.Do(0, "resume --wait 1m", "resumed: ", "is publishing")
 		p.Stop()
 	}, inFile, marked)
 }
@@ -93,7 +93,7 @@ func TestResumeSeesThatALeaseIsTakenAgain(t *testing.T) {
 		d.Do(0, "pause")
 		p.AwaitState("paused")
 		d.Exec("UPDATE walferry_poll.pollers SET expires = now() + interval '1 hour'")
-		d.Do(0, "resume --wait 1m", "resumed: ", "has taken the source of its events")
+		d.Do(0, "resume --wait 1m", "resumed: ", "is publishing")
 		p.Stop()
 	}, marked)
 }

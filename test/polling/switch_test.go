@@ -254,7 +254,7 @@ func TestSwitchSaysWhatTheServerLacks(t *testing.T) {
 	w.Do(1, "switch-to-wal", "needs room for two slots")
 	w.Exec("SELECT pg_drop_replication_slot('standby')")
 	w.Do(1, "switch-to-wal --dry-run", "REPLICATION")
-	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, "the right to replicate")
+	w.Do(0, "switch-to-wal --admin-dsn "+w.DSN, "the permission to replicate")
 	w.Exec(insert(2))
 	w.toWAL()
 	w.run()

@@ -34,7 +34,7 @@ func (b Broker) mayWrite(ctx context.Context, topics []string) error {
 	}
 	response, err := request.RequestWith(ctx, client)
 	if err != nil {
-		return fmt.Errorf("look up the rights on topics: %w", err)
+		return fmt.Errorf("look up the permissions on topics: %w", err)
 	}
 	create := b.Creation(nil)
 	create.DryRun = true

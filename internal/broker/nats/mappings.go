@@ -17,7 +17,7 @@ import (
 // mapping returns what the account's mappings make of a subject. It returns "" if they leave it as it is, or with known false if the server
 // does not tell.
 //
-// It asks for the trace of a message that the server delivers to nobody. That needs the right to publish to an inbox, and a missing right ends
+// It asks for the trace of a message that the server delivers to nobody. That needs the permission to publish to an inbox, and a missing right ends
 // a Conn, so it makes one of its own.
 func (b Broker) mapping(ctx context.Context, subject string) (to string, known bool) {
 	c, err := b.Connect(ctx)

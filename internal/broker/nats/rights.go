@@ -8,7 +8,7 @@ import (
 
 // MayPublish implements broker.Authorizing. It sends messages that the server only traces.
 func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) (unchecked string, err error) {
-	const untraced = "the right to publish to NATS; that needs nats-server 2.11 or newer, and the right to publish to walferry's inbox"
+	const untraced = "the permission to publish to NATS; that needs nats-server 2.11 or newer, and the permission to publish to walferry's inbox"
 	c, err := b.Connect(ctx)
 	if err != nil {
 		return "", err
@@ -33,9 +33,9 @@ func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) 
 	case err != nil && strings.Contains(err.Error(), inbox):
 		return untraced, nil
 	case err != nil:
-		return "", explain(fmt.Errorf("check the right to publish: %w", err))
+		return "", explain(fmt.Errorf("check the permission to publish: %w", err))
 	case prefix != "":
-		return "the right and the room to create the stream of the replay, if it is missing", nil
+		return "the permission and the storage to create the stream of the replay, if it is missing", nil
 	}
 	return "", nil
 }

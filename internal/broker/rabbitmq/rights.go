@@ -18,7 +18,7 @@ func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) 
 	for i, t := range b.targets(topics) {
 		switch {
 		case t.open():
-			return "the right to publish to the exchanges that the rows name", nil
+			return "the permission to publish to the exchanges that the rows name", nil
 		case i == maxProbes:
 			return fmt.Sprintf("%s, and the exchanges after the first %d", unchecked, maxProbes), nil
 		case t.exchange != "" && !strings.Contains(b.Config.Exchange, "{topic}"):
@@ -33,11 +33,11 @@ func (b Broker) MayPublish(ctx context.Context, prefix string, topics []string) 
 		case alarm != "":
 			return "", errors.New(alarm)
 		case code(err) == amqp.NotFound && createsForReplay(prefix, b.Config.Exchange):
-			unchecked += ", and the right to create exchange " + t.exchange
+			unchecked += ", and the permission to create exchange " + t.exchange
 		case code(err) == amqp.NotFound, code(err) == amqp.AccessRefused:
 			return "", c.blame(t.exchange, err)
 		case err != nil:
-			return fmt.Sprintf("the right to publish to RabbitMQ: %v", reason(err)), nil
+			return fmt.Sprintf("the permission to publish to RabbitMQ: %v", reason(err)), nil
 		}
 	}
 	return unchecked, nil

@@ -15,6 +15,6 @@ func checkTemporary() (found finding.List) {
 		found.Regrade(Warning)
 		return found
 	}
-	found.OK(name, "%s takes temporary files", os.TempDir())
+	found.OK(name, "%s is writable", os.TempDir())
 	return found
 }

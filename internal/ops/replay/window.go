@@ -34,7 +34,7 @@ type Window struct {
 
 // String describes the window in LSNs and times.
 func (w *Window) String() string {
-	times := "times in it are not known yet: use --from-lsn"
+	times := "the times of this range are not known yet: use --from-lsn"
 	if !w.FromTime.IsZero() {
 		times = fmt.Sprintf("published from %s to %s", w.FromTime.Format(time.RFC3339), w.ToTime.Format(time.RFC3339))
 	}

@@ -37,7 +37,7 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 		{
 			fmt.Sprint(replicates) + ` and not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
 				select from pg_catalog.pg_auth_members m join pg_catalog.pg_roles g on g.oid = roleid where member = r.oid and g.rolname = 'rds_replication')))`,
-			replication.GrantSQL(ctx, s.owner, own.User), "gave role " + s.role + " the right to replicate",
+			replication.GrantSQL(ctx, s.owner, own.User), "gave role " + s.role + " the permission to replicate",
 		},
 		{
 			fmt.Sprint(s.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
@@ -70,7 +70,7 @@ func (s *setup) ensureReplicationRole(ctx context.Context) error { return s.ensu
 // noteSuperuser tells the user if walferry's role is a superuser, and so has more privileges than it needs.
 func (s *target) noteSuperuser(context.Context) error {
 	if s.conn.PgConn().ParameterStatus("is_superuser") == "on" {
-		s.did("note: the dsn names a superuser. For production, let it name a role of walferry's own, and run `walferry init` again with --admin-dsn")
+		s.did("note: the dsn names a superuser. For production, put a dedicated role into the dsn, and run `walferry init` again with --admin-dsn")
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (s *setup) grantSelect(ctx context.Context) error {
 }
 
 func (s *setup) mayRead(ctx context.Context, t replication.Table) (bool, error) {
-	return s.ask(ctx, "the rights on table "+t.String(), `/* walferry:role */ select has_schema_privilege($3::name, n.oid, 'USAGE')
+	return s.ask(ctx, "the permissions on table "+t.String(), `/* walferry:role */ select has_schema_privilege($3::name, n.oid, 'USAGE')
 		and has_table_privilege($3::name, c.oid, 'SELECT') from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = relnamespace
 		where nspname = $1 and relname = $2`, t.Schema, t.Name, s.conn.Config().User)
 }

@@ -25,7 +25,7 @@ var (
 // lostState is the SQLSTATE by which a write reports ErrLost.
 const lostState = "WF001"
 
-// Lease is the right to publish and to write progress. It ends when another process takes it, which that may do Poll.Lease after the last write.
+// Lease is the permission to publish and to write progress. It ends when another process takes it, which that may do Poll.Lease after the last write.
 // Each write checks that, so no clock decides whether a write counts. A Lease belongs to no connection. It is not safe for concurrent use.
 type Lease struct {
 	Record // as it was when the lease was taken; Writes is kept up to date

@@ -76,7 +76,7 @@ func (cmds Commands) MustBeHealthy() {
 	if len(problems) > 0 {
 		cmds.w.T.Errorf("%d problems of a healthy pair:\n%s", len(problems), all)
 	}
-	topics := regexp.MustCompile(`(\d+) of (\d+) are as they must be`).FindStringSubmatch(all)
+	topics := regexp.MustCompile(`(\d+) of (\d+) are configured correctly`).FindStringSubmatch(all)
 	if topics != nil && topics[1] != topics[2] {
 		cmds.w.T.Errorf("some topics of a healthy pair are not as they must be:\n%s", all)
 	}

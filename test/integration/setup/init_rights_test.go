@@ -26,7 +26,7 @@ func TestInitWithAnAdministrator(t *testing.T) {
 		w, role := roleWorld(t, admin)
 		path, dsn := w.ConfigFile(""), world.WriteFile(t, admin)
 		stdout, _ := world.Walferry(t, "init", "--config", path, "--admin-dsn-file", dsn).Exit(0)
-		for _, line := range []string{`created role "` + role + `"`, `gave role "` + role + `" the right to replicate`, `created table "public"."outbox"`, "created slot " + w.Prefix} {
+		for _, line := range []string{`created role "` + role + `"`, `gave role "` + role + `" the permission to replicate`, `created table "public"."outbox"`, "created slot " + w.Prefix} {
 			if !strings.Contains(stdout, "shop: "+line+"\n") {
 				t.Errorf("init does not say %q:\n%s", line, stdout)
 			}

@@ -107,7 +107,7 @@ func (b *brokers) checkTopics(ctx context.Context) error {
 		}
 	}
 	if fine > 0 {
-		b.OK("topics", "%d of %d are as they must be", fine, exist)
+		b.OK("topics", "%d of %d are configured correctly", fine, exist)
 	}
 	if closed != "" {
 		b.Add(finding.Note, "topics", "the configuration cannot be read of"+closed, "their retention and replication are not checked",

@@ -57,7 +57,7 @@ func (c *checker) checkTables(ctx context.Context) error {
 		from unnest($1::name[], $2::name[]) as w(schema, name) join pg_catalog.pg_namespace s on nspname = schema
 		join pg_catalog.pg_class c on relnamespace = s.oid and relname = name, format('%I.%I', schema, name) t`, schemas, names).Scan(&closed, &unreadable, &subscribed)
 	if err != nil {
-		return fmt.Errorf("read the rights on the outbox tables: %w", err)
+		return fmt.Errorf("read the permissions on the outbox tables: %w", err)
 	}
 	role := replication.QuoteIdentifier(c.settings.role)
 	if closed != "" {
