@@ -358,7 +358,7 @@ switch: servers build ## Switch from a real Debezium Server to walferry and back
 DRIVERS := $(CURDIR)/.cache/drivers
 
 .PHONY: snippets
-snippets: servers ## Run the programs of docs/write-events.md and docs/consume.md (needs Python 3 with pip, and Node with npm)
+snippets: servers ## Run the programs of docs/guides/write-events.md and docs/guides/consume.md (needs Python 3 with pip, and Node with npm)
 	[ -d $(DRIVERS)/python ] || python3 -m pip install --quiet --target $(DRIVERS)/python 'psycopg[binary]==3.3.10'
 	[ -d $(DRIVERS)/node_modules ] || npm install --silent --no-save --prefix $(DRIVERS) pg@8.23.1
 	[ -d $(DRIVERS)/java ] || mvn --quiet --batch-mode -Dmaven.repo.local=$(CURDIR)/.cache/m2 dependency:copy \

@@ -8,7 +8,7 @@
 # loopback, and the data lives as long as the containers: the slot in Postgres
 # and the records in Kafka belong together, so both go with `docker compose down`.
 #
-# The profiles observe, nats and rabbitmq add to this: see docs/quick-start.md.
+# The profiles observe, nats and rabbitmq add to this: see docs/tutorial/demo.md.
 name: walferry
 
 x-walferry: &walferry

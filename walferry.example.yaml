@@ -26,13 +26,13 @@ databases:
     # Or a file that holds this password, read again at every connect.
     password_file: ""
 
-    # Log in to Amazon RDS or Aurora with AWS credentials, instead of a password; see docs/providers.md.
+    # Log in to Amazon RDS or Aurora with AWS credentials, instead of a password; see docs/guides/providers.md.
     aws_iam: false
 
     # The server's region. "" takes it from the host name, or else from AWS's configuration.
     aws_region: ""
 
-    # wal reads a replication slot. poll queries the tables, and needs no logical replication: see docs/polling.md.
+    # wal reads a replication slot. poll queries the tables, and needs no logical replication: see docs/guides/polling.md.
     source: wal
 
     # Only with source: poll.
@@ -55,7 +55,7 @@ databases:
     # Outbox tables. Required unless logical messages are on.
     outbox:
       - # schema.table, with the case that the catalog has, and with or without the quotes of SQL; a bare name is in public. Required.
-        # * stands for any text: "*.outbox" is the table outbox in each schema, also in later ones. docs/events.md has examples.
+        # * stands for any text: "*.outbox" is the table outbox in each schema, also in later ones. docs/guides/records.md has examples.
         table: public.outbox
 
         # The columns of the table. It needs no type unless something uses it. "" means none: without an aggregateid, records
@@ -138,7 +138,7 @@ databases:
         time_column: ""
 
         # For rows that lack a configured column, the name that it has there: {body: payload}. walferry remembers that by itself for
-        # a backlog, so few need this; see docs/migrations.md.
+        # a backlog, so few need this; see docs/guides/migrations.md.
         former_columns: {}
 
         # Only with source: poll: how delivered rows are told from the others.
@@ -170,7 +170,7 @@ databases:
         # true: while a key has a dead letter, its later events become dead letters too. `walferry dlq retry` publishes all in order.
         park_keys: false
 
-        # Options of Debezium's outbox event router, for records that are equal to Debezium's: see docs/debezium.md. They replace columns,
+        # Options of Debezium's outbox event router, for records that are equal to Debezium's: see docs/guides/debezium.md. They replace columns,
         # topic, headers, allow_null_key and tombstones. `walferry config from-debezium` writes them. {}: walferry's own records.
         debezium: {}
 
@@ -194,14 +194,14 @@ databases:
     # Leaves out what came with a replication origin: the rows that a subscription writes, say. Postgres 16 and later.
     skip_replicated: false
 
-    # auto: temporary copies of the slot decode a backlog, which is faster than the stream (docs/catch-up.md). Or off.
+    # auto: temporary copies of the slot decode a backlog, which is faster than the stream (docs/guides/catch-up.md). Or off.
     catch_up: "off"
     # How many Postgres processes may decode at once: 1 to 8.
     catch_up_readers: 2
     # How much WAL must wait before they do: 256KiB to 16GiB.
     catch_up_after: 128MiB
 
-    # Keep totals of the rows that are sent, and compare them with the outbox tables (docs/audit.md). It needs SELECT on them.
+    # Keep totals of the rows that are sent, and compare them with the outbox tables (docs/guides/verify.md). It needs SELECT on them.
     audit: false
     # Delete delivered rows that are older than this, such as 7d, as `walferry prune` does; at least 1m. It needs SELECT and DELETE.
     # 0s deletes nothing.
@@ -342,13 +342,13 @@ kafka:
     cert_file: ""
     key_file: ""
 
-# Where events go instead of Kafka: leave kafka, delivery and checkpoint.topic out then; see docs/brokers.md. The keys max_record,
+# Where events go instead of Kafka: leave kafka, delivery and checkpoint.topic out then; see docs/guides/brokers.md. The keys max_record,
 # max_buffered, position_header and schema_registry apply to every destination, and may stand here instead of under kafka.
 sink:
   # A file that events are appended to, a JSON object on each line; "-" is standard output. For trying walferry, or for a program
   # that reads lines. A file takes the events of one database. Checkpoints need state.store.
   file: ""
-  # NATS JetStream; see docs/nats.md. The topic of an event is its subject.
+  # NATS JetStream; see docs/guides/nats.md. The topic of an event is its subject.
   nats:
     # nats://HOST:4222, tls:// for TLS, ws:// or wss:// for WebSockets; several with commas between.
     url: ""
@@ -388,7 +388,7 @@ sink:
     # Where the state of all databases is kept, unless state.store is set.
     checkpoint_bucket: walferry_checkpoints
     dead_letter_stream: walferry_dead_letters
-  # RabbitMQ; see docs/rabbitmq.md. The topic of an event is its routing key. Checkpoints and dead letters are kept in Postgres.
+  # RabbitMQ; see docs/guides/rabbitmq.md. The topic of an event is its routing key. Checkpoints and dead letters are kept in Postgres.
   rabbitmq:
     # amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS. Or a file with the URL, which is read again at every connect.
     # For a cluster, write HOST1:5672,HOST2:5672 in the place of the host.
@@ -405,7 +405,7 @@ sink:
     cert_file: ""
     key_file: ""
     server_name: ""
-  # HTTP endpoints; see docs/webhooks.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
+  # HTTP endpoints; see docs/guides/webhooks.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
   webhook:
   # - url: https://billing.example.com/events
   #   topics: ["*"]        # an event goes to the first endpoint that matches its topic
@@ -423,7 +423,7 @@ sink:
   #   key_file: ""
 
 # Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see
-# docs/state.md.
+# docs/guides/state.md.
 state:
   # postgres: in tables of the schema walferry_state; leave checkpoint.topic out then. "": in Kafka or JetStream. RabbitMQ
   # and webhooks always have postgres, and a file has none.
@@ -439,7 +439,7 @@ state:
 
 # at_least_once, or exactly_once: events and the checkpoint that covers them are committed in one Kafka transaction, so
 # that a consumer with isolation.level=read_committed gets each event once, a little later. It needs
-# Kafka 4.0 or later to be sure, and checkpoints; see docs/exactly-once.md.
+# Kafka 4.0 or later to be sure, and checkpoints; see docs/guides/kafka.md.
 delivery: at_least_once
 
 # The positions of all databases, kept in Kafka beside the events. With them a crash repeats few events, and a slot that

@@ -22,7 +22,7 @@ import (
 // switched is the slot and the topic.
 const switched = "switched"
 
-// TestSwitchFromDebeziumAndBack follows docs/debezium.md: under load, Debezium Server, walferry and Debezium Server again publish from one
+// TestSwitchFromDebeziumAndBack follows docs/guides/debezium.md: under load, Debezium Server, walferry and Debezium Server again publish from one
 // slot. No event may be missing, each key keeps its order, and an event that comes twice has the same id.
 func TestSwitchFromDebeziumAndBack(t *testing.T) {
 	ctx := t.Context()

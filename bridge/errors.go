@@ -114,7 +114,7 @@ var rules = []struct {
 	{match.Of[*table.RowError], Poison, "correct the row or delete it: SELECT … WHERE tableoid = … AND ctid = … shows it" + updateReorders +
 		". on_poison: dead_letter with park_keys keeps the order"},
 	{match.When(func(e *decode.ContractError) bool { return e.AllRows }), Poison, "correct outbox.columns and restart walferry. If some rows have " +
-		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/migrations.md). Otherwise " + wayOut},
+		"the column under another name, give that in outbox.former_columns. If only a header needs it, remove it from outbox.headers (docs/guides/migrations.md). Otherwise " + wayOut},
 	{match.Of[*decode.ContractError], Poison, wayOut + "; then correct the table, or what writes such events"},
 	{poisonous(route.Unroutable), Poison, wayOut + "; then correct what writes such events, or the options topic and allowed_topics"},
 	{poisonous(route.TooLarge), Poison, wayOut + "; or raise max_record"},
@@ -138,7 +138,7 @@ var rules = []struct {
 	{match.When(func(e *replication.GapError) bool { return e.OtherCluster }), Gap, "if both clusters are in use, for example staging and production: " +
 		"give this one a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry init`, or `walferry run --adopt-slot` if its slot was in use. " +
-		"If this server has replaced the other: `walferry init --backfill --accept-gap` publishes every row that no topic has (docs/moving.md)"},
+		"If this server has replaced the other: `walferry init --backfill --accept-gap` publishes every row that no topic has (docs/guides/moving.md)"},
 	{match.When(func(e *replication.GapError) bool { return e.OtherServer }), Gap, "if another server is the primary, " +
 		"shut this server down or take it out of the DSN, and start walferry again; " +
 		"only if this one is to stay: drop its slot, if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},

@@ -222,7 +222,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s;", name, t), "publication %q contains table %s only by its schema", p.name, t)
 	case c.rows == nil && t.matched:
 		return hint.Errorf("`walferry init` adds it. Then start walferry, and `walferry reconcile --repair` publishes the rows that it has. "+
-			"Add new tables to the publication in the transaction that creates them (docs/events.md)",
+			"Add new tables to the publication in the transaction that creates them (docs/guides/records.md)",
 			"table %s matches a pattern of outbox and was written to, but publication %q does not contain it", t, p.name)
 	case c.rows == nil:
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s; -- rows inserted before are not published by it", name, t),
@@ -235,7 +235,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 		generated, unsent := c.unsent[column]
 		switch {
 		case !slices.Contains(c.columns, column):
-			return hint.Errorf("map the roles to the table's columns with outbox.columns, also if one was renamed with a backlog (docs/migrations.md); it has: "+strings.Join(c.columns, ", "), "table %s has no column %q", t, column)
+			return hint.Errorf("map the roles to the table's columns with outbox.columns, also if one was renamed with a backlog (docs/guides/migrations.md); it has: "+strings.Join(c.columns, ", "), "table %s has no column %q", t, column)
 		case !unsent:
 		case generated == "":
 			return hint.Errorf(publishAll(name, t), "publication %q leaves out column %q of %s", p.name, column, t)

@@ -22,7 +22,7 @@ func walLevelError(ctx context.Context, conn *pgx.Conn, walLevel string) error {
 		('azure.extensions', 'set the server parameter wal_level to logical, and restart the server'),
 		('neon.timeline_id', 'enable logical replication in the settings of the Neon project')
 		) providers(setting, advice) where current_setting(setting, true) is not null`).Scan(&advice) // without a row, the advice stays
-	return hint.Errorf(advice+". Or poll the tables, with source: poll (docs/polling.md)", "wal_level is %s", walLevel)
+	return hint.Errorf(advice+". Or poll the tables, with source: poll (docs/guides/polling.md)", "wal_level is %s", walLevel)
 }
 
 // blameWALLevel returns the error for a wrong wal_level instead of err, if that is its cause. Aurora then refuses pg_current_wal_lsn().

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// An example of docs/events.md is three blocks: configuration, sample and output. A comment in the first line of the configuration has
+// An example of docs/guides/records.md is three blocks: configuration, sample and output. A comment in the first line of the configuration has
 // flags of the command, or options of kafka.
 var eventExample = regexp.MustCompile("```yaml\n(?:# (--.*)\n|# kafka: {(.*)}\n)?([^`]*)```\n\n```json\n([^`]*)```\n\n```text\n([^`]*)```")
 

@@ -14,7 +14,7 @@ import (
 )
 
 // errShadowDiffers has the exit code exitDefects.
-var errShadowDiffers = errors.New("the records are not those of Debezium: docs/debezium.md lists the options, and the differences on purpose")
+var errShadowDiffers = errors.New("the records are not those of Debezium: docs/guides/debezium.md lists the options, and the differences on purpose")
 
 func shadowCommand() *cobra.Command {
 	cmd := &cobra.Command{

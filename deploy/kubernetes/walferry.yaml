@@ -1,4 +1,4 @@
-# walferry for one Postgres cluster. There is no published image yet: docs/install.md shows how to build and load one.
+# walferry for one Postgres cluster. There is no published image yet: docs/guides/install.md shows how to build and load one.
 # Then, before applying this:
 #
 #   walferry init --config walferry.yaml
@@ -6,14 +6,14 @@
 #
 # The slot allows one reader: of the two replicas one publishes, the other waits, ready,
 # and takes over. Let Postgres notice soon that a node is gone: add
-# &options=-c%20wal_sender_timeout%3D10s to the DSN (docs/high-availability.md). walferry keeps
+# &options=-c%20wal_sender_timeout%3D10s to the DSN (docs/guides/high-availability.md). walferry keeps
 # no state of its own but a checkpoint in Kafka.
 #
 # A bridge that has halted before an event continues after a decision:
 #
 #   kubectl exec POD -- walferry dlq show
 #
-# If the slot is lost, the pods exit with 66. Add --recover to args: see docs/recover.md.
+# If the slot is lost, the pods exit with 66. Add --recover to args: see docs/guides/resend.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -68,7 +68,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: walferry
-          image: walferry:dev # build and load it: docs/install.md
+          image: walferry:dev # build and load it: docs/guides/install.md
           args: [run, --config, /etc/walferry/walferry.yaml]
           ports:
             - {name: admin, containerPort: 9400}

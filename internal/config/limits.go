@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/input"
 )
 
-// The limits of a configuration file; docs/limits.md states them. The YAML parser has none of its own, and its time and memory grow with each of these.
+// The limits of a configuration file; docs/reference/limits.md states them. The YAML parser has none of its own, and its time and memory grow with each of these.
 const (
 	MaxDepth  = 32 // lists and mappings inside each other
 	maxFile   = Size(1 << 20)

@@ -18,7 +18,7 @@ const (
 	// Compacted is the setting of a topic that keeps the last value of each key.
 	Compacted = "cleanup.policy=compact"
 	// StateElsewhere is the way out for a cluster that cannot keep checkpoints.
-	StateElsewhere = `set state.store to postgres, which keeps the checkpoints there (docs/state.md); ` +
+	StateElsewhere = `set state.store to postgres, which keeps the checkpoints there (docs/guides/state.md); ` +
 		`checkpoint.topic: "" works too, but then walferry does not notice skipped events. Both need delivery: at_least_once`
 
 	safeReplicas = 3

@@ -1,4 +1,4 @@
-// Package debezium builds the records that Debezium's outbox event router and its converters write, byte for byte. docs/debezium.md lists the
+// Package debezium builds the records that Debezium's outbox event router and its converters write, byte for byte. docs/guides/debezium.md lists the
 // differences that are kept on purpose.
 //
 // Like Kafka Connect, it works in two stages. A column (column.go) or a JSON text (expand.go) becomes a value with a schema. Then a

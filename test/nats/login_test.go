@@ -178,7 +178,7 @@ func TestTLS(t *testing.T) {
 
 func TestDocumentedRights(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/nats.md")
+	page, err := os.ReadFile("../../docs/guides/nats.md")
 	must(t, err)
 	rights := string(regexp.MustCompile(`(?s)permissions: \{\n.*?\n\}`).Find(page))
 	w := own(t, servers.NATSOptions{Config: fmt.Sprintf("authorization {users: [{user: admin, password: a}, {user: u, password: %q, %s}]}", secret, rights)},
@@ -207,7 +207,7 @@ sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
 	configure("forbidden")
 	s.Do(0, "init", "added forbidden")
 	insert(s, 21, 21)
-	s.Do(1, "run", `Permissions Violation for Publish to \"forbidden\"`, "docs/nats.md")
+	s.Do(1, "run", `Permissions Violation for Publish to \"forbidden\"`, "docs/guides/nats.md")
 }
 
 func TestADryRunChecksTheRightToPublish(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 func TestParallelConsumersOfTheManualKeepTheOrder(t *testing.T) {
 	t.Parallel()
 	const events, keys, parts = 400, 20, 4
-	page, err := os.ReadFile("../../docs/nats.md")
+	page, err := os.ReadFile("../../docs/guides/nats.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "### Parallel consumers")
 	topic := regexp.MustCompile(`topic: "[^"]+"`).FindString(section)

@@ -111,7 +111,7 @@ func (w *world) listener(kind string) string {
 func TestDomainAndInboxPrefix(t *testing.T) {
 	t.Parallel()
 	hub := own(t, servers.NATSOptions{JetStream: "domain: hub", Config: `leafnodes {host: "127.0.0.1", port: -1}`})
-	page, err := os.ReadFile("../../docs/nats.md")
+	page, err := os.ReadFile("../../docs/guides/nats.md")
 	must(t, err)
 	rights := strings.NewReplacer("$JS.API.", "$JS.hub.API.", "$KV.", "$JS.hub.API.$KV.", "_INBOX.", "replies.wf.",
 		"outbox.event", hub.name, "walferry_checkpoints", hub.name+"_checkpoints", "walferry_dead_letters", hub.name+"_letters",

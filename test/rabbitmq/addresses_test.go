@@ -188,7 +188,7 @@ func TestAReturnedEventWithADelayIsNotRepeated(t *testing.T) {
 	}
 }
 
-// The topology of docs/rabbitmq.md for parallel consumers.
+// The topology of docs/guides/rabbitmq.md for parallel consumers.
 func TestAConsistentHashKeepsEachKeyInOneQueue(t *testing.T) {
 	t.Parallel()
 	const events = 600

@@ -14,7 +14,7 @@ import (
 
 const frameworks = "../../.cache/frameworks/"
 
-// forFramework returns a world with the configuration that docs/rabbitmq.md has for Celery and Spring.
+// forFramework returns a world with the configuration that docs/guides/rabbitmq.md has for Celery and Spring.
 func forFramework(t *testing.T) world {
 	t.Helper()
 	if _, err := os.Stat(frameworks + "installed"); err != nil {

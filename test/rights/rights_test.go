@@ -1,4 +1,4 @@
-// Package rights_test runs the commands with exactly the rights that docs/security.md gives them, on a Kafka that checks rights.
+// Package rights_test runs the commands with exactly the rights that docs/guides/security.md gives them, on a Kafka that checks rights.
 package rights_test
 
 import (
@@ -21,7 +21,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(site.Main(m)) }
 
 func page(t *testing.T) string {
-	text, err := os.ReadFile("../../docs/security.md")
+	text, err := os.ReadFile("../../docs/guides/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func (s *shop) doctor() {
 func TestEachCommandWorksWithItsRights(t *testing.T) {
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\|"+strings.Repeat(` ([-A-Z_, ]+) \|`, 5)+"$").FindAllStringSubmatch(page(t), -1)
 	if len(rows) != len(uses()) {
-		t.Fatalf("got %d rows in docs/security.md, want %d", len(rows), len(uses()))
+		t.Fatalf("got %d rows in docs/guides/security.md, want %d", len(rows), len(uses()))
 	}
 	logins := `org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="hunter2"`
 	for i := range rows {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// migrations are the verbs of docs/migrations.md. The option tenantHeader adds a column.
+// migrations are the verbs of docs/guides/migrations.md. The option tenantHeader adds a column.
 var migrations = []string{"rename-table", "rename-column", "retype-column", "drop-column", "partition", "replace-table", "forget-table"}
 
 // migrate makes a change between two rows, while no bridge runs. So the first row is in the backlog.
@@ -58,7 +58,7 @@ func retypeColumn(w *world, t *table, rows []row) {
 	})
 }
 
-// noteRewrite tells the model of a rewrite. That of a partition makes its rows unknown: see docs/delivery.md.
+// noteRewrite tells the model of a rewrite. That of a partition makes its rows unknown: see docs/concepts/delivery.md.
 func (db *database) noteRewrite(t *table) {
 	db.model.Rewrite(t.names[0])
 	db.model.Unrecorded = db.model.Unrecorded || db.options[partitions]

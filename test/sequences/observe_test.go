@@ -54,7 +54,7 @@ func (ob *observer) observe(o model.Observation) {
 		ob.story.tell("-> dead letters %v", o.Letters)
 	}
 	o.Parking, o.Paused, ob.upToDate = ob.options[parkKeys], ob.db.paused, true
-	ob.model.Unordered = ob.db.shuffled && !ob.options[orderColumn] // as it is now, and not as it was at the rewrite: see docs/migrations.md
+	ob.model.Unordered = ob.db.shuffled && !ob.options[orderColumn] // as it is now, and not as it was at the rewrite: see docs/guides/migrations.md
 	for _, v := range ob.model.Observe(o) {
 		ob.story.violate(v)
 	}

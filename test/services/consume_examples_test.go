@@ -31,12 +31,12 @@ func TestConsumeExamples(t *testing.T) {
 	}
 }
 
-// The program in docs/consume.md gets an event twice, writes one invoice, and stops at SIGTERM.
+// The program in docs/guides/consume.md gets an event twice, writes one invoice, and stops at SIGTERM.
 func TestConsumeProgramOfTheDocs(t *testing.T) {
 	db, s := newDatabase(t, newest, ""), newStream(t, 1)
 	db.exec(box.Schema())
 	db.exec("CREATE TABLE invoices (order_id text)")
-	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "consume.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "consume.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -407,9 +407,9 @@ func TestDeadlocksStartAgain(t *testing.T) {
 	})
 }
 
-// The SQL of docs/consume.md, for other languages, shares the table with the package.
+// The SQL of docs/guides/consume.md, for other languages, shares the table with the package.
 func TestInboxInSQL(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "consume.md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "consume.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/walferry/walferry/saga/sagatest"
 )
 
-// This file has the code of docs/sagas.md.
+// This file has the code of docs/guides/sagas.md.
 
 type Order struct {
 	ID, User, Item string
@@ -186,9 +186,9 @@ func TestSagaServiceOfTheManual(t *testing.T) {
 	equal(t, "the reply", string(db.records("outbox.event.purchase")[0].Value), string(want))
 }
 
-// sagaManual returns the code blocks of docs/sagas.md in a language.
+// sagaManual returns the code blocks of docs/guides/sagas.md in a language.
 func sagaManual(t *testing.T, language string) (blocks []string) {
-	page, err := os.ReadFile("../../docs/sagas.md")
+	page, err := os.ReadFile("../../docs/guides/sagas.md")
 	must(t, err)
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		blocks = append(blocks, match[1])

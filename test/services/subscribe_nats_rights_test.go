@@ -25,7 +25,7 @@ func (r restricted) consumer(cfg subscribe.Config, handle subscribe.Handler) (su
 
 func TestJetStreamWithTheDocumentedRights(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/consume.md")
+	page, err := os.ReadFile("../../docs/guides/consume.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "### Rights on JetStream")
 	rights := strings.Replace(regexp.MustCompile(`(?s)permissions: \{.*?\}`).FindString(section), "billing.dead-letters", "dead", 1)

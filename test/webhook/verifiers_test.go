@@ -36,7 +36,7 @@ func (h hook) program(secret, name string, args ...string) (*site.Process, strin
 
 // manual returns the receiver that the manual shows.
 func (h hook) manual() string {
-	page, err := os.ReadFile("../../docs/webhooks.md")
+	page, err := os.ReadFile("../../docs/guides/webhooks.md")
 	h.Check(err)
 	_, code, _ := strings.Cut(string(page), "```python\n")
 	code, _, _ = strings.Cut(code, "```")

@@ -4,11 +4,11 @@ config: {}
 # Secrets that exist in the namespace. Each key is a file in all pods: /run/secrets/NAME/KEY.
 secrets: []
 
-# As in a container, for all pods: for ${NAME} in config, and for OTEL_* (docs/traces.md).
+# As in a container, for all pods: for ${NAME} in config, and for OTEL_* (docs/guides/traces.md).
 env: []
 envFrom: []
 
-# There is no published image yet: docs/install.md shows how to build one.
+# There is no published image yet: docs/guides/install.md shows how to build one.
 image:
   repository: walferry
   tag: "" # the chart's appVersion
@@ -24,7 +24,7 @@ args: []
 # Longer than drain_timeout.
 terminationGracePeriodSeconds: 30
 
-# The admin port has no login: docs/security.md.
+# The admin port has no login: docs/guides/security.md.
 adminPort: 9400
 
 resources:

@@ -81,9 +81,9 @@ func explain(err error) error {
 	case IsBadLogin(err):
 		return fatal("check the login in sink.nats: credentials_file, nkey_file, username and password, or token")
 	case errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), "for Subscription"):
-		return fatal("set sink.nats.inbox_prefix to a prefix that walferry's NATS user may subscribe to: docs/nats.md lists what it needs")
+		return fatal("set sink.nats.inbox_prefix to a prefix that walferry's NATS user may subscribe to: docs/guides/nats.md lists what it needs")
 	case errors.Is(err, nats.ErrPermissionViolation):
-		return fatal("allow walferry's NATS user that subject: docs/nats.md lists what it needs")
+		return fatal("allow walferry's NATS user that subject: docs/guides/nats.md lists what it needs")
 	case errors.Is(err, nats.ErrSecureConnWanted):
 		return fatal("turn TLS on in the server, or use nats:// without sink.nats.tls")
 	case untrusted:

@@ -27,7 +27,7 @@ func (im *importer) converter(part string) (string, error) {
 		return "", fmt.Errorf("schemas.enable of the converter for the %s must be true or false, without a placeholder", part)
 	}
 	return "", fmt.Errorf("the converter for the %s has no equivalent: walferry has those for strings, JSON and bytes. "+
-		"For CloudEvents, Avro and Protobuf, docs/events.md shows walferry's own formats, whose records differ from Debezium's", part)
+		"For CloudEvents, Avro and Protobuf, docs/guides/records.md shows walferry's own formats, whose records differ from Debezium's", part)
 }
 
 // connectConverter returns the class of a converter. A connector's own options for it count only if the connector names the class.

@@ -74,7 +74,7 @@ func Import(in Input) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	im.YAML = "# Written by `walferry config from-debezium`. docs/debezium.md has the next steps.\n" + string(text)
+	im.YAML = "# Written by `walferry config from-debezium`. docs/guides/debezium.md has the next steps.\n" + string(text)
 	if _, err := config.Parse("result", []byte(im.YAML), func(name string) (string, bool) {
 		example, ok := im.examples[name]
 		return example, ok
@@ -156,7 +156,7 @@ func (im *importer) slot() (slot, publication string) {
 		slot = slot[:min(len(slot), maxName-len(suffix))]
 	}
 	im.differsf("plugin.name is not pgoutput, so walferry cannot read Debezium's slot, and the file names a new one: " +
-		`do not stop Debezium yet, but follow "The switch from decoderbufs" in docs/debezium.md`)
+		`do not stop Debezium yet, but follow "The switch from decoderbufs" in docs/guides/debezium.md`)
 	return slot + suffix, slot + suffix
 }
 

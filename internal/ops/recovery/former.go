@@ -23,7 +23,7 @@ func (r *recovery) checkFormer(ctx context.Context) error {
 			return err
 		}
 		if n > 0 {
-			return hint.Errorf("to publish them, add it to outbox. To give them up, add it to ignore.tables (docs/migrations.md)",
+			return hint.Errorf("to publish them, add it to outbox. To give them up, add it to ignore.tables (docs/guides/migrations.md)",
 				"%s, but %d of its rows may not have been published", t, n)
 		}
 	}

@@ -109,7 +109,7 @@ func (d *dropping) findCheckpoints(ctx context.Context) error {
 	what := "checkpoints " + d.CheckpointKey() + " in " + store.Place()
 	switch err := d.checkOwner(ctx); {
 	case errors.As(err, new(*source.ForeignError)):
-		d.did(what + " stay: " + err.Error() + " (see docs/state.md)")
+		d.did(what + " stay: " + err.Error() + " (see docs/guides/state.md)")
 	case err != nil: // the store may already be gone; the Postgres objects can still be dropped
 		d.add(what, "they cannot be read, so they will stay", func(context.Context) error { return err })
 	case d.stored:

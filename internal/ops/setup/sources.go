@@ -20,7 +20,7 @@ func (s *setup) checkSources(ctx context.Context) error {
 		s.did("warning: no table matches the pattern " + pattern)
 	}
 	for _, t := range former {
-		s.did("warning: " + t.String() + ". If the slot has a row of it, `walferry run` stops there: see docs/migrations.md")
+		s.did("warning: " + t.String() + ". If the slot has a row of it, `walferry run` stops there: see docs/guides/migrations.md")
 	}
 	return nil
 }

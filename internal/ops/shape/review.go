@@ -80,7 +80,7 @@ func (t *Table) Review(ctx context.Context, u Use) (found finding.List, err erro
 	}
 	if len(unread) > 0 {
 		found.Add(finding.Note, "unread columns", fmt.Sprintf("%s has columns that walferry does not read (%s)", t.Name, unread),
-			"they have no effect on whether, when or where a row is sent", "if a relay went by one of them, see docs/tables.md")
+			"they have no effect on whether, when or where a row is sent", "if a relay went by one of them, see docs/guides/tables.md")
 	}
 	return found, nil
 }

@@ -81,7 +81,7 @@ func (g *FormerSources) refusal(r decode.Relation, at event.Position) error {
 	defer g.mu.Unlock()
 	name := r.Schema + "." + r.Name
 	next := fmt.Sprintf("to publish it, add %s to outbox; if that table does not exist any more, as the pattern %q. To give up its rows, add it to ignore.tables. "+
-		"Nothing is lost until then (docs/migrations.md)", name, r.Schema+"*."+r.Name)
+		"Nothing is lost until then (docs/guides/migrations.md)", name, r.Schema+"*."+r.Name)
 	switch t, twin := g.byOID[r.OID], g.cfg.twinOf(name); {
 	case t != nil && t.name() != name:
 		return hint.Errorf(next, "the row at %s is in table %s, which was an outbox under the name %s. outbox has only %s", at, name, t.name(), g.cfg.listed())
@@ -118,7 +118,7 @@ func (g *FormerSources) Message(prefix []byte, at event.Position) error {
 		return nil
 	}
 	return g.refuse(0, fmt.Sprintf("prefix %.100q", prefix), ignored, hint.Errorf(
-		"to publish it, add its prefix to messages. To give up such messages, add it to ignore.prefixes. Nothing is lost until then (docs/migrations.md)",
+		"to publish it, add its prefix to messages. To give up such messages, add it to ignore.prefixes. Nothing is lost until then (docs/guides/migrations.md)",
 		"the logical message at %s has the prefix %.100q, which an earlier configuration published. messages has only %q", at, prefix, g.cfg.Prefixes))
 }
 

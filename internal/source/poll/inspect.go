@@ -173,7 +173,7 @@ func (t *Table) Fits() error {
 
 func (t *Table) fitsSnapshot() error {
 	name, xid, order := t.SQLName(), replication.QuoteIdentifier(t.Progress.Column), replication.QuoteIdentifier(t.order())
-	const orMark = "if a column says which rows are sent, name it in outbox.progress (docs/polling.md). Otherwise: "
+	const orMark = "if a column says which rows are sent, name it in outbox.progress (docs/guides/polling.md). Otherwise: "
 	stamp, stamped := t.Columns[t.Progress.Column]
 	seq, sorted := t.Columns[t.order()]
 	switch {

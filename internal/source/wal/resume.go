@@ -220,6 +220,6 @@ func (r *Runner) missingSlot(ctx context.Context) error {
 	return &replication.GapError{
 		Slot: r.DB.Database.Slot, From: c.Pos,
 		Reason: "the slot does not exist any more: it was dropped, or this server never had it. " +
-			"Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/high-availability.md)",
+			"Patroni drops slots that it is not told of, and copies only its permanent ones to standbys (docs/guides/high-availability.md)",
 	}
 }

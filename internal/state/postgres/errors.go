@@ -64,7 +64,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 		return sink.Retry, "nothing is confirmed until the state can be written: is a synchronous standby down, or are the tables locked?", true
 	case code == diskFull, code == readOnly:
 		return sink.Retry, "nothing is confirmed until the state can be written: free some space, or let the database accept writes. " +
-			"If the slot's WAL has filled the disk, docs/state.md has the way out", true
+			"If the slot's WAL has filled the disk, docs/guides/state.md has the way out", true
 	}
 	return "", "", false
 }

@@ -1,4 +1,4 @@
-// Package receiver is an endpoint for webhooks, for tests and the demo. It follows docs/webhooks.md, and shares no code with the sink.
+// Package receiver is an endpoint for webhooks, for tests and the demo. It follows docs/guides/webhooks.md, and shares no code with the sink.
 package receiver
 
 import (

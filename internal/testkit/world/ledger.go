@@ -128,7 +128,7 @@ type Audit struct {
 	Overtaking map[string]bool
 	Early      int // of them that did
 	// Interleaved says that two instances may have published at a time, for one of them was frozen in between: copies
-	// may come anywhere, first copies in their order (docs/high-availability.md).
+	// may come anywhere, first copies in their order (docs/guides/high-availability.md).
 	Interleaved bool
 	// Lost is the WAL that a promotion has lost, from which alone events that are undone may come.
 	Lost     LostWAL

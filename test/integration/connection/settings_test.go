@@ -133,7 +133,7 @@ func TestSynchronousStandby(t *testing.T) {
 	}
 }
 
-// While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/consume.md warns of that.
+// While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/guides/consume.md warns of that.
 func TestAnEventArrivesBeforeItsRowIsVisible(t *testing.T) {
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})
 	w := world.New(t, pg.DSN("postgres"), nil)

@@ -23,13 +23,13 @@ import (
 // recipe returns the block of code in a page of the docs that begins with these words, for the world's slot and database.
 func recipe(w *world.World, page, begins string) string {
 	w.T.Helper()
-	text, err := os.ReadFile("../../../docs/" + page)
+	text, err := os.ReadFile("../../../docs/guides/" + page)
 	if err != nil {
 		w.T.Fatal(err)
 	}
 	block := regexp.MustCompile("(?s)```\\w+\n( *" + regexp.QuoteMeta(begins) + ".*?)```").FindSubmatch(text)
 	if block == nil {
-		w.T.Fatalf("docs/%s has no block that begins with %q", page, begins)
+		w.T.Fatalf("docs/guides/%s has no block that begins with %q", page, begins)
 	}
 	return strings.NewReplacer("walferry", w.Prefix, "shop", w.Prefix).Replace(string(block[1]))
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// upgradePostgres follows docs/moving.md with pg_upgrade, which copies slots from Postgres 17 on.
+// upgradePostgres follows docs/guides/moving.md with pg_upgrade, which copies slots from Postgres 17 on.
 func upgradePostgres(f *faultRun) {
 	for version, slots := range map[string]string{"15": "0", "17": "1"} {
 		f.Run(version, func(t *testing.T) {

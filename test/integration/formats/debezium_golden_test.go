@@ -96,7 +96,7 @@ func (l goldenLine) recorded() *kgo.Record {
 	return r
 }
 
-// wanted returns Debezium's record with the differences that docs/debezium.md lists, and the reasons that may apply.
+// wanted returns Debezium's record with the differences that docs/guides/debezium.md lists, and the reasons that may apply.
 func (l goldenLine) wanted(w *world.World) (r *kgo.Record, reason string) {
 	r = l.recorded()
 	edit := func(b *[]byte, pairs ...string) { *b = []byte(strings.NewReplacer(pairs...).Replace(string(*b))) }
@@ -286,7 +286,7 @@ func TestDebeziumGoldenRows(t *testing.T) {
 	}
 	const want = "map[NULL for a default:11 a message outside of a transaction:1 data that Debezium loses:26 equal:654 no equivalent:14 unstable order:4]"
 	if t.Log(len(presets), "presets:", counts); fmt.Sprint(counts) != want {
-		t.Errorf("docs/debezium.md has the numbers %s", want)
+		t.Errorf("docs/guides/debezium.md has the numbers %s", want)
 	}
 }
 

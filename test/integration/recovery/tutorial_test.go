@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// The section "Try it" of docs/recover.md does what it says, block by block.
+// The section "Try it" of docs/guides/resend.md does what it says, block by block.
 func TestTutorialOfRecover(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "recover.md"))
 	if err != nil {

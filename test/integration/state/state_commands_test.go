@@ -61,7 +61,7 @@ func TestFileGetsOutOfAFullDisk(t *testing.T) {
 	free := f.Postgres().FillDisk()
 	f.Insert("k", "1")
 	r := f.Run("")
-	awaitHint(r, "docs/state.md")
+	awaitHint(r, "docs/guides/state.md")
 	r.Drain()
 	f.Postgres().DropSlot(f.Prefix)
 	free()

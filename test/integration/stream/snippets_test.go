@@ -60,7 +60,7 @@ func runProgram(w *world.World, language, program string) {
 	}
 }
 
-// Each program of docs/consume.md gets an event twice, and handles it once. test/services runs the page's Go and SQL.
+// Each program of docs/guides/consume.md gets an event twice, and handles it once. test/services runs the page's Go and SQL.
 func TestSnippetsOfConsume(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE invoices (order_id text)")
@@ -77,7 +77,7 @@ func TestSnippetsOfConsume(t *testing.T) {
 	}
 }
 
-// Each program of docs/write-events.md writes an order and its event, and the event is published.
+// Each program of docs/guides/write-events.md writes an order and its event, and the event is published.
 func TestSnippetsOfWriteEvents(t *testing.T) {
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "outbox" })
 	for _, snippet := range snippets(t, "write-events.md") {

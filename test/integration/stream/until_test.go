@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// Step 1 of docs/moving.md, with the configuration of the bridge that runs beside it.
+// Step 1 of docs/guides/moving.md, with the configuration of the bridge that runs beside it.
 func TestUntilBesideARunningBridge(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	address := world.FreeAddr(t)

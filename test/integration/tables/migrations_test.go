@@ -46,7 +46,7 @@ func withBacklog(d *world.Desk) *world.Desk {
 }
 
 func TestTheStepsOfMigrations(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/migrations.md")
+	page, err := os.ReadFile("../../../docs/guides/migrations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestAColumnIsRenamedWhileTheBridgeRuns(t *testing.T) {
 	<-d.Bridge.Done
 	d.Bridge = nil
 	d.Postgres().AwaitNoWalsender()
-	d.Drain(1, `no column`, "docs/migrations.md")
+	d.Drain(1, `no column`, "docs/guides/migrations.md")
 	list(d, "", "table: public.outbox, columns: {payload: content}")
 	d.Drain(65, "former_columns") // no configuration ever had body
 	list(d, "", "table: public.outbox, columns: {payload: content}, former_columns: {content: body}")

@@ -86,7 +86,7 @@ func (c *checker) lackOn(ctx context.Context, cfg *pgx.ConnConfig) (standby bool
 
 // copyAdvice says how a standby gets a copy of a slot with this failover.
 func (c *checker) copyAdvice(failover replication.Failover) []string {
-	const page = " (docs/high-availability.md)"
+	const page = " (docs/guides/high-availability.md)"
 	switch {
 	case failover.On:
 		return []string{

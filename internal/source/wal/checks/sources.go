@@ -11,7 +11,7 @@ import (
 
 // checkSources compares the names in outbox with the catalog, and with the sources that earlier configurations had.
 func (c *checker) checkSources(ctx context.Context) (err error) {
-	const name, cure = "sources", "add it to outbox; or, if its rows are no events, to ignore.tables (docs/migrations.md)"
+	const name, cure = "sources", "add it to outbox; or, if its rows are no events, to ignore.tables (docs/guides/migrations.md)"
 	o := c.DB.Remember(nil)
 	if c.Readable {
 		if o, err = c.DB.Recall(ctx); err != nil {
