@@ -18,6 +18,9 @@
 //     One exception: if more than about 3,000 records of a partition wait for failing keys, finished records after those are handled again.
 //
 // Retry topics ([Config.RetryDelays]) give up the order of a key, so they are off by default.
+// Use them for independent events, if so many can fail that they would fill the memory of the consumer. Only this package has retry topics.
+//
+// The packages telemetry/metrics, telemetry/traces and consumetest provide metrics, traces and test helpers for these handlers.
 //
 // # Rules of the implementation
 //
@@ -35,7 +38,7 @@
 // The package sets these options of franz-go, and yours can replace them: kgo.ConsumeStartOffset (a new group starts at the oldest record),
 // kgo.ConsumeResetOffset (Run ends with an error if records were deleted before the group has handled them), kgo.FetchIsolationLevel (only
 // committed transactions), kgo.FetchMaxWait, kgo.ProducerBatchMaxBytes and kgo.RebalanceTimeout. Do not replace the callbacks for
-// partitions, kgo.DisableAutoCommit and kgo.BlockRebalanceOnPoll.
+// partitions, kgo.DisableAutoCommit and kgo.BlockRebalanceOnPoll. The session timeout is 45 seconds unless you set it.
 //
 // A handler that ignores the end of its context may still run when another member handles the next record of its key.
 package consume

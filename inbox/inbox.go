@@ -10,6 +10,14 @@
 // error, nothing is decided, and the event must be handled again before those after it.
 //
 // An ID that one of Debezium's JSON converters has wrapped is the same event as the bare ID.
+//
+// [Inbox.HandleBatch] handles many events in one transaction. [Inbox.HandleSQL] is for database/sql, and [ForTx] is for GORM and sqlx. The
+// table must have the key (consumer, id), or these calls fail. Call [Inbox.Check] at startup to find that out early.
+//
+// # Why the inbox stores every ID
+//
+// The last handled offset cannot replace the IDs. An event can arrive again at a higher offset, even with exactly_once delivery: after a
+// replay, or because its service wrote it again.
 package inbox
 
 import (
@@ -66,6 +74,8 @@ func (b Inbox) For(db Beginner, consumer string) func(ctx context.Context, id st
 // many events have taken effect.
 //
 // One event that fails rolls all of them back. Then call Handle for each, to find it. consume.NewBatch does that for you.
+//
+// The column id must have the type text, as in [Inbox.Schema]. HandleBatch does not work with the type uuid.
 func (b Inbox) HandleBatch(ctx context.Context, db Beginner, consumer string, ids []string, fn func(tx pgx.Tx, fresh []int) error) (n int, err error) {
 	var fresh []int
 	_, err = transact(ctx, pgxOpener(db), func(t transaction[pgx.Tx]) (_ bool, err error) {

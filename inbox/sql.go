@@ -35,6 +35,8 @@ type statements interface {
 
 // ForTx is [Inbox.For] for libraries such as GORM and sqlx. begin starts a transaction, and returns it twice: as handlers want it, and as
 // the inbox does.
+//
+// The repository has recipes for both libraries in examples/orm.
 func ForTx[Tx any](b Inbox, consumer string, begin func(context.Context) (Tx, SQLTx, error)) func(ctx context.Context, id string, fn func(Tx) error) (fresh bool, err error) {
 	open := func(ctx context.Context) (transaction[Tx], error) {
 		tx, plain, err := begin(ctx)

@@ -23,8 +23,9 @@ type Querier interface {
 //
 // Check does not see whether walferry runs at the moment. It need not: Postgres keeps the events until walferry has read them.
 //
-// It relies on the tables and prefixes that `walferry init` has noted in the publication's comment. If a slot has no such note, a table
-// counts as read if it is published. For a prefix, see [ErrPrefixUnknown].
+// Check relies on the tables and prefixes that `walferry init` has noted in the publication's comment. After you add a table to walferry's
+// configuration, run `walferry init` as the publication's owner to update that note. If a slot has no note, Check assumes that walferry
+// reads every published table. For a prefix, see [ErrPrefixUnknown].
 //
 // A table that walferry polls needs no publication and no slot. Polling finds no logical messages.
 func (w *Writer) Check(ctx context.Context, db Querier) error {

@@ -1,8 +1,18 @@
 // Package outbox writes events in the transaction that changes the data. Either both are committed, or neither. walferry reads the events
-// from Postgres and publishes them to Kafka.
+// from Postgres and publishes them to the broker.
 //
-// Create a [Writer] when the service starts, call [Writer.Check], and then [Writer.Write] in each transaction. This package starts no
-// goroutines, never retries, and never commits.
+// Create a [Writer] when the service starts, and call [Writer.Check]. Then write events with the method for your driver:
+//
+//   - [Writer.Write] takes a transaction of pgx, and [Writer.Queue] takes a batch of pgx.
+//   - [Writer.WriteSQL] takes a transaction of database/sql.
+//   - [Writer.WriteTx] takes a transaction of GORM or sqlx. The repository has recipes for both in examples/orm.
+//
+// These methods give each event an ID, and reject an event that is invalid or too large for walferry. [Config] selects another table, other
+// columns, text or binary payloads, or logical messages. In tests, the package outboxtest shows which events were written.
+//
+// Do not also publish an event yourself after the commit, because it could overtake older events with the same key.
+//
+// This package starts no goroutines, never retries, and never commits.
 package outbox
 
 import (

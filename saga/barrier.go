@@ -16,6 +16,9 @@ import (
 //
 // Its methods are for steps that no [Coordinator] sends: in a choreography, or behind HTTP. They write no reply. Call them before the
 // transaction locks other rows, and roll back after an error.
+//
+// A rejection is not an error, so check the status that Do and Confirm return. These barriers are not deleted automatically: see
+// [Engine.Maintain].
 type Barrier[T any] struct {
 	engine *Engine
 	p      Participant[T]

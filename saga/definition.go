@@ -33,6 +33,9 @@ type Step struct {
 
 	// Timeout limits the wait for each reply: from a millisecond to a year. After it, the saga is compensated. If it is too late for
 	// that, the command is repeated.
+	//
+	// A compensation or a confirm is repeated without a limit, and the wait grows from one Timeout to ten. Choose a Timeout that is longer than
+	// a consumer needs to take over after a crash.
 	Timeout time.Duration
 
 	// Pivot marks the first step that cannot be undone. Once it is sent, only its own rejection turns the saga back. Later steps are

@@ -3,6 +3,28 @@
 //
 // Each service creates one [Engine], and runs it. The coordinator of a saga calls [Define], and each participant calls [Serve].
 //
+// [Engine.Schedule] sets a timer. For a choreography or an HTTP API, [NewBarrier] protects a step that has no coordinator.
+//
+// # TCC
+//
+// With try, confirm, cancel, a step first reserves, and takes effect only when no other step can be rejected. The participant sets
+// [Participant.Hold], and the definition of the saga stays the same. Confirms are sent in the order of the steps, after the pivot or, if
+// there is no pivot, after the last step.
+//
+// A hold expires even if the coordinator is down. If the coordinator learns of the expiry before it has sent the pivot or a confirm, it
+// compensates the saga. If it learns of the expiry later, the saga becomes stuck.
+//
+// # Dead letters
+//
+// Set Attempts and DeadLetters in each consumer. Otherwise a Do that always fails blocks its own compensation, which has the same key, and
+// the saga becomes stuck. After a dead letter, the coordinator compensates the step or repeats the command. Replaying the dead letter never
+// runs a step twice, but see [Engine.Resolve].
+//
+// # Traces
+//
+// Sagas, holds and timers keep the outbox headers of the context that created them. If the services pass on traces with
+// consume/telemetry/oteltraces, a saga is one trace, including its timeouts and manual changes.
+//
 // # Rules for changes to this package
 //
 //   - A row and the messages that follow from it are committed together, under the lock of that row.

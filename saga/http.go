@@ -23,6 +23,12 @@ const maxRequestBytes = 16 << 10
 //	POST /{saga}/{id}/retry    {"note": "…"}
 //	POST /{saga}/{id}/cancel   {"note": "…"}
 //	POST /{saga}/{id}/resolve  {"note": "…", "outcome": "compensated"}
+//
+// They call [Engine.List], [Engine.Get], [Engine.Retry], [Engine.Cancel] and [Engine.Resolve]. older_than is a duration, such as 1h. To get
+// the next page of a list, pass its member next as the parameter after.
+//
+// The status is 400 for a wrong argument, 403 for a POST from another origin, 404 for an unknown saga, and 409 if the state of the saga
+// does not allow the change. Other errors, such as one from OnEnd, have the status 500, and their cause is logged.
 func (e *Engine) Handler() http.Handler {
 	a := api{e}
 	mux := http.NewServeMux()

@@ -18,6 +18,12 @@ const (
 //
 // The start time of the latest saga that has lost a barrier is stored as the horizon. A command that finds no barrier is refused unless its
 // saga has started after that. So a message cannot take effect twice, however late it is.
+//
+// A refused command becomes a dead letter, so a saga that lasts longer than KeepBarriers can become stuck.
+//
+// Barriers that were created by a method of Barrier have no start time. If you know how late a repeated call can be, delete them yourself:
+//
+//	DELETE FROM saga_barriers WHERE started_at IS NULL AND state <> 'held' AND updated_at < now() - interval '1 year';
 func (e *Engine) Maintain(ctx context.Context) (removed int64, err error) {
 	sagas, err := e.deleteOld(ctx, e.cfg.KeepSagas, `WITH gone AS (
 			DELETE FROM `+e.tables.Instances+` WHERE ctid = ANY (ARRAY(

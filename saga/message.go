@@ -38,7 +38,7 @@ const (
 // failed is the result of a command that has become a dead letter. It is never the state of a step.
 const failed Status = "failed"
 
-// subject is what commands and replies have in common. docs/guides/sagas.md describes these formats for other languages.
+// subject is what commands and replies have in common. docs/reference/saga-protocol.md describes these formats for other languages.
 type subject struct {
 	Version int       `json:"version"`
 	Saga    string    `json:"saga"`

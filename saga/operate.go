@@ -34,12 +34,17 @@ func (e *Engine) Retry(ctx context.Context, name, id, note string) error {
 
 // Cancel begins the compensation. That is possible until the pivot or the first confirm is sent. Without a pivot it is possible again when a
 // hold has expired: then confirmed steps are undone too.
+//
+// A saga can also be cancelled if its pivot is itself a hold that has expired.
 func (e *Engine) Cancel(ctx context.Context, name, id, note string) error {
 	return explain("cancel", e.transact(ctx, func(tx pgx.Tx) error { return e.intervene(ctx, tx, name, id, note, (*progress).cancel) }))
 }
 
 // Resolve ends a stuck saga as [Completed] or [Compensated], and calls OnEnd. It sends nothing: correct the participants' data first.
 // If a command that was on its way takes effect afterwards, the saga becomes stuck again.
+//
+// Do not replay the dead letters of a resolved saga, because a command that has not run yet would take effect. An open hold still expires.
+// OnEnd is not called if the saga has ended with the same outcome before.
 func (e *Engine) Resolve(ctx context.Context, name, id string, outcome State, note string) error {
 	resolve := func(p *progress, note string) error { return p.resolve(outcome, note) }
 	return explain("resolve", e.transact(ctx, func(tx pgx.Tx) error { return e.intervene(ctx, tx, name, id, note, resolve) }))

@@ -18,6 +18,9 @@ import (
 //
 // Each function takes effect at most once for a saga, but may be called again after a rollback. So it must change nothing outside of tx: to
 // call another system, write an event. After an error the consumer tries again, unless the error is subscribe.Permanent.
+//
+// The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved, except inside an array that Do
+// changes. A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
 type Participant[T any] struct {
 	Saga, Step string
 

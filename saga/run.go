@@ -15,6 +15,8 @@ const (
 
 // Run fires timers, applies the time limits of sagas, releases expired holds, and calls [Engine.Maintain]. It logs errors and tries again,
 // and returns when ctx ends. Run it in each instance of the service.
+//
+// Each instance looks for due work five times a second.
 func (e *Engine) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for _, q := range e.queues() { // side by side, so that a slow Release delays no timer

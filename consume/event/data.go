@@ -26,6 +26,8 @@ func (e Event) absent() error {
 }
 
 // JSON decodes the data into v. Members that v lacks are ignored. Its errors quote no data, unlike those of encoding/json.
+//
+// JSON fails if the event is a tombstone or a claim check.
 func (e Event) JSON(v any) error {
 	if err := e.absent(); err != nil {
 		return err

@@ -1,5 +1,30 @@
 // Package event reads what walferry has published, in any of its formats. It needs only headers and bytes, so it serves any broker, and it
 // imports only the standard library. For a record of franz-go there is consume.Read.
+//
+// Call [Read], and then decode the payload with [Event.JSON]. For a bytea payload, use [Event.Binary], [Event.Protobuf] or [Event.Avro]. Do
+// not pass the value of a message to json.Unmarshal: if the value is an envelope, a CloudEvent, Debezium's JSON or a claim check, you
+// silently get zero values. If Read cannot detect your format, set [Reader.Format].
+//
+// # Type, version and time
+//
+// The default format and Debezium's format have no place for the type and the version. Publish them as headers in walferry.yaml:
+//
+//	headers: {eventType: type, version: version}
+//
+// Fields of Debezium's envelope work too. A claim check carries those fields as headers.
+//
+// A row results in the same event on every broker. [Event.Time] comes from the format or from columns.timestamp. Otherwise it is the commit
+// time in milliseconds, or the time of publishing if the commit time is unknown, as with polling. On Kafka, walferry limits the age of a
+// record's timestamp to half of the topic's retention.ms.
+//
+// # With your own client
+//
+// Build the message from what your JetStream or RabbitMQ client delivers:
+//
+//	e, err := event.Read(event.Message{Topic: topic, Value: body, Headers: event.Headers(headers)})
+//
+// With RabbitMQ, also copy the property content_type into the header content-type. Without that header, reading a CloudEvent in structured
+// mode fails.
 package event
 
 import (

@@ -1,5 +1,26 @@
 // Package kafka runs the handlers of [subscribe] on Kafka. It is the package [consume] with messages instead of franz-go's records: see there
 // for how it commits, and which options of the client it sets.
+//
+// Create a consumer with [New], and call its Run method. The instances of a group share the partitions, and store their progress as
+// committed offsets. A new group begins with the oldest records, unless you set kgo.ConsumeStartOffset. Partitions and topics that are
+// added later are found within seconds, and are read from their first record.
+//
+// After a crash, the partitions of an instance wait for the session timeout. A restarted process avoids that wait if it has a
+// kgo.InstanceID that is unique and stays the same across restarts.
+//
+// Run returns an error if Kafka refuses the login, or if records were deleted before the group handled them.
+//
+// # Replaying dead letters
+//
+// `walferry dlq replay` writes to the topic GROUP.replay. If that topic is missing, the command creates it with the size limit of the
+// original topics. The command needs the READ permission on the consumer group GROUP.replay, and a consumer with Config.DeadLetters needs
+// permission to read the topic.
+//
+//   - Dead letters are replayed in the order of their original partitions and offsets. Replay them before you add partitions to a topic or
+//     recreate it. Otherwise newer dead letters of a key may arrive first.
+//   - If a value was too large for its dead letter, the command reads the value from the original topic.
+//   - `walferry dlq list` still shows replayed dead letters. By default, Kafka forgets after 7 days which ones were replayed.
+//   - Above 2 MiB, the command sorts the dead letters in temporary files, so TMPDIR needs room for all of them.
 package kafka
 
 import (

@@ -5,6 +5,37 @@
 //
 // The stream is read as a log, without acknowledgements, so no redelivery can change the order of a key. The position of each group and
 // topic is in the key-value bucket [Bucket]. Its entry is also the lease of the instance that has the topic.
+//
+// Create a consumer with [New], and call its Run method. This module uses internal packages of the module consume, so upgrade both
+// together.
+//
+// A new group begins with the oldest messages. So does a topic that you add or spell differently.
+//
+// Run returns an error if unread messages were deleted, if the stream was recreated, or if another stream has taken over the subject. The
+// error says how to continue. Deletions from the middle of a stream, such as those by max_msgs_per_subject, are not detected.
+//
+// # Permissions
+//
+// The group billing needs the following permissions. If one is missing, requests time out, and the NATS client reports a permissions
+// violation.
+//
+//	permissions: {
+//	  publish: [
+//	    "billing.dead-letters", "$KV.walferry_consumers.billing.>"
+//	    "$JS.API.STREAM.NAMES", "$JS.API.STREAM.INFO.*", "$JS.API.STREAM.MSG.GET.*", "$JS.API.DIRECT.GET.>"
+//	    "$JS.API.CONSUMER.CREATE.>", "$JS.API.CONSUMER.INFO.>", "$JS.API.CONSUMER.MSG.NEXT.>"
+//	    "$JS.API.INFO", "$JS.API.STREAM.CREATE.KV_walferry_consumers"
+//	  ]
+//	  subscribe: ["_INBOX.>"]
+//	}
+//
+// The last line of publish is for creating the bucket. These permissions allow reading every stream of the account.
+//
+// # Replaying dead letters
+//
+// `walferry dlq replay` writes to the stream walferry_group_GROUP, and needs permission to publish to "__walferry.groups.GROUP.>". If that
+// stream is missing, the command creates it with the age and size limits of the dead-letter stream. If a value was too large for its dead
+// letter, the command reads the value from the original stream. `walferry dlq list` still shows replayed dead letters.
 package natsjs
 
 import (

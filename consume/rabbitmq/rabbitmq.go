@@ -5,7 +5,49 @@
 // memory and never requeued, so its key stays in order.
 //
 // A queue has no offsets. In logs, hooks and dead letters, the offset is the number of a delivery since the instance got the queue.
-// The log also has the ID of the message.
+// The log also has the ID of the message. Status is empty until the first delivery.
+//
+// Create a consumer with [New], and call its Run method. This module uses internal packages of the module consume, so upgrade both
+// together.
+//
+// # Queues and bindings
+//
+// Start each new group once before its events are written, because only then does its queue exist. A standby instance takes over as soon as
+// the connection of the active instance ends. The queue GROUP.state holds one message, which counts crashes. Dead letters are written on a
+// second connection, so that acknowledgements still pass during a memory alarm.
+//
+// A topic that you remove from Config.Topics still reaches the handler until you delete its binding. The consumer restores missing bindings
+// every five seconds, but misses the events that only other queues received meanwhile. So if the exchange was deleted, stop walferry, run
+// `walferry init`, and start walferry when all groups are ready.
+//
+// Run returns an error if the queue was deleted, if it has other arguments (see [Options.QueueArguments]), or if the user lacks a
+// permission. If the login is refused, the consumer is not ready, and retries.
+//
+// # Limits
+//
+// RabbitMQ does not report messages that a TTL, a length limit or a purge has removed. A new queue has no TTL, no length limit, no delivery
+// limit, and a consumer timeout of 30 days. Do not restrict these by a policy.
+//
+// The group stops while Config.MaxRecords records wait for a retry. A lower MaxRecords takes effect only after all instances have stopped
+// with an empty queue, because RabbitMQ would otherwise change the order.
+//
+// # Permissions
+//
+// The user of the group billing needs these permissions in the virtual host shop:
+//
+//	rabbitmqctl set_permissions -p shop billing '^billing' '^(billing|amq\.default$)' '^(billing|walferry$)'
+//
+// # Replaying dead letters
+//
+// `walferry dlq replay` moves dead letters to the queue of the group, and fails if that queue is missing. The command needs the read
+// permission on the dead-letter queue, and the write permission on amq.default.
+//
+//   - `walferry dlq list` shows the time of the event. It no longer shows dead letters that were replayed.
+//   - One command at a time reads the queue, and holds up to 65,535 dead letters in memory. In a longer queue, a dead letter that has
+//     failed again may follow newer ones of its key.
+//   - Each read counts towards the delivery limit of a quorum queue, so dead letters that were read twice are replaced with copies. A dead
+//     letter that arrives meanwhile can overtake older ones. If you set a delivery limit, it must be at least 2. Commands that are killed
+//     also count towards it.
 package rabbitmq
 
 import (

@@ -26,12 +26,16 @@ type Router struct {
 	Unknown EventHandler
 
 	// Tombstone gets all tombstones. If it is nil, they are routed like other events, and fail in [JSON] and [Protobuf].
+	//
+	// To skip duplicate tombstones, wrap a function with [Once], and call the result with nil as its data.
 	Tombstone EventHandler
 
 	// Resolve returns the payload that a claim check refers to. If it is nil, a claim check of a known type fails with a [Permanent] error.
 	//
 	// If the row is missing, return no payload, or the ErrNoRows of pgx or database/sql. That uses up an attempt, and so does
 	// [Config.Timeout]. Any other error is [Unavailable], unless it is [Permanent].
+	//
+	// Resolve runs before the inbox, so the row must also exist when a duplicate arrives.
 	Resolve func(ctx context.Context, claim event.ClaimCheck) ([]byte, error)
 
 	routes map[string]map[string]handlers // by type and topic; "" is for all other topics

@@ -21,6 +21,43 @@
 // A record is a message that a consumer has received. A partition is what one instance of a service has at a time.
 //
 // A handler that ignores the end of its context may still run when another instance handles the next record of its key.
+//
+// # Connection pools
+//
+// Make the pool larger than [Config.Concurrency], and let handlers use their transaction instead of the pool. If every connection belongs
+// to a handler that waits for a second connection, the handlers hang until [Config.Timeout], which counts as an attempt.
+//
+// # Outages
+//
+// The following failures do not count as attempts, so they never cause a dead letter:
+//
+//   - The inbox cannot call your function, because it gets no connection or its table is wrong.
+//   - The connection breaks in your function or at the commit, and either Postgres reports a shutdown or a second connection fails too.
+//   - [Router.Resolve] fails, with the exceptions that are listed there.
+//   - The handler returns [Unavailable].
+//
+// After five keys in a row fail this way, the handler is paused, and gets one record about every five seconds. The consumer logs the outage
+// every 30 seconds, and is not ready. A [Router] pauses only the affected event type. Other types continue until the waiting records fill
+// half of [Config.MaxRecords] or [Config.MaxBytes].
+//
+// # Records that crash the process
+//
+// A panic in another goroutine, or running out of memory, leaves no error to count. The consumer therefore counts crashes in the broker.
+// After two crashes in a row, it handles its first records one at a time, and logs and stores the offset before each call. It does that for
+// at most [Config.Concurrency] records and 30 seconds.
+//
+// A crash during such a call counts as an attempt, and the next start logs "a record has ended the process". The record becomes a dead
+// letter after [Config.Attempts] crashes, but no fewer than two. If Attempts is not set, the process keeps crashing until you fix the
+// handler.
+//
+// # Dead letters
+//
+// After a record has become a dead letter, the consumer continues with the next record of its key. The headers consume-topic,
+// consume-partition, consume-offset and consume-error say where the dead letter came from, and why. Your own headers are removed if their
+// names begin with "consume-".
+//
+// `walferry dlq replay` sends dead letters back to their group. The package of each broker describes the permissions and limits of a
+// replay.
 package subscribe
 
 import (
@@ -42,6 +79,10 @@ type Handler func(ctx context.Context, m event.Message) error
 
 // BatchHandler is a [Handler] for several records of one partition, those of a key in order. nil says that all are finished, and an error
 // that none is. Then they come again in smaller batches. Only a record that fails alone uses up an attempt, or waits for [RetryAfter].
+//
+// If five batches in a row ask for a delay, the handler is paused as in an outage.
+//
+// Decode the messages with [event.Read]. With [WithInboxBatch], send the statements as one pgx.Batch to save round trips.
 type BatchHandler func(ctx context.Context, messages []event.Message) error
 
 // Consumer gives the records of a broker to a handler.
@@ -52,6 +93,10 @@ type Consumer interface {
 
 	// Ready returns nil if the consumer is consuming, or stands by for another instance, and else why not. It does no I/O, so a readiness
 	// probe can call it. Single records that fail do not count.
+	//
+	// A consumer is not ready if the broker does not answer, a topic is missing, it has not joined its group, there is an outage, or no running
+	// handler has returned for 30 seconds. The reason is logged within ten seconds. If a service reads its own events, create their topic
+	// before you use Ready as its readiness probe.
 	Ready() error
 
 	// Status returns the partitions that this instance has, ordered by name and number.
@@ -95,6 +140,8 @@ type Config struct {
 	Timeout time.Duration
 
 	// DrainTimeout is how long a rebalance and the end of Run wait for running handlers before their contexts end. Default: 30 s.
+	//
+	// On Kubernetes, set terminationGracePeriodSeconds higher than this.
 	DrainTimeout time.Duration
 
 	// CommitInterval is the longest time until the broker learns that a record is finished. After a crash, what was finished in that time

@@ -4,6 +4,8 @@
 // keys in a restart or failover. If the work is in Postgres, use the package inbox instead.
 //
 // Call [Inbox.Check] at the start, and [Inbox.Handle] for each event. Under the package consume, errors of Redis and [ErrClaimed] cost no attempt.
+//
+// Redis must not evict keys: set maxmemory-policy to noeviction, or maxmemory to 0.
 package redisinbox
 
 import (

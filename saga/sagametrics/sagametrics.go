@@ -1,6 +1,18 @@
 // Package sagametrics shows stuck sagas, old sagas and late timers to Prometheus.
 //
 //	prometheus.MustRegister(sagametrics.New(engine))
+//
+// Register the collector in coordinators and in participants. All instances of a service report the same values.
+//
+// # Metrics
+//
+//   - walferry_saga_open{saga, state} counts unfinished sagas. Alert if it is above 0 for state="stuck".
+//   - walferry_saga_oldest_seconds{saga} is the age of the oldest unfinished saga. Alert if that is longer than a saga may take.
+//   - walferry_saga_timers_overdue_seconds is how late the earliest timer, timeout or hold is. Alert above 60: either no instance calls
+//     Engine.Run, or a hold has lost its participant.
+//   - walferry_saga_timers_failing counts the timers, timeouts and holds whose last attempt failed. They are retried within a minute. Alert
+//     above 0, and look for the cause in the log.
+//   - walferry_saga_up is 1 if the tables could be read. Alert if it is 0.
 package sagametrics
 
 import (

@@ -2,6 +2,12 @@
 // and drops, repeats and reorders messages.
 //
 // The outboxes must be tables. Do not call Engine.Run, and give each parallel test its own tables.
+//
+// Create a network with [New], and get an engine from [Network.Add], either for each service or one for all. Define and serve the saga on
+// these engines, and call [Network.Explore]. It drops, repeats, swaps and delays each message, and crashes each handler before and after
+// its commit. To go step by step, use [Network.Take], [Network.Deliver] and [Network.Advance].
+//
+// Messages reach their handlers by type, so these tests do not detect a wrong Step.To or a missing subscription.
 package sagatest
 
 import (

@@ -25,11 +25,11 @@ func (r restricted) consumer(cfg subscribe.Config, handle subscribe.Handler) (su
 
 func TestJetStreamWithTheDocumentedRights(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/guides/consume.md")
+	source, err := os.ReadFile("../../consume/natsjs/natsjs.go")
 	must(t, err)
-	_, section, _ := strings.Cut(string(page), "### Rights on JetStream")
+	_, section, _ := strings.Cut(strings.ReplaceAll(string(source), "\n//", "\n"), "# Permissions")
 	rights := strings.Replace(regexp.MustCompile(`(?s)permissions: \{.*?\}`).FindString(section), "billing.dead-letters", "dead", 1)
-	equal(t, "the page has rights", rights != "", true)
+	equal(t, "the package comment has rights", rights != "", true)
 	cluster, err := servers.NATS(t.Context(), servers.NATSOptions{
 		Config: "no_auth_user: admin\nauthorization: {users: [{user: admin, password: p}, {user: billing, password: p, " + rights + "}]}",
 	})

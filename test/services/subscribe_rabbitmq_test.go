@@ -338,7 +338,7 @@ func TestRabbitMQSaysWhyItDoesNotConsume(t *testing.T) {
 	says(t, s.run(q.consumer(subscribe.Config{Group: "shared", Topics: []string{"#"}}, s.note)).result(), "x-single-active-consumer")
 }
 
-// The permissions are those of docs/guides/consume.md.
+// The permissions are those in the package comment of consume/rabbitmq.
 func TestRabbitMQWithFewPermissions(t *testing.T) {
 	t.Parallel()
 	q := newRabbitHost(t)

@@ -1,4 +1,9 @@
 // Package subscribetest hands events to a handler in a test, without a broker or its client.
+//
+// Build a record with [Event], and pass it to your handler with [Deliver]. To see which events the handler writes, call Deliver inside
+// outboxtest.Written. Deliver also accepts the records that Written returns, so a test can connect two services.
+//
+// To test without a database, use [Inbox] as the inbox and outboxtest.Tx as the transaction.
 package subscribetest
 
 import (

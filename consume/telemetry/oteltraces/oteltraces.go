@@ -1,5 +1,11 @@
 // Package oteltraces carries an OpenTelemetry trace from the writer of an event to its handler, in the W3C headers traceparent, tracestate and
 // baggage. Give [Headers] to outbox.Config.FromContext, and [Hooks] to subscribe.Config.Hooks.
+//
+// The writer stores the trace in a column of the outbox table:
+//
+//	outbox.Config{Headers: []string{"traceparent"}, FromContext: oteltraces.Headers}
+//
+// walferry must publish that column as a header, as docs/guides/records.md describes.
 package oteltraces
 
 import (

@@ -5,6 +5,19 @@
 //	cfg.Hooks = append(cfg.Hooks, m.Hooks())
 //	consumer, err := natsjs.New(cfg, …)
 //	m.Watch(cfg.Group, consumer)
+//
+// # Metrics
+//
+// All names begin with walferry_consume_.
+//
+//   - ready is 1 if the consumer is ready. Alert if it is 0.
+//   - records_total counts attempts by outcome: handled, duplicate, skipped, failed, postponed, forwarded or dead_letter. Alert on
+//     dead_letter.
+//   - lag_records is the number of unfinished records.
+//   - waiting_records is the number of records whose key waits for a retry.
+//   - blocked_seconds is how long the consumer has had its oldest unfinished record. Alert if it keeps growing.
+//   - handler_duration_seconds measures the calls of the handler.
+//   - partition_changes_total counts the partitions that were assigned, revoked or lost.
 package prommetrics
 
 import (
