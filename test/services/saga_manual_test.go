@@ -166,7 +166,7 @@ func TestSagaServiceOfTheManual(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t, newest, "")
 	bridge := db.init("outbox: [{table: public.outbox, headers: {eventType: type}}]")
-	pool, messages := db.newPool(), sagaManual(t, "json")
+	pool, messages := db.newPool(), sagaManual(t, "reference/saga-protocol.md", "json")
 	sagatest.New(t).Add(saga.Config{DB: pool, Outbox: newWriter(t, outbox.Config{})}, nil) // creates the tables
 	db.exec("CREATE TABLE accounts AS SELECT 'ann' AS id, 100 AS cents")
 	db.exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('payment', '42', 'purchase.charge.do', $1)", messages[0])
@@ -186,9 +186,9 @@ func TestSagaServiceOfTheManual(t *testing.T) {
 	equal(t, "the reply", string(db.records("outbox.event.purchase")[0].Value), string(want))
 }
 
-// sagaManual returns the code blocks of docs/guides/sagas.md in a language.
-func sagaManual(t *testing.T, language string) (blocks []string) {
-	page, err := os.ReadFile("../../docs/guides/sagas.md")
+// sagaManual returns the code blocks of a page in a language.
+func sagaManual(t *testing.T, name, language string) (blocks []string) {
+	page, err := os.ReadFile("../../docs/" + name)
 	must(t, err)
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		blocks = append(blocks, match[1])
@@ -203,7 +203,7 @@ func TestSagaManualHasThisCode(t *testing.T) {
 	source, err := os.ReadFile("saga_manual_test.go")
 	must(t, err)
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
-	for _, block := range sagaManual(t, "go") {
+	for _, block := range sagaManual(t, "guides/sagas.md", "go") {
 		block = strings.ReplaceAll(block, " kafka.", " onkafka.") // this package has a variable of that name
 		if !strings.Contains(words(string(source)), words(block)) {
 			t.Errorf("no test runs this code of the manual:\n%s", block)
