@@ -11,6 +11,7 @@ SEEDS ?= 10000
 GOLANGCI_LINT_VERSION := v2.15.0
 GORELEASER_VERSION := v2.17.0
 CYCLONEDX_VERSION := v1.10.0
+ZENSICAL_VERSION := 0.1.8
 
 # Without a usable home directory every cache moves under .cache: Go's, the
 # linter's, and those of the servers.
@@ -29,6 +30,7 @@ LDFLAGS = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 TEST = $(if $(RACE),env CGO_ENABLED=1 )$(GO) test$(if $(RACE), -race -gcflags=github.com/xi2/xz=-race=false)
 
 GOLANGCI_LINT := .cache/bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
+ZENSICAL := .cache/zensical-$(ZENSICAL_VERSION)/bin/zensical
 
 # Without it, each package of tests builds the binary for itself.
 with_binary = export WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry'
@@ -97,8 +99,19 @@ demo: build ## Run the demo on this machine (SINK=nats|rabbitmq|webhook: not to 
 	bin/walferry-demo $(EVENTS:%=--events %) $(SINK:%=--sink %) $(SOURCE:%=--source %)
 
 .PHONY: reference
-reference: ## Write docs/reference from the commands, their flags and their JSON
-	$(GO) generate ./cmd/walferry
+reference: ## Generate the pages in docs/reference: commands, JSON, configuration keys, metrics and permissions
+	$(GO) generate ./internal/testkit/reference
+
+.PHONY: docs
+docs: $(ZENSICAL) ## Build the manual as a site in dist/docs/site; a broken link is an error (needs Python 3.10+)
+	rm -rf dist/docs
+	$(GO) run ./docs/site dist/docs
+	$(ZENSICAL) build --strict --config-file dist/docs/mkdocs.yml
+	@echo 'To read it: python3 -m http.server --bind 127.0.0.1 --directory dist/docs/site'
+
+$(ZENSICAL):
+	python3 -m venv $(dir $(@D))
+	$(@D)/pip install --quiet zensical==$(ZENSICAL_VERSION)
 
 .PHONY: fmt
 fmt: $(GOLANGCI_LINT) ## Format the code the way lint wants it

@@ -5,25 +5,24 @@
 # Durations are like 500ms, 10s, 7d; sizes like 1000000, 1MB, 1.5GiB (1MB is 1,000,000 bytes, 1MiB is 1,048,576).
 # Relative paths of files start at the working directory.
 
-# One entry for each slot; required.
+# The databases whose events are published. Required.
 databases:
-  - # Label of the metrics and the log lines, and name of the checkpoint: keep it for the life of the slot.
-    # 1 to 63 of a-z, 0-9, _ and -. Required, unique.
+  - # Identifies the checkpoint, and labels metrics and log lines. Keep it for the life of the slot. 1 to 63 of a-z, 0-9, _ and -.
+    # Required, and unique.
     name: shop
 
-    # libpq connection string: a URL or key=value pairs. PG* environment variables and ~/.pgpass fill what it leaves out.
-    # Use sslmode=verify-full for any server on another host. Of several hosts the first that takes writes is chosen, and
-    # each has 3 s, unless target_session_attrs and connect_timeout say otherwise. Required, or else dsn_file.
-    # The connection strings of SQLAlchemy, Prisma, JDBC and Npgsql work too.
+    # The connection string: a URL or key=value pairs. PG* variables and ~/.pgpass supply what it leaves out. Use
+    # sslmode=verify-full for a server on another host. With several hosts, target_session_attrs is read-write and connect_timeout
+    # is 3 seconds, unless you set them. Required, unless dsn_file is set.
     dsn: postgres://walferry@127.0.0.1:5432/shop
 
     # A file that holds the connection string, read again at every connect.
     dsn_file: ""
 
-    # Replaces the password of the connection string, and needs no escapes: password: ${PGSECRET}
+    # Replaces the password of the connection string. It needs no escapes.
     password: ""
 
-    # Or a file that holds this password, read again at every connect.
+    # A file that holds this password, read again for each connection.
     password_file: ""
 
     # Log in to Amazon RDS or Aurora with AWS credentials, instead of a password; see docs/guides/providers.md.
@@ -35,15 +34,16 @@ databases:
     # wal reads a replication slot. poll queries the tables, and needs no logical replication: see docs/guides/polling.md.
     source: wal
 
-    # Only with source: poll.
+    # Options for `source: poll`.
     poll:
       # The time between two polls that find less than a batch, 10ms to 1m.
       interval: 100ms
-      # The most rows that one query reads, 1 to 10000.
+      # The maximum number of rows in one query, 1 to 10000. A batch also ends at 512 KiB.
       batch: 1000
-      # A NOTIFY on this channel starts a poll at once. It does not pass a pooler. "": none.
+      # A NOTIFY on this channel starts a poll at once. `walferry init` adds a trigger to a new table, and `walferry doctor` prints
+      # one for others. It slows each commit, and does not work through a pooler.
       notify: ""
-      # How long other instances wait for one that has died, 1s to 5m.
+      # How long standbys wait for a leader that has crashed or is frozen, 1s to 5m.
       lease: 10s
 
     # Logical replication slot: 1 to 63 of a-z, 0-9 and _. Required, unless source is poll.
@@ -54,21 +54,25 @@ databases:
 
     # Outbox tables. Required unless logical messages are on.
     outbox:
-      - # schema.table, with the case that the catalog has, and with or without the quotes of SQL; a bare name is in public. Required.
-        # * stands for any text: "*.outbox" is the table outbox in each schema, also in later ones. docs/guides/records.md has examples.
+      - # The table, as schema.table, with the case that the catalog has. A bare name is in public. * stands for any text, so
+        # `"*.outbox"` is the table outbox in every schema. See docs/guides/records.md. Required.
         table: public.outbox
 
-        # The columns of the table. It needs no type unless something uses it. "" means none: without an aggregateid, records
-        # have no key. Only id and payload must be named. One column may have several roles.
+        # The column that has each role. Only id and payload are needed, and "" means none. One column may have several roles.
         columns:
+          # The event's id, which becomes the header id.
           id: id
+          # A part of the default topic.
           aggregatetype: aggregatetype
+          # The record's key. Without it, events have no order.
           aggregateid: aggregateid
+          # The event's type. The table needs this column only if another option uses it.
           type: type
+          # The record's value.
           payload: payload
           # The record's partition, instead of the one that its key gives.
           partition: ""
-          # The record's time, instead of that of the commit.
+          # The record's time instead of the commit time: a timestamptz, a timestamp or date in UTC, or milliseconds since 1970.
           timestamp: ""
           # A JSON object whose members become headers.
           headers: ""
@@ -80,188 +84,197 @@ databases:
         # Topic of a row. {NAME} is the column with that role or name; there are also {table.schema} and {table.name}.
         topic: outbox.event.{aggregatetype}
 
-        # The only topics that rows may go to, with * for any text: [orders, "billing.*"]. []: all topics.
+        # The only topics that rows may go to, with * for any text, such as `[orders, "billing.*"]`. An empty list allows all
+        # topics.
         allowed_topics: []
 
-        # Kafka headers that carry columns: {eventType: type, traceparent: tracingspancontext}. Values are sent as Postgres prints
-        # them; NULL sends no header.
+        # Headers from columns, such as `{eventType: type}`. Values are sent as Postgres prints them, and NULL sends no header.
         headers: {}
 
-        # Only with RabbitMQ: the columns for correlation_id, reply_to, priority, expiration and content_encoding, such as {reply_to: sender}.
+        # Only with RabbitMQ: the columns for correlation_id, reply_to, content_encoding, priority (0 to 255) and expiration
+        # (milliseconds, up to ten years), such as `{reply_to: sender}`. NULL or an empty text leaves the property out.
         properties: {}
 
-        # Only with RabbitMQ: true sends the members of columns.headers as numbers, booleans, lists and tables. false: as text.
+        # Only with RabbitMQ: sends the members of columns.headers with their JSON types instead of as text. A whole number has 32
+        # bits if it fits, and otherwise 64. Other numbers are doubles, and null is left out.
         typed_headers: false
 
         # Deprecated: type_header: NAME means headers: {NAME: type}.
         type_header: ""
 
-        # true publishes rows whose aggregateid is NULL, as records without a key. Kafka spreads these over all partitions, so they
-        # have no order. false: such a row can never be published.
+        # Publishes rows whose aggregateid is NULL as records without a key, which have no order. Otherwise such a row is poison.
         allow_null_key: false
 
-        # The key, if aggregateid is a bytea column: bytes, or hex, the text that Postgres prints. A change moves keys to other partitions.
+        # How a bytea key is published: bytes, or hex, which is the text that Postgres prints. A change moves keys to other
+        # partitions.
         bytea_key: hex
 
-        # Which payloads become tombstones, records without a value: on_null, on_empty (NULL or no bytes), or never.
+        # Which payloads become tombstones: on_null, on_empty (NULL or no bytes), or never, which turns NULL into an empty value.
         tombstones: on_null
 
         # The value of a record: payload (as it is), envelope, cloudevents_binary or cloudevents_structured.
         format: payload
 
-        # Media type of the payloads. "": JSON for json and jsonb, bytes for bytea, else text. With format: payload, it adds the header content-type.
+        # The media type of the payloads. The default is application/json for json and jsonb, application/octet-stream for bytea,
+        # and otherwise text/plain. With `format: payload`, setting it adds the header content-type.
         content_type: ""
 
-        # The attribute source of CloudEvents. "": /NAME/{table.schema}/{table.name}, with the name of the database from above.
+        # The attribute source of CloudEvents. The default is /NAME/{table.schema}/{table.name}, where NAME is the name of the
+        # database.
         cloudevents_source: ""
 
         # Puts the ID of a schema from kafka.schema_registry before payloads that are encoded in a bytea column.
         schema:
           # avro or protobuf; "" turns it off.
           type: ""
-          # The subject, with {topic} and {type}.
+          # The subject, which may contain {topic} and {type}. For a context of the registry, begin it with `:.CONTEXT:`.
           subject: "{topic}-value"
-          # The version of the subject that payloads are written with, if columns.version does not say it. 0: none.
+          # The version of the subject that payloads are written with, for rows that have none in columns.version.
           version: 0
-          # The Protobuf message, which may have {type}. "": the only message of the schema.
+          # The Protobuf message, which may contain {type}. It is needed if the schema has several.
           message: ""
-          # true: payloads begin with their schema ID already, and walferry checks that it belongs to the subject.
+          # Set this if payloads already begin with their schema ID. walferry then checks that the ID belongs to the subject.
           framed: false
 
-        # A column that orders the rows of one key, a sequence or a time stamp, for what reads the table itself (polling, walferry
-        # recover, init --backfill); "" if there is none. `walferry init` adds it to a table that it creates. With the WAL,
-        # a table may lack the column walferry_order, which `walferry config new` writes here.
+        # A sequence or timestamp column that orders the rows of a key when they are read from the table, as by polling and
+        # `walferry recover`. `walferry init` adds it to a new table: as a timestamp if its name is walferry_order, and otherwise as
+        # an identity column, which is safer if the clock can jump back. With the WAL, a table may lack the column walferry_order.
         order_column: ""
 
-        # The column that tells `walferry prune` the age of a row: a timestamptz, or a timestamp or date in UTC.
-        # "": the id tells it, and must be a UUIDv7.
+        # The column with the age of a row, for pruning and the audit: a timestamptz, or a timestamp or date in UTC. Without it, the
+        # id must be a UUIDv7. `walferry init` adds it to a new table.
         time_column: ""
 
-        # For rows that lack a configured column, the name that it has there: {body: payload}. walferry remembers that by itself for
-        # a backlog, so few need this; see docs/guides/migrations.md.
+        # The old names of renamed columns, such as `{body: payload}`. walferry usually remembers them by itself. See
+        # docs/guides/migrations.md.
         former_columns: {}
 
-        # Only with source: poll: how delivered rows are told from the others.
+        # With `source: poll`, how walferry tells delivered rows from pending ones. See docs/guides/polling.md.
         progress:
-          # snapshot writes to no row, and needs the table of `walferry init`. status, boolean and timestamp set a column after the
-          # broker's acknowledgement, and delete deletes the row then. "": snapshot.
+          # snapshot (the default), status, boolean, timestamp or delete.
           by: ""
-          # "": xid, status, sent or sent_at, by the way. With delete it is optional, and selects rows by pending.
+          # The column that is used. The default is xid, status, sent or sent_at, in the order of the values of by. With delete, it
+          # is an optional status column.
           column: ""
-          # The values of a status that are published; rows with others are left alone. []: pending.
+          # The statuses of rows that are to be published. Other rows are ignored. The default is pending.
           pending: []
           # true publishes rows whose status is NULL too.
           null_is_pending: false
-          # The status that delivered rows get. "": sent.
+          # The status that delivered rows get. The default is sent.
           sent: ""
           # Another column, which gets the time when a status or a boolean is set.
           sent_at: ""
-          # An SQL condition that a pending row must also meet, such as available_at <= now(). Not with snapshot. "": none.
+          # An SQL condition that a pending row must also meet, such as `available_at <= now()`. The table has the alias t. It does
+          # not work with snapshot.
           where: ""
 
-        # What becomes of a row that can never be published. halt: the bridge of this database waits until somebody decides with
-        # `walferry dlq`. dead_letter: the row goes to kafka.dead_letter_topic, and the events after it are published.
+        # What happens at a row that can never be published. With halt, the bridge waits for a decision. With dead_letter, the row
+        # becomes a dead letter, and the bridge continues. See docs/guides/dead-letters.md.
         on_poison: halt
 
         # Another policy for some kinds of poison: invalid, unroutable, format, too_large, refused. For too_large there is also
         # claim_check, which publishes a reference to the row: {too_large: claim_check, invalid: dead_letter}.
         on_poison_kind: {}
 
-        # true: while a key has a dead letter, its later events become dead letters too. `walferry dlq retry` publishes all in order.
+        # While a key has a dead letter, its later events become dead letters too. `walferry dlq retry` publishes them in order.
         park_keys: false
 
-        # Options of Debezium's outbox event router, for records that are equal to Debezium's: see docs/guides/debezium.md. They replace columns,
-        # topic, headers, allow_null_key and tombstones. `walferry config from-debezium` writes them. {}: walferry's own records.
+        # Options of Debezium's outbox event router, for identical records. `walferry config from-debezium` writes them. See
+        # docs/guides/debezium.md.
         debezium: {}
 
-    # Transactional logical messages: pg_logical_emit_message(true, prefix, content). For several prefixes, write a list.
+    # Transactional logical messages, from `pg_logical_emit_message(true, prefix, content)`. For several prefixes, write a list. All
+    # keys of an outbox table apply, except table, order_column, time_column, former_columns and bytea_key.
     messages:
-      # Only messages with this prefix are events, for example outbox. "": none are. Any database role can write messages.
+      # Messages with this prefix are events. * stands for any text, and "" turns messages off. Any database role can write
+      # messages.
       prefix: ""
 
-      # As above, and so are all other keys of a table but table, order_column, time_column, former_columns and bytea_key.
+      # The topic, as for a table.
       topic: outbox.event.{aggregatetype}
 
-    # walferry stops at a row or message that an earlier configuration would have published, and at a table whose name differs from
-    # one in outbox only by case or quotes. List here what is no event: [public.old_outbox]. * stands for any text.
+    # Sources whose events are skipped on purpose. Otherwise walferry stops at a table or prefix that an earlier configuration
+    # published. * stands for any text.
     ignore:
+      # Tables, such as `[public.old_outbox]`.
       tables: []
+      # Prefixes of logical messages.
       prefixes: []
 
-    # Set it if Patroni is to copy the slot to its standbys, on Postgres 17 and later: it copies no slot that has failover.
+    # Creates the slots without the property failover. Patroni needs this to copy them on Postgres 17 and later.
     slot_without_failover: false
 
-    # Leaves out what came with a replication origin: the rows that a subscription writes, say. Postgres 16 and later.
+    # Leaves out rows with a replication origin, such as those that a subscription writes. It needs Postgres 16 or later.
     skip_replicated: false
 
-    # auto: temporary copies of the slot decode a backlog, which is faster than the stream (docs/guides/catch-up.md). Or off.
+    # auto or off. With auto, temporary copies of the slot decode a large backlog. See docs/guides/catch-up.md.
     catch_up: "off"
     # How many Postgres processes may decode at once: 1 to 8.
     catch_up_readers: 2
-    # How much WAL must wait before they do: 256KiB to 16GiB.
+    # How much WAL must be waiting before a catch-up starts: 256KiB to 16GiB.
     catch_up_after: 128MiB
 
-    # Keep totals of the rows that are sent, and compare them with the outbox tables (docs/guides/verify.md). It needs SELECT on them.
+    # Keeps checksums of the rows that are sent, and compares them with the outbox tables. It needs SELECT. See
+    # docs/guides/verify.md.
     audit: false
     # Delete delivered rows that are older than this, such as 7d, as `walferry prune` does; at least 1m. It needs SELECT and DELETE.
     # 0s deletes nothing.
     keep: 0s
 
-    # How long a stop waits for Kafka to acknowledge what is in flight; 0s does not wait.
+    # How long a stop waits for the broker to acknowledge the events in flight. 0s does not wait.
     drain_timeout: 10s
 
-    # How long a fast shutdown of Postgres may be delayed for the same reason; 0s does not delay it.
+    # How long a fast shutdown of Postgres may wait for the same reason. 0s does not delay it.
     shutdown_grace: 5s
 
-    # How far back `walferry replay` can go. A second slot, <slot>_retain, keeps the WAL, and walferry moves it on; the
-    # first bound that is reached counts, and with neither there is no such slot. It costs the disk that the WAL takes.
-    # `walferry init` creates the slot. The defaults are 0B and 0s; `walferry config new` writes 1GiB and 24h.
+    # How much WAL the retention slot keeps for `walferry replay`. The first limit that is reached applies. Without either, there is
+    # no such slot. `walferry config new` writes 1GiB and 24h.
     retain:
-      # WAL that is kept, such as 10GiB; 0B: no bound. The slot may need an eighth more, plus the WAL of about 20 seconds.
+      # The size, such as 10GiB. 0B sets no limit.
       max_bytes: 0B
-      # For how long, 1m to 720h; 0s: no bound.
+      # The age, from 1m to 720h. 0s sets no limit.
       max_age: 0s
 
+# The Kafka cluster. See docs/guides/kafka.md.
 kafka:
-  # Seed brokers, each host:port. One text with commas is a list too: brokers: ${BROKERS}. Required, unless sink has a destination.
+  # The seed brokers as host:port, in a list or in one text with commas. Required, unless sink has a destination.
   brokers: [127.0.0.1:9092]
 
-  # What the brokers' logs and quotas show.
+  # The name of the client in the brokers' logs and quotas.
   client_id: walferry
 
+  # How missing topics are created.
   topics:
-    # Create missing topics; false: a missing topic is an error.
+    # Whether to create missing topics. Otherwise a missing topic is an error.
     create: true
 
-    # Partitions of the event topics that walferry creates. 0: the brokers' num.partitions.
+    # The partitions of a new event topic. 0 uses the brokers' num.partitions.
     partitions: 0
 
-    # Replicas of all topics that walferry creates, including checkpoints and dead letters. 0: one for each broker, at most 3.
-    # A broker that is down counts if other topics have replicas on it.
+    # The replicas of each new topic, including checkpoints and dead letters. 0 means one for each broker, and at most 3. A broker
+    # that is down counts if other topics have replicas on it.
     replication_factor: 0
 
   # none, gzip, snappy, lz4 or zstd.
   compression: lz4
 
-  # The hash of a key that chooses its partition: murmur2, as in Kafka's Java client and Debezium, or crc32, as in librdkafka.
+  # The hash that chooses the partition of a key: murmur2 as in the Java client and Debezium, or crc32 as in librdkafka. Unlike
+  # librdkafka, crc32 sends the empty key to partition 0.
   partitioner: murmur2
 
-  # How long a record may wait for others to share its batch; at most 1m. Events that are late by eight times as much, those
-  # of a backlog, wait for it: fewer and larger requests cost bridge and brokers less. Others wait only while a request
-  # is on its way, for it is answered sooner as a rule. 0: nothing waits.
+  # How long a record of a backlog may wait for others to fill its batch, at most 1m. An event belongs to a backlog if it is late by
+  # eight times this value. Other events wait only while a request is in flight.
   linger: 20ms
 
-  # Bound on the bytes of records in flight; at least four times max_record. Several databases have equal shares of it, each
-  # with room for a record of max_record and 1 KiB in any case. A request carries a quarter of a share, or one such
-  # record: with brokers that are far away, more gives more events in the time of a round trip.
+  # The limit for the bytes in flight, at least four times max_record. The databases of a process get equal shares, each with room
+  # for one record. A request carries a quarter of a share, so raise it if the brokers are far away.
   max_buffered: 8MiB
 
-  # Bound on key, value and headers of one record together, 1KiB to 64MiB. It must not exceed max.message.bytes of any
-  # topic, less a little for the batch around the record.
+  # The limit for key, value and headers of one record, 1KiB to 64MiB. It must be a little below max.message.bytes of every topic.
   max_record: 1020KiB
 
-  # Bound on one request with records, for services that take less than Kafka does; at least 64KiB above max_record. 0B: no
-  # bound other than that of max_buffered.
+  # The limit for one request, for services that accept less than Kafka. It must be at least 64KiB above max_record. 0B sets no
+  # limit.
   max_request: 0B
 
   # How long the brokers may take for a request with records; 1s to 2m. A broker that is silent for 10s more counts as down.
@@ -270,34 +283,38 @@ kafka:
   # Kafka header that carries the event's position in the WAL; "" turns it off.
   position_header: walferry-position
 
-  # Where `walferry dlq add` and on_poison move an event that can never be published; for such events alone. A missing
-  # topic is created with unlimited retention, if topics.create allows.
+  # The topic for dead letters. Do not use it for anything else. If it is missing, it is created with unlimited retention.
   dead_letter_topic: walferry.dead-letters
 
-  # The other keys may be set only when enabled is true.
+  # TLS for the connections to the brokers.
   tls:
+    # Turns TLS on. The other keys need this.
     enabled: false
 
-    # PEM certificates that sign the brokers' certificates; "" takes the system's.
+    # The PEM certificates that sign the server's certificate. The default is the system's.
     ca_file: ""
 
-    # Client certificate and its key, both PEM, both or neither.
+    # A PEM client certificate.
     cert_file: ""
+    # The key of that certificate.
     key_file: ""
 
-    # Name in the brokers' certificates; "" takes each broker's host.
+    # The name in the server's certificate. The default is its host.
     server_name: ""
 
-    # Accept any certificate. For tests only.
+    # Accepts any certificate. Use it only for tests.
     insecure_skip_verify: false
 
+  # The login at the brokers.
   sasl:
     # PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM; "" does not authenticate, and then no other key may be set.
     mechanism: ""
+    # The user's name.
     username: ""
 
-    # Exactly one of these with PLAIN and SCRAM. The file is read again at every connect.
+    # The user's password.
     password: ""
+    # A file that holds the password, instead of password.
     password_file: ""
 
     # For AWS_MSK_IAM: the brokers' region. "" takes it from their host names, or else from AWS's configuration.
@@ -310,14 +327,17 @@ kafka:
 
       # A token endpoint for the client-credentials flow. It needs client_id, and client_secret or client_secret_file.
       token_url: ""
+      # The client's ID, which is sent by HTTP basic authentication.
       client_id: ""
+      # The client's secret.
       client_secret: ""
+      # A file that holds the secret, instead of client_secret.
       client_secret_file: ""
 
       # More parameters of the request for a token: {scope: kafka}.
       parameters: {}
 
-      # PEM certificates that sign the endpoint's certificate; "" takes the system's.
+      # The PEM certificates that sign the server's certificate. The default is the system's.
       ca_file: ""
 
       # SASL extensions, which the brokers get with the token.
@@ -325,48 +345,69 @@ kafka:
 
   # A registry with the API of Confluent's Schema Registry, for the option schema. Files are read again for every look-up.
   schema_registry:
+    # The registry's URL. For Apicurio, it ends in /apis/ccompat/v6. For a context, end it in /contexts/.NAME. walferry only reads
+    # subjects.
     url: ""
 
-    # Basic authentication, with password or password_file; or else a file that holds a bearer token.
+    # The user's name.
     username: ""
+    # The user's password.
     password: ""
+    # A file that holds the password, instead of password.
     password_file: ""
+    # A file that holds a bearer token, instead of username and password.
     token_file: ""
 
-    # More HTTP headers, with their values or with files that hold them: {target-sr-cluster: lsrc-123}. Values are never shown.
+    # Further HTTP headers, such as `{target-sr-cluster: lsrc-123}`. Their values are never shown, or sent along in a redirect to
+    # another server.
     headers: {}
+    # The same, with each value from a file.
     header_files: {}
 
-    # As in tls, for a URL with https.
+    # The PEM certificates that sign the server's certificate. The default is the system's.
     ca_file: ""
+    # A PEM client certificate.
     cert_file: ""
+    # The key of that certificate.
     key_file: ""
 
-# Where events go instead of Kafka: leave kafka, delivery and checkpoint.topic out then; see docs/guides/brokers.md. The keys max_record,
-# max_buffered, position_header and schema_registry apply to every destination, and may stand here instead of under kafka.
+# A destination other than Kafka. Leave out kafka, delivery and checkpoint.topic then. The keys max_record, max_buffered,
+# position_header and schema_registry of kafka apply to every destination, and may be set here instead. See docs/guides/brokers.md.
 sink:
   # A file that events are appended to, a JSON object on each line; "-" is standard output. For trying walferry, or for a program
   # that reads lines. A file takes the events of one database. Checkpoints need state.store.
   file: ""
-  # NATS JetStream; see docs/guides/nats.md. The topic of an event is its subject.
+  # NATS JetStream. Choose at most one way to log in. Files are read again for each connection. See docs/guides/nats.md.
   nats:
     # nats://HOST:4222, tls:// for TLS, ws:// or wss:// for WebSockets; several with commas between.
     url: ""
-    # At most one way to log in. Files are read again at every connect.
+    # A .creds file, with a JWT and a seed.
     credentials_file: ""
+    # A file with the seed of a user.
     nkey_file: ""
+    # The user's name.
     username: ""
+    # The user's password.
     password: ""
+    # A file that holds the password, instead of password.
     password_file: ""
+    # A token. It, or a user with a password, may also be in the URL.
     token: ""
+    # A file that holds the token.
     token_file: ""
-    # As kafka.tls.
+    # TLS for the connections to the servers.
     tls:
+      # Turns TLS on. The other keys need this.
       enabled: false
+      # The PEM certificates that sign the server's certificate. The default is the system's.
       ca_file: ""
+      # A PEM client certificate.
       cert_file: ""
+      # The key of that certificate.
       key_file: ""
+      # The name in the server's certificate. The default is its host.
       server_name: ""
+      # Accepts any certificate. Use it only for tests.
       insecure_skip_verify: false
     # For a server with handshake_first. It turns TLS on.
     tls_handshake_first: false
@@ -374,76 +415,102 @@ sink:
     domain: ""
     # Replaces _INBOX in the subjects of replies, if the user may subscribe only to its own.
     inbox_prefix: ""
-    # `walferry init` creates it for the subjects that no other stream takes. Later changes of the limits here have no effect on it.
+    # The stream that `walferry init` creates for subjects that no other stream takes. Later changes of these limits do not affect
+    # it.
     stream:
+      # The name of the stream.
       name: walferry
       # How long a message is kept; 0s: no limit.
       max_age: 168h
-      # When the stream is full, events wait. The servers reserve this much; 0B: no limit. The default is reduced if JetStream has less room.
+      # The size that the servers reserve. While the stream is full, events wait. 0B sets no limit. The default is reduced to half
+      # of the account's unreserved storage, but any other value must fit.
       max_bytes: 4GiB
       # How long the stream drops an event that is sent again after a crash.
       duplicate_window: 2m
-    # Of the streams and the bucket that walferry creates. 0: three in a cluster, otherwise one.
+    # The replicas of new streams and of the bucket. 0 means three in a cluster whose account allows that, and otherwise one.
     replicas: 0
-    # Where the state of all databases is kept, unless state.store is set.
+    # The key-value bucket for checkpoints, unless state.store is set.
     checkpoint_bucket: walferry_checkpoints
+    # The stream for dead letters, unless state.store is set. If the account requires a limit, this stream and the bucket each get
+    # 256 MiB, or an eighth of the unreserved storage.
     dead_letter_stream: walferry_dead_letters
   # RabbitMQ; see docs/guides/rabbitmq.md. The topic of an event is its routing key. Checkpoints and dead letters are kept in Postgres.
   rabbitmq:
-    # amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS. Or a file with the URL, which is read again at every connect.
-    # For a cluster, write HOST1:5672,HOST2:5672 in the place of the host.
+    # `amqp://USER:PASSWORD@HOST:5672/VHOST`, or amqps:// for TLS. Percent-encode special characters. For a cluster, write
+    # `HOST1:5672,HOST2:5672` as the host.
     url: ""
+    # A file that holds the URL, read again for each connection.
     url_file: ""
-    # `walferry init` creates it, unless it has {topic} or a {column} that varies; "" is the default exchange, where the topic names a queue.
+    # The exchange, which may contain {topic} and columns. `walferry init` creates it if its name is fixed. "" is the default
+    # exchange, where the topic names a queue.
     exchange: walferry
-    # If no queue takes an event: wait until one does, or make it a dead_letter. on_poison does not decide this.
+    # What happens if no queue takes an event: wait, or dead_letter. The latter also applies to illegal and forbidden topics.
     on_unroutable: wait
     # If a confirm takes longer, walferry connects again and repeats the event. 1s to 10m.
     confirm_timeout: 30s
-    # For amqps://. With cert_file and a URL without a user, the certificate is the login.
+    # The PEM certificates that sign the server's certificate. The default is the system's.
     ca_file: ""
+    # A PEM client certificate. If the URL has no user, it is the login, and the server needs the mechanism EXTERNAL.
     cert_file: ""
+    # The key of that certificate.
     key_file: ""
+    # The name in the server's certificate. The default is its host.
     server_name: ""
   # HTTP endpoints; see docs/guides/webhooks.md. A single one needs no list. Checkpoints and dead letters are kept in Postgres.
   webhook:
-  # - url: https://billing.example.com/events
-  #   topics: ["*"]        # an event goes to the first endpoint that matches its topic
-  #   secret: ${SECRET}    # whsec_ and 24 to 64 bytes in base64; during a rotation several, separated by white space
-  #   secret_file: ""      # instead of secret; read again every 5 seconds
-  #   concurrency: 32      # parallel requests of each database: 1 to 1024
-  #   batch: 1             # events in a request: 1 to 1000; above 1, each body is a JSON array
-  #   timeout: 30s         # of a request: 1s to 2m
-  #   give_up_after: 2m    # with on_poison: dead_letter, how long an event may fail while others pass; 0s: no limit
-  #   headers: {}          # added to each request, such as Authorization
-  #   header_files: {}     # the same, with each value from a file
-  #   oauth: {}            # a bearer token; the keys of kafka.sasl.oauth, without extensions
+  # - # The URL. HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply. Required.
+  #   url: https://billing.example.com/events
+  #   # Patterns of topics. An event goes to the first endpoint that matches.
+  #   topics: ["*"]
+  #   # whsec_ and 24 to 64 bytes in base64. During a rotation, separate several by spaces. Required, unless secret_file is set.
+  #   secret: ${SECRET}
+  #   # A file that holds the secrets. Files are read again every 5 seconds, and after a 401.
+  #   secret_file: ""
+  #   # The parallel requests of each database: 1 to 1024.
+  #   concurrency: 32
+  #   # The maximum number of events in a request: 1 to 1000. A batch ends at about 512 KiB, and never waits to be filled.
+  #   batch: 1
+  #   # The time limit of a request: 1s to 2m.
+  #   timeout: 30s
+  #   # With `on_poison: dead_letter`, how long an event may fail while others pass. 0s sets no limit.
+  #   give_up_after: 2m
+  #   # Headers for each request, such as Authorization.
+  #   headers: {}
+  #   # The same, with each value from a file.
+  #   header_files: {}
+  #   # A bearer token, with the keys of kafka.sasl.oauth except extensions.
+  #   oauth: {}
+  #   # The PEM certificates that sign the server's certificate. The default is the system's.
   #   ca_file: ""
+  #   # A PEM client certificate.
   #   cert_file: ""
+  #   # The key of that certificate.
   #   key_file: ""
 
-# Where checkpoints and dead letters are kept, for a sink.file that is a path, or for brokers without transactions or compaction; see
-# docs/guides/state.md.
+# Where checkpoints and dead letters are kept. See docs/guides/state.md.
 state:
-  # postgres: in tables of the schema walferry_state; leave checkpoint.topic out then. "": in Kafka or JetStream. RabbitMQ
-  # and webhooks always have postgres, and a file has none.
+  # With postgres, they are in the schema walferry_state; leave out checkpoint.topic then. By default they are in Kafka or
+  # JetStream. RabbitMQ and webhooks always use postgres, and a file has no store.
   store: ""
 
-  # The database of those tables, as in databases. "" is the database of the events.
+  # The database for the state. The default is the database of the events.
   dsn: ""
+  # A file that holds this connection string.
   dsn_file: ""
+  # The user's password.
   password: ""
+  # A file that holds the password, instead of password.
   password_file: ""
+  # Logs in with AWS credentials.
   aws_iam: false
+  # The region of that server.
   aws_region: ""
 
-# at_least_once, or exactly_once: events and the checkpoint that covers them are committed in one Kafka transaction, so
-# that a consumer with isolation.level=read_committed gets each event once, a little later. It needs
-# Kafka 4.0 or later to be sure, and checkpoints; see docs/guides/kafka.md.
+# at_least_once or exactly_once. With the latter, events and their checkpoint are committed in one Kafka transaction. See
+# docs/guides/kafka.md.
 delivery: at_least_once
 
-# The positions of all databases, kept in Kafka beside the events. With them a crash repeats few events, and a slot that
-# was recreated or moved does not go unnoticed.
+# Checkpoints limit the duplicates after a crash, and reveal a slot that was recreated or moved.
 checkpoint:
   # A compacted topic, created if kafka.topics.create allows. "" turns checkpoints off.
   topic: walferry.checkpoints
@@ -452,11 +519,12 @@ checkpoint:
   # what was acknowledged within it.
   interval: 1s
 
-# HTTP server for metrics and health. It has no authentication.
+# The HTTP server for the status page, metrics and health checks. It has no authentication.
 admin:
-  # host:port; an empty host means every interface; "" turns the server off.
+  # Its address, as host:port. An empty host means every interface, and "" turns the server off.
   listen: 127.0.0.1:9400
 
+# The log of `walferry run`.
 log:
   # debug, info, warn or error.
   level: info

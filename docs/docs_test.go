@@ -18,7 +18,7 @@ import (
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	found := make(map[string]string)
-	for _, pattern := range []string{"../*.md", "*.md", "adr/*.md", "reference/*.md", "../examples/*/*.md"} {
+	for _, pattern := range []string{"../*.md", "*.md", "*/*.md", "../examples/*/*.md"} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -56,6 +56,9 @@ func TestLinks(t *testing.T) {
 			if _, err := os.Stat(to); err != nil {
 				t.Errorf("%s: %s does not exist", path, target)
 				continue
+			}
+			if page, _ := os.ReadFile(to); hasMoved(string(page)) {
+				t.Errorf("%s: %s has moved", path, target)
 			}
 			if section == "" || strings.HasSuffix(to, ".go") { // see TestLinksToCode
 				continue

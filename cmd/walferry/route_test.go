@@ -16,8 +16,8 @@ var eventExample = regexp.MustCompile("```yaml\n(?:# (--.*)\n|# kafka: {(.*)}\n)
 
 func TestTheExamplesOfEvents(t *testing.T) {
 	var page []byte
-	for _, name := range []string{"events.md", "dead-letters.md"} {
-		text, err := os.ReadFile("../../docs/" + name)
+	for _, name := range []string{"../../docs/guides/records.md", "../../docs/guides/dead-letters.md", "testdata/records.md"} {
+		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}

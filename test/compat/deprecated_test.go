@@ -39,7 +39,7 @@ func TestTypeHeader(t *testing.T) {
 	contains(t, w.start(today, "config", "validate").exits(0).output(), `headers: {"of-row": "kind"}`, `headers: {"of-message": "type"}`)
 }
 
-// A script for the first release gets the same results today, with the flags that docs/guides/upgrade.md names.
+// A script for the first release gets the same results today, with the flags that CHANGELOG.md names.
 func TestFlagsForTheEarlierBehaviour(t *testing.T) {
 	t.Parallel()
 	for v, script := range map[*version]struct{ init, run, status []string }{

@@ -1,4 +1,4 @@
-// Package rights_test runs the commands with exactly the rights that docs/guides/security.md gives them, on a Kafka that checks rights.
+// Package rights_test runs the commands with exactly the rights that docs/reference/permissions.md gives them, on a Kafka that checks rights.
 package rights_test
 
 import (
@@ -193,12 +193,11 @@ func (s *shop) doctor() {
 }
 
 func TestEachCommandWorksWithItsRights(t *testing.T) {
-	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\|"+strings.Repeat(` ([-A-Z_, ]+) \|`, 5)+"$").FindAllStringSubmatch(page(t), -1)
-	if len(rows) != len(uses()) {
-		t.Fatalf("got %d rows in docs/guides/security.md, want %d", len(rows), len(uses()))
+	if len(needs) != len(uses()) {
+		t.Fatalf("got %d rows in needs, want %d", len(needs), len(uses()))
 	}
 	logins := `org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="hunter2"`
-	for i := range rows {
+	for i := range needs {
 		logins += fmt.Sprintf(` user_u%d="hunter2"`, i)
 	}
 	broker, err := servers.Kafka(t.Context(), servers.KafkaOptions{
@@ -218,8 +217,8 @@ func TestEachCommandWorksWithItsRights(t *testing.T) {
 	}
 	t.Cleanup(client.Close)
 	pg := site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"max_replication_slots": "100", "max_wal_senders": "100", "max_connections": "300"}})
-	for i, row := range rows {
-		t.Run(row[1], func(t *testing.T) {
+	for i, row := range needs {
+		t.Run(row.command, func(t *testing.T) {
 			t.Parallel()
 			admin := kadm.NewClient(client)
 			s := &shop{Site: site.On(t, pg), user: fmt.Sprint("u", i), kafka: admin}
@@ -232,12 +231,12 @@ func TestEachCommandWorksWithItsRights(t *testing.T) {
 			s.Do(0, s.until())
 			_, err := admin.CreateTopics(t.Context(), 1, 1, nil, s.Name+".event.invoice", "replay."+s.Name+".event.order")
 			s.Check(err)
-			s.grantInPostgres(row[2])
-			s.allow(admin, kadm.NewACLs().Topics(s.Name+".event.", "replay."+s.Name+".event."), row[3])
-			s.allow(admin, kadm.NewACLs().Topics(s.Name+".checkpoints"), row[4])
-			s.allow(admin, kadm.NewACLs().Topics(s.Name+".dead"), row[5])
-			s.allow(admin, kadm.NewACLs().TransactionalIDs("walferry"), row[6])
-			uses()[row[1]](s)
+			s.grantInPostgres(row.postgres)
+			s.allow(admin, kadm.NewACLs().Topics(s.Name+".event.", "replay."+s.Name+".event."), row.events)
+			s.allow(admin, kadm.NewACLs().Topics(s.Name+".checkpoints"), row.checkpoints)
+			s.allow(admin, kadm.NewACLs().Topics(s.Name+".dead"), row.deadLetters)
+			s.allow(admin, kadm.NewACLs().TransactionalIDs("walferry"), row.transactions)
+			uses()[row.command](s)
 		})
 	}
 }

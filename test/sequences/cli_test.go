@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
-// The exit codes of docs/guides/operate.md.
+// The exit codes of docs/reference/commands.md.
 const (
 	exitError    = 1
 	exitPoison   = 65

@@ -19,7 +19,7 @@ import (
 // snippets returns the blocks of code in a page of the docs. Each has the whole block, its language, and its code.
 func snippets(t *testing.T, page string) [][]string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", page))
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "guides", page))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,91 @@
+package docs
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// released are the pages that releases name in their messages, alerts and files. Each must stay, at least as a link to its new place.
+const released = `brokers catch-up dead-letters debezium events exactly-once high-availability install limits migrations moving nats operate polling
+	providers quick-start rabbitmq recover runbooks security state tables traces`
+
+func hasMoved(page string) bool { return strings.HasPrefix(page, "This page has moved to [") }
+
+func TestPagesThatReleasesNameExist(t *testing.T) {
+	all := pages(t)
+	for name := range strings.FieldsSeq(released) {
+		if all[name+".md"] == "" {
+			t.Errorf("docs/%s.md is missing", name)
+		}
+	}
+}
+
+func TestTheIndexHasEveryPage(t *testing.T) {
+	all := pages(t)
+	for path, text := range all {
+		inManual := !strings.HasPrefix(path, "../") && !strings.HasPrefix(path, "adr/") && path != "README.md" && !hasMoved(text)
+		if inManual && !strings.Contains(all["README.md"], "]("+path+")\n") {
+			t.Errorf("add %s to docs/README.md", path)
+		}
+	}
+}
+
+// shipped returns the text of the code and the files for deployments, by path.
+func shipped(t *testing.T) map[string]string {
+	texts, wanted := map[string]string{}, regexp.MustCompile(`\.(go|ya?ml|sql|service)$`)
+	err := filepath.WalkDir("..", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && (strings.HasPrefix(path, "../.") || path == "../test" || path == "../dist"):
+			return fs.SkipDir
+		case !wanted.MatchString(path) || strings.HasSuffix(path, "_test.go"):
+			return nil
+		}
+		text, err := os.ReadFile(path)
+		texts[path] = string(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return texts
+}
+
+func TestMessagesNameCurrentPages(t *testing.T) {
+	all, mention, mentions := pages(t), regexp.MustCompile(`docs/([\w/-]+\.md)`), 0
+	for path, text := range shipped(t) {
+		for _, match := range mention.FindAllStringSubmatch(text, -1) {
+			mentions++
+			if page := all[match[1]]; page == "" || hasMoved(page) {
+				t.Errorf("%s: %s does not exist, or has moved", path, match[0])
+			}
+		}
+	}
+	if mentions == 0 {
+		t.Error("found no names of pages: does the test still look in the right places?")
+	}
+}
+
+func TestTroubleshootingQuotesRealMessages(t *testing.T) {
+	var code strings.Builder
+	for _, text := range shipped(t) {
+		code.WriteString(text)
+	}
+	_, section, _ := strings.Cut(pages(t)["guides/troubleshooting.md"], "## By error text")
+	rows := regexp.MustCompile("(?m)^\\| `([^|]+)` \\|").FindAllStringSubmatch(section, -1)
+	if len(rows) == 0 {
+		t.Fatal("found no table of messages")
+	}
+	for _, row := range rows {
+		for message := range strings.SplitSeq(row[1], "`, `") {
+			if !strings.Contains(code.String(), message) {
+				t.Errorf("no message contains %q", message)
+			}
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package rights_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/reference"
+)
+
+// needs are the least permissions of each command. TestEachCommandWorksWithItsRights grants exactly these.
+var needs = []struct{ command, postgres, events, checkpoints, deadLetters, transactions string }{
+	{"run", "REPLICATION", "WRITE, CONFIGS", "READ, WRITE, CONFIGS", "READ, WRITE, CONFIGS", "WRITE"},
+	{"doctor", "REPLICATION", "WRITE, CONFIGS", "READ, WRITE, CONFIGS", "READ, WRITE, CONFIGS", "WRITE"},
+	{"init", "REPLICATION", "-", "READ, WRITE, CONFIGS", "-", "WRITE"},
+	{"status", "LOGIN", "-", "READ", "READ", "-"},
+	{"find", "SELECT", "READ, CONFIGS", "READ", "READ", "-"},
+	{"tail", "-", "READ", "-", "-", "-"},
+	{"checkpoint show", "-", "-", "READ", "-", "-"},
+	{"checkpoint save", "-", "-", "READ, WRITE", "-", "-"},
+	{"reload", "LOGIN", "-", "READ, WRITE", "-", "-"},
+	{"pause", "LOGIN", "-", "READ, WRITE", "-", "-"},
+	{"resume", "LOGIN", "-", "READ, WRITE", "-", "-"},
+	{"dlq show", "-", "-", "READ", "READ", "-"},
+	{"dlq list", "-", "-", "-", "READ", "-"},
+	{"dlq add", "-", "-", "READ, WRITE", "-", "-"},
+	{"dlq retry", "LOGIN", "WRITE, CONFIGS", "READ, WRITE, CONFIGS", "READ, WRITE, CONFIGS", "WRITE"},
+	{"dlq discard", "LOGIN", "-", "READ, WRITE, CONFIGS", "READ, WRITE, CONFIGS", "WRITE"},
+	{"replay", "REPLICATION", "WRITE, CONFIGS", "READ, WRITE", "READ", "-"},
+	{"replay --from-table", "SELECT", "WRITE, CONFIGS", "READ", "READ", "-"},
+	{"recover", "REPLICATION, SELECT", "READ, WRITE, CONFIGS", "READ, WRITE, CONFIGS", "READ", "WRITE"},
+	{"reconcile", "SELECT", "READ, CONFIGS", "READ", "READ", "-"},
+	{"reconcile --repair", "SELECT", "READ, WRITE, CONFIGS", "READ, WRITE", "READ", "-"},
+	{"settle", "REPLICATION, SELECT", "DESCRIBE", "READ, WRITE", "READ", "-"},
+	{"prune", "REPLICATION, SELECT, DELETE", "DESCRIBE, CONFIGS", "READ", "READ", "-"},
+	{"dlq purge", "LOGIN", "-", "READ", "READ, WRITE, DELETE", "-"},
+	{"drop", "REPLICATION, OWNER", "-", "READ, WRITE, CONFIGS", "-", "WRITE"},
+}
+
+const introduction = "# Permissions\n\n" +
+	"These are the least permissions of each command, with a slot and Kafka. Each command is tested with exactly these.\n" +
+	"[JetStream](../guides/nats.md#permissions), [RabbitMQ](../guides/rabbitmq.md#permissions), [polling](../guides/polling.md#track-progress) and\n" +
+	"[state in Postgres](../guides/state.md) have their own.\n\n" +
+	"In Postgres, every role needs LOGIN. SELECT and DELETE are on the outbox tables, and OWNER is the owner of the publication.\n" +
+	"In [Kafka](../guides/kafka.md#permissions), CONFIGS stands for DESCRIBE_CONFIGS.\n\n" +
+	"| Command | Postgres | Event topics | Checkpoints | Dead letters | Transactional IDs |\n|---|---|---|---|---|---|\n"
+
+const additions = "\n## Further cases\n\n" +
+	"- Add CREATE for topics that do not exist yet. A replay writes to topics with the prefix `replay.`.\n" +
+	"- A command that makes a dead letter needs WRITE on the dead letters.\n" +
+	"- `init` creates the role, the tables and the publication only as an administrator. `prune` must own a partitioned table, and `drop` must own\n" +
+	"  what it drops. These commands accept `--admin-dsn`.\n" +
+	"- `run` also needs SELECT for the audit and for claim checks, and the permissions of `prune` for `keep`.\n" +
+	"- `run --recover`, `init --backfill` and `dlq skip` need the permissions of `recover`.\n" +
+	"- `audit` needs the permissions of `settle`, and with `--repair` also those of `reconcile --repair`.\n" +
+	"- With the audit, `prune` should have WRITE on the checkpoints. Otherwise the periods in which it deletes rows become unknown.\n" +
+	"- `config validate`, `route` and `healthcheck` need no permissions.\n\n" +
+	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check.\n"
+
+func TestReference(t *testing.T) {
+	table := ""
+	for _, n := range needs {
+		table += fmt.Sprintf("| `%s` | %s | %s | %s | %s | %s |\n", n.command, n.postgres, n.events, n.checkpoints, n.deadLetters, n.transactions)
+	}
+	reference.Check(t, "permissions.md", "Edit test/rights/reference_test.go instead.", introduction+table+additions)
+}
