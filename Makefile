@@ -11,7 +11,7 @@ SEEDS ?= 10000
 GOLANGCI_LINT_VERSION := v2.15.0
 GORELEASER_VERSION := v2.17.0
 CYCLONEDX_VERSION := v1.10.0
-ZENSICAL_VERSION := 0.1.8
+ZENSICAL_VERSION := 0.1.6
 
 # Without a usable home directory every cache moves under .cache: Go's, the
 # linter's, and those of the servers.
@@ -190,10 +190,13 @@ redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it inst
 	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
 
 .PHONY: page
-page: servers build ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
-	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
+page: servers build chromium ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
 	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
 	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images '$(CURDIR)/docs/images')
+
+.PHONY: docs-test
+docs-test: docs chromium ## Test the navigation, the pictures and the search of the manual's site in Chromium (CHROMIUM=path)
+	$(call with_installed,chromium); $(GO) test -count=1 -tags browser ./docs/site $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
 
 .PHONY: alerts
 alerts: servers prometheus ## Test the alert rules, their runbooks and the dashboard's queries, with a real Prometheus
@@ -416,6 +419,10 @@ neighbours: ## Install PgBouncer, Patroni and pg_upgrade for FAULT=neighbours in
 .PHONY: prometheus
 prometheus: ## Install Prometheus for alerts and drills into .cache, once (needs apt-get)
 	sh test/servers/prometheus.sh
+
+.PHONY: chromium
+chromium: ## Install Chromium for page and docs-test into .cache, unless it is on PATH (needs apt-get)
+	$(if $(CHROMIUM),,sh test/servers/debian.sh chromium usr/lib/chromium/chromium chromium chromium-common fonts-inter)
 
 .PHONY: captures
 captures: servers ## Write the captured streams in testdata anew, from Postgres 14 to 18

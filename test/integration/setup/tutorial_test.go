@@ -70,10 +70,10 @@ func (r *reader) read(path string) string {
 	return string(text)
 }
 
-func (r *reader) start(command string) *site.Process {
-	cmd := exec.Command("bash", "-c", "exec 2>&1; "+command)
+func (r *reader) shell(command string) *exec.Cmd {
+	cmd := exec.Command("bash", "-c", command)
 	cmd.Dir, cmd.Env = r.dir, r.env
-	return site.Launch(r.T, cmd, io.Discard)
+	return cmd
 }
 
 func (r *reader) follow(steps *regexp.Regexp, text string) {
@@ -94,7 +94,7 @@ func (r *reader) follow(steps *regexp.Regexp, text string) {
 				r.check(err)
 			}
 		case code == "walferry run\n":
-			r.bridge = r.start("exec walferry run")
+			r.bridge = site.Launch(r.T, r.shell("exec walferry run"), io.Discard)
 		case step[0] == "Press Ctrl-C":
 			r.bridge.Stop()
 			site.Await(r.T, "the end of the walsender", func() error {
@@ -110,15 +110,15 @@ func (r *reader) follow(steps *regexp.Regexp, text string) {
 func (r *reader) expect(command, want string) {
 	onlyLooks := regexp.MustCompile(`^walferry (status|find|dlq show|doctor|audit)|--dry-run`).MatchString(command)
 	site.Await(r.T, command, func() error {
-		p := r.start(command)
-		if p.Wait() == 0 && shows(want, p.Output()) {
+		output, err := r.shell(command).CombinedOutput()
+		if err == nil && shows(want, string(output)) {
 			return nil
 		}
 		if !onlyLooks {
-			r.Fatalf("%s: got\n%s\nwant\n%s", command, p.Output(), want)
+			r.Fatalf("%s: got %v and\n%s\nwant\n%s", command, err, output, want)
 		}
 		// With digits, each attempt would count as progress.
-		return fmt.Errorf("got\n%s\nwant\n%s", regexp.MustCompile(`[0-9]+`).ReplaceAllString(masked(p.Output()), "N"), want)
+		return fmt.Errorf("got\n%s\nwant\n%s", regexp.MustCompile(`[0-9]+`).ReplaceAllString(masked(string(output)), "N"), want)
 	})
 }
 
