@@ -213,8 +213,8 @@ func (f *faultRun) mustNameTheStandby(w *followed) {
 	if _, body := site.Get("http://" + w.address + "/metrics"); !strings.Contains(body, `walferry_waits_for_standby{database="shop"} 1`) {
 		f.Error("the metric does not say it")
 	}
-	stdout, _ := world.Walferry(f.T, "status", "--config", w.ConfigFile(w.address)).Exit(0)
-	mustSayAll(f.T, stdout, says)
+	stdout, _ := world.Walferry(f.T, "status", "--config", w.ConfigFile(w.address)).Exit(1)
+	mustSayAll(f.T, stdout, "stalled by standby_server: "+says)
 	mustSayAll(f.T, w.bridge.Stderr(), says)
 }
 
