@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-var errLimit = hint.Errorf("set `catch_up: off`, or remove the limit if the disk has room for any backlog",
+var errLimit = hint.Errorf("remove the limit if the disk has room for any backlog. Otherwise keep it, and set `catch_up: off`",
 	"max_slot_wal_keep_size limits the slot, and only the stream frees WAL continuously")
 
 // checkLimit fails with errLimit if slots have a limit. A leg frees no WAL, so a burst of writes could invalidate a slot that the stream would
