@@ -36,6 +36,7 @@ jobs:
           - command: make control outage
           - command: make drills
           - command: make webhook
+          - command: make docs-test
           - command: make interop snippets
           - command: make debezium switch
           - command: make temporal
