@@ -27,9 +27,9 @@ func catchingUp(events int64) []experiment {
 		return spec{name: name, fills: fills, restarts: restarts, held: name == "pinned", onRequest: true, contestants: contestants}
 	}
 	return []experiment{{8, []spec{
-		backlog("dense", dense(10), 2, catchUp, baseBuild, debezium),
-		backlog("sparse", sparse, 1, catchUp, baseBuild, debezium),
-		backlog("pinned", sparse, 1, catchUp, baseBuild),
+		backlog("dense", dense(10), 2, catchUp, walferry, debezium),
+		backlog("sparse", sparse, 1, catchUp, walferry, debezium),
+		backlog("pinned", sparse, 1, catchUp, walferry),
 		backlog("burst", dense(10), 0, catchUp, walferry), // with only the restart points that the server logs by itself
 		backlog("dense10", dense(100), 2, catchUp),
 	}}}
