@@ -87,7 +87,16 @@ func (f *faultRun) withoutMajority(lost []*servers.Broker, all *servers.Cluster,
 	c.AwaitStreaming()
 	l.More(200)
 	pid := w.Postgres().Walsender()
+	// If the brokers go away while a checkpoint is committed, its result is unknown, and the session rightly ends. kafka/hanging-transactions
+	// tests that. Here the session must survive, so no checkpoint may be due.
+	if !f.exactlyOnce() {
+		l.Stop()
+		w.AwaitCaughtUp()
+	}
 	end := world.Outage(f.T, lost...)
+	if !f.exactlyOnce() {
+		l.Start(f.random)
+	}
 	awaitStalled(f.T, admin)
 	began, lag, middle := time.Now(), statusOf(admin).ConfirmedLag, int64(0)
 	for time.Since(began) < outageTime {
