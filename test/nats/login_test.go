@@ -201,7 +201,8 @@ sink: {nats: {url: '` + w.URL() + `', username: u, password: ` + secret + `}}`)
 	s.Do(0, "replay --from-table --dry-run", "not checked: the permission to publish to NATS")
 	s.Do(0, "replay --from-table")
 	bridge.Stop()
-	if strings.Contains(s.Said(), "ermission") {
+	said := regexp.MustCompile("not checked: .*").ReplaceAllString(s.Said(), "")
+	if strings.Contains(said, "ermission") {
 		t.Fatal("a right is missing")
 	}
 	configure("forbidden")
