@@ -141,9 +141,9 @@ clean: ## Remove what build and cover made (.cache keeps the linter and the serv
 scenarios_with_rabbitmq = $(findstring rabbitmq,$(or $(CELLS),rabbitmq))
 
 .PHONY: scenarios
-scenarios: servers build ## Run each command with each source and broker (CELLS='wal-kafka|poll-rabbitmq': only these; EXCEPT: not these; RUN=Scenarios/halt: only this)
+scenarios: servers build ## Run each command with each source and broker (CELLS='wal-kafka|poll-rabbitmq': only these; RUN=Scenarios/halt: only this)
 	$(if $(scenarios_with_rabbitmq),sh test/servers/rabbitmq.sh)
-	$(in_memory); $(with_binary); $(TEST) $(if $(scenarios_with_rabbitmq),-tags rabbitmq) -count=1 -timeout 30m -parallel 6 -run '$(RUN)' ./test/scenarios -cells '$(CELLS)' -except '$(EXCEPT)'
+	$(in_memory); $(with_binary); $(TEST) $(if $(scenarios_with_rabbitmq),-tags rabbitmq) -count=1 -timeout 30m -parallel 6 -run '$(RUN)' ./test/scenarios -cells '$(CELLS)'
 
 # Tests change roles and settings of their servers, so folders take turns on servers that exist.
 .PHONY: integration

@@ -36,8 +36,7 @@ var (
 )
 
 var (
-	cells  = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
-	except = flag.String("except", "", "leave out the cells whose names match this `regexp`")
+	cells = flag.String("cells", "", "run only the cells whose names match this `regexp`, such as poll-nats")
 
 	offeredCells, chosenCells atomic.Int64
 )
@@ -69,7 +68,7 @@ func inEachCell(t *testing.T, test func(*cell)) {
 func inCell(t *testing.T, source site.Source, b broker, test func(*cell)) {
 	name := source.Name + "-" + b.name
 	offeredCells.Add(1)
-	if !regexp.MustCompile(*cells).MatchString(name) || *except != "" && regexp.MustCompile(*except).MatchString(name) {
+	if !regexp.MustCompile(*cells).MatchString(name) {
 		return
 	}
 	chosenCells.Add(1)
