@@ -3,18 +3,15 @@
 package main
 
 import (
-	"flag"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"syscall"
 	"testing"
 	"time"
-)
 
-var chromium = flag.String("chromium", "chromium", "the browser")
+	"github.com/walferry/walferry/internal/testkit/chromium"
+)
 
 // A reader opens a page from the navigation, sees its pictures, and finds another page by searching.
 func TestTheSiteInABrowser(t *testing.T) {
@@ -33,7 +30,7 @@ func TestTheSiteInABrowser(t *testing.T) {
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 
-	browse(t, server.URL+"/visit.html")
+	chromium.Open(t, server.URL+"/visit.html", "--window-size=1500,1000")
 	for _, want := range steps {
 		select {
 		case got := <-seen:
@@ -44,22 +41,4 @@ func TestTheSiteInABrowser(t *testing.T) {
 			t.Fatalf("got nothing, want %q", want)
 		}
 	}
-}
-
-// browse keeps a page open in Chromium until the test ends.
-func browse(t *testing.T, url string) {
-	cmd := exec.Command(*chromium, "--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--disable-component-update",
-		"--window-size=1500,1000", "--user-data-dir="+t.TempDir(), url)
-	if os.Geteuid() == 0 {
-		cmd.Args = append(cmd.Args, "--no-sandbox") // it does not start as root otherwise
-	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Stderr, cmd.WaitDelay = io.Discard, 10*time.Second // Wait then also waits for its children, which write to the directory
-	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v: install Chromium, or name it with -chromium", err)
-	}
-	t.Cleanup(func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		_ = cmd.Wait()
-	})
 }

@@ -3,12 +3,9 @@
 package admin
 
 import (
-	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -19,9 +16,8 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/testkit/chromium"
 )
-
-var chromium = flag.String("chromium", "chromium", "the browser")
 
 // probe leaves in the document what the test wants to know.
 const probe = `
@@ -68,15 +64,8 @@ func TestThePageInABrowser(t *testing.T) {
 
 	for name, look := range map[string]struct{ path, size string }{"desk": {"/", "1200,1380"}, "phone": {"/phone", "500,1900"}} {
 		t.Run(name, func(t *testing.T) {
-			flags := []string{
-				"--headless", "--disable-gpu", "--hide-scrollbars", "--no-first-run", "--disable-background-networking", "--disable-component-update",
-				"--virtual-time-budget=5000", "--window-size=" + look.size, "--user-data-dir=" + t.TempDir(),
-			}
-			if os.Geteuid() == 0 {
-				flags = append(flags, "--no-sandbox") // it does not start as root otherwise
-			}
 			inflight.Store(0)
-			document := browse(t, append(flags, "--dump-dom", server.URL+look.path))
+			document := chromium.Render(t, server.URL+look.path, "--virtual-time-budget=5000", "--window-size="+look.size)
 			for _, want := range []string{`data-wide="0"`, `data-faults=""`} {
 				if !strings.Contains(document, want) {
 					t.Errorf("the page is wider than the window, or has faults: %s", regexp.MustCompile(`<html[^>]*>`).FindString(document))
@@ -87,16 +76,4 @@ func TestThePageInABrowser(t *testing.T) {
 			}
 		})
 	}
-}
-
-func browse(t *testing.T, args []string) string {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), *chromium, args...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%v: install Chromium (Debian: apt-get install chromium), or name it with -chromium\n%s", err, stderr.String())
-	}
-	return string(out)
 }

@@ -6,19 +6,17 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/chromium"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 var (
-	chromium    = flag.String("chromium", "chromium", "the browser")
 	screenshots = flag.String("screenshots", "", "a directory for an image of each page")
 	images      = flag.String("images", "", "the directory for the pictures of the documentation")
 )
@@ -26,19 +24,8 @@ var (
 // render opens the page of p in Chromium, lets its script refresh it, and returns the document.
 func render(t *testing.T, p *site.Process, flags ...string) string {
 	t.Helper()
-	args := []string{
-		"--headless", "--disable-gpu", "--hide-scrollbars", "--no-first-run", "--disable-background-networking", "--disable-component-update",
-		"--virtual-time-budget=3000", "--window-size=1200,950", "--user-data-dir=" + t.TempDir(), "--dump-dom",
-	}
-	if os.Geteuid() == 0 {
-		args = append(args, "--no-sandbox") // it does not start as root otherwise
-	}
-	args = append(args, flags...)
-	document, err := exec.CommandContext(t.Context(), *chromium, append(args, "http://"+p.Admin+"/")...).Output()
-	if err != nil {
-		t.Fatalf("%v: install Chromium (Debian: apt-get install chromium), or name it with -chromium", err)
-	}
-	return string(document)
+	defaults := []string{"--virtual-time-budget=3000", "--window-size=1200,950"}
+	return chromium.Render(t, "http://"+p.Admin+"/", append(defaults, flags...)...)
 }
 
 // browse renders the page of p. It must show all parts, and nothing green.
