@@ -131,6 +131,13 @@ func (t *table) orderly(p *process) {
 	}
 }
 
+// stored returns how many records the broker has stored.
+func (t *table) stored() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.records
+}
+
 // uncovered returns a committed row that the progress does not cover, or nil.
 func (t *table) uncovered() *row {
 	t.mu.Lock()

@@ -130,6 +130,9 @@ func runPolled(w *world) {
 		serve(w, long)
 		strike(w, r, strikes[step])
 	}
+	if w.profile.polling.by == "snapshot" {
+		strikeSnapshots(w, r, long)
+	}
 	w.heal()
 	covered(w, "after the last fault")
 
@@ -145,6 +148,25 @@ func runPolled(w *world) {
 	}
 	w.operators.stopAll()
 	t.uncovered()
+}
+
+// strikeSnapshots causes two situations that random faults hit in only about one seed of a hundred. A session ends in the middle of a window, and
+// Postgres crashes unnoticed while an idle session has a snapshot that it has not stored.
+func strikeSnapshots(w *world, r *rand.Rand, long *transaction) {
+	w.heal()
+	covered(w, "after the random faults")
+	before := w.table.stored()
+	for range 12 {
+		serve(w, long)
+	}
+	for deadline := time.Now().Add(time.Second); w.table.stored() == before && time.Now().Before(deadline); {
+		<-time.After(time.Millisecond)
+	}
+	strike(w, r, []*fault{pick(r, &sigterm, &messageFailed)})
+	covered(w, "after the end of a session")
+	if r.IntN(2) == 0 { // a crash ends the long transaction, which the other seeds still need
+		strike(w, r, []*fault{&hiddenCrash})
+	}
 }
 
 // serve lets services work until one of them has committed. A transaction gets its ID before it locks a key, and keeps the lock to its end.
