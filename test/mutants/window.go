@@ -67,7 +67,10 @@ var ofWindow = []mutant{
 	{
 		name:    "window-failure-not-kept",
 		repeats: "later events of a key are sent after the broker has refused an earlier one",
-		edits:   []edit{{"internal/broker/window/answers.go", "\ts.fail(err, false)\n", "\ts.mu.Lock()\n\ts.pass(m)\n\ts.open--\n\ts.mu.Unlock()\n\tm.done(err)\n"}},
+		edits: []edit{
+			{"internal/broker/window/answers.go", "s.failed = cmp.Or(s.failed, err)", "s.pass(m)\n\ts.open--"},
+			{"internal/broker/window/answers.go", "\ts.fail(err, false)\n", "\tm.done(err)\n"},
+		},
 		checker: checker{"./internal/broker/window", "TestEachEventEndsOnceAndSucceedsOnlyByItsAcknowledgement"},
 		says:    "is sent after a failure",
 	},
