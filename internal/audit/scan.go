@@ -87,18 +87,16 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 	return s.inSteps(ctx, where, read)
 }
 
-const (
-	stepTime = 100 * time.Millisecond // how long a paced step should take
-	stepRest = 4                      // how many times as long the scanner rests after it
-)
-
 // inSteps calls read with one condition after another. Together they select each row that has an age once.
 func (s *scanner) inSteps(ctx context.Context, where string, read func(condition string) error) error {
-	age := s.column(s.age)
-	for rest, rows := age+" is not null", 256; ; {
+	const nextXID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+	age, steps := s.column(s.age), pace{rows: leastStep}
+	firstXID := nextXID // of the transactions that write during the scan; the first step finds its value
+	for rest := age + " is not null"; ; {
 		began := time.Now()
-		results, err := s.conn.PgConn().Exec(ctx, s.begin()+
-			fmt.Sprintf("select %s%s where %s and %s order by 1 offset %d limit 1", age, s.from(), where, rest, rows)).ReadAll()
+		end := fmt.Sprintf("select %s as age%s where %s and %s order by 1 offset %d limit 1", age, s.from(), where, rest, steps.rows)
+		recent := fmt.Sprintf("select %s >= %s%s where %s = step.age limit 1", table.FullXID("t.xmin", nextXID), firstXID, s.from(), age)
+		results, err := s.conn.PgConn().Exec(ctx, s.begin()+fmt.Sprintf("select age, (%s), %s from (%s) step", recent, firstXID, end)).ReadAll()
 		if err != nil {
 			return err
 		}
@@ -106,13 +104,12 @@ func (s *scanner) inSteps(ctx context.Context, where string, read func(condition
 		if len(found) == 0 {
 			return read(rest)
 		}
-		last := replication.QuoteLiteral(string(found[0][0]))
+		last, isRecent := replication.QuoteLiteral(string(found[0][0])), string(found[0][1]) == "t"
 		if err := read(rest + " and " + age + " <= " + last); err != nil {
 			return err
 		}
-		took := time.Since(began)
-		rest, rows = age+" > "+last, max(min(2*rows, int(time.Duration(rows)*stepTime/(took+1))), 256)
-		wait.For(ctx, stepRest*took)
+		rest, firstXID = age+" > "+last, string(found[0][2])
+		wait.For(ctx, steps.after(time.Since(began), isRecent))
 	}
 }
 
