@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,9 +15,7 @@ import (
 // ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in the session, and neither may the
 // caller: each transaction begins with LocalSettings.
 func ConnectPooled(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	cfg = cfg.Copy()
-	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
-	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
+	cfg = forSQL(cfg)
 	tracked := map[string]string{"client_encoding": "UTF8", "standard_conforming_strings": "on"} // poolers keep these for each client
 	maps.Copy(cfg.RuntimeParams, tracked)
 	conn, err := pgx.ConnectConfig(ctx, cfg)

@@ -106,11 +106,22 @@ func ConnectSQL(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	return connectSQL(ctx, cfg, map[string]string{})
 }
 
-// connectSQL is ConnectSQL with more settings, to which it adds its own.
-func connectSQL(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
+// cachedStatements limits the two caches that pgx allocates for each connection. The simple protocol does not use them.
+const cachedStatements = 32
+
+// forSQL returns a copy of cfg for an SQL connection.
+func forSQL(cfg *pgx.ConnConfig) *pgx.ConnConfig {
 	cfg = cfg.Copy()
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], "walferry")
+	cfg.StatementCacheCapacity = min(cfg.StatementCacheCapacity, cachedStatements)
+	cfg.DescriptionCacheCapacity = min(cfg.DescriptionCacheCapacity, cachedStatements)
+	return cfg
+}
+
+// connectSQL is ConnectSQL with more settings, to which it adds its own.
+func connectSQL(ctx context.Context, cfg *pgx.ConnConfig, settings map[string]string) (*pgx.Conn, error) {
+	cfg = forSQL(cfg)
 	conn, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Postgres: %w", &connectError{err})

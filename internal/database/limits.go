@@ -28,7 +28,7 @@ const (
 
 // Minimum limits per database, because smaller batches are slow. Together they take less than a megabyte.
 const (
-	leastRead    = 128 << 10
+	leastRead    = 64 << 10
 	leastRecords = 256
 	leastChunks  = 4 << 10
 	leastBatch   = 1000
