@@ -89,13 +89,12 @@ func (s *scanner) scan(ctx context.Context, ages Span, delivered string, sums *p
 
 // inSteps calls read with one condition after another. Together they select each row that has an age once.
 func (s *scanner) inSteps(ctx context.Context, where string, read func(condition string) error) error {
-	const nextXID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 	age, steps := s.column(s.age), pace{rows: leastStep}
-	firstXID := nextXID // of the transactions that write during the scan; the first step finds its value
+	firstXID := table.SnapshotXmax // of the transactions that write during the scan; the first step finds its value
 	for rest := age + " is not null"; ; {
 		began := time.Now()
 		end := fmt.Sprintf("select %s as age%s where %s and %s order by 1 offset %d limit 1", age, s.from(), where, rest, steps.rows)
-		recent := fmt.Sprintf("select %s >= %s%s where %s = step.age limit 1", table.FullXID("t.xmin", nextXID), firstXID, s.from(), age)
+		recent := fmt.Sprintf("select %s >= %s%s where %s = step.age limit 1", table.FullXID("t.xmin", table.SnapshotXmax), firstXID, s.from(), age)
 		results, err := s.conn.PgConn().Exec(ctx, s.begin()+fmt.Sprintf("select age, (%s), %s from (%s) step", recent, firstXID, end)).ReadAll()
 		if err != nil {
 			return err

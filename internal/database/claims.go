@@ -37,7 +37,7 @@ func (c *claims) gone(ctx context.Context, ev *decode.Event) (gone bool, err err
 	// Postgres may send a transaction before other sessions see it: for a moment, or until a synchronous standby has it.
 	sql := fmt.Sprintf(`/* walferry:claim */ select not exists (select from %s where %s = $1),
 		pg_visible_in_snapshot(greatest(3, %s)::text::xid8, pg_current_snapshot()) or pg_current_wal_insert_lsn() < $3::pg_lsn or $2::bigint = 0
-		from (select pg_snapshot_xmax(pg_current_snapshot())::text::bigint) as x(n)`, t, id, table.RunningXID("$2", "x.n"))
+		from (select %s) as x(n)`, t, id, table.RunningXID("$2", "x.n"), table.SnapshotXmax)
 	for visible := false; ; {
 		err = c.conn.QueryRow(ctx, sql, pgx.QueryExecModeSimpleProtocol, string(ev.ID), int64(ev.XID), ev.Position.CommitLSN.String()).Scan(&gone, &visible)
 		if err != nil {

@@ -11,8 +11,11 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
-// nextXID is a subquery for a FROM list. Its column x.n is the current snapshot's xmax, as a 64-bit transaction ID.
-const nextXID = `(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint as n) as x`
+// SnapshotXmax is an SQL expression for the current snapshot's xmax, as a bigint. The snapshot sees no transaction with this ID or a higher one.
+const SnapshotXmax = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+
+// nextXID is a subquery for a FROM list. Its column x.n is SnapshotXmax.
+const nextXID = `(select ` + SnapshotXmax + ` as n) as x`
 
 // FullXID returns an SQL expression that extends a 32-bit xid to a bigint with its epoch. The result is the highest number below next that has the
 // same lower 32 bits. IDs below 3 stay unchanged: they mark rows as old as the cluster (transam.h). If a row is older than 2^32 transactions, the

@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/plural"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -24,7 +25,7 @@ const (
 	// stepPages is how many pages one DELETE visits: 2 MiB of the table. Going by physical position needs no index.
 	stepPages = 256
 	// next is the first transaction ID that the statement does not see.
-	next = `(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint)`
+	next = `(select ` + table.SnapshotXmax + `)`
 	// shortWait limits the wait for a table lock. New writers queue up while we wait.
 	shortWait = `set local lock_timeout = '100ms'; `
 )

@@ -9,10 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/table"
 )
 
-const nextXID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
-
 // xmin is the transaction that has written the present version of a row, with its epoch.
-func xmin() string { return table.FullXID("t.xmin", "(select "+nextXID+")") }
+func xmin() string { return table.FullXID("t.xmin", "(select "+table.SnapshotXmax+")") }
 
 // Class returns an SQL expression that says what the Place and the row with the alias t tell of its delivery. Call Describe first.
 func (r Rows) Class() string {
@@ -49,7 +47,7 @@ func (l *Lease) noteFirstMark(ctx context.Context, conn *pgx.Conn, t *Table) err
 	if p.FirstMark.Table == t.identity() {
 		return nil
 	}
-	rows, err := run(ctx, conn, "select "+nextXID)
+	rows, err := run(ctx, conn, "select "+table.SnapshotXmax)
 	if err == nil {
 		p.FirstMark = FirstMark{uint64(digits(rows[0][0])), t.identity()}
 		l.Places[t.Name()] = p

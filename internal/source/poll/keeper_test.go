@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 
@@ -16,7 +17,7 @@ const aMark = "walferry_mark"
 // newKeeper returns a keeper that has three acknowledged rows to mark.
 func newKeeper(t *testing.T) (*rig, *keeper) {
 	r := newRig(t, "by: status")
-	r.on("select "+nextXID, walsender.Answer(900))
+	r.on("select "+table.SnapshotXmax, walsender.Answer(900))
 	r.on("select to_jsonb(p)", walsender.Answer(`{"version": 1}`))
 	r.on("select json_build_object('SystemID'", failure("57014"))
 	r.on("select string_agg(name", walsender.Answer(""))

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/match"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -49,7 +50,7 @@ func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership
 		var next uint64
 		_, err := conn.Exec(ctx, `/* walferry:set */ set lock_timeout = '1s'`)
 		if err == nil {
-			err = conn.QueryRow(ctx, `/* walferry:next */ select pg_snapshot_xmax(pg_current_snapshot())::text::bigint`).Scan(&next)
+			err = conn.QueryRow(ctx, `/* walferry:next */ select `+table.SnapshotXmax).Scan(&next)
 		}
 		if err != nil {
 			return fmt.Errorf("read the next transaction ID: %w", err)
