@@ -41,7 +41,6 @@ func addTables(f *faultRun) {
 			maps.Copy(late, writers.stop())
 		}
 		w.AwaitCaughtUp()
-		r.Drain()
 		held := map[string]bool{}
 		hold := func(r *kgo.Record) { held[world.Header(r, "id")] = true }
 		w.EachRecord(hold)
@@ -56,6 +55,7 @@ func addTables(f *faultRun) {
 		if err != nil {
 			f.Fatal(err)
 		}
+		r.Drain() // not earlier: reconcile waits for the slot, and even an idle server writes WAL
 		w.EachRecord(hold)
 		if c := result.Total; c.Repaired != c.Missing || int64(len(held)) != c.Rows {
 			f.Errorf("Postgres %s: %+v, and the topics hold %d events", version, c, len(held))
