@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/replication"
 )
@@ -15,6 +16,8 @@ const listenAgain = 30 * time.Second
 
 // Listen opens a connection that gets the notifications of Poll.Notify. It refuses a pooler, which would leave the LISTEN to other clients.
 func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
 	cfg, err := d.ConnConfig()
 	if err != nil {
 		return nil, err

@@ -18,5 +18,7 @@ func (t *Table) explainRead(ctx context.Context, conn *pgx.Conn, err error) erro
 	if !isLocked(err) {
 		return t.explain(conn, err)
 	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
 	return &hint.Error{Err: ErrLocked, Reason: replication.LockedError(ctx, conn, t.SQLName()).Error(), Hint: "wait for the end of its transaction, or end it"}
 }

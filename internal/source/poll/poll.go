@@ -30,6 +30,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/match"
+	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
@@ -47,11 +48,13 @@ type Database struct {
 	Letters    string        // where dead letters are kept; "" if nowhere
 }
 
-// Connect opens a connection that may pass a pooler.
+// Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.
 func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
 
 // connect is Connect. If rows is not nil, all that the server sends passes it.
 func (d *Database) connect(ctx context.Context, rows *abridger) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
 	cfg, err := d.ConnConfig()
 	if err != nil {
 		return nil, err

@@ -246,7 +246,10 @@ func (p *Poller) AwaitChange(ctx context.Context, name event.Position) bool {
 		conn, err := p.db.Connect(ctx)
 		for err == nil {
 			var rows [][][]byte
-			if rows, err = t.query(ctx, conn, "", t.existsSQL(id)); err == nil && len(rows) == 0 {
+			asking, cancel := context.WithTimeout(ctx, readTimeout)
+			rows, err = t.query(asking, conn, "", t.existsSQL(id))
+			cancel()
+			if err == nil && len(rows) == 0 {
 				err = errGone
 			}
 			if err = cmp.Or(err, sleep(ctx, awaitEvery, nil)); err != nil {
