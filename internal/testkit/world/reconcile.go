@@ -130,7 +130,8 @@ func ParseReport(t *testing.T, text io.Reader) (lines []Reported) {
 	return lines
 }
 
-// Reconcile compares the world's table with its topics.
+// Reconcile compares the world's table with its topics. A bridge or ConfirmAll must be running, because it waits until the slot has reached
+// the end of the WAL, and even an idle server writes WAL.
 func (cmds Commands) Reconcile(repair bool) (*reconcile.Result, []Reported) {
 	cmds.w.T.Helper()
 	var report bytes.Buffer

@@ -23,12 +23,12 @@ func TestATableThatWasAddedByHand(t *testing.T) {
 	w.Postgres().On(early, insert("b"), "COMMIT")
 	w.Exec(insert("c"))
 	w.AwaitCaughtUp()
+	if _, report := w.Commands().Reconcile(true); len(report) != 1 {
+		t.Errorf("reconcile --repair says %+v, want the one row that is missing", report)
+	}
 	r.Drain()
 	if said := r.Log.String(); strings.Count(said, "the table is new to this slot") != 1 || !strings.Contains(said, `"table":"\"public\".\"added\""`) || !strings.Contains(said, "walferry reconcile") {
 		t.Errorf("the log says %s, want one warning, of the table that was written to", said)
-	}
-	if _, report := w.Commands().Reconcile(true); len(report) != 1 {
-		t.Errorf("reconcile --repair says %+v, want the one row that is missing", report)
 	}
 	keys := ""
 	for _, e := range w.Published("order") {
