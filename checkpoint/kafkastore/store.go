@@ -90,6 +90,7 @@ func open(ctx context.Context, cfg Config) (*Store, error) {
 	client, err := cfg.newClient(alive, slices.Concat([]kgo.Opt{kgo.RecordPartitioner(kgo.ManualPartitioner())}, cfg.Producer, []kgo.Opt{
 		kgo.TransactionalID(cfg.TransactionalID),
 		kgo.TransactionTimeout(cfg.timeout()),
+		kgo.AlwaysRetryEOF(), // a broker that shuts down closes new connections
 	})...)
 	if err != nil {
 		stop()
@@ -104,7 +105,8 @@ func open(ctx context.Context, cfg Config) (*Store, error) {
 }
 
 func (s *Store) open(ctx context.Context) (err error) {
-	err = s.cfg.prepare(ctx, s.Client)
+	// s.Client would retry wrong TLS or SASL settings until the timeout, so another client makes the first contact.
+	err = s.cfg.with(ctx, s.cfg.prepare)
 	if err == nil && s.cfg.IsEvents != nil {
 		err = s.endHanging(ctx)
 	}

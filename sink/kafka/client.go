@@ -26,6 +26,9 @@ func (k *Sink) options() []kgo.Opt {
 		kgo.MaxBufferedRecords(k.cfg.MaxBufferedRecords),
 		// Without this option, kgo would reset its producer sequence numbers after a gap and continue, which could reorder records.
 		kgo.StopProducerOnDataLossDetected(),
+		// A broker that shuts down closes new connections. Without this option, kgo would suspect wrong TLS or SASL settings and fail the buffered
+		// records. Open still reports such settings, because Ping does not retry.
+		kgo.AlwaysRetryEOF(),
 	}
 }
 

@@ -51,8 +51,8 @@ var ofTransactions = []mutant{
 		edits: []edit{
 			{
 				"checkpoint/kafkastore/store.go",
-				"err = s.cfg.prepare(ctx, s.Client)\n",
-				"values, err := Read(ctx, s.cfg)\n\tif err != nil {\n\t\treturn err\n\t}\n\terr = s.cfg.prepare(ctx, s.Client)\n",
+				"err = s.cfg.with(ctx, s.cfg.prepare)\n",
+				"values, err := Read(ctx, s.cfg)\n\tif err != nil {\n\t\treturn err\n\t}\n\terr = s.cfg.with(ctx, s.cfg.prepare)\n",
 			},
 			{
 				"checkpoint/kafkastore/store.go",

@@ -22,6 +22,7 @@ type Proxy struct {
 	latency time.Duration // of each chunk of bytes, either way
 	budget  int           // bytes from the server until a reset; negative: without end
 	hole    bool          // new connections are swallowed
+	hangsUp bool          // each request closes its connection
 	Carry   Carrier       // nil: at once and whole
 }
 
@@ -108,8 +109,11 @@ func (p *Proxy) pump(l *link, from, to net.Conn, fromServer bool) {
 
 func (p *Proxy) write(to net.Conn, chunk []byte, fromServer bool) error {
 	p.Mu.Lock()
-	carry := p.Carry
+	carry, hangsUp := p.Carry, p.hangsUp
 	p.Mu.Unlock()
+	if hangsUp && !fromServer {
+		return net.ErrClosed
+	}
 	if carry != nil {
 		return carry(to, chunk, fromServer)
 	}
@@ -172,10 +176,17 @@ func (p *Proxy) SwallowNew() {
 	p.hole = true
 }
 
+// HangUp closes each connection when its client sends something, until Heal. The client reads EOF.
+func (p *Proxy) HangUp() {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	p.hangsUp = true
+}
+
 func (p *Proxy) Heal() {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
-	p.hole = false
+	p.hole, p.hangsUp = false, false
 }
 
 // ResetAfter resets all connections after so many more bytes from the server.

@@ -316,6 +316,10 @@ func testKafkaWithSASL(t *testing.T, broker *servers.Broker, ca *world.Authority
 		{"SASL where the broker has none", "TLS", []string{tls, world.SaslKeys("PLAIN", "admin", world.SecretPassword)}, refused(world.CheckSASL)},
 		// The broker hangs up, as one does that is about to restart.
 		{"no SASL where the broker wants it", "SCRAM", nil, waits("is SASL missing")},
+		{"no SASL where the broker wants it, exactly once", "SCRAM", nil, func(w *world.World) {
+			w.Cfg.Delivery = world.ExactlyOnce
+			waitsIn(w, "is SASL missing")
+		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			w := worldOf.In(t)

@@ -69,6 +69,29 @@ func TestResetsBeforePostgres(t *testing.T) {
 	l.Audit()
 }
 
+// A broker that shuts down, or a load balancer without a backend, accepts a connection and closes it after the first request.
+// If the Kafka client dropped its records then, later ones could overtake them.
+func TestKafkaClosesNewConnections(t *testing.T) {
+	for _, delivery := range []string{world.AtLeastOnce, world.ExactlyOnce} {
+		t.Run(delivery, func(t *testing.T) {
+			w := world.New(t, world.Newest(t), func(cfg *config.Config) { cfg.Delivery = delivery })
+			_, kafka := w.ThroughProxies()
+			l := w.StartLoad(world.NewSeed(t))
+			r := w.Run("")
+			l.More(50)
+			w.AwaitCaughtUp()
+			before := r.Bridge.Status()
+			kafka.HangUp()
+			<-time.After(4 * time.Second) // long enough for several attempts, and well below the timeout of a Kafka transaction
+			kafka.Heal()
+			duplicates := l.Audit()
+			if s := r.Bridge.Status(); s.Sessions != before.Sessions || duplicates != 0 {
+				t.Errorf("%d new sessions and %d duplicates, want none: %s", s.Sessions-before.Sessions, duplicates, s.LastError)
+			}
+		})
+	}
+}
+
 func TestResetsBeforeKafka(t *testing.T) {
 	random := world.NewSeed(t)
 	w := world.New(t, world.Newest(t), nil)
