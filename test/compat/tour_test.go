@@ -57,6 +57,11 @@ func (t tour) publish() {
 		_, status := t.get("/status")
 		return strings.Contains(status, `"from_lsn"`) && strings.Contains(status, `"wal_status"`) && strings.Contains(status, `"last_event"`)
 	})
+	// If WAL waits at the first check, the verdict is unknown until the next one, and has other fields.
+	bridge.await("the verdict flowing", func() bool {
+		_, status := t.get("/status")
+		return strings.Contains(status, `"flowing"`)
+	})
 	for _, command := range []string{
 		"healthcheck", "status --json", "checkpoint show", "checkpoint list --json", "replay window --json", "replay --from s --to stdout",
 		"replay --from s --in-place", "replay --from unknown", "route --sample row.json", "reconcile --json --metrics metrics.prom", "checkpoint forget s",
