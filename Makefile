@@ -165,8 +165,9 @@ sequences: servers build ## Judge SEEDS (30) random sequences of commands and op
 	$(in_memory); cd test/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
 
 .PHONY: compat
-compat: servers ## Compare API, commands and stored data with the releases, which it builds from Git's history (RUN=regexp: only these tests)
-	$(in_memory); cd test/compat && $(GO) test -count=1 -timeout 20m -parallel 6 -run '$(RUN)' .
+compat: servers ## Compare API, commands and stored data with the releases, and run the latest one from Git's history (RELEASES=all: run each; RUN=regexp: only these tests)
+	sh test/servers/rabbitmq.sh
+	$(in_memory); cd test/compat && $(GO) test -tags rabbitmq -count=1 -timeout 30m -parallel 6 -run '$(RUN)' . -releases $(or $(RELEASES),latest)
 
 .PHONY: rabbitmq
 rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH

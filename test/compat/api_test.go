@@ -1,38 +1,64 @@
 package compat
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
 )
 
-// importable lists the directories of the modules that other programs import.
-var importable = []string{".", "consume", "inbox", "inbox/redisinbox", "outbox"}
+// notShipped matches the packages of tests and of the demo, which no program can import.
+var notShipped = regexp.MustCompile(`^` + module + `/(test|internal/testkit|internal/demo|cmd/walferry-demo)(/|$)`)
 
-var loaded sync.Map // directory -> func() ([]*packages.Package, error)
+// loadPackages type-checks the packages of all importable modules together, because one module has types of
+// another in its API.
+func (v *version) loadPackages() ([]*packages.Package, error) {
+	dir, err := v.programModule()
+	if err != nil {
+		return nil, err
+	}
+	v.usingModule.Lock()
+	defer v.usingModule.Unlock()
+	listed, err := output(dir, "go", "list", "-mod=mod", module+"/...")
+	if err != nil {
+		return nil, err
+	}
+	shipped := slices.DeleteFunc(strings.Fields(listed), notShipped.MatchString)
+	all, err := typeCheck(dir, shipped...)
+	if err != nil {
+		return nil, err
+	}
+	root, _ := v.dir() // programModule has reported its error
+	if _, err := os.Stat(filepath.Join(root, redisModule)); errors.Is(err, os.ErrNotExist) {
+		return all, nil
+	}
+	more, err := typeCheck(filepath.Join(root, redisModule), "./...")
+	return append(all, more...), err
+}
 
-// load type-checks the packages of one module of v.
-func (v *version) load(t *testing.T, dir string) []*packages.Package {
+func typeCheck(dir string, patterns ...string) ([]*packages.Package, error) {
+	return packages.Load(&packages.Config{Dir: dir, Env: buildEnv(), Mode: packages.LoadSyntax}, patterns...)
+}
+
+// load returns the packages of v.
+func (v *version) load(t *testing.T) []*packages.Package {
 	t.Helper()
-	dir = filepath.Join(must(v.dir())(t), dir)
-	once, _ := loaded.LoadOrStore(dir, sync.OnceValues(func() ([]*packages.Package, error) {
-		return packages.Load(&packages.Config{Dir: dir, Env: buildEnv(), Mode: packages.LoadSyntax}, "./...")
-	}))
-	all := must(once.(func() ([]*packages.Package, error))())(t)
+	all := must(v.packages())(t)
 	if len(all) == 0 || packages.PrintErrors(all) > 0 {
-		t.Fatalf("the packages in %s do not load", dir)
+		t.Fatalf("the packages of %s do not load", v.name)
 	}
 	return all
 }
 
-// apiBreaks returns the incompatible changes of a module between two versions.
-func apiBreaks(t *testing.T, from, to *version, dir string) (breaks []string) {
-	for _, change := range apidiff.Changes(merge(from.load(t, dir)), merge(to.load(t, dir))).Changes {
+// apiBreaks returns the incompatible changes between two versions.
+func apiBreaks(t *testing.T, from, to *version) (breaks []string) {
+	for _, change := range apidiff.Changes(merge(from.load(t)), merge(to.load(t))).Changes {
 		if !change.Compatible {
 			breaks = append(breaks, strings.ReplaceAll(change.Message, exportedMark, ""))
 		}
@@ -42,33 +68,29 @@ func apiBreaks(t *testing.T, from, to *version, dir string) (breaks []string) {
 
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
-	unbroken(t, func(t *testing.T, v *version) (breaks []string) {
-		for _, dir := range importable {
-			breaks = append(breaks, apiBreaks(t, latest, v, dir)...)
-		}
-		return breaks
-	}, "bridge.NewMetrics: changed", "bridge.Options.DialPostgres: removed", "inbox.Beginner: removed")
+	unbroken(t, func(t *testing.T, v *version) []string { return apiBreaks(t, latest, v) },
+		"bridge.NewMetrics: changed", "bridge.Options.DialPostgres: removed", "inbox.Beginner: removed",
+		"saga.Timer.Every: removed",
+		"consume/subscribe.HeaderOmitted: value changed", "consume/natsjs.Bucket: value changed",
+		"consume/rabbitmq.Options.QueueArguments: removed", "consume/webhook.Config.MaxBody: removed")
 }
 
-// runProgram runs testdata/NAME/main.go in a module of its own, which requires the module in the directory dir of v.
-func (v *version) runProgram(t *testing.T, dir, name string, args ...string) (string, error) {
-	t.Helper()
-	outside, path := t.TempDir(), filepath.Join(module, dir)
-	check(t, os.CopyFS(outside, os.DirFS(filepath.Join("testdata", name))))
-	for _, file := range []string{"go.mod", "go.sum"} {
-		check(t, os.WriteFile(filepath.Join(outside, file), []byte(v.read(t, filepath.Join(dir, file))), 0o600))
-	}
-	must(output(outside, "go", "mod", "edit", "-module", "example.com/"+name, "-require", path+"@v0.0.0",
-		"-replace", path+"="+filepath.Join(must(v.dir())(t), dir)))(t)
-	return output(outside, "go", append([]string{"run", "."}, args...)...)
+// The latest release has the whole API of these, so TestGoAPI implies the result. The first release has a test
+// with a list of exceptions.
+func TestGoAPIOfEarlierReleases(t *testing.T) {
+	eachOf(t, thatRun(releases[1:len(releases)-1]...), func(t *testing.T, old *version) {
+		for _, message := range apiBreaks(t, old, today) {
+			t.Errorf("broken since %s: %s", old.name, message)
+		}
+	})
 }
 
 // bridge.Options embeds an internal type, whose fields and methods are therefore public.
 func TestGoProgramOutsideTheModule(t *testing.T) {
 	t.Parallel()
-	released := lines(must(latest.runProgram(t, ".", "outside"))(t))
+	released := lines(must(latest.runProgram(t, "outside"))(t))
 	unbroken(t, func(t *testing.T, v *version) []string {
-		out, err := v.runProgram(t, ".", "outside")
+		out, err := v.runProgram(t, "outside")
 		if err != nil {
 			return []string{err.Error()}
 		}
@@ -79,7 +101,7 @@ func TestGoProgramOutsideTheModule(t *testing.T) {
 // This includes the metrics that have a value only in rare states.
 func TestGoMetricDescriptions(t *testing.T) {
 	t.Parallel()
-	keepsFacts(t, func(t *testing.T, v *version) facts { return lines(must(v.runProgram(t, ".", "metrics"))(t)) }, "walferry_lost_offsets_total")
+	keepsFacts(t, func(t *testing.T, v *version) facts { return lines(must(v.runProgram(t, "metrics"))(t)) }, "walferry_lost_offsets_total")
 }
 
 func lines(text string) facts {

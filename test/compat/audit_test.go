@@ -6,13 +6,14 @@ import (
 	"testing"
 )
 
-// The release keeps no totals. What it has sent is unknown to the audit, and is pruned as before.
+// The release runs without the audit, so it keeps no totals. What it has sent is unknown to the audit, and is
+// pruned as before.
 func TestPruneWithTheAuditAfterAnUpgradeAndARollback(t *testing.T) {
-	eachDeployment(t, func(d deployment, _ string) {
+	eachDeployment(t, thatRun(since(third)...), func(d deployment, old *version) {
 		d.exec("alter table outbox alter written set default '2020-01-01'")
-		d.ok(latest, "init")
+		d.ok(old, "init")
 		for _, ids := range [][3]string{{"a1", "a2", "a3"}, {"b1", "b2", "b3"}} {
-			d.publish(latest, ids[0])
+			d.publish(old, ids[0])
 
 			d.database = "audit: true"
 			bridge := d.run(today, "streaming")
@@ -25,7 +26,7 @@ func TestPruneWithTheAuditAfterAnUpgradeAndARollback(t *testing.T) {
 			d.ok(today, "audit")
 			audits(ids[2], "(1 row)\n")
 			d.database = ""
-			contains(d.T, d.ok(latest, "prune", "--keep", "7d"), "deleted 1 row")
+			contains(d.T, d.ok(old, "prune", "--keep", "7d"), "deleted 1 row")
 			bridge.stop().exits(0)
 		}
 	})

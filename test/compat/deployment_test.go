@@ -1,8 +1,7 @@
 package compat
 
 import (
-	"encoding/json"
-	"os"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,32 +16,43 @@ import (
 // deployment is a world that publishes to JetStream, and keeps its state there or in Postgres.
 type deployment struct {
 	*world
-	js jetstream.JetStream
+	js   jetstream.JetStream
+	url  string // of NATS
+	name string // SOURCE-STORE
 }
 
 const (
-	pollingYAML  = "source: poll\n    poll: {interval: 20ms, lease: 2s}"
+	pollingYAML  = "source: poll\n    poll: {interval: 100ms, lease: 2s}"
 	switchedYAML = "slot: walferry_shop\n    publication: walferry"
 )
 
-// eachDeployment runs a parallel subtest for each source and store that came with the third release.
-func eachDeployment(t *testing.T, test func(d deployment, name string)) {
-	t.Parallel()
-	for _, name := range []string{"wal-jetstream", "wal-postgres", "snapshot-jetstream", "status-postgres"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(newDeployment(t, name), name)
-		})
-	}
+// eachDeployment runs a parallel subtest for each of the releases, with each source and store that came with the third.
+func eachDeployment(t *testing.T, olds []*version, test func(d deployment, old *version)) {
+	eachOf(t, olds, func(t *testing.T, old *version) {
+		for _, name := range []string{"wal-jetstream", "wal-postgres", "snapshot-jetstream", "status-postgres"} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				test(newDeployment(t, name), old)
+			})
+		}
+	})
+}
+
+// onJetStream lets the world publish to a new server.
+func (w *world) onJetStream() deployment {
+	server := must(servers.NATS(w.Context(), servers.NATSOptions{}))(w.T)
+	w.Cleanup(func() { server.Close() })
+	conn := must(nats.Connect(server.URL()))(w.T)
+	w.Cleanup(conn.Close)
+	w.sink = fmt.Sprintf("nats: {url: %q, stream: {max_bytes: 16MiB}}", server.URL())
+	w.prefix = "shop."
+	return deployment{world: w, js: must(jetstream.New(conn))(w.T), url: server.URL()}
 }
 
 func newDeployment(t *testing.T, name string) deployment {
-	server := must(servers.NATS(t.Context(), servers.NATSOptions{}))(t)
-	t.Cleanup(func() { server.Close() })
-	conn := must(nats.Connect(server.URL()))(t)
-	t.Cleanup(conn.Close)
-	d := deployment{newWorld(t), must(jetstream.New(conn))(t)}
-	d.nats, d.prefix, d.outbox = server.URL(), "shop.", "time_column: written, on_poison: dead_letter, park_keys: true"
+	d := newWorld(t).onJetStream()
+	d.name = name
+	d.outbox = "time_column: written, on_poison: dead_letter, park_keys: true"
 	d.exec("alter table outbox add status text not null default 'pending', add unique (n)")
 	source, store, _ := strings.Cut(name, "-")
 	if store == "postgres" {
@@ -68,43 +78,43 @@ func (d deployment) publish(v *version, id string) {
 
 var letterName = regexp.MustCompile(position.String() + `|row/\d+`)
 
-// fill makes the latest release store a value of each format: a1 and z1 are delivered, b1! and b2 are open dead letters, c1! is discarded, and
-// the database is paused.
-func (d deployment) fill() {
+// fill makes a release store a value of each format: a1 and z1 are delivered, b1! and b2 are open dead letters,
+// c1! is discarded, and the database is paused.
+func (d deployment) fill(old *version) {
 	if d.source == "" {
 		d.exec("insert into outbox (id, aggregatetype, aggregateid, type, status) values ('relayed', 'order', 'r', 'Placed', 'sent')")
-		d.ok(latest, "init", "--backfill", "--where", "status = 'pending'")
+		d.ok(old, "init", "--backfill", "--where", "status = 'pending'")
 	} else {
-		d.ok(latest, "init")
+		d.ok(old, "init")
 	}
 	d.insert("a1", "c1!", "b1!", "b2")
-	d.publish(latest, "z1")
-	bridge := d.run(latest, "streaming")
-	d.start(latest, "dlq", "retry", "--discard", letterName.FindString(d.ok(latest, "dlq", "list", "--json"))).exits(1) // b1! stays open
-	d.ok(latest, "settle", "--assume-delivered")
+	d.publish(old, "z1")
+	bridge := d.run(old, "streaming")
+	d.start(old, "dlq", "retry", "--discard", letterName.FindString(d.ok(old, "dlq", "list", "--json"))).exits(1) // b1! stays open
+	d.ok(old, "settle", "--assume-delivered")
 	bridge.stop().exits(0)
-	d.ok(latest, "pause", "--reason", "maintenance")
+	d.ok(old, "pause", "--reason", "maintenance")
 }
 
 func TestUpgradeOfOtherSourcesAndStores(t *testing.T) {
-	eachDeployment(t, func(d deployment, _ string) {
-		d.fill()
+	eachDeployment(t, thatRun(since(third)...), func(d deployment, old *version) {
+		d.fill(old)
 		d.deadLetters(today, "b1!", "b2")
 		d.run(today, "paused").stop().exits(0)
 		d.ok(today, "resume")
 		d.insert("b3")
 		d.publish(today, "z2")
 		d.insert("b4")
-		d.publish(latest, "z3")
-		d.deadLetters(latest, "b1!", "b2", "b3", "b4")
+		d.publish(old, "z3")
+		d.deadLetters(old, "b1!", "b2", "b3", "b4")
 		d.maxRecord = "8KiB"
 		bridge := d.run(today, "streaming")
 		d.ok(today, "dlq", "retry")
 		bridge.stop().exits(0)
-		d.deadLetters(latest)
+		d.deadLetters(old)
 		d.publish(today, "z4")
 		if d.source != "" {
-			d.ok(latest, "switch-to-wal")
+			d.ok(old, "switch-to-wal")
 			d.ok(today, "switch-to-wal") // it reads the border, and finds nothing left to do
 			d.source = switchedYAML
 		}
@@ -118,132 +128,30 @@ func TestUpgradeOfOtherSourcesAndStores(t *testing.T) {
 	})
 }
 
-// The release passes over rows while the table is rewritten, and its progress does not say so.
+// The third release passes over rows while the table is rewritten, and its progress does not say so.
 func TestUpgradeDoubtsAPolledTableThatWasRewritten(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, "snapshot-jetstream")
-	d.ok(latest, "init")
-	d.publish(latest, "a1")
-	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
-	d.publish(latest, "a2")
-	d.exec("alter table outbox alter payload type json")
-	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows", "not known to be delivered")
-	d.publish(today, "a3")
-	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows")
-	d.ok(today, "reconcile", "--repair")
-	contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 2 rows")
+	onlyRelease(t, third, func(t *testing.T, old *version) {
+		d := newDeployment(t, "snapshot-jetstream")
+		d.ok(old, "init")
+		d.publish(old, "a1")
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
+		d.publish(old, "a2")
+		d.exec("alter table outbox alter payload type json")
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows", "not known to be delivered")
+		d.publish(today, "a3")
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 0 rows")
+		d.ok(today, "reconcile", "--repair")
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 2 rows")
+	})
 }
 
-// dump is what a deployment has stored.
-type dump struct {
-	Tables  map[string][]string  // the rows as JSON
-	Streams map[string][]message // the events, the dead letters, and the bucket
-}
-
-type message struct {
-	Subject string
-	Headers nats.Header
-	Data    []byte
-}
-
-var (
-	stateTables = []string{"walferry_state.checkpoints", "walferry_state.dead_letters", "walferry_state.writers", "walferry_poll.pollers"}
-	streams     = []string{"walferry", "walferry_dead_letters", "KV_walferry_checkpoints"}
-)
-
-func (d deployment) messages(name string) (all []message) {
-	d.Helper()
-	stream := must(d.js.Stream(d.Context(), name))(d.T)
-	state := stream.CachedInfo().State
-	for next := uint64(1); uint64(len(all)) < state.Msgs; {
-		m := must(stream.GetMsg(d.Context(), next, jetstream.WithGetMsgSubject(">")))(d.T)
-		all, next = append(all, message{m.Subject, m.Header, m.Data}), m.Sequence+1
-	}
-	return all
-}
-
-func (d deployment) ids() (all []string) {
-	for _, m := range d.messages("walferry") {
-		all = append(all, m.Headers.Get("id"))
-	}
-	return all
-}
-
-func (d deployment) dump() dump {
-	all := dump{map[string][]string{}, map[string][]message{}}
-	for _, table := range stateTables {
-		if d.text("select (to_regclass($1) is not null)::text", table) == "true" {
-			var rows []string
-			check(d.T, d.sql.QueryRow(d.Context(), "select array(select to_jsonb(t)::text from "+table+" t)").Scan(&rows))
-			all.Tables[table] = rows
-		}
-	}
-	for _, stream := range streams {
-		if stream == "walferry" || d.top == "" {
-			all.Streams[stream] = d.messages(stream)
-		}
-	}
-	return all
-}
-
-// restore replaces all that is stored.
-func (d deployment) restore(all dump) {
-	for table, rows := range all.Tables {
-		d.exec("delete from " + table)
-		d.exec("insert into "+table+" overriding system value select r.* from unnest($1::text[]) j, jsonb_populate_record(null::"+table+", j::jsonb) r", rows)
-	}
-	for name, messages := range all.Streams {
-		check(d.T, must(d.js.Stream(d.Context(), name))(d.T).Purge(d.Context()))
-		for _, m := range messages {
-			headers := nats.Header{}
-			for name, values := range m.Headers {
-				if !strings.HasPrefix(name, "Nats-") { // conditions on the stream as it was
-					headers[name] = values
-				}
-			}
-			must(d.js.PublishMsg(d.Context(), &nats.Msg{Subject: m.Subject, Header: headers, Data: m.Data}))(d.T)
-		}
-	}
-}
-
-func TestRecordedDeploymentsOpenWhole(t *testing.T) {
-	eachDeployment(t, func(d deployment, name string) {
-		path := "testdata/stored/" + latest.name + "-" + name + ".json"
-		if *record {
-			source := newDeployment(d.T, name)
-			source.fill()
-			if source.source != "" {
-				source.ok(latest, "resume")
-				source.ok(latest, "switch-to-wal")
-				source.ok(latest, "pause", "--reason", "maintenance")
-			}
-			check(d.T, os.WriteFile(path, append(must(json.MarshalIndent(source.dump(), "", "\t"))(d.T), '\n'), 0o600))
-		}
-		var all dump
-		check(d.T, json.Unmarshal(must(os.ReadFile(path))(d.T), &all))
-
-		d.ok(today, "init")
-		d.publish(today, "a1")
-		got, want := d.messages("walferry")[0], all.Streams["walferry"][0]
-		for header := range want.Headers {
-			if differs := header == "walferry-position" || header == "Nats-Msg-Id"; got.Headers.Get(header) == "" ||
-				!differs && got.Headers.Get(header) != want.Headers.Get(header) {
-				d.Errorf("header %s: got %q, want %q", header, got.Headers.Get(header), want.Headers.Get(header))
-			}
-		}
-		if got.Subject != want.Subject || string(got.Data) != string(want.Data) {
-			d.Errorf("got the message %s %s, want %s %s", got.Subject, got.Data, want.Subject, want.Data)
-		}
-
-		d.restore(all)
-		d.deadLetters(today, "b1!", "b2")
-		hasValues(d.T, d.ok(today, "dlq", "list", "--json"), "", d.ok(latest, "dlq", "list", "--json"))
-		status, doctor := d.start(today, "status"), d.start(today, "doctor")
-		status.wait()
-		doctor.wait()
-		contains(d.T, status.output(), "maintenance")
-		if strings.Contains(doctor.output(), "stored values") {
-			d.Errorf("doctor cannot read a value: %s", doctor.output())
-		}
+// Later releases store the trigger with their progress, so a rewrite that has kept it is no reason for a doubt.
+func TestUpgradeTrustsTheTriggerOfAPolledTable(t *testing.T) {
+	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+		d := newDeployment(t, "snapshot-jetstream")
+		d.ok(old, "init")
+		d.publish(old, "a1")
+		d.exec("alter table outbox alter payload type json")
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
 	})
 }

@@ -7,23 +7,24 @@ import (
 	"testing"
 )
 
-func TestFirstReleaseCommandsAndExample(t *testing.T) {
-	t.Parallel()
-	commands := first.commands(t)
-	for _, missing := range first.usage(t, commands).missingIn(today.usage(t, commands)) {
-		t.Errorf("broken since %s: %s", first.name, missing)
-	}
-	today.start(t, t.TempDir(), "config", "validate", "-c", filepath.Join(must(first.dir())(t), "walferry.example.yaml")).exits(0)
+func TestExamplesOfAllReleasesAreValid(t *testing.T) {
+	eachOf(t, releases, func(t *testing.T, old *version) {
+		example := filepath.Join(must(old.dir())(t), "walferry.example.yaml")
+		today.start(t, t.TempDir(), "config", "validate", "-c", example).exits(0)
+	})
 }
 
 func TestTypeHeader(t *testing.T) {
-	t.Parallel()
+	eachOf(t, thatRun(first, latest), testTypeHeader)
+}
+
+func testTypeHeader(t *testing.T, old *version) {
 	w := newWorld(t)
 	w.exec("alter table outbox rename type to kind")
 	w.outbox = "type_header: of-row, columns: {type: kind}"
 	w.publishMessages("type_header: of-message")
-	w.ok(first, "init")
-	for _, v := range []*version{first, today} {
+	w.ok(old, "init")
+	for _, v := range []*version{old, today} {
 		w.insert("a" + v.name)
 		w.emit("b"+v.name, `"type": "Paid",`)
 		w.emit("c"+v.name, "")
@@ -36,7 +37,7 @@ func TestTypeHeader(t *testing.T) {
 	if want := slices.Repeat([]string{"Placed/", "/Paid", "/"}, 2); !slices.Equal(got, want) {
 		t.Errorf("got the headers %q, want %q", got, want)
 	}
-	contains(t, w.start(today, "config", "validate").exits(0).output(), `headers: {"of-row": "kind"}`, `headers: {"of-message": "type"}`)
+	contains(t, w.start(today, "config", "validate").exits(0).Output(), `headers: {"of-row": "kind"}`, `headers: {"of-message": "type"}`)
 }
 
 // A script for the first release gets the same results today, with the flags that CHANGELOG.md names.
@@ -46,6 +47,9 @@ func TestFlagsForTheEarlierBehaviour(t *testing.T) {
 		first: {[]string{"init"}, []string{"run"}, []string{"status"}},
 		today: {[]string{"init", "--no-backfill"}, []string{"run", "--exit-on-poison"}, []string{"status", "--ignore-halt"}},
 	} {
+		if !v.runs() {
+			continue
+		}
 		t.Run(v.name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
@@ -72,7 +76,7 @@ func TestGoAPIOfTheFirstRelease(t *testing.T) {
 	t.Parallel()
 	const path = "test/compat/testdata/changed-since-4f91ac5.txt"
 	listed, found := lines(today.read(t, path)), facts{}
-	for _, message := range apiBreaks(t, first, today, ".") {
+	for _, message := range apiBreaks(t, first, today) {
 		name, how, _ := strings.Cut(message, ": ")
 		from, to, _ := strings.Cut(strings.ReplaceAll(how, "github.com/jackc/pglogrepl.LSN", "event.LSN"), " to ")
 		if from == "changed from "+to && name != "replication.LSN" {
@@ -91,16 +95,17 @@ func TestGoAPIOfTheFirstRelease(t *testing.T) {
 }
 
 func TestProgramWithTheDeprecatedPackages(t *testing.T) {
-	t.Parallel()
-	run := func(v *version) string {
+	run := func(t *testing.T, v *version) string {
 		w := newWorld(t)
 		w.database = "retain: {max_bytes: 1GiB}"
 		w.insert("a1")
-		out := must(v.runProgram(t, ".", "embedded", filepath.Join(w.dir, w.config())))(t)
+		out := must(v.runProgram(t, "embedded", filepath.Join(w.dir, w.config())))(t)
 		w.delivered("a1", "a2", "a3", "a4")
 		return out
 	}
-	if got, want := run(today), run(first); got != want {
-		t.Errorf("got\n%swant\n%s", got, want)
-	}
+	eachOf(t, thatRun(first, latest), func(t *testing.T, old *version) {
+		if got, want := run(t, today), run(t, old); got != want {
+			t.Errorf("got\n%swant\n%s", got, want)
+		}
+	})
 }

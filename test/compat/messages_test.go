@@ -11,7 +11,7 @@ func TestMessagesOfAnOldFileAreNotDroppedInSilence(t *testing.T) {
 	w.insert("a2")
 	p := w.catchUp(today)
 	p.exits(0)
-	contains(t, p.output(), "ignored a logical message, because messages.prefix is not set")
+	contains(t, p.Output(), "ignored a logical message, because messages.prefix is not set")
 	w.delivered("a2")
 }
 
@@ -29,10 +29,10 @@ func TestMessagesOfAnAdoptedSlotAreAskedAbout(t *testing.T) {
 	w.insert("a3")
 	for range 2 { // a restart is no answer
 		p := w.catchUp(today)
-		if p.wait() == 0 {
+		if p.Wait() == 0 {
 			t.Fatal("run has passed the message")
 		}
-		contains(t, p.output(), "messages.prefix")
+		contains(t, p.Output(), "messages.prefix")
 	}
 	w.publishMessages("")
 	w.catchUp(today).exits(0)
@@ -48,13 +48,14 @@ func TestMessagesOfAnAdoptedSlotAreAskedAbout(t *testing.T) {
 }
 
 func TestMessagesOfAnOldSlotArePublished(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.database = "messages: {topic: " + w.prefix + "events}"
-	w.ok(first, "init")
-	for _, id := range []string{"a1", "a2"} { // the second run reads a checkpoint of today
-		w.emit(id, "")
-		w.catchUp(today).exits(0)
-	}
-	w.delivered("a1", "a2")
+	onlyRelease(t, first, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		w.database = "messages: {topic: " + w.prefix + "events}"
+		w.ok(old, "init")
+		for _, id := range []string{"a1", "a2"} { // the second run reads a checkpoint of today
+			w.emit(id, "")
+			w.catchUp(today).exits(0)
+		}
+		w.delivered("a1", "a2")
+	})
 }

@@ -10,6 +10,7 @@ import (
 )
 
 // planted is the latest release with a break of each kind. Each comparison must find those of its kind, which shows that it can fail.
+// That does not depend on the working tree, so it runs only with all releases.
 var planted = newVersion("planted", func() (string, error) {
 	dir, err := checkOut(latest.name)
 	if err != nil {
@@ -17,17 +18,27 @@ var planted = newVersion("planted", func() (string, error) {
 	}
 	for _, edit := range []struct{ files, from, to string }{
 		{"bridge/*.go", "NewMetrics(reg prometheus.Registerer, version, commit string", "NewMetrics(reg prometheus.Registerer, version, commit string, _ ...int"},
-		{"internal/wiring/*.go", "DialPostgres", "dialPostgres"},
+		{"internal/wiring/options.go", "\tDialPostgres pgconn", "\tdialPostgres pgconn"},
+		{"internal/wiring/options.go", "DialPostgres: s.DialPostgres", "dialPostgres: s.DialPostgres"},
+		{"internal/wiring/options.go", "DialPostgres: o.DialPostgres", "DialPostgres: o.dialPostgres"},
 		{"internal/testkit/world/world.go", ", o.DialPostgres = ", ", _ = "},
-		{"inbox/*.go", "Beginner", "beginner"},
+		{"inbox/*.go", "Beginner", "Starter"},
+		{"saga/*.go", "inbox.Beginner", "inbox.Starter"},
+		{"saga/sagatest/*.go", "Beginner", "Starter"},
+		{"saga/timer.go", "Every", "Period"},
+		{"saga/progress.go", `json:"timeout_ns"`, `json:"timeout"`},
+		{"consume/subscribe/subscribe.go", `"consume-omitted"`, `"consume-left-out"`},
+		{"consume/natsjs/natsjs.go", `Bucket = "walferry_consumers"`, `Bucket = "consumers"`},
+		{"consume/rabbitmq/*.go", "QueueArguments", "Arguments"},
+		{"consume/webhook/*.go", "MaxBody", "BodyLimit"},
 		{"cmd/walferry/main.go", "shadowCommand(), ", ""},
 		{"cmd/walferry/run.go", `"accept-gap"`, `"allow-gap"`},
 		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},
 		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},
 		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
 		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
-		{"bridge/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
-		{"internal/ops/status/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
+		{"internal/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
+		{"internal/source/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
 		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
 	} {
 		if err := replaceIn(filepath.Join(dir, edit.files), edit.from, edit.to); err != nil {
@@ -81,6 +92,9 @@ func unbroken(t *testing.T, breaks func(*testing.T, *version) []string, plantedB
 			t.Errorf("broken since %s: %s", latest.name, b)
 		}
 	})
+	if !planted.runs() {
+		return
+	}
 	t.Run("planted", func(t *testing.T) {
 		t.Parallel()
 		found := strings.Join(breaks(t, planted), "\n")

@@ -57,7 +57,7 @@ func addLiterals(to map[string]bool, root ast.Node) {
 }
 
 func (v *version) shippedFiles(t *testing.T) (files []*ast.File) {
-	for _, p := range v.load(t, ".") {
+	for _, p := range v.load(t) {
 		if !strings.Contains(p.PkgPath, "test") {
 			files = append(files, p.Syntax...)
 		}

@@ -2,8 +2,6 @@ package compat
 
 import (
 	"encoding/json"
-	"flag"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -13,8 +11,6 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/sink/kafka"
 )
-
-var record = flag.Bool("record", false, "write testdata/stored anew, with the binaries of the releases")
 
 // recording is what the binary of a release has left in Kafka.
 type recording struct {
@@ -80,13 +76,10 @@ func (w *world) record(v *version) (r recording) {
 }
 
 func TestRecordedBytesOpenWhole(t *testing.T) {
-	eachRelease(t, func(t *testing.T, old *version) {
-		path := "testdata/stored/" + old.name + ".json"
-		if *record {
-			check(t, os.WriteFile(path, append(must(json.MarshalIndent(newWorld(t).record(old), "", "\t"))(t), '\n'), 0o600))
-		}
+	eachOf(t, releases, func(t *testing.T, old *version) {
+		r := recordingOf(t, old, "", func() recording { return newWorldOnNewServer(t).record(old) })
 		w := newWorld(t)
-		r := w.load(path)
+		r = w.adopt(r)
 		w.openState(r.State)
 
 		w.createTopic("dead", "delete")
@@ -96,7 +89,7 @@ func TestRecordedBytesOpenWhole(t *testing.T) {
 		w.deadLetters(today, r.Open...)
 		hasValues(t, w.ok(today, "dlq", "list", "--json"), "", w.ok(latest, "dlq", "list", "--json"))
 		w.maxRecord = "8KiB"
-		w.start(today, "dlq", "retry").wait() // the first release has also written the letter of e1!, which the bridge has not passed
+		w.start(today, "dlq", "retry").Wait() // the first release has also written the letter of e1!, which the bridge has not passed
 		w.delivered("d1!")
 
 		last := r.LastEvent.record()
@@ -144,21 +137,18 @@ func (w *world) openState(state map[string]string) {
 			}
 		}
 	}
-	doctor := w.start(today, "doctor").exits(1).output() // this Postgres has no slot
+	doctor := w.start(today, "doctor").exits(1).Output() // this Postgres has no slot
 	for key := range state {
-		if key != "" && strings.Contains(doctor, stateKey+key) {
+		if key != "" && strings.Contains(doctor, w.stateKey()+key) {
 			w.Errorf("doctor reports the value of %s: %s", key, doctor)
 		}
 	}
 }
 
-// load reads a recording, and gives it the system identifier of this cluster. Otherwise commands would take it for another deployment's.
-func (w *world) load(path string) (r recording) {
-	text := string(must(os.ReadFile(path))(w.T))
-	check(w.T, json.Unmarshal([]byte(text), &r))
-	recorded, own := texts(r.State[""], ".system_id")[0], w.text("select system_identifier::text from pg_control_system()")
+// adopt gives a recording the system identifier of this cluster. Otherwise commands would take it for another
+// deployment's.
+func (w *world) adopt(r recording) recording {
+	theirs := texts(r.State[""], ".system_id")[0]
 	w.exec("select pg_switch_wal()") // past the LSN of its checkpoint
-	r = recording{}
-	check(w.T, json.Unmarshal([]byte(strings.ReplaceAll(text, recorded, own)), &r))
-	return r
+	return replaced(w.T, r, theirs, w.systemID())
 }

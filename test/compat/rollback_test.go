@@ -6,12 +6,17 @@ import (
 	"testing"
 )
 
-const keysOfSecond = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
+const (
+	keysOfSecond = `|/(poison|retry|retried|session|dlq/session)|/(saved|t|end|dead|replay)/.*`
+	keysOfThird  = keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1`
+	keysOfFourth = keysOfThird + `|/(totals|corrections|audit|parts|reload)/1|/(totals|topic|instance)/1/.*`
+)
 
 // knownKeys matches the keys of the checkpoint topic that a release knows.
 var knownKeys = map[*version]*regexp.Regexp{
 	second: regexp.MustCompile(`^(` + keysOfSecond + `)$`),
-	latest: regexp.MustCompile(`^(` + keysOfSecond + `|/(streak|settled|left-out|letters|sources|poll|pause)/1)$`),
+	third:  regexp.MustCompile(`^(` + keysOfThird + `)$`),
+	fourth: regexp.MustCompile(`^(` + keysOfFourth + `)$`),
 }
 
 // eachRollback runs a parallel subtest for each release that users may go back to, with each delivery.
@@ -79,7 +84,7 @@ func TestOldStandby(t *testing.T) {
 			standby := w.run(to, "standby")
 			w.insert(ids...)
 			w.awaitConfirmed(leader)
-			leader.signal(signal).wait()
+			leader.signal(signal).Wait()
 			leader = standby
 			w.awaitState(leader, "streaming")
 		}

@@ -13,9 +13,9 @@ func TestServiceWritesArrayMessages(t *testing.T) {
 		w := newWorld(t)
 		w.publishMessages("")
 		w.ok(old, "init")
-		ids := must(old.runProgram(t, "outbox", "outbox", w.dsn))(t)
+		ids := must(old.runProgram(t, "outbox", w.dsn))(t)
 		w.catchUp(today).exits(0)
-		ids += must(today.runProgram(t, "outbox", "outbox", w.dsn))(t)
+		ids += must(today.runProgram(t, "outbox", w.dsn))(t)
 		w.catchUp(old).exits(0)
 		w.delivered(strings.Fields(ids)...)
 	})
@@ -26,8 +26,8 @@ func TestServiceKeepsItsInbox(t *testing.T) {
 		w := newWorld(t)
 		now := time.Now().UnixMilli()
 		uuid := fmt.Sprintf("%08x-%04x-7000-8000-00000000000", now>>16, now&0xffff) // of version 7, without its last digit
-		must(old.runProgram(t, "inbox", "inbox", w.dsn, uuid+"1"))(t)
-		contains(t, must(today.runProgram(t, "inbox", "inbox", w.dsn, uuid+"1", uuid+"2"))(t), "false true false true")
+		must(old.runProgram(t, "inbox", w.dsn, uuid+"1"))(t)
+		contains(t, must(today.runProgram(t, "inbox", w.dsn, uuid+"1", uuid+"2"))(t), "false true false true")
 	})
 }
 
@@ -39,10 +39,10 @@ func TestServiceKeepsOffsetsAndDeadLetters(t *testing.T) {
 		w.catchUp(old).exits(0)
 		w.createTopic("billing.dead", "delete")
 		brokers, dead := must(kafkaAddr())(t), w.prefix+"billing.dead"
-		must(old.runProgram(t, "consume", "consume", brokers, w.prefix, "a2"))(t)
+		must(old.runProgram(t, "consume", brokers, w.prefix, "a2"))(t)
 		hasValues(t, w.ok(today, "dlq", "list", dead, "--json"), "", w.ok(old, "dlq", "list", dead, "--json"))
 		w.ok(today, "dlq", "replay", dead, "--group", w.prefix+"billing")
-		if got, want := must(today.runProgram(t, "consume", "consume", brokers, w.prefix, "a1"))(t), "a "+payload("a1")+"\n"; got != want {
+		if got, want := must(today.runProgram(t, "consume", brokers, w.prefix, "a1"))(t), "a "+payload("a1")+"\n"; got != want {
 			t.Errorf("the consumer got %q, want %q", got, want)
 		}
 	})

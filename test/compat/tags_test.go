@@ -14,15 +14,13 @@ import (
 // structs returns the struct types in the shipped code of v, by their place.
 func (v *version) structs(t *testing.T) map[string]*types.Struct {
 	all := map[string]*types.Struct{}
-	for _, dir := range importable {
-		for _, p := range v.load(t, dir) {
-			if strings.Contains(p.PkgPath, "demo") || strings.Contains(p.PkgPath, "/test") {
-				continue
-			}
-			for expr, info := range p.TypesInfo.Types {
-				if _, ok := expr.(*ast.StructType); ok {
-					all[strings.TrimPrefix(p.Fset.Position(expr.Pos()).String(), must(v.dir())(t)+"/")] = info.Type.(*types.Struct)
-				}
+	for _, p := range v.load(t) {
+		if strings.Contains(p.PkgPath, "demo") || strings.Contains(p.PkgPath, "/test") {
+			continue
+		}
+		for expr, info := range p.TypesInfo.Types {
+			if _, ok := expr.(*ast.StructType); ok {
+				all[strings.TrimPrefix(p.Fset.Position(expr.Pos()).String(), must(v.dir())(t)+"/")] = info.Type.(*types.Struct)
 			}
 		}
 	}
@@ -104,5 +102,5 @@ func TestDeclaredJSONFields(t *testing.T) {
 			}
 		}
 		return breaks
-	}, "[.waits_for] of bridge/status.go")
+	}, "[.waits_for] of internal/monitor/status.go", "[.steps.timeout_ns] of saga/progress.go")
 }

@@ -11,13 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // records returns the committed records of one of the world's topics. It waits for the transactions that are open.
 func (w *world) records(topic string) (all []*kgo.Record) {
 	w.Helper()
 	topic = w.prefix + topic
-	ctx, cancel := context.WithTimeout(w.Context(), stallLimit)
+	ctx, cancel := context.WithTimeout(w.Context(), site.Patience)
 	defer cancel()
 	client := must(kgo.NewClient(kgo.SeedBrokers(must(kafkaAddr())(w.T)), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100*time.Millisecond),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()))(w.T)
@@ -53,7 +55,7 @@ func (w *world) state() map[string]string {
 	w.Helper()
 	values := map[string]string{}
 	for _, r := range w.records("state") {
-		key := strings.TrimPrefix(string(r.Key), stateKey)
+		key := strings.TrimPrefix(string(r.Key), w.stateKey())
 		if values[key] = string(r.Value); r.Value == nil {
 			delete(values, key)
 		}
@@ -64,18 +66,20 @@ func (w *world) state() map[string]string {
 // store writes a value to the checkpoint topic.
 func (w *world) store(key, value string) {
 	w.Helper()
-	w.produce("state", &kgo.Record{Key: []byte(stateKey + key), Value: []byte(value)})
+	w.produce("state", &kgo.Record{Key: []byte(w.stateKey() + key), Value: []byte(value)})
 }
 
 func (w *world) produce(topic string, r *kgo.Record) {
 	w.Helper()
 	r.Topic = w.prefix + topic
-	check(w.T, w.kafka.ProduceSync(w.Context(), r).FirstErr())
+	check(w.T, must(kafkaClient())(w.T).ProduceSync(w.Context(), r).FirstErr())
 }
 
 func (w *world) createTopic(topic, cleanup string) {
 	w.Helper()
-	must(kadm.NewClient(w.kafka).CreateTopic(w.Context(), 1, 1, map[string]*string{"cleanup.policy": &cleanup, "retention.ms": new("-1")}, w.prefix+topic))(w.T)
+	admin := kadm.NewClient(must(kafkaClient())(w.T))
+	settings := map[string]*string{"cleanup.policy": &cleanup, "retention.ms": new("-1")}
+	must(admin.CreateTopic(w.Context(), 1, 1, settings, w.prefix+topic))(w.T)
 }
 
 // delivered requires that the topic of the events has these, each once and with its payload, and those of a key in this order.

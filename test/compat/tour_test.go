@@ -11,7 +11,7 @@ import (
 func TestExitCodesRoutesJSONAndMetrics(t *testing.T) {
 	t.Parallel()
 	keepsFacts(t, func(t *testing.T, v *version) facts {
-		tour := tour{newWorld(t), v, facts{}}
+		tour := tour{newWorldOnNewServer(t), v, facts{}}
 		tour.publish()
 		tour.poison()
 		tour.loseSlot()
@@ -34,8 +34,8 @@ func (t tour) see(when, command string) {
 	t.Helper()
 	p := t.start(t.v, strings.Fields(command)...)
 	what := when + ": " + position.ReplaceAllString(command, "POSITION")
-	t.add("%s exits with %d", what, p.wait())
-	t.addJSON(what, p.stdout())
+	t.add("%s exits with %d", what, p.Wait())
+	t.addJSON(what, p.Stdout())
 }
 
 func (t tour) publish() {
@@ -78,7 +78,7 @@ func (t tour) publish() {
 	t.exec(`update outbox set payload = '{}' where id = 'a1'`)
 	t.see("changed row", "reconcile --json --report defects.json")
 	t.addJSON("report of reconcile", t.read("defects.json"))
-	t.add("run exits with %d after SIGTERM", bridge.stop().wait())
+	t.add("run exits with %d after SIGTERM", bridge.stop().Wait())
 	t.see("stopped", "healthcheck")
 }
 
@@ -90,7 +90,7 @@ func (t tour) poison() {
 		t.add("halted: GET %s answers %s", path, head)
 	}
 	t.see("halted", "status")
-	t.add("halted: run exits with %d after SIGTERM", bridge.stop().wait())
+	t.add("halted: run exits with %d after SIGTERM", bridge.stop().Wait())
 	t.see("halted", "dlq show")
 	t.see("halted", "dlq add "+t.halt(t.v))
 	t.catchUp(t.v).exits(0)

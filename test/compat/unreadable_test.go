@@ -20,12 +20,12 @@ func TestUnreadableValuesAreReportedAndKept(t *testing.T) {
 				w.store(key, value)
 			}
 			w.insert("a1")
-			contains(t, w.catchUp(today).exits(0).output(), keys...)
+			contains(t, w.catchUp(today).exits(0).Output(), keys...)
 			w.delivered("a1")
-			contains(t, w.start(today, "doctor").exits(1).output(), keys...)
+			contains(t, w.start(today, "doctor").exits(1).Output(), keys...)
 			show := w.start(today, "dlq", "show")
-			show.wait()
-			contains(t, show.output(), notes...)
+			show.Wait()
+			contains(t, show.Output(), notes...)
 			state := w.state()
 			for _, key := range keys {
 				if state[key] != value {
@@ -43,7 +43,7 @@ func TestUnreadableCheckpointStopsTheBridge(t *testing.T) {
 	w.ok(today, "init")
 	w.store("", value)
 	w.insert("a1")
-	contains(t, w.catchUp(today, "--adopt-slot").exits(1).output(), "99")
+	contains(t, w.catchUp(today, "--adopt-slot").exits(1).Output(), "99")
 	w.delivered()
 	if got := w.state()[""]; got != value {
 		t.Errorf("got the checkpoint %q, want it unchanged", got)

@@ -30,7 +30,7 @@ func (w *world) interruptReplay(v *version) (replay string, ids []string) {
 		}
 		return replay != ""
 	})
-	p.signal(syscall.SIGKILL).wait()
+	p.signal(syscall.SIGKILL).Wait()
 	w.freeSlot()
 	return replay, ids
 }
@@ -91,17 +91,18 @@ func TestUpgradeDropsWhatInitCreated(t *testing.T) {
 func TestUpgradeAppendsToTheFile(t *testing.T) {
 	eachReleaseFrom(t, second, func(t *testing.T, old *version) {
 		w := newWorld(t)
-		w.file = "events.json"
+		const file = "events.json"
+		w.sink = "file: " + file
 		w.ok(old, "init")
 		w.exec("select pg_copy_logical_replication_slot('walferry', 'copy')")
 		w.insert("a1")
 		w.catchUp(old).exits(0)
-		line := w.read(w.file)
-		w.write(w.file, line+line[:30]) // as after a crash
+		line := w.read(file)
+		w.write(file, line+line[:30]) // as after a crash
 		w.dropSlot()
 		w.exec("select pg_copy_logical_replication_slot('copy', 'walferry')")
 		w.catchUp(today).exits(0)
-		again, kept := strings.CutPrefix(w.read(w.file), line)
+		again, kept := strings.CutPrefix(w.read(file), line)
 		if !kept {
 			t.Fatalf("got the file %s, want it to begin with %s", again, line)
 		}

@@ -14,65 +14,82 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
-
-// stateKey begins the keys of a world in its checkpoint topic.
-const stateKey = "shop/walferry"
 
 // world is a Postgres server, topics with a prefix of their own, and the settings for the commands that start next.
 type world struct {
 	*testing.T
 	dir, dsn, prefix string
 	sql              *pgx.Conn
-	kafka            *kgo.Client
 
 	outbox, database, top string // more YAML for the outbox table, the database and the top level
 	maxRecord             string // 1KiB if empty
 	admin                 string
-	file                  string // sink.file
-	nats                  string // sink.nats.url
+	sink                  string // the YAML in sink that chooses a broker; Kafka if empty
+	routing               string // the YAML that gives the rows their topic; PREFIXevents if empty
 	source                string // the YAML that chooses the source; a slot if empty
 }
 
+// newWorld returns a world on a Postgres server that earlier tests may have used.
 func newWorld(t *testing.T) *world {
 	t.Helper()
-	versions := servers.PostgresVersions()
-	pg := must(servers.Postgres(t.Context(), versions[len(versions)-1], servers.PostgresOptions{}))(t)
+	return worldIn(t, borrowDatabase(t))
+}
+
+// newWorldOnNewServer is for a test that changes the server's settings, or needs the same OIDs in each run.
+func newWorldOnNewServer(t *testing.T) *world {
+	t.Helper()
+	pg := must(startPostgres(t.Context()))(t)
 	t.Cleanup(func() { pg.Close() })
-	w := &world{T: t, dir: t.TempDir(), dsn: pg.DSN("postgres"), prefix: strings.ToLower(rand.Text()[:8]) + "."}
+	return worldIn(t, pg.DSN("postgres"))
+}
+
+func worldIn(t *testing.T, dsn string) *world {
+	t.Helper()
+	w := &world{T: t, dir: t.TempDir(), dsn: dsn, prefix: strings.ToLower(rand.Text()[:8]) + "."}
 	w.sql = must(pgx.Connect(t.Context(), w.dsn))(t)
 	t.Cleanup(func() { w.sql.Close(context.Background()) })
-	w.kafka = must(kgo.NewClient(kgo.SeedBrokers(must(kafkaAddr())(t)), kgo.RecordPartitioner(kgo.ManualPartitioner())))(t)
-	t.Cleanup(w.kafka.Close)
 	w.exec(`create table outbox (id text primary key, aggregatetype text not null, aggregateid text not null, type text not null, payload jsonb,
 		n bigserial, written timestamptz not null default now() - interval '30 days')`)
 	return w
 }
 
+// stateKey begins the keys of the world in its checkpoint topic.
+func (w *world) stateKey() string {
+	if w.source == "" {
+		return "shop/walferry"
+	}
+	return "shop/walferry_shop"
+}
+
 // config writes the current settings to a new file, and returns its name.
 func (w *world) config() string {
 	w.Helper()
-	sink := fmt.Sprintf(`kafka: {brokers: [%q], max_record: %s, dead_letter_topic: %sdead}
-checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), cmp.Or(w.maxRecord, "1KiB"), w.prefix)
-	if w.file != "" {
-		sink = fmt.Sprintf("sink: {file: %s}", w.file)
-	}
-	if w.nats != "" {
-		sink = fmt.Sprintf("sink: {nats: {url: %q, stream: {max_bytes: 16MiB}}, max_record: %s}\ncheckpoint: {interval: 100ms}", w.nats, cmp.Or(w.maxRecord, "1KiB"))
-	}
+	routing := cmp.Or(w.routing, "topic: "+w.prefix+"events")
 	return w.write(rand.Text()+".yaml", fmt.Sprintf(`databases:
   - name: shop
     dsn: %q
     %s
-    outbox: [{table: outbox, topic: %sevents, order_column: "n", %s}]
+    outbox: [{table: outbox, %s, order_column: "n", %s}]
     %s
 admin: {listen: %q}
 %s
 %s
-`, w.dsn, cmp.Or(w.source, "slot: walferry\n    publication: walferry"), w.prefix, w.outbox, w.database, w.admin, sink, w.top))
+`, w.dsn, cmp.Or(w.source, "slot: walferry\n    publication: walferry"), routing, w.outbox, w.database, w.admin, w.brokerYAML(), w.top))
+}
+
+func (w *world) brokerYAML() string {
+	maxRecord := cmp.Or(w.maxRecord, "1KiB")
+	switch {
+	case w.sink == "":
+		return fmt.Sprintf(`kafka: {brokers: [%q], max_record: %s, dead_letter_topic: %sdead}
+checkpoint: {topic: %[3]sstate, interval: 100ms}`, must(kafkaAddr())(w.T), maxRecord, w.prefix)
+	case strings.HasPrefix(w.sink, "file:"):
+		return fmt.Sprintf("sink: {%s}", w.sink)
+	}
+	return fmt.Sprintf("sink: {%s, max_record: %s}\ncheckpoint: {interval: 100ms}", w.sink, maxRecord)
 }
 
 // start runs a command of v with the current settings.
@@ -84,7 +101,7 @@ func (w *world) start(v *version, args ...string) *process {
 // ok runs a command that must succeed, and returns its standard output.
 func (w *world) ok(v *version, args ...string) string {
 	w.Helper()
-	return w.start(v, args...).exits(0).stdout()
+	return w.start(v, args...).exits(0).Stdout()
 }
 
 // catchUp starts a bridge that ends when it has published what is committed by now.
@@ -134,7 +151,7 @@ var position = regexp.MustCompile(`\d{10,}/\d+/[0-9A-F]+/[0-9A-F]+/\d+`)
 // halt runs v until it halts before an event, and returns the position of that.
 func (w *world) halt(v *version) string {
 	w.Helper()
-	all := position.FindAllString(w.catchUp(v).exits(65).output(), -1)
+	all := position.FindAllString(w.catchUp(v).exits(65).Output(), -1)
 	if len(all) == 0 {
 		w.Fatal("the log has no position")
 	}
