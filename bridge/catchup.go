@@ -3,7 +3,7 @@ package bridge
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/source/catchup"
+	"github.com/walferry/walferry/internal/monitor"
 )
 
 var (
@@ -12,7 +12,7 @@ var (
 )
 
 // collectCatchUp reports the gauges of a database with catch_up: auto.
-func collectCatchUp(s *catchup.Status, set func(gauge *prometheus.Desc, value float64, label ...string)) {
+func collectCatchUp(s *monitor.CatchUp, set func(gauge *prometheus.Desc, value float64, label ...string)) {
 	if s == nil {
 		return
 	}

@@ -46,7 +46,7 @@ const SynchronousStandby = monitor.SynchronousStandby
 const SynchronousHarm = monitor.SynchronousHarm
 
 // Status returns the current status.
-func (b *Bridge) Status() Status { return b.monitor.Status(b.source.CatchUp()) }
+func (b *Bridge) Status() Status { return b.monitor.Status(b.source.CatchUp) }
 
 // RetentionRisk returns an error if server settings may invalidate the slot that retains WAL for replays. every is the time between its advances.
 func RetentionRisk(slot *replication.Slot, limits config.Retain, every time.Duration) error {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/monitor"
-	"github.com/walferry/walferry/internal/source/catchup"
 )
 
 // shortStop is how long a shutdown may take before walferry logs what it is waiting for.
@@ -61,8 +60,8 @@ type totals struct {
 	databases, streaming int
 	state                bridge.State // the state of the last listed database that is not streaming
 	events, inflight     int64
-	behind               float64         // the largest lag of any database, in seconds
-	catchUp              *catchup.Status // the active one with the most WAL left, or nil
+	behind               float64          // the largest lag of any database, in seconds
+	catchUp              *monitor.CatchUp // the active one with the most WAL left, or nil
 }
 
 func sum(statuses []bridge.Status) (t totals) {

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/source/catchup"
+	"github.com/walferry/walferry/internal/monitor"
 )
 
 // followed runs follow for a bridge that publishes 1,500 events a second for three minutes, is idle for three, and is stopped. It returns
@@ -92,8 +92,8 @@ func TestTheLiveLineSaysOnlyWhatIsKnown(t *testing.T) {
 
 func TestTheLiveLineShowsTheLongestCatchUp(t *testing.T) {
 	line := sum([]bridge.Status{
-		{Role: "leader", CatchUp: &catchup.Status{Active: true, Left: 2 << 30, Seconds: 19.5}},
-		{Role: "leader", CatchUp: &catchup.Status{Active: true, Left: 1 << 20}},
+		{Role: "leader", CatchUp: &monitor.CatchUp{Active: true, Left: 2 << 30, Seconds: 19.5}},
+		{Role: "leader", CatchUp: &monitor.CatchUp{Active: true, Left: 1 << 20}},
 		{Role: "leader"},
 	}).line(0)
 	if want := ", catching up: 2.0 GiB of WAL left, about 20s"; !strings.HasSuffix(line, want) {

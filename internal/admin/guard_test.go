@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/admin"
 	"github.com/walferry/walferry/internal/guard"
-	"github.com/walferry/walferry/internal/source/catchup"
+	"github.com/walferry/walferry/internal/monitor"
 )
 
 func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
@@ -43,11 +43,11 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 			[]string{`class="bad"`, "89 % of the limit of 512 MiB", `class="limit"`, "pid 4711", "5 min", "<code>SELECT pg_terminate_backend(4711)</code>", "max_slot_wal_keep_size"},
 		},
 		"catching up, between two batches": {
-			func(s *bridge.Status) { s.CatchUp = &catchup.Status{Active: true, Left: 3 << 30, Seconds: 89.5} },
+			func(s *bridge.Status) { s.CatchUp = &monitor.CatchUp{Active: true, Left: 3 << 30, Seconds: 89.5} },
 			[]string{`class="busy"`, "Flowing: catching up", "3.0 GiB of WAL left, about 1m30s"},
 		},
 		"a backlog that is streamed": {
-			func(s *bridge.Status) { s.CatchUp = &catchup.Status{Refused: "a right is missing", Hint: "GRANT it"} },
+			func(s *bridge.Status) { s.CatchUp = &monitor.CatchUp{Refused: "a right is missing", Hint: "GRANT it"} },
 			[]string{"the backlog is streamed, because a right is missing", "For a faster catch-up: GRANT it"},
 		},
 		"dead letters": {

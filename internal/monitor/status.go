@@ -8,7 +8,6 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/guard"
-	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -75,7 +74,7 @@ type Status struct {
 	// HeldBackBy is the open transaction that makes the slot keep WAL, or nil.
 	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
 	// CatchUp is nil with catch_up: off.
-	CatchUp *catchup.Status `json:"catch_up,omitempty"`
+	CatchUp *CatchUp `json:"catch_up,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
 	Undelivered *Undelivered `json:"undelivered,omitempty"`
 	// Audit is the result of the latest audit. It is nil if the audit is off, or until the store was read.
@@ -108,8 +107,8 @@ const SynchronousStandby = "synchronous_standby_names takes walferry for a stand
 // SynchronousHarm describes the consequences when Postgres treats walferry as a synchronous standby.
 const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"
 
-// Status returns the current status. catchUp is nil with catch_up: off.
-func (m *Monitor) Status(catchUp *catchup.Tracker) Status {
+// Status returns the current status. catchUp supplies the source's part of it.
+func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.status.Status
@@ -156,7 +155,7 @@ func (m *Monitor) Status(catchUp *catchup.Tracker) Status {
 	}
 	s.BusyKey = m.BusyKey.Load()
 	s.Ignored = s.Ignored.recent()
-	s.CatchUp = catchUp.Status(s.Role == "leader")
+	s.CatchUp = catchUp(s.Role == "leader")
 	report := m.Watcher.Report()
 	s.addGuard(report)
 	s.addLag(report, m.backlog)

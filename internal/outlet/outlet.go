@@ -16,7 +16,6 @@ import (
 	"github.com/walferry/walferry/internal/guard"
 	"github.com/walferry/walferry/internal/halt"
 	"github.com/walferry/walferry/internal/monitor"
-	"github.com/walferry/walferry/internal/source/catchup"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wait"
 	"github.com/walferry/walferry/sink"
@@ -35,8 +34,8 @@ type Runner interface {
 	Sent() event.Position
 	// AwaitChange waits until somebody changes the event at which the last session has halted. It returns false if ctx ends, or nobody can.
 	AwaitChange(ctx context.Context, at event.Position) bool
-	// CatchUp returns nil unless the source catches up.
-	CatchUp() *catchup.Tracker
+	// CatchUp returns nil unless the source catches up. leads says whether this instance holds the source.
+	CatchUp(leads bool) *monitor.CatchUp
 	// Succeed takes over from the runner of an earlier bridge of the database, which may be of another kind.
 	Succeed(earlier Runner)
 }

@@ -2,7 +2,6 @@ package catchup
 
 import (
 	"errors"
-	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -13,39 +12,9 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/replication"
 )
-
-// Status is the state of a database's catch-up.
-type Status struct {
-	Active  bool  `json:"active"`
-	Readers int   `json:"readers"`    // 0 while the stream is read, and between two legs
-	Left    int64 `json:"left_bytes"` // of WAL, if Active
-	// Seconds is the expected time until nothing is left, at the rate so far. It is 0 if the backlog does not shrink yet.
-	Seconds float64 `json:"left_seconds,omitempty"`
-	// Refused says why a backlog is streamed, and Hint how to change that.
-	Refused string `json:"refused,omitempty"`
-	Hint    string `json:"hint,omitempty"`
-	// Read and Spilled count from the start of the process: WAL that readers have read, and open transactions that they wrote to disk.
-	Read    int64 `json:"read_bytes"`
-	Spilled int64 `json:"spilled_bytes"`
-}
-
-// Runs reports whether s, which may be nil, is active.
-func (s *Status) Runs() bool { return s != nil && s.Active }
-
-// String says what happens to the backlog, or "" if there is none. s may be nil.
-func (s *Status) String() string {
-	switch {
-	case s.Runs() && s.Seconds > 0:
-		return fmt.Sprintf("catching up: %s of WAL left, about %s", humanize.IBytes(uint64(s.Left)), time.Duration(s.Seconds+1)*time.Second)
-	case s.Runs():
-		return fmt.Sprintf("catching up: %s of WAL left, the end is not known yet", humanize.IBytes(uint64(s.Left)))
-	case s != nil && s.Refused != "":
-		return "the backlog is streamed, because " + s.Refused
-	}
-	return ""
-}
 
 // Tracker follows the backlog of a database from session to session, and decides when a leg begins.
 type Tracker struct {
@@ -59,7 +28,7 @@ type Tracker struct {
 	cut       *replication.Inflight // of the last session, if its leg has ended inside of a transaction
 
 	mu     sync.Mutex
-	status Status
+	status monitor.CatchUp
 	at     event.LSN // how far the readers have come
 	since  time.Time // when the catch-up began; zero if there is none
 	first  int64     // what was left then
@@ -173,7 +142,7 @@ func (t *Tracker) closed(spilled int64) {
 }
 
 // Status returns the present state; leads says whether this instance holds the slot. t may be nil, and then so is the result.
-func (t *Tracker) Status(leads bool) *Status {
+func (t *Tracker) Status(leads bool) *monitor.CatchUp {
 	if t == nil {
 		return nil
 	}

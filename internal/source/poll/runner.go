@@ -18,7 +18,6 @@ import (
 	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/catchup"
 )
 
 // Runner polls the tables of a database, in one session after another. It implements outlet.Runner.
@@ -139,7 +138,7 @@ func (*Runner) Maintain(context.Context) error { return nil }
 func (*Runner) Sent() event.Position { return event.Position{} }
 
 // CatchUp implements outlet.Runner.
-func (*Runner) CatchUp() *catchup.Tracker { return nil }
+func (*Runner) CatchUp(bool) *monitor.CatchUp { return nil }
 
 // Succeed implements outlet.Runner. The earlier one has released its lease.
 func (*Runner) Succeed(outlet.Runner) {}

@@ -13,6 +13,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/hint"
 	"github.com/walferry/walferry/internal/match"
+	"github.com/walferry/walferry/internal/monitor"
 	"github.com/walferry/walferry/internal/outlet"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/source/catchup"
@@ -100,7 +101,7 @@ func (r *Runner) Sent() event.Position { return r.sent }
 func (*Runner) AwaitChange(context.Context, event.Position) bool { return false }
 
 // CatchUp implements outlet.Runner.
-func (r *Runner) CatchUp() *catchup.Tracker { return r.catchUp }
+func (r *Runner) CatchUp(leads bool) *monitor.CatchUp { return r.catchUp.Status(leads) }
 
 // Succeed implements outlet.Runner. The walsender of the earlier one may still hold the slot.
 func (r *Runner) Succeed(earlier outlet.Runner) {
