@@ -166,8 +166,8 @@ linters:
             - "!$test"
           allow:
             - $gostd
-            - github.com/walferry/walferry/internal/jsondepth
-            - github.com/walferry/walferry/internal/jsonscan
+            - github.com/walferry/walferry/internal/lib/jsondepth
+            - github.com/walferry/walferry/internal/lib/jsonscan
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
         # Knows LSNs; knows nothing of outbox rows, events and Kafka.
@@ -182,7 +182,7 @@ linters:
             - github.com/jackc/pgx/v5
             - golang.org/x/sys/unix
             - github.com/walferry/walferry/event
-            - github.com/walferry/walferry/internal/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
             - github.com/walferry/walferry/replication
         # Turns events into messages; knows no broker.
         route:
@@ -192,8 +192,8 @@ linters:
             - "!$test"
           allow:
             - $gostd
-            - github.com/walferry/walferry/internal/jsondepth
-            - github.com/walferry/walferry/internal/jsonscan
+            - github.com/walferry/walferry/internal/lib/jsondepth
+            - github.com/walferry/walferry/internal/lib/jsonscan
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/route$
@@ -201,12 +201,12 @@ linters:
         formats:
           list-mode: strict
           files:
-            - ${base-path}/internal/format/**
-            - ${base-path}/internal/schema/**
+            - ${base-path}/internal/format/*.go
+            - ${base-path}/internal/format/schema/**
             - "!$test"
           allow:
             - $gostd
-            - github.com/walferry/walferry/internal/jsondepth
+            - github.com/walferry/walferry/internal/lib/jsondepth
             - github.com/emicklei/proto
             - github.com/twmb/franz-go/pkg/sr$
             - github.com/walferry/walferry/decode
@@ -246,7 +246,7 @@ linters:
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
             - github.com/walferry/walferry/internal/broker$
-            - github.com/walferry/walferry/internal/kafka
+            - github.com/walferry/walferry/internal/lib/kafka
             - github.com/walferry/walferry/route
             - github.com/walferry/walferry/sink$
           deny:
@@ -262,8 +262,8 @@ linters:
             - $gostd
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
-            - github.com/walferry/walferry/internal/hint # the error that says what to do
-            - github.com/walferry/walferry/internal/quote
+            - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/quote
             - github.com/walferry/walferry/route
             - github.com/walferry/walferry/sink$
         # Knows positions in the WAL; knows nothing of outbox rows, events and brokers.
@@ -286,8 +286,8 @@ linters:
             - $gostd
             - github.com/twmb/franz-go
             - github.com/walferry/walferry/checkpoint$
-            - github.com/walferry/walferry/internal/hint # the error that says what to do
-            - github.com/walferry/walferry/internal/kafka
+            - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/kafka
           deny:
             - pkg: github.com/twmb/franz-go/pkg/kfake
               desc: a fake broker is for tests only
@@ -295,7 +295,7 @@ linters:
         table:
           list-mode: strict
           files:
-            - ${base-path}/internal/table/**
+            - ${base-path}/internal/proof/table/**
             - "!$test"
           allow:
             - $gostd
@@ -303,47 +303,47 @@ linters:
             - github.com/jackc/pgx/v5
             - github.com/walferry/walferry/decode
             - github.com/walferry/walferry/event
-            - github.com/walferry/walferry/internal/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
             - github.com/walferry/walferry/replication
             - github.com/walferry/walferry/route$ # the kinds of poison
-            - github.com/walferry/walferry/internal/table
+            - github.com/walferry/walferry/internal/proof/table
         # Is asked about every event: no SDK, and nothing of brokers and databases.
         tracing:
           list-mode: strict
           files:
-            - ${base-path}/internal/tracing/**
+            - ${base-path}/internal/delivery/tracing/**
             - "!$test"
           allow:
             - $gostd
             - github.com/rs/zerolog
             - google.golang.org/protobuf/encoding/protowire
             - github.com/walferry/walferry/event
-            - github.com/walferry/walferry/internal/retryafter
+            - github.com/walferry/walferry/internal/lib/retryafter
         # Knows bytes and files.
         spill:
           list-mode: strict
           files:
-            - ${base-path}/internal/spill/**
+            - ${base-path}/internal/lib/spill/**
             - "!$test"
           allow:
             - $gostd
-            - github.com/walferry/walferry/internal/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
         # Finds, describes, creates and reads topics; knows nothing of rows and events.
         kafka:
           list-mode: strict
           files:
-            - ${base-path}/internal/kafka/**
+            - ${base-path}/internal/lib/kafka/**
             - "!$test"
           allow:
             - $gostd
             - github.com/twmb/franz-go
-            - github.com/walferry/walferry/internal/quote
-            - github.com/walferry/walferry/internal/hint # the error that says what to do
+            - github.com/walferry/walferry/internal/lib/quote
+            - github.com/walferry/walferry/internal/lib/hint # the error that says what to do
         # Knows the options and their limits; opens nothing.
         config:
           list-mode: strict
           files:
-            - ${base-path}/internal/config/**
+            - ${base-path}/internal/config/*.go
             - "!$test"
           allow:
             - $gostd
@@ -353,12 +353,11 @@ linters:
             - github.com/nats-io/nkeys # the seed of a login
             - github.com/walferry/walferry$ # the example configuration
             - github.com/walferry/walferry/decode # the roles of columns
-            - github.com/walferry/walferry/internal/amqpfields # the names of properties
-            - github.com/walferry/walferry/internal/awsiam # the password of a login to RDS
-            - github.com/walferry/walferry/internal/config
-            - github.com/walferry/walferry/internal/format # the rules of CloudEvents
-            - github.com/walferry/walferry/internal/input
-            - github.com/walferry/walferry/internal/retryafter # for its HTTP clients
+            - github.com/walferry/walferry/internal/format/amqpfields # the names of properties
+            - github.com/walferry/walferry/internal/config/awsiam # the password of a login to RDS
+            - github.com/walferry/walferry/internal/format$ # the rules of CloudEvents
+            - github.com/walferry/walferry/internal/config/input
+            - github.com/walferry/walferry/internal/lib/retryafter # for its HTTP clients
             - github.com/walferry/walferry/route # Kafka's rule for names of topics
         # Publishes while it runs; knows nothing of commands and HTTP.
         bridge:
@@ -368,9 +367,7 @@ linters:
             - "!**/deprecated.go" # forwards former names to the commands
             - "!$test"
           deny:
-            - pkg: github.com/walferry/walferry/internal/admin
-              desc: admin asks the bridge
-            - pkg: github.com/walferry/walferry/internal/source/poll
+            - pkg: github.com/walferry/walferry/internal/impl/source/poll
               desc: ask the outlet.Runner
             - pkg: github.com/walferry/walferry/internal/ops
               desc: what commands do stays out of the running bridge
@@ -381,50 +378,47 @@ linters:
             - $all
             - "!$test"
             - "!${base-path}/bridge/**"
-            - "!${base-path}/internal/admin/**"
-            - "!${base-path}/internal/daemon/**"
             - "!${base-path}/internal/ops/**"
             - "!${base-path}/internal/testkit/world/**"
             - "!${base-path}/cmd/**"
           deny:
             - pkg: github.com/walferry/walferry/bridge
-              desc: only cmd, internal/daemon, internal/ops and internal/admin may import bridge
+              desc: only cmd and internal/ops may import bridge
         # Only wiring chooses brokers, stores and sources. What lies below it gets a database.DB.
         wiring-is-above:
           list-mode: lax
           files:
             - ${base-path}/internal/**
             - "!$test"
-            - "!${base-path}/internal/daemon/**"
             - "!${base-path}/internal/ops/**"
             - "!${base-path}/internal/testkit/**"
           deny:
-            - pkg: github.com/walferry/walferry/internal/wiring
+            - pkg: github.com/walferry/walferry/internal/impl/wiring
               desc: take a database.DB
         # These serve every source, and know none.
         source-neutral:
           list-mode: lax
           files:
-            - ${base-path}/internal/audit/**
+            - ${base-path}/internal/proof/audit/**
             - ${base-path}/internal/database/**
-            - ${base-path}/internal/deadletter/**
+            - ${base-path}/internal/delivery/deadletter/**
             - ${base-path}/internal/delivery/**
-            - ${base-path}/internal/diagnosis/**
-            - ${base-path}/internal/halt/**
-            - ${base-path}/internal/monitor/**
+            - ${base-path}/internal/delivery/diagnosis/**
+            - ${base-path}/internal/delivery/halt/**
+            - ${base-path}/internal/health/monitor/**
             - ${base-path}/internal/ops/doctor/**
             - ${base-path}/internal/ops/find/**
             - ${base-path}/internal/ops/pause/**
             - ${base-path}/internal/ops/prune/**
             - ${base-path}/internal/ops/reconcile/**
             - ${base-path}/internal/ops/status/**
-            - ${base-path}/internal/outlet/**
-            - ${base-path}/internal/publish/**
+            - ${base-path}/internal/delivery/outlet/**
+            - ${base-path}/internal/delivery/publish/**
             - "!$test"
           deny:
-            - pkg: github.com/walferry/walferry/internal/source/poll
+            - pkg: github.com/walferry/walferry/internal/impl/source/poll
               desc: ask the source.Source
-            - pkg: github.com/walferry/walferry/internal/source/wal
+            - pkg: github.com/walferry/walferry/internal/impl/source/wal
               desc: ask the source.Source
         # Only Kafka's own packages know its client. The schema registry is no part of it, and the demo is a consumer.
         kafka-client:
@@ -434,17 +428,16 @@ linters:
             - ${base-path}/cmd/walferry/**
             - ${base-path}/internal/**
             - "!$test"
-            - "!${base-path}/internal/broker/kafka/**"
-            - "!${base-path}/internal/state/kafka/**"
-            - "!${base-path}/internal/kafka/**"
-            - "!${base-path}/internal/demo/**"
+            - "!${base-path}/internal/impl/broker/kafka/**"
+            - "!${base-path}/internal/impl/state/kafka/**"
+            - "!${base-path}/internal/lib/kafka/**"
             - "!${base-path}/internal/testkit/**"
           allow:
             - github.com/twmb/franz-go/pkg/sr
           deny:
             - pkg: github.com/twmb/franz-go
               desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
-            - pkg: github.com/walferry/walferry/internal/kafka
+            - pkg: github.com/walferry/walferry/internal/lib/kafka
               desc: ask wiring for a broker.Broker, a broker.Reader or a state.Store
         # The same for NATS. The configuration reads its keys.
         nats-client:
@@ -454,9 +447,8 @@ linters:
             - ${base-path}/cmd/walferry/**
             - ${base-path}/internal/**
             - "!$test"
-            - "!${base-path}/internal/broker/nats/**"
-            - "!${base-path}/internal/state/nats/**"
-            - "!${base-path}/internal/demo/**"
+            - "!${base-path}/internal/impl/broker/nats/**"
+            - "!${base-path}/internal/impl/state/nats/**"
             - "!${base-path}/internal/testkit/**"
           deny:
             - pkg: github.com/nats-io/nats.go
@@ -472,7 +464,6 @@ linters:
             - ${base-path}/sink/**
             - ${base-path}/checkpoint/**
             - ${base-path}/internal/**
-            - "!${base-path}/internal/demo/**"
             - "!${base-path}/internal/testkit/**"
             - ${base-path}/cmd/walferry/**
             - "!$test"

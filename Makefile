@@ -173,7 +173,7 @@ compat: servers ## Compare API, commands and stored data with the releases, and 
 rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq on a real RabbitMQ, which it installs unless rabbitmq-server is on PATH
 	sh test/servers/rabbitmq.sh
 	$(in_memory); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./internal/testkit/servers
-	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/broker/rabbitmq ./test/rabbitmq
+	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -timeout 20m -parallel 4 ./internal/impl/broker/rabbitmq ./test/rabbitmq
 	$(in_memory); $(with_binary); $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test/compose
 	$(in_memory); cd examples/rabbitmq && $(TEST) -tags rabbitmq -count=1 .
 	$(in_memory); cd examples/shop && $(TEST) -tags rabbitmq -count=1 -run RabbitMQ ./test
@@ -192,7 +192,7 @@ redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it inst
 
 .PHONY: page
 page: servers build chromium ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
-	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
+	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/ops/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
 	$(call with_installed,chromium); $(in_memory); $(with_binary); $(GO) test -count=1 -tags browser -run Browser ./test/oncall $(if $(CHROMIUM),-chromium '$(CHROMIUM)') $(if $(IMAGES),-images '$(CURDIR)/docs/images')
 
 .PHONY: docs-test

@@ -3,7 +3,7 @@ package bridge
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 var (

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wait"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -7,10 +7,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/guard"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wait"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // Guard watches the slot for Status and the metrics until ctx ends, and returns nil. It also keeps the slots from idling out, and the retention slot

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/outlet"
+	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 

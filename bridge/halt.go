@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/match"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/route"
 )
 

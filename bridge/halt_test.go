@@ -14,7 +14,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"

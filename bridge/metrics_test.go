@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/monitor"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 

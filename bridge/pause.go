@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/walferry/walferry/internal/monitor"
-	"github.com/walferry/walferry/internal/outlet"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wait"
 )
 
 // A pause is a value beside the checkpoint. Each instance follows it, and has no session while it lasts, so Postgres never waits for a paused

@@ -5,10 +5,10 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/deadletter"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/outlet"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/impl/wiring"
 )
 
 type (

@@ -16,9 +16,9 @@ import (
 
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/kafka"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"

@@ -5,8 +5,8 @@ import (
 	"io"
 	"testing"
 
-	"github.com/walferry/walferry/internal/schema"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/format/schema"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/checkpoint/kafkastore"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 

@@ -22,10 +22,10 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 	"github.com/walferry/walferry/internal/testkit/refusal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // rig is a bridge between a scripted walsender and a fake Kafka, all in one synctest

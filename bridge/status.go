@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/monitor"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 

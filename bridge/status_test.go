@@ -14,8 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/walferry/walferry/internal/outlet"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 )
 
 // ask sends a request to the admin API of some bridges.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // A pause and the end of a leg drain a session. If the next one cannot begin, nothing is in doubt.

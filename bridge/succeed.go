@@ -3,7 +3,7 @@ package bridge
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 // Succeed makes b continue the counts and any stall of an earlier bridge of its database, whose Run has returned and whose Guard is told to end.

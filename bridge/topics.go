@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/lib/tally"
 )
 
 // Rows choose their topics, so there may be one for each key. Only the first topics of each database get series of their own.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // abridged returns what is left of a message that comes in parts of random sizes.

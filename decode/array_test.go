@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // arrayOf returns what array_send makes of a text[] with two dimensions.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // Columns with a header travel with the event, those without a role too.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // FuzzDecode feeds any bytes as one message into an open transaction: the decoder must

@@ -5,7 +5,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/walferry/walferry/internal/jsondepth"
+	"github.com/walferry/walferry/internal/lib/jsondepth"
 )
 
 // grammar validates JSON that arrives in parts. It accepts exactly what json.Valid accepts.

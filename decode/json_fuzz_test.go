@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // bodies are the seeds for the content of a logical message.

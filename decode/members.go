@@ -3,7 +3,7 @@ package decode
 import (
 	"math"
 
-	"github.com/walferry/walferry/internal/jsondepth"
+	"github.com/walferry/walferry/internal/lib/jsondepth"
 )
 
 // members parses the JSON object of a logical message, which may arrive in parts. If a name occurs twice, the last value wins, as in jsonb,

@@ -1,6 +1,6 @@
 package decode
 
-import "github.com/walferry/walferry/internal/jsonscan"
+import "github.com/walferry/walferry/internal/lib/jsonscan"
 
 // scan reads a complete JSON object in one pass, and makes m.values refer to its bytes. It takes only the usual case: a valid event, with no
 // escapes in the names of its members. For anything else it returns false, and write has to read the content and say what is wrong.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // FuzzStream feeds a capture, which any bytes are, through one decoder: it must never panic,

@@ -11,11 +11,11 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // testdata/wal holds what Postgres 14 to 18 have sent, see test/integration/stream/capture_test.go:
-// pg18-ddl.wal is a capture as internal/pgoutput describes it, of pgoutput messages, and
+// pg18-ddl.wal is a capture as internal/lib/pgoutput describes it, of pgoutput messages, and
 // pg18-ddl.txt has a line for each event that must come out of it, from SQL's own RETURNING:
 //
 //	xid, index in the transaction, outbox, id, aggregate type, aggregate id, type, payload

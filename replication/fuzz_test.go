@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // FuzzReplicationMessage takes any bytes for the content of a CopyData: the stream must read

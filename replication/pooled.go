@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // ConnectPooled is ConnectSQL for a connection that may pass a pooler in transaction mode. It changes nothing in the session, and neither may the

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // The queries in this file avoid pg_publication_tables and pg_partition_tree, which open tables and so wait for table locks. With FOR ALL TABLES, a

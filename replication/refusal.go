@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // decodes reports whether a server allows logical slots. From Postgres 19 on, the first one turns logical decoding on.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // untimed turns off the settings that end long or idle sessions. A walsender needs that too: it decodes each transaction in a transaction

@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // Watch polls a Stream's slot, walsender and publication over an ordinary SQL connection. For a temporary slot copy, it skips the publication.

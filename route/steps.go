@@ -11,8 +11,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/jsondepth"
-	"github.com/walferry/walferry/internal/jsonscan"
+	"github.com/walferry/walferry/internal/lib/jsondepth"
+	"github.com/walferry/walferry/internal/lib/jsonscan"
 )
 
 // RoleSteps returns the steps that apply the columns with a role other than the standard ones. A NULL changes nothing. No column can add a

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/walferry/walferry/internal/jsonscan"
+	"github.com/walferry/walferry/internal/lib/jsonscan"
 )
 
 // addTrace adds the headers of W3C Trace Context and W3C Baggage from a JSON object, or from lines that java.util.Properties.store has

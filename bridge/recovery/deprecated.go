@@ -7,8 +7,8 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 //nolint:revive // the targets of the aliases have the documentation

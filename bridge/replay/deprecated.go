@@ -9,8 +9,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 //nolint:revive // the targets of the aliases have the documentation

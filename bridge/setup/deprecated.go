@@ -9,9 +9,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	former "github.com/walferry/walferry/bridge/recovery" //nolint:staticcheck // deprecated together with this package
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Run creates what is missing, and reports each step to did.

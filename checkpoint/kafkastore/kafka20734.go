@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/kafka"
 )
 
 // This file works around KAFKA-20734, as seen with Kafka 4.3.1. Delete it, with Config.IsEvents and Store.unfinished, when no supported

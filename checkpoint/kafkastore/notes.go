@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/kafka"
 )
 
 // Notes writes extra keys to the checkpoint topic without fencing the running Store. The keys must be ones that checkpoint.Keeper does not write, and

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka"
 )
 
 // Read returns the slot's committed values from the checkpoint topic. Unlike Open, it does not fence the writer. A missing topic counts as empty.

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka"
 )
 
 const (

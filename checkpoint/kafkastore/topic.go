@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/kafka"
 )
 
 // NewTopic returns the settings for creating the checkpoint topic. It asks for small segments, because Kafka compacts only closed ones and every

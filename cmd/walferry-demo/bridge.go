@@ -9,8 +9,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/testkit/receiver"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // The parts of what somebody would write into walferry.yaml: a source, and a broker.

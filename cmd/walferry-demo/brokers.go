@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/testkit/demo"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/testkit/demo"
 )
 
 func consumeCommand() *cobra.Command {

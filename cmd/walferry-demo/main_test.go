@@ -26,7 +26,7 @@ func TestBridgeBinaryHasNoTestTools(t *testing.T) {
 		t.Fatalf("go list returned %d packages and not even bridge", len(deps))
 	}
 	for _, dep := range deps {
-		for _, tool := range []string{"/kfake", "embedded-postgres", "walferry/internal/testkit/servers", "walferry/internal/demo"} {
+		for _, tool := range []string{"/kfake", "embedded-postgres", "walferry/internal/testkit/servers", "walferry/internal/testkit/demo"} {
 			if strings.Contains(dep, tool) {
 				t.Errorf("cmd/walferry depends on %s", dep)
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/testkit/demo"
 )
 
 func produceCommand() *cobra.Command {

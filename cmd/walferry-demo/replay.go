@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/demo"
 	"github.com/walferry/walferry/internal/ops/replay"
+	"github.com/walferry/walferry/internal/testkit/demo"
 )
 
 const (

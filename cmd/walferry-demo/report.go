@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 
-	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/testkit/demo"
 )
 
 // report shows the first events of every kind that must not be.

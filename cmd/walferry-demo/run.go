@@ -16,11 +16,11 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/demo"
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/testkit/demo"
 )
 
 // options are the flags of the demo.

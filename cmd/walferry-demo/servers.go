@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/demo"
-	"github.com/walferry/walferry/internal/source/poll"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/testkit/demo"
 	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )

@@ -16,8 +16,8 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 func checkpointCommand() *cobra.Command {

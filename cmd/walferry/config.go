@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/plural"
+	"github.com/walferry/walferry/internal/lib/plural"
 )
 
 // validation is the result of `walferry config validate`.

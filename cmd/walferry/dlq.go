@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 func dlqCommand() *cobra.Command {

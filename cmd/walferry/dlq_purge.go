@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/deadletter"
-	"github.com/walferry/walferry/internal/plural"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/lib/plural"
 )
 
 type purgeResult struct {

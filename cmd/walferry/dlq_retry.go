@@ -11,10 +11,10 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/deadletter"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/dlq"
-	"github.com/walferry/walferry/internal/outlet"
-	"github.com/walferry/walferry/internal/plural"
 )
 
 func dlqRetryCommand() *cobra.Command {

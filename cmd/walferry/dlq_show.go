@@ -14,9 +14,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/halt"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/dlq"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 func dlqShowCommand() *cobra.Command {

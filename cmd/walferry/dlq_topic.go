@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/dlq"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 func dlqListCommand() *cobra.Command {

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/admin"
+	"github.com/walferry/walferry/internal/ops/admin"
 )
 
 func healthcheckCommand() *cobra.Command {

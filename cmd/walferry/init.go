@@ -17,9 +17,9 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 const initLong = "Create whatever is missing: the outbox tables, the publication, the replication slot and the first checkpoint. It is safe to run init " +

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 // shortStop is how long a shutdown may take before walferry logs what it is waiting for.

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 // followed runs follow for a bridge that publishes 1,500 events a second for three minutes, is idle for three, and is stopped. It returns

@@ -14,7 +14,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // version and commit are set by the linker. Otherwise main takes them from Go's build information.

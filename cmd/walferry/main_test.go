@@ -22,7 +22,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/ops/status"
 	"github.com/walferry/walferry/internal/source"

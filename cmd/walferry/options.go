@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/input"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/impl/wiring"
 )
 
 // configError reports a configuration that cannot be used.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/input"
 	"github.com/walferry/walferry/internal/ops/pause"
 	"github.com/walferry/walferry/internal/source"
 )

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // printf is how commands print; the linter forbids fmt.Fprint here. Line breaks and tabs belong in the format: in arguments, all control

@@ -15,7 +15,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
-	"github.com/walferry/walferry/internal/plural"
 )
 
 func recoverCommand() *cobra.Command {

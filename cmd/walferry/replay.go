@@ -16,11 +16,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/replay"
-	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 // replayFlags are the flags of `walferry replay`. Some are fields of replay.Options.

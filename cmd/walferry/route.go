@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/sample"
 )
 

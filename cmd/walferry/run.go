@@ -13,7 +13,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/daemon"
+	"github.com/walferry/walferry/internal/ops/daemon"
 )
 
 func runCommand() *cobra.Command {

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/switchover"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 type switchResult struct {

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/ops/tail"
-	"github.com/walferry/walferry/internal/quote"
 )
 
 func tailCommand() *cobra.Command {

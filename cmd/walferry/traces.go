@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/tracing"
+	"github.com/walferry/walferry/internal/delivery/tracing"
 )
 
 // traceCommands gives the commands that publish a tracer, if the environment asks for one. The caller must call end before the process exits.

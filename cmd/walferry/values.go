@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 

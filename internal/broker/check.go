@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/lib/finding"
 )
 
 // Checked is a Broker that can check itself for `walferry doctor`.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // Consumed is a Broker on which the Go package consume runs. place is what a consumer has in Config.DeadLetters.

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/awsiam"
+	"github.com/walferry/walferry/internal/config/awsiam"
 )
 
 // MSKIAM is the value of [SASL.Mechanism] that logs in to Amazon MSK with AWS credentials.

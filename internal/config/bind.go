@@ -13,7 +13,7 @@ import (
 	"github.com/goccy/go-yaml/token"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/internal/retryafter"
+	"github.com/walferry/walferry/internal/lib/retryafter"
 )
 
 // httpTimeout limits a request to the schema registry or to a token endpoint.

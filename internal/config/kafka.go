@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // Load returns a new tls.Config that requires at least TLS 1.2, or nil if TLS is off. It reads the certificate and key files on every call. An empty

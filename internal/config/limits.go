@@ -10,7 +10,7 @@ import (
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/token"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // The limits of a configuration file; docs/reference/limits.md states them. The YAML parser has none of its own, and its time and memory grow with each of these.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // The values of [Database.Source].

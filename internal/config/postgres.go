@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // connectTimeout is the per-host timeout for a DSN with several hosts and no connect_timeout. Without it, a host that hangs would use up the overall

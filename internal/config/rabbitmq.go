@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/amqpfields"
+	"github.com/walferry/walferry/internal/format/amqpfields"
 	"github.com/walferry/walferry/route"
 )
 

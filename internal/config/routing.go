@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/route/debezium"
 )

@@ -6,7 +6,7 @@ import (
 	"io"
 	"io/fs"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 const redacted = "redacted"

@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/route"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/amqpfields"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/format"
+	"github.com/walferry/walferry/internal/format/amqpfields"
 	"github.com/walferry/walferry/route"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 

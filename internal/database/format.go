@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/format"
-	"github.com/walferry/walferry/internal/schema"
+	"github.com/walferry/walferry/internal/format/schema"
 	"github.com/walferry/walferry/route"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // Book tells the state of events by what walferry has recorded. It does not read the topics of events. It is not safe for concurrent use.

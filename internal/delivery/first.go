@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 

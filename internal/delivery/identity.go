@@ -10,8 +10,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/format"
-	"github.com/walferry/walferry/internal/schema"
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/format/schema"
+	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/route"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	kafkastate "github.com/walferry/walferry/internal/state/kafka"
+	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/route"
 )
 

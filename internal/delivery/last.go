@@ -12,9 +12,9 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/lib/tally"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/spill"
 )
 
 // restoreID is the value of event.HeaderReplay in the records that Restore repeats.

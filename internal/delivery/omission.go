@@ -9,9 +9,9 @@ import (
 	"sort"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // MaxNamed is how many rows an Omission knows by their content, so that it fits into one record.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // streamedBook is desk.book for the WAL, the only source that has omissions.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 

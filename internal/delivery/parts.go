@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // The xmin of a row proves that the slot has sent it only if the row was inserted into the outbox table, and has kept that xmin. The catalog keeps

@@ -2,9 +2,9 @@ package delivery
 
 import (
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // With polling no Streak is stored: the progress and the row say whether it is delivered. Commands make one of that, so that a Settlement can

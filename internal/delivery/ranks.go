@@ -7,9 +7,9 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // Ranks tells where outbox.order_column puts the rows of dead letters. Unlike a transaction ID, that survives an UPDATE and a rewrite.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 )
 
 // version is that of the stored forms.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )

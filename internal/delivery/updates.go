@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/wait"
+	"github.com/walferry/walferry/internal/lib/wait"
 )
 
 // An UPDATE gives a row that was never sent the ID of a transaction that was streamed. So in a table with unknown rows, a row counts as delivered

@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/jsondepth"
+	"github.com/walferry/walferry/internal/lib/jsondepth"
 	"github.com/walferry/walferry/route"
 )
 

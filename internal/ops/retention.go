@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 )
 

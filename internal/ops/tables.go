@@ -10,7 +10,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/shape"
 	"github.com/walferry/walferry/replication"
 )

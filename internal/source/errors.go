@@ -1,7 +1,7 @@
 package source
 
 import (
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/guard"
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )

@@ -3,7 +3,7 @@ package source
 import (
 	"github.com/dustin/go-humanize"
 
-	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/health/guard"
 )
 
 // Status is what Postgres and the store say about a source. Slot and Polling are both nil if it cannot be read.

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // Pause is a person's request that no bridge publishes the events of a database. It lasts while its key has any value.

@@ -6,8 +6,8 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // Values are stored values by key. Each key is that of the database's checkpoint, or begins with it and a slash.

@@ -9,7 +9,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/walferry/walferry/internal/jsonscan"
+	"github.com/walferry/walferry/internal/lib/jsonscan"
 )
 
 // maxDepth is how deep the arrays and objects of an expanded payload may be nested.

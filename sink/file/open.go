@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/sink"
 )
 

@@ -21,7 +21,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka"
 )
 
 // Loss is a range of offsets that the brokers acknowledged and then lost. The disk of the only replica failed, an out-of-sync replica

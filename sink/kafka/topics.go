@@ -18,7 +18,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 )

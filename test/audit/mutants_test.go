@@ -20,12 +20,12 @@ var edits = []struct{ file, old, new string }{
 	{"internal/delivery/book.go", "case d == nil, !t.XIDs.has(xid), d.hide(t, relation, xid):\n\t\treturn Unknown", "case true, d == nil:\n\t\treturn Delivered"},
 	{"internal/delivery/polled.go", "case t == nil, b.unproven, !t.XIDs.has(xid):", "case t == nil:"},
 	{"internal/delivery/updates.go", "\twait.For(ctx, reportDelay)\n", ""},
-	{"internal/source/poll/poll.go", "return reading + settings + table.Lock(", "return reading + settings\n\treturn table.Lock("},
-	{"internal/source/poll/rows.go", "if p.Parts == nil || !t.partitioned() {", "if true {"},
+	{"internal/impl/source/poll/poll.go", "return reading + settings + table.Lock(", "return reading + settings\n\treturn table.Lock("},
+	{"internal/impl/source/poll/rows.go", "if p.Parts == nil || !t.partitioned() {", "if true {"},
 
-	{"internal/source/wal/loop.go", "\tc, err := l.Decoder.Decode(m.Data)", "if m.Data[0] == 'I' && event.Drops(`before decoding`) {\nreturn nil\n}\nc, err := l.Decoder.Decode(m.Data)"},
-	{"internal/source/wal/delivery.go", "\tindex := ev.Position.Index", "if decode.Drops(`before the broker`) {\nreturn nil\n}\nindex := ev.Position.Index"},
-	{"internal/source/poll/poller.go", "p.unacknowledged.Add(1)", "p.unacknowledged.Add(1)\nif event.Drops(`in the poller`) {\np.done(b, i, fail)(nil)\ncontinue\n}"},
+	{"internal/impl/source/wal/loop.go", "\tc, err := l.Decoder.Decode(m.Data)", "if m.Data[0] == 'I' && event.Drops(`before decoding`) {\nreturn nil\n}\nc, err := l.Decoder.Decode(m.Data)"},
+	{"internal/impl/source/wal/delivery.go", "\tindex := ev.Position.Index", "if decode.Drops(`before the broker`) {\nreturn nil\n}\nindex := ev.Position.Index"},
+	{"internal/impl/source/poll/poller.go", "p.unacknowledged.Add(1)", "p.unacknowledged.Add(1)\nif event.Drops(`in the poller`) {\np.done(b, i, fail)(nil)\ncontinue\n}"},
 	{"event/drops.go", "", "package event" + dropsSource},
 	{"decode/drops.go", "", "package decode" + dropsSource},
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/demo"
+	"github.com/walferry/walferry/internal/testkit/demo"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 

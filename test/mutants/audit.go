@@ -1,8 +1,8 @@
 package main
 
-const audit = "internal/audit/"
+const audit = "internal/proof/audit/"
 
-var byCrashesOfTotals = checker{"./internal/audit", "TestEachAcknowledgedRowCountsOnceAcrossCrashes"}
+var byCrashesOfTotals = checker{"./internal/proof/audit", "TestEachAcknowledgedRowCountsOnceAcrossCrashes"}
 
 // ofAudit are the bugs to plant in the totals, and in the rules that judge by them.
 var ofAudit = []mutant{
@@ -24,7 +24,7 @@ var ofAudit = []mutant{
 		name:    "audit-corrects-busy-period",
 		repeats: "rows that are sent but not visible yet are taken for deleted ones",
 		edits:   []edit{{audit + "judge.go", "case l.steady && !l.busy:", "case l.steady:"}},
-		checker: checker{"./internal/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
+		checker: checker{"./internal/proof/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
 		says:    "a false alarm",
 	},
 }

@@ -38,9 +38,9 @@ var ofTransactions = []mutant{
 		name:    "fenced-by-its-own-name",
 		repeats: "the transactional ID has what tells one instance from another, a host's name for one, so that nobody fences who was frozen",
 		edits: []edit{
-			{"internal/state/kafka/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
-			{"internal/state/kafka/store.go", "Topic, Key ", "Instance, Topic, Key "},
-			{"internal/wiring/kafka.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
+			{"internal/impl/state/kafka/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
+			{"internal/impl/state/kafka/store.go", "Topic, Key ", "Instance, Topic, Key "},
+			{"internal/impl/wiring/kafka.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
 		},
 		checker: checker{"./test/sim", "TestZombies"},
 		says:    "duplicates:",
@@ -78,7 +78,7 @@ var ofTransactions = []mutant{
 		name:    "gap-of-the-past",
 		repeats: "what was found before an instance was frozen is compared with its successor's checkpoint, and looks like a gap",
 		edits: []edit{{
-			"internal/source/wal/resume.go",
+			"internal/impl/source/wal/resume.go",
 			"return checkNotStale(ctx, conn, s, c)",
 			"return nil",
 		}},

@@ -29,12 +29,12 @@ var mutants = []mutant{
 				"var Change event.LSN\n\nfunc (f *Inflight) Changed(lsn event.LSN) {\n\tf.mu.Lock()\n\tf.acked.after.Flushed = max(f.acked.after.Flushed, lsn)\n\tf.mu.Unlock()\n}\n\n// Pending returns",
 			},
 			{
-				"internal/source/wal/session.go",
+				"internal/impl/source/wal/session.go",
 				"s.wire.message = m\n",
 				"s.wire.message, replication.Change = m, m.WALEnd\n",
 			},
 			{
-				"internal/source/wal/delivery.go",
+				"internal/impl/source/wal/delivery.go",
 				"if err := to.Publish(ctx, ev, at, done); err != nil {",
 				`change := replication.Change
 	if err := to.Publish(ctx, ev, at, func(err error) { d.inflight.Changed(change); done(err) }); err != nil {`,
@@ -91,7 +91,7 @@ var mutants = []mutant{
 		name:    "parse-error-skipped",
 		repeats: "what cannot be read is logged and skipped: apache/iggy#3640, drasi-project/drasi-core#178",
 		edits: []edit{{
-			"internal/source/wal/loop.go",
+			"internal/impl/source/wal/loop.go",
 			"return err // nothing after it",
 			"return nil // nothing after it",
 		}},
@@ -147,7 +147,7 @@ var mutants = []mutant{
 		name:    "index-reset-after-restart",
 		repeats: "what comes after a restart inside of a transaction is counted anew: debezium/debezium#7531, redpanda-data/connect#4677",
 		edits: []edit{{
-			"internal/source/wal/session.go",
+			"internal/impl/source/wal/session.go",
 			"s.wire.message = m",
 			`if p := &ev.Position; p.CommitLSN == s.resumed.Commit {
 				p.Index -= s.resumed.Index
@@ -205,7 +205,7 @@ var mutants = []mutant{
 		name:    "batch-judged-by-its-first",
 		repeats: "the brokers refuse a batch, and its first event is taken for the bad one: ours",
 		edits: []edit{{
-			"internal/outlet/output.go",
+			"internal/delivery/outlet/output.go",
 			"	case noted && (n.Refused || n.Unproven && halt.Covers(&s.Poison, n, ev.Committed)):\n",
 			"	case noted && s.Poison.Decided[ev.Position] != nil:\n",
 		}},
@@ -216,7 +216,7 @@ var mutants = []mutant{
 		name:    "keepalive-never-confirmed",
 		repeats: "on an idle outbox nothing is confirmed, WAL fills the disk and a shutdown hangs: readysettech/readyset#471, rocicorp/mono#3463",
 		edits: []edit{{
-			"internal/source/wal/loop.go",
+			"internal/impl/source/wal/loop.go",
 			"l.Inflight.Keepalive(m.WALEnd)\n",
 			"\n",
 		}},
@@ -259,7 +259,7 @@ var mutants = []mutant{
 		name:    "stop-waits-for-kafka",
 		repeats: "a stop does not interrupt the first connection to Kafka",
 		edits: []edit{{
-			"internal/source/wal/session.go",
+			"internal/impl/source/wal/session.go",
 			"defer context.AfterFunc(stop, cancel)()\n",
 			"\n",
 		}},
@@ -270,7 +270,7 @@ var mutants = []mutant{
 		name:    "sql-connection-leaked",
 		repeats: "an attempt to open the stream that fails leaves its SQL connection open",
 		edits: []edit{{
-			"internal/source/wal/open.go",
+			"internal/impl/source/wal/open.go",
 			"_ = sql.Close(ctx) // it only read\n",
 			"\n",
 		}},
@@ -281,7 +281,7 @@ var mutants = []mutant{
 		name:    "no-last-status-update",
 		repeats: "a session that fails does not say what was acknowledged since the last status update: Trendyol/go-pq-cdc#148",
 		edits: []edit{{
-			"internal/source/wal/stop.go",
+			"internal/impl/source/wal/stop.go",
 			"_ = s.feedback.Final() // best effort",
 			"// best effort",
 		}},
@@ -292,7 +292,7 @@ var mutants = []mutant{
 		name:    "no-open-timeout",
 		repeats: "a Postgres that accepts connections and says nothing holds a session up for ever",
 		edits: []edit{{
-			"internal/source/wal/runner.go",
+			"internal/impl/source/wal/runner.go",
 			"context.WithTimeout(stop, outlet.OpenTimeout)",
 			"context.WithCancel(stop)",
 		}},

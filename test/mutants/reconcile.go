@@ -43,8 +43,8 @@ var ofReconcile = []mutant{
 	{
 		name:    "run-cut-off",
 		repeats: "a file of sorted records that is too short is taken for its end: ours",
-		edits:   []edit{{"internal/spill/file.go", "err = io.ErrUnexpectedEOF", "err = io.EOF"}},
-		checker: checker{"./internal/spill", "TestErrors"},
+		edits:   []edit{{"internal/lib/spill/file.go", "err = io.ErrUnexpectedEOF", "err = io.EOF"}},
+		checker: checker{"./internal/lib/spill", "TestErrors"},
 		says:    "of a file that was cut Next returns",
 	},
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/internal/broker"
-	natsstate "github.com/walferry/walferry/internal/state/nats"
+	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/statetest"

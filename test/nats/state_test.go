@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	natsstate "github.com/walferry/walferry/internal/impl/state/nats"
 	"github.com/walferry/walferry/internal/state"
-	natsstate "github.com/walferry/walferry/internal/state/nats"
 )
 
 func TestCrashBetweenTheKeysOfOneWrite(t *testing.T) {

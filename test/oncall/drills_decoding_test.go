@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 

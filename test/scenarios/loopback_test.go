@@ -22,8 +22,8 @@ func init() {
 
 // loopbackFiles are the new files: their place in the repository, and in testdata/loopback.
 var loopbackFiles = map[string]string{
-	"internal/broker/loopback/loopback.go": "broker/loopback.go",
-	"internal/config/loopback.go":          "config/loopback.go",
+	"internal/impl/broker/loopback/loopback.go": "broker/loopback.go",
+	"internal/config/loopback.go":               "config/loopback.go",
 }
 
 // An insertion adds a line to a file, after the only line that ends with a text.
@@ -35,8 +35,8 @@ var loopbackEdits = map[string][]insertion{
 		{"type Sink struct {", "Loopback Loopback `yaml:\"loopback\"`"},
 		{"return []destination{", `{"sink.loopback", "the listener", s.Loopback.IsSet(), func(*document) sinkRules { return noRules{} }, illegalShortText},`},
 	},
-	"internal/wiring/brokers.go": {
-		{"import (", `"github.com/walferry/walferry/internal/broker/loopback"`},
+	"internal/impl/wiring/brokers.go": {
+		{"import (", `"github.com/walferry/walferry/internal/impl/broker/loopback"`},
 		{"return []brokerKind{", `{"loopback", func(o Options) broker.Broker { return loopback.Broker{Config: o.Sink.Loopback} },
 			stateInPostgres, loopback.Broker{}.Classify, func(error) bool { return false }},`},
 	},

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 

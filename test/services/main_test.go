@@ -23,9 +23,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // patience limits every wait, for machines under load.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/broker/window"
+	"github.com/walferry/walferry/internal/impl/broker/window"
 	"github.com/walferry/walferry/sink"
 )
 

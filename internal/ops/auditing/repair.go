@@ -7,12 +7,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // repair publishes the periods that have unsent rows, and corrects their totals. The totals do not tell which rows those are, so it publishes all.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/broker/kafka/consumers"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/consumers"
+	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
 	"github.com/walferry/walferry/internal/state"
-	kafkastate "github.com/walferry/walferry/internal/state/kafka"
 )
 
 // Letter describes a dead letter, without its key and payload.

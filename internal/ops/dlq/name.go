@@ -9,13 +9,13 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/quote"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // Status is the severity of a check's result.

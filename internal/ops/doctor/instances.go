@@ -1,7 +1,7 @@
 package doctor
 
 import (
-	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/ops/status"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // checkPause warns of a pause. Other checks report a store that cannot be read.

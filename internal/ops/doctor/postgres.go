@@ -13,11 +13,11 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/diagnosis"
-	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // postgres checks one database.

@@ -3,8 +3,8 @@ package doctor
 import (
 	"os"
 
-	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/spill"
 )
 
 // checkTemporary tries the directory for temporary files. Few commands need it, and those on a bad day.

@@ -14,12 +14,12 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/deadletter"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 

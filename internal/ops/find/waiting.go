@@ -9,9 +9,9 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 

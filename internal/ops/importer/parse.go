@@ -11,7 +11,7 @@ import (
 	"github.com/magiconair/properties"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/jsondepth"
+	"github.com/walferry/walferry/internal/lib/jsondepth"
 )
 
 var (

@@ -15,9 +15,9 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 

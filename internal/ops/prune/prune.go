@@ -16,13 +16,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/plural"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -12,12 +12,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wait"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -3,9 +3,9 @@ package reconcile
 import (
 	"errors"
 
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/audit"
 )
 
 // Kind classifies a defect, which is a mismatch between an outbox table and its Kafka topic.

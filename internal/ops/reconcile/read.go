@@ -7,12 +7,12 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/deadletter"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/delivery/deadletter"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // repairs reports whether missing rows are published.

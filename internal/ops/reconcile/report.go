@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 )
 

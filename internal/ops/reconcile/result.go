@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/plural"
 )
 
 // Result is the outcome of comparing one database's outbox tables with Kafka.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
 )
 

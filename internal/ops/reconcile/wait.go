@@ -6,9 +6,9 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
 

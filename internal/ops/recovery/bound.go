@@ -8,7 +8,7 @@ import (
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // bound limits the search for unpublished outbox rows. It selects the candidates (rows that may not have been published) and the Kafka

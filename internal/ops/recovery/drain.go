@@ -10,8 +10,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -11,11 +11,11 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // checkFormer fails if a table that has left outbox has rows in the gap. The new checkpoint would claim that they are published.

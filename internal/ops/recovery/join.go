@@ -6,8 +6,8 @@ import (
 	"encoding/binary"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // An entry is a row or a record: its identity, its side, and a detail. So the records of an event sort before its rows, and the rows by their order.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/spill"
+	"github.com/walferry/walferry/internal/lib/spill"
 )
 
 func TestJoin(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/walferry/walferry/internal/guard"
+	"github.com/walferry/walferry/internal/health/guard"
 )
 
 // nameOpenTransactions names the old transactions that a new slot has to wait for. One whose age is hidden must last a second.

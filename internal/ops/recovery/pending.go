@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/source/wal"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/source/wal"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 

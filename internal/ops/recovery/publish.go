@@ -5,10 +5,10 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/publish"
-	"github.com/walferry/walferry/internal/spill"
-	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/tally"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/lib/tally"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // publish sends the missing outbox rows that are not left to the slot to Kafka in order, and waits until all in-sync replicas have them. It uses no Kafka transaction, even with

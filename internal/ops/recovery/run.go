@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 

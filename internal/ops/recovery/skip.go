@@ -7,8 +7,8 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/table"
-	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // Skip implements `walferry dlq skip`: it makes the bridge skip the rest of a transaction, starting at a change that Postgres cannot

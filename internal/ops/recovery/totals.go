@@ -5,9 +5,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // countPublished notes a row that is about to be published, unless the bridge has counted it as delivered or as a dead letter.

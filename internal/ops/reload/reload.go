@@ -12,10 +12,10 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/wait"
 )
 
 // Outcome says what has become of the request at one instance.

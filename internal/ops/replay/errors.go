@@ -7,8 +7,8 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/publish"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"

@@ -8,7 +8,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/state"
 )

@@ -11,9 +11,9 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/route"
 )
 

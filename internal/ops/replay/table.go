@@ -3,8 +3,8 @@ package replay
 import (
 	"context"
 
-	"github.com/walferry/walferry/internal/plural"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // FromTable publishes the rows that the outbox tables still hold; deleted rows and logical messages cannot be replayed this way. The

@@ -18,9 +18,9 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/jsondepth"
-	"github.com/walferry/walferry/internal/pgoutput"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/lib/jsondepth"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink/file"
 )

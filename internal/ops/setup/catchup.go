@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/source/catchup"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // prepareCatchUp lets the role bound its readers, if there is an administrator. It tells the user what a catch-up still lacks: without it,

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 )
 

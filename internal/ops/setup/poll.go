@@ -12,11 +12,11 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops"
-	"github.com/walferry/walferry/internal/plural"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/poll"
 	"github.com/walferry/walferry/replication"
 )
 

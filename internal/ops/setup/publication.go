@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/walferry/walferry/internal/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/replication"
 )
 

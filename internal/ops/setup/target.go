@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/replication"
 )
 

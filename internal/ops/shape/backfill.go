@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/walferry/walferry/internal/quote"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/replication"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/shape"

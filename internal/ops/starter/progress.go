@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops/shape"
 )
 

@@ -6,7 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 
-	"github.com/walferry/walferry/internal/input"
+	"github.com/walferry/walferry/internal/config/input"
 )
 
 // exampleURLs has the brokers that are configured under sink.

@@ -14,18 +14,18 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/admin"
-	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/finding"
-	"github.com/walferry/walferry/internal/guard"
-	"github.com/walferry/walferry/internal/halt"
-	"github.com/walferry/walferry/internal/instance"
-	"github.com/walferry/walferry/internal/monitor"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/ops/admin"
+	"github.com/walferry/walferry/internal/ops/instance"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Report is what `walferry status` prints for a database.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/hint"
+	"github.com/walferry/walferry/internal/lib/hint"
 )
 
 // FormerSources implements decode.Guard for one stream. It refuses to skip what was an event by an earlier configuration, or under an earlier name.

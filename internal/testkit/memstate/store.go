@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/walferry/walferry/checkpoint"
-	"github.com/walferry/walferry/internal/finding"
+	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/state"
 )
 

@@ -11,11 +11,12 @@
 package servers
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/walferry/walferry/internal/testkit/repo"
 )
 
 // PostgresFromEnv returns the connection strings in WALFERRY_TEST_POSTGRES: servers that already run, separated by
@@ -37,25 +38,12 @@ func listFromEnv(name string) []string {
 }
 
 // fetched returns the directory into which test/servers/fetch.sh puts the servers.
-// It belongs to the repository around the working directory, which for a test is its package's directory.
 func fetched() (string, error) {
-	wd, err := os.Getwd()
+	root, err := repo.Root()
 	if err != nil {
-		return "", fmt.Errorf("find the repository: %w", err)
+		return "", err
 	}
-	for dir := wd; ; dir = filepath.Dir(dir) {
-		// Not go.mod: a nested module (an example, a benchmark) has one too.
-		_, err := os.Stat(filepath.Join(dir, "test", "servers", "pom.xml"))
-		if err == nil {
-			return filepath.Join(dir, ".cache", "servers"), nil
-		}
-		if !errors.Is(err, os.ErrNotExist) {
-			return "", fmt.Errorf("find the repository around %s: %w", wd, err)
-		}
-		if dir == filepath.Dir(dir) {
-			return "", fmt.Errorf("%s is not inside the repository (no test/servers/pom.xml above it)", wd)
-		}
-	}
+	return filepath.Join(root, ".cache", "servers"), nil
 }
 
 // jars returns the jar files in dir, at least one.

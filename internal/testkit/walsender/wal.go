@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/event"
-	"github.com/walferry/walferry/internal/pgoutput"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
 )
 
 // Sizes of WAL records. Only that they are positive and aligned like real ones matters.

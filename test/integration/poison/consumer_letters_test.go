@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/walferry/walferry/internal/broker/kafka/consumers"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/consumers"
+	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

@@ -14,9 +14,9 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/reconcile"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // deleteRecords deletes what a partition holds before an offset.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/testkit/world"
-	"github.com/walferry/walferry/internal/wiring"
 )
 
 // Something drops slots that nobody reads, as Patroni does, twice a second: also the one that was just made.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/checkpoint/kafkastore"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/kafka"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 

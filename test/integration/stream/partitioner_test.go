@@ -15,7 +15,7 @@ import (
 
 // Each delivery has its own Kafka client, so each must get the partitioner.
 func TestCRC32PutsKeysWhereLibrdkafkaDoes(t *testing.T) {
-	table, err := os.ReadFile("../../../internal/kafka/testdata/librdkafka.txt")
+	table, err := os.ReadFile("../../../internal/lib/kafka/testdata/librdkafka.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

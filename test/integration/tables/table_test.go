@@ -11,8 +11,8 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/hint"
-	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/route"
 )

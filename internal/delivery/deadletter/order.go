@@ -1,0 +1,108 @@
+package deadletter
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/gob"
+	"fmt"
+	"iter"
+	"math"
+
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// sortMemory is how many bytes a sorter keeps in memory.
+const sortMemory = 2 << 20
+
+// byTransaction is queue.Scan, except for rows that a command has found late: each of these comes before the first letter of a later transaction.
+func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
+	late := &lateRows{}
+	defer late.close()
+	if err := queue.Scan(ctx, late.add); err != nil {
+		return err
+	}
+	if late.sorter == nil {
+		return queue.Scan(ctx, visit)
+	}
+	next, stop := iter.Pull2(late.sorter.Sorted())
+	defer stop()
+	value, err, more := next()
+	visitBefore := func(rank uint64) error {
+		for ; more && err == nil && uint64(binary.BigEndian.Uint32(value)) < rank; value, err, more = next() {
+			if err := visitEncoded(value[4:], visit); err != nil {
+				return err
+			}
+		}
+		return err
+	}
+	if err := queue.Scan(ctx, func(l *state.Letter) error {
+		if _, moved := publish.FoundLate(l.Position); moved {
+			return nil
+		}
+		if l.Outcome == state.Open && l.XID != 0 {
+			if err := visitBefore(uint64(late.rank(l.XID))); err != nil {
+				return err
+			}
+		}
+		return visit(l)
+	}); err != nil {
+		return err
+	}
+	return visitBefore(math.MaxUint64)
+}
+
+// lateRows sorts the open letters of rows that were found late.
+type lateRows struct {
+	sorter  *spill.Values // nil if there are none; a value is a rank and a letter
+	first   uint32        // the transaction of the first
+	run, n  uint64
+	highest uint32 // the highest rank in this run, whose rows keep their order
+}
+
+// rank orders transaction IDs across their wraparound.
+func (r *lateRows) rank(xid uint32) uint32 { return xid - r.first + 1<<31 }
+
+func (r *lateRows) add(l *state.Letter) error {
+	run, late := publish.FoundLate(l.Position)
+	if !late || l.Outcome != state.Open {
+		return nil
+	}
+	if r.sorter == nil {
+		r.sorter, r.first = spill.NewValues("", 4+8, sortMemory), l.XID
+	}
+	if run != r.run {
+		r.run, r.highest = run, 0
+	}
+	r.highest, r.n = max(r.highest, r.rank(l.XID)), r.n+1
+	value, err := appendLetter(binary.BigEndian.AppendUint32(nil, r.highest), l)
+	if err != nil {
+		return err
+	}
+	return r.sorter.Add(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, r.highest), r.n), value)
+}
+
+func (r *lateRows) close() {
+	if r.sorter != nil {
+		_ = r.sorter.Close() // it holds only temporary data
+	}
+}
+
+// appendLetter appends l in the form that visitEncoded reads.
+func appendLetter(b []byte, l *state.Letter) ([]byte, error) {
+	value := bytes.NewBuffer(b)
+	if err := gob.NewEncoder(value).Encode(l); err != nil {
+		return nil, fmt.Errorf("sort a dead letter: %w", err)
+	}
+	return value.Bytes(), nil
+}
+
+func visitEncoded(value []byte, visit func(*state.Letter) error) error {
+	l := &state.Letter{}
+	if err := gob.NewDecoder(bytes.NewReader(value)).Decode(l); err != nil {
+		return fmt.Errorf("read a sorted dead letter: %w", err)
+	}
+	return visit(l)
+}

@@ -1,0 +1,216 @@
+package deadletter
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"math"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// The transaction ID of a row that was found late may be that of an UPDATE or a rewrite. So outbox.order_column corrects the order of byTransaction:
+// the letter of such a row moves as far as is needed to agree with the other letters of its key. No other letter moves.
+
+// place is where a letter is retried. Its binary form sorts by its fields.
+type place struct {
+	Rank   delivery.Rank
+	Slot   uint64 // even in the order of byTransaction; a letter that has moved has an odd one
+	Late   bool
+	Letter letterName
+}
+
+// letterName is a hash of the position of a letter.
+type letterName [32]byte
+
+func nameOf(l *state.Letter) letterName { return sha256.Sum256(l.Position.AppendText(nil)) }
+
+// A sort key is the slot of a letter and the rank of its row.
+const sortKeyBytes = 8 + 8
+
+// places has the sort keys of the open letters.
+type places struct {
+	keys  *spill.Table // by letterName
+	moved bool         // the order differs from that of byTransaction
+}
+
+// findPlaces reads the outbox tables if there are letters of late rows. The caller must close the result, even after an error.
+func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, error) {
+	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
+	ranks := delivery.NewRanks(r.o, r.opener)
+	defer ranks.Close()
+	if !ranks.Possible() {
+		return p, nil
+	}
+	err := queue.Scan(ctx, func(l *state.Letter) error {
+		if _, late := publish.FoundLate(l.Position); late && l.Outcome == state.Open {
+			return ranks.Want(l)
+		}
+		return nil
+	})
+	if err != nil {
+		return p, err
+	}
+	found, err := ranks.Read(ctx)
+	if errors.Is(err, table.ErrForbidden) {
+		r.o.Log.Warn().Err(err).Msg("rows that were found late are retried by transaction ID, because order_column cannot be read")
+		return p, nil
+	}
+	if !found {
+		return p, err
+	}
+	return p, p.fill(ctx, queue, ranks)
+}
+
+func (p *places) fill(ctx context.Context, queue state.Letters, ranks *delivery.Ranks) error {
+	ascending, descending := newPlaceSorter(), newPlaceSorter()
+	defer ascending.close()
+	defer descending.close()
+	var slot uint64
+	err := byTransaction(ctx, queue, func(l *state.Letter) (err error) {
+		if l.Outcome != state.Open {
+			return nil
+		}
+		slot += 2
+		at := place{Slot: slot, Letter: nameOf(l)}
+		_, at.Late = publish.FoundLate(l.Position)
+		if at.Rank, err = ranks.Of(l); err != nil {
+			return err
+		}
+		return ascending.add(at)
+	})
+	if err == nil {
+		err = p.moveAfterEarlier(ascending, descending)
+	}
+	if err == nil {
+		err = p.moveBeforeLater(descending)
+	}
+	return err
+}
+
+// moveAfterEarlier puts each late letter after the streamed ones with a lower rank. It passes the letters that have a rank on to descending.
+// If the row of a late letter is gone, its whole series stays as it is: the others could overtake it.
+func (p *places) moveAfterEarlier(ascending, descending placeSorter) error {
+	var series delivery.Digest
+	var last uint64 // the highest slot of a streamed letter in the series so far
+	var stays bool
+	return ascending.each(func(at place) error {
+		if at.Rank.Series != series {
+			series, last, stays = at.Rank.Series, 0, false
+		}
+		stays = stays || at.Late && at.Rank.N == 0
+		switch {
+		case stays || at.Rank.N == 0:
+			return p.set(at)
+		case !at.Late:
+			last = max(last, at.Slot)
+		case at.Slot < last:
+			at.Slot, p.moved = last+1, true
+		}
+		at.Rank.N = ^at.Rank.N
+		return descending.add(at)
+	})
+}
+
+// moveBeforeLater puts each late letter before all with a higher rank.
+func (p *places) moveBeforeLater(descending placeSorter) error {
+	var series delivery.Digest
+	var first uint64 // the lowest slot in the series so far
+	return descending.each(func(at place) error {
+		if at.Rank.Series != series {
+			series, first = at.Rank.Series, math.MaxUint64
+		}
+		if at.Late && at.Slot > first {
+			at.Slot, p.moved = (first-1)|1, true // first itself if it is odd: the ranks decide there
+		}
+		first, at.Rank.N = min(first, at.Slot), ^at.Rank.N
+		return p.set(at)
+	})
+}
+
+func (p *places) set(at place) error {
+	return p.keys.Add(at.Letter[:], binary.BigEndian.AppendUint64(nil, at.Slot), binary.BigEndian.AppendUint64(nil, at.Rank.N))
+}
+
+// scan is queue.Scan in the order of the events. It may leave out closed letters. Letters that are newer than p come last.
+func (p *places) scan(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
+	if !p.moved {
+		return byTransaction(ctx, queue, visit)
+	}
+	sorter := spill.NewValues("", sortKeyBytes, sortMemory)
+	defer sorter.Close() //nolint:errcheck // it holds only temporary data
+	var newer uint64
+	err := byTransaction(ctx, queue, func(l *state.Letter) error {
+		if l.Outcome != state.Open {
+			return nil
+		}
+		name := nameOf(l)
+		key, err := p.keys.First(name[:])
+		if err != nil {
+			return err
+		}
+		if key == nil {
+			newer++
+			key = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, math.MaxUint64), newer)
+		}
+		value, err := appendLetter(nil, l)
+		if err != nil {
+			return err
+		}
+		return sorter.Add(key, value)
+	})
+	if err != nil {
+		return err
+	}
+	for value, err := range sorter.Sorted() {
+		if err == nil {
+			err = visitEncoded(value, visit)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *places) close() { p.keys.Close() }
+
+// placeSorter sorts places in bounded memory.
+type placeSorter struct{ records *spill.Sorter }
+
+func newPlaceSorter() placeSorter {
+	return placeSorter{spill.New("", binary.Size(place{}), sortMemory)}
+}
+
+func (s placeSorter) add(at place) error {
+	record, err := binary.Append(nil, binary.BigEndian, at)
+	if err != nil {
+		return err
+	}
+	return s.records.Add(record)
+}
+
+func (s placeSorter) each(visit func(place) error) error {
+	for record, err := range s.records.Sorted() {
+		var at place
+		if err == nil {
+			_, err = binary.Decode(record, binary.BigEndian, &at)
+		}
+		if err == nil {
+			err = visit(at)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s placeSorter) close() {
+	_ = s.records.Close() // it holds only temporary data
+}

@@ -1,0 +1,310 @@
+// Package deadletter publishes dead letters after their cause is corrected: `walferry dlq retry`.
+package deadletter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// Result says what a retry has done.
+type Result struct {
+	Published  int `json:"published"`
+	Late       int `json:"late,omitempty"` // how many of these have not held back the later events of their key
+	Discarded  int `json:"discarded"`
+	Superseded int `json:"superseded,omitempty"` // closed, because a compacted topic has a newer value of their key
+	Open       int `json:"open"`                 // dead letters that remain
+	Parked     int `json:"parked"`               // how many of these only wait for an earlier one
+	// Reasons has the position and the reason of the first of the others.
+	Reasons []string `json:"reasons,omitempty"`
+}
+
+const (
+	maxReasons = 20
+	// A retry commits after this many dead letters, or after this time.
+	batchLetters, batchTime = 5000, time.Second
+	// ReplayID is the value of event.HeaderReplay in the records that a retry publishes.
+	ReplayID = "dlq-retry"
+)
+
+// retry is one call of Retry.
+type retry struct {
+	o           database.DB
+	from        *checkpoint.Checkpoint
+	owner       string // retries with different owners do not fence each other
+	opener      *delivery.Opener
+	lastValues  *delivery.LastValues
+	types       catalog
+	places      *places
+	discard     []string
+	onlyDiscard bool
+	refused     map[event.Position]string // dead letters that an earlier attempt has failed at, with the reason
+	batch       int                       // maximum number of dead letters in a commit
+	sent        event.Position            // the last dead letter that was published
+	result      Result
+
+	// The following fields belong to one attempt.
+	letters state.Retry
+	out     *publish.Command
+	closing Result    // what the next commit closes
+	due     time.Time // when that must be; zero if it closes nothing
+	reason  string    // why the last event was left out
+	alone   bool      // only the letter in sent is in flight, and it has ended connections before
+}
+
+// Retry publishes the database's open dead letters that the configuration and the topics now allow, in their order. It closes those whose
+// position is in discard without publishing them. It can be interrupted at any time, and fences any other Retry of the database.
+//
+// If a source has park_keys, only the bridge may call Retry, while it publishes nothing.
+func Retry(ctx context.Context, o database.DB, discard []string) (Result, error) {
+	return resolve(ctx, o, discard, false)
+}
+
+// Discard is like Retry, but publishes nothing. Result.Reasons names only dead letters that could not be discarded.
+func Discard(ctx context.Context, o database.DB, positions []string) (Result, error) {
+	return resolve(ctx, o, positions, true)
+}
+
+func resolve(ctx context.Context, o database.DB, discard []string, only bool) (Result, error) {
+	c, values, err := o.ReadProgress(ctx)
+	if err != nil || c == nil {
+		return Result{}, cmp.Or(err, o.NoCheckpoint())
+	}
+	o = o.Remember(values)
+	r := &retry{o: o, from: c, opener: delivery.NewOpener(o), types: catalog{}, discard: discard, refused: map[event.Position]string{}, batch: batchLetters}
+	r.owner, r.onlyDiscard = o.Source().Writer(values), only
+	r.lastValues = &delivery.LastValues{DB: o, Before: r.commit, Say: func(line string) { o.Log.Warn().Msg(line) }} // an open transaction would hold up its reading
+	r.places, err = r.findPlaces(ctx, o.Letters)
+	defer r.places.close()
+	if err != nil {
+		return Result{}, err
+	}
+	for {
+		r.alone = false
+		err := r.attempt(ctx)
+		refusal, ok := errors.AsType[*sink.PublishError](err)
+		switch {
+		case errors.Is(err, broker.ErrReopen), errors.Is(err, errInPart):
+		case broker.IsDisconnected(err) && r.alone:
+			r.refused[r.sent] = broker.EndsConnection
+		case !ok || refusal.Topic == o.Kafka.DeadLetterTopic || !r.permanent(err):
+			return r.result, err
+		case r.batch > 1: // the brokers reject a whole batch, so only a letter that is alone can be blamed
+			r.batch = 1
+		default:
+			r.refused[r.sent], r.batch = refusal.Why(), batchLetters
+		}
+	}
+}
+
+// CheckDiscard fails unless each position is that of a dead letter which can be discarded, or was. After a typing error, a retry would
+// publish the letter that was to be given up.
+func CheckDiscard(ctx context.Context, o database.DB, positions []string) error {
+	if len(positions) == 0 {
+		return nil
+	}
+	unknown := slices.Clone(positions)
+	err := o.Letters.Scan(ctx, func(l *state.Letter) error {
+		if at := l.Position.String(); l.Outcome != state.Published {
+			unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
+		}
+		return nil
+	})
+	if err == nil && len(unknown) > 0 {
+		err = hint.Errorf("`walferry dlq list` shows the positions", "nothing was retried or discarded: no open dead letter has the position %s", strings.Join(unknown, ", "))
+	}
+	return err
+}
+
+// permanent reports whether another attempt to publish an event would fail with err too.
+func (r *retry) permanent(err error) bool {
+	_, poison := errors.AsType[*route.PoisonError](err)
+	_, ofEvent := errors.AsType[sink.EventError](err)
+	class, _, known := r.o.Classify(err)
+	return poison || ofEvent && known && class != sink.Retry
+}
+
+// attempt goes through the open dead letters with one sink, until an event fails.
+func (r *retry) attempt(ctx context.Context) (err error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	defer r.lastValues.Close()
+	cfg, queue := delivery.Noting(r.o, r.o.Publishing()), r.o.Letters
+	cfg.Screen, cfg.Route.Headers = true, []route.Header{{Key: event.HeaderReplay, Value: []byte(ReplayID)}}
+	cfg.Retrying = true
+	if r.letters, err = queue.Retry(ctx, r.owner, cfg); err != nil {
+		return err
+	}
+	defer r.letters.Close(ctx)
+	r.out, r.closing, r.due = nil, Result{}, time.Time{}
+	r.result.Open, r.result.Parked, r.result.Reasons = 0, 0, nil
+	r.out, err = publish.Start(ctx, publish.Options{
+		DB: r.o, Rules: publish.Rules{LastValues: r.lastValues, LeftOut: r.leftOut}, Open: r.sink, Timeout: publish.Timeout,
+		Fail: func(err error) {
+			if _, ofEvent := errors.AsType[sink.EventError](err); !ofEvent { // the next commit reports an event, and its client can then still abort
+				fail(err)
+			}
+		},
+	})
+	if err != nil {
+		return err
+	}
+	defer r.out.Close()
+	err = r.places.scan(ctx, queue, func(l *state.Letter) error {
+		if err := r.letter(ctx, l); err != nil || r.closing.Published < r.batch && time.Now().Before(r.due) {
+			return err
+		}
+		return r.commit(ctx)
+	})
+	if err == nil {
+		err = r.commit(ctx)
+	}
+	if err == nil {
+		err = r.out.Finish(ctx)
+	}
+	return cmp.Or(context.Cause(ctx), r.letters.Sink().Failed(), err)
+}
+
+// sink returns the sink of the attempt. Another sink needs another attempt.
+func (r *retry) sink(context.Context) (sink.Sink, error) {
+	if r.out != nil {
+		return nil, broker.ErrReopen
+	}
+	return r.letters.Sink(), nil
+}
+
+func (r *retry) leftOut(_ context.Context, _ *decode.Event, cause error) error {
+	if r.reason = publish.Why(cause); r.permanent(cause) {
+		return nil
+	}
+	return cause
+}
+
+// letter publishes or discards l, or notes why it stays open.
+func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
+	s := delivery.NeverSent
+	switch r.reason = r.refused[l.Position]; {
+	case l.Outcome != state.Open:
+		return nil
+	case r.onlyDiscard && !slices.Contains(r.discard, l.Position.String()):
+		r.result.Open++
+		if l.Kind == state.KindParked {
+			r.result.Parked++
+		}
+		return nil
+	case !delivery.Passed(l, r.from.SystemID, r.from.Progress()):
+		r.reason = "it is newer than the checkpoint: let the bridge run, and retry again"
+	case slices.Contains(r.discard, l.Position.String()):
+		return r.close(ctx, l, state.Discarded, &r.closing.Discarded)
+	case r.reason == "" && l.Reason == broker.EndsConnection:
+		s, err = r.publishAlone(ctx, l)
+	case r.reason == "":
+		s, err = r.publish(ctx, l)
+	}
+	switch {
+	case err != nil:
+		return err
+	case s == delivery.Delivered:
+		if l.KeyHash == "" || !l.Position.InWAL() && !l.Position.IsRowName() || !r.o.Database.ParksKeys() {
+			r.closing.Late++
+		}
+		return r.close(ctx, l, state.Published, &r.closing.Published)
+	case s == delivery.Superseded:
+		return r.close(ctx, l, state.Superseded, &r.closing.Superseded)
+	case s == delivery.Parked:
+		r.result.Parked++
+	case len(r.result.Reasons) < maxReasons:
+		r.result.Reasons = append(r.result.Reasons, fmt.Sprintf("%s of %s: %s", l.Position, l.Where, r.reason))
+	}
+	r.result.Open++
+	for key := range r.opener.Keys(l) {
+		r.out.Parked.Add(key, delivery.Since{})
+	}
+	return nil
+}
+
+// publishAlone is publish for a letter that may end the connection again. It then stays open, and no other letter is sent twice.
+func (r *retry) publishAlone(ctx context.Context, l *state.Letter) (delivery.State, error) {
+	if err := r.commit(ctx); err != nil {
+		return delivery.NeverSent, err
+	}
+	r.sent, r.alone = l.Position, true
+	s, err := r.publish(ctx, l)
+	if err == nil {
+		err = r.letters.Sink().Flush(ctx)
+	}
+	r.alone = err != nil
+	return s, err
+}
+
+// errInPart ends an attempt, so that it commits none of the events of a dead letter that stays open.
+var errInPart = errors.New("only some events of a dead letter can be published")
+
+// publish publishes the events of l, and returns its state. If that is not a settled one, r.reason says why.
+func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.State, err error) {
+	if r.reason, err = r.types.complete(ctx, r.o, l); err != nil || r.reason != "" {
+		return delivery.NeverSent, err
+	}
+	if len(l.WAL) > decode.MaxBatch { // it may have many events, and be given up in their middle
+		if err := r.commit(ctx); err != nil {
+			return all, err
+		}
+	}
+	r.sent = l.Position
+	for ev, broken := range r.opener.Events(l) {
+		s := delivery.NeverSent
+		if broken != nil {
+			r.reason = publish.Why(broken)
+		} else if s, err = r.out.Publish(ctx, &publish.Item{Event: ev, At: time.Now(), Known: delivery.DeadLetter, Orphan: r.opener.Orphaned(l)}); err != nil {
+			return s, err
+		}
+		switch {
+		case !s.Settled() && all == delivery.Delivered:
+			r.refused[l.Position] = "one of its events: " + r.reason
+			return s, errInPart
+		case !s.Settled():
+			return s, nil
+		case all != delivery.Delivered:
+			all = s
+		}
+	}
+	return all, nil
+}
+
+func (r *retry) close(ctx context.Context, l *state.Letter, how state.Outcome, count *int) error {
+	if *count++; r.due.IsZero() {
+		r.due = time.Now().Add(batchTime)
+	}
+	return r.letters.Resolve(ctx, l, how)
+}
+
+func (r *retry) commit(ctx context.Context) error {
+	if r.due.IsZero() {
+		return nil
+	}
+	if err := r.letters.Commit(ctx); err != nil {
+		return err
+	}
+	r.result.Published += r.closing.Published
+	r.result.Late += r.closing.Late
+	r.result.Discarded += r.closing.Discarded
+	r.result.Superseded += r.closing.Superseded
+	r.closing, r.due = Result{}, time.Time{}
+	return nil
+}

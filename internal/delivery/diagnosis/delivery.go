@@ -1,0 +1,130 @@
+package diagnosis
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// CheckDelivery reports events that the bridge has not delivered, or cannot vouch for. The stored progress must agree with the source.
+// held says that a bridge holds the source. name is that under which a halt is reported.
+func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) error {
+	poison, err := halt.Read(ctx, d.DB)
+	if err != nil {
+		return err
+	}
+	switch n := poison.Note; {
+	case n == nil:
+	case n.Unproven:
+		d.Add(finding.Warning, name, "sessions fail at event "+n.Position+": "+n.Reason, halt.WhyUnproven, "walferry dlq show")
+	case !held: // a bridge that halts releases its source
+		d.Add(finding.Failure, name, "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
+			"no later event is published, and all wait in Postgres", "walferry dlq show")
+	}
+	if keys := poison.Unreadable; len(keys) > 0 {
+		d.Add(finding.Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
+			"find out who wrote them to "+d.DB.Store.Place()+"; walferry does not delete them")
+	}
+	d.checkBook(ctx)
+	if err := d.checkAudit(ctx); err != nil {
+		return err
+	}
+	return d.checkIDs(ctx)
+}
+
+func (d *Database) checkBook(ctx context.Context) {
+	const name, why = "dead letters", "consumers do not have these events"
+	book, err := delivery.Open(ctx, d.DB, nil)
+	if err != nil {
+		d.Add(finding.Note, name, "unknown: "+err.Error(), "there may be events that consumers do not have")
+		return
+	}
+	defer book.Close()
+	if book.Open == 0 {
+		d.OK(name, "none is open")
+	} else {
+		d.Add(finding.Warning, name, plural.Sprintf("%d {is|are} open, and %d {key is|keys are} parked", book.Open, len(book.Keys)), why,
+			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
+	}
+	if err := book.Omission.CheckSettled(); err != nil {
+		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` deletes nothing", Err: err}})
+	}
+	if why := book.WhyLost(); why != "" {
+		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle(d.DB))
+		return
+	}
+	var unproven, added []string
+	for _, t := range d.DB.Database.Outbox {
+		if parts := book.Added(t.Table); len(parts) > 0 {
+			added = append(added, parts...)
+		} else if polled := book.Class(t.Table) != ""; polled && book.Doubts(t.Table) || !polled && !book.Whole(t.Table) {
+			unproven = append(unproven, t.Table)
+		}
+	}
+	if len(added) > 0 {
+		d.Add(finding.Warning, "delivery", finding.Some(added)+" "+delivery.WhyAdded,
+			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(d.DB))
+	}
+	if len(unproven) == 0 {
+		return
+	}
+	if running := d.Running(); running != nil && running.Lost != "" {
+		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(d.DB))
+		return
+	}
+	causes := "an upgrade, a gap or the publication"
+	if book.Class(unproven[0]) != "" {
+		causes = "an upgrade, a gap or a change of the trigger or the partitions"
+	}
+	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),
+		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle(d.DB))
+}
+
+// checkIDs reports ids that may repeat within a topic, and claim checks whose rows the bridge may not look up.
+func (d *Database) checkIDs(ctx context.Context) error {
+	outbox := d.DB.Database.Outbox
+	var tables, columns, counted, grants []string
+	for _, t := range outbox {
+		tables, columns = append(tables, t.Table), append(columns, t.Columns[decode.RoleID])
+	}
+	var (
+		i              int
+		uuid, readable bool
+	)
+	rows, _ := d.Conn.Query(ctx, `select n::int - 1, atttypid = 'uuid'::regtype, has_column_privilege(c.oid, attnum, 'SELECT') and has_schema_privilege(s.oid, 'USAGE')
+		from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
+		join unnest($1::text[], $2::name[]) with ordinality as w(name, id, n) on name = nspname || '.' || relname
+		join pg_catalog.pg_attribute on attrelid = c.oid and attname = id order by n`, tables, columns)
+	_, err := pgx.ForEachRow(rows, []any{&i, &uuid, &readable}, func() error {
+		if !uuid && !strings.Contains(outbox[i].Topic, "{table.") {
+			counted = append(counted, tables[i])
+		}
+		if !readable && outbox[i].OnPoisonKind[string(route.TooLarge)] == config.ClaimCheck {
+			name, role := pgx.Identifier(strings.SplitN(tables[i], ".", 2)), replication.QuoteIdentifier(d.Conn.Config().User)
+			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT (%s) ON %s TO %[2]s;",
+				name[:1].Sanitize(), role, replication.QuoteIdentifier(columns[i]), name.Sanitize()))
+		}
+		return nil
+	})
+	if len(counted) > 0 && d.DB.SharesIDs() {
+		d.Add(finding.Note, "ids", "other tables may use the ids of "+finding.Some(counted),
+			"if they share a topic, a consumer that skips known ids drops events; walferry tells them apart by their content",
+			"use UUIDs, or give each table a topic of its own")
+	}
+	if len(grants) > 0 {
+		d.Add(finding.Warning, "claim checks", "role "+d.Conn.Config().User+" cannot look up their rows",
+			"if a large row is deleted before it is published, consumers get a reference to nothing", grants...)
+	}
+	return err
+}

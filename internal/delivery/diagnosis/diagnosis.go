@@ -1,0 +1,71 @@
+// Package diagnosis has the checks of `walferry doctor` that all sources share. Each source runs them among its own, where their conditions are met.
+package diagnosis
+
+import (
+	"cmp"
+	"context"
+	"regexp"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+// Timeout is how long all checks of one database together may take.
+const Timeout = 30 * time.Second
+
+// Database is a database that is being checked, with the findings so far.
+type Database struct {
+	finding.List
+	DB     database.DB // the source resolves its patterns
+	Conn   *pgx.Conn
+	Config *pgx.ConnConfig // that Conn was opened with
+
+	Broker         finding.Broker
+	Databases      int           // how many the configuration has
+	TransactionAge time.Duration // older transactions are reported; zero means one hour
+	// Running returns the status of the instance that knows best whether events move, or nil.
+	Running func() *monitor.Status
+	// Conclude turns the verdict of a source into that of `walferry status`. waits says that the source has something to deliver.
+	Conclude func(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement
+	// InspectTables returns the warnings about the outbox tables that `walferry init` prints too.
+	InspectTables func(context.Context, database.DB, *pgx.Conn) (finding.List, error)
+
+	Readable bool // there is a store, and it can be read; see InspectStore
+}
+
+// InspectStore lets the store check itself, and sets Readable. The caller reports the findings that apply to its source.
+func (d *Database) InspectStore(ctx context.Context, systemID string) (found finding.Store) {
+	if d.DB.Store != nil {
+		found = d.DB.Store.Check(ctx, systemID, d.Broker)
+		d.Readable = found.Unreadable == ""
+	}
+	return found
+}
+
+// ReportProgress reports a verdict, which may be nil, unless events move.
+func (d *Database) ReportProgress(v *guard.Judgement) {
+	const name, why = "progress", "no event is published meanwhile"
+	switch {
+	case v.Alarming():
+		d.Add(finding.Failure, name, v.Sentence(), why, withSQL(cmp.Or(v.Cure, "walferry status"))...)
+	case v.Is(guard.Decoding):
+		d.Add(finding.Note, name, v.Sentence(), why, v.Cure)
+	case v.Is(guard.Unknown):
+		d.Add(finding.Note, name, v.Sentence(), "events may be waiting")
+	}
+}
+
+var quotedStatement = regexp.MustCompile("`(SELECT [^`]*)`")
+
+// withSQL returns a cure, followed by its statement as a step of its own.
+func withSQL(cure string) []string {
+	if m := quotedStatement.FindStringSubmatch(cure); m != nil {
+		return []string{cure, m[1] + ";"}
+	}
+	return []string{cure}
+}

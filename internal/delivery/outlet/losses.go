@@ -1,0 +1,90 @@
+package outlet
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// WithLossWatch returns cfg with what a broker.LossWatcher sink needs. ctx need last only while the sink is opened.
+func (s *Session) WithLossWatch(ctx context.Context, cfg broker.Config) broker.Config {
+	cfg.Ends, cfg.Lost = s.storedEnds(), func(l broker.Loss) { s.reportLost(context.WithoutCancel(ctx), l) }
+	return cfg
+}
+
+// storedEnds returns the ends that are stored beside the checkpoint, by name.
+func (s *Session) storedEnds() map[string][]byte {
+	if s.Store == nil {
+		return map[string][]byte{}
+	}
+	return maps.Collect(state.Ends.In(s.Store.Values(), s.DB.CheckpointKey()))
+}
+
+// Ends implements checkpoint.Keeper.Ends.
+func (s *Session) Ends() map[string][]byte {
+	if a, ok := s.Sink.(broker.LossWatcher); ok {
+		return a.Ends()
+	}
+	return s.topics.Ends()
+}
+
+// awaitDisconnect ends a session whose sink has lost its broker. A broker that returns may have lost events, and an idle session would not find out.
+func (s *Session) awaitDisconnect(ctx context.Context) error {
+	if a, ok := s.Sink.(broker.LossWatcher); ok {
+		return a.Await(ctx)
+	}
+	return nil
+}
+
+const repairHint = "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
+
+// reportLost withdraws all proof of delivery, because it is not known which events are lost, and says so.
+func (s *Session) reportLost(ctx context.Context, l broker.Loss) {
+	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
+	defer cancel()
+	if err := s.feed.Doubt(ctx, 0); err != nil {
+		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
+	}
+	s.announceLoss(l)
+}
+
+// announceLoss shows a loss in the log, the status and the metric, and withdraws the totals of the audit.
+func (s *Session) announceLoss(l broker.Loss) {
+	s.feed.WithdrawTotals()
+	what := s.DB.Sink.Name() + " has lost events that it had acknowledged"
+	if l.Unproven {
+		what = "it is unknown whether " + s.DB.Sink.Name() + " has kept the events that it had acknowledged"
+	}
+	s.deleted.Store(l.Deleted, true)
+	s.Monitor.Lost.Add(float64(l.Events))
+	s.DB.Log.Error().Str("reason", l.What).Str("hint", repairHint).Msg(what)
+	lost := what + ": " + l.What + "; " + repairHint
+	s.Monitor.Update(func(r *monitor.Record) { r.Lost = lost })
+}
+
+// reportNotedTopics reports deleted topics that the sink does not know, such as those that only a backfill or a repair has published to.
+func (s *Session) reportNotedTopics(ctx context.Context) error {
+	readable, ok := s.DB.Broker.(broker.Readable)
+	if !ok || s.DB.Store == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
+	defer cancel()
+	values, err := s.DB.Store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	deleted, err := delivery.DeletedTopics(ctx, s.DB, values)
+	for _, t := range deleted {
+		_, reported := s.deleted.Load(t)
+		if !reported && !slices.Contains(readable.Acknowledged(t.Name, s.Ends()[t.Name]), t) {
+			s.announceLoss(broker.Loss{What: delivery.Title(t) + " was deleted", Events: 1, Deleted: t}) // the number is not known
+		}
+	}
+	return err
+}

@@ -1,0 +1,129 @@
+// Package outlet is where the events of any source go: the store, the sink, the publisher, dead letters, notes about halts, requests for
+// a retry, and the watch for lost events. A source opens a Session of it once it holds its slot or lease.
+package outlet
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// Runner is a source as the bridge runs it. It keeps what carries over from one session to the next.
+type Runner interface {
+	// Run runs one session, until stop is done or something fails. It reports whether the session has made progress.
+	Run(stop context.Context) (progress bool, err error)
+	// Maintain does what the source needs between sessions and after the last one, until ctx ends.
+	Maintain(ctx context.Context) error
+	// Own tells the guard what only this instance knows. It completes known, which follows from the state of the bridge.
+	Own(known guard.Own, r *monitor.Record) guard.Own
+	// Sent returns the last transaction whose events were handed to the sink, or the zero position if the source has no transactions.
+	Sent() event.Position
+	// AwaitChange waits until somebody changes the event at which the last session has halted. It returns false if ctx ends, or nobody can.
+	AwaitChange(ctx context.Context, at event.Position) bool
+	// CatchUp returns nil unless the source catches up. leads says whether this instance holds the source.
+	CatchUp(leads bool) *monitor.CatchUp
+	// Succeed takes over from the runner of an earlier bridge of the database, which may be of another kind.
+	Succeed(earlier Runner)
+}
+
+// Options are the wishes of the bridge's caller that concern its source. bridge.Options describes them.
+type Options struct {
+	AdoptSlot   bool
+	Until       event.LSN
+	RetainEvery time.Duration
+}
+
+// Outlet lives as long as its bridge. Unless a method says otherwise, it is for the goroutine that runs the sessions.
+type Outlet struct {
+	Options
+	DB      database.DB
+	Monitor *monitor.Monitor
+	// Classify returns the class of any error.
+	Classify func(error) sink.Class
+	// Retries reports whether the bridge would start a new session after an error.
+	Retries func(error) bool
+	// Finish ends the bridge. Call it once Options.Until is confirmed.
+	Finish func()
+
+	AcceptsGap bool // starts as DB.AcceptGap; cleared once a session has accepted a gap or found none
+	Streamed   bool // a session has connected to Postgres and the sink, so the credentials were once valid
+	Unnoted    bool // the note of the last halt could not be stored
+
+	sources   []*config.Routing // indexed by decode.Event.Source
+	where     func(source int) string
+	letterLog zerolog.Logger // logs dead letters, rate-limited to letterLines a minute
+	topics    *kafkasink.Topics
+
+	decisions map[event.Position]*halt.PoisonNote // the operator's dead-letter decisions, as loaded by the last session
+	requested time.Time                           // the last request to retry dead letters that a session has seen
+	lettered  string                              // the last value of state.LettersKey that a session has seen
+	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
+	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
+	search    search
+	failing   *failing  // of the current session
+	waiting   time.Time // see halt.PoisonNote.Waiting
+}
+
+// letterLines is the maximum number of dead letters logged per minute. The metric and the dead-letter topic still get every one.
+const letterLines = 10
+
+// OpenTimeout limits the time to connect and to take the source. Without it, a network that drops packets would block forever.
+const OpenTimeout = 30 * time.Second
+
+// NotesRetry is the delay before a failed read of the store is repeated.
+const NotesRetry = 5 * time.Second
+
+// New returns the outlet of db, whose Kafka sinks note in topics what the brokers acknowledge. The caller sets the functions and the Options.
+func New(db database.DB, m *monitor.Monitor, topics *kafkasink.Topics) *Outlet {
+	decoding := db.Decoding(true)
+	return &Outlet{
+		DB: db, Monitor: m, AcceptsGap: db.AcceptGap, sources: db.Database.Sources(), where: decoding.Where, topics: topics, judged: map[string]bool{},
+		letterLog: db.Log.Sample(&zerolog.BurstSampler{Burst: letterLines, Period: time.Minute}),
+	}
+}
+
+// SinkConfig returns the sink's configuration, with the callbacks that update the monitor.
+func (o *Outlet) SinkConfig() broker.Config {
+	cfg := o.DB.Publishing()
+	cfg.Observe, cfg.Resumes = o.Monitor.Observer(), true
+	cfg.Busy, cfg.Failing = o.Monitor.BusyKey.Store, o.failing.tell
+	logWaiting := cfg.Waiting
+	cfg.Waiting = func(why string) {
+		logWaiting(why)
+		o.Monitor.SetBlocked(why)
+	}
+	return cfg
+}
+
+// SeePause returns the pause among values, or nil, and shows it in the status. Any goroutine may call it.
+func (o *Outlet) SeePause(values state.Values) *state.Pause {
+	p := state.PauseOf(values, o.DB.CheckpointKey())
+	o.Monitor.Update(func(r *monitor.Record) { r.Pause = p })
+	return p
+}
+
+// AwaitNotes follows the slot's values in the checkpoint topic until done is true for them. It returns false if ctx ends first.
+func (o *Outlet) AwaitNotes(ctx context.Context, done func(values map[string][]byte) bool) bool {
+	for ; ctx.Err() == nil; wait.For(ctx, NotesRetry) {
+		err := o.DB.Store.Await(ctx, done)
+		if err == nil {
+			return true
+		}
+		o.DB.Log.Debug().Err(err).Msg("decisions cannot be read")
+	}
+	return false
+}

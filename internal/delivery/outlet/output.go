@@ -1,0 +1,102 @@
+package outlet
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// Send implements publish.Output. If an earlier session failed at ev or with its batch, it is sent in a batch of its own. Brokers reject whole
+// batches, so only this retry proves that ev is at fault.
+func (s *Session) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
+	s.attempt.note(ev)
+	n := s.Poison.Note
+	switch noted := n != nil && halt.CauseOf(n).At == ev.Position; {
+	case s.attempt.control != nil:
+		return s.sendControl(ctx, ev, at)
+	case noted && (n.Refused || n.Unproven && halt.Covers(&s.Poison, n, ev.Committed)):
+		return refusal(route.Ref(ev, ""), n.Reason)
+	case s.search.suspects(ev.Position):
+		return s.sendSuspect(ctx, ev, at)
+	case noted && !n.Unproven, s.suspects[ev.Position]:
+		return s.sendAlone(ctx, ev, at)
+	case s.search.careful:
+		return s.sendCarefully(ctx, ev, at)
+	}
+	return s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at)
+}
+
+// sendAlone sends an event after all earlier ones are acknowledged, and waits for its own acknowledgement.
+func (s *Session) sendAlone(ctx context.Context, ev *decode.Event, at time.Time) error {
+	s.alone = ev.Position
+	if err := s.feed.Separate(ctx); err != nil {
+		return err
+	}
+	if err := s.feed.Publish(ctx, s.Publisher.Traced(s.Sink), ev, at); err != nil {
+		return err
+	}
+	err := s.feed.Separate(ctx)
+	if err != nil {
+		s.attempt.single = new(route.Ref(ev, ""))
+	}
+	return err
+}
+
+// Settle implements publish.Output.
+func (s *Session) Settle(ctx context.Context) error {
+	if s.Sink == nil || s.feed.Atomic() {
+		return nil
+	}
+	return s.feed.Separate(ctx)
+}
+
+// Failed implements publish.Output. A session that only skips a transaction has no sink.
+func (s *Session) Failed() error {
+	if s.Sink == nil {
+		return nil
+	}
+	return s.Sink.Failed()
+}
+
+// SendLetter implements publish.Output. A dead letter is confirmed like any event.
+func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time) error {
+	if s.attempt.control != nil {
+		return s.feed.Publish(ctx, held{s.Sink}, &decode.Event{Position: l.Position}, at)
+	}
+	if l.Kind == route.Refused {
+		s.suspects = nil // the culprit is found
+	}
+	if err := s.feed.Publish(ctx, deadLetter{s.Sink, s.writer, l}, &decode.Event{Position: l.Position}, at); err != nil {
+		return err
+	}
+	s.reportLetter(l)
+	if noted := s.Poison.Note; noted != nil && (noted.Refused || noted.Unproven) && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
+		return s.feed.Separate(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
+	}
+	return nil
+}
+
+// reportLetter counts and logs a new dead letter. Any goroutine may call it.
+func (s *Session) reportLetter(l *state.Letter) {
+	s.Monitor.DeadLetters.Inc()
+	s.letterLog.Warn().Stringer("position", l.Position).Str("from", l.Where).Str("kind", string(l.Kind)).Str("reason", l.Reason).
+		Str("column", l.Column).
+		Str("topic", strings.TrimPrefix(s.DB.Letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
+}
+
+// deadLetter is a sink that stores a dead letter in place of the event that it is given.
+type deadLetter struct {
+	sink.Sink
+	writer state.LetterWriter
+	letter *state.Letter
+}
+
+func (l deadLetter) Publish(ctx context.Context, _ *decode.Event, at time.Time, done func(error)) error {
+	return l.writer.Add(ctx, l.Sink, l.letter, at, done)
+}

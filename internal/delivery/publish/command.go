@@ -1,0 +1,221 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/pgoutput"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// Options say how a command publishes.
+type Options struct {
+	database.DB
+	// Rules are those of the Publisher. Without LeftOut, the Command makes dead letters of rows, for which it needs Server.
+	Rules
+	Server replication.Server
+	Late   bool // the rows may be older than what the bridge has passed
+	// Open opens the sink. It is called again if a topic has changed.
+	Open func(context.Context) (sink.Sink, error)
+	Book *delivery.Book // if not nil, what it withholds is left out
+	// Doubted says that some rows were not sent although the Book takes them for delivered.
+	Doubted bool
+	// Inflight, if not nil, learns of each event that is sent.
+	Inflight *replication.Inflight
+	// Fail ends the command's context: when an event fails, or when none is acknowledged for Timeout.
+	Fail    func(error)
+	Timeout time.Duration // 0: no limit
+	Rate    float64       // maximum events per second; 0: no limit
+}
+
+// Timeout is Options.Timeout of the commands that have no flag for it.
+const Timeout = 5 * time.Minute
+
+// To returns an Options.Open for a broker.
+func To(b broker.Broker, cfg broker.Config) func(context.Context) (sink.Sink, error) {
+	return func(ctx context.Context) (sink.Sink, error) { return b.Open(ctx, cfg) }
+}
+
+// Command is a Publisher with a sink of its own. It is not safe for concurrent use.
+type Command struct {
+	*Publisher
+	// Unordered is true if a row was sent that is not known to be delivered, nor to be next in the stream.
+	Unordered bool
+
+	out  *direct
+	next event.Position // names the next dead letter
+	late Counts         // dead letters that the sink has made; Counts has them as delivered until Finish
+}
+
+// Start opens the sink of a Command.
+func Start(ctx context.Context, o Options) (*Command, error) {
+	out := &direct{Options: o, watchdog: watchdog{timeout: o.Timeout, fail: o.Fail}}
+	var err error
+	if out.sink, err = o.Open(ctx); err != nil {
+		return nil, err
+	}
+	if o.Rate > 0 {
+		out.limit = rate.NewLimiter(rate.Limit(o.Rate), max(1, int(o.Rate/10)))
+	}
+	var run [4]byte
+	_, _ = rand.Read(run[:]) // crypto/rand.Read never fails
+	c := &Command{out: out, next: event.Position{SystemID: o.Server.SystemID, Timeline: o.Server.Timeline, Index: uint64(binary.BigEndian.Uint32(run[:])>>2) << 32}}
+	o.Save = c.save
+	c.Publisher = New(o.DB, out, o.Rules)
+	out.traced = c.Traced
+	c.AllowLateLetters(out.sink, c.countLate)
+	return c, nil
+}
+
+func (c *Command) countLate(l *state.Letter) {
+	s := delivery.DeadLetter
+	if l.Kind == state.KindParked {
+		s = delivery.Parked
+	}
+	c.late[s]++
+	c.late[delivery.Delivered]--
+}
+
+// The index in the position of a row's dead letter has a flag, 30 random bits for the Command, and 32 for a counter.
+const lateFlag = 1 << 62
+
+// FoundLate reports whether a dead letter is that of a row which may be older than letters before it. run is the same for those of one Command.
+func FoundLate(at event.Position) (run uint64, late bool) {
+	return at.Index >> 32, !at.InWAL() && at.Index&lateFlag != 0
+}
+
+// Event publishes an event from the WAL. See Publisher.Publish.
+func (c *Command) Event(ctx context.Context, ev *decode.Event, at time.Time, broken error) (_ delivery.State, err error) {
+	it := Item{Event: ev, At: at, Broken: broken}
+	if c.out.Book != nil {
+		if it.Known, err = c.out.Book.Event(ev); err != nil {
+			return it.Known, err
+		}
+	}
+	return c.unlessWithheld(ctx, &it)
+}
+
+// Row publishes a row that was read from its table. See Publisher.Publish.
+func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowError) (_ delivery.State, err error) {
+	it := Item{Event: &row.Event, At: time.Now()}
+	if c.out.row = row; broken != nil {
+		it.Broken = broken
+	}
+	if c.out.Book != nil {
+		if it.Known, err = c.out.Book.Row(row); err != nil {
+			return it.Known, err
+		}
+	}
+	if it.Known == delivery.Delivered && c.out.Doubted {
+		it.Known = delivery.Unknown
+	}
+	if it.Known == delivery.LeftOut { // only a replay gets here with such a row, and it repeats what consumers have
+		it.Known = delivery.Unknown
+	}
+	switch {
+	case it.Known.Open():
+		c.hold(&row.Event)
+	case c.out.Late || it.Known == delivery.Unknown:
+		c.next.Index |= lateFlag // for all later rows too, so that they keep their order
+	}
+	s, err := c.unlessWithheld(ctx, &it)
+	c.Unordered = c.Unordered || s == delivery.Delivered && it.Known == delivery.Unknown
+	if e, ok := errors.AsType[*route.PoisonError](err); ok && c.LeftOut == nil {
+		err = row.Poisoned(e) // the row has no position to name it by
+	}
+	return s, err
+}
+
+func (c *Command) unlessWithheld(ctx context.Context, it *Item) (delivery.State, error) {
+	if it.Known.Withheld() {
+		c.Counts[it.Known]++
+		return it.Known, nil
+	}
+	return c.Publish(ctx, it)
+}
+
+func (c *Command) save(l *state.Letter) bool {
+	SaveRow(l, c.out.row)
+	l.Position = c.next
+	c.next.Index++
+	return true
+}
+
+// SaveRow gives the dead letter of a row the form of those from the WAL. It keeps only the configured columns: others may not be published.
+func SaveRow(l *state.Letter, row *table.Row) {
+	layout := row.Event.Layout
+	var values []pgoutput.Value
+	for i, column := range layout.Columns {
+		if layout.Columns.Index(column.Name) != i || layout.Types[i].OID == 0 {
+			continue
+		}
+		value := pgoutput.Null()
+		if text := row.Event.Value(i); text != nil {
+			value = pgoutput.Text(text)
+		}
+		l.Columns, l.Types, values = append(l.Columns, column.Name), append(l.Types, layout.Types[i]), append(values, value)
+	}
+	l.Where, l.WAL = row.Table(), pgoutput.AppendInsert(nil, row.TableOID, values)
+}
+
+// Finish waits until everything is acknowledged.
+func (c *Command) Finish(ctx context.Context) error {
+	o := c.out.Options.DB
+	err := c.out.Settle(ctx)
+	lettered := c.out.letters != nil
+	if err == nil {
+		for s, n := range c.late {
+			c.Counts[s] += n
+		}
+		lettered, c.late = lettered || c.late != Counts{}, Counts{}
+	}
+	if err == nil && c.LastValues != nil {
+		err = c.LastValues.Restore(ctx)
+	}
+	if err == nil && lettered && o.Database.ParksKeys() {
+		err = state.Put(ctx, o.Store, state.LettersKey.Of(o.CheckpointKey()), fmt.Appendf(nil, `{"version":1,"next":%q}`, c.next))
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// Close abandons what is not acknowledged.
+func (c *Command) Close() {
+	c.out.watchdog.stop()
+	if c.out.sink.Close(); c.out.letters != nil {
+		c.out.letters.Close()
+	}
+}
+
+// Lines tells a person what has become of the events that were not sent.
+func (c *Counts) Lines() (lines []string) {
+	say := func(n int64, text string) {
+		if n > 0 {
+			lines = append(lines, plural.Sprintf("%d event{|s} "+text, n))
+		}
+	}
+	say(c[delivery.DeadLetter], "{is a dead letter|are dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
+	say(c[delivery.Parked], "wait{s|} for a dead letter with {its|their} key")
+	say(c[delivery.Waiting], "{is|are} left to the bridge, which halts before an earlier event of {its|their} key")
+	say(c[delivery.HeldBack], "{is|are} left to polling, which publishes {it when it meets|them when they meet} progress.where")
+	say(c[delivery.Discarded], "{is|are} left out, because {its dead letter was|their dead letters were} discarded")
+	say(c[delivery.Superseded], "{is|are} left out as superseded: {its|their} topic is compacted, and a later event of {its|their} key was delivered")
+	say(c[delivery.Unknown], "{is|are} left out, because {its|their} topic is compacted, and may have had a later event of {its|their} key")
+	return lines
+}

@@ -1,0 +1,127 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/sink"
+)
+
+// direct is the Output of a Command.
+type direct struct {
+	Options
+	sink     sink.Sink
+	traced   func(sink.Sink) sink.Sink
+	letters  state.LetterWriter // nil until the first dead letter
+	limit    *rate.Limiter
+	watchdog watchdog
+	row      *table.Row // the current row; nil for events with a position
+}
+
+func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
+	if d.limit != nil {
+		if err := d.limit.Wait(ctx); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	for {
+		err := d.track(ctx, ev.Position, func(done func(error)) error { return d.traced(d.sink).Publish(ctx, ev, at, done) })
+		if !errors.Is(err, broker.ErrReopen) {
+			return err
+		}
+		if err := d.Settle(ctx); err != nil {
+			return err
+		}
+		d.sink.Close()
+		next, err := d.Open(ctx)
+		if err != nil {
+			return err
+		}
+		d.sink = next
+	}
+}
+
+func (d *direct) SendLetter(ctx context.Context, l *state.Letter, at time.Time) error {
+	if d.letters == nil {
+		d.letters = d.Letters.Writer()
+	}
+	return d.track(ctx, l.Position, func(done func(error)) error { return d.letters.Add(ctx, d.sink, l, at, done) })
+}
+
+// track calls send with the callback for its acknowledgement.
+func (d *direct) track(ctx context.Context, at event.Position, send func(done func(error)) error) (err error) {
+	done := func(err error) {
+		if err != nil {
+			d.Fail(err)
+		}
+	}
+	if d.row != nil {
+		done = d.row.Done(d.Fail)
+	} else if d.Inflight != nil {
+		if done, err = d.Inflight.Add(ctx, at.Index); err != nil {
+			return err
+		}
+	}
+	d.watchdog.count(1)
+	err = send(func(err error) {
+		d.watchdog.count(-1)
+		done(err)
+	})
+	if err != nil {
+		if d.watchdog.count(-1); d.Inflight != nil {
+			d.Inflight.Withdraw(at.Index)
+		}
+	}
+	return err
+}
+
+func (d *direct) Settle(ctx context.Context) error { return d.sink.Flush(ctx) }
+
+func (d *direct) Failed() error { return d.sink.Failed() }
+
+// watchdog ends a command if events are in flight and none is acknowledged for too long. A client may retry for ever, for example while a topic has
+// too few in-sync replicas. The bridge has none: it waits, and says so in its status.
+type watchdog struct {
+	timeout time.Duration
+	fail    func(error)
+
+	mu       sync.Mutex
+	inFlight int
+	timer    *time.Timer
+}
+
+// count adds n to the number of events in flight.
+func (w *watchdog) count(n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch w.inFlight += n; {
+	case w.timeout == 0:
+	case w.timer == nil:
+		err := hint.Errorf("`walferry doctor` checks the brokers; see their logs too, then run it again",
+			"the brokers have not acknowledged any event for %s", w.timeout)
+		w.timer = time.AfterFunc(w.timeout, func() { w.fail(err) })
+	case w.inFlight == 0:
+		w.timer.Stop()
+	case n < 0 || w.inFlight == n: // an event was acknowledged, or the first one was sent
+		w.timer.Reset(w.timeout)
+	}
+}
+
+func (w *watchdog) stop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.timeout = 0; w.timer != nil {
+		w.timer.Stop()
+	}
+}

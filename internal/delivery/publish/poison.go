@@ -1,0 +1,71 @@
+package publish
+
+import (
+	"errors"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/route"
+	"github.com/walferry/walferry/sink"
+)
+
+// KindOf returns what is wrong with the event that err is about. It is "" if the event itself is not at fault: a missing topic, right or column
+// must not turn every event into a dead letter.
+func KindOf(db *database.DB, err error) route.Kind {
+	contract, broken := errors.AsType[*decode.ContractError](err)
+	row, fromTable := errors.AsType[*table.RowError](err)
+	poison, rejected := errors.AsType[*route.PoisonError](err)
+	switch {
+	case broken && contract.TooLarge:
+		return route.TooLarge
+	case broken && !contract.AllRows:
+		return route.Invalid
+	case fromTable:
+		return row.Kind
+	case rejected:
+		return poison.Kind
+	}
+	if class, _, _ := db.Classify(err); class == sink.Poison {
+		return route.Refused
+	}
+	return ""
+}
+
+// Diverts reports whether the configuration makes dead letters of a source's events with that kind of fault.
+func Diverts(source *config.Routing, kind route.Kind) bool {
+	return kind == state.KindParked || kind != "" && source.Policy(kind) == config.DeadLetter
+}
+
+// UnsavedError wraps the error of an event that would be a dead letter if it were not too large to be kept.
+type UnsavedError struct{ error }
+
+func (e *UnsavedError) Unwrap() error { return e.error }
+
+// Why returns the reason why an event cannot be published, without naming the event.
+func Why(err error) string {
+	type reasoned interface {
+		error
+		Why() string
+	}
+	if e, ok := errors.AsType[reasoned](err); ok {
+		return e.Why()
+	}
+	return err.Error()
+}
+
+// Late is how every command says that it has delivered events out of the order of their key.
+const Late = "they may arrive after later events of their keys"
+
+// ColumnOf returns the column that keeps an event from being published, or "" if err names none.
+func ColumnOf(err error) string {
+	if e, ok := errors.AsType[*decode.ContractError](err); ok {
+		return e.Column
+	}
+	if e, ok := errors.AsType[*route.PoisonError](err); ok {
+		return e.Column
+	}
+	return ""
+}

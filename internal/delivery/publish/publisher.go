@@ -1,0 +1,238 @@
+// Package publish decides whether an event may be sent, and sends it. Every event passes a Publisher: those of the bridge, of both kinds of replay,
+// of recover, reconcile --repair, dlq retry and shadow. The bridge brings its own Output, and the others use a Command.
+package publish
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/route"
+)
+
+// Output sends what a Publisher has decided on.
+type Output interface {
+	// Send and SendLetter are sink.Sink.Publish, without the callback. Send gives its event to the sink that Publisher.Traced returns.
+	Send(ctx context.Context, ev *decode.Event, at time.Time) error
+	SendLetter(ctx context.Context, l *state.Letter, at time.Time) error
+	// Settle returns when no event that was sent can fail any more without the later ones.
+	Settle(ctx context.Context) error
+	// Failed is sink.Sink.Failed.
+	Failed() error
+}
+
+// Rules say what a Publisher does with an event that it must not send. Either Save or LeftOut is set.
+type Rules struct {
+	Parked     delivery.ParkedKeys  // may be nil; the Publisher adds to it
+	LastValues *delivery.LastValues // nil if each event is the newest of its key
+
+	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
+	Save func(l *state.Letter) bool
+	// Decided, if not nil, reports whether a person wants a dead letter of an event, whatever on_poison says. Any goroutine may call it.
+	Decided func(cause error, committed time.Time) bool
+
+	// LeftOut is for callers that make no dead letters. It gets each error of an event, and returns nil to continue without that event.
+	LeftOut func(ctx context.Context, ev *decode.Event, cause error) error
+	// Partial says that later events of a key may not follow. A key that has vanished from a compacted topic is then not brought back.
+	Partial bool
+
+	Spans Spans
+}
+
+// Counts says how many events a Publisher has left in each state. Delivered counts those that it has sent.
+type Counts [delivery.HeldBack + 1]int64
+
+// Publisher applies on_poison, park_keys and the state of an event. It is not safe for concurrent use.
+type Publisher struct {
+	Rules
+	Counts Counts
+
+	out     Output
+	sources []*config.Routing
+	router  *route.Router // without a topic prefix; the sink has its own
+	opener  *delivery.Opener
+	halting delivery.ParkedKeys // keys of events that were left out, and that the bridge halts before; it sends the later ones in order
+	message route.Message
+	db      *database.DB
+	begun   bool    // an event has come, whose context says whether there is a tracer
+	tracer  *tracer // nil if traces are off
+
+	parker  bool // the sink is the broker.Parker of a bridge
+	parking bool // it gets the current event only to park it
+}
+
+// New returns a Publisher for the events of a database.
+func New(o database.DB, out Output, rules Rules) *Publisher {
+	if rules.Parked == nil {
+		rules.Parked = delivery.ParkedKeys{}
+	}
+	return &Publisher{Rules: rules, out: out, halting: delivery.ParkedKeys{}, sources: o.Database.Sources(), router: route.New(o.RouteConfig()), opener: delivery.NewOpener(o), db: &o}
+}
+
+// Item is an event on its way to a Publisher.
+type Item struct {
+	Event  *decode.Event
+	At     time.Time      // when it was received
+	Known  delivery.State // what has become of it so far
+	Orphan bool           // later events of its key may have no rows, so a key that has vanished from a compacted topic is not brought back
+	// Broken, if not nil, says why it cannot be published. Event then has the values that could be read.
+	Broken error
+}
+
+// Publish sends an event, makes a dead letter of it, or leaves it out. It returns the state that the event has once that is acknowledged. After an
+// error, nothing more may be published.
+func (p *Publisher) Publish(ctx context.Context, it *Item) (s delivery.State, err error) {
+	sampled := p.trace(ctx, it)
+	if s, err = p.send(ctx, it); sampled {
+		p.tracer.unsent(s, err)
+	}
+	if err != nil {
+		if s, err = p.reject(ctx, it, err); err != nil {
+			return s, err
+		}
+	}
+	p.Counts[s]++
+	return s, nil
+}
+
+func (p *Publisher) send(ctx context.Context, it *Item) (delivery.State, error) {
+	if it.Broken != nil {
+		return delivery.NeverSent, it.Broken
+	}
+	if it.Known != delivery.Delivered && p.isParked(it.Event) {
+		return delivery.Parked, p.sendParked(ctx, it)
+	}
+	if it.Known == delivery.Waiting && len(p.halting) > 0 && p.halting.Has(delivery.KeyOf(p.router, it.Event), delivery.SinceEvent(it.Event)) {
+		return delivery.Waiting, nil
+	}
+	if p.LastValues != nil {
+		if older, err := p.superseded(ctx, it); older || err != nil {
+			return delivery.Superseded, err
+		}
+	}
+	return delivery.Delivered, p.out.Send(ctx, it.Event, it.At)
+}
+
+const whyParked = "an earlier event with its key is a dead letter"
+
+// isParked reports whether ev has to wait for the dead letter of an earlier event with its key.
+func (p *Publisher) isParked(ev *decode.Event) bool {
+	return len(p.Parked) > 0 && p.sources[ev.Source].ParkKeys && p.Parked.Has(delivery.KeyOf(p.router, ev), delivery.SinceEvent(ev))
+}
+
+// KindUndecided is the kind of the error for an event that may be older than the value of its key in a compacted topic.
+const KindUndecided route.Kind = "undecided"
+
+// superseded reports whether the event would replace a newer value in a compacted topic.
+func (p *Publisher) superseded(ctx context.Context, it *Item) (bool, error) {
+	topic, err := p.router.Topic(it.Event)
+	if err != nil {
+		return false, err
+	}
+	if compacts, err := p.LastValues.Compacts(ctx, topic); !compacts {
+		return false, err
+	}
+	if err := p.router.Fill(ctx, &p.message, it.Event); err != nil {
+		return false, err
+	}
+	standing, err := p.LastValues.Judge(ctx, it.Event, &p.message, it.Known)
+	held := it.Known.Open() && p.sources[it.Event.Source].ParkKeys // so no later event was sent
+	switch {
+	case err != nil:
+	case standing == delivery.Undecided && !held, standing == delivery.Vanished && (p.Partial || it.Orphan && !held):
+		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: "its topic is compacted, and its key may have a newer value there"}
+	case standing == delivery.Unordered && (!held || !it.Event.Position.InWAL()):
+		err = &route.PoisonError{EventRef: route.Ref(it.Event, topic), Kind: KindUndecided, Reason: p.LastValues.WhyUnordered(topic)}
+	}
+	return standing == delivery.Older, err
+}
+
+// reject handles an event that was not sent because of cause.
+func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery.State, error) {
+	ev, kind, s := it.Event, KindOf(p.db, cause), delivery.DeadLetter
+	if kind == state.KindParked {
+		s = delivery.Parked
+	}
+	switch {
+	case p.out.Failed() != nil:
+		return s, cause
+	case p.LeftOut != nil:
+		return p.leaveOut(ctx, it, cause)
+	case !Diverts(p.sources[ev.Source], kind) && (p.Decided == nil || !p.Decided(cause, ev.Committed)):
+		return s, cause
+	}
+	l := p.letterOf(ev)
+	l.Kind, l.Reason, l.Column = kind, Why(cause), ColumnOf(cause)
+	if !p.Save(l) {
+		return s, &UnsavedError{cause}
+	}
+	if err := p.park(ctx, l, ev); err != nil {
+		return s, err
+	}
+	return s, p.out.SendLetter(ctx, l, it.At)
+}
+
+// letterOf returns the dead letter of ev, without its bytes and its reason.
+func (p *Publisher) letterOf(ev *decode.Event) *state.Letter {
+	l := &state.Letter{Position: ev.Position, XID: ev.XID, Committed: ev.Committed, ID: string(ev.ID)}
+	if p.sources[ev.Source].ParkKeys && ev.AggregateID != nil {
+		l.KeyHash = state.Hash(ev.AggregateID)
+	}
+	return l
+}
+
+func (p *Publisher) leaveOut(ctx context.Context, it *Item, cause error) (delivery.State, error) {
+	err := p.LeftOut(ctx, it.Event, cause)
+	switch KindOf(p.db, cause) {
+	case state.KindParked:
+		return delivery.Parked, err
+	case KindUndecided:
+		return delivery.Unknown, err
+	}
+	if it.Known == delivery.Waiting { // the bridge will park its key, or halt
+		p.hold(it.Event)
+		if p.LastValues != nil && !Diverts(p.sources[it.Event.Source], KindOf(p.db, cause)) {
+			p.halting.Add(delivery.KeyOf(p.router, it.Event), delivery.Since{})
+		}
+	}
+	return delivery.NeverSent, err
+}
+
+// hold parks the key of ev for all events that follow, if its source has park_keys.
+func (p *Publisher) hold(ev *decode.Event) {
+	if p.sources[ev.Source].ParkKeys {
+		p.Parked.Add(delivery.KeyOf(p.router, ev), delivery.Since{})
+	}
+}
+
+// park makes later events with the keys of l follow it, if its source has park_keys. ev is its first event.
+func (p *Publisher) park(ctx context.Context, l *state.Letter, ev *decode.Event) error {
+	from := delivery.SinceEvent(ev)
+	if !ev.Position.InWAL() { // the rows that follow are later, whatever their transaction IDs are
+		from = delivery.Since{}
+	}
+	for key := range p.opener.Keys(l) {
+		if p.Parked.Has(key, from) {
+			continue
+		}
+		if len(p.Parked) >= delivery.MaxParked {
+			return tooManyParked(l)
+		}
+		// If the brokers reject an earlier event of the key, that one must be the first dead letter.
+		if err := p.out.Settle(ctx); err != nil {
+			return err
+		}
+		p.Parked.Add(key, from)
+	}
+	return nil
+}
+
+func tooManyParked(l *state.Letter) error {
+	return hint.Errorf("correct what makes the dead letters, run `walferry dlq retry`, and start walferry while that waits; or turn park_keys off",
+		"event %s would park more than %d keys", l.Position, delivery.MaxParked)
+}

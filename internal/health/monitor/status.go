@@ -1,0 +1,218 @@
+package monitor
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// State is what a bridge is doing.
+type State string
+
+// The states of a bridge.
+const (
+	Starting  State = "starting"         // no session yet
+	Waiting   State = "waiting"          // backing off after an error, before the next session
+	OnStandby State = "standby"          // waiting for the slot, which another instance holds
+	Streaming State = "streaming"        // publishing
+	Blocked   State = "blocked"          // as Streaming, but the broker does not take an event, and Status.Reason says what must change
+	Draining  State = "draining"         // waiting for the last acknowledgements
+	Paused    State = "paused"           // without a session until `walferry resume`
+	Stopped   State = "stopped"          // stopped on request
+	Failed    State = "failed"           // stopped until an operator fixes the cause
+	SlotLost        = State("slot_lost") // stopped: Postgres has removed WAL that the slot needs
+	InGap           = State("gap")       // stopped: events may be missing
+)
+
+// States has every State.
+var States = []State{Starting, Waiting, OnStandby, Streaming, Blocked, Draining, Paused, Stopped, Failed, SlotLost, InGap}
+
+// Halted reports whether the bridge has stopped and needs an operator's intervention.
+func (s State) Halted() bool { return s == Failed || s == SlotLost || s == InGap }
+
+// Status is a snapshot of a bridge's state, for operators and health probes. The admin API serves it as JSON.
+type Status struct {
+	Database string    `json:"database"`
+	Slot     string    `json:"slot"`
+	Polls    bool      `json:"polls,omitempty"` // the source is poll: there is no slot, and no LSN
+	State    State     `json:"state"`
+	Role     string    `json:"role"` // "leader" (holds the slot), "standby" (waits for the slot) or "none"
+	Since    time.Time `json:"since"`
+	Ready    bool      `json:"ready"`
+	Reason   string    `json:"reason,omitempty"` // why the bridge is not ready, or soon will not be
+	Hint     string    `json:"hint,omitempty"`   // what the operator should do if the bridge does not recover by itself
+
+	Sessions       int       `json:"sessions"` // Sessions, Events and DeadLetters count from the start of the process
+	Events         int64     `json:"events"`   // number of events that Kafka has acknowledged
+	DeadLetters    int64     `json:"dead_letters"`
+	Inflight       int64     `json:"in_flight_events"`
+	Behind         float64   `json:"seconds_behind"` // for how long the oldest undelivered event has waited, 0 if there is none
+	ConfirmedLSN   string    `json:"confirmed_lsn"`  // the last LSN confirmed to Postgres
+	Checkpoint     string    `json:"checkpoint_lsn,omitempty"`
+	LastProgress   time.Time `json:"last_progress,omitzero"` // the last time that Kafka acknowledged an event or none was in flight
+	LastEvent      time.Time `json:"last_event,omitzero"`    // when Kafka last acknowledged an event; zero if none since startup
+	LastError      string    `json:"last_error,omitempty"`
+	LastErrorAt    time.Time `json:"last_error_at,omitzero"`
+	Holder         string    `json:"holder,omitempty"`         // the client that holds the slot while this instance is on standby
+	WaitsFor       string    `json:"waits_for,omitempty"`      // what is holding up Postgres' stream: "standby" or "walsender"; with polling, "postgres"
+	UncheckedSince time.Time `json:"unchecked_since,omitzero"` // last successful check of slot and publication; zero unless overdue
+	Lost           string    `json:"lost,omitempty"`           // describes Kafka's latest loss of acknowledged events since startup
+	WALStatus      string    `json:"wal_status,omitempty"`
+	RestartLag     int64     `json:"restart_lag_bytes"`
+	ConfirmedLag   int64     `json:"confirmed_lag_bytes"`
+	// Pause is not nil while a pause is stored. The state may be another, such as that of a halted bridge.
+	Pause *state.Pause `json:"pause,omitempty"`
+	// Progress says whether events move, also if another instance publishes them. It is nil while nothing watches.
+	Progress *guard.Judgement `json:"progress,omitempty"`
+	// Room is nil if the slot has no limit, or cannot be read.
+	Room *guard.Room `json:"room,omitempty"`
+	// HeldBackBy is the open transaction that makes the slot keep WAL, or nil.
+	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
+	// CatchUp is nil with catch_up: off.
+	CatchUp *CatchUp `json:"catch_up,omitempty"`
+	// Undelivered is nil while the dead letters are not counted, or cannot be read.
+	Undelivered *Undelivered `json:"undelivered,omitempty"`
+	// Audit is the result of the latest audit. It is nil if the audit is off, or until the store was read.
+	Audit *audit.Report `json:"audit,omitempty"`
+	// Pruned is nil unless this instance of `walferry run` has pruned, because of the option keep.
+	Pruned *Pruned `json:"pruned,omitempty"`
+	// Ignored is nil unless this process has ignored logical messages that look like events in the last hour.
+	Ignored *IgnoredMessages `json:"ignored_messages,omitempty"`
+	// Synchronous is true if synchronous_standby_names matches walferry, so that Postgres treats it as a synchronous standby.
+	Synchronous bool `json:"synchronous_standby,omitempty"`
+	// BusyKey is nil unless the order of one key limits the speed.
+	BusyKey *broker.BusyKey `json:"busy_key,omitempty"`
+
+	// Unanswered is the reason why Kafka is not acknowledging events, if known.
+	Unanswered string `json:"unacknowledged_because,omitempty"`
+	// Retention is the status of the slot that keeps WAL for replays. It is nil if there is no such slot or it has not been checked yet.
+	Retention *RetentionStatus `json:"retention,omitempty"`
+
+	// Local is for `walferry run` itself, and no part of the API.
+	Local Local `json:"-"`
+}
+
+// stalledAfter is how long events may be in flight without progress before the bridge reports that it is not ready.
+const stalledAfter = 30 * time.Second
+
+// SynchronousStandby is the warning shown when Postgres treats walferry as a synchronous standby.
+const SynchronousStandby = "synchronous_standby_names takes walferry for a standby: " + SynchronousHarm + "; " +
+	"name the standbys instead of *: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby1)'; SELECT pg_reload_conf()"
+
+// SynchronousHarm describes the consequences when Postgres treats walferry as a synchronous standby.
+const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"
+
+// Status returns the current status. catchUp supplies the source's part of it.
+func (m *Monitor) Status(catchUp func(leads bool) *CatchUp) Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.status.Status
+	if lsn := event.LSN(m.Confirmed.Load()); lsn != 0 {
+		s.ConfirmedLSN = lsn.String()
+	}
+	s.Events, s.DeadLetters = int64(m.Acknowledged.Load()), Count(m.DeadLetters)
+	if m.status.Oldest != 0 {
+		s.Behind = max(0, time.Since(time.UnixMicro(m.status.Oldest)).Seconds()) // clock skew against Postgres could make this negative
+	}
+	switch s.State {
+	case OnStandby:
+		s.Role, s.Ready = "standby", true
+	case Paused: // ready, or else a rollout would wait for the end of the pause
+		s.Role, s.Ready, s.Reason = "none", true, string(Paused)
+		if s.Pause != nil {
+			s.Reason = s.Pause.String()
+		}
+	case Streaming, Draining:
+		s.Role, s.Ready = "leader", true
+		idle := time.Since(s.LastProgress)
+		stalled := s.Inflight > 0 && idle > stalledAfter
+		switch blocked := m.blocked.Load(); {
+		case blocked != nil && blocked.why != "":
+			why, since := blocked.why, blocked.since
+			s.State, s.Since, s.Unanswered = Blocked, since, why
+			s.Ready, s.Reason = time.Since(since) <= stalledAfter, m.Broker+" does not take an event: "+why
+		case stalled || s.Unanswered != "":
+			s.Ready, s.Reason = !stalled, m.Broker+" does not acknowledge"
+			if stalled {
+				s.Reason += ", " + idle.Round(time.Second).String() + " so far"
+			}
+			if s.Unanswered != "" {
+				s.Reason += ": " + s.Unanswered
+			}
+		case s.WaitsFor != "":
+			s.Ready, s.Reason = false, m.status.Waits
+		}
+	default:
+		s.Role, s.Reason = "none", string(s.State)
+		if s.LastError != "" {
+			s.Reason += ": " + s.LastError
+		}
+	}
+	s.BusyKey = m.BusyKey.Load()
+	s.Ignored = s.Ignored.recent()
+	s.CatchUp = catchUp(s.Role == "leader")
+	report := m.Watcher.Report()
+	s.addGuard(report)
+	s.addLag(report, m.backlog)
+	return s
+}
+
+// addGuard adds the guard's report, which may be nil, to a status that is complete otherwise.
+func (s *Status) addGuard(r *guard.Report) {
+	if r == nil {
+		return
+	}
+	s.Progress, s.Room, s.HeldBackBy = &r.Progress, r.Room, r.HeldBackBy
+	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
+	s.Local.Retained = r.Retained
+	switch {
+	case !r.Progress.SlotLost:
+	case s.Role == "leader": // the slot has been recovered since
+		s.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "the new slot has not been looked at yet"}
+	case s.State != SlotLost && s.State != InGap: // nothing else helps before that is fixed
+		s.Hint = r.Progress.Cure
+	}
+	if s.State == Paused && s.Progress.Is(guard.Flowing) { // the report is older than the pause
+		s.Progress = &guard.Judgement{Verdict: guard.Paused}
+	}
+	if s.State.Halted() && !s.Progress.Is(guard.Stalled) { // that needs no patience
+		s.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Seconds: r.Progress.Seconds, Reason: "the bridge has halted"}
+	}
+	if !s.Progress.Is(guard.Stalled) {
+		return
+	}
+	if s.Ready || s.WaitsFor == string(guard.Walsender) { // or else the session has a more exact reason
+		s.Ready, s.Reason = false, r.Progress.Reason
+	}
+	s.Hint = cmp.Or(s.Hint, r.Progress.Cure)
+}
+
+// Undelivered counts the events that the bridge has passed, and that consumers do not have.
+type Undelivered struct {
+	DeadLetters int64 `json:"open_dead_letters"` // the parked events too
+	ParkedKeys  int   `json:"parked_keys"`
+}
+
+// Pruned is the result of the latest attempt to delete old rows.
+type Pruned struct {
+	Time  time.Time `json:"time"`
+	Error string    `json:"error,omitempty"`
+}
+
+// Failed reports whether there is an error. p may be nil.
+func (p *Pruned) Failed() bool { return p != nil && p.Error != "" }
+
+// RetentionStatus describes the slot that retains WAL for `walferry replay`: how far back it reaches, and what it costs the server.
+type RetentionStatus struct {
+	Slot       string    `json:"slot"`
+	From       string    `json:"from_lsn,omitempty"`   // commits at or after this LSN can be replayed; empty if the slot cannot be read
+	FromTime   time.Time `json:"from_time,omitzero"`   // roughly when the oldest replayable event was published
+	WAL        int64     `json:"wal_bytes"`            // bytes of WAL that the server retains for the slot
+	CatalogAge int64     `json:"catalog_transactions"` // age, in transactions, of the slot's catalog_xmin, which holds back VACUUM
+	Problem    string    `json:"problem,omitempty"`
+}

@@ -1,0 +1,80 @@
+// Package kafka is Kafka as a broker.Broker: how its clients connect, what its errors mean, and how topics are read back.
+package kafka
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/sink"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// Broker implements broker.Broker and broker.Readable.
+type Broker struct {
+	Options
+	MaxRecords int               // limits the unacknowledged records of a sink
+	Clients    *Clients          // if nil, each client gets its own logger and dialer
+	Topics     *kafkasink.Topics // what consecutive sinks know of their topics; if nil, each starts anew
+}
+
+// Traits implements broker.Broker.
+func (b Broker) Traits() broker.Traits {
+	return broker.Traits{Name: "Kafka (" + strings.Join(b.Kafka.Brokers, ", ") + ")"}
+}
+
+// Open implements broker.Broker.
+func (b Broker) Open(ctx context.Context, cfg broker.Config) (sink.Sink, error) {
+	return b.OpenSink(ctx, b.SinkConfig(cfg))
+}
+
+// OpenSink is Open for a result of SinkConfig.
+func (b Broker) OpenSink(ctx context.Context, cfg kafkasink.Config) (_ sink.Sink, err error) {
+	if cfg.Client, err = b.Client(); err != nil {
+		return nil, err
+	}
+	opened, err := kafkasink.Open(ctx, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("brokers %s: %w", strings.Join(b.Kafka.Brokers, ", "), err)
+	}
+	return opened, nil
+}
+
+// SinkConfig returns the configuration of a Kafka sink, without the options for connecting.
+func (b Broker) SinkConfig(cfg broker.Config) kafkasink.Config {
+	k := kafkasink.Config{
+		Config: cfg.Config, Screen: cfg.Screen, PartitionsFrom: cfg.Like, Create: b.Creation(cfg.Created), Topics: b.Topics,
+		Compression: compression(b.Kafka.Compression), Linger: b.Kafka.Linger, Partitioner: b.Kafka.Partitioner, MaxBufferedRecords: b.MaxRecords,
+		MaxRequest: int(b.Kafka.MaxRequest),
+	}
+	if cfg.Using != nil {
+		k.Using = func(ctx context.Context, topic, id string) error {
+			return cfg.Using(ctx, broker.Identity{Name: topic, ID: id})
+		}
+	}
+	if cfg.Acked != nil {
+		k.Acknowledged = func(r *kgo.Record) {
+			if id, isEvent := kafka.Header(r, event.HeaderID); isEvent {
+				cfg.Acked(broker.Receipt{ID: string(id), Topic: r.Topic, Partition: r.Partition, Offset: r.Offset})
+			}
+		}
+	}
+	return k
+}
+
+// Creation returns the settings for creating missing topics. If created is nil, new topics are logged.
+func (b Broker) Creation(created func(topic string)) kafka.Creation {
+	t := b.Kafka.Topics
+	return kafka.Creation{Allowed: t.Create, Partitions: int32(t.Partitions), Replicas: int16(t.ReplicationFactor), Created: func(t kafka.NewTopic) {
+		if created != nil {
+			created(t.String())
+			return
+		}
+		b.Log.Info().Str("topic", t.Name).Int32("partitions", t.Partitions).Int16("replicas", t.Replicas).Msg("created a missing topic")
+	}}
+}

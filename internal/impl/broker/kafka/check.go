@@ -1,0 +1,14 @@
+package kafka
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/broker/kafka/checks"
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+// Check implements broker.Checked.
+func (b Broker) Check(ctx context.Context, cfg *config.Config, topics []string) finding.Broker {
+	return checks.Run(ctx, checks.Options{Config: cfg, Topics: topics, Client: b.Client, Create: b.Creation(nil)})
+}

@@ -1,0 +1,103 @@
+package kafka
+
+import (
+	"context"
+	"net"
+
+	"github.com/rs/zerolog"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/config/awsiam"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// Options say how to reach the brokers.
+type Options struct {
+	Kafka config.Kafka
+	Log   zerolog.Logger
+	Dial  func(ctx context.Context, network, addr string) (net.Conn, error) // nil: over TCP
+}
+
+// Clients holds the state that all Kafka clients of one bridge share. It outlives them, because each session creates new clients.
+type Clients struct {
+	log    *kafkaLogger
+	dialer *brokerDialer
+	sasl   []sasl.Mechanism // OAUTHBEARER keeps its token
+}
+
+// NewClients returns one logger and one dialer, which remembers the reachable broker addresses.
+func NewClients(o Options) *Clients {
+	return &Clients{newKafkaLogger(o.Log), newBrokerDialer(o), mechanisms(o.Kafka.SASL)}
+}
+
+// WhyUnacknowledged returns why the brokers are not acknowledging records, or "" if that is unknown. Call it regularly. While stalled is true,
+// the Kafka client's log is watched for a reason, which a later call returns.
+func (c *Clients) WhyUnacknowledged(stalled bool) string { return c.log.why(stalled) }
+
+// ClientOptions configure a Kafka client.
+type ClientOptions = []kgo.Opt
+
+// defaultBatch is kgo's limit for a batch. kgo refuses it if requests must be smaller.
+const defaultBatch = 1_000_012
+
+// Client returns the options for connecting to the brokers. Secrets are reread for each connection, because they may be rotated.
+func (b Broker) Client() (ClientOptions, error) {
+	c := b.Clients
+	if c == nil {
+		c = NewClients(b.Options)
+	}
+	opts := []kgo.Opt{kgo.SeedBrokers(b.Kafka.Brokers...), kgo.ClientID(b.Kafka.ClientID), kgo.WithLogger(c.log), kgo.WithHooks(c.log)}
+	if limit := int32(b.Kafka.MaxRequest); limit > 0 {
+		opts = append(opts, kgo.BrokerMaxWriteBytes(limit), kgo.ProducerBatchMaxBytes(min(limit, defaultBatch)))
+	}
+	if b.Kafka.RequestTimeout > 0 {
+		opts = append(opts, kgo.ProduceRequestTimeout(b.Kafka.RequestTimeout))
+	}
+	if _, err := b.Kafka.TLS.Load(); err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	if _, _, _, err := b.Kafka.SASL.Load(); err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	return append(opts, kgo.Dialer(c.dialer.dialer(b.Kafka.TLS.Load)), kgo.SASL(c.sasl...)), nil
+}
+
+func compression(name string) kgo.Opt {
+	if name == "lz4" {
+		return kafkasink.LZ4()
+	}
+	return kgo.ProducerBatchCompression(map[string]kgo.CompressionCodec{
+		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(), "zstd": kgo.ZstdCompression(),
+	}[name])
+}
+
+// mechanisms returns the configured SASL mechanism, or nil if SASL is off. The credentials are reread for each connection.
+func mechanisms(s config.SASL) []sasl.Mechanism {
+	load := func(context.Context) (scram.Auth, error) {
+		_, user, password, err := s.Load()
+		if err != nil {
+			err = &config.SecretsError{Err: err}
+		}
+		return scram.Auth{User: user, Pass: password}, err
+	}
+	switch s.Mechanism {
+	case config.OAuthBearer:
+		return []sasl.Mechanism{newBearer(s.OAuth)}
+	case config.MSKIAM:
+		return []sasl.Mechanism{msk{&awsiam.Login{Region: s.AWSRegion}}}
+	case "PLAIN":
+		return []sasl.Mechanism{plain.Plain(func(ctx context.Context) (plain.Auth, error) {
+			auth, err := load(ctx)
+			return plain.Auth{User: auth.User, Pass: auth.Pass}, err
+		})}
+	case "SCRAM-SHA-256":
+		return []sasl.Mechanism{scram.Sha256(load)}
+	case "SCRAM-SHA-512":
+		return []sasl.Mechanism{scram.Sha512(load)}
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+// Package consumers lists and replays the dead letters of Kafka consumers.
+package consumers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/kafka"
+)
+
+// timeout limits each wait for the brokers.
+const timeout = time.Minute
+
+// Cluster says how to reach the brokers, and how to create a replay topic.
+type Cluster struct {
+	Client []kgo.Opt
+	Create kafka.Creation
+
+	MaxRequest int // the limit of requests that Client has, or 0
+}
+
+// ErrNoTopic reports a topic of dead letters that does not exist.
+var ErrNoTopic = errors.New("name the topic that the consumer has in Config.DeadLetters")
+
+// List visits the consumers' dead letters in a topic, in the order of each partition.
+func (c Cluster) List(ctx context.Context, topic string, visit func(broker.Letter) error) error {
+	return c.read(ctx, topic, func(r *kgo.Record) error {
+		if group := header(r, broker.LetterGroup); group != "" {
+			return visit(broker.Letter{
+				Time: r.Timestamp.UTC(), By: group, Origin: originOf(r).String(), ID: header(r, event.HeaderID), Reason: header(r, broker.LetterError),
+			})
+		}
+		return nil
+	})
+}
+
+// read visits the committed records of a topic, up to its current end.
+func (c Cluster) read(ctx context.Context, topic string, visit func(*kgo.Record) error) error {
+	reader, err := kafka.NewReader(ctx, c.Client, kafka.ReaderOptions{Timeout: timeout})
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	switch partitions, err := reader.Partitions(ctx, topic); {
+	case err != nil:
+		return err
+	case partitions == 0:
+		return fmt.Errorf("topic %q does not exist: %w", topic, ErrNoTopic)
+	}
+	return reader.Read(ctx, []string{topic}, time.Time{}, visit, func(int64, int64) {})
+}
+
+func header(r *kgo.Record, key string) string {
+	value, _ := kafka.Header(r, key)
+	return string(value)
+}
+
+// origin is where a consumer first read the record that became a dead letter.
+type origin struct {
+	topic     string
+	partition int32
+	offset    int64
+}
+
+func originOf(r *kgo.Record) origin {
+	partition, _ := strconv.ParseInt(header(r, broker.LetterPartition), 10, 32)
+	offset, _ := strconv.ParseInt(header(r, broker.LetterOffset), 10, 64)
+	return origin{header(r, broker.LetterTopic), int32(partition), offset}
+}
+
+func (o origin) String() string { return fmt.Sprintf("%s/%d@%d", o.topic, o.partition, o.offset) }

@@ -1,0 +1,57 @@
+package kafka
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/internal/config/oauth"
+	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/sink"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// Classify implements broker.Broker.
+func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
+	if class, hint, ok = kafkasink.Classify(err); !ok && errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return ClassifyClient(err)
+	}
+	return class, hint, ok
+}
+
+// ClassifyClient returns the class of an answer that any Kafka client may get, and a hint for the operator. ok is false for other errors.
+func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+	switch {
+	case is(kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed):
+		return sink.Fatal, "grant the client WRITE, DESCRIBE and, for kafka.topics.create, CREATE on the topic; " +
+			"READ and DESCRIBE_CONFIGS as well on checkpoint.topic; and IDEMPOTENT_WRITE on clusters before 2.8; " +
+			"`walferry reconcile` needs READ and DESCRIBE_CONFIGS on all topics of events, and recover and init --backfill need READ", true
+	case is(kerr.TransactionalIDAuthorizationFailed):
+		return sink.Fatal, "grant the client WRITE on transactional IDs with the prefix walferry. If it may have no transactions, " + kafka.StateElsewhere, true
+	case is(kerr.UnsupportedForMessageFormat, kerr.UnsupportedCompressionType):
+		return sink.Fatal, "set kafka.compression to gzip or none, because some services take nothing else. If that does not help, the brokers lack idempotent producers", true
+	case is(kerr.PolicyViolation): // how Azure Event Hubs ends a request that it has throttled for too long
+		return sink.Retry, "the service may be throttling walferry: raise its throughput limit, or kafka.request_timeout", true
+	case is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState):
+		return sink.Fatal, "check kafka.sasl and the listener's mechanisms; with AWS_MSK_IAM, the policy must allow kafka-cluster:Connect", true
+	case is(kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.InvalidTxnState, kerr.OperationNotAttempted,
+		kerr.ConcurrentTransactions, kerr.UnknownServerError):
+		return sink.Retry, "", true // the next session starts with a new producer
+	case is(kerr.InvalidTimestamp):
+		return sink.Fatal, "compare this host's clock with the brokers'", true
+	}
+	return "", "", false
+}
+
+// IsTransient reports whether another attempt may succeed, unless err also has a cause that says otherwise, such as a bad certificate.
+func IsTransient(err error) bool {
+	return kerr.IsRetriable(err) || errors.Is(err, kgo.ErrClientClosed) || errors.Is(err, oauth.ErrNoToken)
+}
+
+// IsBadLogin reports whether the brokers have rejected a password or a token.
+func IsBadLogin(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) }

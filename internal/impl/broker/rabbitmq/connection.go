@@ -1,0 +1,201 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/sink"
+)
+
+const (
+	callLimit  = 15 * time.Second // for a login, and for each question
+	nodeLimit  = 5 * time.Second  // for a login, if there are other nodes to try
+	closeLimit = 250 * time.Millisecond
+	heartbeat  = 20 * time.Second // the client gives up after 30 s of silence
+	// maxFrame is the default of RabbitMQ and its clients. A consumer cannot receive properties that exceed its frame.
+	maxFrame = 128 << 10
+)
+
+// connection is a connection to RabbitMQ. The client's methods take no context, so they are ended by closing the socket.
+type connection struct {
+	*amqp.Connection
+	login  config.RabbitLogin
+	socket *socket
+}
+
+// connect logs in to one of the nodes, with freshly read secrets. It tries them in random order, so that a node which accepts logins but
+// cannot store messages does not get every session.
+func connect(ctx context.Context, cfg config.RabbitMQ) (*connection, error) {
+	login, err := cfg.Load()
+	if err != nil {
+		return nil, &config.SecretsError{Err: err}
+	}
+	nodes := login.Nodes()
+	if len(nodes) == 1 {
+		return connectNode(ctx, nodes[0], callLimit)
+	}
+	failures := make([]error, len(nodes))
+	for _, i := range rand.Perm(len(nodes)) {
+		c, err := connectNode(ctx, nodes[i], nodeLimit)
+		if err == nil || ctx.Err() != nil {
+			return c, err
+		}
+		failures[i] = err
+	}
+	return nil, noNode(failures)
+}
+
+// noNode joins the failures of all nodes. The result is fatal only if each of them is: a node that was just replaced knows no users yet.
+func noNode(failures []error) error {
+	decisive := max(0, slices.IndexFunc(failures, func(err error) bool {
+		class, _, _ := broker.Classify(err)
+		return class != sink.Fatal && !match.Of[*tls.CertificateVerificationError](err)
+	}))
+	all := failures[decisive]
+	for _, other := range slices.Delete(failures, decisive, decisive+1) {
+		all = fmt.Errorf("%w; %s", all, other.Error())
+	}
+	return all
+}
+
+func connectNode(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*connection, error) {
+	c, err := dial(ctx, login, limit)
+	if errors.Is(err, amqp.ErrCredentials) { // a server that has crashed fails in another way now
+		c, err = dial(ctx, login, limit)
+	}
+	if err == nil {
+		return c, nil
+	}
+	at := func(err error) error { return fmt.Errorf("connect to RabbitMQ at %s: %w", login.Addr, err) }
+	e, protocol := errors.AsType[*amqp.Error](err)
+	switch {
+	case !protocol:
+		return nil, at(err)
+	case errors.Is(err, amqp.ErrCredentials), code(err) == amqp.AccessRefused:
+		return nil, broker.NewError(sink.Fatal, "check user and password in sink.rabbitmq.url, or the name in the client certificate; "+
+			"the user guest may only connect from RabbitMQ's own host", at(ErrLogin))
+	case errors.Is(err, amqp.ErrSASL):
+		return nil, broker.NewError(sink.Fatal, "a login by password needs the mechanism PLAIN in auth_mechanisms; "+
+			"one by certificate needs EXTERNAL, and the plugin rabbitmq_auth_mechanism_ssl", at(ErrLogin))
+	case code(err) == amqp.NotAllowed && !strings.Contains(e.Reason, "limit"):
+		return nil, broker.NewError(sink.Fatal, "check the virtual host at the end of sink.rabbitmq.url, and give the user permissions in it: "+
+			"`rabbitmqctl set_permissions`", at(reason(err)))
+	}
+	return nil, broker.NewError(sink.Retry, "if this lasts, check that the port is that of AMQP, and that the URL has amqps:// for TLS", at(reason(err)))
+}
+
+func dial(ctx context.Context, login config.RabbitLogin, limit time.Duration) (*connection, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", login.Addr)
+	if err != nil {
+		return nil, err
+	}
+	stream := raw
+	if login.TLS != nil {
+		secure := tls.Client(raw, login.TLS)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			_ = raw.Close()
+			return nil, err
+		}
+		stream = secure
+	}
+	var auth amqp.Authentication = &amqp.ExternalAuth{}
+	if login.User != "" {
+		auth = &amqp.PlainAuth{Username: login.User, Password: login.Password.Reveal()}
+	}
+	properties := amqp.NewConnectionProperties()
+	properties.SetClientConnectionName("walferry")
+	c := &connection{login: login, socket: newSocket(stream, raw)}
+	err = c.call(ctx, func() (err error) {
+		c.Connection, err = amqp.Open(c.socket, amqp.Config{
+			SASL: []amqp.Authentication{auth}, Vhost: login.VHost, Heartbeat: heartbeat, FrameSize: maxFrame, Locale: "en_US", Properties: properties,
+		})
+		return err
+	})
+	if err != nil {
+		_ = c.socket.Close()
+		return nil, cmp.Or(c.socket.alert(), err)
+	}
+	return c, nil
+}
+
+// call runs methods of the client. If they take too long, or ctx ends, the connection ends too.
+func (c *connection) call(ctx context.Context, methods func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { _ = c.socket.Close() })
+	if err := methods(); stop() {
+		return err
+	}
+	return fmt.Errorf("no answer: %w", context.Cause(ctx))
+}
+
+// ask is call on a channel of its own, because the server refuses by closing the channel.
+func (c *connection) ask(ctx context.Context, question func(*amqp.Channel) error) error {
+	return c.call(ctx, func() error {
+		channel, err := c.Channel()
+		if err != nil {
+			return err
+		}
+		closed := channel.NotifyClose(make(chan *amqp.Error, 1))
+		err = question(channel)
+		_ = channel.Close()
+		select {
+		case e := <-closed:
+			if e != nil {
+				return e
+			}
+		default:
+		}
+		return err
+	})
+}
+
+// find returns nil if an exchange exists.
+func (c *connection) find(ctx context.Context, exchange string) error {
+	return c.ask(ctx, func(channel *amqp.Channel) error {
+		return channel.ExchangeDeclarePassive(exchange, amqp.ExchangeTopic, true, false, false, false, nil)
+	})
+}
+
+// create creates a durable topic exchange, unless one with that name exists.
+func (c *connection) create(ctx context.Context, exchange string, args amqp.Table) (created bool, err error) {
+	switch err := c.find(ctx, exchange); code(err) {
+	case amqp.NotFound:
+		err = c.declare(ctx, exchange, amqp.ExchangeTopic, args)
+		return err == nil, err
+	case amqp.AccessRefused: // a user who may only write cannot always look
+		return false, nil
+	default:
+		return false, err
+	}
+}
+
+// declare creates a durable exchange. If it exists and differs, the error says how.
+func (c *connection) declare(ctx context.Context, exchange, kind string, args amqp.Table) error {
+	return c.ask(ctx, func(channel *amqp.Channel) error {
+		return channel.ExchangeDeclare(exchange, kind, true, false, false, false, args)
+	})
+}
+
+// close says goodbye if the server listens, so that its log has no warning.
+func (c *connection) close() {
+	timer := time.AfterFunc(closeLimit, func() { _ = c.socket.Close() })
+	defer timer.Stop()
+	_ = c.Close()
+	_ = c.socket.Close()
+}

@@ -1,0 +1,115 @@
+package webhook
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/route"
+)
+
+const (
+	whyEndpoint  = "its events wait in Postgres, and soon those of the other endpoints too"
+	checkTimeout = 10 * time.Second
+)
+
+// Check implements broker.Checked. It sends no request, because a simple receiver would take any for an event.
+func (b Broker) Check(ctx context.Context, _ *config.Config, topics []string) finding.Broker {
+	k := finding.Broker{Name: "webhooks", List: b.each(ctx, (*client).check)}
+	k.Answered = !slices.ContainsFunc(k.List, func(f finding.Finding) bool { return f.Status == finding.Failure })
+	uncovered := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
+		return slices.ContainsFunc(b.Endpoints, func(w config.Webhook) bool { return route.Allows(w.Topics, topic) })
+	})
+	slices.Sort(uncovered)
+	const why, cure = "an event without an endpoint halts its database, or becomes a dead letter", "add the topic to an endpoint of sink.webhook"
+	for _, topic := range slices.Compact(uncovered) {
+		if strings.Contains(topic, "*") {
+			k.Suspect("topics", "no endpoint takes all of "+topic, why, cure+", or list the topics that occur in allowed_topics")
+		} else {
+			k.Add(finding.Failure, "topics", "no endpoint takes "+topic, why, cure)
+		}
+	}
+	return k
+}
+
+// Probe implements broker.Probed.
+func (b Broker) Probe(ctx context.Context) finding.List { return b.each(ctx, (*client).probe) }
+
+// each checks all endpoints at the same time.
+func (b Broker) each(ctx context.Context, check func(*client, context.Context, *finding.List)) finding.List {
+	found := make([]finding.List, len(b.Endpoints))
+	var checks sync.WaitGroup
+	for i, w := range b.Endpoints {
+		checks.Go(func() {
+			c, err := newClient(w)
+			if err != nil {
+				found[i].Fail("login", whyEndpoint, err)
+				return
+			}
+			defer c.close()
+			check(c, ctx, &found[i])
+		})
+	}
+	checks.Wait()
+	return slices.Concat(found...)
+}
+
+func (c *client) check(ctx context.Context, found *finding.List) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if err := c.authorize(ctx, http.Header{}); err != nil {
+		found.Add(finding.Failure, "login", err.Error(), whyEndpoint, "correct "+c.tokens.Key)
+	}
+	if proxy, _ := c.transport.Proxy(&http.Request{URL: c.url}); proxy != nil {
+		found.Add(finding.Note, "connection", "unknown: "+c.name+" is behind a proxy", "only `walferry doctor --send-test-event` can check it")
+		return
+	}
+	dial, port := (&net.Dialer{}).DialContext, "80"
+	if c.url.Scheme == "https" {
+		dial, port = (&tls.Dialer{Config: c.login.TLS}).DialContext, "443"
+	}
+	conn, err := dial(ctx, "tcp", net.JoinHostPort(c.url.Hostname(), cmp.Or(c.url.Port(), port)))
+	if err != nil {
+		a := noAnswer(err, false)
+		found.Add(finding.Failure, "connection", c.name+" "+a.what, whyEndpoint, cmp.Or(a.cure, "start the receiver, or "+checkURL))
+		return
+	}
+	_ = conn.Close() // nothing was sent
+	found.OK("connection", "%s takes connections; only --send-test-event checks its path and secret", c.name)
+}
+
+// probe posts an event that no outbox has.
+func (c *client) probe(ctx context.Context, found *finding.List) {
+	const name = "walferry.test"
+	id, now := "test_"+rand.Text(), time.Now()
+	m := &message{Data: flight{id: id}}
+	m.Topic, m.Time = name, now
+	m.Value = fmt.Appendf(nil, `{"id":%q,"type":%q,"timestamp":%q,"version":null,"data":{}}`, id, name, now.UTC().Format(time.RFC3339))
+	m.Add(event.HeaderID, []byte(id))
+	l := newLayout(Broker{}, broker.Config{Sources: []*config.Routing{{}}})
+	r := l.single(m)
+	if c.Batch > 1 {
+		r = l.batch([]*message{m})
+	}
+	switch a := c.post(ctx, r); a.meaning {
+	case accepted:
+		found.OK("test event", "%s answers %d", c.name, a.status)
+	case refused:
+		found.Add(finding.Warning, "test event", c.name+" "+a.what, "an event with this answer halts its database, or becomes a dead letter",
+			"let the receiver answer 2xx to the type "+name+", and 401 to a wrong signature")
+	default:
+		found.Add(finding.Failure, "test event", c.name+" "+a.what, whyEndpoint, cmp.Or(a.cure, "see the log of the receiver"))
+	}
+}

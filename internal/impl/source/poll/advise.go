@@ -1,0 +1,135 @@
+package poll
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+)
+
+// ReadServer is replication.ReadServer for polling, which needs no logical WAL. It leaves Timeline 0: some providers refuse the functions of the WAL.
+func ReadServer(ctx context.Context, conn *pgx.Conn) (s replication.Server, err error) {
+	var standby bool
+	err = conn.QueryRow(ctx, `select (select system_identifier::text from pg_control_system()), current_setting('server_version_num')::int,
+		current_database()::text, pg_is_in_recovery()`).Scan(&s.SystemID, &s.Version, &s.Database, &standby)
+	switch {
+	case err != nil:
+		return s, fmt.Errorf("read the server's settings: %w", err)
+	case s.Version < 140000:
+		return s, hint.Errorf("walferry needs Postgres 14 or later", "the server is Postgres %d", s.Version/10000)
+	case standby:
+		return s, replication.ErrInRecovery
+	}
+	return s, nil
+}
+
+func (t *Table) count(ctx context.Context, conn *pgx.Conn, settings, where string) (source.RowCount, error) {
+	rows, err := t.query(ctx, conn, localZone+settings,
+		fmt.Sprintf("select count(*) from (select from %s where %s limit %d) found", t.from(), where, source.MaxRowCount))
+	if err != nil {
+		return 0, t.explainRead(ctx, conn, err)
+	}
+	return source.RowCount(digits(rows[0][0])), nil
+}
+
+// Advise returns warnings about a table that can be polled. Call Inspect first.
+func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found finding.List) {
+	name := t.SQLName()
+	if indexed, err := t.indexed(ctx, conn); err != nil {
+		found.Add(finding.Warning, "index", "it is unknown whether table "+name+" has the index for polling", t.explain(conn, err).Error())
+	} else if !indexed {
+		how := "CONCURRENTLY"
+		if t.Kind == "p" { // Postgres refuses it for a partitioned table
+			how = ""
+		}
+		found.Add(finding.Warning, "index", "table "+name+" has no index for its rows that are not delivered",
+			"each poll reads the whole table, or sorts all rows that wait", t.DDL().IndexSQL(how))
+	}
+	if !t.Ordered() {
+		found.Add(finding.Warning, "order", "table "+name+" has no order_column, and its id is not a number",
+			"rows that wait together are published in the order of their ids, which may not be that in which they were written",
+			"set outbox.order_column to a column from a sequence, or else to a time")
+	}
+	if !t.Progress.Marks() && !t.StampsAll {
+		found.Add(finding.Note, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",
+			"a row that such a session inserts with an old value in "+t.Progress.Column+" is not published",
+			append(strings.Split(t.DDL().StampSQL(), "\n"), "then `walferry reconcile --repair` publishes such rows")...)
+	}
+	if d.Notify != "" && !t.Notifies {
+		found.Add(finding.Note, "notify", "table "+name+" has no trigger "+notifyTrigger,
+			"unless the services send the NOTIFY, its rows wait for poll.interval", strings.Split(t.DDL().NotifySQL(d.Notify), "\n")...)
+	}
+	return found
+}
+
+// indexed asks the planner whether it can find the pending rows without reading others, and sort them without reading all.
+func (t *Table) indexed(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	plan := func(rest string) (string, error) {
+		rows, err := run(ctx, conn, reading+alongIndex+"explain (format yaml) select t.xmin from "+t.from()+rest)
+		if err != nil {
+			return "", err
+		}
+		return string(rows[0][0]), nil
+	}
+	const filter = " Filter: "
+	if !t.Progress.Marks() { // Fits has found the index of the order column
+		found, err := plan(" where " + column(t.Progress.Column) + " = '1'")
+		return !strings.Contains(found, filter), err
+	}
+	where := " where " + t.unmarked("t.")
+	sorted, err := plan(where + " order by " + column(t.order()) + " limit 1")
+	if err != nil || strings.Contains(sorted, `Node Type: "Sort"`) {
+		return false, err
+	}
+	if !strings.Contains(sorted, filter) || !t.Columns[t.order()].Partial {
+		return !strings.Contains(sorted, filter), nil
+	}
+	found, err := plan(where) // while most rows are pending, the planner may prefer an index of all rows
+	return !strings.Contains(found, filter), err
+}
+
+// bloated is the number of dead rows from which on diagnoseTable warns, if they are also a fifth of the table.
+const bloated = 10_000
+
+// diagnoseTable is Advise with what takes longer, or passes.
+func (d *Database) diagnoseTable(ctx context.Context, conn *pgx.Conn, t *Table) finding.List {
+	found, name := d.Advise(ctx, conn, t), t.SQLName()
+	var dead, live int64
+	err := conn.QueryRow(ctx, `select coalesce(sum(n_dead_tup), 0)::bigint, coalesce(sum(n_live_tup), 0)::bigint from pg_stat_all_tables
+		where relid = $1 or relid in (select relid from pg_partition_tree($1::oid))`, t.OID).Scan(&dead, &live)
+	switch {
+	case err != nil:
+		found.Add(finding.Warning, "bloat", "the dead rows of table "+name+" are unknown", err.Error())
+	case dead >= bloated && dead > live/5:
+		found.Add(finding.Warning, "bloat", fmt.Sprintf("table %s has about %s dead rows, and %s live ones", name, humanize.Comma(dead), humanize.Comma(live)),
+			"polls step over them until VACUUM removes them, which it cannot do while an older transaction or slot exists",
+			"SELECT pid, xact_start FROM pg_stat_activity WHERE backend_xmin IS NOT NULL ORDER BY age(backend_xmin) DESC LIMIT 3;", "VACUUM "+name+";")
+	default:
+		found.OK("bloat", "table %s has about %s dead rows", name, humanize.Comma(dead))
+	}
+	if n, err := t.HeldBack(ctx, conn); err != nil {
+		found.Add(finding.Warning, "where", "it is unknown how many rows of table "+name+" are held back", err.Error())
+	} else if t.Progress.Where != "" {
+		found.OK("where", "progress.where holds back %s row{|s} of table %s", n, name)
+	}
+	if p := t.Progress; p.By == config.ByStatus || t.deletes() && p.Column != "" {
+		n, err := t.count(ctx, conn, "set local statement_timeout = '3s';", "("+t.At(Place{}).unsent()+" or "+t.At(Place{}).Delivered()+") is not true")
+		if err != nil {
+			found.Add(finding.Note, "status", "it is unknown whether table "+name+" has rows with another status", err.Error())
+		} else if n > 0 {
+			found.Add(finding.Warning, "status", plural.Sprintf("%s row{|s} of table %s {is|are} neither pending nor sent", n, name), "they are never published",
+				fmt.Sprintf("SELECT %s, count(*) FROM %s GROUP BY 1;", replication.QuoteIdentifier(p.Column), name),
+				"if they are to be published, add their status to progress.pending, or set progress.null_is_pending")
+		}
+	}
+	return found
+}

@@ -1,0 +1,158 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/wait"
+)
+
+const (
+	// writeTimeout limits a write. Without its synchronous standby, a commit would never end.
+	writeTimeout = 30 * time.Second
+	renewals     = 5 // in each Poll.Lease
+)
+
+// keeper stores what the broker has acknowledged, and renews the lease. It makes all writes of a Poller.
+type keeper struct {
+	*Poller
+	conn    *pgx.Conn
+	written time.Time // when the last successful write began
+	dirty   bool      // rows were acknowledged since
+	noticed bool      // a Notice has changed since
+	final   bool
+	markAt  []time.Time // by table: when a mark that has failed is tried again
+
+	endReads  func() // stops the poller in order
+	heeded    time.Time
+	handsOver bool
+}
+
+// run writes until ctx ends. A write in progress ends only with finishing, or its outcome would be unknown.
+func (k *keeper) run(ctx, finishing context.Context) error {
+	var settled chan struct{}
+	for {
+		wait, err := k.step(finishing, settled != nil)
+		if err != nil {
+			return err
+		}
+		if settled != nil {
+			close(settled)
+			settled = nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-k.queue.acked:
+		case <-time.After(wait):
+		case settled = <-k.settle:
+		}
+	}
+}
+
+// step writes what is due, or all if now is true. It returns the time until more is due.
+func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	rows, final := k.queue.take(k.db.Tables, k.lease.Places)
+	k.dirty, k.final = k.dirty || rows > 0, k.final || final
+	next, left := watchEvery, false
+	for i := range k.db.Tables {
+		if err := k.mark(ctx, i, now); err != nil {
+			return 0, err
+		}
+		if len(k.queue.toMark(i)) > 0 {
+			next, left = markAgain, true
+		}
+		if !now && time.Now().After(k.watches[i].due) {
+			k.notice(i, &ignoredRows, k.look(ctx, k.conn, i))
+		}
+	}
+	flush := k.wantsFlush.Swap(false)
+	if time.Since(k.written) >= k.period() || now && k.dirty || k.noticed || flush {
+		if _, err := k.write(ctx, ""); err != nil {
+			return 0, k.db.Entry.explain(k.conn, err)
+		}
+	}
+	if flush {
+		wait.Wake(k.flushed)
+	}
+	if k.final && !k.dirty && !left {
+		k.caughtUp.Store(true)
+	}
+	return min(next, k.period()-time.Since(k.written)), k.heed(ctx)
+}
+
+// period returns the time between two writes that mark no row.
+func (k *keeper) period() time.Duration {
+	if k.dirty {
+		return min(k.SaveEvery, k.db.Lease/renewals)
+	}
+	return k.db.Lease / renewals
+}
+
+// write stores the progress, renews the lease and runs sql, in one transaction.
+func (k *keeper) write(ctx context.Context, sql string) ([][][]byte, error) {
+	return k.writeMark(ctx, nil, sql)
+}
+
+// writeMark is write for sql that marks the rows of a counter.
+func (k *keeper) writeMark(ctx context.Context, marking *counter, sql string) ([][][]byte, error) {
+	for _, c := range k.queue.counters {
+		c.store(k.lease.Places, c == marking)
+	}
+	began, writes := time.Now(), k.lease.Writes
+	if k.dirty {
+		writes++
+	}
+	k.saving.begin("Postgres does not commit the progress: is a synchronous standby missing?")
+	rows, err := run(ctx, k.conn, writing+k.lease.saving(k.lease.Places, writes)+sql)
+	k.saving.end()
+	if err != nil {
+		return nil, err
+	}
+	k.lease.Writes, k.written, k.dirty, k.noticed = writes, began, false, false
+	k.writes.Store(writes)
+	k.renewedAt.Store(int64(began.Sub(k.started)))
+	wait.Wake(k.renewed)
+	return rows, nil
+}
+
+// finish stores all that is acknowledged, and releases the lease.
+func (k *keeper) finish(ctx context.Context) error {
+	_, err := k.step(ctx, true)
+	return cmp.Or(err, k.lease.Release(ctx, k.conn))
+}
+
+// testify copies the number of writes to the Store, until ctx ends, and then once more. An error only makes the witness older.
+func (p *Poller) testify(ctx, finishing context.Context) {
+	if p.db.Store == nil {
+		return
+	}
+	notes, err := p.db.Store.Notes()
+	if err != nil {
+		p.Log.Warn().Err(err).Msg(noWitness)
+		return
+	}
+	defer notes.Close()
+	for told, failed := p.witnessed, false; ; {
+		last := sleep(ctx, p.SaveEvery, nil) != nil
+		if writes := p.writes.Load(); writes != told {
+			err := p.db.testify(finishing, notes, p.lease.ID, writes)
+			if err == nil {
+				told = writes
+			} else if !failed {
+				p.Log.Warn().Err(err).Msg(noWitness)
+			}
+			failed = err != nil
+		}
+		if last {
+			return
+		}
+	}
+}
+
+const noWitness = "the witness of the progress cannot be written: a restore of the database may go unnoticed"

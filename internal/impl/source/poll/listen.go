@@ -1,0 +1,51 @@
+package poll
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/replication"
+)
+
+// listenAgain is the pause after LISTEN has failed.
+const listenAgain = 30 * time.Second
+
+// Listen opens a connection that gets the notifications of Poll.Notify. It refuses a pooler, which would leave the LISTEN to other clients.
+func (d *Database) Listen(ctx context.Context) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
+	cfg, err := d.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := replication.ConnectSQL(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := conn.Exec(ctx, "listen "+replication.QuoteIdentifier(d.Notify)); err != nil {
+		closeConn(ctx, conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// listen wakes the reader after each notification, until ctx ends. If that fails, rows only wait for the next poll.
+func (p *Poller) listen(ctx context.Context) {
+	for said := false; p.db.Notify != "" && ctx.Err() == nil; _ = sleep(ctx, listenAgain, nil) {
+		conn, err := p.db.Listen(ctx)
+		for err == nil {
+			wait.Wake(p.notified) // at first, for the rows from before LISTEN
+			if _, err = conn.WaitForNotification(ctx); err != nil {
+				closeConn(ctx, conn)
+			}
+		}
+		if !said && ctx.Err() == nil {
+			said = true
+			p.Log.Warn().Err(err).Msg("poll.notify has no effect for now: events wait for poll.interval")
+		}
+	}
+}

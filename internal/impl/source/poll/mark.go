@@ -1,0 +1,224 @@
+package poll
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+const (
+	markAgain = 100 * time.Millisecond
+	// markAttempts is how many marks of a table may fail in a row before walferry stops. Errors that pass do not count.
+	markAttempts = 5
+	// noEffectState is the SQLSTATE by which a mark reports that its rows are still pending.
+	noEffectState = "WF002"
+)
+
+// MarkFailures counts, by table, the marks that have failed since one succeeded. It outlives a Poller, because a mark may end the connection.
+type MarkFailures map[string]int
+
+// marker marks or deletes the delivered rows of a table, and says why that has failed.
+type marker struct{ table *Table }
+
+// marked is the result of markSQL.
+type marked struct {
+	Locked  []int   // the indexes of the rows that another transaction has locked
+	Rest    []int   // the indexes of all rows that are not marked
+	Changed int64   // how many rows another transaction has updated or deleted since they were read
+	IDs     []int64 // the idHash of each row that is marked now
+}
+
+// parseMarked reads the rows that markSQL returns.
+func parseMarked(rows [][][]byte) (m marked, err error) {
+	err = json.Unmarshal(rows[0][0], &m)
+	return m, err
+}
+
+// set returns the assignments that mark a row.
+func (m marker) set() string {
+	p := &m.table.Progress
+	set := replication.QuoteIdentifier(p.Column) + " = " +
+		map[string]string{config.ByStatus: literal(p.Sent), config.ByBoolean: "true", config.ByTimestamp: "now()"}[p.By]
+	if p.SentAt != "" {
+		set += ", " + replication.QuoteIdentifier(p.SentAt) + " = now()"
+	}
+	return set
+}
+
+// markSQL marks the versions of rows that were read. If a trigger or a rule leaves one of them pending, also as a new version or as a new row with
+// the same id, the transaction fails with noEffectState. So no query ever finds such a version, which would be published again.
+// then is SQL that follows the mark.
+func (m marker) markSQL(rows []rowID, then string) string {
+	t := m.table
+	const same = "t.ctid = g.place and t.xmin = g.writer and pg_relation_filenode(t.tableoid) = g.file"
+	lock, change, pending := "no key update", "update "+t.from()+" set "+m.set()+" from", t.unmarked("t.")
+	if t.deletes() {
+		lock, change, pending = "update", "delete from "+t.from()+" using", "false"
+	}
+	// The rows are looked for again by an index of their ids, or else among the pending ones. "is true" uses no index.
+	id, unmarked := column(t.id()), "("+t.unmarked("t.")+") is true"
+	if c := t.Columns[t.id()]; !c.Indexed || !c.NotNull {
+		id, unmarked = "format('%s', "+id+")", t.unmarked("t.")
+	}
+	body := strings.NewReplacer("$table", t.from(), "$tree", t.tree(), "$same", same, "$given", unnest(rows, "xid"), "$lock", lock, "$change", change,
+		"$pending", pending, "$unmarked", unmarked, "$id", id, "$hash", t.idHash(), "$state", noEffectState).Replace(`#variable_conflict use_column
+	declare walferry_mark record;
+	begin
+		with given as materialized (select * from $given with ordinality as g(writer, place, file, n)),
+		locked as materialized (select g.*, t.tableoid as relation, $id as id, $hash as hash from given g join $table on $same for $lock of t skip locked),
+		marked as ($change locked g where $same returning $pending as pending),
+		rest as materialized (select n, file, exists (select from $table where $same offset 0) as present from given g where n not in (select n from locked))
+		select array_agg(id) as ids, array_agg((relation, place)::text) as places, (select bool_or(pending) from marked) as pending,
+			set_config('walferry.marked', json_build_object('IDs', array_agg(hash), 'Locked', array(select n - 1 from rest where present order by n),
+				'Rest', array(select n - 1 from rest),
+				'Changed', (select count(*) from rest where not present and file in (select pg_relation_filenode(relid) from $tree)))::text, true)
+		into walferry_mark from locked;
+		set constraints all immediate; -- runs the deferred triggers
+		if walferry_mark.pending is not true and exists (select from pg_catalog.pg_class
+				where oid in (select relid from $tree) and (relhastriggers or relhasrules)) then
+			walferry_mark.pending := exists (select from $table where $id = any(walferry_mark.ids) and $unmarked
+				and (age(t.xmin) <= 0 or (t.tableoid, t.ctid)::text = any(walferry_mark.places)) offset 0);
+		end if;
+		if walferry_mark.pending then
+			raise 'rows are still pending after walferry has marked them' using errcode = '$state';
+		end if;
+	end`)
+	// lock_timeout is below the default of deadlock_timeout, so that a trigger's lock gives way to a service.
+	return localZone + `set local lock_timeout = '500ms';
+		set local enable_seqscan = off; set local enable_hashjoin = off; set local enable_mergejoin = off; set local work_mem = '16MB';
+		do ` + literal(body) + ";" + then + " select current_setting('walferry.marked')"
+}
+
+// mark marks or deletes the acknowledged rows of a table. Those that it cannot mark stay in the queue, so the reader leaves them out.
+func (k *keeper) mark(ctx context.Context, table int, now bool) error {
+	t, rows := &k.db.Tables[table], k.queue.toMark(table)
+	if len(rows) == 0 || !now && time.Now().Before(k.markAt[table]) {
+		return nil
+	}
+	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
+		return err
+	}
+	counter := k.queue.counters[table]
+	result, err := k.writeMark(ctx, counter, marker{t}.markSQL(rows, counter.unmarkedSQL(k.db.Entry)))
+	if err != nil {
+		return k.markFailed(ctx, table, err)
+	}
+	m, err := parseMarked(result)
+	if err != nil {
+		return fmt.Errorf("read the result of a mark in table %s: %w", t.SQLName(), err)
+	}
+	var left []rowID
+	for _, i := range m.Locked {
+		left = append(left, rows[i])
+	}
+	k.queue.marked(table, left)
+	counter.marked(m)
+	if len(left) < len(rows) {
+		delete(k.Failures, t.Name())
+	}
+	if len(left) == 0 || left[0] != rows[0] {
+		k.unmarkable[table].end()
+	}
+	if len(left) > 0 {
+		k.unmarkable[table].begin("delivered rows of table " + t.SQLName() + " cannot be marked: another transaction has locked them")
+	}
+	k.watches[table].marked(m.IDs)
+	k.notice(table, &changedRows, m.Changed)
+	return nil
+}
+
+// markFailed returns nil if the mark is to be tried again in this session. An SQLSTATE does not tell whether the lease has ended, because a trigger
+// may raise any. So a write without a mark decides that.
+func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
+	t := &k.db.Tables[table]
+	if k.conn.IsClosed() {
+		k.Failures[t.Name()]++
+		if k.Failures[t.Name()] >= markAttempts {
+			return k.giveUp(ctx, t, cause)
+		}
+		return fmt.Errorf("mark the delivered rows of table %s: %w", t.SQLName(), cause)
+	}
+	if _, err := k.write(ctx, ""); err != nil {
+		return t.explain(k.conn, err)
+	}
+	if e, ok := errors.AsType[*pgconn.PgError](cause); !ok || !passes(e.Code) || isRaised(e) {
+		k.Failures[t.Name()]++
+		if k.Failures[t.Name()] >= markAttempts {
+			return k.giveUp(ctx, t, cause)
+		}
+	}
+	k.markAt[table] = time.Now().Add(markAgain << k.Failures[t.Name()])
+	k.unmarkable[table].begin(marker{t}.describeFailure(cause))
+	return nil
+}
+
+// isRaised reports whether PL/pgSQL code has chosen the SQLSTATE and the message.
+func isRaised(e *pgconn.PgError) bool { return e.Routine == "exec_stmt_raise" }
+
+// describeFailure says why a mark has failed. It quotes only those messages of the server that have names and no values.
+func (m marker) describeFailure(cause error) string {
+	text := "delivered rows of table " + m.table.SQLName()
+	e, ok := errors.AsType[*pgconn.PgError](cause)
+	switch {
+	case !ok:
+		return text + " cannot be marked: " + cause.Error()
+	case e.Code == noEffectState:
+		return text + " are still pending after they were marked"
+	case e.Code == replication.LockNotAvailable && !isRaised(e):
+		return text + " cannot be marked: another transaction holds a lock that the mark needs"
+	case e.ConstraintName != "":
+		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): constraint %q refuses it", text, e.Code, e.ConstraintName)
+	case !isRaised(e) && (e.Code == "0A000" || strings.HasPrefix(e.Code, "42") && e.Code != "42601"):
+		return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): %s", text, e.Code, e.Message)
+	}
+	return fmt.Sprintf("%s cannot be marked (SQLSTATE %s): the server's log says why", text, e.Code)
+}
+
+// giveUp returns the error that stops walferry. It uses a new connection, because the mark may have ended the keeper's.
+func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
+	defer cancel()
+	reason := marker{t}.describeFailure(cause)
+	if conn, err := k.db.Connect(ctx); err == nil {
+		defer closeConn(ctx, conn)
+		present := *t
+		if unfit, ok := errors.AsType[*hint.Error](present.Inspect(ctx, conn)); ok { // such as a missing right, for which it has a better hint
+			return unfit
+		}
+		if names := (marker{t}).reactions(ctx, conn); names != "" {
+			reason += "; a mark runs " + names
+		}
+	}
+	return hint.Errorf("correct outbox.progress, or the table's constraint, trigger or rule: until then each start publishes these rows again", "%s", reason)
+}
+
+// reactions names the triggers and rules that a mark runs. It returns "" if there are none, or if they cannot be read.
+func (m marker) reactions(ctx context.Context, conn *pgx.Conn) string {
+	t := m.table
+	const onInsert, onDelete, onUpdate = 4, 8, 16 // bits of tgtype
+	events, ruleEvent := onUpdate, "2"
+	if t.deletes() {
+		events, ruleEvent = onDelete, "4"
+	} else if t.Kind == "p" { // the row may move to another partition
+		events |= onInsert | onDelete
+	}
+	rows, err := run(ctx, conn, fmt.Sprintf(`set local lock_timeout = '1s'; select string_agg(name, ', ' order by name) from (
+		select format('trigger "%%s"', tgname) as name from pg_catalog.pg_trigger
+			where tgrelid in (select relid from %s) and not tgisinternal and tgenabled in ('O', 'A') and tgtype & %d <> 0
+		union select format('rule "%%s"', rulename) from pg_catalog.pg_rewrite where ev_class = %d and ev_enabled in ('O', 'A') and ev_type = '%s') found`,
+		t.tree(), events, t.OID, ruleEvent))
+	if err != nil {
+		return ""
+	}
+	return string(rows[0][0])
+}

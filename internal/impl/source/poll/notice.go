@@ -1,0 +1,89 @@
+package poll
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+const (
+	noticeFor = time.Hour // how long a Notice is shown after its last row
+	logEvery  = time.Minute
+)
+
+// Notice counts rows that show a problem which does not stop polling. It is stored with the progress, so that commands can show it.
+// Each session begins without one.
+type Notice struct {
+	Rows int64     `json:"rows"`
+	Last time.Time `json:"last"`
+}
+
+// Counter is a metric.
+type Counter interface{ Add(float64) }
+
+// noticeKind describes one of the notices of a Place.
+type noticeKind struct {
+	name, found, why, cure string // found takes the number of rows and the table
+	of                     func(*Place) *Notice
+	counter                func(*Poller) Counter
+}
+
+var (
+	ignoredRows = noticeKind{
+		name:    "ignored rows",
+		found:   "at least %s new rows of table %s are neither pending nor marked by walferry",
+		why:     "they are not published",
+		cure:    "make outbox.progress fit the values that services write, or stop the other relay that marks these rows",
+		of:      func(p *Place) *Notice { return &p.Ignored },
+		counter: func(p *Poller) Counter { return p.Ignored },
+	}
+	changedRows = noticeKind{
+		name:    "other relay",
+		found:   "%s rows of table %s were changed or deleted by another writer after walferry had read them",
+		why:     "if another relay still runs, consumers get events twice and out of order",
+		cure:    "stop each instance of the other relay. A service should not update a row while it is pending",
+		of:      func(p *Place) *Notice { return &p.Changed },
+		counter: func(p *Poller) Counter { return p.Changed },
+	}
+)
+
+// Notices returns warnings about what the last poller has noticed in the table.
+func (r Rows) Notices() (found finding.List) {
+	t, p := r.table, r.place
+	for _, kind := range []*noticeKind{&ignoredRows, &changedRows} {
+		if n := kind.of(&p); n.Rows > 0 && time.Since(n.Last) < noticeFor {
+			text := fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ", the last at " + n.Last.Format(time.RFC3339)
+			found.Add(finding.Warning, kind.name, text, kind.why, kind.cure)
+		}
+	}
+	return found
+}
+
+// notice counts and logs rows of a table. The next write stores them.
+func (k *keeper) notice(table int, kind *noticeKind, rows int64) {
+	if rows == 0 {
+		return
+	}
+	t := &k.db.Tables[table]
+	p := k.lease.Places[t.Name()]
+	n := kind.of(&p)
+	n.Rows, n.Last = n.Rows+rows, time.Now().UTC()
+	k.lease.Places[t.Name()], k.noticed = p, true
+	kind.counter(k.Poller).Add(float64(rows))
+	if k.mayLog(t.Name(), kind.name) {
+		k.Log.Warn().Str("table", t.Name()).Str("hint", kind.cure).Msg(fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ": " + kind.why)
+	}
+}
+
+// mayLog limits each warning about a table to one in logEvery.
+func (p *Poller) mayLog(table, warning string) bool {
+	key := [2]string{table, warning}
+	if time.Since(p.logged[key]) < logEvery {
+		return false
+	}
+	p.logged[key] = time.Now()
+	return true
+}

@@ -1,0 +1,116 @@
+// Package poll finds events by querying the outbox tables. It needs no logical replication, and works through a pooler in transaction mode.
+//
+// Its traps:
+//   - `id > last` loses a row that commits late. So either the row holds its progress, or progress is a snapshot: a window has the rows that a new
+//     snapshot sees and the last one did not. Waiting for xmin instead would stall behind any long transaction.
+//   - Transaction IDs are not in the order of a key's events. So a window is sorted by the order column.
+//   - A cursor over pending rows would pass a late row, and then send a later one of its key. So each query starts at the first pending row, and
+//     leaves out those in flight.
+//   - A snapshot from before a rewrite finds the table empty, which would end a window. So each read begins with table.Lock.
+//   - An attached partition has rows with old transaction IDs: see Parts.
+//   - With synchronous_commit = off, a crash may take back a row that was read. So a row is published only when its WAL is flushed.
+//   - A pooler gives each transaction another session. So there is no session state, and a lease instead of a lock.
+//   - A pooler hides a crash of Postgres, which may then use transaction IDs again. So each transaction looks for its lease in an unlogged
+//     table, which a crash empties. The next session starts from stored progress, whose commit is later than all IDs that it covers.
+//   - A frozen process must hold no lock. So each transaction is one message, which Postgres commits without waiting for the client.
+//   - A service may change a row between the read and the mark. So a mark names one version of a row, and never waits for a row's lock.
+//   - Progress is restored with the rows. So the store keeps a witness, and a snapshot counts only for the cluster and table that it was taken for.
+//   - A row looks delivered once its dead letter is stored, and what it looks like depends on the configuration. So the Record says where the letters
+//     are and how progress was kept, and Check compares. Progress follows a table by its OID.
+package poll
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// Database is a polled database with its tables.
+type Database struct {
+	config.Poll
+	Entry      Entry
+	Tables     []Table
+	ConnConfig func() (*pgx.ConnConfig, error)
+	Store      state.Store   // keeps the witness; may be nil
+	Key        string        // the keys of the values in Store begin with it
+	SaveEvery  time.Duration // checkpoint.interval
+	Letters    string        // where dead letters are kept; "" if nowhere
+}
+
+// Connect opens a connection that may pass a pooler. It has a time limit, because a proxy may accept the connection and never answer.
+func (d *Database) Connect(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, nil) }
+
+// connect is Connect. If rows is not nil, all that the server sends passes it.
+func (d *Database) connect(ctx context.Context, rows *abridger) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
+	cfg, err := d.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	if rows != nil {
+		cfg = cfg.Copy()
+		cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+			*rows = abridger{from: bufio.NewReaderSize(r, 32<<10)}
+			return pgproto3.NewFrontend(rows, w)
+		}
+	}
+	return replication.ConnectPooled(ctx, cfg)
+}
+
+func closeConn(ctx context.Context, conn *pgx.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx) // it has no open transaction
+}
+
+// The beginnings of transactions. Statistics do not know which rows are new or pending, so the plans are not left to them.
+var (
+	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(map[string]string{
+		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
+	})
+	writing = "set transaction isolation level read committed;" + replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}) +
+		"select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true);"
+)
+
+// run sends statements as one message, which makes them one transaction, and returns the rows of the last.
+func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	return results[len(results)-1].Rows, nil
+}
+
+// reading returns the beginning of a transaction that reads the table's rows. settings is SQL that precedes its lock.
+func (t *Table) reading(settings string) string {
+	return reading + settings + table.Lock(replication.Table{Schema: t.Query.Table.Schema, Name: t.Query.Table.Name})
+}
+
+// query runs statements that read the table's rows, as one transaction. It returns the rows of the last.
+func (t *Table) query(ctx context.Context, conn *pgx.Conn, settings, sql string) (rows [][][]byte, err error) {
+	err = table.Retry(func() (err error) {
+		rows, err = run(ctx, conn, t.reading(settings)+sql)
+		return err
+	})
+	return rows, err
+}
+
+var literal = replication.QuoteLiteral
+
+func isTrue(value []byte) bool { return string(value) == "t" }
+
+const insufficientPrivilege = "42501"
+
+var isLocked = match.SQLState(replication.LockNotAvailable)

@@ -1,0 +1,161 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/walferry/walferry/internal/lib/wait"
+)
+
+// queue holds the rows that are read, and whose delivery is not stored.
+type queue struct {
+	acked, room chan struct{}    // wake the keeper, and the reader
+	counters    map[int]*counter // by table; see Poller.Count
+
+	mu       sync.Mutex
+	batches  []*batch
+	unmarked [][]rowID // by table: acknowledged rows that are not marked yet
+}
+
+// push adds a batch. An empty one only carries a snapshot, so it is left out while others wait: the next has a later one.
+func (q *queue) push(b *batch) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(b.rows) > 0 || b.final || len(q.batches) == 0 {
+		q.batches = append(q.batches, b)
+	}
+	if len(b.rows) == 0 {
+		wait.Wake(q.acked)
+	}
+}
+
+const (
+	maxBatches = 1024
+	// markedAhead limits the rows in flight of a table that is marked, in batches, because each query lists them.
+	markedAhead = 3
+)
+
+// awaitRoom waits until the reader may add a batch of a table. If marks is false, only the sink's buffer limits the rows.
+func (q *queue) awaitRoom(ctx context.Context, table, size int, marks bool) error {
+	for {
+		q.mu.Lock()
+		batches, rows := len(q.batches), len(q.unmarked[table])
+		for _, b := range q.batches {
+			if b.table == table {
+				rows += len(b.rows) - b.passed
+			}
+		}
+		q.mu.Unlock()
+		if batches < maxBatches && (!marks || rows < markedAhead*size) {
+			return nil
+		}
+		select {
+		case <-q.room:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// inFlight returns the rows of a table that a query may still find pending.
+func (q *queue) inFlight(table int) []rowID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	rows := slices.Clone(q.unmarked[table])
+	for _, b := range q.batches {
+		if b.table == table {
+			rows = append(rows, b.rows[b.passed:]...)
+		}
+	}
+	return rows
+}
+
+// take removes the rows up to the first that is not acknowledged. It moves them to q.unmarked, or advances their table's progress. final says that
+// the final batch was among them.
+func (q *queue) take(tables []Table, places Places) (rows int, final bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	defer wait.Wake(q.room)
+	for len(q.batches) > 0 {
+		b := q.batches[0]
+		from, t := b.passed, &tables[b.table]
+		for b.passed < len(b.rows) && b.acked[b.passed].Load() {
+			b.passed++
+		}
+		rows += b.passed - from
+		q.counters[b.table].pass(b, from, t.Progress.Marks())
+		switch {
+		case b.final:
+			final = true
+		case t.Progress.Marks():
+			q.unmarked[b.table] = append(q.unmarked[b.table], b.rows[from:b.passed]...)
+		default:
+			places[t.Name()] = b.advance(places[t.Name()])
+		}
+		if b.passed < len(b.rows) {
+			break
+		}
+		q.batches[0], q.batches = nil, q.batches[1:]
+	}
+	return rows, final
+}
+
+// advance returns the progress by snapshot after the passed rows of b.
+func (b *batch) advance(p Place) Place {
+	w := b.window
+	switch {
+	case b.passed == len(b.rows) && b.closes:
+		w.closeWindow()
+	case b.passed > 0:
+		w.After = b.rows[b.passed-1].place
+	default:
+		return p
+	}
+	p.Done, p.Next, p.After, p.Parts, p.NextParts, p.Detached = w.Done, w.Next, w.After, w.Parts, w.NextParts, w.Detached
+	if b.passed > 0 {
+		last := b.rows[b.passed-1].place
+		p.High = max(cmp.Or(p.High, last), last) // 0 may mean that no row is delivered
+	}
+	return p
+}
+
+// toMark returns the acknowledged rows of a table that are not marked. Only the keeper changes them.
+func (q *queue) toMark(table int) []rowID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.unmarked[table]
+}
+
+func (q *queue) marked(table int, left []rowID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.unmarked[table] = left
+	wait.Wake(q.room)
+}
+
+// oldest returns since when the first row in the queue is known to wait, or the zero time.
+func (q *queue) oldest() time.Time {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, b := range q.batches {
+		if b.open.Load() > 0 {
+			return b.since
+		}
+	}
+	return time.Time{}
+}
+
+// find returns the row in the queue whose event has that name.
+func (q *queue) find(match func(name uint64) bool) (table int, row rowID, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, b := range q.batches {
+		if i := slices.IndexFunc(b.names, match); i >= 0 {
+			return b.table, b.rows[i], true
+		}
+	}
+	return 0, row, false
+}

@@ -1,0 +1,348 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+const (
+	inspectEvery = 10 * time.Second
+	readTimeout  = 10 * time.Minute // the first query of a large backlog may read all of it
+)
+
+// alongIndex makes a query read an index in its order. Statistics know of no backlog, so Postgres would sort all of it for each batch.
+const alongIndex = "set local enable_sort = off; set local enable_bitmapscan = off;"
+
+// reader queries the tables in turn, while earlier rows are published and marked.
+type reader struct {
+	*Poller
+	conn    *pgx.Conn
+	rows    abridger // of conn
+	cursors []cursor
+
+	flushedBelow uint64 // the commits of the transactions below it are on disk
+	withoutLSNs  bool   // the server does not tell how far its WAL is flushed
+}
+
+// cursor is how far the reader has come in a table.
+type cursor struct {
+	Table
+	index     int
+	limit     int // the number of rows that fit a batch
+	due       time.Time
+	inspected time.Time
+	since     time.Time // zero unless more rows are known to wait
+	emptied   time.Time // the rows that are not read yet were committed after it; zero if that is not known
+	walks     bool      // an index has the pending rows in their order
+	ended     bool      // a query has found the end of the table
+
+	whole bool // the next row must not be abridged
+
+	// With progress by snapshot:
+	place   Place
+	parts   Parts // those that adopt has seen last
+	resumed bool  // the open window is that of an earlier session
+	rows    int64 // how many rows the open window has; 0 if none is open
+	// first and last are the values of the order column between which the rest of the open window lies.
+	first, last int64
+}
+
+// notify makes the table due, because a row has just been committed.
+func (c *cursor) notify() {
+	c.due = time.Time{}
+	if c.since.IsZero() {
+		c.emptied = time.Now()
+	}
+}
+
+func (r *reader) run(ctx context.Context) error {
+	for final := false; ; {
+		next, ended := time.Now().Add(r.db.Interval), true
+		for i := range r.cursors {
+			c := &r.cursors[i]
+			if !time.Now().Before(c.due) {
+				if err := r.poll(ctx, c); err != nil {
+					return err
+				}
+			}
+			ended = ended && c.ended
+			if c.due.Before(next) {
+				next = c.due
+			}
+		}
+		if ended && !final {
+			final = true
+			r.queue.push(&batch{final: true})
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(time.Until(next)):
+		case <-r.notified:
+			for i := range r.cursors {
+				r.cursors[i].notify()
+			}
+		}
+	}
+}
+
+// poll reads one batch, and hands it on.
+func (r *reader) poll(ctx context.Context, c *cursor) error {
+	if err := r.queue.awaitRoom(ctx, c.index, r.db.Batch, c.Progress.Marks()); err != nil {
+		return err
+	}
+	began := time.Now()
+	since := cmp.Or(c.since, began)
+	b := &batch{table: c.index, since: cmp.Or(c.emptied, since)}
+	r.querying.begin("a query of table " + c.SQLName() + " does not return")
+	more, err := r.read(ctx, c, b)
+	r.querying.end()
+	if table.Rewritten(err) { // it stays due
+		return nil
+	}
+	if isLocked(err) {
+		r.locked[c.index].begin(c.explainRead(ctx, r.conn, err).Error())
+		c.due = time.Now().Add(r.db.Interval)
+		return nil
+	}
+	if err != nil {
+		return c.explain(r.conn, err)
+	}
+	r.locked[c.index].end()
+	c.due, c.since = began, since
+	if !more {
+		c.due = began.Add(r.db.Interval)
+	}
+	if !more || b.closes { // all rows that follow are newer
+		c.since, c.ended, c.resumed = time.Time{}, !c.resumed, false
+		c.emptied = since
+		if c.Progress.Marks() { // each query has a new snapshot
+			c.emptied = began
+		}
+	}
+	b.acked = make([]atomic.Bool, len(b.rows))
+	if r.queue.counters[c.index] != nil {
+		b.sent = make([]audit.Row, len(b.rows))
+	}
+	b.open.Store(int64(len(b.rows)))
+	r.queue.push(b)
+	if len(b.rows) == 0 {
+		return nil
+	}
+	select {
+	case r.batches <- b:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// read fills b, and reports whether to read again at once.
+func (r *reader) read(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	if time.Since(c.inspected) > inspectEvery {
+		before := c.OID
+		if err := c.refresh(ctx, r.conn); err != nil || c.OID != before {
+			return false, cmp.Or(err, ErrChanged)
+		}
+		c.inspected = time.Now()
+		if c.Progress.Marks() {
+			if c.walks, err = c.indexed(ctx, r.conn); err != nil {
+				return false, err
+			}
+		}
+	}
+	if c.Progress.Marks() {
+		return r.readUnmarked(ctx, c, b)
+	}
+	return r.readWindow(ctx, c, b)
+}
+
+// readUnmarked reads the first pending rows that are not in flight.
+func (r *reader) readUnmarked(ctx context.Context, c *cursor, b *batch) (more bool, err error) {
+	const head = "t.xmin, t.ctid, pg_relation_filenode(t.tableoid)"
+	rest := " from " + c.from() + " where " + c.At(c.place).Pending()
+	if flying := r.queue.inFlight(c.index); len(flying) > 0 {
+		rest += " and (t.xmin::text, t.ctid, pg_relation_filenode(t.tableoid)) not in (select * from " + unnest(flying, "text") + ")" // xid has no order
+	}
+	plan := ""
+	if c.walks {
+		plan = alongIndex
+	}
+	plan, rest = c.inLocalZone(plan, rest+c.orderBy())
+	return r.fetch(ctx, c, b, plan, head, rest)
+}
+
+// orderBy sorts rows that are marked. A time is the same for the rows of one transaction, so ties are broken.
+func (c *cursor) orderBy() string {
+	order, id := " order by "+column(c.order()), c.Query.Table.Columns[decode.RoleID].Name
+	switch {
+	case c.Columns[c.order()].Unique || c.order() == id:
+		return order
+	case c.countedID():
+		return order + ", " + column(id)
+	}
+	return order + ", t.cmin::text::bigint, t.ctid"
+}
+
+// unnest returns an SQL function call whose rows are the first columns of rows that are marked. xmin gets the given type.
+func unnest(rows []rowID, xmin string) string {
+	var xmins, places, files []byte
+	for _, r := range rows {
+		xmins, files = strconv.AppendUint(append(xmins, ','), uint64(r.xmin), 10), strconv.AppendUint(append(files, ','), uint64(r.file), 10)
+		places = strconv.AppendInt(append(places, `,"(`...), r.place>>16, 10)
+		places = append(strconv.AppendInt(append(places, ','), r.place&0xffff, 10), `)"`...)
+	}
+	return fmt.Sprintf("unnest('{%s}'::%s[], '{%s}'::tid[], '{%s}'::oid[])", xmins[1:], xmin, places[1:], files[1:])
+}
+
+// fetch runs a query for up to c.limit rows, and copies as many as fit into b. It reports whether there may be more.
+func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, rest string) (more bool, err error) {
+	columns, selected, heads := c.Query.Table.Columns, head, strings.Count(head, ",")+1
+	v := r.spare()
+	for i, col := range columns {
+		if _, exists := c.Columns[col.Name]; exists && columns.Index(col.Name) == i {
+			v.columns, selected = append(v.columns, i), selected+", "+column(col.Name)
+		}
+	}
+	b.values, v.types = v, make([]decode.Type, len(columns))
+	parts := "null"
+	if c.place.NextParts != nil && c.partitioned() {
+		parts = c.partsSQL()
+	}
+	r.rows.Large, r.rows.heads = r.Large, heads
+	if c.whole {
+		r.rows.Large, c.limit = Large{}, 1
+	}
+	defer func() { r.rows.Large = Large{} }()
+	results := r.conn.PgConn().Exec(ctx, c.reading(plan)+fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, pg_current_snapshot(), %s; select %s%s limit %d",
+		r.held, literal(c.SQLName()), c.OID, parts, selected, rest, c.limit))
+	var guard [][]byte
+	sent, whole := 0, false
+	for results.NextResult() {
+		switch result := results.ResultReader(); {
+		case guard != nil:
+			sent, whole = r.copyRows(result, c, b, heads)
+		case len(result.FieldDescriptions()) > 0 && result.FieldDescriptions()[0].Name == "guard":
+			if rows := result.Read().Rows; len(rows) > 0 {
+				guard = rows[0]
+			}
+		default:
+			_, _ = result.Close() // results.Close returns the error
+		}
+	}
+	switch err := results.Close(); {
+	case err == nil:
+		more = sent == c.limit || sent > len(b.rows)
+	case guard == nil && match.SQLState("22012")(err):
+		return false, ErrLost
+	case guard == nil || !replication.CannotSend(err):
+		return false, err
+	case len(b.rows) == 0 && !whole:
+		return false, r.unsendable(ctx, c, plan, "select t.tableoid, t.ctid"+rest+" limit 1", err)
+	default: // the next query begins with the row that has failed
+		more = true
+	}
+	if guard[2] != nil { // a partition that is detached now has kept its rows from this query
+		parts, err := parseParts(guard[2])
+		if err != nil {
+			return false, err
+		}
+		c.place.NextParts = c.place.NextParts.within(parts)
+	}
+	if err := r.awaitFlush(ctx, b.rows, string(guard[1])); err != nil {
+		return false, err
+	}
+	c.whole = whole
+	if sent > len(b.rows) {
+		c.limit = max(len(b.rows), 1)
+	} else if sent == c.limit && len(v.data) < batchBytes/2 {
+		c.limit = min(2*c.limit, r.db.Batch)
+	}
+	if len(b.rows) == 0 {
+		r.recycle(b)
+	}
+	return more, nil
+}
+
+// copyRows copies as many rows of a result as fit into b, and returns how many the server has sent. The others are read again. whole says that the
+// first of those was abridged, and must not be.
+func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, heads int) (sent int, whole bool) {
+	fields, v := result.FieldDescriptions(), b.values
+	for i := heads; i < len(fields); i++ {
+		v.types[v.columns[i-heads]] = decode.Type{OID: fields[i].DataTypeOID, Modifier: fields[i].TypeModifier}
+	}
+	seed := uint64(crc32.ChecksumIEEE([]byte(c.Name())))
+	for ; result.NextRow(); sent++ {
+		if whole || len(v.data) >= batchBytes {
+			continue
+		}
+		row, cut := cutOf(result.Values(), len(fields))
+		id := parseRowID(row[:heads])
+		name := id.name(row[heads:], cut, seed)
+		whole = cut != nil && r.Whole(event.RowName(name))
+		if !whole {
+			b.add(id, name, row[heads:], cut)
+		}
+	}
+	return sent, whole
+}
+
+// unsendable names the row that Postgres has failed to send. sql selects its place, and cause is an error of replication.CannotSend.
+func (r *reader) unsendable(ctx context.Context, c *cursor, plan, sql string, cause error) error {
+	rows, err := c.query(ctx, r.conn, plan, sql)
+	if err != nil || len(rows) == 0 {
+		return cmp.Or(err, ErrChanged)
+	}
+	refused, _ := errors.AsType[*pgconn.PgError](cause)
+	return hint.Errorf("correct the row or delete it, and start walferry again: no dead letter can be made of it",
+		"Postgres cannot send the row of table %s with tableoid %s and ctid '%s' (SQLSTATE %s)", c.SQLName(), rows[0][0], rows[0][1], refused.Code)
+}
+
+// spare returns empty values, with the memory of earlier ones if there are any.
+func (p *Poller) spare() *values {
+	select {
+	case v := <-p.used:
+		return &values{data: v.data[:0], ends: v.ends[:0]}
+	default:
+		return &values{data: []byte{}} // so that no empty value is nil
+	}
+}
+
+func (p *Poller) recycle(b *batch) {
+	if cap(b.values.data) <= 4*batchBytes {
+		select {
+		case p.used <- b.values:
+		default:
+		}
+	}
+	b.values = nil
+}
+
+// newCursors starts with small batches, because the size of the rows is not known.
+func newCursors(d *Database, places Places) (cursors []cursor) {
+	for i, t := range d.Tables {
+		p := places[t.Name()]
+		cursors = append(cursors, cursor{Table: t, index: i, limit: min(16, d.Batch), place: p, resumed: p.Next != ""})
+	}
+	return cursors
+}

@@ -1,0 +1,304 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+)
+
+// GapError reports that the stored progress may not be that of this database's rows.
+type GapError struct {
+	Reason, Hint string
+
+	doubts bool // once it is accepted, no row is known to be delivered
+}
+
+func (e *GapError) Error() string { return e.Reason }
+
+// Class implements source.Classified.
+func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
+
+// witness is a copy of how far the Record has come. It is written after the record, so it is ahead only if Postgres has lost commits.
+type witness struct {
+	Version int    `json:"version"`
+	Record  string `json:"record"`
+	Writes  int64  `json:"writes"`
+}
+
+// witness returns the stored witness. One that is missing or cannot be read is zero.
+func (d *Database) witness(values state.Values) (w witness) {
+	if json.Unmarshal(state.WitnessKey.In(values, d.Key), &w) != nil {
+		return witness{}
+	}
+	return w
+}
+
+// Values returns those of the Store, for Check. They are never nil.
+func (d *Database) Values(ctx context.Context) (values state.Values, err error) {
+	if d.Store != nil {
+		values, err = d.Store.Read(ctx)
+	}
+	if values == nil {
+		values = state.Values{}
+	}
+	return values, err
+}
+
+func (d *Database) testify(ctx context.Context, notes state.Notes, record string, writes int64) error {
+	value, _ := json.Marshal(witness{1, record, writes}) // marshaling strings and numbers cannot fail
+	return notes.Put(ctx, state.WitnessKey.Of(d.Key), value)
+}
+
+// Look describes the tables, and returns the Record and the values of the Store. It fails if that is not the progress of these tables any more.
+func (d *Database) Look(ctx context.Context, conn *pgx.Conn) (r Record, values state.Values, err error) {
+	if values, err = d.Values(ctx); err != nil {
+		return r, nil, err
+	}
+	if r, err = d.Entry.Read(ctx, conn); err != nil {
+		return r, values, err
+	}
+	if err := r.Ended(); err != nil {
+		return r, values, err
+	}
+	for i := range d.Tables {
+		if err := d.Tables[i].refresh(ctx, conn); err != nil {
+			return r, values, err
+		}
+		if err := d.Tables[i].checkWhere(ctx, conn); err != nil {
+			return r, values, err
+		}
+	}
+	err = d.Check(ctx, conn, &r, values)
+	return r, values, err
+}
+
+const ifCopy = "if this is a copy and the original is in use, give this one a `name` of its own. Otherwise "
+
+// Check fails if r is not the progress of these tables and this configuration: with a *GapError if a person may accept that. It moves the progress of
+// renamed tables. values are those of the Store: read them before r, or hold the lease. If they are not known, they are nil. Call Inspect first.
+func (d *Database) Check(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) error {
+	gaps, err := d.gaps(ctx, conn, r, values)
+	if err != nil || len(gaps) == 0 {
+		return err
+	}
+	return together(gaps)
+}
+
+func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values state.Values) ([]*GapError, error) {
+	d.follow(r.Places)
+	d.doubtParts(r)
+	left, err := d.checkLeft(ctx, conn, r.Places)
+	if err != nil {
+		return nil, err
+	}
+	gaps := []*GapError{d.restoreGap(r, values), left, d.LettersGap(r, values)}
+	for i := range d.Tables {
+		t := &d.Tables[i]
+		gap, err := t.At(r.Places[t.Name()]).checkWay(ctx, conn)
+		if err = cmp.Or(err, d.checkShared(ctx, conn, t)); err != nil {
+			return nil, err
+		}
+		gaps = append(gaps, gap)
+	}
+	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
+}
+
+// together returns one error for all gaps, because one flag accepts them all.
+func together(gaps []*GapError) *GapError {
+	all := *gaps[0]
+	for _, gap := range gaps[1:] {
+		all.Reason, all.doubts = all.Reason+". Also, "+gap.Reason, all.doubts || gap.doubts
+	}
+	return &all
+}
+
+// restoreGap is not nil if the database was restored or moved.
+func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
+	for i := range d.Tables {
+		if t := &d.Tables[i]; t.At(r.Places[t.Name()]).moved() {
+			return &GapError{
+				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
+				Hint: ifCopy + "polling needs no `walferry recover`: `walferry init --accept-gap` keeps what is delivered and publishes the rest. " +
+					"It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
+			}
+		}
+	}
+	const accept = ifCopy + "polling needs no `walferry recover`: `walferry run --accept-gap` publishes all rows that this server has as not delivered. " +
+		"Consumers may have events that it has lost, and may see their ids again"
+	switch w := d.witness(values); {
+	case w.Record == "":
+	case w.Record != r.ID:
+		return &GapError{Hint: accept, Reason: d.Store.Place() + " knows another progress than this database has: it is another database, or schema walferry_poll was created again"}
+	case w.Writes > r.Writes:
+		return &GapError{Hint: accept, Reason: "the progress in Postgres is older than its witness in " + d.Store.Place() + ": the server was restored, is a clone, or has lost commits in a failover"}
+	}
+	return nil
+}
+
+// moved reports whether the transaction IDs of the rows may not be those that the Place is about.
+func (r Rows) moved() bool {
+	t, p := r.table, r.place
+	return !t.Progress.Marks() && (t.future || p.bySnapshot() && !t.is(p))
+}
+
+// Begin is Check and Claim. If accept is true, it mends a gap, so that Check passes, and returns that gap.
+func (l *Lease) Begin(ctx context.Context, conn *pgx.Conn, values state.Values, accept bool) (accepted *GapError, err error) {
+	err = l.db.Check(ctx, conn, &l.Record, values)
+	if gap, ok := errors.AsType[*GapError](err); ok {
+		if err := l.Renew(ctx, conn); err != nil || !accept { // if we were frozen, the witness may be that of a successor
+			return nil, cmp.Or(err, error(gap))
+		}
+		accepted, err = gap, l.accept(ctx, conn, values, gap)
+	}
+	if err == nil && (accepted != nil || l.db.witness(values).Record == "") {
+		err = l.testify(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := l.write(ctx, conn, l.update(fmt.Sprintf("witnessed = %t", l.db.Store != nil))); err != nil {
+		return nil, err
+	}
+	return accepted, l.Claim(ctx, conn)
+}
+
+// acceptedWrites is how far accept advances Record.Writes, so that no process of the lost history can write a higher witness.
+const acceptedWrites = 1 << 32
+
+// accept makes the progress that of this database. For a table that has moved, conn needs UPDATE on it.
+func (l *Lease) accept(ctx context.Context, conn *pgx.Conn, values state.Values, gap *GapError) error {
+	l.Places.forgetTotals()
+	d, sql := l.db, l.saving(l.Places, l.Writes) // restamp reads the progress again
+	if gap.doubts {
+		sql += l.update(newDoubt)
+	}
+	if err := l.write(ctx, conn, sql); err != nil {
+		return err
+	}
+	for i := range d.Tables {
+		if t := &d.Tables[i]; t.At(l.Places[t.Name()]).moved() {
+			if err := l.restamp(ctx, conn, t); err != nil {
+				return err
+			}
+		}
+	}
+	l.Writes = max(l.Writes, d.witness(values).Writes) + acceptedWrites
+	return l.Save(ctx, conn)
+}
+
+// testify writes the witness, if there is a Store.
+func (l *Lease) testify(ctx context.Context) error {
+	d := l.db
+	if d.Store == nil {
+		return nil
+	}
+	notes, err := d.Store.Notes()
+	if err != nil {
+		return err
+	}
+	defer notes.Close()
+	return d.testify(ctx, notes, l.ID, l.Writes)
+}
+
+// restamp translates the progress of a table into this cluster's transaction IDs. While nobody can write to it, the present snapshot becomes
+// the progress. Rows that are not delivered get an ID after that, and the others one before it.
+//
+// A row that was written here may have any ID, but its order column is above those of all delivered rows. If the table is a new one, whose sequence
+// began again, the row's ID is that of its writer.
+func (l *Lease) restamp(ctx context.Context, conn *pgx.Conn, t *Table) error {
+	p, xid := l.Places[t.Name()], column(t.Progress.Column)
+	if p.OID != t.OID { // its partitions have other OIDs too
+		p.Parts, p.NextParts, p.Detached = nil, nil, nil
+	}
+	inNewTable := strconv.FormatBool(p.OID != t.OID)
+	if p.SystemID == t.SystemID { // the former table may be a partition now
+		inNewTable += fmt.Sprintf(" and t.tableoid <> %d::oid", p.OID)
+	}
+	pending := fmt.Sprintf("(%s or %s > %d or %s and %s::xid = t.xmin)", t.At(p).Pending(), column(t.order()), p.High, inNewTable, xid)
+	const before = "current_setting('walferry.before')"
+	_, err := run(ctx, conn, writing+fmt.Sprintf(`set local lock_timeout = '10s'; lock %s in exclusive mode;
+		select set_config('walferry.before', pg_current_snapshot()::text, true);
+		update %s set %s = case when %s then pg_current_xact_id() else '1' end where %[4]s or not %s;`,
+		t.SQLName(), t.from(), replication.QuoteIdentifier(t.Progress.Column), pending, t.xid().visible(before+"::pg_snapshot"))+
+		l.update(fmt.Sprintf("progress = progress || jsonb_build_object(%s, jsonb_build_object('system_id', %s, 'oid', %d, 'done', %s, 'skipped', %d, 'high', %s))",
+			literal(t.Name()), literal(t.SystemID), t.OID, before, p.Skipped, fmt.Sprintf("least(%d, (select max(%s) from %s))", p.High, column(t.order()), t.from()))))
+	if match.SQLState(insufficientPrivilege)(err) {
+		return hint.Errorf("run `walferry init` with the same flags and --admin-dsn", "the role may not update table %s, whose rows need this cluster's transaction IDs", t.SQLName())
+	}
+	if err != nil {
+		return t.explain(conn, err)
+	}
+	r, err := l.db.Entry.Read(ctx, conn)
+	l.Places = r.Places
+	return err
+}
+
+// Claim stores which tables are polled, and how, and where the dead letters are. Call Check first.
+func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
+	l.db.follow(l.Places)
+	doubt := ""
+	l.doubts = l.db.doubtParts(&l.Record)
+	if len(l.doubts) > 0 {
+		doubt = l.update("doubt = " + literal(l.Doubt))
+	}
+	places := maps.Clone(l.Places)
+	for name, p := range places {
+		p.Polled, p.Marked = false, false
+		places[name] = p
+	}
+	for i := range l.db.Tables {
+		t := &l.db.Tables[i]
+		p := places[t.Name()]
+		if t.Progress.Marks() {
+			p = Place{Marked: true, FirstMark: p.FirstMark}
+		} else {
+			p.claimParts(t.Parts)
+		}
+		p.Counted = t.At(l.Places[t.Name()]).counted()
+		p.Polled, p.Way, p.SystemID, p.OID = true, t.way(), t.SystemID, t.OID
+		places[t.Name()] = p
+	}
+	l.Places = places
+	return l.write(ctx, conn, l.saving(l.Places, l.Writes)+l.update("letters = "+literal(l.db.Letters))+doubt)
+}
+
+// SkipOlder makes the present rows of tables without progress count as delivered, if progress is kept by snapshot. It tells kept of those with progress.
+// Call Begin after it.
+func (l *Lease) SkipOlder(ctx context.Context, conn *pgx.Conn, kept func(*Table)) error {
+	l.db.follow(l.Places)
+	for i := range l.db.Tables {
+		t := &l.db.Tables[i]
+		p := l.Places[t.Name()]
+		if p.bySnapshot() {
+			kept(t)
+		}
+		if t.Progress.Marks() || p.bySnapshot() {
+			continue
+		}
+		rows, err := t.query(ctx, conn, "set local lock_timeout = '10s';", fmt.Sprintf("select pg_current_snapshot(), max(%s) from %s", column(t.order()), t.from()))
+		if err != nil {
+			return t.explain(conn, err)
+		}
+		p.Done, p.High, p.Parts = string(rows[0][0]), digits(rows[0][1]), t.Parts
+		p.Counted = Counted{}
+		if rows[0][1] != nil {
+			p.Skipped = cmp.Or(p.High, 1) // 0 means that no row was skipped
+		}
+		l.Places[t.Name()] = p
+	}
+	return nil
+}

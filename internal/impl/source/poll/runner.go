@@ -1,0 +1,153 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source"
+)
+
+// Runner polls the tables of a database, in one session after another. It implements outlet.Runner.
+type Runner struct {
+	*outlet.Outlet
+	holder   string  // names this bridge in the lease
+	last     *Poller // of the last session
+	failures MarkFailures
+
+	ends   map[string][]byte // of the last sink
+	doubts atomic.Bool       // the broker has lost events, and Postgres does not know yet
+}
+
+// NewRunner returns the runner of out's database, which has source: poll. It connects to nothing.
+func NewRunner(out *outlet.Outlet) *Runner {
+	if out.AdoptSlot {
+		out.DB.Log.Warn().Msg("--adopt-slot has no effect on this database: with source: poll there is no slot")
+	}
+	host, _ := os.Hostname() // the rest makes it unique
+	return &Runner{Outlet: out, holder: fmt.Sprintf("walferry on %s, pid %d (%s)", host, os.Getpid(), rand.Text()[:8]), failures: MarkFailures{}}
+}
+
+// Run implements outlet.Runner.
+func (r *Runner) Run(stop context.Context) (published bool, err error) {
+	published, err = r.session(stop)
+	if match.SQLState("08P01")(err) { // PgBouncer's code for all of its errors, such as a lost server
+		err = source.Restart(err)
+	}
+	return published, err
+}
+
+// session runs one session. It reports whether it has published anything.
+func (r *Runner) session(stop context.Context) (published bool, err error) {
+	ctx, fail := context.WithCancelCause(context.WithoutCancel(stop))
+	defer fail(nil)
+	stop, renew := context.WithCancel(stop)
+	defer renew()
+	db, before := New(r.DB), r.Monitor.Acknowledged.Load()
+	conn, lease, err := r.takeLease(stop, db)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = conn.Close(ctx) }() // it has no open transaction
+	r.Monitor.Update(func(m *monitor.Record) { m.Local.Turn = r.holder })
+	s := &session{runner: r}
+	s.Session = r.Begin(s, fail, renew)
+	defer s.CloseStore()
+	defer s.CloseSink()
+	if err := s.open(ctx, stop, db, conn, lease); err != nil {
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_ = lease.Release(last, conn) // else it expires
+		return false, err
+	}
+	r.Streamed, r.last = true, s.poller
+	r.Monitor.Enter(monitor.Streaming)
+	r.DB.Log.Info().Str("holder", r.holder).Stringer("interval", db.Interval).Msg("polling")
+	defer context.AfterFunc(stop, func() { s.DrainWithin(ctx) })()
+	end := s.Watch(ctx, s.follow, s.keepEnds)
+	err = s.poller.Run(ctx, stop, conn, s)
+	end()
+	if n := s.poller.Status().Unacknowledged; errors.Is(err, outlet.ErrDrainTimeout) {
+		r.DB.Log.Warn().Int64("unacknowledged_events", n).Msg("events that are not acknowledged may be delivered a second time by the next session")
+		return true, nil
+	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.LastWriteTimeout(ctx, err))
+	defer cancel()
+	return r.Monitor.Acknowledged.Load() > before, s.NotePoison(last, err, s.poller.Status().Oldest)
+}
+
+// takeLease connects, and waits as a standby until it has the lease.
+func (r *Runner) takeLease(ctx context.Context, db *Database) (conn *pgx.Conn, lease *Lease, err error) {
+	for {
+		opening, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+		if conn == nil {
+			conn, err = db.Connect(opening)
+		}
+		if err == nil {
+			lease, err = db.Acquire(opening, conn, r.holder)
+		}
+		cancel()
+		if err == nil {
+			return conn, lease, nil
+		}
+		if errors.Is(err, ErrHeld) {
+			err = db.Entry.AwaitFree(ctx, conn, func(holder string) { r.Monitor.StandBy(holder, "another instance has the lease, waiting for it") })
+		}
+		if err != nil {
+			if conn != nil {
+				_ = conn.Close(ctx) // it has no open transaction
+			}
+			return nil, nil, cmp.Or(ctx.Err(), err)
+		}
+	}
+}
+
+// Own implements outlet.Runner.
+func (*Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
+	o.Session, o.Standby = status.State == monitor.Streaming || status.State == monitor.Draining, status.State == monitor.OnStandby
+	switch {
+	case status.WaitsFor != "":
+		o.Waits, o.Why = guard.Postgres, status.Waits
+	case status.Inflight > 0:
+		o.Waits = guard.Broker
+	}
+	return o
+}
+
+// AwaitChange implements outlet.Runner. A row changes when somebody updates or deletes it.
+func (r *Runner) AwaitChange(ctx context.Context, at event.Position) bool {
+	return r.last != nil && r.last.AwaitChange(ctx, at)
+}
+
+// Maintain implements outlet.Runner. Polling holds nothing back between sessions.
+func (*Runner) Maintain(context.Context) error { return nil }
+
+// Sent implements outlet.Runner.
+func (*Runner) Sent() event.Position { return event.Position{} }
+
+// CatchUp implements outlet.Runner.
+func (*Runner) CatchUp(bool) *monitor.CatchUp { return nil }
+
+// Succeed implements outlet.Runner. The earlier one has released its lease.
+func (*Runner) Succeed(outlet.Runner) {}
+
+// CheckHandedOver fails with source.ErrStillPolled if the database with that name is polled, and `walferry switch-to-wal` has not ended that.
+func CheckHandedOver(ctx context.Context, conn *pgx.Conn, name string) error {
+	record, err := Entry{name}.Find(ctx, conn)
+	if err == nil && record != nil && record.Switched == "" {
+		return source.ErrStillPolled
+	}
+	return err
+}

@@ -1,0 +1,201 @@
+package poll
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+)
+
+// session is one tenure of the lease. It is the poller's Output, and the Feed of its outlet.
+type session struct {
+	*outlet.Session
+	runner *Runner
+	poller *Poller
+	row    *table.Row  // is being published
+	done   func(error) // of row
+}
+
+// open checks the tables and the progress, and opens the store and the sink. Meanwhile it keeps the lease.
+func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, lease *Lease) (err error) {
+	opening, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(stop, cancel)()
+	defer func() {
+		if err != nil {
+			err = cmp.Or(context.Cause(ctx), stop.Err(), err)
+		}
+	}()
+	defer s.Background(ctx, lease.Keep)()
+	if err := db.Inspect(opening, conn); err != nil {
+		return err
+	}
+	values := state.Values{}
+	if s.DB.Store != nil {
+		if s.Store, err = s.DB.Store.Acquire(opening, lease.ID); err != nil { // unlike a slot, a name is not unique in its cluster
+			return err
+		}
+		maps.Copy(values, s.Store.Values())
+	}
+	if err := s.SeePause(values).Err(); err != nil {
+		return err
+	}
+	accepted, err := lease.Begin(opening, conn, values, s.AcceptsGap)
+	if accepted != nil {
+		s.DB.Log.Warn().Str("reason", accepted.Reason).Msg("a gap is accepted")
+	}
+	if err != nil {
+		return err
+	}
+	if err := s.rememberTables(opening, db, values); err != nil {
+		return err
+	}
+	s.AcceptsGap, s.poller = false, NewPoller(lease, values)
+	s.poller.SaveEvery, s.poller.Log, s.poller.Failures = s.DB.Checkpoint.Interval, s.DB.Log, s.runner.failures
+	s.poller.Ignored, s.poller.Changed = s.Monitor.Rows()
+	var audited []*audit.Table
+	if s.DB.Database.Audit {
+		audited = database.AuditTables(s.DB.Settings, s.DB.Database.Outbox)
+	}
+	s.poller.Count(opening, conn, audited)
+	s.poller.Watch(opening, conn)
+	s.poller.Large = Large{Row: database.MaxLetter(s.DB.Settings), Value: 2*int(s.DB.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
+	s.poller.Whole = func(row event.Position) bool { return s.Poison.Decided[row] != nil }
+	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil { // names have no system identifier
+		return err
+	}
+	s.Parked.Passed()
+	opened, err := s.DB.Broker.Open(opening, s.watchedConfig(opening))
+	if err != nil {
+		return err
+	}
+	s.Sink = opened
+	save := func(l *state.Letter) bool {
+		if s.row.Event.Omitted > 0 { // as with the WAL, an event this large needs its own decision
+			return false
+		}
+		publish.SaveRow(l, s.row)
+		return true
+	}
+	// A row has no commit time, so a decision for many covers those that waited when the session began.
+	s.Prepare(save, func(cause error, _ time.Time) bool {
+		return s.IsDecided(cause, time.Time{}) && !s.poller.Status().CaughtUp
+	})
+	return nil
+}
+
+// rememberTables stores the names of the tables and their columns, so that a dead letter still belongs to its row after a rename.
+func (s *session) rememberTables(ctx context.Context, db *Database, values state.Values) error {
+	if s.Store == nil {
+		return nil
+	}
+	memory, names := s.DB.Memory(), map[uint32]string{}
+	for i := range db.Tables {
+		names[db.Tables[i].OID] = db.Tables[i].Name()
+	}
+	memory.Load(values)
+	// A polled row has no LSN, so it is before the lowest one, at which the former configuration ends.
+	memory.Use(db.Tables[0].SystemID, 1, &replication.Publication{Names: names})
+	if !memory.Changed() {
+		return nil
+	}
+	return s.Store.Write(ctx, memory.Beside(func(*checkpoint.Checkpoint) state.Values { return state.Values{} })(nil))
+}
+
+// Row implements Output.
+func (s *session) Row(ctx context.Context, row *table.Row, broken error, done func(error)) error {
+	s.row, s.done = row, done
+	_, err := s.Publisher.Publish(ctx, &publish.Item{Event: &row.Event, At: time.Now(), Broken: broken})
+	return err
+}
+
+// FlushLinger implements Output.
+func (s *session) FlushLinger() { s.Sink.FlushLinger() }
+
+// Drain implements Output.
+func (s *session) Drain(ctx context.Context, cause error) error {
+	if s.Failed() != nil {
+		return s.Failed()
+	}
+	s.Monitor.Enter(monitor.Draining)
+	if cause != nil {
+		s.DrainWithin(ctx) // otherwise the stop has started the timer
+	}
+	return s.Sink.Flush(ctx)
+}
+
+// WithdrawTotals implements outlet.Feed.
+func (s *session) WithdrawTotals() { s.poller.WithdrawTotals() }
+
+// Atomic implements outlet.Feed.
+func (*session) Atomic() bool { return false }
+
+// Publish implements outlet.Feed.
+func (s *session) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
+	s.poller.Sending(&s.row.Event)
+	return to.Publish(ctx, ev, at, s.done)
+}
+
+// Separate implements outlet.Feed. It also stores the progress. Otherwise a crash would repeat earlier events of a key, and park them after its dead letter.
+func (s *session) Separate(ctx context.Context) error {
+	if err := s.Sink.Flush(ctx); err != nil {
+		return err
+	}
+	return s.poller.Settle(ctx)
+}
+
+// follow updates status and metrics until ctx ends. It deletes the notes about rows that the poller has passed.
+func (s *session) follow(ctx context.Context) error {
+	passed := map[string][]byte{}
+	if s.Poison.Note != nil {
+		passed[state.HaltKey.Of(s.DB.CheckpointKey())] = nil
+	}
+	for at := range s.Poison.Decided {
+		passed[state.Decisions.Key(at.String()).Of(s.DB.CheckpointKey())] = nil
+	}
+	for last := false; !last; wait.For(ctx, 100*time.Millisecond) {
+		last = ctx.Err() != nil
+		now, oldest := s.poller.Status(), int64(0)
+		if !now.Oldest.IsZero() {
+			oldest = now.Oldest.UnixMicro()
+		}
+		s.Monitor.InFlight(now.Unacknowledged, oldest)
+		s.reportWait(now.Waits)
+		if now.CaughtUp && len(passed) > 0 {
+			writing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
+			_ = s.Store.Write(writing, passed) // else the next session deletes them
+			cancel()
+			passed = nil
+		}
+	}
+	return nil
+}
+
+// reportWait makes the bridge not ready while Postgres holds the poller up.
+func (s *session) reportWait(reason string) {
+	s.Monitor.Update(func(r *monitor.Record) {
+		if reason != "" && r.WaitsFor == "" {
+			s.DB.Log.Warn().Msg(reason)
+		}
+		r.WaitsFor, r.Waits = "", reason
+		if reason != "" {
+			r.WaitsFor = "postgres"
+		}
+	})
+}

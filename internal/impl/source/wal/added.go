@@ -1,0 +1,107 @@
+package wal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+)
+
+// matched takes note of tables that have begun or ceased to match a pattern. The decoder needs no notice: it matches names itself.
+func (c *coverage) matched(ctx context.Context, before, now *replication.Publication) error {
+	if err := c.warnOfAdded(ctx, before.Membership, now); err != nil {
+		return err
+	}
+	c.publication.Store(now)
+	c.DB.Memory().See(now)
+	c.DB.Log.Info().Int("tables", len(now.Matches)).Msg("the tables that match the patterns of outbox have changed")
+	return c.followTables(ctx, false)
+}
+
+// warnOfAdded warns about outbox tables that were added since the last checkpoint and already have rows. These rows may never be streamed: Postgres
+// omits rows written before their table joined the publication, even if they commit later.
+func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership, now *replication.Publication) error {
+	_, tables := c.DB.Tables()
+	for _, m := range now.Matches {
+		tables = append(tables, replication.Table{Schema: m.Schema, Name: m.Name})
+	}
+	renamed := map[string]bool{}
+	for name, published := range known {
+		renamed[published] = now.Membership[name] == ""
+	}
+	added := slices.DeleteFunc(tables, func(t replication.Table) bool {
+		name := t.Schema + "." + t.Name
+		return known[name] != "" || now.Membership[name] == "" || renamed[now.Membership[name]]
+	})
+	if len(added) == 0 {
+		return nil
+	}
+	return c.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		var next uint64
+		_, err := conn.Exec(ctx, `/* walferry:set */ set lock_timeout = '1s'`)
+		if err == nil {
+			err = conn.QueryRow(ctx, `/* walferry:next */ select `+table.SnapshotXmax).Scan(&next)
+		}
+		if err != nil {
+			return fmt.Errorf("read the next transaction ID: %w", err)
+		}
+		for _, t := range added {
+			written, err := wasWritten(ctx, conn, t)
+			if err != nil {
+				return err
+			}
+			if !written {
+				continue
+			}
+			c.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
+				"`walferry reconcile` finds them as soon as the transactions that are open now have ended, and `--repair` publishes them")
+			if c.skipsAdded {
+				c.staleUntil.Store(next)
+			}
+		}
+		return nil
+	})
+}
+
+// wasWritten reports whether a table was ever written to. It needs no privilege on the table or its schema. The size shows rows of open transactions, the
+// statistics show rows that were deleted.
+func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (written bool, err error) {
+	err = conn.QueryRow(ctx, `/* walferry:written */ with recursive tree(relid) as (select c.oid from pg_catalog.pg_class c
+			join pg_catalog.pg_namespace n on n.oid = relnamespace where nspname = $1 and relname = $2
+			union select i.inhrelid from pg_catalog.pg_inherits i join tree on i.inhparent = tree.relid)
+		select sum(pg_relation_size(relid) + pg_stat_get_tuples_inserted(relid)) > 0 is true from tree`, t.Schema, t.Name).Scan(&written)
+	if match.SQLState(replication.LockNotAvailable)(err) {
+		return true, nil // another transaction has locked the table, so assume that it was written to
+	}
+	if err != nil {
+		return false, fmt.Errorf("check whether table %s was written to: %w", t, err)
+	}
+	return written, nil
+}
+
+// errStaleWalsender forces a reconnect, because the walsender may be ignoring a newly added table. See replication.Server.SkipsAddedTables.
+var errStaleWalsender = source.Restart(errors.New("this minor version of Postgres may have left out every row of the table that was added or attached, up to now: " +
+	"`walferry reconcile --repair` publishes them; a new session gets the later ones"))
+
+// replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once a written
+// checkpoint covers every transaction that was open when the table was added.
+func (c *coverage) replaceStaleWalsender(written *checkpoint.Checkpoint) {
+	until := c.staleUntil.Load()
+	if until == 0 {
+		return
+	}
+	xmin, _, _ := strings.Cut(written.Snapshot, ":")
+	if oldest, err := strconv.ParseUint(xmin, 10, 64); err == nil && oldest >= until {
+		c.fail(errStaleWalsender)
+	}
+}

@@ -1,0 +1,60 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/replication"
+)
+
+// FreeBefore makes a slot that keeps WAL for replays give up the WAL before an LSN. It may pass that LSN by one record, so never use it for the
+// slot of a bridge.
+func FreeBefore(ctx context.Context, conn *pgx.Conn, server *replication.Server, slot *replication.Slot, publication string, to event.LSN) error {
+	var undecodable error
+	if !catchup.AdvancesSafely(server) {
+		err := twice(func() error { return discard(ctx, conn, slot, publication, to) })
+		e, refused := errors.AsType[*pgconn.PgError](err)
+		if !refused || e.Code == objectInUse {
+			return err
+		}
+		// A slot that stayed before this WAL would fill the disk.
+		undecodable = fmt.Errorf("slot %q has skipped WAL that Postgres could not decode (SQLSTATE %s), and a replay from its start may fail: "+
+			"install the latest minor version of Postgres %d", slot.Name, e.Code, server.Version/10000)
+	}
+	return cmp.Or(twice(func() error { return slot.Advance(ctx, conn, to) }), undecodable)
+}
+
+// twice advances a slot twice to the same LSN. The first call moves restart_lsn only to the first restart point after the former position.
+func twice(advance func() error) error {
+	if err := advance(); err != nil {
+		return err
+	}
+	return advance()
+}
+
+const objectInUse = "55006"
+
+// discardRows limits the result of one call, which Postgres stores in a temporary file. A transaction is never split.
+const discardRows = 100_000
+
+// discard advances a slot by decoding its changes.
+func discard(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, publication string, to event.LSN) error {
+	to = max(to, slot.ConfirmedFlush)
+	for rows := discardRows; rows >= discardRows; {
+		err := conn.QueryRow(ctx, `/* walferry:discard */ select count(*)
+			from pg_catalog.pg_logical_slot_get_binary_changes($1, $2::pg_lsn, $3::int, 'proto_version', '1', 'publication_names', $4)`,
+			slot.Name, to.String(), discardRows, replication.QuoteIdentifier(publication)).Scan(&rows)
+		if err != nil {
+			return fmt.Errorf("advance slot %q to %s: %w", slot.Name, to, err)
+		}
+	}
+	slot.ConfirmedFlush = to
+	return nil
+}

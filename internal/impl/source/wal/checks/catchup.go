@@ -1,0 +1,35 @@
+package checks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+// checkCatchUp says whether a backlog could be read by copies of the slot now.
+func (c *checker) checkCatchUp(ctx context.Context) error {
+	if !c.DB.Database.CatchesUp() {
+		return nil
+	}
+	const name = "catch-up"
+	settings := wal.CatchUpConfig(c.DB.Settings)
+	found, err := settings.Check(ctx, &c.server)
+	need := 4*c.Databases + settings.Connections() // on top of what checkServer counts
+	if (err == nil || errors.Is(err, catchup.ErrConnections)) && c.settings.connections >= 0 && c.settings.connections < need {
+		err = hint.Errorf(fmt.Sprintf("ALTER ROLE %s CONNECTION LIMIT %d;", replication.QuoteIdentifier(c.settings.role), need),
+			"role %s may have %d connections, which may leave none for readers", c.settings.role, c.settings.connections)
+	}
+	if err != nil {
+		c.Fail(name, "a backlog is streamed, which is slower; no event is lost", err)
+		c.Regrade(finding.Note)
+		return nil
+	}
+	c.OK(name, "%s", found)
+	return nil
+}

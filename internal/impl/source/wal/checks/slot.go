@@ -1,0 +1,264 @@
+package checks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// checkPublication checks the publication and how each table is published.
+func (c *checker) checkPublication(ctx context.Context) error {
+	name := c.DB.Database.Publication
+	const why = "only what is published becomes an event"
+	if err := c.DB.ResolveAll(ctx, c.Conn); err != nil {
+		return err
+	}
+	_, tables := c.DB.Tables()
+	publication, problems, err := replication.InspectPublication(ctx, c.Conn, name, tables)
+	if err != nil {
+		c.Fail("publication", why, err)
+		return nil
+	}
+	c.publication = publication
+	stored, err := replication.InspectStorage(ctx, c.Conn, tables)
+	if err != nil {
+		return err
+	}
+	problems = append(problems, stored...)
+	for _, problem := range problems {
+		c.Fail("publication", why, problem)
+	}
+	if len(problems) == 0 && (len(tables) > 0 || len(c.DB.Database.Patterns) == 0) {
+		c.OK("publication", "%s has the %d outbox table{|s}", name, len(tables))
+	}
+	return nil
+}
+
+// checkTables reports outbox tables that walferry's role has no privilege to read, and those that a subscription writes to.
+func (c *checker) checkTables(ctx context.Context) error {
+	var schemas, names []string
+	_, tables := c.DB.Tables()
+	for _, t := range tables {
+		schemas, names = append(schemas, t.Schema), append(names, t.Name)
+	}
+	var closed, unreadable, subscribed string
+	err := c.Conn.QueryRow(ctx, `select coalesce(string_agg(distinct quote_ident(schema), ', ') filter (where not has_schema_privilege(s.oid, 'USAGE')), ''),
+		coalesce(string_agg(t, ', ') filter (where not has_table_privilege(c.oid, 'SELECT')), ''),
+		coalesce(string_agg(t, ', ') filter (where exists(select from pg_catalog.pg_subscription_rel where srrelid = c.oid)), '')
+		from unnest($1::name[], $2::name[]) as w(schema, name) join pg_catalog.pg_namespace s on nspname = schema
+		join pg_catalog.pg_class c on relnamespace = s.oid and relname = name, format('%I.%I', schema, name) t`, schemas, names).Scan(&closed, &unreadable, &subscribed)
+	if err != nil {
+		return fmt.Errorf("read the permissions on the outbox tables: %w", err)
+	}
+	role := replication.QuoteIdentifier(c.settings.role)
+	if closed != "" {
+		c.grant = append(c.grant, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", closed, role))
+	}
+	if unreadable != "" {
+		c.grant = append(c.grant, fmt.Sprintf("GRANT SELECT ON %s TO %s;", unreadable, role))
+	}
+	if len(c.grant) > 0 {
+		c.Add(finding.Note, "right to read", fmt.Sprintf("role %s cannot read all outbox tables", c.settings.role),
+			"`walferry run` does not read them; recover, reconcile, init --backfill and replay --from-table do. prune needs DELETE as well", c.grant...)
+	}
+	if subscribed != "" && !c.DB.Database.SkipReplicated {
+		c.Add(finding.Note, "subscription", "a subscription writes to "+subscribed, "its rows are events here too; skip_replicated: true leaves them out")
+	}
+	risks, err := wal.Risks(ctx, c.DB, c.Conn)
+	c.Take(risks)
+	return err
+}
+
+func (c *checker) checkStore(ctx context.Context) error {
+	c.store = c.InspectStore(ctx, c.server.SystemID)
+	c.Take(c.store.List)
+	return nil
+}
+
+// checkSlot checks the replication slot and its checkpoint. A running bridge advances both, so the slot is read first: a slot is
+// never ahead of a checkpoint that is read later.
+func (c *checker) checkSlot(ctx context.Context) error {
+	name := c.DB.Database.Slot
+	const why = "Postgres keeps the events in WAL for the slot until the broker has them"
+	slot, err := replication.ReadSlot(ctx, c.Conn, name)
+	missing := err
+	if err == nil {
+		err = slot.Check(c.server.Database)
+	}
+	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+		c.failToRecover("slot", why, err)
+		return nil
+	}
+	var stored *checkpoint.Checkpoint
+	if c.Readable {
+		if stored, err = c.DB.ReadCheckpoint(ctx); err != nil {
+			c.Fail("checkpoint", "without it events may be skipped or repeated", err)
+			return nil
+		}
+	}
+	switch {
+	case missing != nil && stored != nil:
+		err := stored.OfCluster(name, c.server.SystemID)
+		if err == nil {
+			err = &replication.GapError{Slot: name, From: stored.Pos, Reason: "there is a checkpoint, but the slot does not exist any more"}
+		}
+		c.failToRecover("slot", why, err)
+		return nil
+	case missing != nil:
+		c.Fail("slot", why, missing)
+		return nil
+	}
+	c.checkProgress(ctx, slot)
+	if c.Readable {
+		return c.checkCheckpoint(ctx, slot, stored)
+	}
+	if c.store.Unreadable != "" {
+		c.Add(finding.Note, "checkpoint", "not checked: it is in "+c.store.Unreadable+", which cannot be read", "a gap would not be noticed here")
+	}
+	return nil
+}
+
+// failToRecover reports a failed check that `walferry recover` may fix. That command reads the outbox tables, so the suggested fix begins
+// with any missing GRANT statements.
+func (c *checker) failToRecover(name, why string, err error) {
+	c.Fail(name, why, err)
+	c.List[len(c.List)-1].First = c.grant
+}
+
+// judgeSlot reports how much WAL a healthy slot retains, and the Postgres settings that could invalidate the slot later.
+func (c *checker) judgeSlot(slot *replication.Slot, stalled bool) {
+	lag := slot.RestartLag()
+	keeps := fmt.Sprintf("slot %s keeps %s of WAL", slot.Name, humanize.IBytes(uint64(lag)))
+	switch {
+	case lag > c.settings.maxWAL && !slot.Active:
+		c.Add(finding.Warning, "slot", keeps+", and no walferry reads it", "the WAL grows until the disk is full", "walferry run")
+	case lag > c.settings.maxWAL:
+		c.Add(finding.Warning, "slot", keeps, "the WAL grows until the disk is full", "find out what walferry waits for:", "walferry status")
+	case stalled: // ReportProgress says more
+	case !slot.Active:
+		c.Add(finding.Note, "slot", keeps+"; no walferry reads it now", "it is unknown whether events wait")
+	default:
+		c.OK("slot", "%s; read by %s", keeps, slot.Holder)
+	}
+	const lost = "once the slot needs more, it is lost, and so are events whose rows are deleted"
+	switch limit := humanize.IBytes(uint64(max(slot.KeepLimit, 0))); {
+	case slot.KeepLimit < 0:
+	case 2*lag > slot.KeepLimit:
+		c.Add(finding.Warning, "max_slot_wal_keep_size", "is "+limit+", and "+keeps, lost,
+			fmt.Sprintf("ALTER SYSTEM SET max_slot_wal_keep_size = '%dMB'; -- watch the disk", 4*lag>>20), reload)
+	default:
+		c.Add(finding.Note, "max_slot_wal_keep_size", "is "+limit, lost)
+	}
+	if slot.IdleLimit > 0 {
+		c.Add(finding.Note, "idle_replication_slot_timeout", "is "+slot.IdleLimit.String(),
+			"a running walferry keeps its slots in use, also during a pause. If it is stopped for longer, the slot is lost, and so are events whose rows are deleted")
+	}
+}
+
+// checkCheckpoint compares the checkpoint with the slot and the Postgres server, as a bridge does at startup. stored is nil if there is none.
+func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, stored *checkpoint.Checkpoint) error {
+	const name, why = "checkpoint", "it says up to where the broker has the events"
+	if stored == nil {
+		read, err := slot.WasRead(ctx, c.Conn)
+		c.Fail(name, why, c.DB.NoCheckpoint())
+		if err == nil && !read {
+			c.ReplaceCure("walferry init")
+		}
+		return err
+	}
+	if err := stored.OfCluster(slot.Name, c.server.SystemID); err != nil {
+		c.Fail(name, why, err)
+		return nil
+	}
+	if c.timelines == nil || c.publication == nil {
+		return nil // an earlier check has reported on the replication connection or the publication
+	}
+	now, err := replication.ReadSlot(ctx, c.Conn, slot.Name) // read the slot again to get the current end of WAL
+	if err != nil {
+		return err
+	}
+	if o, err := c.DB.Recall(ctx); err == nil { // checkSources reports the error
+		o.Memory().Align(stored, c.publication)
+	}
+	server := checkpoint.ServerState{
+		Slot: slot.Name, SystemID: c.server.SystemID, Timelines: c.timelines,
+		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: c.publication.Membership,
+	}
+	if _, err = stored.Resume(server); err == nil && !slot.Active && !now.Active { // a running bridge has looked for a restore, and has moved past it
+		_, err = state.Resume(c.DB.Store, stored, server)
+	}
+	if err != nil {
+		c.failToRecover(name, why, err)
+		return nil
+	}
+	c.OK(name, "agrees with the slot")
+	return c.CheckDelivery(ctx, slot.Active, "bridge")
+}
+
+// checkRetention checks the slot that keeps WAL for replays.
+func (c *checker) checkRetention(ctx context.Context) error {
+	name, wanted := c.DB.Database.RetentionName(), c.DB.Database.RetentionSlot() != ""
+	slot, err := replication.ReadSlot(ctx, c.Conn, name)
+	missing := errors.Is(err, replication.ErrNoSlot)
+	if err == nil {
+		err = slot.Check(c.server.Database)
+	}
+	_, lost := errors.AsType[*replication.SlotLostError](err)
+	switch {
+	case wanted && (missing || lost):
+		c.Add(finding.Warning, "retention slot", fmt.Sprintf("slot %s does not exist, or is lost", name),
+			"`walferry replay` needs the WAL that it keeps", "walferry init")
+	case wanted && err != nil:
+		return err
+	case err != nil || !wanted && slot.Active: // there is no usable retention slot, or another process is using it
+	case !wanted:
+		c.Add(finding.Warning, "retention slot", fmt.Sprintf("retain is off, and slot %s keeps %s of WAL", name, humanize.IBytes(uint64(slot.RestartLag()))),
+			"nobody reads the slot, and its WAL fills the disk",
+			fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- its events are published", replication.QuoteLiteral(name)))
+	default:
+		if err := wal.RetentionRisk(slot, c.DB.Database.Retain, wal.RetainEvery); err != nil {
+			c.Add(finding.Warning, "retention slot", err.Error(), "`walferry replay` needs the WAL that it keeps")
+			return nil
+		}
+		cost := ""
+		if limits := c.DB.Database.Retain; limits.MaxBytes > 0 {
+			cost = ", and may need " + config.RetainCost(limits)
+		}
+		c.OK("retention slot", "%s keeps %s of WAL for replays%s", name, humanize.IBytes(uint64(slot.RestartLag())), cost)
+	}
+	return nil
+}
+
+// checkProgress reports what a slot keeps, whether it moves, and the transaction that holds it back.
+func (c *checker) checkProgress(ctx context.Context, slot *replication.Slot) {
+	running := c.Running()
+	g, err := wal.New(c.DB, slot.Name).Assess(ctx, c.Conn, slot, running)
+	if err != nil {
+		c.Fail("catalog", "not everything could be checked", err)
+	}
+	g.Progress = c.Conclude(ctx, g.Progress, slot.ConfirmedLag() > 0)
+	c.judgeSlot(slot, g.Progress.Alarming())
+	if slot.Active || running != nil || !g.Progress.Blank() { // or else judgeSlot has said it
+		c.ReportProgress(g.Progress)
+	}
+	if t := g.HeldBackBy; t != nil {
+		severity := finding.Note
+		if g.Room.Tight() || slot.RestartLag() > c.settings.maxWAL {
+			severity = finding.Warning
+		}
+		cure := []string{t.Cure()}
+		if t.PID != 0 {
+			cure = []string{"let it end, or:", t.End() + "; -- rolls it back"}
+		}
+		c.Add(severity, "held back by", t.String(), "Postgres keeps all WAL since it began", cure...)
+	}
+}

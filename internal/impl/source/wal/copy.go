@@ -1,0 +1,73 @@
+package wal
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/replication"
+)
+
+// Copy reads a temporary copy of a slot, which Postgres drops when Stream is closed.
+type Copy struct {
+	Loop
+	slot Slot
+	conn *pgx.Conn
+}
+
+// Copy makes a copy of the slot with that name. Call Seek, Start and Run next. From Start on, conn belongs to the Copy.
+func (s Slot) Copy(ctx context.Context, conn *pgx.Conn, name string, cfg decode.Config) (_ *Copy, err error) {
+	s.Config.Copy = name
+	if s.Config.Conn, err = s.db.ConnConfig(); err != nil {
+		return nil, err
+	}
+	stream, err := replication.Open(ctx, s.Config, conn)
+	if err != nil {
+		return nil, err
+	}
+	receive := func(context.Context) (*replication.Message, error) { return stream.Receive() }
+	return &Copy{Loop{Stream: stream, Decoder: NewDecoder(stream, cfg), Receive: receive}, s, conn}, nil
+}
+
+// windowChunks limits how many events may await their acknowledgement. The unit is a chunk of up to 512 events.
+const windowChunks = 4096
+
+// Seek sets where the stream starts. fail gets the error of each event that fails.
+func (c *Copy) Seek(from event.LSN, fail func(error)) {
+	c.Inflight = replication.NewInflight(from, windowChunks, replication.Hooks{Failed: fail})
+}
+
+// Start starts the stream. Until end is called, it answers keepalives, watches Postgres, and runs the functions beside. fail gets their errors.
+func (c *Copy) Start(ctx context.Context, fail func(error), beside ...func(context.Context) error) (end func(), err error) {
+	return c.startAt(ctx, c.Inflight.Flushed(), fail, beside...)
+}
+
+func (c *Copy) startAt(ctx context.Context, from event.LSN, fail func(error), beside ...func(context.Context) error) (end func(), err error) {
+	if err := c.Stream.StartAt(ctx, from); err != nil {
+		return nil, err
+	}
+	// Nobody continues from the copy, so WAL can be confirmed as soon as its events are published.
+	feedback := &replication.Feedback{Stream: c.Stream, Confirmable: c.Inflight.Flushed, Tick: func(event.LSN) {}}
+	// Postgres waits for its walsenders when it shuts down, so watch for a shutdown and end immediately.
+	watch := &replication.Watch{
+		Conn: c.conn, Stream: c.Stream, Connect: c.connect, Interval: 5 * time.Second,
+		Report: func(*replication.Slot) {}, Checked: func(error) {}, Connected: func(bool) {},
+	}
+	unhook, stop := context.AfterFunc(ctx, c.Stream.Interrupt), wait.Background(ctx, fail, append(beside, feedback.Run, watch.Run)...)
+	return func() {
+		unhook()
+		stop()
+	}, nil
+}
+
+func (c *Copy) connect(ctx context.Context) (*pgx.Conn, error) {
+	cfg, err := c.slot.db.ConnConfig()
+	if err != nil {
+		return nil, err
+	}
+	return replication.ConnectSQL(ctx, cfg)
+}

@@ -1,0 +1,56 @@
+package wal
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source/known"
+	"github.com/walferry/walferry/replication"
+)
+
+// formerSources returns what keeps the session's decoder from skipping the events of a former source.
+func (s *session) formerSources() *known.FormerSources {
+	return &known.FormerSources{
+		Memory: s.DB.Memory(),
+		Passed: func(at event.Position) bool { return s.resumed.Covers(at.CommitLSN, at.Index) },
+		Warn:   func(source, why string) { s.DB.Log.Warn().Str("source", source).Msg(why) },
+	}
+}
+
+// checkNames fails if a table differs from an entry of outbox only by case or quotes. It warns once of patterns without a table.
+func (r *Runner) checkNames(ctx context.Context, conn *pgx.Conn) error {
+	unmatched, err := r.DB.Sources().CheckNames(ctx, conn)
+	if len(unmatched) > 0 && !r.named {
+		r.named = true
+		r.DB.Log.Warn().Strs("patterns", unmatched).Msg("no table matches these patterns of outbox, so nothing is published for them until there is one")
+	}
+	return err
+}
+
+// checkNotPolled is for a slot without a checkpoint. It fails if the slot would take the place of polling, whose pending rows it does not have.
+func (r *Runner) checkNotPolled(ctx context.Context) error {
+	return r.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.notPolled(ctx, conn) })
+}
+
+// explainMissingTable returns err, or what has become of the table that err says is missing.
+func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
+	if r.DB.Store == nil || !errors.Is(err, replication.ErrNoTable) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
+	defer cancel()
+	values, found := r.DB.Store.Read(ctx)
+	if found == nil {
+		_, found = r.DB.Remember(values).RecallNow(ctx)
+	}
+	if match.Of[*hint.Error](found) {
+		return found
+	}
+	return err
+}

@@ -1,0 +1,41 @@
+package wal
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/sink"
+)
+
+// skipPublished reports whether an earlier session has already published the event at p, or its dead letter. If so, it counts the event as skipped.
+func (s *session) skipPublished(p *event.Position) bool {
+	if !s.resumed.Covers(p.CommitLSN, p.Index) {
+		if !halt.Moved(&s.Poison, p) {
+			return false
+		}
+		s.counter.totals.NoteUncounted()
+	}
+	s.Monitor.Skipped.Inc()
+	return true
+}
+
+// feed is a session as its outlet sees it. It implements outlet.Feed.
+type feed struct{ s *session }
+
+func (f feed) Publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
+	if f.s.counter.totals != nil {
+		return f.publishCounted(ctx, to, ev, at)
+	}
+	return f.s.out.publish(ctx, to, ev, at)
+}
+
+func (f feed) Separate(ctx context.Context) error { return f.s.out.settle(ctx) }
+
+func (f feed) Atomic() bool { return f.s.txn() != nil }
+
+func (f feed) Doubt(ctx context.Context, since event.LSN) error {
+	return f.s.coverage.doubtSince(ctx, since)
+}

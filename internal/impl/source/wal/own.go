@@ -1,0 +1,66 @@
+package wal
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+)
+
+// Own implements outlet.Runner.
+func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
+	state := status.State
+	s := r.latest.Load()
+	if s == nil {
+		return o
+	}
+	o.Walsender = s.pid
+	if s.session == nil {
+		return o
+	}
+	o.Session, o.Delivered, o.Reader = true, s.inflight.Flushed(), r.catchUp.Awaited()
+	if r.DB.Store == nil {
+		o.Stored = s.inflight.Progress()
+	}
+	switch {
+	case r.DB.Store != nil && s.keeper.Load() == nil:
+		o.Waits = guard.Store
+		if time.Since(s.began) < storeMoment {
+			o.Waits = s.failed
+		}
+	case state != monitor.Streaming && state != monitor.Draining, s.inflight.Pending() > 0:
+		o.Waits = guard.Broker
+	case o.Delivered > s.confirmable():
+		o.Waits = guard.Store
+	}
+	return o
+}
+
+// tenure is the last session that has held the slot.
+type tenure struct {
+	*session        // nil once it has ended
+	pid      string // of its walsender
+	began    time.Time
+	failed   guard.Side // Store or Broker, if the last session that has ended was waiting for it
+}
+
+// storeMoment is how long a healthy store may take to open. Each session begins with that, and the guard looks just then.
+const storeMoment = 2 * time.Second
+
+// holdSlot shows the session to the guard until end is called.
+func (s *session) holdSlot() (end func()) {
+	s.latest.Store(&tenure{s, s.stream.PID(), time.Now(), cmp.Or(s.latest.Load(), &tenure{}).failed})
+	s.Monitor.Update(func(r *monitor.Record) { r.Local.Turn = s.stream.PID() })
+	s.lastCommit.Store(0) // what the last session has acknowledged says nothing about the lag of this one
+	return func() {
+		ended := &tenure{pid: s.stream.PID()}
+		switch {
+		case s.DB.Store != nil && s.keeper.Load() == nil:
+			ended.failed = guard.Store
+		case s.Sink == nil, s.inflight.Pending() > 0:
+			ended.failed = guard.Broker
+		}
+		s.latest.Store(ended)
+	}
+}

@@ -1,0 +1,205 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/replication"
+)
+
+// advanceTimeout limits one advance of the slot that retains WAL for replays. After long downtime, Postgres must read all the WAL written since.
+const advanceTimeout = 10 * time.Minute
+
+// retention is the part of a session that looks after the slot for replays.
+type retention struct {
+	*Runner
+	of *session
+}
+
+// run periodically advances the slot that keeps WAL for replays, until ctx ends. If that slot exists but this process runs without the `retain`
+// option, it is reported as orphaned. That happens if the option was turned off, or was turned on after the process started. Errors never end the
+// session.
+func (s retention) run(ctx context.Context) error {
+	check, orphan := s.advanceRetention, s.DB.Database.RetentionSlot() == ""
+	if orphan {
+		check = s.checkOrphan
+	}
+	for ; ctx.Err() == nil; s.awaitAdvance(ctx) {
+		status := &monitor.RetentionStatus{Slot: s.DB.Database.RetentionName()}
+		checking, cancel := context.WithTimeout(ctx, advanceTimeout)
+		err := s.DB.WithSQL(checking, func(conn *pgx.Conn) error { return check(checking, conn, status) })
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case orphan && errors.Is(err, replication.ErrNoSlot):
+			status = nil // no retention slot exists; keep checking, because `walferry init` may create one
+		case orphan && status.From == "":
+			continue // the query failed, so it is unknown whether an orphaned retention slot exists
+		case err != nil:
+			status.Problem = err.Error()
+		}
+		s.reportRetention(status)
+	}
+	return nil
+}
+
+// awaitAdvance waits until the retention slot is due again: after Options.RetainEvery, or sooner if much WAL is written.
+func (r *Runner) awaitAdvance(ctx context.Context) {
+	slack := event.LSN(config.RetainSlack(r.DB.Database.Retain))
+	if slack == 0 {
+		wait.For(ctx, r.RetainEvery)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.RetainEvery)
+	defer cancel()
+	end := func() event.LSN { return cmp.Or(r.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN }
+	for due := end() + slack; ctx.Err() == nil && end() < due; {
+		wait.For(ctx, time.Second)
+	}
+}
+
+// Maintain implements outlet.Runner. It applies retain.max_bytes while no session streams, until ctx ends. Otherwise a pause,
+// a halt or an outage would add its backlog to the WAL that is kept for replays.
+func (r *Runner) Maintain(ctx context.Context) error {
+	if r.DB.Database.RetentionSlot() == "" || r.DB.Database.Retain.MaxBytes == 0 {
+		return nil
+	}
+	for r.awaitAdvance(ctx); ctx.Err() == nil; r.awaitAdvance(ctx) {
+		if state := r.Monitor.Record().State; state == monitor.Streaming || state == monitor.Draining || state == monitor.OnStandby {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, advanceTimeout)
+		if err := r.DB.WithSQL(limited, func(conn *pgx.Conn) error { return r.advanceToSize(limited, conn) }); err != nil {
+			r.DB.Log.Debug().Err(err).Msg("the retention slot could not be advanced")
+		}
+		cancel()
+	}
+	return nil
+}
+
+// advanceToSize advances the retention slot as far as retain.max_bytes requires, but not past the slot of the events.
+func (r *Runner) advanceToSize(ctx context.Context, conn *pgx.Conn) error {
+	events, err := replication.ReadSlot(ctx, conn, r.DB.Database.Slot)
+	if err != nil {
+		return err
+	}
+	server, err := replication.ReadServer(ctx, conn)
+	if err != nil {
+		return err
+	}
+	slot, err := replication.ReadSlot(ctx, conn, r.DB.Database.RetentionSlot())
+	if err != nil {
+		return err
+	}
+	to := min(sizeLimit(r.DB.Database.Retain, slot.ServerLSN), events.ConfirmedFlush)
+	if err := cmp.Or(events.Check(server.Database), slot.Check(server.Database)); err != nil || to <= slot.ConfirmedFlush {
+		return err
+	}
+	return FreeBefore(ctx, conn, &server, slot, r.DB.Database.Publication, to)
+}
+
+// reportRetention stores the retention slot's status, and logs its problem unless that is unchanged.
+func (s retention) reportRetention(status *monitor.RetentionStatus) {
+	s.Monitor.Update(func(r *monitor.Record) {
+		if status != nil && status.Problem != "" && (r.Retention == nil || r.Retention.Problem != status.Problem) {
+			s.DB.Log.Warn().Str("retention_slot", status.Slot).Str("problem", status.Problem).Str("wal", humanize.IBytes(uint64(status.WAL))).
+				Msg("the retention slot needs attention; publishing is not affected")
+		}
+		r.Retention = status
+	})
+}
+
+// advanceRetention advances the retention slot as far as retain.max_bytes and max_age require, but never past unpublished events.
+func (s retention) advanceRetention(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
+	slot, err := replication.ReadSlot(ctx, conn, status.Slot)
+	if errors.Is(err, replication.ErrNoSlot) {
+		return fmt.Errorf("%w: run `walferry init` to create it; until then no WAL is kept for `walferry replay`", err)
+	}
+	if err != nil {
+		return err
+	}
+	if err := slot.Check(s.of.stream.Server.Database); err != nil {
+		return fmt.Errorf("%w; run `walferry init` to create a new one; earlier events cannot be replayed", err)
+	}
+	to := s.retainFrom(time.Now(), slot.ServerLSN)
+	// If idle_replication_slot_timeout is set, call Advance even without progress, or Postgres would invalidate the slot as idle.
+	if to > slot.ConfirmedFlush || slot.IdleLimit > 0 {
+		err = FreeBefore(ctx, conn, &s.of.stream.Server, slot, s.DB.Database.Publication, to)
+		if advanced, readErr := replication.ReadSlot(ctx, conn, status.Slot); readErr == nil { // for its restart_lsn
+			slot = advanced
+		}
+	}
+	describe(status, slot)
+	status.FromTime = s.of.index.last(func(e *checkpoint.Entry) bool { return e.Pos <= slot.ConfirmedFlush }).Time
+	return cmp.Or(err, RetentionRisk(slot, s.DB.Database.Retain, s.RetainEvery))
+}
+
+// checkOrphan looks for a leftover retention slot that nothing advances. It returns an error with advice if there is one, and ErrNoSlot if not.
+func (s retention) checkOrphan(ctx context.Context, conn *pgx.Conn, status *monitor.RetentionStatus) error {
+	slot, err := replication.ReadSlot(ctx, conn, status.Slot)
+	if err != nil {
+		return err
+	}
+	if slot.Active || slot.Check(s.of.stream.Server.Database) != nil { // something else is using the slot, or it retains no WAL
+		return replication.ErrNoSlot
+	}
+	describe(status, slot)
+	return fmt.Errorf("nothing advances slot %[1]q, because this process started without retain: Postgres keeps all WAL after it, until the disk is full. "+
+		"If the configuration has retain now, restart `walferry run`. If not, and nothing else reads the slot: SELECT pg_drop_replication_slot('%[1]s')", slot.Name)
+}
+
+func describe(r *monitor.RetentionStatus, slot *replication.Slot) {
+	r.From, r.WAL, r.CatalogAge = slot.ConfirmedFlush.String(), slot.RestartLag(), slot.CatalogAge
+}
+
+// retainFrom returns the LSN before which no WAL has to be kept. end is the end of WAL.
+func (s retention) retainFrom(now time.Time, end event.LSN) (from event.LSN) {
+	limits := s.DB.Database.Retain
+	from = sizeLimit(limits, end)
+	if limits.MaxAge > 0 {
+		from = max(from, s.of.index.last(func(e *checkpoint.Entry) bool { return now.Sub(e.Time) >= limits.MaxAge }).Pos)
+	}
+	return min(from, s.of.confirmable())
+}
+
+// sizeLimit returns the LSN that is retain.max_bytes before the end of WAL, or 0.
+func sizeLimit(limits config.Retain, end event.LSN) event.LSN {
+	if size := event.LSN(limits.MaxBytes); size > 0 && end > size {
+		return end - size // need not be a WAL record boundary, because nothing streams from the retention slot
+	}
+	return 0
+}
+
+// RetainEvery is the default of outlet.Options.RetainEvery.
+const RetainEvery = time.Minute
+
+// RetentionRisk returns an error if server settings may invalidate the slot that retains WAL for replays. every is the time between its advances.
+func RetentionRisk(slot *replication.Slot, limits config.Retain, every time.Duration) error {
+	// The slot also keeps what is written between two advances, and the WAL back to its restart point.
+	peak := int64(limits.MaxBytes) + config.RetainSlack(limits) + slot.RestartLag() - slot.ConfirmedLag()
+	switch {
+	case slot.KeepLimit >= 0 && limits.MaxBytes == 0:
+		return fmt.Errorf("max_slot_wal_keep_size is %s: slot %q is lost if retain.max_age needs more WAL; set retain.max_bytes to less than that", humanize.IBytes(uint64(slot.KeepLimit)), slot.Name)
+	case slot.KeepLimit >= 0 && int64(limits.MaxBytes) >= slot.KeepLimit:
+		return fmt.Errorf("max_slot_wal_keep_size is %s, and retain.max_bytes is not less: slot %q is lost if it needs as much WAL; set retain.max_bytes to less than that", humanize.IBytes(uint64(slot.KeepLimit)), slot.Name)
+	case slot.KeepLimit >= 0 && peak >= slot.KeepLimit:
+		return fmt.Errorf("max_slot_wal_keep_size is %s, and slot %q may need %s, which is retain.max_bytes and the WAL between two advances: "+
+			"it is lost then; lower retain.max_bytes", humanize.IBytes(uint64(slot.KeepLimit)), slot.Name, humanize.IBytes(uint64(peak)))
+	case slot.IdleLimit > 0 && slot.IdleLimit < 3*every:
+		return fmt.Errorf("idle_replication_slot_timeout is %s: slot %q may be lost, because walferry uses it only every %s; set the timeout to %s or more", slot.IdleLimit, slot.Name, every, 3*every)
+	}
+	return nil
+}

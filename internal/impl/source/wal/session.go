@@ -1,0 +1,158 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/replication"
+)
+
+// session is one connection to the slot, from START_REPLICATION to the first error or the stop. It repairs nothing: after an error it is
+// discarded, and the next session resumes from the slot and its checkpoint.
+type session struct {
+	*outlet.Outlet // both of the following embed it
+	*Runner
+	*outlet.Session
+	began    time.Time
+	stream   *replication.Stream
+	supply   supply
+	decoder  *decode.Decoder
+	wire     wireCopy
+	counter  counter
+	out      mode
+	inflight *replication.Inflight
+	feedback *replication.Feedback
+	watch    *replication.Watch
+	keeper   atomic.Pointer[checkpoint.Keeper] // nil if checkpoints are disabled
+	checked  atomic.Pointer[replication.Slot]  // the slot's state before the last successful check of the publication
+	coverage coverage
+
+	doubt   checkpoint.Resume    // doubt.Doubt is non-zero until the checkpoint is proven to belong to this server
+	resumed replication.Progress // what earlier sessions have published: if Postgres sends it again, it is skipped
+
+	noPrefix   bool // no logical message is published
+	asksPrefix bool // it is not known whether messages with the former prefix are events
+
+	index timeIndex
+
+	draining     atomic.Bool      // the session receives nothing more, and waits for the last acknowledgements
+	disconnected atomic.Bool      // the monitoring SQL connection is down: the server may be shutting down
+	slot         replication.Slot // the slot's state at the last call of updateSlot
+	told         event.LSN        // what was confirmed at the last poll of the slot
+	lastCheck    time.Time        // when slot and publication were last checked successfully
+}
+
+// pump is the main loop: receive, decode, publish, commit. It runs on one goroutine, and returns nil once stop is done and no transaction is open.
+// Other goroutines do the rest: the sink acknowledges the event, the Keeper writes a checkpoint, and Feedback confirms it to Postgres.
+func (s *session) pump(ctx, stop context.Context) error {
+	defer s.out.end()
+	return s.unsendable(Loop{Stream: s.stream, Decoder: s.decoder, Inflight: s.inflight, Receive: s.out.receive}.Run(ctx, stop, s))
+}
+
+// Reached implements Handler.
+func (s *session) Reached(next replication.Transaction) error {
+	s.prove(next)
+	return nil
+}
+
+// Event implements Handler.
+func (s *session) Event(ctx context.Context, m *replication.Message, ev *decode.Event, broken error) error {
+	switch {
+	case s.skipPublished(&ev.Position):
+		return nil
+	case s.noPrefix && ev.Layout.Table == "":
+		return s.unconfigured(ev.Position)
+	}
+	s.wire.message = m
+	_, err := s.Publisher.Publish(ctx, &publish.Item{Event: ev, At: m.At, Broken: broken})
+	return err
+}
+
+// Committed implements Handler.
+func (*session) Committed(event.LSN) error { return nil }
+
+// Ignored implements Handler.
+func (s *session) Ignored() {
+	if s.noPrefix {
+		s.ignore(config.FormerPrefix, notTransactional)
+	} else {
+		s.Monitor.Ignored("", notTransactional)
+	}
+}
+
+// run publishes events until stop is done or something fails. The Feedback goroutine (the stream's only writer) and the Watch goroutine start before
+// Kafka is contacted, so Postgres never waits for Kafka. They stop after the sink closes and before the final standby status update.
+func (s *session) run(ctx, stop context.Context) error {
+	end := s.startBackground(ctx)
+	defer context.AfterFunc(ctx, s.stream.Interrupt)()
+	defer context.AfterFunc(stop, s.stream.Interrupt)()
+	defer context.AfterFunc(stop, func() { s.DrainWithin(ctx) })()
+
+	err := s.publish(ctx, stop)
+	end()
+	return s.confirm(ctx, err)
+}
+
+// startBackground starts the goroutines that confirm LSNs to Postgres and monitor the slot. They run until end is called.
+func (s *session) startBackground(ctx context.Context) (end func()) {
+	return s.Background(ctx, s.feedback.Run, s.watch.Run)
+}
+
+// publish opens the sink and runs the main loop, pump. After a stop request, or an error that the next session may hit again, it waits for
+// outstanding acknowledgements.
+func (s *session) publish(ctx, stop context.Context) error {
+	opening, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(stop, cancel)()
+	endSupply := s.openSupply(ctx, stop)
+	if err := s.openDelivery(opening); err != nil {
+		return cmp.Or(context.Cause(ctx), stop.Err(), err)
+	}
+	defer s.CloseSink()
+	s.Prepare(s.wire.save, s.IsDecided)
+	s.Streamed = true
+	defer s.keepCheckpoints(ctx)()
+	defer s.Watch(ctx, retention{s.Runner, s}.run)()
+	s.Monitor.Enter(monitor.Streaming)
+	s.DB.Log.Info().Stringer("confirmed_lsn", s.stream.Start).Str("system_id", s.stream.Server.SystemID).
+		Int("server_version", s.stream.Server.Version).Msg("streaming")
+
+	err := s.pump(ctx, stop)
+	endSupply()
+	if ctx.Err() != nil {
+		return context.Cause(ctx) // the cancellation cause is more informative than the error from pump
+	}
+	switch {
+	case errors.Is(err, catchup.ErrOver): // the next session follows at once, so the state stays
+		err = nil
+	case err != nil && (!WouldRepeat(err, s.Classify(err)) || s.Sink.Failed() != nil):
+		return err
+	default:
+		s.Monitor.Enter(monitor.Draining)
+	}
+	s.draining.Store(true)
+	if err != nil {
+		s.DrainWithin(ctx) // start the drain_timeout timer; if err is nil, a stop request starts it
+	}
+	if drained := s.out.drain(ctx); err == nil && drained != nil {
+		err = cmp.Or(context.Cause(ctx), drained)
+	}
+	return err // even if err is not nil, the events before the failure have been drained
+}
+
+// hurries reports whether to write checkpoints without delay: the session is draining, Options.Until is reached, or Postgres may be shutting down.
+func (s *session) hurries() bool {
+	until := s.Until
+	return s.draining.Load() || s.disconnected.Load() || until != 0 && replication.Reached(s.inflight.Flushed(), until)
+}

@@ -1,0 +1,122 @@
+package wal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+)
+
+// passedError reports that Postgres failed to send a transaction that the operator has already skipped. The next session starts after it.
+type passedError struct{ at event.Position }
+
+func (e *passedError) Error() string {
+	return fmt.Sprintf("the transaction that commits at %s, which Postgres cannot send, is skipped", e.at.CommitLSN)
+}
+
+// after returns the lowest start LSN that skips the given event's transaction. A slot sends transactions that commit at or after the start LSN.
+func after(at *event.Position) event.LSN { return at.CommitLSN + 1 }
+
+// unsendable converts err if it means that Postgres cannot send a change of the open transaction. The result is a *passedError if the operator has
+// already skipped the transaction, and otherwise a *halt.TransactionError. Other errors are returned unchanged.
+func (s *session) unsendable(err error) error {
+	t, refused := Unsendable(s.decoder, err)
+	switch {
+	case !refused:
+		return err
+	case s.resumed.Covers(t.Next.CommitLSN, t.Next.Index):
+		return source.Restart(&passedError{t.Next})
+	}
+	return &halt.TransactionError{Transaction: t, Err: err}
+}
+
+// SkipTransaction moves the checkpoint past a transaction that Postgres cannot send from the given position onward. Earlier events are already
+// published; the rescue callback publishes as much of the rest as it can. On failure, the only effect is what rescue has published. The slot must not
+// be in use.
+func (r *Runner) SkipTransaction(ctx context.Context, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
+	if _, err := halt.At(ctx, r.DB, at); err != nil {
+		return err
+	}
+	for {
+		err := r.skip(ctx, at, rescue)
+		earlier, ok := errors.AsType[*passedError](err)
+		if !ok {
+			return err
+		}
+		r.passed = &earlier.at // the stream failed at an earlier transaction that was also skipped; retry from after it
+		r.awaitFreeSlot(ctx)
+	}
+}
+
+// skip makes one attempt at SkipTransaction, in a session that starts where the bridge would. It does not advance the slot's confirmed LSN.
+func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(context.Context, decode.Transaction) error) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	s := r.begin(fail, nil)
+	if err := s.open(ctx); err != nil {
+		if s.Classify(err) == source.Standby {
+			return hint.Errorf("a transaction is skipped while the bridge of its database has halted; stop what restarts it, or try again when it has halted",
+				"slot %q is held by %s", s.DB.Database.Slot, s.Monitor.Record().Holder)
+		}
+		return err
+	}
+	defer s.stream.Close(ctx)
+	defer s.startBackground(ctx)()
+	defer context.AfterFunc(ctx, s.stream.Interrupt)()
+	err := s.resume(ctx)
+	defer s.CloseStore()
+	if err != nil {
+		return err
+	}
+	s.out = &lookout{atLeastOnce{stream: s.stream}, at}
+	s.Prepare(s.wire.save, s.IsDecided)
+	err = s.pump(ctx, ctx)
+	e, ok := errors.AsType[*halt.TransactionError](err)
+	switch {
+	case ctx.Err() != nil:
+		return hint.Errorf("raise --timeout: the stream is read from where the slot stands", "event %s was not reached in slot %q: %v", at, s.DB.Database.Slot, context.Cause(ctx))
+	case !ok || e.Next != at:
+		return err
+	}
+	if err := rescue(ctx, e.Transaction); err != nil {
+		return err
+	}
+	s.counter.totals.NoteUncounted()
+	s.coverage.streak.Load().Skipped(e.XID) // rescue may not have found every row
+	if err := s.coverage.followTables(ctx, false); err != nil {
+		return err
+	}
+	err = s.keeper.Load().Pass(ctx, after(&at), replication.Transaction{Commit: at.CommitLSN, Time: e.Committed.UnixMicro()})
+	if errors.Is(err, checkpoint.ErrFenced) { // Postgres released the slot when the stream failed, so another instance could take over
+		return hint.Errorf("stop what restarts it, and run this again", "another walferry has taken over slot %q meanwhile", s.DB.Database.Slot)
+	}
+	return err
+}
+
+// lookout is a mode that publishes nothing. SkipTransaction uses it to verify that Postgres still fails to send the change at the position.
+type lookout struct {
+	atLeastOnce
+	at event.Position
+}
+
+func (d *lookout) receive(ctx context.Context) (*replication.Message, error) {
+	m, err := d.stream.Receive()
+	if err == nil && m.Keepalive() && m.WALEnd > d.at.CommitLSN {
+		err = d.publish(ctx, nil, nil, time.Time{})
+	}
+	return m, err
+}
+
+func (d *lookout) publish(context.Context, sink.Sink, *decode.Event, time.Time) error {
+	return hint.Errorf("start walferry; if it halts again, `walferry dlq show` says why",
+		"the transaction of %s is not skipped: Postgres sends changes up to there that walferry has not passed", d.at)
+}

@@ -1,0 +1,163 @@
+package wal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// waitEvery is how often Await polls the slot.
+const waitEvery = 250 * time.Millisecond
+
+// Slot implements source.Source for a replication slot.
+type Slot struct {
+	Config replication.Config // without Conn
+	db     database.DB
+}
+
+// New returns the source of a database that reads the slot with the given name. It connects to nothing.
+func New(db database.DB, name string) Slot {
+	_, tables := db.Tables()
+	return Slot{replication.Config{Slot: name, Publication: db.Database.Publication, Tables: tables, LocalOnly: db.Database.SkipReplicated}, db}
+}
+
+// checkpoint reads the stored values, and fails if they have no checkpoint.
+func (s Slot) checkpoint(ctx context.Context) (*checkpoint.Checkpoint, state.Values, error) {
+	c, values, err := s.db.ReadCheckpoints(ctx)
+	if err == nil && c == nil {
+		err = s.db.NoCheckpoint()
+	}
+	return c, values, err
+}
+
+// Verify implements source.Source.
+func (s Slot) Verify(ctx context.Context, conn *pgx.Conn) (m source.Moment, _ state.Values, _ error) {
+	server, err := replication.ReadServer(ctx, conn)
+	if err != nil {
+		return m, nil, err
+	}
+	publication, err := replication.CheckPublication(ctx, conn, s.Config.Publication, s.Config.Tables)
+	if err != nil {
+		return m, nil, err
+	}
+	slot, err := s.read(ctx, conn, server)
+	if err != nil {
+		return m, nil, err
+	}
+	// The bridge moves on meanwhile. If they are read in this order, slot <= checkpoint <= end of WAL still holds.
+	c, values, err := s.checkpoint(ctx)
+	if err != nil {
+		return m, nil, err
+	}
+	now, err := s.read(ctx, conn, server)
+	if err != nil {
+		return m, nil, err
+	}
+	timelines, err := replication.ReadTimelines(ctx, conn.Config(), server)
+	if err != nil {
+		return m, nil, err
+	}
+	s.db.Align(values, c, publication)
+	_, err = c.Resume(checkpoint.ServerState{
+		Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines,
+		Start: slot.ConfirmedFlush, WALEnd: now.SnapshotLSN, Membership: publication.Membership,
+	})
+	return source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}, values, err
+}
+
+// read returns the slot, if it can be streamed.
+func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Server) (*replication.Slot, error) {
+	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
+	if errors.Is(err, replication.ErrNoSlot) {
+		if c, _, _ := s.checkpoint(ctx); c != nil {
+			return nil, hint.Errorf("it was dropped: `walferry recover` publishes what it has not sent, and makes a new one", "%v", err)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return slot, slot.Check(server.Database)
+}
+
+// staysFree reports whether the slot is free a moment later too. It is free briefly between two sessions of a bridge.
+func (s Slot) staysFree(ctx context.Context, conn *pgx.Conn) bool {
+	<-time.After(100 * time.Millisecond)
+	hold, _ := s.Hold(ctx, conn) // the next look reports an error
+	return hold.Holder == ""
+}
+
+// Await implements source.Source.
+func (s Slot) Await(ctx context.Context, conn *pgx.Conn, m source.Moment, w source.Wait) error {
+	if w.Progress != nil {
+		w.Progress(0, 0)
+	}
+	server, err := replication.ReadServer(ctx, conn)
+	if err != nil {
+		return err
+	}
+	if _, err := replication.CheckPublication(ctx, conn, s.Config.Publication, s.Config.Tables); err != nil { // or else the slot would pass rows
+		return err
+	}
+	defer state.Hurry(ctx, s.db.Store)()
+	lsn, first, over := m.LSN, event.LSN(0), time.After(w.Timeout)
+	for {
+		slot, err := s.read(ctx, conn, server)
+		if err != nil || replication.Reached(slot.ConfirmedFlush, lsn) {
+			return err
+		}
+		if first == 0 {
+			first = slot.ConfirmedFlush
+			if !slot.Active && w.Say != nil && s.staysFree(ctx, conn) {
+				w.Say(fmt.Sprintf("nobody reads slot %q: start `walferry run`. %s waits for it up to %s. If it is running, `walferry status` says why it has halted",
+					slot.Name, w.Command, w.Timeout))
+			}
+		}
+		if w.Progress != nil {
+			w.Progress(int64(slot.ConfirmedFlush-first)>>10, int64(lsn-first)>>10)
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-over:
+			return timedOut(w, slot, lsn)
+		case <-time.After(waitEvery):
+		}
+	}
+}
+
+// timedOut returns the error for a slot that has not confirmed lsn within Timeout.
+func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
+	next, who := "if `walferry status` says that it lags, wait until it has caught up, or raise --timeout", "a bridge reads it"
+	if !slot.Active {
+		next, who = "start `walferry run`, then run `walferry "+w.Command+"` again. If it is running, `walferry status` says why it has halted", "nobody reads it"
+	}
+	return hint.Errorf(next, "slot %q has not confirmed %s within %s, so the broker may not have all rows yet: it is at %s, %s before that, and %s",
+		slot.Name, lsn, w.Timeout, slot.ConfirmedFlush, humanize.IBytes(uint64(lsn-slot.ConfirmedFlush)), who)
+}
+
+// Target implements source.Source.
+func (s Slot) Target() guard.Target {
+	return guard.Target{
+		Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
+		Connect: s.db.ConnectSQL, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
+	}
+}
+
+// RowUse implements source.Source. A slot records nothing in the table.
+func (Slot) RowUse(t *config.Outbox) (order string, progress config.ProgressOptions) {
+	return t.OrderColumn, config.ProgressOptions{}
+}

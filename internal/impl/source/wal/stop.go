@@ -1,0 +1,111 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/format/schema"
+	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// WouldRepeat reports whether the next session may hit err again at the same WAL position. If so, all earlier events must be published now, or they
+// never will be. It is false for a broken connection, and when another instance has taken over the slot.
+func WouldRepeat(err error, class sink.Class) bool {
+	return match.Of[*replication.ServerError](err) || match.Is(kafkasink.ErrTopicChanged, schema.ErrUnavailable)(err) || class != sink.Retry && class != source.Standby
+}
+
+// confirm writes the session's final checkpoint and confirms its LSN. If the stream is intact, it waits until Postgres has stored that LSN.
+func (s *session) confirm(ctx context.Context, err error) error {
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.LastWriteTimeout(ctx, err))
+	defer cancel()
+	s.inflight.EndChunk() // count all acknowledged events as progress, or the next session would redeliver those before a failed one
+	var confirmErr error
+	if k := s.keeper.Load(); k != nil && !s.txnFailed() { // the next session aborts a failed Kafka transaction and republishes its events
+		confirmErr = k.Last(last)
+	}
+	if s.keeper.Load() != nil {
+		err = s.NotePoison(last, err, firstUndelivered(s.inflight, s.decoder))
+	}
+	timedOut := errors.Is(err, outlet.ErrDrainTimeout)
+	if !s.draining.Load() && !timedOut && s.Classify(err) != sink.Poison {
+		_ = s.feedback.Final() // best effort: if it is lost, consumers get duplicates
+		return err
+	}
+	toldErr := s.tellPostgres(last, err) // confirm to Postgres even if the final checkpoint was not written
+	// Stopping inside a Postgres transaction causes duplicates only without checkpoints, which can cover part of a transaction.
+	repeats := timedOut || s.inflight.Pending() > 0 || s.inflight.InTransaction() && s.keeper.Load() == nil
+	confirmErr = cmp.Or(confirmErr, toldErr)
+	if confirmErr != nil || repeats {
+		will := "may be delivered a second time"
+		if s.txn() != nil {
+			will = "are delivered"
+		}
+		s.DB.Log.Warn().AnErr("cause", confirmErr).Stringer("confirmed_lsn", s.confirmable()).
+			Int64("unacknowledged_events", s.inflight.Pending()).Bool("open_transaction", s.inflight.InTransaction()).
+			Msg("events after the confirmed LSN " + will + " by the next session")
+	}
+	if timedOut {
+		return nil
+	}
+	return err
+}
+
+// tellPostgres confirms the final LSN and waits until the slot shows it. After sending an ERROR, Postgres ignores standby status updates, so in that
+// case the slot is advanced over SQL.
+func (s *session) tellPostgres(ctx context.Context, err error) error {
+	ignored := match.Of[*replication.ServerError](err)
+	if ignored && !catchup.AdvancesSafely(&s.stream.Server) {
+		if s.keeper.Load() != nil {
+			return nil // the next session skips what the checkpoint covers
+		}
+		return errors.New("this minor version of Postgres can damage a slot that is advanced over SQL")
+	}
+	if !ignored {
+		if err := s.feedback.Final(); err != nil {
+			return err
+		}
+	}
+	return s.DB.WithSQL(ctx, func(conn *pgx.Conn) error {
+		if ignored {
+			replication.AwaitFree(ctx, conn, s.DB.Database.Slot) // the walsender sends its ERROR before it releases the slot
+		}
+		for {
+			slot, err := replication.ReadSlot(ctx, conn, s.DB.Database.Slot)
+			switch {
+			case err != nil:
+				return err
+			case ignored:
+				return slot.Advance(ctx, conn, s.confirmable())
+			case slot.ConfirmedFlush >= s.confirmable():
+				return nil
+			}
+			wait.For(ctx, 20*time.Millisecond)
+			if ctx.Err() != nil {
+				return errors.New("confirmed_flush_lsn did not follow: " + slot.ConfirmedFlush.String())
+			}
+		}
+	})
+}
+
+// firstUndelivered returns the commit time of the first event that is read and not acknowledged, or the zero time.
+func firstUndelivered(inflight *replication.Inflight, decoder *decode.Decoder) time.Time {
+	if oldest := inflight.Oldest(); oldest != 0 {
+		return time.UnixMicro(oldest)
+	}
+	if t, open := decoder.Transaction(); open {
+		return t.Committed
+	}
+	return time.Time{}
+}

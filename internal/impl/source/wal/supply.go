@@ -1,0 +1,42 @@
+package wal
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/impl/source/catchup"
+	"github.com/walferry/walferry/replication"
+)
+
+// supply is where a session gets its messages: a *replication.Stream, or a *catchup.Supplier.
+type supply interface {
+	Receive() (*replication.Message, error)
+	More() bool
+	MaxReadDelay() time.Duration
+}
+
+// openSupply chooses the supply of the session, until end is called.
+func (s *session) openSupply(ctx, stop context.Context) (end func()) {
+	s.supply = s.stream
+	if s.catchUp == nil {
+		return func() {}
+	}
+	supplier := s.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.DB.Database.Slot, Abridge: s.decoder.Abridge}, s.inflight)
+	s.supply, s.resumed = supplier, supplier.Published // a checkpoint, if there is one, replaces that
+	return supplier.Close
+}
+
+// followCatchUp is called after each poll of the slot. If the walsender was terminated during a leg, it holds the slot until somebody reads
+// its error, and takes no confirmation meanwhile. Then the session has to end.
+func (s *session) followCatchUp(slot *replication.Slot) {
+	if s.catchUp == nil {
+		return
+	}
+	s.catchUp.SeeSlot(slot)
+	if slot.ConfirmedFlush < s.told && s.catchUp.Status(true).Readers > 0 {
+		s.DB.Log.Warn().Str("pid", slot.ActivePID).Msg("the walsender takes no confirmations: the catch-up continues with a new one")
+		s.Renew()
+	}
+	s.told = event.LSN(s.Monitor.Confirmed.Load())
+}

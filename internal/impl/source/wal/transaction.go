@@ -1,0 +1,178 @@
+package wal
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/sink"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// exactlyOnce delivers events in Kafka transactions. Events count as delivered once checkpoint.Keeper commits them together with their checkpoint.
+// The session and Keeper goroutines share the open transaction: only the one that holds the lock may change it.
+type exactlyOnce struct {
+	atLeastOnce
+	kafka     *kafkasink.Sink
+	maxEvents int           // maximum number of events per Kafka transaction
+	lock      chan struct{} // a mutex, full while held; waiting for a sync.Mutex would stop the fake clock in simulations
+	held      bool          // whether the session goroutine holds the lock
+	due       chan struct{} // asks checkpoint.Keeper to commit the open Kafka transaction
+	committed chan struct{} // tells the session goroutine that a Kafka transaction was committed
+}
+
+const (
+	// maxTransactionBytes and maxTransactionTime limit a Kafka transaction, because consumers see its events only after the commit. The byte limit
+	// does not affect memory use: records are reused once the brokers acknowledge them.
+	maxTransactionBytes = 64 << 20
+	maxTransactionTime  = time.Second
+	// transactionLinger is the minimum producer linger with exactly-once. In a backlog, events wait for the Kafka commit anyway.
+	transactionLinger = 20 * time.Millisecond
+)
+
+// transactor is a state.Store that can commit events together with a checkpoint.
+type transactor interface {
+	Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error)
+}
+
+// openExactlyOnce opens the checkpoint store, and a sink that shares its transactions. Call attach next.
+func (s *session) openExactlyOnce(ctx context.Context) error {
+	t, ok := s.DB.Store.(transactor)
+	if !ok {
+		return hint.Errorf("set delivery to at_least_once", "events cannot be committed together with checkpoints in %s", s.DB.Store.Place())
+	}
+	store, kafka, err := t.Transact(ctx, s.stream.Server.SystemID, s.SinkConfig())
+	if err != nil {
+		return err
+	}
+	if hung := store.Hung; hung != "" {
+		s.DB.Log.Warn().Str("partitions", hung).Msg("completed a committed transaction whose marker was missing on these partitions (KAFKA-20734)")
+	}
+	if v := store.TransactionVersion; v < kafkastore.SafeTransactionVersion {
+		s.DB.Log.Warn().Int16("transaction_version", v).Msg(kafkastore.UnsafeTransactions)
+	}
+	s.Store, s.Sink, s.out = store, kafka, &exactlyOnce{
+		atLeastOnce: atLeastOnce{stream: s.supply, inflight: s.inflight, sink: kafka, linger: max(s.DB.Kafka.Linger, transactionLinger)},
+		kafka:       kafka, maxEvents: s.DB.Limits().Batch,
+		lock: make(chan struct{}, 1), due: make(chan struct{}, 1), committed: make(chan struct{}, 1),
+	}
+	return nil
+}
+
+// txn returns the session's exactly-once delivery, or nil with at-least-once.
+func (s *session) txn() *exactlyOnce {
+	txn, _ := s.out.(*exactlyOnce)
+	return txn
+}
+
+// txnFailed reports whether an event in the open Kafka transaction has failed, so that the transaction cannot be committed.
+func (s *session) txnFailed() bool { return s.txn() != nil && s.txn().kafka.Failed() != nil }
+
+// attach makes k commit the events together with its checkpoints.
+func (d *exactlyOnce) attach(k *checkpoint.Keeper) {
+	k.Transaction, k.Due, k.Interval = d, d.due, min(k.Interval, maxTransactionTime)
+}
+
+// receive returns the next message from Postgres. While waiting it releases d.lock, so that checkpoint.Keeper can commit the Kafka transaction.
+func (d *exactlyOnce) receive(ctx context.Context) (*replication.Message, error) {
+	if d.held && d.stream.More() {
+		return d.stream.Receive()
+	}
+	if d.idle() {
+		d.sink.FlushLinger()
+		// Do not request a Kafka commit in the middle of a Postgres transaction, whose COMMIT is about to arrive. Otherwise its end LSN would not be
+		// checkpointed until the next Kafka transaction.
+		d.unsent = d.inflight.InTransaction()
+		if !d.unsent {
+			wait.Wake(d.due)
+		}
+	}
+	d.release()
+	defer d.acquire()
+	return d.stream.Receive()
+}
+
+func (d *exactlyOnce) publish(ctx context.Context, to sink.Sink, ev *decode.Event, at time.Time) error {
+	if err := d.atLeastOnce.publish(ctx, to, ev, at); err != nil {
+		return err
+	}
+	return d.waitForRoom(ctx, d.maxEvents, maxTransactionBytes)
+}
+
+func (d *exactlyOnce) settle(ctx context.Context) error { return d.waitForRoom(ctx, 1, 1) }
+
+// waitForRoom requests commits until the open Kafka transaction is below the given numbers of events and bytes.
+func (d *exactlyOnce) waitForRoom(ctx context.Context, events, bytes int) error {
+	for d.kafka.Full(events, bytes) {
+		d.release()
+		err := d.commit(ctx)
+		d.acquire()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *exactlyOnce) end() { d.release() }
+
+func (d *exactlyOnce) drain(ctx context.Context) error {
+	err := d.atLeastOnce.drain(ctx)
+	for err == nil && d.inflight.Pending() > 0 {
+		err = d.commit(ctx)
+	}
+	return err
+}
+
+// commit asks checkpoint.Keeper to commit the Kafka transaction now instead of at its next interval, and waits for the commit.
+func (d *exactlyOnce) commit(ctx context.Context) error {
+	wait.Wake(d.due)
+	select {
+	case <-d.committed:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// acquire takes d.lock for the session goroutine. checkpoint.Keeper holds that lock only briefly, and never while waiting for the brokers.
+func (d *exactlyOnce) acquire() {
+	d.lock <- struct{}{}
+	d.held = true
+}
+
+// release unlocks d.lock if the session goroutine holds it.
+func (d *exactlyOnce) release() {
+	if d.held {
+		d.held = false
+		<-d.lock
+	}
+}
+
+// Pause implements checkpoint.Transaction.
+func (d *exactlyOnce) Pause(ctx context.Context) (resume func(), err error) {
+	select {
+	case d.lock <- struct{}{}:
+		return func() { <-d.lock }, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// Submitted implements checkpoint.Transaction.
+func (d *exactlyOnce) Submitted() replication.Progress { return d.inflight.Submitted() }
+
+// Cut implements checkpoint.Transaction.
+func (d *exactlyOnce) Cut() { d.kafka.Cut() }
+
+// Committed implements checkpoint.Transaction.
+func (d *exactlyOnce) Committed() {
+	d.kafka.Committed()
+	wait.Wake(d.committed)
+}

@@ -1,0 +1,121 @@
+// Package kafka keeps the state of a database in Kafka: values in a compacted topic, and dead letters in partition 0 of another.
+package kafka
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/checkpoint/kafkastore"
+	"github.com/walferry/walferry/internal/broker"
+	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/route"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+// Store implements state.Store.
+type Store struct {
+	Broker      kafkabroker.Broker
+	Topic, Key  string
+	ExactlyOnce bool
+	Fetch       int32           // bytes of the topic to fetch at a time; 0: the client's default
+	Events      func() []string // returns patterns for the topics of events
+}
+
+// Place implements state.Store.
+func (s Store) Place() string { return "topic " + s.Topic }
+
+// Config returns the configuration of the checkpoint store. systemID, the Postgres system identifier, may be empty unless a kafkastore.Store is
+// opened. It is part of the transactional ID, so that the bridges of two Postgres clusters never fence each other.
+func (s Store) Config(systemID string) (kafkastore.Config, error) {
+	client, err := s.Broker.Client()
+	cfg := kafkastore.Config{
+		Client: client, Topic: s.Topic, Key: s.Key,
+		TransactionalID: "walferry/" + systemID + "/" + s.Key, Create: s.Broker.Creation(nil),
+	}
+	if s.Fetch > 0 {
+		cfg.Client = append(slices.Clip(cfg.Client), kgo.FetchMaxPartitionBytes(s.Fetch))
+	}
+	if s.ExactlyOnce {
+		patterns := append(s.Events(), s.Broker.Kafka.DeadLetterTopic)
+		cfg.IsEvents = func(topic string) bool { return route.Allows(patterns, topic) }
+	}
+	return cfg, err
+}
+
+// failFast calls do with the configuration of the store. See kafkabroker.Broker.FailFast.
+func (s Store) failFast(ctx context.Context, systemID string, do func(context.Context, kafkastore.Config) error) error {
+	return s.Broker.FailFast(ctx, func(ctx context.Context, b kafkabroker.Broker) error {
+		s.Broker = b
+		cfg, err := s.Config(systemID)
+		if err != nil {
+			return err
+		}
+		return do(ctx, cfg)
+	})
+}
+
+// Prepare implements state.Store.
+func (s Store) Prepare(ctx context.Context, systemID string, did func(string)) error {
+	return s.failFast(ctx, systemID, func(ctx context.Context, cfg kafkastore.Config) error {
+		cfg.Create = s.Broker.Creation(func(topic string) { did("created topic " + topic) })
+		return kafkastore.Prepare(ctx, cfg)
+	})
+}
+
+// Read implements state.Store.
+func (s Store) Read(ctx context.Context) (values state.Values, err error) {
+	err = s.failFast(ctx, "", func(ctx context.Context, cfg kafkastore.Config) (err error) {
+		values, err = kafkastore.Read(ctx, cfg)
+		return err
+	})
+	return values, err
+}
+
+// Acquire implements state.Store.
+func (s Store) Acquire(ctx context.Context, systemID string) (checkpoint.Store, error) {
+	cfg, err := s.Config(systemID)
+	if err != nil {
+		return nil, err
+	}
+	store, err := kafkastore.Open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+// Transact is Acquire, and also returns a sink. Each Write of the store commits the events of that sink.
+func (s Store) Transact(ctx context.Context, systemID string, events broker.Config) (*kafkastore.Store, *kafkasink.Sink, error) {
+	s.ExactlyOnce = true
+	cfg, err := s.Config(systemID)
+	if err != nil {
+		return nil, nil, err
+	}
+	out, producer := kafkasink.NewTransactional(ctx, s.Broker.SinkConfig(events))
+	cfg.Producer, cfg.Settle = producer, out.Settle
+	store, err := kafkastore.Open(ctx, cfg)
+	if err != nil {
+		return nil, nil, err
+	}
+	out.Use(store.Client)
+	return store, out, nil
+}
+
+// Await implements state.Store.
+func (s Store) Await(ctx context.Context, done func(state.Values) bool) error {
+	cfg, err := s.Config("")
+	if err != nil {
+		return err
+	}
+	return kafkastore.Await(ctx, cfg, done)
+}
+
+// Notes implements state.Store.
+func (s Store) Notes() (state.Notes, error) {
+	cfg, err := s.Config("")
+	return &kafkastore.Notes{Config: cfg}, err
+}

@@ -1,0 +1,33 @@
+package wiring
+
+import (
+	"slices"
+
+	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
+	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+	"github.com/walferry/walferry/sink"
+)
+
+// ClassifySink returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
+// It asks every kind of broker, and each knows only its own errors.
+func ClassifySink(err error) (class sink.Class, hint string, ok bool) {
+	for _, kind := range brokerKinds() {
+		if class, hint, ok = kind.classify(err); ok {
+			return class, hint, true
+		}
+	}
+	return pgstate.Classify(err)
+}
+
+// IsBadLogin reports whether a broker has rejected a password or a token.
+func IsBadLogin(err error) bool {
+	return slices.ContainsFunc(brokerKinds(), func(kind brokerKind) bool { return kind.badLogin(err) })
+}
+
+// ClassifyClient is ClassifySink for an answer that any client of a broker may get.
+func ClassifyClient(err error) (class sink.Class, hint string, ok bool) {
+	return kafkabroker.ClassifyClient(err)
+}
+
+// IsTransient reports whether a broker's client takes err for temporary.
+func IsTransient(err error) bool { return kafkabroker.IsTransient(err) }

@@ -1,0 +1,37 @@
+package wiring
+
+import (
+	kafkabroker "github.com/walferry/walferry/internal/impl/broker/kafka"
+	kafkastate "github.com/walferry/walferry/internal/impl/state/kafka"
+	kafkasink "github.com/walferry/walferry/sink/kafka"
+)
+
+func (o Options) kafka() kafkabroker.Broker {
+	return kafkabroker.Broker{
+		Options:    kafkabroker.Options{Kafka: o.Kafka, Log: o.Log, Dial: o.Dial},
+		MaxRecords: o.Limits().Records, Clients: o.clients, Topics: o.topics,
+	}
+}
+
+func (o Options) kafkaState() kafkastate.Store {
+	return kafkastate.Store{
+		Broker: o.kafka(), Topic: o.Checkpoint.Topic, Key: o.CheckpointKey(), ExactlyOnce: o.ExactlyOnce, Fetch: o.settings().CheckpointFetch(),
+		Events: o.settings().TopicPatterns,
+	}
+}
+
+// Shared returns a copy of o whose Kafka clients share one logger and one dialer, which remembers the reachable broker addresses.
+func (o Options) Shared() Options {
+	o.clients = kafkabroker.NewClients(o.kafka().Options)
+	return o
+}
+
+// WithTopics returns a copy of o whose Kafka sinks note in topics what the brokers have acknowledged.
+func WithTopics(o Options, topics *kafkasink.Topics) Options {
+	o.topics = topics
+	return o
+}
+
+// WhyUnacknowledged returns why the brokers are not acknowledging records, or "" if that is unknown. Call it regularly. While stalled is true,
+// the Kafka client's log is watched for a reason, which a later call returns. o must come from Shared.
+func (o Options) WhyUnacknowledged(stalled bool) string { return o.clients.WhyUnacknowledged(stalled) }

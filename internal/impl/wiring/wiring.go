@@ -1,0 +1,82 @@
+// Package wiring chooses the broker, the store and the source of a database by its configuration. No other package does, and nothing below
+// the bridge imports this one.
+package wiring
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/impl/source/wal/checks"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Open returns the database that o describes. It connects to nothing.
+func Open(o Options) database.DB {
+	db := database.DB{Settings: o.settings(), Broker: brokerOf(o), NewSource: sourceOf(&o.Database).open, Classify: ClassifySink}
+	db.Store, db.Letters = stateOf(o)
+	if s := o.standIns; s != nil {
+		db.Broker, db.Store, db.Letters = s.broker, s.store, s.letters
+	}
+	db.Owners = []source.Owner{wal.New(db, o.Database.StateName()), poll.NewSource(db)}
+	return db
+}
+
+// standIns take the place of what the configuration chooses.
+type standIns struct {
+	broker  broker.Broker
+	store   state.Store
+	letters state.Letters
+}
+
+// WithStandIns returns options with which Open uses the given broker and state; for tests. store and letters may be nil.
+func WithStandIns(o Options, b broker.Broker, store state.Store, letters state.Letters) Options {
+	o.standIns = &standIns{b, store, letters}
+	return o
+}
+
+// sourceKind is one kind of source.
+type sourceKind struct {
+	traits   source.Traits
+	open     func(database.DB) source.Source
+	runner   func(*outlet.Outlet) outlet.Runner
+	diagnose func(context.Context, *diagnosis.Database)
+}
+
+func sourceOf(db *config.Database) sourceKind {
+	if db.Polls() {
+		return sourceKind{
+			source.Traits{Pooled: true, ReadsTables: true},
+			func(db database.DB) source.Source { return poll.NewSource(db) },
+			func(out *outlet.Outlet) outlet.Runner { return poll.NewRunner(out) },
+			poll.Diagnose,
+		}
+	}
+	return sourceKind{
+		source.Traits{},
+		func(db database.DB) source.Source { return wal.New(db, db.Database.Slot) },
+		func(out *outlet.Outlet) outlet.Runner { return SlotRunner(out) },
+		checks.Diagnose,
+	}
+}
+
+// Runner returns the source of out's database, as a bridge runs it.
+func Runner(out *outlet.Outlet) outlet.Runner { return sourceOf(&out.DB.Database).runner(out) }
+
+// Diagnose runs the checks of the source of d's database.
+func Diagnose(ctx context.Context, d *diagnosis.Database) { sourceOf(&d.DB.Database).diagnose(ctx, d) }
+
+// SlotRunner is Runner for a caller that needs a slot.
+func SlotRunner(out *outlet.Outlet) *wal.Runner {
+	return wal.NewRunner(out, func(ctx context.Context, conn *pgx.Conn) error {
+		return poll.CheckHandedOver(ctx, conn, out.DB.Database.Name)
+	})
+}

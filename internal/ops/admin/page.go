@@ -1,0 +1,256 @@
+package admin
+
+import (
+	"bytes"
+	"embed"
+	"fmt"
+	"html/template"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/ops/instance"
+)
+
+//go:embed page.html page.css page.js
+var files embed.FS
+
+var page = template.Must(template.New("page.html").Funcs(template.FuncMap{
+	"code":  code,
+	"bytes": func(n int64) string { return humanize.IBytes(uint64(max(0, n))) },
+	"comma": humanize.Comma,
+	"short": short,
+	"utc":   func(t time.Time) string { return t.UTC().Format("Jan 2, 15:04:05 UTC") },
+}).ParseFS(files, "page.html"))
+
+// card holds the data that the status page shows for one database.
+type card struct {
+	view
+	Mood, Words  string // severity ("good", "busy" or "bad") and a short description of the state
+	Why          string
+	Findings     []string
+	ToDo         []string
+	Topics       []topic
+	LastEventAgo string
+	Charts       []chart
+	Changes      []change
+}
+
+// chart is a bar chart of one metric over the time that there are samples for, at most an hour.
+type chart struct {
+	Title, Unit string
+	Now         string
+	Peak        float64
+	Bars        []bar
+	Width       int    // in SVG units
+	Span        string // the time that it covers
+	Note        string // if not "", it is shown instead of Peak
+	Limit       *line
+
+	top float64 // the value of a bar of full height
+}
+
+// bar is one period in a chart. Its position and height are in SVG units.
+type bar struct {
+	X, Y, Height float64
+	Bad          bool // the bridge was unhealthy at some point in this period
+	Label        string
+}
+
+const (
+	barWidth    = 10
+	chartHeight = 100
+)
+
+// servePage returns the handler for the status page. The page is read-only, loads no external resources, and cannot be embedded in a frame.
+func servePage(views func() []view, past *histories, metrics prometheus.Gatherer, version string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		var cards []card
+		var self *instance.Instance
+		var bad []string                // names of the databases whose bridge is unhealthy
+		families, _ := metrics.Gather() // after an error, it returns what it has
+		topics := topicsOf(families)
+		for _, s := range views() {
+			c := newCard(s, past.of(s.Database), time.Now())
+			self = s.Instances.Find(func(i instance.Instance) bool { return i.Self })
+			c.Topics = topics[s.Database]
+			if cards = append(cards, c); c.Mood == "bad" {
+				bad = append(bad, s.Database)
+			}
+		}
+		var out bytes.Buffer
+		if err := page.Execute(&out, map[string]any{"Version": version, "Cards": cards, "Bad": bad, "Self": self}); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		w.Header().Set("Content-Security-Policy", "default-src 'self'; img-src data:; frame-ancestors 'none'")
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		w.Header().Set("Cache-Control", "no-store")
+		_, _ = w.Write(out.Bytes()) // an error means that the client has disconnected
+	}
+}
+
+func newCard(v view, h *history, now time.Time) card {
+	s := v.Status
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := card{view: v, Why: why(s), Findings: findings(s), ToDo: toDo(s), LastEventAgo: ago(s.LastEvent, now), Changes: slices.Clone(h.changes)}
+	if len(c.Changes) > 0 {
+		c.Changes[0].Reason = "" // c.Why already shows the reason for the current state
+	}
+	c.Mood, c.Words = words(s)
+	behind := "unknown"
+	if s.Role == "leader" || s.Behind > 0 {
+		behind = short(s.Behind)
+	}
+	if s.Role == "leader" {
+		switch {
+		case c.Mood != "good":
+		case s.CatchUp.Runs():
+			c.Mood, c.Words = "busy", "Flowing: catching up"
+		case s.Behind >= laggingFrom:
+			c.Mood, c.Words = "busy", "Flowing: "+behind+" s behind"
+		case s.Inflight == 0:
+			c.Words = "Flowing: caught up"
+		}
+	}
+	if c.Mood == "good" && slices.ContainsFunc(v.Instances.Findings(), func(f finding.Finding) bool { return f.Status == finding.Warning }) {
+		c.Mood, c.Words = "busy", "Flowing, but an instance needs a reload"
+	}
+	rate := h.rate()
+	if v.Remote != nil {
+		rate = v.Remote.Rate
+	}
+	c.Charts = []chart{
+		newChart("Events a second", "events/s", short(rate), 0, h, period.rate),
+		newChart("Seconds behind", "s behind", behind, 0, h, func(p period) float64 { return p.Behind }),
+	}
+	c.Charts[0].Peak, c.Charts[1].Peak = max(c.Charts[0].Peak, rate), max(c.Charts[1].Peak, s.Behind) // the present is newer than the last sample
+	if hasSlot(s, h.periods) {
+		c.Charts = append(c.Charts, walChart(v, h))
+	}
+	return c
+}
+
+// laggingFrom is the lag, in seconds, at which the status page starts to show a bridge as lagging.
+const laggingFrom = 10
+
+// stateWords is words without what the guard sees.
+func stateWords(s bridge.Status) (mood, text string) {
+	switch s.State {
+	case bridge.Starting:
+		return "busy", "Starting"
+	case bridge.Waiting:
+		return "bad", "Trying again after an error"
+	case bridge.OnStandby:
+		return "good", "On standby: another process publishes"
+	case bridge.Draining:
+		return "busy", "Stopping: waiting for the last acknowledgements"
+	case bridge.Paused:
+		return "busy", "Paused: events wait"
+	case bridge.Stopped:
+		return "busy", "Stopped"
+	case bridge.SlotLost:
+		return "bad", "Halted: the slot is lost"
+	case bridge.InGap:
+		return "bad", "Halted: events may be missing"
+	case bridge.Failed:
+		return "bad", "Halted until somebody acts"
+	}
+	switch {
+	case !s.Ready:
+		return "bad", stalled
+	case s.Reason != "":
+		return "busy", "Waiting for the broker"
+	}
+	return "good", "Flowing"
+}
+
+// why returns s.Reason without the leading state name, because the page shows the state separately.
+func why(s bridge.Status) string {
+	return strings.TrimLeft(strings.TrimPrefix(s.Reason, string(s.State)), ": ")
+}
+
+// toDo returns the advice that the status page gives the operator for status s.
+func toDo(s bridge.Status) (todo []string) {
+	if s.Hint != "" {
+		todo = append(todo, "What to do: "+s.Hint)
+	}
+	if s.Lost != "" {
+		todo = append(todo, s.Lost)
+	}
+	todo = append(todo, cures(s)...)
+	switch mood, _ := stateWords(s); {
+	case s.Progress.Lost():
+	case s.Polls && (s.State.Halted() || s.State == bridge.Paused): // its rows just wait
+	case s.State.Halted() && s.State != bridge.SlotLost, s.State == bridge.Paused:
+		todo = append(todo, "Until then Postgres keeps the WAL for this slot: watch the free space of its disk.")
+	case !s.State.Halted() && mood == "bad":
+		todo = append(todo, "walferry keeps trying, and loses no event.")
+	}
+	return todo
+}
+
+func newChart(title, unit, present string, limit float64, h *history, value func(period) float64) chart {
+	c, step := chart{Title: title, Unit: unit, Now: present}, steps[h.step]
+	bars := 1
+	for _, m := range h.periods {
+		c.Peak, bars = max(c.Peak, value(m)), 1+int(m.Start.Sub(h.periods[0].Start)/step)
+	}
+	span := time.Duration(bars) * step
+	c.top, c.Width, c.Span = max(1, c.Peak, limit), bars*barWidth, fmt.Sprintf("%.0f s", span.Seconds())
+	if span >= 2*time.Minute {
+		c.Span = fmt.Sprintf("%.0f min", span.Minutes())
+	}
+	for _, m := range h.periods {
+		if v := value(m); v > 0 || m.Bad {
+			height := v / c.top * chartHeight
+			b := bar{
+				X: float64(m.Start.Sub(h.periods[0].Start) / step * barWidth), Y: chartHeight - height, Height: height, Bad: m.Bad,
+				Label: m.Start.UTC().Format(time.TimeOnly) + " UTC: " + short(v) + " " + unit,
+			}
+			if m.Bad {
+				b.Label += ", with trouble"
+			}
+			c.Bars = append(c.Bars, b)
+		}
+	}
+	return c
+}
+
+// code escapes text as HTML and wraps backquoted parts in <code>, so that a command can be copied with a double click.
+func code(text string) template.HTML {
+	var out strings.Builder
+	for i, part := range strings.Split(text, "`") {
+		if part = template.HTMLEscapeString(part); i%2 == 1 {
+			part = "<code>" + part + "</code>"
+		}
+		out.WriteString(part)
+	}
+	return template.HTML(out.String()) //nolint:gosec // every part is escaped
+}
+
+// short formats v with one decimal if it is between 0 and 10, and otherwise as an integer with thousands separators.
+func short(v float64) string {
+	if v > 0 && v < 10 {
+		return strconv.FormatFloat(v, 'f', 1, 64)
+	}
+	return humanize.Comma(int64(v + 0.5))
+}
+
+func ago(t, now time.Time) string {
+	if t.IsZero() {
+		return "none yet"
+	}
+	if d := max(0, now.Sub(t)); d < time.Minute {
+		return fmt.Sprintf("%d s ago", int(d.Seconds()))
+	}
+	return humanize.RelTime(t, now, "ago", "")
+}

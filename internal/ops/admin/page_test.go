@@ -1,0 +1,115 @@
+package admin_test
+
+import (
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/ops/admin"
+)
+
+// told is a bridge that says what the test tells it.
+type told struct {
+	mu     sync.Mutex
+	status bridge.Status
+}
+
+func (b *told) statuses() []bridge.Status {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return []bridge.Status{b.status}
+}
+
+func (b *told) tell(change func(*bridge.Status)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change(&b.status)
+}
+
+// read returns the page as a browser would be sent it, without its entities.
+func read(t *testing.T, h http.Handler) string {
+	t.Helper()
+	answer := httptest.NewRecorder()
+	h.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/", http.NoBody))
+	if answer.Code != http.StatusOK || !strings.Contains(answer.Header().Get("Content-Security-Policy"), "default-src 'self'") {
+		t.Fatalf("%d %v: %s", answer.Code, answer.Header(), answer.Body)
+	}
+	return html.UnescapeString(answer.Body.String())
+}
+
+func mustShow(t *testing.T, page string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(page, part) {
+			t.Errorf("the page does not show %q:\n%s", part, page)
+		}
+	}
+}
+
+// An hour of a bridge that publishes 100 events a second, is behind for a while, and halts in the end.
+func TestThePageShowsTheLastHour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &told{status: bridge.Status{Database: "shop", State: bridge.Starting, Reason: "starting"}}
+		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "1.2.3")
+		sleep(time.Second / 2) // from here on, the status changes between two samples
+		mustShow(t, read(t, h), "1.2.3", "Starting", "none yet")
+
+		b.tell(func(s *bridge.Status) { s.State, s.Role, s.Ready, s.Reason = bridge.Streaming, "leader", true, "" })
+		for second := range 2 * 3600 {
+			sleep(time.Second)
+			b.tell(func(s *bridge.Status) {
+				s.Events += 100
+				s.Behind = 0
+				if second/60 == 90 {
+					s.Behind = 42
+				}
+			})
+		}
+		running := read(t, h)
+		mustShow(t, running, "Flowing: caught up", "<b>100</b>", "UTC: 100 events/s", "in the last 60 min, at most 42", "UTC: 42 s behind")
+		if bars := strings.Count(running, "events/s</title>"); bars != 60 {
+			t.Errorf("%d bars of events, want 60", bars)
+		}
+
+		b.tell(func(s *bridge.Status) { s.Behind, s.Inflight, s.LastProgress = 75, 1234, time.Now() })
+		mustShow(t, read(t, h), "Flowing: 75 s behind", "1,234")
+		b.tell(func(s *bridge.Status) {
+			s.State, s.Role, s.Ready, s.Reason, s.Hint = bridge.Failed, "none", false, "failed: an event of <b>x</b>", "see `walferry dlq show`"
+		})
+		sleep(time.Second)
+		mustShow(t, read(t, h), "(1) walferry", "Halted until somebody acts", ">an event of <b>x</b>", "What to do: see <code>walferry dlq show</code>",
+			"keeps the WAL", `class="trouble"`, "<td>Starting</td>", "<td>Flowing</td>", "<td>Halted until somebody acts</td>")
+	})
+}
+
+func TestChartsCoverTheTimeThatHasData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &told{status: bridge.Status{Database: "shop", WALStatus: "reserved", RestartLag: 3 << 20, Retention: &bridge.RetentionStatus{WAL: 40 << 20}}}
+		h := admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")
+		sleep(19 * time.Second)
+		mustShow(t, read(t, h), "20 s ago", `viewBox="0 0 200 100"`, "40 MiB kept")
+		sleep(220 * time.Second)
+		mustShow(t, read(t, h), "4 min ago", `viewBox="0 0 480 100"`)
+	})
+}
+
+func TestThePageEscapesWhatOthersWrote(t *testing.T) {
+	b := bridge.Status{Database: "shop", State: bridge.Waiting, Reason: "<script>alert(1)</script>"}
+	if body := ask([]bridge.Status{b}, http.MethodGet, "/").Body.String(); strings.Contains(body, "<script>alert") {
+		t.Error(body)
+	}
+}
+
+// sleep lets fake time pass.
+func sleep(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}

@@ -1,0 +1,49 @@
+package admin
+
+import (
+	"cmp"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/ops/instance"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// view is a database as the page shows it. Its Status is that of the instance which knows best whether events move, with what this instance
+// sees of the slot and the store.
+type view struct {
+	bridge.Status
+	instance.Roster
+	Remote   *instance.Instance // whose status it is; nil if it is this instance's
+	Retained int64              // bytes of WAL that the retention slot keeps
+
+	ownEvents int64
+}
+
+func newView(own bridge.Status, roster instance.Roster) view {
+	v := view{Status: own, Roster: roster, ownEvents: own.Events}
+	v.Progress = monitor.Verdict(&own)
+	v.Retained = max(own.Local.Retained, cmp.Or(own.Retention, &bridge.RetentionStatus{}).WAL)
+	speaker := roster.Instances.Speaker(nil)
+	if speaker == nil || speaker.Self || own.State.Halted() || own.Progress.Lost() {
+		return v
+	}
+	v.Remote, v.Status = speaker, speaker.Status
+	v.Audit, v.Undelivered, v.Pause, v.Local = own.Audit, own.Undelivered, own.Pause, own.Local
+	v.WALStatus, v.RestartLag, v.ConfirmedLag, v.Room, v.HeldBackBy = own.WALStatus, own.RestartLag, own.ConfirmedLag, own.Room, own.HeldBackBy
+	return v
+}
+
+// kept returns the bytes of WAL that our slots keep. Both keep the newest WAL, so their sizes do not add up.
+func (v view) kept() int64 { return max(v.RestartLag, v.Retained) }
+
+// Letters returns the oldest open dead letters.
+func (v view) Letters() []state.Letter { return *cmp.Or(v.Local.Letters, new([]state.Letter)) }
+
+// Warnings returns the failed reloads, and what differs between the instances.
+func (v view) Warnings() (all []string) {
+	for _, f := range v.Instances.Findings() {
+		all = append(all, instance.Sentence(f))
+	}
+	return all
+}

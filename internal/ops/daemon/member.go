@@ -1,0 +1,122 @@
+package daemon
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/ops/instance"
+	"github.com/walferry/walferry/internal/ops/recovery"
+)
+
+// member is the bridge of one database, with the configuration that it was made from.
+type member struct {
+	cfg    *config.Config // its number of databases decides the bridge's share of memory
+	db     config.Database
+	bridge *bridge.Bridge
+	upkeep *upkeep
+
+	presence *instance.Presence
+	withdraw func(cause error) // ends the presence; nil until that runs
+
+	stop  context.CancelFunc
+	ended chan struct{} // closed when err is set
+	err   error
+
+	// If a reload has made the member, and its bridge ends before it has had a session, fallback takes its place again.
+	fallback *member
+	began    time.Time
+	sessions int // of earlier bridges
+}
+
+// trial is how long after a reload a bridge that cannot start goes back to its earlier configuration.
+const trial = time.Minute
+
+// newMember creates a bridge. What the command line allows only once, such as accepting a gap, does not apply after a reload.
+func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *member {
+	b := d.o.Bridge
+	b.CountDeadLetters = b.Until == 0
+	b.Options = wiring.New(cfg, db, d.o.Bridge.Log)
+	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
+	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneFailed)
+	m.presence = d.newPresence(m)
+	return m
+}
+
+// open returns the member's database for the work of a command.
+func (d *Daemon) open(m *member) database.DB {
+	return wiring.Open(wiring.New(m.cfg, m.db, d.o.Bridge.Log.With().Str("database", m.db.Name).Logger()))
+}
+
+// start runs the member's bridge until ctx ends, or the member is stopped.
+func (d *Daemon) start(ctx context.Context, m *member) {
+	ctx, m.stop = context.WithCancel(ctx)
+	m.began, m.sessions = time.Now(), m.bridge.Status().Sessions
+	d.running.Go(func() {
+		defer m.stop()
+		m.err = d.runBridge(ctx, m)
+		failed := m.err != nil
+		close(m.ended)
+		select {
+		case d.ended <- struct{}{}:
+		default:
+		}
+		if failed { // its WAL grows while the other databases continue
+			_ = m.bridge.Guard(ctx) // it never fails
+		}
+	})
+}
+
+func (d *Daemon) runBridge(ctx context.Context, m *member) error {
+	if d.o.Bridge.Until == 0 {
+		defer wait.Background(ctx, func(error) {}, m.upkeep.run)()
+	}
+	if !d.o.Recover {
+		return m.bridge.Run(ctx)
+	}
+	o := recovery.Options{DB: d.open(m)}
+	o.Say = func(line string) { o.Log.Info().Msg(line) }
+	return recovery.RunBridge(ctx, m.bridge, o)
+}
+
+func (m *member) status() bridge.Status {
+	s := m.bridge.Status()
+	s.Pruned = m.upkeep.pruned.Load()
+	return s
+}
+
+func (m *member) running() bool {
+	select {
+	case <-m.ended:
+		return false
+	default:
+		return true
+	}
+}
+
+// onTrial reports whether the member has not had a session since a recent reload.
+func (m *member) onTrial() bool {
+	return m.fallback != nil && time.Since(m.began) < trial && m.bridge.Status().Sessions == m.sessions
+}
+
+// changes returns the keys that cfg and db change for the member's bridge.
+func (m *member) changes(cfg *config.Config, db config.Database) []string {
+	shared := func(c config.Config) config.Config {
+		c.Databases, c.Admin, c.Log = nil, config.Admin{}, config.Log{}
+		return c
+	}
+	keys := config.Changed(m.db, db)
+	for _, key := range config.Changed(shared(*m.cfg), shared(*cfg)) {
+		if rest, ok := strings.CutPrefix(key, "kafka."); ok && !cfg.Sink.IsKafka() && !m.cfg.Sink.IsKafka() { // it can only be a key that sink has too
+			key = "sink." + rest
+		}
+		keys = append(keys, key)
+	}
+	return keys
+}

@@ -1,0 +1,199 @@
+package instance
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// List has the instances of one database, in the order of their starts.
+type List []Instance
+
+// missedBeats is how many signs of life an instance may miss before it is silent.
+const missedBeats = 2
+
+// pulses is the result of state.Pulser.Pulses.
+type pulses = map[string]time.Time
+
+// Read returns the values of db's store, and the instances among them.
+func Read(ctx context.Context, db database.DB) (state.Values, List, error) {
+	values, err := db.Store.Read(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	notes, err := db.Store.Notes() // it connects only when it is used
+	if err != nil {
+		return nil, nil, err
+	}
+	defer notes.Close()
+	felt, err := readPulses(ctx, notes, values, db.CheckpointKey())
+	if err != nil {
+		return nil, nil, err
+	}
+	return values, parse(values, db.CheckpointKey(), felt, time.Now()), nil
+}
+
+// readPulses returns nil if the store has no pulses.
+func readPulses(ctx context.Context, notes state.Notes, values state.Values, base string) (pulses, error) {
+	var keys []string
+	for id := range state.Instances.In(values, base) {
+		keys = append(keys, keyOf(id, base))
+	}
+	if p, ok := notes.(state.Pulser); ok && keys != nil {
+		return p.Pulses(ctx, keys)
+	}
+	return nil, nil
+}
+
+func keyOf(id, base string) string { return state.Instances.Key(id).Of(base) }
+
+// parse ignores the records that it cannot read.
+func parse(values state.Values, base string, felt pulses, now time.Time) (l List) {
+	for id, value := range state.Instances.In(values, base) {
+		var i Instance
+		if json.Unmarshal(value, &i.Record) != nil || i.ID != id {
+			continue
+		}
+		pulse, asked := felt[keyOf(id, base)]
+		i.Seen = cmp.Or(pulse, i.Written)
+		i.Silent = asked && pulse.IsZero() || now.Sub(i.Seen).Seconds() > missedBeats*i.Every
+		i.advance(now)
+		l = append(l, i)
+	}
+	for n, i := range l {
+		l[n].Silent = i.Silent || slices.ContainsFunc(l, func(o Instance) bool { return o.replaces(i, now) })
+	}
+	return l.sorted()
+}
+
+// handOver is how long a live instance may take to record that it no longer leads.
+const handOver = 2 * time.Second
+
+// replaces reports whether i has taken the address or the source of another instance, which has given no sign of life since.
+func (i Instance) replaces(old Instance, now time.Time) bool {
+	hasAddress := old.Admin != "" && i.Admin == old.Admin && i.Host == old.Host && i.Started.After(old.Seen)
+	hasSource := i.Leads() && old.Leads() && i.Status.Since.After(old.Seen) && now.Sub(i.Status.Since) > handOver
+	return !i.Is(old) && (hasAddress || hasSource)
+}
+
+func (l List) sorted() List {
+	slices.SortFunc(l, func(a, b Instance) int { return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID)) })
+	return l
+}
+
+// With returns a copy of l in which i takes the place of its record.
+func (l List) With(i Instance) List {
+	return append(slices.DeleteFunc(slices.Clone(l), i.Is), i).sorted()
+}
+
+// Live returns the instances that are not silent.
+func (l List) Live() List {
+	return slices.DeleteFunc(slices.Clone(l), func(i Instance) bool { return i.Silent })
+}
+
+// Find returns the first instance for which is returns true, or nil.
+func (l List) Find(is func(Instance) bool) *Instance {
+	if n := slices.IndexFunc(l, is); n >= 0 {
+		return &l[n]
+	}
+	return nil
+}
+
+// Speaker returns the live instance that knows best whether events move, or nil. hold is nil if the source was not asked.
+func (l List) Speaker(hold *source.Hold) (best *Instance) {
+	highest := 0
+	for _, i := range l.Live() {
+		rank := i.rank(hold)
+		if rank > highest || rank == highest && best != nil && i.Leads() && i.Status.Since.After(best.Status.Since) {
+			best, highest = &i, rank
+		}
+	}
+	return best
+}
+
+// rank is higher the more an instance knows, and 0 if its record says nothing about the present.
+func (i Instance) rank(hold *source.Hold) int {
+	p, held := i.Status.Progress, hold != nil && hold.Holder != ""
+	outdated := !i.Self && hold != nil && (i.Leads() || held && i.Status.State.Halted())
+	switch {
+	case i.Self && i.Leads():
+		return 7
+	case held && i.Holds(*hold), hold == nil && i.Leads():
+		return 6
+	case outdated:
+		return 0
+	case i.Status.State.Halted():
+		return 5
+	case p.Is(guard.Stalled) && p.Side != guard.Other && p.Side != guard.Bridge:
+		return 4
+	case p.Alarming() && p.Side == guard.Bridge && !held && (hold != nil || i.Self):
+		return 3
+	case p.Is(guard.Stalled) && (held || i.Self):
+		return 2
+	case i.Self:
+		return 1
+	}
+	return 0
+}
+
+// differing describes the values that the live instances have for something, or returns "" if they have the same.
+func (l List) differing(value func(Instance) string) string {
+	var all []string
+	live, differ := l.Live(), false
+	for _, i := range live {
+		all, differ = append(all, i.Name()+" has "+value(i)), differ || value(i) != value(live[0])
+	}
+	if !differ {
+		return ""
+	}
+	return finding.Some(all)
+}
+
+// Drift describes the configurations of live instances that differ, or returns "". Those of different versions cannot be compared.
+func (l List) Drift() string {
+	for _, i := range l {
+		same := slices.DeleteFunc(slices.Clone(l), func(o Instance) bool { return o.Version != i.Version })
+		if text := same.differing(func(o Instance) string { return o.Config }); text != "" {
+			return "the instances have different configurations: " + text
+		}
+	}
+	return ""
+}
+
+// Check is the name of the findings about instances.
+const Check = "instances"
+
+// Findings returns the failed reloads of the live instances, and what differs between them.
+func (l List) Findings() (found finding.List) {
+	for _, i := range l.Live() {
+		if i.Reload.Failed() {
+			found.Add(finding.Warning, Check, "the last reload of "+i.Name()+" has failed: "+i.Reload.Error,
+				"it still uses its earlier configuration", "correct the cause, and run", "walferry reload")
+		}
+	}
+	if text := l.Drift(); text != "" {
+		found.Add(finding.Warning, Check, text, "a takeover may change what is published", "give them the same file, and run", "walferry reload")
+	}
+	if text := l.differing(func(i Instance) string { return i.Version }); text != "" {
+		found.Add(finding.Note, Check, "the instances have different versions: "+text, "their configurations cannot be compared")
+	}
+	return found
+}
+
+// Sentence returns a finding about instances as one line. Its cure, if it has one, is an introduction and a command.
+func Sentence(f finding.Finding) string {
+	text := f.Found + "; " + f.Why
+	if len(f.Cure) > 0 {
+		text += " (hint: " + strings.Join(f.Cure, " `") + "`)"
+	}
+	return text
+}

@@ -1,0 +1,168 @@
+package audit
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+// catalog is what Postgres' catalog says of a Table.
+type catalog struct {
+	OID         uint32
+	Role        string
+	Partitioned bool
+	Hidden      bool     // row-level security applies to the role
+	Indexed     bool     // an index sorts all rows by their age
+	Updated     bool     // the statistics have an UPDATE, or are off
+	Parts       []part   // the table and its partitions
+	Columns     []column // in the order of Table.read
+}
+
+type part struct {
+	OID, File uint32
+	Attached  string // changes when it is attached again
+}
+
+type column struct {
+	Name     string
+	Output   string // the function that prints its values; "" if there is no such column
+	Version  string // changes when its values may be printed differently
+	Readable bool
+	Long     bool // its type does not limit the length of values
+}
+
+var catalogSQL = `/* walferry:audited */ select json_build_object('OID', c.oid::bigint, 'Role', current_user, 'Partitioned', relkind = 'p',
+	'Hidden', row_security_active(c.oid),
+	'Indexed', exists (select from pg_catalog.pg_index join pg_catalog.pg_attribute on (attrelid, attnum) = (indrelid, indkey[0])
+		join pg_catalog.pg_opclass o on o.oid = indclass[0] join pg_catalog.pg_am m on m.oid = opcmethod
+		where indrelid = c.oid and attname = $4 and indisvalid and indpred is null and opcdefault and amname = 'btree' and indcollation[0] = attcollation),
+	'Updated', not current_setting('track_counts')::bool or exists (select from unnest(tree) p where pg_stat_get_tuples_updated(p) > 0)
+		or relkind = 'p' and exists (select from unnest(tree) p where pg_stat_get_tuples_deleted(p) > 0), -- how a move to another partition is counted
+	'Parts', (select json_agg(json_build_object('OID', p.oid::bigint, 'File', p.relfilenode::bigint, 'Attached', i.xmin::text) order by p.oid)
+		from pg_catalog.pg_class p left join pg_catalog.pg_inherits i on inhrelid = p.oid and inhseqno = 1 where p.oid = any(tree)),
+	'Columns', (select json_agg(json_build_object('Name', name, 'Output', typoutput::text,
+			'Version', concat_ws(' ', attnum, a.xmin, (select string_agg(enumlabel, ' ' order by e.oid) from pg_catalog.pg_enum e
+				where enumtypid in (y.oid, typbasetype, typelem))),
+			'Readable', has_schema_privilege(s.oid, 'USAGE') and has_column_privilege(c.oid, attnum, 'SELECT'),
+			'Long', attlen < 0 and atttypmod < 0) order by n)
+		from unnest($3::name[]) with ordinality as w(name, n) left join pg_catalog.pg_attribute a on attrelid = c.oid and attname = name
+		left join pg_catalog.pg_type y on y.oid = atttypid))::text
+	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace, lateral (select ` + table.Tree("c.oid") + ` as tree offset 0) parts
+	where nspname = $1 and relname = $2`
+
+// describe returns the zero catalog if there is no such table. It takes no lock.
+func (t *Table) describe(ctx context.Context, conn *pgx.Conn) (c catalog, err error) {
+	var names []string
+	for _, i := range t.read() {
+		names = append(names, t.Columns[i].Name)
+	}
+	var text string
+	err = conn.QueryRow(ctx, catalogSQL, t.Schema, t.Name, names, t.Columns[t.age].Name).Scan(&text)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return c, nil
+	}
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &c)
+	}
+	if err != nil {
+		return c, fmt.Errorf("look up table %s for the audit: %w", t.relation(), err)
+	}
+	return c, nil
+}
+
+// same reports whether the table has the same rows and values as at o, apart from what INSERT, UPDATE and DELETE have changed.
+func (c *catalog) same(o *catalog) bool {
+	return slices.Equal(c.Parts, o.Parts) && slices.Equal(c.Columns, o.Columns)
+}
+
+func (t *Table) ageColumn(c *catalog) column { return c.Columns[slices.Index(t.read(), t.age)] }
+
+func (t *Table) basis(c *catalog) Basis {
+	hash := func(text string, columns []column) uint32 {
+		for _, col := range columns {
+			text += "\x00" + col.Version
+		}
+		return uint32(xxhash.Sum64String(text)) | 1
+	}
+	first := max(len(c.Columns)-len(t.content), 0)
+	return Basis{hash(fmt.Sprint(c.OID), c.Columns[:first]), hash("", c.Columns[first:])}
+}
+
+// ReadBases returns the present Basis of each table. It needs no right on them.
+func ReadBases(ctx context.Context, conn *pgx.Conn, tables ...*Table) (map[Key]Basis, error) {
+	bases := map[Key]Basis{}
+	for _, t := range tables {
+		c, err := t.describe(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		bases[KeyOf(t.String())] = t.basis(&c)
+	}
+	return bases, nil
+}
+
+// Obstacle says why a table is not audited.
+type Obstacle struct {
+	Table  string `json:"table"`
+	Reason string `json:"reason"`
+	Hint   string `json:"hint,omitempty"`
+}
+
+func (o *Obstacle) String() string { return "table " + o.Table + " is not audited: " + o.Reason }
+
+// Check returns what keeps a running bridge with the role of conn from auditing the table, or nil.
+func (t *Table) Check(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
+	c, err := t.describe(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	return t.obstacle(&c, true), nil
+}
+
+func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
+	because := func(reason, hint string) *Obstacle { return &Obstacle{t.String(), reason, hint} }
+	if t.Obstacle != "" {
+		return because(t.Obstacle, "change that, or set audit to false")
+	}
+	if c.OID == 0 {
+		return because("it does not exist", "correct outbox.table")
+	}
+	role := replication.QuoteIdentifier(c.Role)
+	for _, col := range c.Columns {
+		if col.Output == "" {
+			return because(fmt.Sprintf("it has no column %q", col.Name), "correct the configuration")
+		}
+		if !col.Readable {
+			return because("role "+role+" may not read it",
+				fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t.relation()))
+		}
+	}
+	age, dating := t.ageColumn(c), []string{"uuid_out", "textout", "varcharout", "bpcharout"}
+	if t.hasTimeColumn() {
+		dating = []string{"timestamptz_out", "timestamp_out", "date_out"}
+	}
+	switch {
+	case c.Hidden:
+		return because("row-level security would hide rows from role "+role, "ALTER ROLE "+role+" BYPASSRLS;")
+	case !slices.Contains(dating, age.Output):
+		return because(fmt.Sprintf("column %q does not tell the age of a row", age.Name), setTimeColumn)
+	case needsIndex && !c.Indexed:
+		how := "CONCURRENTLY "
+		if c.Partitioned {
+			how = "" // Postgres cannot do that
+		}
+		return because(fmt.Sprintf("no index begins with column %q", age.Name),
+			fmt.Sprintf("CREATE INDEX %sON %s (%s);", how, t.relation(), replication.QuoteIdentifier(age.Name)))
+	}
+	return nil
+}
+
+const setTimeColumn = "set outbox.time_column to a column of type timestamptz, timestamp or date"

@@ -1,0 +1,102 @@
+package table
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/replication"
+)
+
+// rewrittenState is the SQLSTATE with which the statement of Lock fails.
+const rewrittenState = "WF003"
+
+// Lock returns the statement that must precede each read of outbox rows in a transaction.
+//
+// A statement that rewrites a table gives all rows its own transaction ID, so an older snapshot finds the table empty. Names and partitions are also
+// resolved by the present catalog, whatever the snapshot sees. The statement therefore locks the table and its partitions, and then fails unless
+// each one that the snapshot sees still has its place and its file. Rewritten recognises that error. With a new snapshot, the read can be repeated.
+//
+// The lock cannot simply be taken first, because the snapshot of a new slot exists before any transaction can use it. It is taken by a query,
+// because LOCK TABLE would refuse a role that may read only some columns.
+func Lock(t replication.Table) string {
+	seen := fmt.Sprintf(`(select c.oid from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace where nspname = %s and relname = %s)`,
+		replication.QuoteLiteral(t.Schema), replication.QuoteLiteral(t.Name))
+	return "do " + replication.QuoteLiteral(fmt.Sprintf(`begin
+		perform from %s limit 0;
+		if (select bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)
+				and (oid = %[2]s or %[2]s in (select relid from pg_partition_ancestors(oid))))
+			from pg_catalog.pg_class where oid = any(%[3]s)) is not true
+		then
+			raise 'the table was rewritten after the snapshot of walferry' using errcode = '%[4]s';
+		end if;
+	end`, t, replication.QuoteLiteral(t.String())+"::regclass", Tree(seen), rewrittenState)) + ";"
+}
+
+// Tree returns an SQL expression for the sorted array of the OIDs of a table and of all its partitions, as the transaction's snapshot sees them.
+// oid is an SQL expression. pg_partition_tree would return those of the present catalog.
+func Tree(oid string) string {
+	return fmt.Sprintf(`array(with recursive tree(oid) as (select %s::oid union all
+		select unnest(array(select inhrelid from pg_catalog.pg_inherits where inhparent = tree.oid and not inhdetachpending
+			and (select relispartition from pg_catalog.pg_class part where part.oid = inhrelid))) from tree) select oid from tree order by oid)`, oid)
+}
+
+// ErrRewritten is the cause of an error if a snapshot may not see all rows that a table had.
+var ErrRewritten = errors.New("a table was rewritten after the snapshot")
+
+// Rewritten reports whether err comes from the statement of Lock.
+func Rewritten(err error) bool {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && refused.Code == rewrittenState || errors.Is(err, ErrRewritten)
+}
+
+// attempts is how often Retry takes a snapshot.
+const attempts = 5
+
+// Retry calls read, which takes a new snapshot each time, until no table is rewritten between that snapshot and its lock.
+func Retry(read func() error) (err error) {
+	for range attempts {
+		if err = read(); !Rewritten(err) {
+			break
+		}
+	}
+	return err
+}
+
+// lock runs the statement of Lock for the table of q. It reports whether to query that with FROM ONLY: see Snapshot.only.
+func (s *Snapshot) lock(ctx context.Context, q Query) (only bool, err error) {
+	if only, err = s.only(ctx, q); err == nil {
+		_, err = s.conn.Exec(ctx, Lock(replication.Table{Schema: q.Table.Schema, Name: q.Table.Name}))
+	}
+	return only, err
+}
+
+// only reports whether to query the table with FROM ONLY, which is true unless it is partitioned. This matches pgoutput, which sends the rows of
+// inheritance children under the child's name, not the parent's.
+func (s *Snapshot) only(ctx context.Context, q Query) (only bool, err error) {
+	var kind *string
+	var exists bool
+	err = s.conn.QueryRow(ctx, `/* walferry:relkind */ select to_regclass($1) is not null,
+		(select relkind::text from pg_catalog.pg_class where oid = to_regclass($1))`, tableName(q.Table)).Scan(&exists, &kind)
+	switch {
+	case err != nil:
+		return false, err
+	case !exists:
+		return false, hint.Errorf("create it, or correct outbox.table", "it does not exist")
+	case kind == nil:
+		return false, ErrRewritten
+	}
+	return *kind != "p", nil
+}
+
+// RewrittenError returns the error for the user if the statement of Lock has failed.
+func RewrittenError(name string) error {
+	return &hint.Error{
+		Err:    ErrRewritten,
+		Reason: "table " + name + " was rewritten or replaced, or has lost a partition, just before it was read: rows may have been missed",
+		Hint:   "run the command again when the migration has ended",
+	}
+}

@@ -1,0 +1,292 @@
+package table
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/replication"
+	"github.com/walferry/walferry/route"
+)
+
+// Query selects the rows to read from an outbox table.
+type Query struct {
+	Table       decode.Table
+	Source      int    // identifies the outbox table in the resulting events; copied to decode.Event.Source
+	OrderColumn string // the column to sort the rows by, or "" for none
+	Since       uint64 // selects only rows whose xmin, extended to 64 bits, is at least this transaction ID; 0 selects all rows
+	Where       string // an SQL condition on the rows that Snapshot.CheckWhere has accepted; "" selects all
+	Class       string // an SQL expression for Row.Class; "" if there is none
+	// Of, if not nil, restricts the query to the rows written by this transaction.
+	Of *Transaction
+	// Broken is called for each row that cannot become an event, instead of Read's visit callback. If Broken is nil, Read returns the *RowError.
+	Broken func(*RowError) error
+
+	at      *place         // if not nil, restricts the query to the row with this tableoid and ctid
+	row     *Row           // is reused for all rows
+	layout  *decode.Layout // stores values in row.Event
+	columns []string       // the columns that the table has
+	only    bool           // see Snapshot.only
+	sorts   string         // the same for tables whose order columns can be compared
+	number  int            // index among the queries of a read
+}
+
+// Transaction identifies a transaction that has written rows.
+type Transaction struct {
+	XID uint32
+	// Committed is the commit time by Postgres' clock. If track_commit_timestamp is on, it is used to find the rows written
+	// in subtransactions, whose xmin differs from XID.
+	Committed time.Time
+}
+
+// Row is an outbox row, read as an event. The Row and the bytes of its Event are valid only until the callback of Snapshot.Read returns.
+type Row struct {
+	Event    decode.Event // Event.Position is zero, because the row was not read from the WAL
+	XID      uint64       // the row's xmin, extended to 64 bits with its epoch
+	TableOID uint32       // OID of the table or partition that stores the row
+	CTID     string       // the row's physical location in its table or partition
+	Tuple    uint64       // CTID as one number
+	Class    byte         // the first character of the value of Query.Class
+	Unsent   bool         // Postgres cannot send the row, so Event has no values
+}
+
+// RowError reports an outbox row that cannot become an event. Its message contains names, the row's location and its id, but no other value.
+type RowError struct {
+	Table    string // schema.table
+	TableOID uint32 // OID of the table or partition that stores the row
+	CTID     string // the row's physical location in its table or partition
+	Column   string // the column that caused the error; may be empty
+	Reason   string
+	ID       string     // the event ID, or empty if it cannot be read
+	Kind     route.Kind // empty if Postgres cannot send the row, so that no dead letter can be made of it
+
+	blamed string // like Column, but no part of Why, which is stored
+}
+
+func (e *RowError) Error() string {
+	where := e.Table
+	if e.Column != "" {
+		where += "." + e.Column
+	}
+	return fmt.Sprintf("the row of %s with tableoid %d and ctid '%s' breaks the outbox contract: %s: %s%s",
+		e.Table, e.TableOID, e.CTID, where, e.Reason, Naming(e.ID, e.blamed))
+}
+
+// Naming returns an id and a column as the end of a list. It leaves out what is empty.
+func Naming(id, column string) (text string) {
+	if id != "" {
+		text = fmt.Sprintf("; id %.100q", id)
+	}
+	if column != "" {
+		text += "; column " + column
+	}
+	return text
+}
+
+// Why returns column and reason, without the row's place.
+func (e *RowError) Why() string { return strings.TrimSpace(e.Column + " " + e.Reason) }
+
+// Table returns schema.table.
+func (r *Row) Table() string { return r.Event.Layout.Schema + "." + r.Event.Layout.Table }
+
+// HasUUID reports whether the row's id has the type uuid. Other ids may be counted, so that another table has them too.
+func (r *Row) HasUUID() bool { return r.Event.Layout.Types[decode.RoleID].OID == pgtype.UUIDOID }
+
+// parseCTID parses a ctid of the form "(block,index)" and packs it into one number.
+func parseCTID(text string) (uint64, error) {
+	block, n, _ := strings.Cut(strings.Trim(text, "()"), ",")
+	b, err := strconv.ParseUint(block, 10, 32)
+	i, err2 := strconv.ParseUint(n, 10, 16)
+	if err = errors.Join(err, err2); err != nil {
+		return 0, fmt.Errorf("a row's ctid: %w", err)
+	}
+	return b<<16 | i, nil
+}
+
+// Refuse returns a RowError which says why r cannot become an event.
+func (r *Row) Refuse(column, reason string) *RowError {
+	return &RowError{Table: r.Table(), TableOID: r.TableOID, CTID: r.CTID, Column: column, Reason: reason, ID: string(r.Event.ID)}
+}
+
+// Poisoned is Refuse for an error of the router or of a sink.
+func (r *Row) Poisoned(e *route.PoisonError) *RowError {
+	broken := r.Refuse("", e.Why())
+	broken.Kind, broken.blamed = e.Kind, e.Column
+	return broken
+}
+
+// eventError is an error of a sink that names its event.
+type eventError interface {
+	error
+	Event() *route.EventRef
+}
+
+// Done returns the completion callback for publishing r. If publishing fails, the callback names the row at fault in the error and calls fail.
+// The callback remains valid after r is reused.
+func (r *Row) Done(fail func(error)) func(error) {
+	t, oid, ctid := r.Event.Layout, r.TableOID, r.CTID
+	return func(err error) {
+		if e, ok := errors.AsType[eventError](err); ok && e.Event().Table != "" { // all rows in flight get the error of the one at fault
+			fail(fmt.Errorf("the row of %s with id %.100q: %w", e.Event().Table, e.Event().ID, err))
+		} else if err != nil {
+			fail(fmt.Errorf("the row of %s.%s with tableoid %d and ctid '%s', or one that shares its batch: %w", t.Schema, t.Table, oid, ctid, err))
+		}
+	}
+}
+
+// fetched is the number of rows requested by each FETCH from the cursor.
+const fetched = 500
+
+// Read calls visit for each row that q selects, sorted as [Snapshot.Order] describes. It stops at the first error from visit. A row that is not a
+// valid event, or that Postgres cannot send, causes a *RowError; see Query.Broken. A missing privilege causes a *hint.Error. After any other server
+// error, the Snapshot is unusable. As in a publication, the rows of partitions are included, but those of inheritance children are not.
+func (s *Snapshot) Read(ctx context.Context, q Query, visit func(*Row) error) error {
+	return s.ReadAll(ctx, []Query{q}, func(row *Row, broken *RowError) error {
+		switch {
+		case broken == nil:
+			return visit(row)
+		case q.Broken == nil:
+			return broken
+		}
+		return q.Broken(broken)
+	})
+}
+
+// Indexes of the result columns of the query that selectSQL builds.
+const (
+	number = iota
+	xid
+	committed
+	tableOID
+	ctid
+	class
+	firstColumn // index of the first of the outbox table's own columns (Table.Columns)
+)
+
+// read fills q.row from the column values of one result row, without copying their bytes. values may end before the table's own columns.
+func (q *Query) read(values [][]byte) (broken *RowError, err error) {
+	x, xidErr := strconv.ParseUint(string(values[xid]), 10, 64)
+	oid, oidErr := strconv.ParseUint(string(values[tableOID]), 10, 32)
+	place := string(values[ctid])
+	tuple, ctidErr := parseCTID(place)
+	if err := errors.Join(xidErr, oidErr, ctidErr); err != nil {
+		return nil, fmt.Errorf("a row without xmin, tableoid or ctid: %w", err)
+	}
+	r := q.row
+	*r = Row{
+		XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn,
+		Event: decode.Event{XID: uint32(x), Source: q.Source, Layout: q.layout, Headers: r.Event.Headers[:0]},
+	}
+	if len(values[class]) > 0 {
+		r.Class = values[class][0]
+	}
+	if r.Unsent {
+		return nil, nil
+	}
+	for i := range q.Table.Columns {
+		q.layout.Set(i, values[firstColumn+i])
+	}
+	if values[committed] != nil {
+		micros, err := strconv.ParseInt(string(values[committed]), 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("a row's commit time: %w", err)
+		}
+		r.Event.Committed = time.UnixMicro(micros)
+	}
+	if null := q.layout.Finish(); null >= 0 {
+		broken = r.Refuse(q.Table.Columns[null].Name, "is NULL")
+		broken.Kind = route.Invalid
+	}
+	return broken, nil
+}
+
+// Count returns how many rows Read would visit.
+func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
+	only, err := s.lock(ctx, q)
+	if err == nil {
+		err = s.conn.QueryRow(ctx, s.countSQL(q, only)).Scan(&n)
+	}
+	if err != nil {
+		return 0, s.failed(ctx, q, err)
+	}
+	return n, nil
+}
+
+// Newest returns the highest 64-bit xmin below q.Since among the table's rows, or 0 if there is none.
+func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) {
+	only, err := s.lock(ctx, q)
+	if err == nil {
+		older := Query{Table: q.Table}
+		err = s.conn.QueryRow(ctx, fmt.Sprintf("select coalesce(max(%s), 0)%s and %[1]s between 3 and %[3]d",
+			fullXID("t.xmin"), s.from(older, only), q.Since-1)).Scan(&xid)
+	}
+	if err != nil {
+		return 0, s.failed(ctx, q, err)
+	}
+	return xid, nil
+}
+
+// Updates returns the number of row updates in Postgres' statistics for a table and its partitions, and the SQL that resets the counters. Updates
+// matter because the xmin of an updated row no longer identifies the transaction that inserted it.
+func (s *Snapshot) Updates(ctx context.Context, q Query) (n int64, reset string, err error) {
+	only, err := s.only(ctx, q)
+	if err == nil {
+		err = s.conn.QueryRow(ctx, `/* walferry:updates */ select coalesce(sum(pg_stat_get_tuples_updated(t.oid)), 0)::bigint
+			from (select to_regclass($1)::oid union select relid from pg_partition_tree(to_regclass($1))) as t(oid)`, tableName(q.Table)).Scan(&n)
+	}
+	if err != nil {
+		return 0, "", s.failed(ctx, q, err)
+	}
+	name := replication.QuoteLiteral(tableName(q.Table))
+	if only {
+		return n, fmt.Sprintf("SELECT pg_stat_reset_single_table_counters(%s::regclass)", name), nil
+	}
+	return n, fmt.Sprintf("SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s)", name), nil
+}
+
+// ErrForbidden is the cause of an error if the role may not read all rows of a table.
+var ErrForbidden = errors.New("the role may not read the table")
+
+// failed turns an error from reading q's table into one for the user, with a hint on how to fix it if the cause is known.
+func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
+	name := tableName(q.Table)
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case Rewritten(err):
+		return RewrittenError(name)
+	case ok && pgErr.Code == "42501" && pgErr.Routine == "check_enable_rls":
+		return &hint.Error{
+			Err:    ErrForbidden,
+			Reason: "row-level security would hide rows of table " + name + " from walferry's role",
+			Hint:   fmt.Sprintf("ALTER ROLE %s BYPASSRLS, or use a DSN whose role may see every row", replication.QuoteIdentifier(s.role())),
+		}
+	case ok && pgErr.Code == "42501":
+		return &hint.Error{
+			Err:    ErrForbidden,
+			Reason: "walferry's role may not read table " + name,
+			Hint: fmt.Sprintf("GRANT SELECT ON %s TO %s, and USAGE on its schema: only what reads the table itself needs it",
+				name, replication.QuoteIdentifier(s.role())),
+		}
+	case ok && pgErr.Code == replication.LockNotAvailable:
+		_, _ = s.conn.Exec(ctx, "rollback") // end the aborted transaction, so that LockedError can query who holds the lock
+		return replication.LockedError(ctx, s.conn, name)
+	case ok && pgErr.Code == "42703":
+		return &hint.Error{
+			Reason: fmt.Sprintf("table %s has not all of the columns that outbox.columns and outbox.order_column name", name),
+			Hint:   "correct outbox.columns and outbox.order_column",
+		}
+	case ok:
+		return fmt.Errorf("read table %s: %w", name, replication.Redact(pgErr))
+	}
+	return fmt.Errorf("read table %s: %w", name, err)
+}
+
+func (s *Snapshot) role() string { return s.conn.Config().User }
