@@ -66,7 +66,7 @@ require (
 	github.com/walferry/walferry/consume/natsjs v0.0.0 // indirect
 	github.com/walferry/walferry/consume/rabbitmq v0.0.0 // indirect
 	github.com/walferry/walferry/consume/telemetry v0.0.0 // indirect
-	github.com/walferry/walferry/examples/shop v0.0.0
+	github.com/walferry/walferry/examples v0.0.0
 	github.com/walferry/walferry/saga v0.0.0
 	github.com/walferry/walferry/saga/sagametrics v0.0.0 // indirect
 	github.com/xi2/xz v0.0.0-20171230120015-48954b6210f8 // indirect
@@ -92,7 +92,7 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
-replace github.com/walferry/walferry/examples/shop => ../
+replace github.com/walferry/walferry/examples => ../../
 
 replace github.com/walferry/walferry/consume/telemetry => ../../../consume/telemetry
 
