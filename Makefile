@@ -40,7 +40,7 @@ with_binary = export WALFERRY_TEST_BINARY='$(CURDIR)/bin/walferry'
 MODULES := $(patsubst %/go.mod,%,$(wildcard */go.mod */*/go.mod))
 
 # Folders under test whose tests need no server.
-SERVERLESS := test/mutants test/sequences/model test/targets
+SERVERLESS := test/layout test/mutants test/sequences/model test/targets
 
 # A recipe runs this as `$(unit_packages) && go test $$packages`, so that a
 # package that does not load stops it.

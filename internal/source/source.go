@@ -1,5 +1,5 @@
-// Package source says what commands may ask of the place that a bridge gets its events from. Each kind of source is a subpackage, and wiring
-// chooses among them.
+// Package source says what commands may ask of the place that a bridge gets its events from, and has the classes
+// of its errors. The sources are in internal/impl/source, and wiring.Open chooses among them.
 package source
 
 import (

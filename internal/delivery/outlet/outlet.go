@@ -1,5 +1,7 @@
 // Package outlet is where the events of any source go: the store, the sink, the publisher, dead letters, notes about halts, requests for
 // a retry, and the watch for lost events. A source opens a Session of it once it holds its slot or lease.
+//
+// blame.go searches for an event that makes the broker end its connections.
 package outlet
 
 import (

@@ -7,6 +7,8 @@
 //   - Tracer.MaySample runs for each event, and Span.End in the callback of a sink. Neither may block, and the first must not allocate.
 //   - A collector rejects a whole request for one string that is not UTF-8.
 //   - The endpoint and the headers may have secrets, and the text of an error may have users' values. No span, log or error repeats them.
+//
+// Package publish feeds it in spans.go, and the module test/traces tests it.
 package tracing
 
 import (

@@ -1,5 +1,5 @@
 // Package wiring chooses the broker, the store and the source of a database by its configuration. No other package does, and nothing below
-// the bridge imports this one.
+// the bridge imports this one. Its Options are a part of the released bridge.Options.
 package wiring
 
 import (

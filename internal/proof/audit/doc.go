@@ -9,4 +9,7 @@
 //   - A new type prints the same value differently, and may be changed back. So the Basis has the xmin of each column's catalog row.
 //   - An UPDATE of the time moves a row to another period. So the time is no part of a row's hashes, and such differences cancel out.
 //   - The WAL need not have an optional column that the table has. So only needed columns are hashed.
+//
+// Start with judge.go. Each source counts its rows in its totals.go, and package daemon schedules the audits
+// in upkeep.go. test/audit tests them on real servers.
 package audit

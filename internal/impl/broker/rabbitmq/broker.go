@@ -16,6 +16,8 @@
 //   - A message is routed at once, also in a transaction. Exchanges of plugins may keep it then, even if it is returned or rolled back.
 //   - An alarm makes the server stop reading. The client's writes then block while they hold its locks, so only closing the socket ends them.
 //   - A wrong password and a crash during the login look the same.
+//
+// test/rabbitmq tests it on a real server, and examples/rabbitmq consumes its messages.
 package rabbitmq
 
 import (

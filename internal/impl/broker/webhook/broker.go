@@ -10,6 +10,8 @@
 //   - Servers answer some mistakes in TLS with 400, which otherwise refuses one event.
 //   - Proxies change the case of header names, and nginx drops those with an underscore. Others act on headers that no list has completely.
 //   - The reference verifiers for Python and JavaScript need an id in ASCII and a body in UTF-8. By default they also parse it as JSON.
+//
+// Package publish makes dead letters of refused events within the session, in late.go. test/webhook tests both.
 package webhook
 
 import (

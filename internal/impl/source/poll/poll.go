@@ -17,6 +17,8 @@
 //   - Progress is restored with the rows. So the store keeps a witness, and a snapshot counts only for the cluster and table that it was taken for.
 //   - A row looks delivered once its dead letter is stored, and what it looks like depends on the configuration. So the Record says where the letters
 //     are and how progress was kept, and Check compares. Progress follows a table by its OID.
+//
+// After this file, read runner.go and poller.go.
 package poll
 
 import (
