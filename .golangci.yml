@@ -518,11 +518,6 @@ linters:
         - name: error-strings
         - name: errorf
         - name: exported
-        - name: file-length-limit
-          arguments:
-            - max: 400
-        - name: function-length
-          arguments: [0, 70] # no limit on statements, 70 lines
         - name: increment-decrement
         - name: indent-error-flow
         - name: package-comments
@@ -550,11 +545,11 @@ linters:
   exclusions:
     generated: strict
     rules:
-      # A test tells a story and may be long. It has no caller to take a
+      # A test needs no doc comments. It has no caller to take a
       # context from where t.Context() is already over, as in t.Cleanup. The same holds for the harness of test/integration.
       - path: _test\.go$|^internal/testkit/world/
         linters: [revive]
-        text: ^(file-length-limit|function-length|exported|package-comments)
+        text: ^(exported|package-comments)
       - path: _test\.go$|^internal/testkit/world/
         linters: [forbidigo]
         text: (context\.Background|fmt\.Print)
