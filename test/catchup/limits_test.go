@@ -52,7 +52,7 @@ func scenarios() map[string]scenario {
 		"synchronized_standby_slots": {
 			version: "17", settings: map[string]string{"synchronized_standby_slots": "standby"}, before: hasStandby, says: "do not have the WAL yet",
 			during: func(r *race) {
-				r.auto.awaitLog("the backlog is streamed")
+				r.auto.process.AwaitOutput("the backlog is streamed")
 				r.publishesNothing()
 				r.set("synchronized_standby_slots", "")
 			},
@@ -132,7 +132,7 @@ func frozen(query string) func(*race) {
 		r.readTo(1)
 		pid := r.freeze(query)
 		r.readTo(r.seq)
-		r.auto.awaitLog("pg_terminate_backend(" + pid + ")")
+		r.auto.process.AwaitOutput("pg_terminate_backend(" + pid + ")")
 	}
 }
 
@@ -144,7 +144,7 @@ func (r *race) publishesNothing() {
 	for _, s := range []*stalled{r.off, r.auto} {
 		r.Check(s.out.SetReadDeadline(time.Now().Add(time.Second)))
 		if _, err := s.out.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			r.T.Fatalf("%s: got output or an error (%v), want neither", s.logFile, err)
+			r.T.Fatalf("%s: got output or an error (%v), want neither", s.Name, err)
 		}
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -21,10 +21,9 @@ import (
 // stalled is a walferry that writes to a pipe, and so stands still until the test reads.
 type stalled struct {
 	*lab
-	cmd      *exec.Cmd
+	process  *site.Process
 	out      *os.File
 	lines    *bufio.Scanner
-	logFile  string
 	read     int      // the highest seq so far
 	records  []string // the first line of each event
 	repeated int      // the other lines
@@ -42,38 +41,15 @@ func newStalled(t *testing.T, after string) *stalled {
 }
 
 func (s *stalled) start(args ...string) {
-	s.cmd, s.logFile = exec.Command(site.Binary(s.T), append(args, "-c", s.Path)...), s.Path+".log"
-	log, err := os.Create(s.logFile)
+	out, in, err := os.Pipe()
 	s.Check(err)
-	s.out, s.cmd.Stdout, err = os.Pipe()
-	s.Check(err)
-	s.cmd.Stderr = log
-	s.Check(errors.Join(s.cmd.Start(), s.cmd.Stdout.(*os.File).Close()))
-	s.lines = bufio.NewScanner(s.out)
-	s.T.Cleanup(func() {
-		_ = s.cmd.Process.Kill() // it may have ended
-		_ = s.cmd.Wait()
-		s.Check(errors.Join(log.Close(), s.out.Close()))
-		if s.T.Failed() {
-			s.T.Logf("%s:\n%s", filepath.Base(s.logFile), s.log())
-		}
-	})
-}
-
-func (s *stalled) log() string {
-	text, err := os.ReadFile(s.logFile)
-	s.Check(err)
-	return string(text)
-}
-
-func (s *stalled) awaitLog(text string) {
-	s.T.Helper()
-	site.Await(s.T, "the log", func() error {
-		if !strings.Contains(s.log(), text) {
-			return fmt.Errorf("it has not said %q", text)
-		}
-		return nil
-	})
+	s.T.Cleanup(func() { s.Check(out.Close()) })
+	cmd := exec.Command(site.Binary(s.T), append(args, "-c", s.Path)...)
+	cmd.Stdout = in
+	s.process = site.Launch(s.T, cmd, io.Discard)
+	s.Check(in.Close())
+	s.out = out
+	s.lines = bufio.NewScanner(out)
 }
 
 var seqPattern = regexp.MustCompile(`seq\\?" ?: ?(\d+)`)
@@ -120,8 +96,8 @@ func (s *stalled) awaitStatus(pattern string, flags ...string) {
 func TestNothingStaysBehind(t *testing.T) {
 	const files = "SELECT count(*) FROM pg_ls_tmpdir()"
 	for name, then := range map[string]func(s *stalled){
-		"a kill":   func(s *stalled) { s.Check(s.cmd.Process.Kill()) },
-		"a freeze": func(s *stalled) { s.Check(s.cmd.Process.Signal(syscall.SIGSTOP)) },
+		"a kill":   func(s *stalled) { s.Check(s.process.Cmd.Process.Kill()) },
+		"a freeze": func(s *stalled) { s.Check(s.process.Cmd.Process.Signal(syscall.SIGSTOP)) },
 		"a stall of the broker": func(s *stalled) {
 			s.AwaitQuery("0", copies)
 			s.readTo(s.seq)
@@ -136,7 +112,7 @@ func TestNothingStaysBehind(t *testing.T) {
 			s.Exec("SELECT pg_terminate_backend(pid) " + walsender)
 			s.readTo(620) // there is something to confirm
 			site.Await(s.T, "the end of the session", func() error {
-				if log := s.log(); !strings.Contains(log, "takes no confirmations") && !strings.Contains(log, "session failed") {
+				if log := s.process.Stderr(); !strings.Contains(log, "takes no confirmations") && !strings.Contains(log, "session failed") {
 					return errors.New(log)
 				}
 				return nil
@@ -209,7 +185,7 @@ func TestAReplayOutlivesAFrozenScout(t *testing.T) {
 	s.readTo(1)
 	pid := s.freeze(scout)
 	s.readTo(s.seq)
-	s.awaitLog("pg_terminate_backend(" + pid + ")")
+	s.process.AwaitOutput("pg_terminate_backend(" + pid + ")")
 	if s.repeated > 0 {
 		t.Errorf("%d events came twice", s.repeated)
 	}

@@ -46,7 +46,7 @@ func runScenarios(t *testing.T, quick bool) {
 			}
 			r.readTo(r.seq)
 			r.judge()
-			r.auto.awaitLog(s.says)
+			r.auto.process.AwaitOutput(s.says)
 		})
 	}
 }
@@ -89,7 +89,7 @@ func newRace(t *testing.T, s scenario) *race {
 	l.Path = filepath.Join(l.Dir, "off.yaml")
 	l.configure(dsn, "reference", "catch_up: off", toSmallPipe(t))
 	r.off.start("run")
-	r.off.awaitLog("streaming")
+	r.off.process.AwaitOutput("streaming")
 	l.Path = auto
 	r.auto.start("run")
 	return r
@@ -104,11 +104,12 @@ func (r *race) readTo(last int) {
 // judge stops the bridges, and compares what they have done.
 func (r *race) judge() {
 	for _, s := range []*stalled{r.off, r.auto} {
-		r.Check(s.cmd.Process.Signal(syscall.SIGTERM))
+		r.Check(s.process.Cmd.Process.Signal(syscall.SIGTERM))
 		for s.readLine() {
 		}
-		if failed := strings.Count(s.log(), "session failed"); failed > 0 {
-			r.T.Errorf("%s: %d sessions have failed", filepath.Base(s.logFile), failed)
+		s.process.Wait()
+		if failed := strings.Count(s.process.Stderr(), "session failed"); failed > 0 {
+			r.T.Errorf("%s: %d sessions have failed", s.Name, failed)
 		}
 	}
 	r.same(strings.Join(r.auto.records, "\n")+"\n", strings.Join(r.off.records, "\n")+"\n")

@@ -1,6 +1,7 @@
 package compose_test
 
 import (
+	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -46,11 +47,11 @@ type processes struct {
 	binaries map[string]string  // by the stage of the Dockerfile
 	moves    []string           // pairs of a text in the files, and what replaces it
 	admin    map[string]string  // the address that replaces port 9400, by service
-	running  map[string]*exec.Cmd
+	running  map[string]*site.Child
 }
 
 func runAsProcesses(t *testing.T, profiles ...string) {
-	p := &processes{Site: &site.Site{T: t, Dir: t.TempDir()}, admin: map[string]string{}, running: map[string]*exec.Cmd{}}
+	p := &processes{Site: &site.Site{T: t, Dir: t.TempDir()}, admin: map[string]string{}, running: map[string]*site.Child{}}
 	var file struct{ Services map[string]service }
 	p.Check(yaml.Unmarshal([]byte(p.read(filepath.Join(root, "docker-compose.yml"))), &file))
 	p.services = file.Services
@@ -67,8 +68,8 @@ func runAsProcesses(t *testing.T, profiles ...string) {
 	}
 	p.startServers()
 	t.Cleanup(func() {
-		for name, cmd := range p.running {
-			_ = cmd.Wait()
+		for name, child := range p.running {
+			<-child.Done
 			if t.Failed() { // the end of the test's context has killed it
 				log := p.logs(name)
 				t.Logf("%s:\n%s", name, log[max(0, len(log)-2000):])
@@ -139,8 +140,8 @@ func (p *processes) start(name string, started map[string]bool) {
 		defer log.Close()
 		cmd := p.command(name, s.Command)
 		cmd.Stdout, cmd.Stderr = log, log
-		p.Check(cmd.Start())
-		p.running[name] = cmd
+		p.running[name], err = site.Spawn(cmd, io.Discard)
+		p.Check(err)
 	}
 }
 
@@ -150,11 +151,12 @@ func (p *processes) stop(services ...string) {
 		services = slices.Collect(maps.Keys(p.running))
 	}
 	for _, name := range services {
-		p.Check(p.running[name].Process.Signal(syscall.SIGTERM))
+		p.Check(p.running[name].Cmd.Process.Signal(syscall.SIGTERM))
 	}
 	for _, name := range services {
-		if err := p.running[name].Wait(); err != nil {
-			p.T.Fatalf("stop %s: %v", name, err)
+		<-p.running[name].Done
+		if state := p.running[name].Cmd.ProcessState; !state.Success() {
+			p.T.Fatalf("stop %s: %v", name, state)
 		}
 		delete(p.running, name)
 	}
@@ -166,11 +168,9 @@ func (p *processes) logs(service string) string {
 }
 
 func (p *processes) walferry(service string, args ...string) string {
-	output, err := p.command(service, args).CombinedOutput()
-	if err != nil {
-		p.T.Fatalf("%s: walferry %s: %v\n%s", service, strings.Join(args, " "), err, output)
-	}
-	return string(output)
+	command := site.Launch(p.T, p.command(service, args), io.Discard)
+	command.Exit(0)
+	return command.Output()
 }
 
 func (p *processes) query(sql string) string { return p.Query(sql) }

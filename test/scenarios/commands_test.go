@@ -1,6 +1,8 @@
 package scenarios
 
 import (
+	"fmt"
+	"io"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -33,10 +35,15 @@ var (
 )
 
 func commandsBelow(binary, command string) (all []string, err error) {
-	help, err := exec.Command(binary, append(strings.Fields(command), "--help")...).Output()
+	child, err := site.Spawn(exec.Command(binary, append(strings.Fields(command), "--help")...), io.Discard)
 	if err != nil {
 		return nil, err
 	}
+	<-child.Done
+	if !child.Cmd.ProcessState.Success() {
+		return nil, fmt.Errorf("walferry %s --help: %s", command, child.Output())
+	}
+	help := []byte(child.Stdout())
 	below := subcommands.FindAllSubmatch(help, -1)
 	if below == nil || command == "completion" { // its subcommands are the names of shells
 		return []string{command}, nil

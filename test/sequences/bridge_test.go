@@ -126,14 +126,14 @@ func (b *bridge) runChecked() string {
 
 func (b *bridge) stop() {
 	if b.process != nil {
-		_ = b.process.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+		b.process.child.Signal(syscall.SIGTERM)
 		b.reap(0)
 	}
 }
 
 func (b *bridge) kill() {
 	if b.process != nil {
-		_ = b.process.cmd.Process.Kill() // it may have ended
+		b.process.child.Signal(syscall.SIGKILL)
 		b.reap(-1)
 		b.crashed = true
 	}
@@ -151,7 +151,7 @@ func (b *bridge) reap(exits ...int) {
 	if b.gaps.disturbed {
 		exits = append(exits, exitSlotLost, exitGap)
 	}
-	r := b.story.expect(result{name: "run", exit: p.cmd.ProcessState.ExitCode(), output: p.output()}, exits...)
+	r := b.story.expect(result{name: "run", exit: p.child.Cmd.ProcessState.ExitCode(), output: p.output()}, exits...)
 	b.gaps.open = b.gaps.open || r.exit == exitSlotLost || r.exit == exitGap
 }
 
@@ -167,7 +167,7 @@ func (b *bridge) hangUp(result string) {
 	}
 	var before, after map[string]string
 	b.await("the bridge shows its metrics", func() bool { before = counts(); return len(before) > 0 })
-	b.story.check(p.cmd.Process.Signal(syscall.SIGHUP))
+	b.story.check(p.child.Cmd.Process.Signal(syscall.SIGHUP))
 	b.await("the reload has ended", func() bool { after = counts(); return p.hasEnded() || len(after) > 0 && !maps.Equal(before, after) })
 	if p.hasEnded() || after[result] == before[result] {
 		b.story.abort(stuck, "the reload is not %s\n%s", result, p.output())

@@ -1,16 +1,15 @@
 package sequences
 
 import (
-	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 
-	"github.com/walferry/walferry/internal/testkit/patience"
-	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // The exit codes of docs/reference/commands.md.
@@ -41,15 +40,13 @@ type result struct {
 
 // quietly runs a command that is no part of the story. The words of name are its first arguments.
 func (c *cli) quietly(name string, args ...string) result {
-	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(c.ctx, *binary, slices.Concat(strings.Fields(name), args, []string{"-c", c.configPath})...)
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	c.story.check(cmd.Start())
-	ctx, cancel := patience.Context(c.ctx, stallLimit, func() string { return fmt.Sprint(servers.Work(cmd.Process.Pid)) })
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })()
-	_ = cmd.Wait() // the caller judges the exit code
-	return result{name, cmd.ProcessState.ExitCode(), stdout.String(), stdout.String() + stderr.String()}
+	child, err := site.Spawn(cmd, io.Discard)
+	c.story.check(err)
+	if child.AwaitEnd(c.ctx, stallLimit) != nil {
+		child.Kill()
+	}
+	return result{name, cmd.ProcessState.ExitCode(), child.Stdout(), child.Stdout() + child.Stderr()}
 }
 
 // recorded runs a command, and adds it to the story.
@@ -66,13 +63,11 @@ func (c *cli) spawn(args ...string) *process {
 	log, err := os.CreateTemp(c.dir, "run")
 	c.story.check(err)
 	defer log.Close()
-	p := &process{log: log.Name(), admin: c.admin, ended: make(chan struct{})}
-	p.cmd = exec.CommandContext(c.ctx, *binary, append([]string{"run", "-c", c.configPath}, args...)...)
-	p.cmd.Stdout, p.cmd.Stderr = log, log
-	c.story.check(p.cmd.Start())
-	go func() {
-		_ = p.cmd.Wait() // reap judges the exit code
-		close(p.ended)
-	}()
-	return p
+	cmd := exec.CommandContext(c.ctx, *binary, append([]string{"run", "-c", c.configPath}, args...)...)
+	// Unlike a pipe, a file has each line as soon as the process has written it.
+	cmd.Stdout = log
+	cmd.Stderr = log
+	child, err := site.Spawn(cmd, io.Discard)
+	c.story.check(err)
+	return &process{child: child, log: log.Name(), admin: c.admin}
 }

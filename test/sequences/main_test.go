@@ -69,7 +69,7 @@ func TestSequences(t *testing.T) {
 	all := &results{tally: map[string]int{}}
 	var group sync.WaitGroup
 	for range min(*workers, *seeds) {
-		s := &site{t: t, brokers: brokers, sources: sources, admin: servers.HeldAddr(t)}
+		s := &worker{t: t, brokers: brokers, sources: sources, admin: servers.HeldAddr(t)}
 		group.Go(func() {
 			for p := range plans {
 				all.add(s, p, s.play(p, ""))
@@ -105,7 +105,7 @@ func allows(list string, n int) bool {
 	return list == "" || slices.Contains(strings.Split(list, ","), strconv.Itoa(n))
 }
 
-func (r *results) add(s *site, p plan, played *story) {
+func (r *results) add(s *worker, p plan, played *story) {
 	r.Lock()
 	r.seeds++
 	r.violations += len(played.failures)
@@ -131,7 +131,7 @@ func (r *results) add(s *site, p plan, played *story) {
 }
 
 // shorten leaves out ever smaller runs of steps, as long as the same rule is broken without them.
-func (s *site) shorten(p plan, f failure) failure {
+func (s *worker) shorten(p plan, f failure) failure {
 	deadline := time.Now().Add(*shortenFor)
 	for size := max(1, len(f.steps)/3); size > 0; size /= 2 {
 		for end := len(f.steps) - 1; end > 0 && time.Now().Before(deadline); end = min(end-size, len(f.steps)-1) {

@@ -6,16 +6,16 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"time"
+
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // A process is a `walferry run`.
 type process struct {
-	cmd      *exec.Cmd
+	child    *site.Child
 	log      string
 	admin    string
-	ended    chan struct{}
 	tables   []*table // those that it has started with
 	heard    int      // how much of its output the model has seen
 	searched int      // how much of it readLogs has seen
@@ -29,14 +29,7 @@ func (p *process) output() string {
 	return string(text)
 }
 
-func (p *process) hasEnded() bool {
-	select {
-	case <-p.ended:
-		return true
-	default:
-		return false
-	}
-}
+func (p *process) hasEnded() bool { return p.child.Ended() }
 
 type status struct{ State, Since string }
 

@@ -21,9 +21,9 @@ import (
 // stallLimit is how long a wait may go without progress. It is longer than the Kafka transaction of a killed process stays open.
 const stallLimit = 90 * time.Second
 
-// A site plays one sequence after another. Sites share the brokers, but each has its Postgres: WAL and transaction IDs belong to the
+// A worker plays one sequence after another. Workers share the brokers, but each has its Postgres: WAL and transaction IDs belong to the
 // whole server, so a seed would depend on its neighbors.
-type site struct {
+type worker struct {
 	t           *testing.T
 	brokers     map[string]func(*world) broker
 	sources     map[string]func(*world) source
@@ -52,7 +52,7 @@ type world struct {
 }
 
 // newWorld connects the parts. What needs a server, and so can fail, is left to build.
-func (s *site) newWorld(p plan) *world {
+func (s *worker) newWorld(p plan) *world {
 	w := &world{
 		ctx: s.t.Context(), name: fmt.Sprintf("s%d_%08x", p.seed, rand.Uint32()), dir: s.t.TempDir(), options: maps.Clone(p.options),
 		model: &model.Model{}, story: &story{tally: map[string]int{}}, gaps: &gaps{},
@@ -67,7 +67,7 @@ func (s *site) newWorld(p plan) *world {
 }
 
 // play runs a plan to its end, or until the rule is broken.
-func (s *site) play(p plan, rule string) *story {
+func (s *worker) play(p plan, rule string) *story {
 	w := s.newWorld(p)
 	abortable(func() {
 		s.build(w, p)
@@ -84,7 +84,7 @@ func (s *site) play(p plan, rule string) *story {
 	return w.story
 }
 
-func (s *site) build(w *world, p plan) {
+func (s *worker) build(w *world, p plan) {
 	if s.brokers[p.broker] == nil || s.sources[p.source] == nil {
 		w.story.abort(harness, "there is no broker %q, or no source %q", p.broker, p.source)
 	}
@@ -108,7 +108,7 @@ func (s *site) build(w *world, p plan) {
 	w.cleanups = append(w.cleanups, w.bridge.kill)
 }
 
-func (s *site) createDatabase(w *world) {
+func (s *worker) createDatabase(w *world) {
 	if s.postgres == nil {
 		pg, err := servers.Postgres(w.ctx, slices.Max(servers.PostgresVersions()), servers.PostgresOptions{
 			Settings: map[string]string{"shared_buffers": "16MB"},

@@ -10,35 +10,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-var walferryBinary = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv("WALFERRY_TEST_BINARY"); path != "" {
-		return path, nil
-	}
-	dir, err := os.MkdirTemp("", "walferry-services-")
-	if err != nil {
-		return "", err
-	}
-	closeAtEnd(func() error { return os.RemoveAll(dir) })
-	if output, err := exec.Command("go", "build", "-C", "../..", "-o", dir, "./cmd/walferry").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build walferry: %w\n%s", err, output)
-	}
-	return filepath.Join(dir, "walferry"), nil
-})
-
-// dlqCommand returns `walferry dlq` for the broker at an address. Its database does not exist.
-func dlqCommand(t *testing.T, at address, args ...string) *exec.Cmd {
+// startDLQ starts `walferry dlq` for the broker at an address. Its database does not exist.
+func startDLQ(t *testing.T, at address, args ...string) *site.Process {
 	t.Helper()
-	binary, err := walferryBinary()
-	must(t, err)
 	sink := fmt.Sprintf("sink: {%s: {url: '%s'}}\nstate: {store: postgres}", at.Broker, at.URL)
 	if at.Broker == "kafka" {
 		sink = "kafka: {brokers: '" + at.URL + "'}"
@@ -46,24 +30,24 @@ func dlqCommand(t *testing.T, at address, args ...string) *exec.Cmd {
 	dir := t.TempDir()
 	text := fmt.Sprintf("databases: [{name: d, dsn: 'host=%s dbname=d', slot: s, publication: p, outbox: [{table: t}]}]\n%s", dir, sink)
 	must(t, os.WriteFile(filepath.Join(dir, "walferry.yaml"), []byte(text), 0o600))
-	return exec.CommandContext(t.Context(), binary, append(append([]string{"dlq"}, args...), "-c", filepath.Join(dir, "walferry.yaml"))...)
+	args = slices.Concat([]string{"dlq"}, args, []string{"-c", filepath.Join(dir, "walferry.yaml")})
+	return site.Launch(t, exec.Command(site.Binary(t), args...), io.Discard)
 }
 
 // dlq runs the command, and checks its exit code and a part of its output. It first waits until RabbitMQ has noticed the end of the last one.
 func (s *subscription) dlq(code int, want string, args ...string) string {
 	s.t.Helper()
-	var cmd *exec.Cmd
-	var output []byte
-	var err error
+	var command *site.Process
 	eventually(s.t, "no other client reads", func() bool {
-		cmd = dlqCommand(s.t, s.address(), args...)
-		output, err = cmd.CombinedOutput()
-		return want == busy || !strings.Contains(string(output), busy)
+		command = startDLQ(s.t, s.address(), args...)
+		command.Wait()
+		return want == busy || !strings.Contains(command.Output(), busy)
 	})
-	if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(output), want) {
-		s.t.Fatalf("dlq %q: got %v, want exit code %d and %q in:\n%.2000s", args, err, code, want, output)
+	output := command.Output()
+	if got := command.Wait(); got != code || !strings.Contains(output, want) {
+		s.t.Fatalf("dlq %q: got exit code %d, want %d and %q in:\n%.2000s", args, got, code, want, output)
 	}
-	return string(output)
+	return output
 }
 
 const busy = "another client reads"
@@ -140,10 +124,9 @@ func (s *subscription) killReplayAfter(bytes int64) {
 	defer proxy.Close()
 	at, target := s.address(), ""
 	at.URL = changed(s.t, at.URL, func(u *url.URL) { target, u.Host = u.Host, proxy.Addr().String() })
-	cmd := dlqCommand(s.t, at, "replay", at.DeadLetters, "--group", at.Group)
-	must(s.t, cmd.Start())
+	replay := startDLQ(s.t, at, "replay", at.DeadLetters, "--group", at.Group)
 	go func() {
-		_ = cmd.Wait() // it is killed, or Accept or CopyN fails
+		<-replay.Done // it is killed, or Accept or CopyN fails
 		proxy.Close()
 	}()
 	client, err := proxy.Accept()
@@ -154,7 +137,7 @@ func (s *subscription) killReplayAfter(bytes int64) {
 	defer server.Close()
 	go func() { _, _ = io.Copy(client, server) }()
 	_, err = io.CopyN(server, client, bytes)
-	must(s.t, errors.Join(err, cmd.Process.Kill()))
+	must(s.t, errors.Join(err, replay.Cmd.Process.Kill()))
 }
 
 func testKilledReplays(s *subscription) {

@@ -3,7 +3,6 @@
 package services
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -26,22 +24,11 @@ import (
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // patience limits every wait, for machines under load.
 const patience = 90 * time.Second
-
-// closers stop the servers that tests have started.
-var (
-	closers []func() error
-	closing sync.Mutex
-)
-
-func closeAtEnd(stop func() error) {
-	closing.Lock()
-	defer closing.Unlock()
-	closers = append(closers, stop)
-}
 
 func TestMain(m *testing.M) {
 	if process := processes[os.Getenv("CONSUME_AS")]; process != nil {
@@ -55,43 +42,28 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
 	}
-	code := m.Run()
-	for _, stop := range closers {
-		if err := stop(); err != nil {
-			fmt.Fprintln(os.Stderr, "stop a server:", err)
-			code = cmp.Or(code, 1)
-		}
-	}
-	os.Exit(code)
+	os.Exit(site.Main(m))
 }
 
 // kafka starts a broker for the first test that needs one.
-var kafka = sync.OnceValues(func() (string, error) {
-	if addrs := servers.KafkaFromEnv(); len(addrs) > 0 {
-		return strings.Join(addrs, ","), nil
-	}
-	broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{})
-	if err != nil {
-		return "", err
-	}
-	closeAtEnd(broker.Close)
-	return broker.Addr(), nil
-})
+func kafka() (string, error) {
+	seeds, err := site.SharedKafka()
+	return strings.Join(seeds, ","), err
+}
 
 var oldest, newest = postgres("14"), postgres("18")
 
 func postgres(version string) func() (string, error) {
-	return sync.OnceValues(func() (string, error) {
+	return func() (string, error) {
 		if dsns := servers.PostgresFromEnv(); len(dsns) > 0 {
 			return dsns[0], nil
 		}
-		pg, err := servers.Postgres(context.Background(), version, servers.PostgresOptions{})
+		pg, err := site.SharedPostgres(version)
 		if err != nil {
 			return "", err
 		}
-		closeAtEnd(pg.Close)
 		return pg.DSN("postgres"), nil
-	})
+	}
 }
 
 // onPostgres runs a test in a new database of the oldest and of the newest version.

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/consume/rabbitmq"
 	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 func init() { //nolint:gochecknoinits // only with the build tag
@@ -31,7 +32,7 @@ var sharedRabbit = sync.OnceValues(func() (*servers.Rabbit, error) {
 	if err != nil {
 		return nil, err
 	}
-	closeAtEnd(rabbit.Close)
+	site.AtExit(rabbit.Close)
 	return rabbit, rabbit.Eval(context.Background(), "ok = application:set_env(rabbit, channel_tick_interval, 200)")
 })
 

@@ -11,12 +11,10 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/testkit/patience"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -24,25 +22,6 @@ const (
 	adminVariable = "SITE_ADMIN"
 	ownAdmin      = "admin: {listen: '${" + adminVariable + "}'}"
 )
-
-// transcript collects output while it is read.
-type transcript struct {
-	mu   sync.Mutex
-	text []byte
-}
-
-func (t *transcript) Write(p []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.text = append(t.text, p...)
-	return len(p), nil
-}
-
-func (t *transcript) String() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return string(t.text)
-}
 
 // Said returns all that the Site's commands have printed.
 func (s *Site) Said() string { return s.said.String() }
@@ -52,12 +31,9 @@ func (s *Site) HasRun(command string) bool { return strings.Contains(s.ran.Strin
 
 // Process is a running walferry. It is killed when the test ends, and its output is shown if the test has failed.
 type Process struct {
+	*Child
 	T     *testing.T
-	Cmd   *exec.Cmd
-	Done  chan struct{} // is closed when the process has ended
-	Admin string        // host:port of its admin server, if it has one
-
-	stdout, stderr, output transcript
+	Admin string // host:port of its admin server, if it has one
 }
 
 // Start starts a command with the Site's configuration, unless the arguments have -c.
@@ -83,18 +59,14 @@ func (s *Site) Bare(args ...string) *Process {
 	return p
 }
 
-// Launch starts a prepared command, and copies its output to also.
+// Launch is Spawn for a process that ends with the test.
 func Launch(t *testing.T, cmd *exec.Cmd, also io.Writer) *Process {
 	t.Helper()
-	p := &Process{T: t, Cmd: cmd, Done: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr = io.MultiWriter(&p.stdout, &p.output, also), io.MultiWriter(&p.stderr, &p.output, also)
-	if err := cmd.Start(); err != nil {
+	child, err := Spawn(cmd, also)
+	if err != nil {
 		t.Fatal(err)
 	}
-	go func() {
-		_ = cmd.Wait() // Exit judges the exit code
-		close(p.Done)
-	}()
+	p := &Process{Child: child, T: t}
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
@@ -138,37 +110,11 @@ func (s *Site) Run(args ...string) *Process {
 	return s.Start(append([]string{"run"}, args...)...)
 }
 
-// Stdout returns the standard output so far.
-func (p *Process) Stdout() string { return p.stdout.String() }
-
-// Stderr returns the standard error so far.
-func (p *Process) Stderr() string { return p.stderr.String() }
-
-// Output returns standard output and standard error so far.
-func (p *Process) Output() string { return p.output.String() }
-
-// PID returns the process ID.
-func (p *Process) PID() int { return p.Cmd.Process.Pid }
-
-// Ended reports whether the process has ended.
-func (p *Process) Ended() bool {
-	select {
-	case <-p.Done:
-		return true
-	default:
-		return false
-	}
-}
-
 // Wait waits for the end of the process, and returns its exit code. Output and CPU time count as progress.
 func (p *Process) Wait() int {
 	p.T.Helper()
-	ctx, cancel := patience.Context(context.WithoutCancel(p.T.Context()), Patience, func() string { return fmt.Sprint(len(p.Output()), servers.Work(p.PID())) })
-	defer cancel()
-	select {
-	case <-p.Done:
-	case <-ctx.Done():
-		p.T.Fatalf("walferry %s has not ended: %v", p.Cmd.Args[1:], context.Cause(ctx))
+	if err := p.AwaitEnd(context.WithoutCancel(p.T.Context()), Patience); err != nil {
+		p.T.Fatalf("walferry %s has not ended: %v", p.Cmd.Args[1:], err)
 	}
 	return p.Cmd.ProcessState.ExitCode()
 }
@@ -186,20 +132,11 @@ func (p *Process) Exit(code int, parts ...string) {
 	}
 }
 
-// Signal sends a signal, unless the process has ended.
-func (p *Process) Signal(signal syscall.Signal) { _ = p.Cmd.Process.Signal(signal) }
-
 // Stop ends the process in order.
 func (p *Process) Stop() {
 	p.T.Helper()
 	p.Signal(syscall.SIGTERM)
 	p.Exit(0)
-}
-
-// Kill ends the process at once.
-func (p *Process) Kill() {
-	p.Signal(syscall.SIGKILL)
-	<-p.Done
 }
 
 // Get is the function Get for a page of the admin server.

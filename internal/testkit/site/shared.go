@@ -17,8 +17,8 @@ import (
 // shared is what the tests of a process have in common. Each part is made when the first test needs it.
 var shared struct {
 	binary   func() (string, error)
-	postgres func() (*servers.PG, error)
-	kafka    func() ([]string, error)
+	postgres map[string]func() (*servers.PG, error) // by version
+	kafka    func() (*servers.Broker, error)
 
 	mu      sync.Mutex
 	closers []func() error
@@ -28,33 +28,61 @@ var shared struct {
 func Main(m *testing.M) int {
 	ctx := context.Background() //nolint:forbidigo // the servers outlive each test
 	shared.binary = sync.OnceValues(func() (string, error) { return usualBinary(ctx) })
-	shared.postgres = sync.OnceValues(func() (*servers.PG, error) {
-		pg, err := servers.Postgres(ctx, newest(), servers.PostgresOptions{})
-		if err == nil {
-			AtExit(pg.Close)
-		}
-		return pg, err
-	})
-	shared.kafka = sync.OnceValues(func() ([]string, error) {
-		if running := servers.KafkaFromEnv(); len(running) > 0 {
-			return running, nil
-		}
-		b, err := servers.Kafka(ctx, servers.KafkaOptions{Properties: NeverFenced()})
-		if err != nil {
-			return nil, err
-		}
-		AtExit(b.Close)
-		return []string{b.Addr()}, nil
-	})
+	shared.kafka = sync.OnceValues(func() (*servers.Broker, error) { return startKafka(ctx) })
+	shared.postgres = map[string]func() (*servers.PG, error){}
+	for _, version := range servers.PostgresVersions() {
+		shared.postgres[version] = sync.OnceValues(func() (*servers.PG, error) { return startPostgres(ctx, version) })
+	}
 	code := m.Run()
 	for _, closer := range shared.closers {
-		_ = closer()
+		if err := closer(); err != nil {
+			fmt.Fprintln(os.Stderr, "clean up after the tests:", err)
+			code = 1
+		}
 	}
 	return code
 }
 
+func startPostgres(ctx context.Context, version string) (*servers.PG, error) {
+	pg, err := servers.Postgres(ctx, version, servers.PostgresOptions{})
+	if err != nil {
+		return nil, err
+	}
+	AtExit(pg.Close)
+	return pg, nil
+}
+
+func startKafka(ctx context.Context) (*servers.Broker, error) {
+	properties := NeverFenced()
+	properties["log.cleaner.backoff.ms"] = "500"
+	broker, err := servers.Kafka(ctx, servers.KafkaOptions{Properties: properties})
+	if err != nil {
+		return nil, err
+	}
+	AtExit(broker.Close)
+	return broker, nil
+}
+
 // NeverFenced returns the properties of a Kafka that no test kills. Otherwise a busy machine can delay its heartbeats, and it refuses requests.
 func NeverFenced() map[string]string { return map[string]string{"broker.session.timeout.ms": "600000"} }
+
+// SharedPostgres returns the server of this version that the tests of this process share.
+func SharedPostgres(version string) (*servers.PG, error) { return shared.postgres[version]() }
+
+// SharedBroker returns the Kafka that the tests of this process share, even if WALFERRY_TEST_KAFKA names other brokers.
+func SharedBroker() (*servers.Broker, error) { return shared.kafka() }
+
+// SharedKafka returns the seed brokers in WALFERRY_TEST_KAFKA, or else the address of SharedBroker.
+func SharedKafka() ([]string, error) {
+	if running := servers.KafkaFromEnv(); len(running) > 0 {
+		return running, nil
+	}
+	broker, err := SharedBroker()
+	if err != nil {
+		return nil, err
+	}
+	return []string{broker.Addr()}, nil
+}
 
 // AtExit has Main call closer after the last test.
 func AtExit(closer func() error) {
@@ -105,10 +133,10 @@ func Binary(t testing.TB) string {
 	return path
 }
 
-// Kafka returns the seed brokers of the Kafka that the tests of this process share.
+// Kafka is SharedKafka for a test that ends if that fails.
 func Kafka(t testing.TB) []string {
 	t.Helper()
-	brokers, err := shared.kafka()
+	brokers, err := SharedKafka()
 	if err != nil {
 		t.Fatal(err)
 	}

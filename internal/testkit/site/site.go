@@ -35,13 +35,13 @@ type Site struct {
 
 	Binary string // the path of another walferry than the usual one; see Build
 
-	said, ran transcript
+	said, ran Transcript
 }
 
 // New returns a Site on the Postgres that the tests of this process share.
 func New(t *testing.T) *Site {
 	t.Helper()
-	pg, err := shared.postgres()
+	pg, err := SharedPostgres(newest())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,90 +6,43 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"sync"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// shared are the servers that the tests of a process use side by side. A test that breaks a server starts its own.
+// shared are the servers that the tests of a process use, beside those of package site.
 var shared struct {
-	postgres  map[string]*lazyPostgres
-	breakable *servers.Broker // see BreakableKafka
+	postgres  map[string]string // by version: the DSN of an existing server, or "" for one that site starts
+	breakable *servers.Broker   // see BreakableKafka
 }
 
 // DefaultDelivery is the delivery of new worlds that do not choose one; "" is walferry's own default.
 var DefaultDelivery = os.Getenv("WALFERRY_TEST_DELIVERY")
 
-// lazyPostgres starts when the first test needs it.
-type lazyPostgres struct {
-	version string
-	dsn     string // of an existing server
-	once    sync.Once
-	server  *servers.PG
-	err     error
-}
-
-// admin returns the DSN of the server's maintenance database.
-func (l *lazyPostgres) admin(ctx context.Context) (string, error) {
-	if l.dsn != "" {
-		return l.dsn, nil
-	}
-	l.once.Do(func() { l.server, l.err = servers.Postgres(ctx, l.version, servers.PostgresOptions{}) })
-	if l.err != nil {
-		return "", l.err
-	}
-	return l.server.DSN("postgres"), nil
-}
-
 // Main runs the tests, and then stops the servers that they share. It returns the exit code.
 func Main(m *testing.M) int {
-	shared.postgres = map[string]*lazyPostgres{}
-	for _, version := range servers.PostgresVersions() {
-		shared.postgres[version] = &lazyPostgres{version: version}
+	shared.postgres = map[string]string{}
+	for i, dsn := range servers.PostgresFromEnv() {
+		shared.postgres[fmt.Sprintf("existing-%d", i)] = dsn
 	}
-	if dsns := servers.PostgresFromEnv(); len(dsns) > 0 {
-		clear(shared.postgres)
-		for i, dsn := range dsns {
-			shared.postgres[fmt.Sprintf("existing-%d", i)] = &lazyPostgres{dsn: dsn}
+	if len(shared.postgres) == 0 {
+		for _, version := range servers.PostgresVersions() {
+			shared.postgres[version] = ""
 		}
 	}
-	defer func() {
-		if shared.breakable != nil {
-			_ = shared.breakable.Close()
-		}
-		for _, l := range shared.postgres {
-			if l.server != nil {
-				_ = l.server.Close()
-			}
-		}
-	}()
 	return site.Main(m)
 }
 
-// SharedBroker returns the broker that the tests of this process share, or nil if WALFERRY_TEST_KAFKA names brokers.
-var SharedBroker = sync.OnceValue(func() *servers.Broker {
-	if len(servers.KafkaFromEnv()) > 0 {
-		return nil
-	}
-	properties := site.NeverFenced()
-	properties["log.cleaner.backoff.ms"] = "500"
-	broker, err := servers.Kafka(context.Background(), servers.KafkaOptions{Properties: properties})
+// SharedKafka returns the seed brokers of the Kafka that the tests of this process share. It starts when the first test needs it.
+func SharedKafka() []string {
+	seeds, err := site.SharedKafka()
 	if err != nil { // no test can do without it
 		fmt.Fprintln(os.Stderr, "integration tests cannot start:", err)
 		os.Exit(1)
 	}
-	site.AtExit(broker.Close)
-	return broker
-})
-
-// SharedKafka returns the seed brokers of the Kafka that the tests of this process share. It starts when the first test needs it.
-func SharedKafka() []string {
-	if broker := SharedBroker(); broker != nil {
-		return []string{broker.Addr()}
-	}
-	return servers.KafkaFromEnv()
+	return seeds
 }
 
 // OnEveryPostgres runs a test against each version: a test of what Postgres itself changes from version to version.
@@ -115,14 +68,7 @@ func OldestAndNewest(versions []string) []string {
 func onPostgres(t *testing.T, names []string, test func(t *testing.T, admin string)) {
 	t.Helper()
 	for _, name := range names {
-		l := shared.postgres[name]
-		t.Run(name, func(t *testing.T) {
-			admin, err := l.admin(context.Background())
-			if err != nil {
-				t.Fatal(err)
-			}
-			test(t, admin)
-		})
+		t.Run(name, func(t *testing.T) { test(t, AdminDSN(t, name)) })
 	}
 }
 
@@ -138,13 +84,17 @@ func Oldest(t *testing.T) string {
 	return AdminDSN(t, slices.Min(slices.Collect(maps.Keys(shared.postgres))))
 }
 
+// AdminDSN returns the DSN of the maintenance database of a version.
 func AdminDSN(t *testing.T, version string) string {
 	t.Helper()
-	admin, err := shared.postgres[version].admin(context.Background())
+	if existing := shared.postgres[version]; existing != "" {
+		return existing
+	}
+	pg, err := site.SharedPostgres(version)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return admin
+	return pg.DSN("postgres")
 }
 
 // BreakableKafka returns a broker that tests may break, one test at a time, as long as
@@ -156,6 +106,7 @@ func BreakableKafka(t *testing.T) *servers.Broker {
 		if err != nil {
 			t.Fatal(err)
 		}
+		site.AtExit(broker.Close)
 		shared.breakable = broker
 	}
 	t.Cleanup(func() {

@@ -1,13 +1,11 @@
 package world
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -198,28 +196,10 @@ func (w *World) Insert(key, payload string) {
 type Running struct {
 	T      *testing.T
 	Bridge *bridge.Bridge
-	Log    *SyncBuffer
+	Log    *site.Transcript
 	stop   context.CancelFunc
 	Done   chan struct{}
 	Err    error
-}
-
-// SyncBuffer is a log that a test may read while it is written.
-type SyncBuffer struct {
-	mu sync.Mutex
-	B  bytes.Buffer
-}
-
-func (s *SyncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.B.Write(p)
-}
-
-func (s *SyncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.B.String()
 }
 
 // Run starts a bridge; until "" runs it until it is stopped.
@@ -256,7 +236,7 @@ func (w *World) Options(until string, level zerolog.Level) bridge.Options {
 // Start runs a bridge with these options until it ends or the test does; its log goes to running.log.
 func (w *World) Start(o bridge.Options) *Running {
 	w.T.Helper()
-	r := &Running{T: w.T, Log: &SyncBuffer{}, Done: make(chan struct{})}
+	r := &Running{T: w.T, Log: &site.Transcript{}, Done: make(chan struct{})}
 	o.Log = o.Log.Output(r.Log)
 	r.Bridge = bridge.New(o)
 	ctx, stop := context.WithCancel(context.Background())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -26,7 +27,7 @@ func apicurio(t *testing.T) string {
 		t.Fatal(err)
 	}
 	_ = free.Close()
-	port, log := free.Addr().(*net.TCPAddr).Port, &world.SyncBuffer{}
+	port, log := free.Addr().(*net.TCPAddr).Port, &site.Transcript{}
 	cmd := exec.CommandContext(t.Context(), "java", "-XX:TieredStopAtLevel=1", "-Dquarkus.http.host=127.0.0.1", fmt.Sprint("-Dquarkus.http.port=", port),
 		"-jar", interopTools+"registry.jar")
 	cmd.Stdout, cmd.Stderr = log, log

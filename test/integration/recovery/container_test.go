@@ -1,7 +1,7 @@
 package recovery
 
 import (
-	"context"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -54,22 +54,12 @@ func (c *container) chmod(name string, mode os.FileMode) {
 // run runs a command line, and checks its exit code and that its output has all parts.
 func (c *container) run(line string, code int, parts ...string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 2*world.Patience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "./walferry", strings.Fields(line)...)
+	cmd := exec.Command("./walferry", strings.Fields(line)...)
 	cmd.Dir, cmd.Env = c.root, []string{"HOME=" + filepath.Join(c.root, "none"), "TMPDIR=" + filepath.Join(c.root, "tmp")}
 	if os.Getuid() == 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65532, Gid: 65532}}
 	}
-	output, err := cmd.CombinedOutput()
-	if cmd.ProcessState.ExitCode() != code {
-		c.t.Fatalf("%s: %v, want exit code %d:\n%s", line, err, code, output)
-	}
-	for _, part := range parts {
-		if !strings.Contains(string(output), part) {
-			c.t.Errorf("%s does not say %q:\n%s", line, part, output)
-		}
-	}
+	site.Launch(c.t, cmd, io.Discard).Exit(code, parts...)
 }
 
 const containerOutbox = "CREATE TABLE outbox (id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload json)"

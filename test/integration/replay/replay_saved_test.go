@@ -14,6 +14,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/ops/replay"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -82,7 +83,7 @@ func saveWhenIdle(w *world.World, name string) (saved *checkpoint.Checkpoint) {
 // mustReplayRows checks the keys of a replay from tables, which begin with key-, and what it says.
 func mustReplayRows(w *world.World, q replay.Request, want, says string) {
 	w.T.Helper()
-	var lines, said world.SyncBuffer
+	var lines, said site.Transcript
 	o := replay.Options{DB: w.Open(), Request: q, Lines: &lines, Say: func(line string) { _, _ = said.Write([]byte(line)) }}
 	_, err := replay.FromTable(w.T.Context(), o)
 	keys := regexp.MustCompile(`key-\w+`).FindAllString(lines.String(), -1)

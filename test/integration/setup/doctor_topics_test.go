@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/ops/doctor"
-	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -39,13 +39,9 @@ func (p *patient) fixedTopic() {
 }
 
 func TestDoctorFindsAndCuresKafka(t *testing.T) {
-	broker := world.SharedBroker()
-	if broker == nil {
-		var err error
-		if broker, err = servers.Kafka(t.Context(), servers.KafkaOptions{}); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = broker.Close() })
+	broker, err := site.SharedBroker()
+	if err != nil {
+		t.Fatal(err)
 	}
 	p := &patient{World: world.Bare(t, world.Newest(t), "", world.On(broker.Addr())), broker: broker}
 	p.fixedTopic()

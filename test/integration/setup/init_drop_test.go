@@ -3,9 +3,11 @@ package setup
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -126,10 +128,7 @@ func TestQuestionsInATerminal(t *testing.T) {
 		t.Helper()
 		cmd := exec.Command(program, command, "--config", path)
 		cmd.Stdin = terminal(t, typed)
-		out, err := cmd.CombinedOutput()
-		if err != nil || !strings.Contains(string(out), question) {
-			t.Errorf("%s: %v, and it does not ask %q:\n%s", command, err, question, out)
-		}
+		site.Launch(t, cmd, io.Discard).Exit(0, question)
 		if got := w.Query("SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = $1", w.Prefix); got != fmt.Sprint(slots) {
 			t.Errorf("%s slots after %s and %q, want %d", got, command, typed, slots)
 		}
@@ -140,22 +139,14 @@ func TestQuestionsInATerminal(t *testing.T) {
 	}
 	ask("drop", "n\n", "Drop it?", 1)
 
-	var out world.SyncBuffer
 	cmd := exec.Command(program, "drop", "--config", path)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal(t, ""), &out, &out
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	world.Await(t, "the question", func() error {
-		if !strings.Contains(out.String(), "Drop it?") {
-			return errors.New(out.String())
-		}
-		return nil
-	})
-	_ = cmd.Process.Signal(os.Interrupt)
-	kill := time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() })
-	if err := cmd.Wait(); !kill.Stop() || err == nil || !strings.Contains(out.String(), "interrupted") {
-		t.Errorf("after Ctrl-C at the question: %v\n%s", err, &out)
+	cmd.Stdin = terminal(t, "")
+	drop := site.Launch(t, cmd, io.Discard)
+	drop.AwaitOutput("Drop it?")
+	drop.Signal(syscall.SIGINT)
+	kill := time.AfterFunc(10*time.Second, drop.Kill)
+	if code := drop.Wait(); !kill.Stop() || code == 0 || !strings.Contains(drop.Output(), "interrupted") {
+		t.Errorf("after Ctrl-C at the question: exit code %d\n%s", code, drop.Output())
 	}
 	ask("drop", "yes\n", "Drop it?", 0)
 }
