@@ -18,8 +18,35 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - command: make faults DELIVERY=at_least_once
-          - command: make faults DELIVERY=exactly_once
+          - command: make faults GROUP=bridge DELIVERY=at_least_once
+          - command: make faults GROUP=bridge DELIVERY=exactly_once
+          - command: make faults GROUP=postgres DELIVERY=at_least_once
+          - command: make faults GROUP=postgres DELIVERY=exactly_once
+          - command: make faults GROUP=crashes DELIVERY=at_least_once
+          - command: make faults GROUP=crashes DELIVERY=exactly_once
+          - command: make faults GROUP=failover DELIVERY=at_least_once
+          - command: make faults GROUP=failover DELIVERY=exactly_once
+          - command: make faults GROUP=slots DELIVERY=at_least_once
+          - command: make faults GROUP=slots DELIVERY=exactly_once
+          - command: make faults GROUP=network DELIVERY=at_least_once
+          - command: make faults GROUP=network DELIVERY=exactly_once
+          - command: make faults GROUP=kafka-leaders DELIVERY=at_least_once
+          - command: make faults GROUP=kafka-leaders DELIVERY=exactly_once
+          - command: make faults GROUP=kafka-outages DELIVERY=at_least_once
+          - command: make faults GROUP=kafka-outages DELIVERY=exactly_once
+          - command: make faults GROUP=kafka-errors DELIVERY=at_least_once
+          - command: make faults GROUP=kafka-errors DELIVERY=exactly_once
+          - command: make faults GROUP=content DELIVERY=at_least_once
+          - command: make faults GROUP=content DELIVERY=exactly_once
+          - command: make faults GROUP=memory DELIVERY=at_least_once
+          - command: make faults GROUP=memory DELIVERY=exactly_once
+          - command: make faults GROUP=lag DELIVERY=at_least_once
+          - command: make faults GROUP=lag DELIVERY=exactly_once
+          - command: make faults GROUP=commands DELIVERY=at_least_once
+          - command: make faults GROUP=commands DELIVERY=exactly_once
+          - command: make faults GROUP=neighbours DELIVERY=at_least_once
+          - command: make faults GROUP=neighbours DELIVERY=exactly_once
+          - command: make integration FOLDERS=internal/testkit/servers
           - command: make soak MINUTES=20
           - command: make soak MINUTES=20 DELIVERY=exactly_once
           - command: make integration scenarios rabbitmq redis RACE=1 JOBS=2

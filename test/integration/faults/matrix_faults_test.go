@@ -36,10 +36,16 @@ import (
 //
 // C1 to C4 and C7 compare the topics with the writers' ledger (audit), C10 with truth.
 
+// matrixGroup is a part of the matrix that can run as a job of its own.
+type matrixGroup struct {
+	name string
+	rows []matrixRow
+}
+
 // matrixRow is one row of the matrix.
 type matrixRow struct {
 	number   int
-	name     string // group/fault
+	name     string // subject/fault
 	title    string
 	checkers string
 	run      func(*faultRun)
@@ -74,19 +80,21 @@ type faultEnv struct {
 	cluster *servers.Cluster
 }
 
-// TestFaults runs the matrix with each delivery, or the rows that FAULT and ROW choose with the delivery that DELIVERY names.
+// TestFaults runs the matrix with each delivery, or the rows that GROUP, FAULT and ROW choose with the delivery that
+// DELIVERY names.
 func TestFaults(t *testing.T) {
 	if os.Getenv("FAULT") == "list" {
-		fmt.Print(listOfFaults())
+		fmt.Print(listOfFaults(matrix()))
 		return
 	}
-	rows, err := choose(os.Getenv("FAULT") + "," + os.Getenv("ROW"))
+	rows, err := choose(os.Getenv("GROUP"), os.Getenv("FAULT")+","+os.Getenv("ROW"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
 	env := &faultEnv{t: t}
 	passed, failed, all := 0, 0, &faultRun{}
+	var summary strings.Builder
 	for _, row := range rows {
 		for _, delivery := range deliveries {
 			if cmp.Or(os.Getenv("DELIVERY"), delivery) != delivery {
@@ -100,17 +108,18 @@ func TestFaults(t *testing.T) {
 			} else {
 				failed++
 			}
+			seconds := time.Since(start).Seconds()
 			all.events, all.duplicates, all.recoveries = all.events+f.events, all.duplicates+f.duplicates, append(all.recoveries, f.recoveries...)
-			fmt.Printf("row %2d  %-32s  %-13s  %-70s %-22s %s %6.1fs  %s\n", row.number, row.name, delivery, row.title, row.checkers, verdict, time.Since(start).Seconds(), f)
+			fmt.Printf("row %2d  %-32s  %-13s  %-70s %-22s %s %6.1fs  %s\n", row.number, row.name, delivery, row.title, row.checkers, verdict, seconds, f)
+			fmt.Fprintf(&summary, "row %2d  %-32s  %-13s  %s %6.1fs\n", row.number, row.name, delivery, verdict, seconds)
 		}
 	}
 	if passed+failed == 0 {
 		t.Fatalf("DELIVERY is %q, want one of %v", os.Getenv("DELIVERY"), deliveries)
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "all rows: %s\n", all)
-	fmt.Fprintf(&b, "faults: %d passed, %d failed (%s)\n", passed, failed, time.Since(began).Round(time.Second))
-	lastWords = b.String()
+	fmt.Fprintf(&summary, "all rows: %s\n", all)
+	fmt.Fprintf(&summary, "faults: %d passed, %d failed (%s)\n", passed, failed, time.Since(began).Round(time.Second))
+	lastWords = summary.String()
 }
 
 // run runs a row with one delivery.
