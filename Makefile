@@ -223,12 +223,13 @@ faults_chosen = $(GROUP)$(FAULT)$(ROW)
 faults_with_neighbours = $(if $(faults_chosen),$(findstring neighbours,$(GROUP) $(FAULT)),all)
 
 # The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
+# Without -v, go test would print the reason why a row failed only after the last row.
 .PHONY: faults
 faults: servers build $(if $(faults_with_neighbours),neighbours) ## Break real servers (GROUP=failover: one group; FAULT=postgres/failover,kafka: only these; FAULT=list; ROW=1,20: by number; DELIVERY=exactly_once)
 	$(if $(faults_chosen),,$(GO) test -count=1 ./internal/testkit/servers)
 	$(with_binary); cd test/integration/faults && \
 		GROUP='$(GROUP)' FAULT='$(FAULT)' ROW='$(ROW)' DELIVERY='$(DELIVERY)' \
-		$(GO) test -tags faults -timeout 300m -run '^TestFaults$$'
+		$(GO) test -tags faults -timeout 300m -v -run '^TestFaults$$'
 
 .PHONY: soak
 soak: servers build ## Break real servers at random (MINUTES=2; SEED=n repeats the choices; DELIVERY; FAULTS=kill: only these)

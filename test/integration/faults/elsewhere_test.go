@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -10,19 +11,22 @@ import (
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
-// also runs tests of another folder of test/integration as a part of this fault, with its delivery.
+// also runs tests of another folder of test/integration as a part of this fault, with its delivery. It passes on
+// their output while they run.
 func (f *faultRun) also(folder string, tests ...string) {
 	f.Helper()
 	cmd := exec.CommandContext(f.Context(), "go", "test", "-tags", "faults", "-vet=off", "-count=1", "-v",
 		"-run", "^("+strings.Join(tests, "|")+")$", "../"+folder)
 	cmd.Env = append(os.Environ(), "WALFERRY_TEST_DELIVERY="+world.DefaultDelivery)
-	output, err := cmd.CombinedOutput()
-	if err != nil {
-		f.Errorf("tests of %s: %v\n%s", folder, err, output)
+	var output strings.Builder
+	cmd.Stdout = io.MultiWriter(&output, f.Output())
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Run(); err != nil {
+		f.Errorf("tests of %s: %v", folder, err)
 		return
 	}
 	for _, test := range tests {
-		if !strings.Contains(string(output), "--- PASS: "+test+" ") {
+		if !strings.Contains(output.String(), "--- PASS: "+test+" ") {
 			f.Errorf("%s has no test %s", folder, test)
 		}
 	}
