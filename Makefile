@@ -225,10 +225,10 @@ faults_with_neighbours = $(if $(faults_chosen),$(findstring neighbours,$(GROUP) 
 # The whole matrix begins with the tests of internal/testkit/servers, which starts and breaks the servers.
 # Without -v, go test would print the reason why a row failed only after the last row.
 .PHONY: faults
-faults: servers build $(if $(faults_with_neighbours),neighbours) ## Break real servers (GROUP=failover: one group; FAULT=postgres/failover,kafka: only these; FAULT=list; ROW=1,20: by number; DELIVERY=exactly_once)
+faults: servers build $(if $(faults_with_neighbours),neighbours) ## Break real servers (GROUP=failover: one group; FAULT=postgres/failover,kafka: only these; FAULT=list; ROW=1,20: by number; DELIVERY=exactly_once; RELEASES=latest: upgrade only from that one)
 	$(if $(faults_chosen),,$(GO) test -count=1 ./internal/testkit/servers)
 	$(with_binary); cd test/integration/faults && \
-		GROUP='$(GROUP)' FAULT='$(FAULT)' ROW='$(ROW)' DELIVERY='$(DELIVERY)' \
+		GROUP='$(GROUP)' FAULT='$(FAULT)' ROW='$(ROW)' DELIVERY='$(DELIVERY)' RELEASES='$(RELEASES)' \
 		$(GO) test -tags faults -timeout 300m -v -run '^TestFaults$$'
 
 .PHONY: soak

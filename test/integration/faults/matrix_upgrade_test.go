@@ -31,9 +31,24 @@ func formerBinary(t *testing.T, former string) string {
 	return path
 }
 
-// upgrade starts from each release.
+// chosenReleases returns the releases that RELEASES names, the oldest first.
+func chosenReleases(t *testing.T) []string {
+	t.Helper()
+	releases := []string{"4f91ac5", "53e50a4", "9855163", "5ef01bc9"}
+	switch choice := os.Getenv("RELEASES"); choice {
+	case "", "all":
+		return releases
+	case "latest":
+		return releases[len(releases)-1:]
+	default:
+		t.Fatalf("RELEASES is %q, want all or latest", choice)
+		return nil
+	}
+}
+
+// upgrade starts from each chosen release.
 func upgrade(f *faultRun) {
-	for _, release := range []string{"4f91ac5", "53e50a4", "9855163"} {
+	for _, release := range chosenReleases(f.T) {
 		f.Logf("from %s", release)
 		upgradeFrom(f, formerBinary(f.T, release))
 	}
