@@ -131,31 +131,43 @@ func awaitStalled(t *testing.T, admin string) {
 	})
 }
 
-// terminateWalsender ends the walsender every second for a minute.
+// terminateWalsender ends 60 walsenders, at most one in a second. Every second one must first have made progress. The
+// others are ended wherever they are.
 func terminateWalsender(f *faultRun) {
+	const walsenders = 60
 	w := world.New(f.T, world.Newest(f.T), nil)
 	l := f.load(w)
 	c := w.Daemon("")
 	c.AwaitStreaming()
 	gap := longestGap(f.T, w)
-	terminated := 0
+	pid := ""
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for range 60 {
-		<-tick.C
-		if pid := w.Postgres().Walsender(); pid != "" {
-			w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
-			terminated++
+	for round := range walsenders {
+		pid = w.Postgres().AwaitWalsender(pid)
+		if round%2 == 0 {
+			awaitConfirmation(w)
 		}
+		<-tick.C
+		w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
 	}
 	longest := gap()
-	f.note("%d terminated, %d sessions, longest time without progress %s", terminated, len(c.LogLines("streaming")), short(longest))
+	f.note("%d terminated, %d sessions, longest time without progress %s", walsenders, len(c.LogLines("streaming")), short(longest))
 	// A session has to decode from restart_lsn on, which moves every 15 s, before it makes progress.
 	f.within("the longest time without progress", longest, 30*time.Second)
-	if terminated < 30 {
-		f.Errorf("only %d walsenders were terminated in a minute: sessions came too seldom", terminated)
-	}
 	f.verify(l)
+}
+
+// awaitConfirmation waits until more is confirmed than now.
+func awaitConfirmation(w *world.World) {
+	w.T.Helper()
+	before := w.Postgres().Confirmed()
+	world.Await(w.T, "a confirmation", func() error {
+		if w.Postgres().Confirmed() == before {
+			return fmt.Errorf("the slot stays at %s", before)
+		}
+		return nil
+	})
 }
 
 // longestGap watches confirmed_flush_lsn under load until it is asked for the longest time that it stood still.
@@ -328,23 +340,26 @@ func openTransaction(f *faultRun) {
 
 func TestWalsenderIsTerminatedAgainAndAgain(t *testing.T) {
 	const rounds = 20
+	const grownPause = 2500 * time.Millisecond // the least that a backoff of 5 s leaves after its jitter
 	w := world.New(t, world.Newest(t), nil)
 	random := world.NewSeed(t)
 	l := w.StartLoad(random)
+	dials := recordDials(w)
 	r := w.Run("")
-	began := time.Now()
-	for pid, round := "", 0; round < rounds; round++ {
-		pid = w.Postgres().AwaitWalsender(pid)
+	pid := w.Postgres().AwaitWalsender("")
+	var longest time.Duration
+	for round := range rounds {
 		if round%2 == 0 { // else it may be too early for any progress
 			w.AwaitCaughtUp()
 		}
 		l.More(random.IntN(20))
 		w.Query("SELECT pg_terminate_backend($1::int)::text", pid)
+		pid = w.Postgres().AwaitWalsender(pid)
+		longest = max(longest, dials.pauseAfter(t, r.Bridge.Status().LastErrorAt))
 	}
-	took := time.Since(began)
-	t.Logf("%d sessions in %s", rounds, took.Round(time.Millisecond))
-	if took > 90*time.Second { // pauses of 5 s would take longer
-		t.Errorf("%d sessions took %s: the pauses between them grew although every second one made progress", rounds, took)
+	t.Logf("%d sessions, the longest pause after one was %s", rounds, longest.Round(time.Millisecond))
+	if longest >= grownPause {
+		t.Errorf("a pause took %s, want less than %s: every second session made progress", longest, grownPause)
 	}
 	l.Audit()
 	if s := r.Bridge.Status(); s.Sessions <= rounds/2 {

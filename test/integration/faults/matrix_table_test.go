@@ -18,7 +18,7 @@ func matrix() []matrixGroup {
 		{name: "postgres", rows: []matrixRow{
 			{5, "postgres/restart", "fast restarts of Postgres 14 to 18 under load, 3 of each", "C1-C4 C7 C8 C10 timer", restartPostgres},
 			{7, "postgres/stop-without-kafka", "fast stop of Postgres 14 to 18 while Kafka is down", "timer C1-C4 C7 C10", stopPostgresWithoutKafka},
-			{8, "postgres/walsender-terminated", "pg_terminate_backend of the walsender each second for 60 s", "C1-C4 C7 C9 C10", terminateWalsender},
+			{8, "postgres/walsender-terminated", "pg_terminate_backend of 60 walsenders, at most one in a second", "C1-C4 C7 C9 C10", terminateWalsender},
 			{51, "postgres/short-sessions", "20 sessions that Postgres ends early: the pauses between them stay short", "C1-C4 timer", together(map[string]func(*testing.T){"sessions": TestWalsenderIsTerminatedAgainAndAgain})},
 			{68, "postgres/walsender-hangs", "a walsender hangs for good while it decodes", "C1 state", hangWalsender},
 		}},
