@@ -11,7 +11,6 @@ import (
 	"net"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -258,17 +257,20 @@ func everyErrorOfKafka(f *faultRun) {
 func caughtUpOrStopped(w *world.World, r *world.Running) *bridge.Error {
 	w.T.Helper()
 	end := w.Postgres().LSN("SELECT $1", w.Postgres().WALEnd())
-	deadline := time.After(world.Patience)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for w.Postgres().Confirmed() < end {
+	var stopped *bridge.Error
+	world.Await(w.T, "the bridge to catch up or to stop", func() error {
+		confirmed := w.Postgres().Confirmed()
+		if confirmed >= end {
+			return nil
+		}
 		select {
 		case <-r.Done:
-			return world.AsError(w.T, r.Err)
-		case <-deadline:
-			w.T.Fatalf("neither caught up nor stopped: %+v", r.Bridge.Status())
-		case <-tick.C:
+			stopped = world.AsError(w.T, r.Err)
+			return nil
+		default:
+			s := r.Bridge.Status()
+			return fmt.Errorf("%s of %s is confirmed, the state is %s: %s", confirmed, end, s.State, s.LastError)
 		}
-	}
-	return nil
+	})
+	return stopped
 }

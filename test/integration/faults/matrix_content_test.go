@@ -3,7 +3,6 @@
 package faults
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -63,15 +62,7 @@ func largeTransactions(f *faultRun) {
 		}
 		began := time.Now()
 		last := world.Walferry(f.T, "run", "--config", w.ConfigFile(""), "--until-lsn", w.Postgres().WALEnd())
-		world.AwaitWithin(f.T, 4*world.Patience, "the rest", func() error {
-			peak = max(peak, world.HighWater(last.Cmd.Process.Pid))
-			select {
-			case <-last.Done:
-				return nil
-			default:
-				return errors.New("it runs")
-			}
-		})
+		peak = max(peak, last.PeakRSS())
 		last.Exit(0)
 		took := time.Since(began)
 		duplicates := f.verifyBulk(w, c.rows)
