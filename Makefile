@@ -78,20 +78,26 @@ build: ## Build the static binaries bin/walferry and bin/walferry-demo
 .PHONY: unit
 unit: ## Run the tests that need no server; about a minute once compiled (RACE=1: under the race detector)
 	$(unit_packages) && $(TEST) -timeout 30m $$packages
-	for module in $(filter-out examples/% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
+	for module in $(filter-out examples% test/%,$(MODULES)); do (cd $$module && $(TEST) ./...) || exit 1; done
 
 # The fuzz targets' seeds are ordinary tests to `go test`: unit runs them all.
 .PHONY: test
-test: unit ## Run the unit tests, and the quick parts of sim, sequences, scenarios and integration (needs only Go, Java and Maven)
+test: ## Run the unit tests, and the quick parts of sim, sequences, scenarios and integration (needs only Go, Java and Maven; UNIT_RACE=1: the unit tests under the race detector)
+	@$(MAKE) unit $(if $(UNIT_RACE),RACE=1)
 	@$(MAKE) sim SEEDS=2000
 	@$(MAKE) sequences SEEDS=4
 	@$(MAKE) scenarios CELLS='wal-kafka|poll-nats' RUN='Scenario|UnderLoad'
 	@$(MAKE) integration PART=quick
 
+# The linter's cache is keyed by the module, so one run for each module would analyse the same dependencies again and again.
+# Only lint uses this workspace: everything else builds with the versions in each module's own go.mod.
+LINT_WORKSPACE := $(CURDIR)/.cache/lint/go.work
+
 .PHONY: lint
 lint: $(GOLANGCI_LINT) ## Run golangci-lint with all build tags, vet and formatting included
-	$(GOLANGCI_LINT) run ./...
-	for module in $(MODULES); do (cd $$module && $(CURDIR)/$(GOLANGCI_LINT) run ./...) || exit 1; done
+	mkdir -p '$(dir $(LINT_WORKSPACE))' && rm -f '$(LINT_WORKSPACE)'
+	GOWORK='$(LINT_WORKSPACE)' $(GO) work init $(addprefix '$(CURDIR)'/,. $(MODULES))
+	GOWORK='$(LINT_WORKSPACE)' $(GOLANGCI_LINT) run ./... $(MODULES:%=./%/...)
 
 .PHONY: demo
 demo: build ## Run the demo on this machine (SINK=nats|rabbitmq|webhook: not to Kafka; SOURCE=poll: without the WAL; EVENTS=n)
@@ -417,7 +423,7 @@ core: ## Count the core's lines of code, without blank lines and comments
 .PHONY: servers
 servers: ## Fetch Postgres, Kafka and NATS for the integration tests into .cache, once
 	sh test/servers/fetch.sh
-	$(GO) run ./test/servers/nats
+	$(GO) run ./test/servers/prepare
 
 .PHONY: neighbours
 neighbours: ## Install PgBouncer, Patroni and pg_upgrade for FAULT=neighbours into .cache, once (needs micromamba and apt-get)

@@ -1,4 +1,4 @@
-# The same make targets as .ci/run, as parallel jobs. scheduled.yml has the long tests.
+# One job for each line of .ci/steps. scheduled.yml has the long tests.
 name: ci
 
 on:
@@ -14,82 +14,25 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  lint:
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 15
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.read.outputs.steps }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: '1.26'
-      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
-        with:
-          path: .cache/bin
-          key: lint-${{ runner.os }}-${{ hashFiles('Makefile') }}
-      - run: make lint
+      - id: read
+        run: echo "steps=$(jq --raw-input --slurp --compact-output 'split("\n") | map(select(test("^[^#]")))' .ci/steps)" >>"$GITHUB_OUTPUT"
 
-  unit:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: '1.26'
-      - run: make unit
-      - run: make unit RACE=1
-      - run: make redis
-
-  simulation:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: '1.26'
-      - run: make sim SEEDS=2000
-
-  integration:
+  step:
+    name: ${{ matrix.command }}
+    needs: list
     runs-on: ubuntu-24.04
     timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: '1.26'
-      - uses: actions/setup-java@b6effb05e454b25005698d916606bdc6ffcbf961 # v5.7.0
-        with:
-          distribution: temurin
-          java-version: '17'
-      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
-        with:
-          path: .cache/servers
-          key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
-      - run: make integration sequences SEEDS=4
-      - run: make page alerts traces
-
-  rabbitmq:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: '1.26'
-      - uses: actions/setup-java@b6effb05e454b25005698d916606bdc6ffcbf961 # v5.7.0
-        with:
-          distribution: temurin
-          java-version: '17'
-      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
-        with:
-          path: .cache/servers
-          key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
-      - run: sudo apt-get update && make rabbitmq
-
-  compat:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        command: ${{ fromJSON(needs.list.outputs.steps) }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -103,10 +46,12 @@ jobs:
           java-version: '17'
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
-          path: .cache/servers
-          key: servers-${{ runner.os }}-${{ hashFiles('test/servers/**') }}
-      - run: make compat
-      - run: make faults FAULT=postgres/failover,bridge/upgrade DELIVERY=at_least_once
+          path: |
+            .cache/bin
+            .cache/servers
+          key: tools-${{ runner.os }}-${{ strategy.job-index }}-${{ hashFiles('Makefile', 'test/servers/**') }}
+      - run: sudo apt-get update
+      - run: ${{ matrix.command }}
 
   # Needs a Docker engine. .ci/run makes the same comparison without one.
   compose:

@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// ciCommands returns the arguments of each `make` in .ci/run and in the scheduled workflow.
+// ciCommands returns the arguments of each `make` in .ci/steps and in the scheduled workflow.
 func ciCommands(t *testing.T) (commands []string) {
 	t.Helper()
-	line := regexp.MustCompile(`(?m)^(?:step| +- command:) make (.*)$`)
-	for _, path := range []string{".ci/run", ".github/workflows/scheduled.yml"} {
+	line := regexp.MustCompile(`(?m)^(?: +- command: )?make (.*)$`)
+	for _, path := range []string{".ci/steps", ".github/workflows/scheduled.yml"} {
 		matches := line.FindAllStringSubmatch(read(t, path), -1)
 		if len(matches) == 0 {
 			t.Fatalf("found no call of make in %s", path)
@@ -22,6 +22,22 @@ func ciCommands(t *testing.T) (commands []string) {
 		}
 	}
 	return commands
+}
+
+// A step that only one of them had would be missing for pull requests, or on a single machine.
+func TestBothWaysToRunCIReadOneList(t *testing.T) {
+	ownStep := regexp.MustCompile(`(?m)^[^#\n]*\bmake ([a-z-]+)`)
+	for _, path := range []string{".ci/run", ".github/workflows/ci.yml"} {
+		text := read(t, path)
+		if !regexp.MustCompile(`(?m)^(done| +run:) .*\.ci/steps`).MatchString(text) {
+			t.Errorf("%s does not read .ci/steps", path)
+		}
+		for _, match := range ownStep.FindAllStringSubmatch(text, -1) {
+			if target := match[1]; target != "compose" { // it needs Docker, which .ci/run may not have
+				t.Errorf("%s calls `make %s`: move that to .ci/steps", path, target)
+			}
+		}
+	}
 }
 
 func TestCIReachesEveryTest(t *testing.T) {
@@ -34,7 +50,7 @@ func TestCIReachesEveryTest(t *testing.T) {
 		for _, test := range s.tests {
 			tests++
 			if !slices.ContainsFunc(calls, func(c call) bool { return c.reaches(s, test) }) && !isAFault(t, s, test) {
-				t.Errorf("%s: no target of .ci/run or scheduled.yml runs %s", s.path, test)
+				t.Errorf("%s: no target of .ci/steps or scheduled.yml runs %s", s.path, test)
 			}
 		}
 	}
@@ -68,7 +84,7 @@ func TestCICallsEveryTargetThatTests(t *testing.T) {
 	}
 	for target := range rules {
 		if !slices.Contains(called, target) && len(callsOf(t, target)) > 0 {
-			t.Errorf("neither .ci/run nor scheduled.yml calls `make %s`", target)
+			t.Errorf("neither .ci/steps nor scheduled.yml calls `make %s`", target)
 		}
 	}
 }
