@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -24,7 +25,8 @@ type Broker struct {
 	id      int
 	java    string
 	heapMB  int
-	jit     []string // options of the running broker's JVM
+	options []string // of the running broker's JVM
+	sharing []string // options of each JVM, see sharedClasses
 	classes string   // the JVM's class path
 	scratch *scratch
 	ports   map[string]port // by listener
@@ -59,9 +61,14 @@ func newBroker(id int, opts KafkaOptions) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Broker{id: id, java: java, heapMB: opts.HeapMB, jit: quickCompiler(), classes: filepath.Join(lib, "*"), scratch: scratch, ports: map[string]port{}}
+	b := &Broker{id: id, java: java, heapMB: opts.HeapMB, options: quickCompiler(), classes: filepath.Join(lib, "*"), scratch: scratch, ports: map[string]port{}}
 	if opts.LongLived {
-		b.jit = nil
+		b.options = nil
+	}
+	if opts.archiveAtExit != "" {
+		b.options = append(b.options, "-XX:ArchiveClassesAtExit="+opts.archiveAtExit)
+	} else {
+		b.sharing = sharedClasses(home)
 	}
 	if opts.Classes != "" {
 		b.classes += string(os.PathListSeparator) + opts.Classes
@@ -110,7 +117,7 @@ func (b *Broker) command(options []string, class string, args ...string) *exec.C
 		"-Dorg.slf4j.simpleLogger.log.org.apache.kafka.common.config=warn", // else all 400 properties
 		"-cp", b.classes,
 	}, options...)
-	all = append(append(all, class), args...)
+	all = slices.Concat(all, b.sharing, []string{class}, args)
 	cmd := exec.Command(b.java, all...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C.UTF-8"}
 	cmd.Dir = b.scratch.dir
@@ -173,7 +180,7 @@ func (b *Broker) launch() error {
 		return fmt.Errorf("start kafka node %d: %w", b.id, err)
 	}
 	defer log.Close() //nolint:errcheck // the server has its own handle
-	kafka := b.command(b.jit, "kafka.Kafka", b.scratch.path("server.properties"))
+	kafka := b.command(b.options, "kafka.Kafka", b.scratch.path("server.properties"))
 	kafka.Stdout, kafka.Stderr = log, log
 	b.process, err = startProcess(kafka, nil, syscall.SIGKILL)
 	if err != nil {

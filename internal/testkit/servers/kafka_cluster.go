@@ -39,6 +39,8 @@ type KafkaOptions struct {
 	Classes string
 	// LongLived lets the JVM use all its compilers: a slower start and a faster broker, for measurements.
 	LongLived bool
+
+	archiveAtExit string // see ArchiveKafkaClasses
 }
 
 // listeners returns the security protocol of every listener.
