@@ -6,6 +6,6 @@
 // The servers are Postgres 14 to 18 and Apache Kafka, fetched by `make servers`, or those that WALFERRY_TEST_POSTGRES (DSNs, separated by
 // commas) and WALFERRY_TEST_KAFKA (brokers) name. Each starts when the first test needs it. A missing server is a failure.
 //
-// A package of such tests calls Main from its TestMain. Tests change roles and settings of the servers that they share, so they run one after
-// another, and each package has servers of its own. A helper belongs here once two folders need it.
+// A package of such tests calls Main from its TestMain. Its tests share one Kafka, and each reserves a Postgres while it runs.
+// So most of them can call [Parallel]. A helper belongs here once two folders need it.
 package world

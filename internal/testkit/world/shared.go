@@ -35,6 +35,18 @@ func Main(m *testing.M) int {
 	return site.Main(m)
 }
 
+// Parallel lets a test run beside others. It must not break or configure the shared Kafka, leave a transaction open there,
+// publish events to topics without its world's prefix, or limit time or memory.
+//
+// Tests still take turns if they are given existing Postgres servers, or if all of them write Kafka transactions.
+func Parallel(t *testing.T) {
+	t.Helper()
+	hasOwnPostgres := len(servers.PostgresFromEnv()) == 0
+	if hasOwnPostgres && DefaultDelivery != ExactlyOnce {
+		t.Parallel()
+	}
+}
+
 // SharedKafka returns the seed brokers of the Kafka that the tests of this process share. It starts when the first test needs it.
 func SharedKafka() []string {
 	seeds, err := site.SharedKafka()
@@ -84,17 +96,13 @@ func Oldest(t *testing.T) string {
 	return AdminDSN(t, slices.Min(slices.Collect(maps.Keys(shared.postgres))))
 }
 
-// AdminDSN returns the DSN of the maintenance database of a version.
+// AdminDSN returns the DSN of the maintenance database of a version. No other test uses that server until t ends.
 func AdminDSN(t *testing.T, version string) string {
 	t.Helper()
 	if existing := shared.postgres[version]; existing != "" {
 		return existing
 	}
-	pg, err := site.SharedPostgres(version)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pg.DSN("postgres")
+	return site.ReservePostgres(t, version).DSN("postgres")
 }
 
 // BreakableKafka returns a broker that tests may break, one test at a time, as long as

@@ -19,6 +19,7 @@ func onAWS(t *testing.T) (*world.StandIn, *awsAccount) {
 }
 
 func TestEveryCommandLogsInByIAM(t *testing.T) {
+	world.Parallel(t)
 	k, account := onAWS(t)
 	k.Database += ", retain: {max_bytes: 1GiB}"
 	t.Cleanup(func() { k.Postgres().DropSlot(k.Prefix + "_retain") })
@@ -45,6 +46,7 @@ func TestEveryCommandLogsInByIAM(t *testing.T) {
 }
 
 func TestIAMKeysAreRotatedWhileItRuns(t *testing.T) {
+	world.Parallel(t)
 	k, account := onAWS(t)
 	k.Ends("init", 0)
 	run := k.Cli("run")
@@ -71,6 +73,7 @@ func TestIAMKeysAreRotatedWhileItRuns(t *testing.T) {
 }
 
 func TestIAMLoginsThatFail(t *testing.T) {
+	world.Parallel(t)
 	k, account := onAWS(t)
 	k.Ends("init", 0)
 	iam, relay := k.Database, k.DSN
@@ -90,6 +93,7 @@ func TestIAMLoginsThatFail(t *testing.T) {
 }
 
 func TestInitPreparesARoleForIAM(t *testing.T) {
+	world.Parallel(t)
 	k, _ := onAWS(t)
 	role := k.Prefix + "_role"
 	k.Exec("CREATE ROLE rds_iam")

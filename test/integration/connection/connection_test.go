@@ -15,6 +15,7 @@ import (
 // A backlog is read in pauses and in pieces that end anywhere. It comes once and in order
 // through every kind of connection, in one session, and so does what follows it.
 func TestBacklogThroughEveryConnection(t *testing.T) {
+	world.Parallel(t)
 	sockets := socketDir(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"unix_socket_directories": sockets}})
 	ca := world.NewAuthority(t, "ca")

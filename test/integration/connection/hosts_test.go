@@ -54,6 +54,7 @@ func TestAHostThatHangsIsPassedOver(t *testing.T) {
 // Behind a host name there may be another server at the next connect, as in a failover by DNS. The watch connects with
 // what the connection before it was made with.
 func TestHostsAreLookedUpForEachConnection(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	cfg, err := w.Cfg.Databases[0].ConnConfig()
 	if err != nil {

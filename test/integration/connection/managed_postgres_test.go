@@ -39,6 +39,7 @@ func shadow(w *world.World, functions ...string) {
 
 // A policy hides all rows from walferry's role. No command may take that for an empty table.
 func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Order("k", "0")
 	w.Exec("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY")
@@ -63,6 +64,7 @@ func TestHiddenRowsBehindAProxyThatDropsSettings(t *testing.T) {
 
 // The database's own formats reach no event, neither from the slot nor from the table.
 func TestFormatsBehindAProxyThatDropsSettings(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "ENCODING LATIN1 TEMPLATE template0", nil)
 	w.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload timestamptz)")
 	for _, setting := range []string{"timezone = 'Asia/Tokyo'", "datestyle = 'SQL, DMY'", "standard_conforming_strings = off"} {
@@ -88,6 +90,7 @@ func TestFormatsBehindAProxyThatDropsSettings(t *testing.T) {
 }
 
 func TestSettingsThatDoNotHoldAreRefused(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec("ALTER DATABASE " + w.Prefix + " SET timezone = 'Asia/Tokyo'")
 	behind(w, &relay{Ignores: "set_config("})
@@ -96,6 +99,7 @@ func TestSettingsThatDoNotHoldAreRefused(t *testing.T) {
 
 // Neon's proxy gives each client a process ID of its own, and reports an outage as an internal error.
 func TestBehindAProxyWithItsOwnPIDsAndErrors(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	proxy := behind(w, &relay{InventsPID: true})
 	w.Setup()
@@ -122,6 +126,7 @@ func TestBehindAProxyWithItsOwnPIDsAndErrors(t *testing.T) {
 }
 
 func TestProviderThatTakesNoHashedPassword(t *testing.T) {
+	world.Parallel(t)
 	const password = "planted-password"
 	w := world.Bare(t, world.Newest(t), "", nil)
 	behind(w, &relay{Refuses: "SCRAM-SHA-256$", RefusesWith: "XX000"})
@@ -148,6 +153,7 @@ func TestProviderThatTakesNoHashedPassword(t *testing.T) {
 
 // Each provider has its own switch for logical replication. Aurora does not even tell the end of its WAL without it.
 func TestLogicalReplicationIsOffAtAProvider(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"wal_level": "replica"}})
 	for name, setting := range map[string]string{"Aurora": "rds.logical_replication", "RDS": "rds.logical_replication", "Cloud SQL": "cloudsql.logical_decoding"} {
 		t.Run(name, func(t *testing.T) {
@@ -167,6 +173,7 @@ func TestLogicalReplicationIsOffAtAProvider(t *testing.T) {
 
 // Postgres 19 turns logical decoding on with the first slot. This server decodes too, and only reports what that one does.
 func TestReplicaIsEnoughFromPostgres19(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	shadow(w, `current_setting(text) RETURNS text LANGUAGE sql AS
 		$$ SELECT CASE $1 WHEN 'wal_level' THEN 'replica' WHEN 'server_version_num' THEN '190000' ELSE pg_catalog.current_setting($1) END $$`)
@@ -178,6 +185,7 @@ func TestReplicaIsEnoughFromPostgres19(t *testing.T) {
 }
 
 func TestRevokedRightsAreNamed(t *testing.T) {
+	world.Parallel(t)
 	for object, right := range map[string]string{"FUNCTION pg_catalog.pg_control_system()": "EXECUTE", "pg_catalog.pg_replication_slots": "SELECT"} {
 		w := world.New(t, world.Newest(t), nil)
 		role := asReplicator(w)
@@ -192,6 +200,7 @@ func TestRevokedRightsAreNamed(t *testing.T) {
 
 // The server was promoted, and does not tell where its timeline began.
 func TestWithoutTimelineHistory(t *testing.T) {
+	world.Parallel(t)
 	primary := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{Slot: world.PhysicalSlot})
 	if err != nil {
@@ -242,6 +251,7 @@ func TestWithoutTimelineHistory(t *testing.T) {
 }
 
 func TestSlotLostByIdlingSaysSo(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	if err := pg.SetConf(t.Context(), map[string]string{"idle_replication_slot_timeout": "1s"}); err != nil {

@@ -31,6 +31,7 @@ var compressible = `"` + strings.Repeat("a", 1000) + `"`
 
 // Azure Event Hubs takes no compressed records in its Standard tier, and only gzip above it.
 func TestBrokersWithoutCompression(t *testing.T) {
+	world.Parallel(t)
 	k := world.NewStandIn(t, 1)
 	k.RefuseRecords(kerr.UnsupportedForMessageFormat, isCompressed)
 	k.Kafka = "compression: none"
@@ -58,6 +59,7 @@ func TestBrokersWithoutCompression(t *testing.T) {
 
 // Azure Event Hubs hangs up after a request of more than 1,046,528 bytes.
 func TestBrokersThatTakeSmallRequests(t *testing.T) {
+	world.Parallel(t)
 	k := world.NewStandIn(t, 1)
 	var hungUp atomic.Int32
 	k.Cluster.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
@@ -114,6 +116,7 @@ func TestBrokersThatThrottleWithAnError(t *testing.T) {
 
 // While one of three brokers restarts, the metadata has two, and topics with three replicas.
 func TestNewTopicWhileABrokerIsAway(t *testing.T) {
+	world.Parallel(t)
 	k := world.NewStandIn(t, 3)
 	k.Ends("init", 0)
 	all, err := kgo.NewClient(kgo.SeedBrokers(k.Cfg.Kafka.Brokers...))
@@ -160,6 +163,7 @@ func TestTwoReplicasOnThreeBrokers(t *testing.T) {
 
 // MSK Serverless refuses min.insync.replicas, and other services unlimited retention.
 func TestPrintedCommandLeavesOutWhatWasRefused(t *testing.T) {
+	world.Parallel(t)
 	k := world.NewStandIn(t, 3)
 	k.RefuseSettings("min.insync.replicas=2", "retention.ms=-1")
 	k.Ends("init", 0)

@@ -85,6 +85,7 @@ func tlsOn(t *testing.T, pg *servers.PG, server world.KeyPair, clients *world.Au
 }
 
 func TestPostgresOverTLS(t *testing.T) {
+	world.Parallel(t)
 	pg, worldOf := world.SecurePostgres(t)
 	ca, other, namesake := world.NewAuthority(t, "ca"), world.NewAuthority(t, "another ca"), world.NewAuthority(t, "ca")
 	certified := func(p world.KeyPair) string {
@@ -147,6 +148,7 @@ func TestPostgresOverTLS(t *testing.T) {
 }
 
 func TestPasswordsOfPostgres(t *testing.T) {
+	world.Parallel(t)
 	pg, worldOf := world.SecurePostgres(t)
 	works := delivers(world.SharedKafka()...)
 	url := func(user, password string) string {

@@ -17,6 +17,7 @@ import (
 
 // A connection string that psql takes is taken here as well, and what the server does not know is no reason to touch the slot.
 func TestConnectionStringsAsPeopleHaveThem(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	plain := w.Cfg.Databases[0].DSN
 	want := w.Order("k", "1")
@@ -41,6 +42,7 @@ func TestConnectionStringsAsPeopleHaveThem(t *testing.T) {
 // Timeouts that are meant for applications do not end a stream that reads one transaction for long, nor the connection
 // that watches it.
 func TestTimeoutsOfApplications(t *testing.T) {
+	world.Parallel(t)
 	const limit = time.Second
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Kafka.MaxBuffered = 4 << 20 })
 	for _, name := range []string{"transaction_timeout", "statement_timeout", "idle_session_timeout", "idle_in_transaction_session_timeout"} {
@@ -135,6 +137,7 @@ func TestSynchronousStandby(t *testing.T) {
 
 // While a COMMIT waits for its synchronous standby, consumers have the event, and cannot see the row yet. docs/guides/consume.md warns of that.
 func TestAnEventArrivesBeforeItsRowIsVisible(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"}})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	r := w.Run("")

@@ -12,6 +12,7 @@ import (
 
 // Each form logs in with a password that needs escapes in all of them. Neither walferry nor the server prints it.
 func TestConnectionStringsOfOtherDriversLogIn(t *testing.T) {
+	world.Parallel(t)
 	pg, secure := world.SecurePostgres(t)
 	secure.Exec("DROP ROLE known")
 	w := world.Bare(t, pg.DSN("postgres"), "", nil)
@@ -45,6 +46,7 @@ func TestConnectionStringsOfOtherDriversLogIn(t *testing.T) {
 }
 
 func TestReplayFromAPastedPositionOrTime(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	w.Order("k", "1")
 	w.Order("k", "2")

@@ -253,6 +253,7 @@ func beginCase(w *world.World, name string) {
 }
 
 func TestDebeziumGoldenRows(t *testing.T) {
+	world.Parallel(t)
 	w, presets, written := goldenWorld(t, world.Newest(t)), map[string]map[string]goldenLine{}, map[string]bool{}
 	files, _ := filepath.Glob("testdata/debezium/*.properties")
 	for _, file := range files {

@@ -63,6 +63,7 @@ func TestDebeziumGoldenRowsThroughKafka(t *testing.T) {
 }
 
 func TestDebeziumRowsOfChangedTables(t *testing.T) {
+	world.Parallel(t)
 	w := goldenWorld(t, world.Newest(t))
 	if _, err := imports(w, "default"); err != nil {
 		t.Fatal(err)
@@ -140,6 +141,7 @@ func TestShadowFindsEachDifference(t *testing.T) {
 
 // The header id is JSON with a schema here. Commands must recognise a row's record by it, and write the same bytes as the bridge.
 func TestDebeziumRecordsOfRetryAndRecover(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	const source = "outbox: [{table: outbox, on_poison: dead_letter, debezium: {runtime: server, topic.prefix: a, route.topic.replacement: '@.$1'}"
 	w.WithSources(source+", allowed_topics: [none]}]", "")

@@ -106,6 +106,7 @@ func writeNumbered(w *world.World) (more, end func()) {
 
 // The steps are those of docs/guides/debezium.md. With postgresql-15-decoderbufs in a server that WALFERRY_TEST_POSTGRES names, add -plugin decoderbufs.
 func TestSwitchFromDecoderbufs(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, testSwitchFromDecoderbufs)
 }
 

@@ -38,6 +38,7 @@ func formatWorld(t *testing.T, registry string, tables map[string]formatted) *wo
 
 // Rows have no commit time, and the schema has a newer version than when they were published. Only real changes are differences.
 func TestReconcileOfFormats(t *testing.T) {
+	world.Parallel(t)
 	registry := srfake.New(srfake.WithAuth("Bearer " + world.SecretPassword))
 	defer registry.Close()
 	registry.SeedSchema("s", 1, 1, sr.Schema{Type: sr.TypeProtobuf, Schema: "message Paid {}"})

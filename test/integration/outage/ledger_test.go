@@ -10,6 +10,7 @@ import (
 )
 
 func TestAuditExcusesOnlyWhatFollowsARefusal(t *testing.T) {
+	world.Parallel(t)
 	for _, c := range []struct {
 		name       string
 		overtaking []int
@@ -44,6 +45,7 @@ func TestAuditExcusesOnlyWhatFollowsARefusal(t *testing.T) {
 }
 
 func TestAuditExcusesOnlyCopiesOfAFrozenInstance(t *testing.T) {
+	world.Parallel(t)
 	for _, c := range []struct {
 		name string
 		seqs []int
@@ -86,6 +88,7 @@ func topicOf(key int, seqs ...int) []*kgo.Record {
 }
 
 func TestAuditFindsWhatIsPlanted(t *testing.T) {
+	world.Parallel(t)
 	// Events 0 to 5 of one key: 2 was rolled back, 5 died at its COMMIT.
 	outcomes := []world.Outcome{world.Committed, world.Committed, world.RolledBack, world.Committed, world.Committed, world.Unclear}
 	cases := []struct {
@@ -142,6 +145,7 @@ func TestAuditFindsWhatIsPlanted(t *testing.T) {
 }
 
 func TestAuditKnowsWhatAPromotionHasLost(t *testing.T) {
+	world.Parallel(t)
 	// 0 is old, 1 to 3 were lost by the promotion, 4 and 5 are of the new primary, whose WAL begins where 1 lay.
 	at := map[int]string{0: "1/0/10", 1: "1/0/11", 2: "1/0/12", 3: "1/0/13", 4: "2/0/11", 5: "2/0/12"}
 	for _, c := range []struct {
@@ -193,6 +197,7 @@ func TestAuditKnowsWhatAPromotionHasLost(t *testing.T) {
 }
 
 func TestLedgerResolvesTheUnclearFromTheTable(t *testing.T) {
+	world.Parallel(t)
 	l := world.NewLedger(1)
 	for _, o := range []world.Outcome{world.Committed, world.Unclear, world.Unclear, world.RolledBack, world.Committed, world.Unclear} { // 5 is a message
 		l.SettleAs(o, l.Next(0))

@@ -13,6 +13,7 @@ import (
 )
 
 func TestAQuotaOfTheBrokersIsTold(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Kafka.ClientID = "throttled" })
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming) // a session that starts writes a checkpoint, and would wait

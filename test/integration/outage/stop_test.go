@@ -9,6 +9,7 @@ import (
 
 // A cancelled statement ends the session, not the bridge.
 func TestCancelledSession(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	r := w.Run("")
 	r.AwaitState(bridge.Streaming)

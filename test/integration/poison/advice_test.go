@@ -10,6 +10,7 @@ import (
 
 // The commands that `dlq show` and `dlq add` print lead from a halt to a table and topics that agree.
 func TestAdviceClosesADeadLetter(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	path := w.ConfigFile("")
 	paste := func(output, command string) string {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestNoCommandBringsAnOlderValueBack(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", "")
 	d.Stream()
 	d.Do(0, "checkpoint save start")
@@ -31,6 +32,7 @@ func TestNoCommandBringsAnOlderValueBack(t *testing.T) {
 
 // The slot still has an event that is older than one which the publication has left out.
 func TestRecoverDrainsTheSlotBeforeACompactedTopic(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', 'old'")
 	d.Unpublished("2, 'k', 'new'", "3, 'l', 'x'")
@@ -43,6 +45,7 @@ func TestRecoverDrainsTheSlotBeforeACompactedTopic(t *testing.T) {
 
 // Once the tombstones are gone, only the rows say that the keys were deleted.
 func TestRetryAndRepairDoNotReviveADeletedKey(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'l', "+world.TooBig)
 	d.LateTenant("3, 'm', 'x'", "4, 'n', 'y'")
@@ -58,6 +61,7 @@ func TestRetryAndRepairDoNotReviveADeletedKey(t *testing.T) {
 
 // The bridge publishes a newer value after the replay has read the topic, and before the replay's own record.
 func TestAReplayRestoresAValueThatItHasOvertaken(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'first', 'x'", "2, 'k', 'old'")
 	d.Stream()
@@ -77,6 +81,7 @@ func TestAReplayRestoresAValueThatItHasOvertaken(t *testing.T) {
 
 // The transaction with the lower ID commits later, and the slot is lost in between.
 func TestRecoverDoesNotTakeALateCommitForSuperseded(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", "")
 	late := d.Postgres().Another()
 	d.Postgres().On(late, "BEGIN", "SELECT pg_current_xact_id()")
@@ -89,6 +94,7 @@ func TestRecoverDoesNotTakeALateCommitForSuperseded(t *testing.T) {
 }
 
 func TestReconcileRefillsACompactedTopic(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', 'old'", "2, 'k', 'new'")
 	d.Stream()
@@ -105,6 +111,7 @@ func TestReconcileRefillsACompactedTopic(t *testing.T) {
 }
 
 func TestAnUpdatedRowDoesNotPassForTheNewestValue(t *testing.T) {
+	world.Parallel(t)
 	t.Run("repair and replay", func(t *testing.T) {
 		d := world.CompactedDesk(t, "on_poison: halt", "")
 		d.LateTenant("1, 'k', 'old'")
@@ -129,6 +136,7 @@ func TestAnUpdatedRowDoesNotPassForTheNewestValue(t *testing.T) {
 
 // The bridge would publish the older value after the replay, and might park the newer one.
 func TestNoReplayOfRowsPassesAHaltedBridge(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", world.SmallRecords)
 	d.Write("a", "1, 'l', "+world.TooBig, "2, 'k', 'old'", "3, 'k', 'new'")
 	d.Drain(65)

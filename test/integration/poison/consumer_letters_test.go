@@ -53,6 +53,7 @@ func writeConsumerLetters(w *world.World, n, keys int) (topic string) {
 
 // The letters do not fit in memory, and the replay topic takes only small batches.
 func TestConsumerLettersAreReplayedInTheOrderOfTheirKeys(t *testing.T) {
+	world.Parallel(t)
 	const letters, keys = 3000, 100
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Kafka().NewTopic("replay", 2, "max.message.bytes=2000")
@@ -72,6 +73,7 @@ func TestConsumerLettersAreReplayedInTheOrderOfTheirKeys(t *testing.T) {
 }
 
 func TestSIGTERMEndsTheReplayOfConsumerLetters(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Kafka().NewTopic("replay", 1)
 	topic := writeConsumerLetters(w, 20_000, 1)
@@ -109,6 +111,7 @@ func (f whenBuffered) OnProduceRecordPartitioned(r *kgo.Record, _ int32) { f(r) 
 
 // If the Kafka client's context ends after it has buffered a record and before it sends it, it may never answer.
 func TestTheReplayOfConsumerLettersEndsWithABufferedLetter(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Kafka().NewTopic("replay", 1)
 	topic := writeConsumerLetters(w, 3, 1)

@@ -152,6 +152,7 @@ func TestPoisonIsMovedOutOfTheWay(t *testing.T) {
 
 // An event that can be published is not taken out of the stream.
 func TestGoodEventsAreNotMoved(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	path := w.ConfigFile("")
 	want := w.Order("k", "1")

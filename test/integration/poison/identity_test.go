@@ -10,6 +10,7 @@ import (
 )
 
 func TestRecoverTellsTenantsWithOneIDApart(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', 'a'", "2, 'k', 'eq'")
 	d.Stream()
@@ -39,6 +40,7 @@ func output(c *world.Command) string {
 
 // Two databases publish to one topic. Their claim checks have the same value.
 func TestRecoverTellsDatabasesApart(t *testing.T) {
+	world.Parallel(t)
 	const routing = "on_poison_kind: {too_large: claim_check}"
 	first, second := world.NewDesk(t, routing, world.SmallRecords), &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
 	second.Exec("CREATE SCHEMA a; CREATE TABLE a.outbox " + world.DeskTable)
@@ -77,6 +79,7 @@ func TestADiscardedIDCanBeWrittenAgain(t *testing.T) {
 }
 
 func TestRowsOfSeveralTablesKeepTheirOrder(t *testing.T) {
+	world.Parallel(t)
 	for name, c := range map[string]struct{ routing, columns, want string }{
 		"by transaction":      {"on_poison: halt", "", "1 2 3 5 4"},
 		"by one sequence":     {"order_column: id", "", "1 2 3 4 5"},
@@ -118,6 +121,7 @@ func TestRecoverFindsRecordsWithATimeOfTheirOwn(t *testing.T) {
 }
 
 func TestRecoverDoesNotRepeatARowInAnotherFormat(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.Stream()
 	d.Do(0, "checkpoint save before")

@@ -21,6 +21,7 @@ import (
 )
 
 func TestEveryCommandKeepsAKeyParked(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, world.Parking, world.SmallRecords)
 	d.Stream()
 	d.Do(0, "checkpoint save start")
@@ -48,6 +49,7 @@ func TestEveryCommandKeepsAKeyParked(t *testing.T) {
 
 // The slot sends an event again that is older than the row of which recover has made a dead letter.
 func TestNoEventIsParkedBehindALaterOne(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, world.Parking, world.SmallRecords)
 	d.Write("a", "1, 'k', 1")
 	d.Unpublished("2, 'k', " + world.TooBig)
@@ -79,6 +81,7 @@ func TestNoReplayPublishesADiscardedLetter(t *testing.T) {
 
 // The key was not parked when its first event became a dead letter.
 func TestReconcileSaysThatARetryWasLate(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'k', 2")
 	d.Stream()
@@ -92,6 +95,7 @@ func TestReconcileSaysThatARetryWasLate(t *testing.T) {
 }
 
 func TestAKeyStaysParkedWhenAColumnIsAdded(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, world.Parking, world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'k', 2")
 	d.Stream()
@@ -130,6 +134,7 @@ func TestRecoverAndRepairApplyThePoisonPolicy(t *testing.T) {
 }
 
 func TestAnArrayThatIsTooLargeParksAllItsKeys(t *testing.T) {
+	world.Parallel(t)
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
 	configure := func(allowed string) {
 		d.Stop()
@@ -200,6 +205,7 @@ func TestOpenDeadLettersAreShownForAsLongAsTheyExist(t *testing.T) {
 }
 
 func TestAKeptSlotParksOnlyWhatFollowsTheRowOfALetter(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, world.Parking, world.SmallRecords)
 	d.Unpublished("1, 'l', 1")
 	d.Exec("INSERT INTO a.outbox VALUES (2, 'k', 2), (3, 'k', " + world.TooBig + "), (4, 'k', 4)")

@@ -12,6 +12,7 @@ import (
 // An event that can never be published stops the bridge: what was committed before it is
 // published and confirmed, nothing after it is, and its values are in no log.
 func TestPoison(t *testing.T) {
+	world.Parallel(t)
 	const row = "INSERT INTO outbox VALUES "
 	message := func(content string) string { return "SELECT pg_logical_emit_message(true, 'outbox', " + content + ")" }
 	for name, test := range map[string]struct {
@@ -76,6 +77,7 @@ func mustStayQuiet(r *world.Running, data string, but []string) {
 // A table that is renamed is known by its OID: nothing is lost on either side of the rename.
 // The bridge stops until the configuration follows.
 func TestTableIsRenamed(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
@@ -96,6 +98,7 @@ func TestTableIsRenamed(t *testing.T) {
 
 // A rename while the bridge streams stops it as well, and loses nothing.
 func TestTableIsRenamedWhileRunning(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")

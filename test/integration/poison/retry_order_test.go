@@ -8,6 +8,7 @@ import (
 
 // A key is parked behind an event that is too large. A repair adds rows to it whose transaction IDs do not tell their order.
 func TestARetryPlacesLateRowsByTheOrderColumn(t *testing.T) {
+	world.Parallel(t)
 	const routing = world.Parking + ", order_column: id"
 	between := func(change func(*world.Desk)) func(*world.Desk) {
 		return func(d *world.Desk) {

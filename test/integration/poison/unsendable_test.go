@@ -51,6 +51,7 @@ func TestWhatPrecedesAFatalEndIsPublished(t *testing.T) {
 
 // Rows that Postgres cannot send hide no others from what reads the table, and are named.
 func TestRowsThatPostgresCannotSendAreNamed(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, world.Windows1252, nil)
 		w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
@@ -149,6 +150,7 @@ func TestATransactionThatPostgresCannotSendIsSkipped(t *testing.T) {
 
 // The slot may still stand before a transaction that was skipped, when the next one is.
 func TestTwoTransactionsThatPostgresCannotSend(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), world.Windows1252, nil)
 	w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
 	w.Setup()
@@ -184,6 +186,7 @@ func TestTwoTransactionsThatPostgresCannotSend(t *testing.T) {
 
 // A replay says how to go on after such a transaction, and has published what precedes it.
 func TestAReplayOfWhatPostgresCannotSend(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), world.Windows1252, world.Retaining)
 	t.Cleanup(func() { w.Postgres().DropSlot(w.Prefix + "_retain") })
 	w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
@@ -218,6 +221,7 @@ func TestAReplayOfWhatPostgresCannotSend(t *testing.T) {
 
 // Postgres evaluates a row filter before it names the transaction. Then the rows can be had from the table, with another slot.
 func TestARowFilterThatFails(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text); CREATE TABLE numbers (n int)")
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox, numbers WHERE (1 / n > 0) WITH (publish = 'insert')")

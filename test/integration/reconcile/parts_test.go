@@ -32,6 +32,7 @@ func partitionedDesk(t *testing.T, admin string) *world.Desk {
 
 // Each way gives a partition a row that the slot does not send. Each of its statements is a transaction.
 func TestRowsThatAppearWithoutAnInsertAreKept(t *testing.T) {
+	world.Parallel(t)
 	ways := [][]string{
 		{standalone + "SAVEPOINT s;" + unsent + "RELEASE s;" + attach},
 		{standalone + unsent + attach, "UPDATE c.p SET at = at; SELECT pg_stat_force_next_flush()"},
@@ -73,6 +74,7 @@ func awaitLog(d *world.Desk, text string) {
 
 // A rewrite gives the row from before the publication the ID of a transaction that was streamed.
 func TestARewriteLeavesNoTraceInTheCatalog(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Write("c", "2, 'k', 2")
@@ -91,6 +93,7 @@ func TestARewriteLeavesNoTraceInTheCatalog(t *testing.T) {
 
 // pg_repack copies the rows and exchanges file and TOAST table in pg_class. The test servers lack the extension, so SQL does that here.
 func TestARepackedTableKeepsItsUnknownRows(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Write("c", "2, 'k', 2")
@@ -105,6 +108,7 @@ func TestARepackedTableKeepsItsUnknownRows(t *testing.T) {
 }
 
 func TestATableThatWasUnloggedUnderForAllTables(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES WITH (publish = 'insert')")
 	d := world.DeskOf(w, "on_poison: halt", "")
@@ -117,6 +121,7 @@ func TestATableThatWasUnloggedUnderForAllTables(t *testing.T) {
 
 // After these, the bridge stops and prune deletes nothing.
 func TestRowsThatAppearAndStopTheBridge(t *testing.T) {
+	world.Parallel(t)
 	const other = "CREATE TABLE a.other (LIKE a.outbox INCLUDING ALL); INSERT INTO a.other VALUES (1, 'k', 1);"
 	for name, c := range map[string]struct {
 		sql, says string
@@ -149,6 +154,7 @@ func TestRowsThatAppearAndStopTheBridge(t *testing.T) {
 
 // None of this costs a proof, even if the bridge is stopped meanwhile.
 func TestOrdinaryMaintenanceKeepsNoRow(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		d := partitionedDesk(t, admin)
 		d.Exec("CREATE TABLE c.e (LIKE c.outbox INCLUDING ALL); ALTER TABLE c.outbox ATTACH PARTITION c.e FOR VALUES IN ('e')")
@@ -175,6 +181,7 @@ func TestOrdinaryMaintenanceKeepsNoRow(t *testing.T) {
 
 // Postgres 14 goes on skipping a table that it has skipped before it became a partition.
 func TestAPartitionThatTheWalsenderIgnores(t *testing.T) {
+	world.Parallel(t)
 	d := partitionedDesk(t, world.Oldest(t))
 	d.Exec(standalone + unsent)
 	d.Stream()
@@ -197,6 +204,7 @@ func TestAPartitionThatTheWalsenderIgnores(t *testing.T) {
 }
 
 func TestPruneUnderRowLevelSecurity(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	role := d.Prefix + "_owner"
 	d.Exec("CREATE ROLE " + role + " LOGIN; GRANT USAGE ON SCHEMA a, b TO " + role + "; ALTER TABLE a.outbox OWNER TO " + role + "; ALTER TABLE b.outbox OWNER TO " + role)

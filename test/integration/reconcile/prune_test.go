@@ -28,6 +28,7 @@ func insertWithID(id, key string) string {
 
 // Old rows go, but not before the bridge has confirmed them, and not if their age is unknown.
 func TestPrune(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec(`INSERT INTO outbox SELECT overlay($1 PLACING lpad(i::text, 12, '0') FROM 25)::uuid, 'order', 'old', 'T', to_json(repeat('x', 1500))
 		FROM generate_series(1, 3000) i`, uuidOf(8, 7)) // more than two steps
@@ -66,6 +67,7 @@ func TestPrune(t *testing.T) {
 
 // Partitions are dropped, by the time in the ID or in a column. A row that commits while prune runs stays, however old it says it is.
 func TestPrunePartitions(t *testing.T) {
+	world.Parallel(t)
 	for column, bounds := range map[string][]any{
 		"":   {"id", uuidOf(30, 0), uuidOf(20, 0), uuidOf(10, 0), uuidOf(0, 0)},
 		"At": {`"At"`, dateOf(30), dateOf(20), dateOf(10), dateOf(0)},
@@ -123,6 +125,7 @@ func dateOf(daysAgo time.Duration) string {
 
 // After a gap, `walferry recover` needs the rows, although the slot has confirmed them.
 func TestPruneKeepsTheRowsOfAGap(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec(insertWithID(uuidOf(8, 7), "missing"))
 	w.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", w.Prefix)

@@ -128,7 +128,10 @@ func TestReconcileOfACompactedTopic(t *testing.T) {
 }
 
 // Not everything in a topic is an event's only record.
-func TestReconcileOfRecordsOfEveryKind(t *testing.T) { world.OnEveryPostgres(t, reconcileEveryKind) }
+func TestReconcileOfRecordsOfEveryKind(t *testing.T) {
+	world.Parallel(t)
+	world.OnEveryPostgres(t, reconcileEveryKind)
+}
 
 func reconcileEveryKind(t *testing.T, admin string) {
 	w := world.New(t, admin, func(c *config.Config) { c.Databases[0].Outbox[0].Headers = map[string]string{"eventType": "type"} })
@@ -269,6 +272,7 @@ func TestReconcileReadsWhatIsCommitted(t *testing.T) {
 }
 
 func TestReconcileOfTwoTablesWithOrders(t *testing.T) {
+	world.Parallel(t)
 	pg := world.Newest(t)
 	w := world.New(t, pg, func(c *config.Config) {
 		db := &c.Databases[0]
@@ -299,6 +303,7 @@ func TestReconcileOfTwoTablesWithOrders(t *testing.T) {
 }
 
 func TestReconcileNeedsATableAndItsSlot(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	said := ""
 	run := func(edit func(*reconcile.Options)) error {

@@ -92,6 +92,7 @@ func TestReconcileGivesUpOnBrokersThatDoNotAcknowledge(t *testing.T) {
 
 // Two hosts of one DSN may be two servers, in a failover.
 func TestReconcileRefusesTwoServers(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Postgres().ConfirmAll()
 	root, err := pgx.Connect(t.Context(), world.OwnPostgres(t, "14", servers.PostgresOptions{}).DSN("postgres"))
@@ -113,6 +114,7 @@ func TestReconcileRefusesTwoServers(t *testing.T) {
 // Rows of one transaction are ordered by the command that wrote them, a number that whoever deletes them overwrites: the second
 // time they come in another order.
 func TestReconcileRepairsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	var want []string
 	for _, id := range w.Kafka().PublishMostOf100() {

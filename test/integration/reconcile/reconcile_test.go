@@ -127,6 +127,7 @@ func missed(t *testing.T, got, want []string) {
 }
 
 func TestReconcileFindsPlantedDefects(t *testing.T) {
+	world.Parallel(t)
 	const rows, keys, each = 20_000, 100, 25
 	w := world.New(t, world.Newest(t), nil)
 	topic := w.Kafka().CreateTopic("order", 3, nil)
@@ -149,6 +150,7 @@ func TestReconcileFindsPlantedDefects(t *testing.T) {
 }
 
 func TestReconcileCommand(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	topic := w.Kafka().CreateTopic("order", 3, nil)
 	fillOutbox(w, 300, 10)

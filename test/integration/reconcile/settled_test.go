@@ -8,6 +8,7 @@ import (
 )
 
 func TestPruneKeepsRowsFromBeforeTheirPublication(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Write("c", "2, 'k', 2")
@@ -24,6 +25,7 @@ func TestPruneKeepsRowsFromBeforeTheirPublication(t *testing.T) {
 }
 
 func TestPruneKeepsTheRowsOfAnAttachedPartition(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.Exec("CREATE SCHEMA c; CREATE TABLE c.outbox " + world.DeskTable + " PARTITION BY RANGE (at); ALTER PUBLICATION walferry ADD TABLE c.outbox")
 	d.Stream()
@@ -37,6 +39,7 @@ func TestPruneKeepsTheRowsOfAnAttachedPartition(t *testing.T) {
 }
 
 func TestPruneKeepsWhatASkipHasLeftOut(t *testing.T) {
+	world.Parallel(t)
 	d := world.DeskOf(world.Bare(t, world.Newest(t), world.Windows1252, nil), "on_poison: halt", "")
 	d.Exec("BEGIN; INSERT INTO b.outbox VALUES (1, 'k', chr(129)); SAVEPOINT s; INSERT INTO a.outbox VALUES (2, 'k', 2); COMMIT")
 	d.Do(65, "run --until-lsn "+d.Postgres().WALEnd())
@@ -52,6 +55,7 @@ func TestPruneKeepsWhatASkipHasLeftOut(t *testing.T) {
 }
 
 func TestNoClaimCheckRefersToARowThatIsGone(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig, "2, 'k', "+world.TooBig, "3, 'k', 3")
 	if said := d.PruneUntil("a", "1 2"); !strings.Contains(said, "kept 2 old rows of open dead letters: `walferry dlq retry`") {
@@ -69,6 +73,7 @@ func TestNoClaimCheckRefersToARowThatIsGone(t *testing.T) {
 
 // What was streamed is proven without its record. What was not, is unknown: never pruned, and no agreement.
 func TestExpiredRecords(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', 1")
 	d.Stream()
@@ -81,6 +86,7 @@ func TestExpiredRecords(t *testing.T) {
 }
 
 func TestPruneKeepsWhatReconcileHasFoundMissing(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', 1")
 	d.Stream()

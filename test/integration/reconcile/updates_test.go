@@ -54,6 +54,7 @@ func TestAnUpdateThatPostgresHasNotCounted(t *testing.T) {
 }
 
 func TestAnUpdateByARoleThatIsNotCounted(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Exec("CREATE ROLE " + d.Prefix + "; ALTER ROLE " + d.Prefix + " IN DATABASE " + d.Prefix + " SET track_counts = off")
@@ -63,6 +64,7 @@ func TestAnUpdateByARoleThatIsNotCounted(t *testing.T) {
 
 // Once records have expired, reconcile goes by what is recorded. It must not settle the updated row by that.
 func TestReconcileAwaitsUncountedUpdates(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Write("a", "2, 'k', 2")

@@ -60,6 +60,7 @@ func TestRecoverAnAcceptedGap(t *testing.T) {
 
 // A slot cannot decode the WAL of a time without its publication. What is printed leads out of it, and loses no row.
 func TestRecoverFromASlotOlderThanItsPublication(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	before := w.Order("k", "1")
 	w.DrainAll()

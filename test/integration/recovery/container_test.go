@@ -65,6 +65,7 @@ func (c *container) run(line string, code int, parts ...string) {
 const containerOutbox = "CREATE TABLE outbox (id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload json)"
 
 func TestAContainerNeedsOnlyItsTemporaryDirectory(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec(containerOutbox)
 	c := newContainer(t, w.ConfigFile(""))
@@ -98,6 +99,7 @@ func TestAContainerNeedsOnlyItsTemporaryDirectory(t *testing.T) {
 }
 
 func TestASmallRepairNeedsNoTemporaryFile(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec(containerOutbox)
 	w.Insert("k", "1")

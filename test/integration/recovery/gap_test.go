@@ -17,6 +17,7 @@ import (
 // Whatever may hide a gap while walferry is down stops it when it comes back, with nothing
 // confirmed; --accept-gap goes on, once.
 func TestGapsWhileDown(t *testing.T) {
+	world.Parallel(t)
 	const recreateSlot = "SELECT pg_drop_replication_slot('SLOT'); SELECT pg_create_logical_replication_slot('SLOT', 'pgoutput')"
 	for name, test := range map[string]struct{ sql, says string }{
 		"publication recreated":             {"DROP PUBLICATION walferry; CREATE PUBLICATION walferry FOR TABLE outbox WITH (publish = 'insert')", "publication was recreated or altered"},
@@ -67,6 +68,7 @@ func TestGapsWhileDown(t *testing.T) {
 
 // A partition is published because its root is.
 func TestRootOfAPartitionWasTakenOut(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec("CREATE TABLE root (id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload jsonb) PARTITION BY LIST (type)")
@@ -86,6 +88,7 @@ func TestRootOfAPartitionWasTakenOut(t *testing.T) {
 // A copy of the server's files that is older than the checkpoint has the same system identifier and timeline, and
 // writes other transactions where those that are published were.
 func TestServerIsRestoredFromAnOlderCopy(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	d := &world.Disks{Pg: pg, Worlds: []*world.World{w}}

@@ -30,6 +30,7 @@ func successorOf(w *world.World, admin string) *world.World {
 
 // Staging and production with the same names on the same brokers: `init` refuses the second, and the first goes on.
 func TestTwoClustersOfOneName(t *testing.T) {
+	world.Parallel(t)
 	production := world.New(t, world.Newest(t), nil)
 	want := production.Order("k", "1")
 	running := production.Run("")
@@ -75,6 +76,7 @@ func dumpAndRestore(from, to *world.World) {
 
 // Whoever accepts the gap on the new server, for all was published before, can still change their mind.
 func TestMovingWithoutABackfill(t *testing.T) {
+	world.Parallel(t)
 	from := world.New(t, world.Oldest(t), nil)
 	published := from.Order("a", "1")
 	from.DrainAll()
@@ -100,6 +102,7 @@ func TestMovingWithoutABackfill(t *testing.T) {
 
 // A database that goes on on another server: whatever was not published there is published here, once, and nothing else.
 func TestMovingToAnotherServer(t *testing.T) {
+	world.Parallel(t)
 	for name, move := range map[string]func(from, to *world.World){
 		"dump and restore": dumpAndRestore,
 		"logical replication": func(from, to *world.World) {
@@ -148,6 +151,7 @@ func TestMovingToAnotherServer(t *testing.T) {
 
 // Rows that a subscription brings, or that are moved under a replication origin, are no events with skip_replicated.
 func TestSkipReplicated(t *testing.T) {
+	world.Parallel(t)
 	from := world.New(t, world.Oldest(t), nil)
 	skips := func(c *config.Config) { c.Databases[0].SkipReplicated = true }
 	to := world.New(t, world.Newest(t), skips)
@@ -185,6 +189,7 @@ func TestSkipReplicated(t *testing.T) {
 
 // Rows go from one partition to another without a second event: they are written to a table that is not published yet.
 func TestRowsMoveToANewPartition(t *testing.T) {
+	world.Parallel(t)
 	for _, admin := range []string{world.Oldest(t), world.Newest(t)} {
 		w := world.PartitionedWorld(t, admin)
 		w.Exec("CREATE TABLE outbox_rest PARTITION OF outbox DEFAULT")

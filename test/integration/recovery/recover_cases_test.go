@@ -100,6 +100,7 @@ func TestRecoverFindsWhatIsPublished(t *testing.T) {
 
 // Wherever it is interrupted the next run does the rest, and nothing is sent twice.
 func TestRecoverIsInterrupted(t *testing.T) {
+	world.Parallel(t)
 	pg := forgetfulPostgres(t, "18")
 	for _, at := range []string{"a new slot starts", "checked ", "in no topic", "3 sent", "wrote the checkpoint", "dropped the lost slot", "created slot"} {
 		t.Run(at, func(t *testing.T) {
@@ -152,6 +153,7 @@ func TestRecoverIsInterrupted(t *testing.T) {
 
 // A slot that is whole but ahead of its checkpoint stays: what it has skipped is published.
 func TestRecoverWhatASlotHasSkipped(t *testing.T) {
+	world.Parallel(t)
 	for name, change := range map[string]string{
 		"recreated": "SELECT pg_drop_replication_slot('SLOT'); SELECT pg_create_logical_replication_slot('SLOT', 'pgoutput')",
 		"advanced":  "SELECT pg_replication_slot_advance('SLOT', pg_current_wal_lsn())",
@@ -182,6 +184,7 @@ func TestRecoverWhatASlotHasSkipped(t *testing.T) {
 
 // Rows that were written while nobody published the table may lie before the checkpoint: every row is looked for.
 func TestRecoverWhatAPublicationHasLeftOut(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	published := w.Order("k", "1")
 	w.DrainAll()
@@ -199,6 +202,7 @@ func TestRecoverWhatAPublicationHasLeftOut(t *testing.T) {
 
 // Ids of any type, also the same in two tables, payloads that are bytes, a column to order by, partitions.
 func TestRecoverTablesOfAnyKind(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", func(c *config.Config) {
 		world.Outboxes(4)(c)
 		c.Databases[0].Outbox[0].OrderColumn = "at"
@@ -261,6 +265,7 @@ func TestRecoverTablesOfAnyKind(t *testing.T) {
 
 // With commit times the order is that of the commits, in a transaction that of its commands.
 func TestRecoverInTheOrderOfCommits(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "14", servers.PostgresOptions{Settings: map[string]string{"track_commit_timestamp": "on"}})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	w.DrainAll()
@@ -284,6 +289,7 @@ func TestRecoverInTheOrderOfCommits(t *testing.T) {
 
 // A row that can never be published stops it before anything is changed, unless it was moved away.
 func TestRecoverHaltsBeforePoison(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE outbox (id text, aggregatetype text, aggregateid text, type text, payload text)")
 	w.Setup()
@@ -317,6 +323,7 @@ func TestRecoverHaltsBeforePoison(t *testing.T) {
 
 // What publishes rows of the tables says which one the brokers refuse, although no position is known of it.
 func TestRowThatTheBrokersRefuse(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	small := "2000"
 	topic := w.Kafka().CreateTopic("order", 1, map[string]*string{"max.message.bytes": &small})
@@ -345,6 +352,7 @@ func TestRowThatTheBrokersRefuse(t *testing.T) {
 
 // Where nothing could be proved, or nothing is lost, it refuses, and changes nothing.
 func TestRecoverRefuses(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Order("k", "1")
 	refused := func(what string, w *world.World, parts ...string) {
@@ -386,6 +394,7 @@ func TestRecoverRefuses(t *testing.T) {
 
 // The command says what it does, reports what it has sent, and ends with the exit codes of the others.
 func TestRecoverCommand(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	first := w.Order("k", "1")
 	w.DrainAll()
@@ -450,6 +459,7 @@ func checkpointValue(w *world.World) string {
 
 // After a promotion that has lost WAL new transactions have the IDs of those that are lost, below those that the checkpoint knows.
 func TestRecoverAfterAPromotionThatLosesWAL(t *testing.T) {
+	world.Parallel(t)
 	primary := world.OwnPostgres(t, "16", servers.PostgresOptions{})
 	standby, err := primary.Standby(context.Background(), servers.StandbyOptions{Slot: world.PhysicalSlot})
 	if err != nil {
@@ -510,6 +520,7 @@ func TestRecoverAfterAPromotionThatLosesWAL(t *testing.T) {
 
 // init says aloud what it leaves out, and does not when it is asked to.
 func TestBackfillCommand(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE outbox (id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload jsonb)")
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
@@ -532,6 +543,7 @@ func TestBackfillCommand(t *testing.T) {
 // Rows that are deleted while they are recovered come in another order when they are read again: a DELETE overwrites the number of the
 // command that wrote the row, also for a snapshot that still sees it.
 func TestRecoverSendsTheRightRowsWhileOthersAreDeleted(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.DrainAll()
 	w.Postgres().AwaitNoWalsender()

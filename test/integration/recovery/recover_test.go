@@ -18,6 +18,7 @@ const insertOrder = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, p
 // What the slot has not sent of what is in the table is published, once and in order, and the new slot goes on after it:
 // also of savepoints, and of a transaction that was open when the slot was lost and commits when there is another.
 func TestRecoverADroppedSlot(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		before := w.Order("k", `"published"`)
@@ -67,6 +68,7 @@ func TestRecoverADroppedSlot(t *testing.T) {
 
 // A snapshot lists no subtransactions: it takes the row of a savepoint for visible although its transaction is open.
 func TestRecoverTheRowOfASavepoint(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	long := w.Postgres().Another()
 	w.Postgres().On(long, "BEGIN", "SELECT pg_current_xact_id()", "SAVEPOINT a", fmt.Sprintf(insertOrder, world.NumberedID(1), 1), "RELEASE a")
@@ -109,6 +111,7 @@ func awaitSlotWaits(w *world.World) {
 
 // An invalidated slot is replaced.
 func TestRecoverALostSlot(t *testing.T) {
+	world.Parallel(t)
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
 			w := world.New(t, forgetfulPostgres(t, version).DSN("postgres"), nil)
@@ -130,6 +133,7 @@ func TestRecoverALostSlot(t *testing.T) {
 
 // Rows that are older than the slot are published with it, and each row that is written meanwhile comes once.
 func TestBackfill(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec("CREATE TABLE outbox (id uuid, aggregatetype text, aggregateid text, type text, payload jsonb)")

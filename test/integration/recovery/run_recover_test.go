@@ -17,6 +17,7 @@ import (
 
 // Something drops slots that nobody reads, as Patroni does, twice a second: also the one that was just made.
 func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	want := w.Order("k", "1")
 	w.DrainAll()
@@ -72,6 +73,7 @@ func TestRunRecoversASlotThatIsDroppedAgainAndAgain(t *testing.T) {
 
 // The slot goes between the look at it and START_REPLICATION. That is a gap like any other, which run --recover recovers.
 func TestTheSlotIsDroppedWhileASessionStarts(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	var dials atomic.Int32
 	w.DialPostgres = func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -23,6 +23,7 @@ func forgetfulPostgres(t *testing.T, version string) *servers.PG {
 
 // A lost slot is the end: no number of attempts brings its WAL back.
 func TestSlotIsLost(t *testing.T) {
+	world.Parallel(t)
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
 			pg := forgetfulPostgres(t, version)

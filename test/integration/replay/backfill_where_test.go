@@ -48,6 +48,7 @@ func mustLeaveOut(w *world.World, rows int) {
 }
 
 func TestInitPointsToTheConditionOfABackfill(t *testing.T) {
+	world.Parallel(t)
 	w := polled(t, world.Newest(t), 4)
 	relay, topic := w.Kafka().Publisher(), w.Kafka().CreateTopic("order", 1, nil)
 	for range 4 {
@@ -80,6 +81,7 @@ func TestInitPointsToTheConditionOfABackfill(t *testing.T) {
 }
 
 func TestRowsThatABackfillHasLeftOut(t *testing.T) {
+	world.Parallel(t)
 	for name, c := range map[string]struct {
 		admin func(*testing.T) string
 		sent  int
@@ -122,6 +124,7 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 
 // A replay makes up for a wrong condition. The record of the rows is in Postgres here.
 func TestAReplayPublishesRowsThatWereLeftOut(t *testing.T) {
+	world.Parallel(t)
 	w := polled(t, world.Newest(t), 1)
 	w.Cfg.Sink.File = filepath.Join(t.TempDir(), "events")
 	path := world.WriteFile(t, fmt.Sprintf("databases: [{name: shop, dsn: %q, slot: %s, publication: walferry, outbox: [{table: outbox, topic: %[2]s.order}]}]\n"+

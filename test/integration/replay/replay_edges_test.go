@@ -49,6 +49,7 @@ func slowReplay(w *world.World, n int, meanwhile func(id string)) *replay.State 
 // A replay at a low rate keeps what it has reached although no chunk of events is full, and is not disturbed by what becomes of the
 // publication. Where its end or what it has reached is no part of the server's history any more it is not resumed.
 func TestReplayIsResumedWhereItWas(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	state := slowReplay(w, 3000, func(id string) { // 30 s, of which it gets one or two
 		w.Exec("CREATE TABLE other (x int)")
@@ -107,6 +108,7 @@ func TestReplayIsResumedWhereItWas(t *testing.T) {
 
 // The copy of the slot lets go of what is replayed: however slow a replay is, the server does not keep for it what lies after.
 func TestReplayLetsGoOfWAL(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
 	from := w.Commands().Window().To
@@ -141,6 +143,7 @@ func TestReplayLetsGoOfWAL(t *testing.T) {
 
 // What cannot be is refused, and not replayed as nothing.
 func TestReplayRefusesWhatCannotBe(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
 	first := w.Commands().Window().To
@@ -180,6 +183,7 @@ func TestReplayRefusesWhatCannotBe(t *testing.T) {
 
 // No row is left out because the table had other columns when it was written.
 func TestReplayOfRowsWithoutAColumn(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	w.Order("k", "0")
 	w.DrainAll()

@@ -31,6 +31,7 @@ func printsAll(w *world.World, command string, parts ...string) (stdout string) 
 }
 
 func TestACheckpointSavedRightAfterInitReplays(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		for _, way := range []string{"init", "init --backfill", "retain is added later"} {
 			w := world.Bare(t, admin, "", nil)
@@ -53,6 +54,7 @@ func TestACheckpointSavedRightAfterInitReplays(t *testing.T) {
 }
 
 func TestInitWarnsOfWhatHindersAReplay(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"max_replication_slots": "3", "max_slot_wal_keep_size": "512MB"}})
 	w := world.Bare(t, pg.DSN("postgres"), "", world.Retaining)
 	w.Exec("SELECT pg_create_physical_replication_slot('a'), pg_create_physical_replication_slot('b')")
@@ -93,6 +95,7 @@ func mustReplayRows(w *world.World, q replay.Request, want, says string) {
 }
 
 func TestReplayFromTableStartsAtACheckpoint(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{"autovacuum": "off"}})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	connect := func() *pgx.Conn {

@@ -33,6 +33,7 @@ func slotState(w *world.World) string {
 // What was published between two positions is published again, byte for byte and in order, to topics of its own; neither the
 // slots nor the checkpoint are touched. What is not kept is refused.
 func TestReplay(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Retained(t, admin, nil)
 		o := w.Wiring()
@@ -214,6 +215,7 @@ func TestRetentionSlotDiesAlone(t *testing.T) {
 // Without retain nothing advances a retention slot, and it fills the disk: the bridge says so until it is gone. The same if `walferry init`
 // creates one for a configuration that is newer than the bridge's.
 func TestRetentionSlotThatIsLeft(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	o := w.Options("", zerolog.InfoLevel)
 	o.Database.Retain, o.RetainEvery = config.Retain{}, 100*time.Millisecond
@@ -268,6 +270,7 @@ func TestRetentionSlotThatIsLeft(t *testing.T) {
 // The retention slot goes no further than its bounds demand; the bridge says what it costs and what is wrong with it, and goes on
 // without it.
 func TestRetentionSlot(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.Retained(t, admin, func(c *config.Config) { c.Databases[0].Retain.MaxBytes = 8 << 20 })
 		w.Exec("CREATE TABLE filler (x text)")
@@ -332,6 +335,7 @@ func TestRetentionSlot(t *testing.T) {
 
 // A replay that is killed leaves no slot, and goes on where it was.
 func TestReplayIsKilledAndResumed(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
 	from := w.Commands().Window().To
@@ -378,6 +382,7 @@ func TestReplayIsKilledAndResumed(t *testing.T) {
 
 // A topic that a replay creates has as many partitions as the one that the events went to, and so the same keys in each.
 func TestReplayTopicsArePartitionedAlike(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	client, err := kgo.NewClient(kgo.SeedBrokers(world.SharedKafka()...))
 	if err != nil {
@@ -410,6 +415,7 @@ func TestReplayTopicsArePartitionedAlike(t *testing.T) {
 
 // What the table still holds can be replayed without any slot.
 func TestReplayFromTable(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	want := world.Concat(w.Order("k", "1"), w.Order("k", "2"))
 	gone := w.Order("k", "3")
@@ -440,6 +446,7 @@ func TestReplayFromTable(t *testing.T) {
 
 // A replay that is interrupted says how to go on.
 func TestReplayIsInterrupted(t *testing.T) {
+	world.Parallel(t)
 	w := world.Retained(t, world.Newest(t), nil)
 	w.DrainAll()
 	from := w.Commands().Window().To
@@ -466,6 +473,7 @@ func TestReplayIsInterrupted(t *testing.T) {
 
 // A shutdown of Postgres does not wait for a replay, which never confirms anything.
 func TestReplayDoesNotHoldUpAShutdown(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.Retained(t, pg.DSN("postgres"), nil)
 	w.DrainAll()
@@ -501,6 +509,7 @@ func TestReplayDoesNotHoldUpAShutdown(t *testing.T) {
 // A saved checkpoint is of no use to a replay if nothing keeps the WAL after it: `checkpoint save` says so, and not the replay on the day when it
 // is needed.
 func TestCheckpointSaveWithoutRetain(t *testing.T) {
+	world.Parallel(t)
 	for _, retain := range []bool{false, true} {
 		w := world.New(t, world.Newest(t), func(c *config.Config) {
 			if retain {

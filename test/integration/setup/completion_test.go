@@ -10,6 +10,7 @@ import (
 
 // The shell completes the names of saved checkpoints wherever a command takes one.
 func TestCompletionOfSavedCheckpoints(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Order("k", `"before"`)
 	w.DrainAll()

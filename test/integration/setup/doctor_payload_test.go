@@ -15,6 +15,7 @@ import (
 
 // The SQL that doctor prints for a jsonb payload runs while writers write and the bridge has a backlog. Each event arrives once.
 func TestDoctorChangesJSONBToJSON(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		w.Exec(`CREATE DOMAIN document AS jsonb; CREATE DOMAIN body AS document;

@@ -24,6 +24,7 @@ import (
 // A healthy pair gets no warning: after init, while a bridge runs, and for a role that has only what it needs. Before init, the
 // printed cure is init.
 func TestDoctorOfAHealthyPair(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		w.Cfg.Checkpoint.Topic = w.Prefix + ".checkpoints"
@@ -162,6 +163,7 @@ func (p *patient) restart() {
 
 // TestDoctorFindsAndCuresPostgres plants faults, one after another.
 func TestDoctorFindsAndCuresPostgres(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{Settings: map[string]string{
 		"wal_level": "replica", "max_replication_slots": "4", "max_wal_senders": "4", "max_wal_size": "32MB", "min_wal_size": "32MB", "max_prepared_transactions": "5",
 	}})
@@ -295,6 +297,7 @@ func TestDoctorFindsAndCuresPostgres(t *testing.T) {
 
 // A connection that pg_hba.conf rejects is cured by the line that is printed.
 func TestDoctorPrintsTheLineOfPgHBA(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.Bare(t, pg.DSN("postgres"), "", nil)
 	w.Exec("CREATE ROLE stranger LOGIN REPLICATION")

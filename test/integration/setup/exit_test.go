@@ -13,6 +13,7 @@ import (
 )
 
 func TestExitCodesOfConfigurations(t *testing.T) {
+	world.Parallel(t)
 	const good = "databases:\n  - {name: shop, dsn: 'postgres://walferry:hunter2@127.0.0.1:1/shop', slot: s, publication: p}\nkafka: {brokers: '127.0.0.1:1'}\n"
 	for name, test := range map[string]struct {
 		content string
@@ -40,6 +41,7 @@ func TestExitCodesOfConfigurations(t *testing.T) {
 }
 
 func TestExitCodesOfUsage(t *testing.T) {
+	world.Parallel(t)
 	path := world.WriteFile(t, "databases: [{name: a, dsn: 'host=127.0.0.1', slot: a, publication: p}, {name: b, dsn: 'host=127.0.0.1', slot: b, publication: p}]\nkafka: {brokers: '127.0.0.1:1'}\n")
 	for _, test := range []struct {
 		args string
@@ -60,6 +62,7 @@ func TestExitCodesOfUsage(t *testing.T) {
 }
 
 func TestExitCodesOfRun(t *testing.T) {
+	world.Parallel(t)
 	t.Run("poison", func(t *testing.T) {
 		w := world.New(t, world.Newest(t), func(c *config.Config) { c.Kafka.MaxRecord = 1 << 10 })
 		want := w.Order("k", "1")
@@ -101,6 +104,7 @@ func TestExitCodesOfRun(t *testing.T) {
 }
 
 func TestExitCodeOfAWrongPassword(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.New(t, pg.DSN("postgres"), nil)
 	w.Exec("CREATE ROLE ferryman LOGIN REPLICATION PASSWORD 'right one'")

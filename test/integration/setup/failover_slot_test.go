@@ -17,6 +17,7 @@ import (
 
 // Every command that makes a slot honours slot_without_failover, and init applies it to slots that exist.
 func TestSlotWithoutFailover(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), world.RetainsAnHour)
 	db := &w.Cfg.Databases[0]
 	t.Cleanup(func() { w.Postgres().DropSlot(db.RetentionName()) })
@@ -70,6 +71,7 @@ func TestSlotWithoutFailover(t *testing.T) {
 }
 
 func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
+	world.Parallel(t)
 	primary := world.OwnPostgres(t, "18", servers.PostgresOptions{})
 	w := world.New(t, primary.DSN("postgres"), nil)
 	standby, err := primary.Standby(t.Context(), servers.StandbyOptions{Slot: world.PhysicalSlot, SyncSlots: true})

@@ -40,6 +40,7 @@ func initBeside(w *world.World, waits string, do func()) (did []string) {
 
 // A migration that is open while init creates the slot may alter the publication. A bridge must not take that for a gap.
 func TestPublicationIsAlteredWhileInitWaits(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec(world.OutboxTable)
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
@@ -55,6 +56,7 @@ func TestPublicationIsAlteredWhileInitWaits(t *testing.T) {
 
 // Each replica of a deployment may run init when it starts. Then one does it, and the others find that it is done.
 func TestSeveralInitsAtOnce(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	var inits sync.WaitGroup
 	said := make([]string, 3)
@@ -89,6 +91,7 @@ func TestSeveralInitsAtOnce(t *testing.T) {
 // A walsender leaves out what was written to a table before the table was published, also if it commits later. So init waits for those
 // who have written to it, and other writers go on.
 func TestInitAddsATableBesideWriters(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Databases[0].Outbox[0].Table = "public.outbox" })
 	w.Exec("CREATE TABLE added (LIKE outbox INCLUDING ALL)")
 	outbox := w.Cfg.Databases[0].Outbox[0]
@@ -136,6 +139,7 @@ func TestInitAddsATableBesideWriters(t *testing.T) {
 
 // Creating a slot waits for every transaction, in every database, also for those that nobody runs any more.
 func TestInitOutlivesTimeoutsAndNamesPreparedTransactions(t *testing.T) {
+	world.Parallel(t)
 	pg := world.OwnPostgres(t, "17", servers.PostgresOptions{Settings: map[string]string{"max_prepared_transactions": "2"}})
 	w := world.Bare(t, pg.DSN("postgres"), "", nil)
 	w.Exec("CREATE TABLE other (id int)")
@@ -166,6 +170,7 @@ func TestInitOutlivesTimeoutsAndNamesPreparedTransactions(t *testing.T) {
 
 // An init that cannot use Kafka leaves nothing behind that would keep WAL; one that was killed is finished by the next.
 func TestInitFinishesWhatAnotherBegan(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	brokers := w.Cfg.Kafka.Brokers
 	w.Cfg.Kafka.Brokers = []string{world.FreeAddr(t)}

@@ -21,6 +21,7 @@ import (
 )
 
 func TestDropUndoesInit(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) { c.Databases[0].Retain.MaxBytes = 1 << 30 })
 		role := w.Prefix + "_role"
@@ -81,6 +82,7 @@ func TestDropUndoesInit(t *testing.T) {
 // Who has only tried walferry may have stopped Kafka already. A slot that stays would fill the disk. A publication of a migration belongs to
 // the migration.
 func TestDropWithoutKafka(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec(world.OutboxTable)
 	w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
@@ -100,6 +102,7 @@ func TestDropWithoutKafka(t *testing.T) {
 
 // A person may take long to answer. If a bridge starts meanwhile, it keeps everything that it needs.
 func TestDropTakesNothingFromABridgeThatStartsMeanwhile(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Commands().Init()
 	var r *world.Running
@@ -119,6 +122,7 @@ func TestDropTakesNothingFromABridgeThatStartsMeanwhile(t *testing.T) {
 }
 
 func TestQuestionsInATerminal(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec(world.OutboxTable)
 	w.Order("k", "1")

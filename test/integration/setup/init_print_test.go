@@ -14,6 +14,7 @@ import (
 
 // A migration runs what --print prints. The role that it makes is all that walferry needs, also to create the slot and the first checkpoint.
 func TestPrintedSQLMakesALeastPrivilegeRole(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		role := w.Prefix + "_role"
@@ -50,6 +51,7 @@ func TestPrintedSQLMakesALeastPrivilegeRole(t *testing.T) {
 
 // The rights that are printed as comments are enough, also in another schema.
 func TestPrintedRightsToRead(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", func(c *config.Config) { c.Databases[0].Outbox[0].Table = "Sales.outbox" })
 	w.Exec(`CREATE SCHEMA "Sales"`)
 	role := w.Prefix + "_Role"
@@ -67,6 +69,7 @@ func TestPrintedRightsToRead(t *testing.T) {
 
 // What is printed for several databases goes to psql as one file, and adds a table to what is there already.
 func TestPrintedSQLOfSeveralDatabases(t *testing.T) {
+	world.Parallel(t)
 	admin := world.Newest(t)
 	worlds := []*world.World{world.Bare(t, admin, "", nil), world.Bare(t, admin, "", nil)}
 	role := worlds[0].Prefix + "_role"

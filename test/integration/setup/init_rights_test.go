@@ -22,6 +22,7 @@ func roleWorld(t *testing.T, admin string) (w *world.World, role string) {
 
 // With an administrator's DSN nothing but the configuration needs to exist, and walferry's role may only read the tables.
 func TestInitWithAnAdministrator(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w, role := roleWorld(t, admin)
 		path, dsn := w.ConfigFile(""), world.WriteFile(t, admin)
@@ -49,6 +50,7 @@ func TestInitWithAnAdministrator(t *testing.T) {
 
 // A slot without a checkpoint is what an init that failed leaves. The administrator looks at it before walferry's role has connected.
 func TestInitWithAnAdministratorFindsASlot(t *testing.T) {
+	world.Parallel(t)
 	w, _ := roleWorld(t, world.Newest(t))
 	w.Exec("CREATE TABLE outbox (id uuid, aggregatetype text, aggregateid text, type text, payload json); CREATE PUBLICATION walferry FOR TABLE outbox")
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
@@ -58,6 +60,7 @@ func TestInitWithAnAdministratorFindsASlot(t *testing.T) {
 }
 
 func TestInitCreatesARoleWithItsPassword(t *testing.T) {
+	world.Parallel(t)
 	pg, secure := world.SecurePostgres(t)
 	secure.Exec("DROP ROLE known")
 	w := world.Bare(t, pg.DSN("postgres"), "", nil)
@@ -71,6 +74,7 @@ func TestInitCreatesARoleWithItsPassword(t *testing.T) {
 // Each refusal names the statement that grants the missing right. One after another, they make a role without any right into one that can
 // do everything.
 func TestInitNamesMissingRights(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w, role := roleWorld(t, admin)
 		_, err := w.Commands().TryInit(false)
@@ -102,6 +106,7 @@ func TestInitNamesMissingRights(t *testing.T) {
 }
 
 func TestInitCannotPublishTheTableOfAnother(t *testing.T) {
+	world.Parallel(t)
 	w, role := roleWorld(t, world.Newest(t))
 	w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION")
 	w.Exec(world.OutboxTable)
@@ -111,6 +116,7 @@ func TestInitCannotPublishTheTableOfAnother(t *testing.T) {
 
 // Nobody can decide after the slot exists whether older rows are published. So init wants to know it before.
 func TestInitAsksAboutOlderRows(t *testing.T) {
+	world.Parallel(t)
 	for name, publishes := range map[string]int{"--backfill": 1, "--no-backfill": 0} {
 		t.Run(name, func(t *testing.T) {
 			w := world.Bare(t, world.Newest(t), "", nil)

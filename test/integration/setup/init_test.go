@@ -27,6 +27,7 @@ func mustDo(t *testing.T, did []string, want ...string) {
 }
 
 func TestInitMakesOnlyWhatIsMissing(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) {
 			outbox := c.Databases[0].Outbox[0]
@@ -70,6 +71,7 @@ func TestInitMakesOnlyWhatIsMissing(t *testing.T) {
 }
 
 func TestInitWithMessagesOnly(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) { c.Databases[0].Outbox = nil })
 		mustDo(t, w.Commands().Init(), `created publication "walferry"`, "created slot "+w.Prefix, world.FirstCheckpoint)
@@ -82,6 +84,7 @@ func TestInitWithMessagesOnly(t *testing.T) {
 // A slot is created after every transaction that is open. An init that does not want to
 // wait leaves no slot behind, which would keep WAL for nobody.
 func TestInitWaitsForOpenTransactions(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE other (id int)")
 	blocker, err := pgx.Connect(t.Context(), world.DSNOf(t, w.Admin, w.Prefix))

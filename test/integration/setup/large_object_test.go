@@ -13,6 +13,7 @@ const insertLargeObject = `INSERT INTO outbox (aggregatetype, aggregateid, type,
 
 // The hint of the refusal makes a table whose rows can be published.
 func TestInitRefusesLargeObjects(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) { c.Databases[0].Outbox[0].Headers = map[string]string{"note": "note"} })
 		w.Exec("CREATE DOMAIN lo AS oid; CREATE TABLE outbox (id serial, aggregatetype text, aggregateid text, type text, payload oid, note lo, unpublished oid)")
@@ -30,6 +31,7 @@ func TestInitRefusesLargeObjects(t *testing.T) {
 }
 
 func TestNoCommandPublishesTheNumberOfALargeObject(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec("CREATE DOMAIN lo AS oid; ALTER TABLE outbox ALTER payload TYPE lo USING NULL")
 	w.Exec(insertLargeObject)

@@ -21,6 +21,7 @@ func slotFirst(t *testing.T, admin string) *world.World {
 }
 
 func TestInitRefusesASlotThatIsOlderThanThePublication(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := slotFirst(t, admin)
 		w.Exec("INSERT INTO other VALUES (1)")
@@ -41,6 +42,7 @@ func TestInitRefusesASlotThatIsOlderThanThePublication(t *testing.T) {
 }
 
 func TestInitKeepsAnOlderSlotThatCanBeRead(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := slotFirst(t, admin)
 		w.Commands().Init()
@@ -52,6 +54,7 @@ func TestInitKeepsAnOlderSlotThatCanBeRead(t *testing.T) {
 }
 
 func TestInitWaitsForAChangeThatIsOlderThanThePublication(t *testing.T) {
+	world.Parallel(t)
 	w := slotFirst(t, world.Newest(t))
 	open, failed := w.Postgres().Another(), make(chan error, 1)
 	w.Postgres().On(open, "BEGIN", "INSERT INTO other VALUES (1)")
@@ -67,6 +70,7 @@ func TestInitWaitsForAChangeThatIsOlderThanThePublication(t *testing.T) {
 }
 
 func TestRecoverKeepsNoSlotThatCannotBeRead(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		w.Exec("DROP PUBLICATION walferry")

@@ -17,6 +17,7 @@ import (
 // What is not set up as the bridge needs it stops it at the start, before anything is
 // confirmed, and the error says how to go on.
 func TestRefusedAtTheStart(t *testing.T) {
+	world.Parallel(t)
 	const table = "(id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, payload jsonb)"
 	const addTable = `ALTER PUBLICATION "walferry" ADD TABLE "public"."outbox"`
 	const publishAll = `BEGIN; ALTER PUBLICATION "walferry" DROP TABLE "public"."outbox"; ` + addTable + `; COMMIT`
@@ -75,6 +76,7 @@ func TestRefusedAtTheStart(t *testing.T) {
 }
 
 func TestSlotOfAnotherDatabase(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Cfg.Databases[0].Slot = w.Prefix + "_other"
 	root, err := pgx.Connect(t.Context(), w.Admin)
@@ -94,6 +96,7 @@ func TestSlotOfAnotherDatabase(t *testing.T) {
 }
 
 func TestServersThatCannotServe(t *testing.T) {
+	world.Parallel(t)
 	t.Run("SQL_ASCII", func(t *testing.T) {
 		w := world.Bare(t, world.Newest(t), "ENCODING 'SQL_ASCII' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'", nil)
 		world.MustSay(t, w.Commands().SetupError(), bridge.Fatal, "SQL_ASCII", "UTF-8")
@@ -127,6 +130,7 @@ func TestServersThatCannotServe(t *testing.T) {
 }
 
 func TestRoleWithoutReplication(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		w.Exec(fmt.Sprintf("CREATE ROLE %s_role LOGIN", w.Prefix))
@@ -142,6 +146,7 @@ func TestRoleWithoutReplication(t *testing.T) {
 // Events that were written while there was no publication cannot be read. No version may
 // leave them out in silence: Postgres 18 only warns of it.
 func TestPublicationWasAwayForAWhile(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, world.WithoutCheckpoints)
 		want := w.Order("k", "1")

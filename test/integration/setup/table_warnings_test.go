@@ -32,6 +32,7 @@ func cure(w *world.World, check string) {
 }
 
 func TestATableThatIsOpenToTheWeb(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec("CREATE ROLE anon; ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon")
@@ -46,6 +47,7 @@ func TestATableThatIsOpenToTheWeb(t *testing.T) {
 }
 
 func TestDoctorNotesRowLevelSecurity(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	role := w.Prefix + "_role"
 	w.Exec("CREATE ROLE " + role + " LOGIN REPLICATION; GRANT SELECT ON outbox TO " + role + "; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY")
@@ -61,6 +63,7 @@ func TestDoctorNotesRowLevelSecurity(t *testing.T) {
 }
 
 func TestTheColumnsOfTimeAndOrderAreCreatedAndChecked(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), func(c *config.Config) {
 		c.Databases[0].Outbox[0].TimeColumn, c.Databases[0].Outbox[0].OrderColumn = "created_at", "n"
 	})
@@ -86,6 +89,7 @@ func TestTheColumnsOfTimeAndOrderAreCreatedAndChecked(t *testing.T) {
 }
 
 func TestAnErrorOfABackfillIsExplainedOnce(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE outbox (id int, aggregatetype text, aggregateid text, type text, payload json); INSERT INTO outbox VALUES (1)")
 	_, err := w.Commands().Recovering(t.Context(), setup.Backfill, nil)

@@ -14,6 +14,7 @@ import (
 
 // Whoever may create a schema chooses its name. No command passes it to the terminal raw, and the commands that they print can be pasted.
 func TestNamesStayTextInEveryCommand(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	path := filepath.Join(t.TempDir(), "my $(echo hi).yaml")
 	if err := os.Rename(w.WithSources("outbox: [{table: '*.outbox', topic: '@.{aggregatetype}', time_column: at}]", ""), path); err != nil {

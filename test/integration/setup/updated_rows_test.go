@@ -37,6 +37,7 @@ func drainUpdates(w *world.World) (counted, logged int) {
 }
 
 func TestUpdatesOfPublishedColumnsAreCounted(t *testing.T) {
+	world.Parallel(t)
 	const insert = "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', '%s', 'T', %s);"
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, world.WithoutCheckpoints)
@@ -76,6 +77,7 @@ func awaitDoctor(w *world.World, want string) (all string) {
 
 // The publication of init sends no updates, so only doctor can tell.
 func TestDoctorWarnsOfUpdatedRows(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec("ALTER TABLE outbox ADD created_at timestamptz NOT NULL DEFAULT now()")
 	w.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type) VALUES ('order', 'k', 'T'); UPDATE outbox SET payload = '1'")

@@ -15,6 +15,7 @@ import (
 
 // What operators watch: the admin address and `walferry status` of the binary.
 func TestAdminAddressAndStatus(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	addr := world.FreeAddr(t)
 	path := w.ConfigFile(addr)
@@ -97,6 +98,7 @@ func TestAdminAddressAndStatus(t *testing.T) {
 
 // Without Kafka the process is alive, and not ready.
 func TestNotReadyWithoutKafka(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Cfg.Kafka.Brokers = []string{"127.0.0.1:1"} // nobody listens there
 	addr := world.FreeAddr(t)

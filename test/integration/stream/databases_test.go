@@ -14,6 +14,7 @@ import (
 
 // One process, two databases of one server: what stops the one leaves the other alone.
 func TestADatabaseThatFailsLeavesTheOtherAlone(t *testing.T) {
+	world.Parallel(t)
 	admin := world.Newest(t)
 	fine := world.New(t, admin, nil)
 	broken := world.New(t, admin, func(c *config.Config) { c.Databases[0].Name = "broken" })
@@ -64,6 +65,7 @@ func TestADatabaseThatFailsLeavesTheOtherAlone(t *testing.T) {
 
 // While a failover is under way no host may be the primary; that passes.
 func TestAReadOnlyServerIsWaitedFor(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), func(c *config.Config) {
 		db := &c.Databases[0]
 		db.DSN = config.Secret(db.DSN.Reveal() + "&target_session_attrs=read-write")

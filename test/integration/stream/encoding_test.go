@@ -12,6 +12,7 @@ import (
 
 // Whatever encoding a database has, records are UTF-8.
 func TestLatin1Database(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'", func(c *config.Config) {
 			c.Databases[0].Outbox[0].Table = "public.Ausgangskörbe"
@@ -38,6 +39,7 @@ func TestLatin1Database(t *testing.T) {
 
 // Settings of the role and the database change how sessions print values, but not records.
 func TestSettingsOfTheRoleDoNotChangeBytes(t *testing.T) {
+	world.Parallel(t)
 	types := map[string][]string{
 		"timestamptz": {"2026-03-08 13:00:00.5+00", "infinity", "0044-03-15 12:00:00+00 BC"},
 		"timestamp":   {"2026-03-08 01:02:03.000004"},

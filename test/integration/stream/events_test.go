@@ -8,6 +8,7 @@ import (
 )
 
 func TestRowsAndMessagesInCommitOrder(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		const message = `SELECT pg_logical_emit_message(true, 'outbox', '{"id":"m-%d","aggregatetype":"order","aggregateid":"k","type":"T","payload":%s}')`
@@ -52,6 +53,7 @@ func TestRowsAndMessagesInCommitOrder(t *testing.T) {
 }
 
 func TestNothingIsPublishedTwiceAfterADrain(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	for round := range 5 {
 		for i := range 20 {

@@ -10,6 +10,7 @@ import (
 
 // An outbox without events must not keep the WAL that other tables write.
 func TestIdleOutboxFollowsTheWAL(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		w.Exec("CREATE TABLE other (id int, filler text)")

@@ -12,6 +12,7 @@ import (
 // A row of 1,000,000 bytes is stored in pieces outside of the table, compressed or not; the
 // default configuration and the brokers' defaults carry it.
 func TestPayloadsOfAMillionBytes(t *testing.T) {
+	world.Parallel(t)
 	columns := []string{"text", "jsonb", "json", "text EXTERNAL", "jsonb EXTERNAL"}
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) {
@@ -50,6 +51,7 @@ func TestPayloadsOfAMillionBytes(t *testing.T) {
 // The largest record that the default kafka.max_record allows is one that the brokers take
 // at their defaults; with one byte more the bridge stops before it.
 func TestTheLargestRecord(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", func(c *config.Config) {
 		c.Databases[0].Outbox[0].Headers = map[string]string{"type": "type"}
 		c.Kafka.PositionHeader = ""
@@ -72,6 +74,7 @@ func TestTheLargestRecord(t *testing.T) {
 
 // All rows of a COPY are in few WAL records: their LSNs do not tell them apart.
 func TestRowsOfOneCopy(t *testing.T) {
+	world.Parallel(t)
 	const rows = 10_000
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)

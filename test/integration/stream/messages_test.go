@@ -21,6 +21,7 @@ func withoutPrefix(c *config.Config) {
 // Earlier versions had the default prefix outbox, and did not write into the checkpoint that messages are configured. An upgrade keeps these
 // events until the configuration has the prefix.
 func TestAnUpgradeKeepsLogicalMessages(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	c, err := w.Wiring().ReadCheckpoint(t.Context())
 	if err != nil {
@@ -69,6 +70,7 @@ func TestAnUpgradeKeepsLogicalMessages(t *testing.T) {
 
 // In a new installation no role can write events, or stop them, with a logical message. A lost checkpoint does not change that.
 func TestLogicalMessagesAreOffByDefault(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), withoutPrefix)
 	w.Exec("SELECT pg_logical_emit_message(true, 'outbox', 'hello')")
 	want := w.Order("k", "1")

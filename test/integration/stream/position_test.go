@@ -12,6 +12,7 @@ import (
 // A copy of the slot is a session that crashed before it had confirmed anything: every
 // event comes again, with the id and the position that it had.
 func TestPositionsAreTheSameInEverySession(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, world.WithoutCheckpoints)
 		again := w.Prefix + "_again"
@@ -60,6 +61,7 @@ func TestPositionsAreTheSameInEverySession(t *testing.T) {
 // A transaction of which only a part was acknowledged goes on where it stopped, or without checkpoints is sent again
 // whole, at the same positions.
 func TestPositionsAfterAStopInATransaction(t *testing.T) {
+	world.Parallel(t)
 	t.Run("checkpoints", func(t *testing.T) { testStopInATransaction(t, 1, nil) })
 	t.Run("none", func(t *testing.T) { testStopInATransaction(t, 2, world.WithoutCheckpoints) })
 }

@@ -67,6 +67,7 @@ func TestSourcesOfDifferentShapes(t *testing.T) {
 }
 
 func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Oldest(t), "", nil)
 	path := w.WithSources(`outbox: [{table: 't_*.outbox', topic: '@.{table.schema}', columns: {aggregatetype: '', aggregateid: id}}]`, "")
 	create := func(schema string) string {

@@ -14,6 +14,7 @@ import (
 
 // The suite passes on a fake broker too: see sink/kafka.
 func TestKafkaSinkConforms(t *testing.T) {
+	world.Parallel(t)
 	sinktest.Run(t, kafkatest.Features, func(*testing.T) sinktest.Destination {
 		return kafkatest.New(world.SharedKafka(), (&net.Dialer{}).DialContext)
 	})

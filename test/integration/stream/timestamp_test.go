@@ -14,6 +14,7 @@ import (
 // A record has the time of its event's commit, not of its reading: windows, offsets by time and retention go by it. Half of the topic's
 // retention always remains.
 func TestRecordsHaveTheTimeOfTheirCommit(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	client, err := kgo.NewClient(kgo.SeedBrokers(w.Cfg.Kafka.Brokers...))
 	if err != nil {

@@ -78,6 +78,7 @@ func TestDeletedTopicIsNotCreatedAgain(t *testing.T) {
 
 // A bridge outlives brokers that are away for as long as it takes, and says so.
 func TestKafkaIsUnreachable(t *testing.T) {
+	world.Parallel(t)
 	gate := newGate(t, world.SharedKafka()[0])
 	w := world.New(t, world.Newest(t), nil)
 	w.Cfg.Kafka.Brokers = []string{"127.0.0.1:1", gate.Addr().String()} // nobody listens on port 1

@@ -10,6 +10,7 @@ import (
 )
 
 func TestOnlyWhatIsCommittedArrives(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		// Spilled to disk, and with all its subtransactions, whatever the default is.
@@ -74,6 +75,7 @@ func TestPreparedTransactions(t *testing.T) {
 // Whether the publication has other changes than inserts or leaves them out, only inserts
 // are events.
 func TestOnlyInsertsAreEvents(t *testing.T) {
+	world.Parallel(t)
 	for name, publication := range map[string]string{
 		"inserts":        "FOR TABLE outbox WITH (publish = 'insert')",
 		"all operations": "FOR ALL TABLES",

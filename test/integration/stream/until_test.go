@@ -11,6 +11,7 @@ import (
 
 // Step 1 of docs/guides/moving.md, with the configuration of the bridge that runs beside it.
 func TestUntilBesideARunningBridge(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	address := world.FreeAddr(t)
 	file := w.ConfigFile(address)
@@ -25,6 +26,7 @@ func TestUntilBesideARunningBridge(t *testing.T) {
 
 // With the state in Postgres, an idle bridge rarely confirms, unless it is asked to.
 func TestUntilBesideAnIdleBridge(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), world.StateInPostgres(t))
 	leader := w.Run("")
 	leader.AwaitState(bridge.Streaming)
@@ -36,6 +38,7 @@ func TestUntilBesideAnIdleBridge(t *testing.T) {
 
 // What a reader confirms without writing checkpoints was not published.
 func TestUntilBesideAnotherReader(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Order("k", "1")
 	end := w.Postgres().WALEnd()

@@ -16,6 +16,7 @@ import (
 const null = "\x00"
 
 func TestValuesKeepTheirBytes(t *testing.T) {
+	world.Parallel(t)
 	types := []struct {
 		name     string
 		payloads []string
@@ -62,6 +63,7 @@ func TestValuesKeepTheirBytes(t *testing.T) {
 
 // The value of a bytea payload is its bytes, not a text form of them.
 func TestByteaPayloads(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", world.Outboxes(2))
 		w.Exec("CREATE DOMAIN protobuf AS bytea; CREATE DOMAIN cloud_event AS protobuf NOT NULL")
@@ -97,6 +99,7 @@ func TestByteaPayloads(t *testing.T) {
 
 // A JSON string of a message stands for its text, in which even NUL may be.
 func TestValuesOfMessages(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		var want []world.Content
@@ -121,6 +124,7 @@ func TestValuesOfMessages(t *testing.T) {
 
 // Names of any kind, keys and ids of other types, and headers as configured.
 func TestMappedNamesTypesAndHeaders(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", func(c *config.Config) {
 			prefix := c.Databases[0].Slot
@@ -167,6 +171,7 @@ func TestMappedNamesTypesAndHeaders(t *testing.T) {
 }
 
 func TestMessagesCanBeOff(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), func(c *config.Config) { c.Databases[0].Messages[0].Prefix = "" })
 	w.Exec("SELECT pg_logical_emit_message(true, 'outbox', 'no JSON'), pg_logical_emit_message(true, '', 'no JSON')")
 	want := w.Order("k", "1")
@@ -179,6 +184,7 @@ func TestMessagesCanBeOff(t *testing.T) {
 
 // A home-made table without a type and with NULL keys works, and any of its columns can be a header. `reconcile` agrees with it.
 func TestAHomeMadeTable(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", func(c *config.Config) {
 		o := &c.Databases[0].Outbox[0]
 		o.Table, o.Topic, o.AllowNullKey = "public.events", c.Databases[0].Slot+".{aggregatetype}", true

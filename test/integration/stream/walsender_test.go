@@ -20,6 +20,7 @@ import (
 
 // The scripted walsender of unit tests and simulations passes the same cases.
 func TestWalsenderContract(t *testing.T) {
+	world.Parallel(t)
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
 			pg := world.OwnPostgres(t, version, servers.PostgresOptions{})

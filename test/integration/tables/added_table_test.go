@@ -9,6 +9,7 @@ import (
 
 // Somebody adds tables to the publication by hand, while a transaction writes to one of them. Its first row is never sent.
 func TestATableThatWasAddedByHand(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec("CREATE TABLE added (LIKE outbox INCLUDING ALL); CREATE TABLE untouched (LIKE outbox INCLUDING ALL)")
 	insert := func(key string) string {

@@ -11,6 +11,7 @@ import (
 // Each row is read with the columns that the table had when it was written, also in the
 // middle of a transaction. Rewritten tables give no events.
 func TestDDLInATransaction(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
@@ -55,6 +56,7 @@ func TestDDLInATransaction(t *testing.T) {
 // Rows that cannot be read as configured stop the bridge, and it goes on where it stopped
 // once the configuration is right.
 func TestMappedColumnsGoAway(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		r := w.Run("")
@@ -81,6 +83,7 @@ func TestMappedColumnsGoAway(t *testing.T) {
 // What precedes the column's end in the same transaction is published, the transaction is
 // not confirmed.
 func TestAMappedColumnGoesAwayInATransaction(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), nil)
 	want := w.Order("k", "1")
 	before := w.Postgres().InsertLSN()

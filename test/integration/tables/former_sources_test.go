@@ -36,6 +36,7 @@ func mustLack(d *world.Desk, table string) {
 }
 
 func TestTheOutboxMovesWithABacklog(t *testing.T) {
+	world.Parallel(t)
 	withAndWithoutMemory(t, func(d *world.Desk) {
 		list(d, "", "table: public.outbox_v2")
 		d.Do(0, "init", "table public.outbox was an outbox")
@@ -65,6 +66,7 @@ func TestTheOutboxMovesWithABacklog(t *testing.T) {
 }
 
 func TestTheOldOutboxIsDroppedWithABacklog(t *testing.T) {
+	world.Parallel(t)
 	d := newSite(t, world.Newest(t))
 	d.Do(0, "checkpoint save start")
 	withBacklog(d).Exec("DROP TABLE outbox")
@@ -84,6 +86,7 @@ func TestTheOldOutboxIsDroppedWithABacklog(t *testing.T) {
 }
 
 func TestRecoverAfterTheOutboxHasMoved(t *testing.T) {
+	world.Parallel(t)
 	d := withBacklog(newSite(t, world.Newest(t)))
 	list(d, "", "table: public.outbox_v2")
 	d.Do(0, "init")
@@ -96,6 +99,7 @@ func TestRecoverAfterTheOutboxHasMoved(t *testing.T) {
 }
 
 func TestTheOutboxIsRenamed(t *testing.T) {
+	world.Parallel(t)
 	withAndWithoutMemory(t, func(d *world.Desk) {
 		d.Exec("CREATE SCHEMA moved; ALTER TABLE outbox RENAME TO events; ALTER TABLE events SET SCHEMA moved")
 		eventIn(d, "moved.events", "payload", "3")
@@ -117,6 +121,7 @@ func TestTheOutboxIsRenamed(t *testing.T) {
 }
 
 func TestTenantsAreRenamedAndDropped(t *testing.T) {
+	world.Parallel(t)
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
 	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	tenant := func(name string) {
@@ -150,6 +155,7 @@ func TestTenantsAreRenamedAndDropped(t *testing.T) {
 }
 
 func TestAPrefixLeavesTheConfiguration(t *testing.T) {
+	world.Parallel(t)
 	d := newSite(t, world.Newest(t))
 	emit := func(prefix, value string) {
 		d.Exec(`SELECT pg_logical_emit_message(true, $1, '{"id":"e`+value+`","aggregatetype":"t","aggregateid":"k","payload":`+value+`}')`, prefix)
@@ -176,6 +182,7 @@ func TestAPrefixLeavesTheConfiguration(t *testing.T) {
 }
 
 func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
+	world.Parallel(t)
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
 	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	d.Exec(`CREATE TABLE "OutboxMessages" ` + world.DeskTable + `; CREATE PUBLICATION walferry FOR ALL TABLES`)
@@ -206,6 +213,7 @@ func TestNamesThatDifferByCaseOrQuotes(t *testing.T) {
 }
 
 func TestTheOutboxIsRenamedWithoutCheckpoints(t *testing.T) {
+	world.Parallel(t)
 	w := world.New(t, world.Newest(t), world.WithoutCheckpoints)
 	w.Exec("ALTER TABLE outbox RENAME TO events")
 	if err := setup.Run(t.Context(), w.Open(), func(string) {}); err == nil || !strings.Contains(err.Error(), "the publication has public.events") {

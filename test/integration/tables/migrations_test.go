@@ -46,6 +46,7 @@ func withBacklog(d *world.Desk) *world.Desk {
 }
 
 func TestTheStepsOfMigrations(t *testing.T) {
+	world.Parallel(t)
 	page, err := os.ReadFile("../../../docs/guides/migrations.md")
 	if err != nil {
 		t.Fatal(err)
@@ -88,6 +89,7 @@ func TestTheStepsOfMigrations(t *testing.T) {
 }
 
 func TestAColumnIsRenamedWhileTheBridgeRuns(t *testing.T) {
+	world.Parallel(t)
 	d := withBacklog(newSite(t, world.Newest(t)))
 	d.Stream()
 	d.Exec("ALTER TABLE outbox RENAME payload TO body")
@@ -108,6 +110,7 @@ func TestAColumnIsRenamedWhileTheBridgeRuns(t *testing.T) {
 
 // A column that an earlier configuration read must not stand in for one that goes away later.
 func TestAFormerColumnCountsOnlyForOlderRows(t *testing.T) {
+	world.Parallel(t)
 	d := withBacklog(newSite(t, world.Newest(t)))
 	d.Exec("ALTER TABLE outbox ADD body json")
 	list(d, "", "table: 'public.outbo*', columns: {payload: body}")
@@ -120,6 +123,7 @@ func TestAFormerColumnCountsOnlyForOlderRows(t *testing.T) {
 }
 
 func TestDeadLettersOutliveAMigration(t *testing.T) {
+	world.Parallel(t)
 	d := newSite(t, world.Newest(t))
 	list(d, "", "table: public.outbox, "+world.Parking)
 	eventIn(d, "outbox", "payload", strings.Repeat("1", 3000))
@@ -164,6 +168,7 @@ func TestRecoverLeavesItsRowsToAKeptSlot(t *testing.T) {
 
 // What was left to a slot does not count as delivered.
 func TestAKeptSlotIsLostAfterARecovery(t *testing.T) {
+	world.Parallel(t)
 	d := withBacklog(newSite(t, world.Newest(t)))
 	d.LoseTheSlot()
 	d.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", d.Prefix)
@@ -176,6 +181,7 @@ func TestAKeptSlotIsLostAfterARecovery(t *testing.T) {
 
 // The row of an open dead letter is not delivered, whatever has happened to its columns.
 func TestTheRowOfADeadLetterIsAltered(t *testing.T) {
+	world.Parallel(t)
 	for _, change := range []string{"DROP type", "ALTER payload TYPE jsonb"} {
 		d := newSite(t, world.Newest(t))
 		list(d, "", "table: public.outbox, on_poison: dead_letter")
@@ -188,6 +194,7 @@ func TestTheRowOfADeadLetterIsAltered(t *testing.T) {
 
 // After a rewrite all rows look new, and only their places order them. VACUUM has given the newest row the first place.
 func TestRecoverAfterARewrite(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', 'one'", "2, 'k', 'old'")
 	d.Exec("DELETE FROM a.outbox WHERE id = 1")
@@ -207,6 +214,7 @@ func TestRecoverAfterARewrite(t *testing.T) {
 const replaceOutbox = "ALTER TABLE a.outbox RENAME TO before; CREATE TABLE a.outbox " + world.DeskTable
 
 func TestACompactedTopicAndAReplacedTable(t *testing.T) {
+	world.Parallel(t)
 	d := world.CompactedDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'gone', "+world.TooBig, "2, 'gone', NULL", "3, 'k', '1'")
 	d.Stream()
@@ -224,6 +232,7 @@ func TestACompactedTopicAndAReplacedTable(t *testing.T) {
 
 // Only the slot has the older event.
 func TestTheNewTableIsPublishedLate(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.Write("a", "1, 'k', '1'")
 	d.Exec(replaceOutbox)
@@ -251,6 +260,7 @@ func TestDecisionsOutliveANewTypeOfThePayload(t *testing.T) {
 }
 
 func TestADeadLetterWithoutARow(t *testing.T) {
+	world.Parallel(t)
 	d := world.NewDesk(t, "on_poison: dead_letter", world.SmallRecords)
 	d.Write("a", "1, 'k', "+world.TooBig)
 	d.Exec("DELETE FROM a.outbox")
@@ -261,6 +271,7 @@ func TestADeadLetterWithoutARow(t *testing.T) {
 }
 
 func TestABackfillLeavesOutTheNewerValueOfAKey(t *testing.T) {
+	world.Parallel(t)
 	d := &world.Desk{World: world.Bare(t, world.Newest(t), "", nil)}
 	t.Cleanup(func() { d.Postgres().DropSlot(d.Prefix + "_retain") })
 	d.Exec("CREATE SCHEMA a; CREATE TABLE a.outbox " + world.DeskTable)

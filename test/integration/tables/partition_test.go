@@ -8,6 +8,7 @@ import (
 )
 
 func TestPartitionsComeAndGoWhileRunning(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		r := w.Run("")
@@ -38,6 +39,7 @@ func TestPartitionsComeAndGoWhileRunning(t *testing.T) {
 // before it was attached are missing until the next session, and a detached table's rows
 // still come. Its users have to attach empty tables, or create partitions in place.
 func TestATableWithRowsBecomesAPartition(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		w.Exec("CREATE TABLE attached (LIKE outbox INCLUDING DEFAULTS)")
@@ -60,6 +62,7 @@ func TestATableWithRowsBecomesAPartition(t *testing.T) {
 }
 
 func TestPartitionsThatAreGoneBeforeTheirRowsAreRead(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		want := w.Numbered("outbox", 0, 14)
@@ -76,6 +79,7 @@ func TestPartitionsThatAreGoneBeforeTheirRowsAreRead(t *testing.T) {
 
 // Postgres has made the new row's partition an insert before a publication sees it.
 func TestAnUpdateThatMovesARowIsAnInsertToPostgres(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		want := w.Numbered("outbox", 1, 1)

@@ -29,6 +29,7 @@ func eachRefuses(w *world.World, parts ...string) {
 // A row that is stored under another name than its outbox table's is not published. That must stop a bridge that runs, and
 // every command that would call it published, and the hint must lead to its publication.
 func TestRowsStoredUnderAnotherName(t *testing.T) {
+	world.Parallel(t)
 	inherited, partitioned := world.New(t, world.Newest(t), nil), world.PartitionedWorld(t, world.Newest(t))
 	parent, root := inherited.Run(""), partitioned.Run("")
 	parent.AwaitState(bridge.Streaming)
@@ -72,6 +73,7 @@ func mustRepair(t *testing.T, w *world.World, want []world.Content) {
 
 // What a first init finds is refused before there is a slot; nothing says that the rows are not lost.
 func TestBackfillOfRowsStoredUnderAnotherName(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE TABLE outbox (id uuid, aggregatetype text, aggregateid text, type text, payload jsonb)")
 	w.Exec("CREATE TABLE child () INHERITS (outbox)")
@@ -83,6 +85,7 @@ func TestBackfillOfRowsStoredUnderAnotherName(t *testing.T) {
 
 // Nothing that a start reads waits for a table: of a publication FOR ALL TABLES a lock on any of them would else stop everything.
 func TestStartsBesideLockedTables(t *testing.T) {
+	world.Parallel(t)
 	w := world.Bare(t, world.Newest(t), "", nil)
 	w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES WITH (publish = 'insert')")
 	w.Exec("CREATE TABLE archive (id int)")
@@ -97,6 +100,7 @@ func TestStartsBesideLockedTables(t *testing.T) {
 
 // Postgres sends generated columns only since 18, and then only if the publication says so.
 func TestGeneratedColumnAsPayload(t *testing.T) {
+	world.Parallel(t)
 	world.OnEveryPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		w.Exec(`CREATE TABLE outbox (id uuid DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text, word text,

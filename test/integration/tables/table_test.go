@@ -37,6 +37,7 @@ func ids(t *testing.T, s *table.Snapshot, q table.Query) string {
 
 // A row that is read from the table becomes the record that the WAL has made of it.
 func TestRowsOfATableAreWhatTheWALCarries(t *testing.T) {
+	world.Parallel(t)
 	types := []struct{ name, values string }{
 		{"text", `('') , ('🐘 \x00 \N'), (NULL)`},
 		{"json", `('{ "b" :1,	"a":2, "nul": "\u0000" }'), (NULL)`},
@@ -113,6 +114,7 @@ func unhex(t *testing.T, digits []byte) []byte {
 // What is asked for by a transaction ID are the rows of that and later transactions, those of savepoints too, whatever the
 // order of commits; a snapshot stays what it is.
 func TestASnapshotReadsSinceATransaction(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", world.Outboxes(1))
 		w.Exec("CREATE TABLE outbox_0 (id text, aggregatetype text DEFAULT 'order', aggregateid text DEFAULT 'k', type text, payload text, n int)")
@@ -190,6 +192,7 @@ func TestASnapshotReadsSinceATransaction(t *testing.T) {
 
 // The rows of partitions are those of the root, those of tables that inherit are not.
 func TestASnapshotOfARoot(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.PartitionedWorld(t, admin)
 		events := w.Numbered("outbox", 5, 14)
@@ -214,6 +217,7 @@ func TestASnapshotOfARoot(t *testing.T) {
 
 // Who may not see every row is told which right is missing.
 func TestASnapshotNeedsSELECT(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.New(t, admin, nil)
 		w.Order("k", "1")
@@ -245,6 +249,7 @@ func TestASnapshotNeedsSELECT(t *testing.T) {
 
 // A transaction ID in a row has no epoch. That of the snapshot is given to it, or the one before where it would be of the future.
 func TestTransactionIDsAreGivenTheirEpoch(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		w := world.Bare(t, admin, "", nil)
 		const epoch = 1 << 32
@@ -290,6 +295,7 @@ func TestTransactionIDsAreGivenTheirEpoch(t *testing.T) {
 }
 
 func TestUpdatesOfATableAreCounted(t *testing.T) {
+	world.Parallel(t)
 	world.OnOldestAndNewestPostgres(t, func(t *testing.T, admin string) {
 		for _, w := range []*world.World{world.New(t, admin, nil), world.PartitionedWorld(t, admin)} {
 			count := func(want int64) (reset string) {
