@@ -99,8 +99,21 @@ func newPG(ctx context.Context, version string, opts PostgresOptions) (*PG, erro
 	}, nil
 }
 
-// initialize creates the data directory and its configuration.
-func (pg *PG) initialize(ctx context.Context, opts PostgresOptions) error {
+// createDataDir copies the template if that serves, or else runs initdb.
+func (pg *PG) createDataDir(ctx context.Context, opts PostgresOptions) error {
+	usualArgs := len(opts.InitArgs) == 0 && opts.Password == ""
+	usualBinaries := !opts.Complete && opts.Fetch == nil
+	if usualArgs && usualBinaries {
+		// There is no template if the binaries are in the cache of another account.
+		if template, err := pg.template(ctx); err == nil {
+			return pg.copyTemplate(template)
+		}
+	}
+	return pg.initdb(ctx, opts.InitArgs)
+}
+
+// initdb creates the data directory, with more arguments than the usual ones.
+func (pg *PG) initdb(ctx context.Context, more []string) error {
 	if err := os.Mkdir(pg.DataDir(), 0o700); err != nil {
 		return err
 	}
@@ -115,10 +128,18 @@ func (pg *PG) initialize(ctx context.Context, opts PostgresOptions) error {
 	if err := giveAway(pg.DataDir(), pg.account); err != nil {
 		return err
 	}
-	initdb := pg.command("initdb", append(args, opts.InitArgs...)...)
+	initdb := pg.command("initdb", append(args, more...)...)
 	output, err := runCommand(ctx, initdb, pg.account)
 	if err != nil {
 		return fmt.Errorf("initdb: %w\n%s", err, output)
+	}
+	return nil
+}
+
+// initialize creates the data directory and its configuration.
+func (pg *PG) initialize(ctx context.Context, opts PostgresOptions) error {
+	if err := pg.createDataDir(ctx, opts); err != nil {
+		return err
 	}
 	settings := map[string]string{
 		"listen_addresses":        "127.0.0.1",
