@@ -36,6 +36,7 @@ type Site struct {
 	Binary string // the path of another walferry than the usual one; see Build
 
 	said, ran Transcript
+	queries   keptConn
 }
 
 // New returns a Site on the Postgres that the tests of this process share.
@@ -117,33 +118,33 @@ func (s *Site) Connect() *pgx.Conn {
 // Exec runs statements on a connection of their own, so it works after a restart of the server.
 func (s *Site) Exec(sql string, args ...any) {
 	s.T.Helper()
-	s.with(sql, func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, sql, args...)
-		return err
-	})
-}
-
-// Query returns the only value of a query as text, and "" for NULL.
-func (s *Site) Query(sql string, args ...any) (value string) {
-	s.T.Helper()
-	s.with(sql, func(ctx context.Context, conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, "SELECT coalesce(("+sql+")::text, '')", args...).Scan(&value)
-	})
-	return value
-}
-
-func (s *Site) with(sql string, do func(context.Context, *pgx.Conn) error) {
-	s.T.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.T.Context()), Patience)
 	defer cancel()
+	s.queries.keep(ctx, nil) // the statements may change what a new session gets
 	conn, err := pgx.Connect(ctx, s.DSN)
 	if err == nil {
-		err = do(ctx, conn)
+		_, err = conn.Exec(ctx, sql, args...)
 		_ = conn.Close(ctx)
 	}
 	if err != nil {
 		s.T.Fatalf("%.200s: %v", sql, err)
 	}
+}
+
+// Query returns the only value of a query as text, and "" for NULL. It works after a restart too.
+func (s *Site) Query(sql string, args ...any) (value string) {
+	s.T.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.T.Context()), Patience)
+	defer cancel()
+	conn, err := s.queries.take(ctx, s.DSN)
+	if err == nil {
+		err = conn.QueryRow(ctx, "SELECT coalesce(("+sql+")::text, '')", args...).Scan(&value)
+		s.queries.keep(ctx, conn)
+	}
+	if err != nil {
+		s.T.Fatalf("%.200s: %v", sql, err)
+	}
+	return value
 }
 
 // Await calls check until it returns nil. An error with a new text counts as progress, so it should say how far things are. After Patience without
