@@ -1,4 +1,4 @@
-# The tests that take too long for each change, once a week. test/targets checks that these and .ci/run reach every test.
+# The tests that take too long for each change, once a week. test/targets checks that these and .ci/steps reach every test.
 name: scheduled
 
 on:
@@ -51,6 +51,7 @@ jobs:
           - command: make soak MINUTES=20 DELIVERY=exactly_once
           - command: make integration scenarios rabbitmq redis RACE=1 JOBS=2
           - command: make integration WALFERRY_TEST_EVERY=1
+          - command: make compat RELEASES=all
           - command: make nightly
           - command: make sequences
           - command: make mutants
