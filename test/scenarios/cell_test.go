@@ -141,6 +141,13 @@ func (c *cell) awaitDelivered(text string) {
 	c.AwaitDo(0, "find "+c.IDOf(text), ": delivered")
 }
 
+// awaitReplayable waits until the stored progress covers an event. `find` sees its record earlier, but until then a replay in place
+// leaves the event to the bridge.
+func (c *cell) awaitReplayable(text string) {
+	c.T.Helper()
+	c.AwaitDo(0, "replay --in-place --dry-run --id "+c.IDOf(text))
+}
+
 // pruneUntil prunes until the table has the rows with these texts. A transaction of another test may hide the newest rows from one run.
 func (c *cell) pruneUntil(want string) {
 	c.T.Helper()

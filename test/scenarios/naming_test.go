@@ -105,6 +105,7 @@ func oneKey(c *cell) {
 	c.insert("outbox", uuid(4), "invoice", "a3")
 	bridge := c.Run()
 	c.awaitDelivered("a3")
+	c.awaitReplayable("a3")
 	if c.oneWriter {
 		bridge.Stop()
 	}

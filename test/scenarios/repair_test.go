@@ -42,6 +42,7 @@ func replayOfRows(c *cell) {
 	bridge := c.Run()
 	c.Write("a1", "b1", "a2")
 	c.awaitDelivered("a2")
+	c.awaitReplayable("a2")
 	c.publishBeside(bridge, "replay --from-table --in-place", "replayed 3 rows")
 	c.Expect("a1 b1 a2 a1 b1 a2")
 	if c.Source.Polls { // with the WAL, checkpoints tell which rows are that new

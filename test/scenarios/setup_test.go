@@ -225,6 +225,7 @@ func adoptedSlot(c *cell) {
 	c.Do(0, "init")
 	c.Broker.Listen()
 	c.Expect("a2")
+	c.awaitReplayable("a2")
 	c.publishBeside(bridge, "replay --from-table --in-place")
 	c.Expect("a2 a1 a2")
 }
