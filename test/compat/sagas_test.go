@@ -80,11 +80,16 @@ func (s shop) begin(old *version) {
 	participant.stop().exits(0)
 
 	participant = s.participate(old, "stock", "payment")
-	s.call(old, "start", "overdue")
 	s.awaitMessage(participant, "answered", "purchase.reply", "charge")
-	s.awaitMessage(participant, "overdue", "purchase.reply", "reserve")
 	participant.stop().exits(0)
 	bridge.stop().exits(0)
+
+	// This reply stays in the outbox. At the broker, it could reach the next coordinator before the timeout.
+	s.call(old, "start", "overdue")
+	s.catchUp(old).exits(0)
+	participant = s.participate(old, "stock", "payment")
+	s.awaitMessage(participant, "overdue", "purchase.reply", "reserve")
+	participant.stop().exits(0)
 
 	s.call(old, "start", "new")
 	s.call(old, "barrier", "do", "paid")
