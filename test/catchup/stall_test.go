@@ -160,8 +160,16 @@ func TestABacklogThatGrowsDuringASession(t *testing.T) {
 // freeze stops the process that a query returns until the test ends, and returns its pid.
 func (l *lab) freeze(query string) string {
 	l.T.Helper()
-	l.AwaitQuery("true", "SELECT EXISTS ("+query+")")
-	pid, err := strconv.Atoi(l.Query(query))
+	var found string
+	site.Await(l.T, query, func() error {
+		before := found
+		found = l.Query(query)
+		if found == "" || found != before { // a reader may be blocked for only a moment
+			return fmt.Errorf("got %q after %q, want the same process twice", found, before)
+		}
+		return nil
+	})
+	pid, err := strconv.Atoi(found)
 	l.Check(err)
 	l.Check(syscall.Kill(pid, syscall.SIGSTOP))
 	l.T.Cleanup(func() { l.Check(syscall.Kill(pid, syscall.SIGCONT)) })
