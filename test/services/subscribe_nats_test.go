@@ -145,6 +145,13 @@ func TestJetStreamLosesItsLeader(t *testing.T) {
 	cfg.Topics = []string{"events.*"}
 	s.run(j.consumer(cfg, s.note))
 	s.run(j.consumer(cfg, s.note))
+	streamAnswers := func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := j.js.Publish(ctx, "events.a.probe", nil)
+		return err == nil
+	}
+	eventually(t, "the first leader", streamAnswers) // a new stream does not answer on each node at once
 	s.produce(100, 10)
 	s.await(100)
 	info, err := j.events.Info(t.Context())
@@ -154,12 +161,7 @@ func TestJetStreamLosesItsLeader(t *testing.T) {
 			must(t, node.Kill())
 		}
 	}
-	eventually(t, "a new leader", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err := j.js.Publish(ctx, "events.a.probe", nil)
-		return err == nil
-	})
+	eventually(t, "a new leader", streamAnswers)
 	s.produce(100, 10)
 	s.await(200)
 }
