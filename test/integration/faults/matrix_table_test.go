@@ -20,7 +20,7 @@ func matrix() []matrixGroup {
 			{7, "postgres/stop-without-kafka", "fast stop of Postgres 14 to 18 while Kafka is down", "timer C1-C4 C7 C10", stopPostgresWithoutKafka},
 			{8, "postgres/walsender-terminated", "pg_terminate_backend of 60 walsenders, at most one in a second", "C1-C4 C7 C9 C10", terminateWalsender},
 			{51, "postgres/short-sessions", "20 sessions that Postgres ends early: the pauses between them stay short", "C1-C4 timer", together(map[string]func(*testing.T){"sessions": TestWalsenderIsTerminatedAgainAndAgain})},
-			{68, "postgres/walsender-hangs", "a walsender hangs for good while it decodes", "C1 state", hangWalsender},
+			{68, "postgres/walsender-hangs", "a walsender hangs permanently while it decodes", "C1 state", hangWalsender},
 		}},
 		{name: "crashes", rows: []matrixRow{
 			{6, "postgres/crash", "crash loop of Postgres 14, 16 and 18, 10 of each", "C1-C4 C7 C8 C10", crashPostgres},
