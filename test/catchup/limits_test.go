@@ -106,8 +106,7 @@ func scenarios() map[string]scenario {
 		"a frozen reader": {says: "has not answered", during: frozen(blockedReader)},
 		"a reader that is terminated in a transaction": {says: "the backlog is streamed", during: func(r *race) {
 			r.readTo(1)
-			r.AwaitQuery("true", "SELECT EXISTS ("+blockedReader+")")
-			r.Exec("SELECT pg_terminate_backend((" + blockedReader + "))")
+			r.Exec("SELECT pg_terminate_backend(" + r.awaitProcess(blockedReader) + ")")
 		}},
 	}
 }

@@ -157,8 +157,8 @@ func TestABacklogThatGrowsDuringASession(t *testing.T) {
 	s.readTo(s.seq)
 }
 
-// freeze stops the process that a query returns until the test ends, and returns its pid.
-func (l *lab) freeze(query string) string {
+// awaitProcess waits until a query returns the same pid twice in a row, and returns it.
+func (l *lab) awaitProcess(query string) string {
 	l.T.Helper()
 	var found string
 	site.Await(l.T, query, func() error {
@@ -169,7 +169,13 @@ func (l *lab) freeze(query string) string {
 		}
 		return nil
 	})
-	pid, err := strconv.Atoi(found)
+	return found
+}
+
+// freeze stops the process that a query returns until the test ends, and returns its pid.
+func (l *lab) freeze(query string) string {
+	l.T.Helper()
+	pid, err := strconv.Atoi(l.awaitProcess(query))
 	l.Check(err)
 	l.Check(syscall.Kill(pid, syscall.SIGSTOP))
 	l.T.Cleanup(func() { l.Check(syscall.Kill(pid, syscall.SIGCONT)) })
