@@ -13,6 +13,7 @@ var (
 	verifiedGauge   = gauge("audit_verified_timestamp_seconds", "Unix time up to which the outbox rows are verified.")
 	unsentGauge     = gauge("audit_unsent_rows", "Minimum number of outbox rows that the bridge has passed without sending them.")
 	unknownGauge    = gauge("audit_unknown_rows", "Rows of the outbox that the audit cannot judge.")
+	changedGauge    = gauge("audit_changed_rows", "Minimum number of outbox rows that were changed after they were sent.")
 	notAuditedGauge = gauge("audit_tables_not_audited", "Outbox tables that the latest audit could not compare.")
 )
 
@@ -32,6 +33,7 @@ func collectAudit(r *audit.Report, set func(*prometheus.Desc, float64, ...string
 	if !r.Time.IsZero() || r.Alarming() {
 		set(unsentGauge, float64(r.UnsentRows))
 		set(unknownGauge, float64(r.UnknownRows))
+		set(changedGauge, float64(r.ChangedRows))
 		set(notAuditedGauge, float64(r.NotAudited))
 	}
 	if !r.VerifiedUpTo.IsZero() {

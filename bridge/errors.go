@@ -149,9 +149,9 @@ var rules = []struct {
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
 	{match.Is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
 	{match.Of[*database.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +
-		"then `walferry reconcile` says whether older rows are missing, and `--repair` publishes them"},
+		"then `walferry repair` publishes older rows that may be missing"},
 	{match.Of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
-		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry reconcile` says whether older rows are missing"},
+		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry repair` publishes older rows that may be missing"},
 	{match.Is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
 	{match.Is(checkpoint.ErrUnanswered), Retry, ""},
 	{match.Of[*config.SecretsError], Fatal, "make sure that the file is complete and that walferry's user can read it"},
@@ -211,7 +211,7 @@ const (
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
 	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
 		"`kafka-leader-election.sh --bootstrap-server <broker> --election-type unclean --topic %s --partition %d`; " +
-		"`walferry reconcile --repair` publishes what the outbox tables still hold of the lost events"
+		"`walferry repair` publishes what the outbox tables still hold of the lost events"
 )
 
 var (

@@ -186,6 +186,8 @@ func (r *rig) answerSQL() {
 	r.table(true, false, "")
 	r.pg.Handle("names", func(string) walsender.Result { return walsender.Result{} })
 	r.pg.Handle("polled", func(string) walsender.Result { return walsender.Result{} })
+	r.pg.Handle("end", func(string) walsender.Result { return walsender.Answer("0/0") })
+	r.pg.Handle("noted", func(string) walsender.Result { return walsender.Answer("", false) })
 	r.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
 	r.slot("reserved", "")
 }

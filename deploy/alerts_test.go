@@ -52,7 +52,8 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 
 // TestAlertsUseExistingMetrics: an alert on a metric that nobody reports never fires.
 func TestAlertsUseExistingMetrics(t *testing.T) {
-	known := metricNames{"walferry_config_last_reload_successful": true, "walferry_prune_failed": true} // of the process; tests of the binary read them
+	// These are of the process. Tests of the binary read them.
+	known := metricNames{"walferry_config_last_reload_successful": true, "walferry_prune_failed": true, "walferry_prune_kept_rows": true}
 	bridge.NewMetrics(known, "", "")
 	used := regexp.MustCompile(`walferry_\w+`)
 	for _, a := range alerts(t) {

@@ -221,7 +221,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 	case c.rows == nil && c.bySchema: // if a table is published only through its schema, we cannot verify that it always was
 		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s;", name, t), "publication %q contains table %s only by its schema", p.name, t)
 	case c.rows == nil && t.matched:
-		return hint.Errorf("`walferry init` adds it. Then start walferry, and `walferry reconcile --repair` publishes the rows that it has. "+
+		return hint.Errorf("`walferry init` adds it. Then start walferry, and `walferry repair` publishes the rows that it has. "+
 			"Add new tables to the publication in the transaction that creates them (docs/guides/records.md)",
 			"table %s matches a pattern of outbox and was written to, but publication %q does not contain it", t, p.name)
 	case c.rows == nil:
@@ -299,7 +299,7 @@ func InspectStorage(ctx context.Context, conn *pgx.Conn, tables []Table) (proble
 func storageError(root, part Table, partition, foreign bool) error {
 	switch {
 	case !partition:
-		return hint.Errorf("name it in outbox as a table of its own, run `walferry init`, start walferry, and publish the rows that it already has: `walferry reconcile --repair`; "+
+		return hint.Errorf("name it in outbox as a table of its own, run `walferry init`, start walferry, and publish the rows that it already has: `walferry repair`; "+
 			"or use partitions (PARTITION BY), which need none of this",
 			"table %s inherits from %s: Postgres publishes its rows under its own name, or not at all", part, root)
 	case foreign:
@@ -310,7 +310,7 @@ func storageError(root, part Table, partition, foreign bool) error {
 }
 
 func unlogged(t Table, format string, args ...any) error {
-	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then start walferry: `walferry reconcile --repair` publishes the rows that the table already has", t),
+	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then start walferry: `walferry repair` publishes the rows that the table already has", t),
 		format+": its rows are not in the WAL", args...)
 }
 

@@ -72,7 +72,7 @@ func (s *Store) endHanging(ctx context.Context) error {
 	// last.State is a name from Kafka's TransactionState. A marker can end only a transaction with the same producer ID.
 	committed, aborted := strings.HasSuffix(last.State, "Commit"), strings.HasSuffix(last.State, "Abort")
 	if !committed && !aborted || id != last.ProducerID {
-		return hint.Errorf("find out, by the ids in the partitions, whether its events were published or not; then end it with `kafka-transactions.sh --bootstrap-server <broker> abort --topic <topic> --partition <partition> --start-offset <of find-hanging>`, restart walferry, and `walferry reconcile --repair` publishes the rows that are missing",
+		return hint.Errorf("find out, by the ids in the partitions, whether its events were published or not; then end it with `kafka-transactions.sh --bootstrap-server <broker> abort --topic <topic> --partition <partition> --start-offset <of find-hanging>`, restart walferry, and `walferry repair` publishes the rows that are missing",
 			"a transaction of %q hangs in %s: the brokers have never written its markers there, and do not know any more whether it was committed", s.cfg.TransactionalID, partitions(hanging))
 	}
 	s.unfinished = hanging

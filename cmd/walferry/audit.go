@@ -27,18 +27,18 @@ func auditCommand() *cobra.Command {
 		Use:   "audit",
 		Short: "Check that each outbox row was sent",
 		Long: "Compare the outbox tables with the checksums that walferry keeps of the rows it has sent. Rows are grouped into periods by their age. " +
-			"Each period is verified, has unsent rows, or is unknown.\n\n" +
-			"This needs `audit: true`, SELECT on the tables, and a running walferry. The audit cannot detect a loss inside the broker; `walferry " +
-			"reconcile` can.\n\n" +
+			"Each period is verified, has unsent rows, or is unknown. Rows that were changed after they were sent get a warning.\n\n" +
+			"This needs `audit: true`, SELECT on the tables, and a running walferry. `walferry repair` publishes unsent rows. " +
+			"The audit cannot detect a loss inside the broker.\n\n" +
 			"The exit code is 68 if there are unsent rows, and 1 if a table cannot be audited. Unknown periods are not an error.",
 		Example: "  walferry audit\n" +
-			"  walferry audit --repair --database shop",
+			"  walferry audit --database shop --json",
 		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	o := auditing.Options{Ages: audit.Always()}
 	out := jsonFlag[[]auditResult](cmd)
-	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows; may repeat events")
+	cmd.Flags().BoolVar(&o.Repair, "repair", false, "publish all rows of the periods that have unsent rows, without asking; prefer walferry repair")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 5*time.Minute, "maximum `duration` of the wait for the running walferry")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, databases, err := chosen(*path, *name, needsState)

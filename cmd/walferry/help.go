@@ -27,7 +27,7 @@ var exitCodes = []struct {
 	{bridge.Poison.ExitCode(), "An event cannot be published. See `walferry dlq show`."},
 	{bridge.Lost.ExitCode(), "The replication slot is lost. See `walferry recover`."},
 	{bridge.Gap.ExitCode(), "There is a gap: some events may not have been published."},
-	{exitDefects, "reconcile, audit or shadow found missing or different events."},
+	{exitDefects, "audit, reconcile, repair or shadow found missing or different events."},
 	{exitConfig, "The configuration is wrong, or does not support the command."},
 }
 

@@ -51,7 +51,7 @@ func initCommand() *cobra.Command {
 	acceptGap := cmd.Flags().Bool("accept-gap", false, "replace a lost slot without publishing the events that it missed; recover --from can do that later")
 	backfill := cmd.Flags().Bool("backfill", false, "also publish the rows that the tables already have; the slot must not exist yet")
 	where := cmd.Flags().String("where", "", "with --backfill: publish only the rows that meet this SQL `condition`")
-	noBackfill := cmd.Flags().Bool("no-backfill", false, "do not publish rows that are older than the slot")
+	noBackfill := cmd.Flags().Bool("no-backfill", false, "leave out the rows that are older than the slot: no repair publishes them")
 	report := reportFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "give up after this `duration`; a backfill has no limit unless this is given")
 	runWithTranscript(cmd, func(t *transcript, _ []string) (err error) {
@@ -79,19 +79,32 @@ func initCommand() *cobra.Command {
 				return err
 			}
 			o = withAdmin(o, administrator)
+			finish := func(err error) error {
+				if err == nil {
+					ctx, stop := within(cmd, *timeout)
+					defer stop()
+					setup.Register(ctx, o, t.say(db.Name))
+				}
+				return t.end(db.Name, err)
+			}
 			if db.Polls() {
-				if err := t.end(db.Name, initPolled(cmd, t, o, *noBackfill, *where, *timeout)); err != nil {
+				if err := finish(initPolled(cmd, t, o, *noBackfill, *where, *timeout)); err != nil {
 					return err
 				}
 				continue
 			}
-			older := *backfill
-			if !*backfill && !*noBackfill && !*acceptGap && needsState(o) == nil {
+			older := olderUndecided
+			switch {
+			case *backfill:
+				older = olderPublished
+			case *noBackfill:
+				older = olderLeftOut
+			case !*acceptGap && needsState(o) == nil:
 				if older, err = askForBackfill(cmd, o, *timeout); err != nil {
 					return err
 				}
 			}
-			if err := t.end(db.Name, initDatabase(cmd, t, cfg, o, older, *where, *report, *timeout)); err != nil {
+			if err := finish(initDatabase(cmd, t, cfg, o, older, *where, *report, *timeout)); err != nil {
 				return err
 			}
 			slots = append(slots, db)
@@ -166,14 +179,26 @@ func sameConfig(cmd *cobra.Command) string {
 	return ""
 }
 
-func initDatabase(cmd *cobra.Command, t *transcript, cfg *config.Config, o database.DB, backfill bool, where, report string, timeout time.Duration) error {
-	if backfill && !cmd.Flags().Changed("timeout") {
+// olderRows is what the user wants for the rows that are older than the slot.
+type olderRows int
+
+const (
+	olderUndecided olderRows = iota
+	olderPublished
+	olderLeftOut
+)
+
+func initDatabase(cmd *cobra.Command, t *transcript, cfg *config.Config, o database.DB, older olderRows, where, report string, timeout time.Duration) error {
+	if older == olderPublished && !cmd.Flags().Changed("timeout") {
 		timeout = 0 // no timeout, because a backfill may have to read a large table
 	}
 	ctx, stop := within(cmd, timeout)
 	defer stop()
-	if !backfill {
+	switch older {
+	case olderUndecided:
 		return setup.Run(ctx, o, t.say(o.Database.Name))
+	case olderLeftOut:
+		return setup.LeaveOut(ctx, o, t.say(o.Database.Name))
 	}
 	progress := newProgress(o.Database.Name)
 	say := t.keep(o.Database.Name, progress.say(textOut(cmd)))
@@ -185,23 +210,27 @@ func initDatabase(cmd *cobra.Command, t *transcript, cfg *config.Config, o datab
 	return err
 }
 
-// askForBackfill asks the user whether to publish outbox rows written before the slot is created. If there are no such rows, it returns false.
-func askForBackfill(cmd *cobra.Command, o database.DB, timeout time.Duration) (bool, error) {
+// askForBackfill asks the user whether to publish outbox rows written before the slot is created, if there are any.
+func askForBackfill(cmd *cobra.Command, o database.DB, timeout time.Duration) (olderRows, error) {
 	ctx, stop := within(cmd, timeout)
 	found, advice, err := setup.OlderRows(ctx, o)
 	stop()
 	if err != nil || len(found) == 0 {
-		return false, err
+		return olderUndecided, err
 	}
 	what := o.Database.Name + ": " + strings.Join(found, "; ") + ". A new slot sends only rows that are written after it was created"
 	if advice != "" {
 		advice = " (hint: " + advice + ")"
 	}
 	if !isatty.IsTerminal(os.Stdin.Fd()) {
-		return false, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
+		return olderUndecided, &usageError{errors.New(what + ". Choose --backfill, which publishes the older rows first, or --no-backfill" + advice)}
 	}
 	printf(textOut(cmd), "%s%s.\n", what, advice)
-	return confirm(cmd.Context(), cmd, "Publish the older rows first?")
+	yes, err := confirm(cmd.Context(), cmd, "Publish the older rows first?")
+	if yes {
+		return olderPublished, err
+	}
+	return olderLeftOut, err
 }
 
 // confirm asks a question in the terminal until the answer is yes or no, or ctx ends.

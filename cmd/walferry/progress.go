@@ -21,6 +21,7 @@ type progress struct {
 	end      func()
 
 	mu          sync.Mutex // guards the fields below
+	paused      bool
 	stage       string
 	began       time.Time // when the current stage of the command began
 	done        int64
@@ -65,6 +66,18 @@ func startProgress(database string, line *liveLine, out io.Writer) *progress {
 	return p
 }
 
+// pause removes the progress line until resume is called, so that it does not overwrite a question.
+func (p *progress) pause() (resume func()) {
+	set := func(paused bool) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.paused = paused
+	}
+	set(true)
+	p.line.set("")
+	return func() { set(false) }
+}
+
 // options returns the settings that a command needs to work with db, with a logger that prints above the progress line.
 func (p *progress) options(cfg *config.Config, db config.Database) database.DB {
 	return optionsLogging(p.line.above(os.Stderr), cfg, db)
@@ -99,7 +112,7 @@ func (p *progress) showPart(stage string, done int64, part float64) {
 func (p *progress) text() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.stage == "" {
+	if p.stage == "" || p.paused {
 		return ""
 	}
 	elapsed := time.Since(p.began)

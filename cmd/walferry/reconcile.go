@@ -32,7 +32,7 @@ func (e *defectsError) Error() string {
 func reconcileCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reconcile",
-		Short: "Compare the tables with the topics, and publish missing rows",
+		Short: "Compare the outbox tables with their topics",
 		Long: "Compare a snapshot of the outbox tables with their topics, and count:\n\n" +
 			"  missing:       rows without a record\n" +
 			"  duplicated:    further records of the same row\n" +
@@ -46,13 +46,13 @@ func reconcileCommand() *cobra.Command {
 			"do not count, and duplicates count only with exactly_once. The exit code is 1 if the comparison failed.",
 		Example: "  walferry reconcile --report defects.ndjson\n" +
 			"  walferry reconcile --json --metrics /var/lib/node_exporter/walferry.prom\n" +
-			"  walferry reconcile --database shop --repair",
+			"  walferry reconcile --database shop",
 		Args: noArgs,
 	}
 	path, name := configFlag(cmd), databaseFlag(cmd)
 	f := reconcileFlags{memory: 256 << 20}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.repair, "repair", false, "publish missing events")
+	flags.BoolVar(&f.repair, "repair", false, "publish missing events, without asking; prefer walferry repair")
 	flags.Uint32Var(&f.maxRepair, "max-repair", 1000, "if a database has more missing events than this `number`, publish none and fail")
 	f.json = jsonFlag[[]*reconcile.Result](cmd)
 	flags.StringVar(&f.report, "report", "", "write each defect as a line of JSON to this `file`: kind, id and place, without payload and key")

@@ -41,7 +41,7 @@ func recoverCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := needsWAL(db, "polling has no slot to lose: `walferry run` publishes each pending row, and `walferry reconcile --repair` what the broker has lost"); err != nil {
+		if err := needsWAL(db, "polling has no slot to lose: `walferry run` publishes each pending row, and `walferry repair` what the broker has lost"); err != nil {
 			return err
 		}
 		ctx, stop := within(cmd, *timeout)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/ops/prune"
+	"github.com/walferry/walferry/internal/ops/survey"
 )
 
 func settleCommand() *cobra.Command {
@@ -14,8 +14,8 @@ func settleCommand() *cobra.Command {
 		Use:   "settle",
 		Short: "Declare rows delivered when that cannot be proven",
 		Long: "Record that all current outbox rows count as delivered, except for dead letters. Afterwards `walferry prune` deletes them, and " +
-			"`walferry reconcile` no longer reports them as unknown. Nothing is published or checked.\n\n" +
-			"Try `walferry reconcile --repair` first. Use settle for the remaining rows: those whose records have expired, and those that you do not " +
+			"the audit's alarm has ended. Nothing is published or checked.\n\n" +
+			"If consumers may lack events, run `walferry repair` instead. Use settle for rows that consumers already have, and for those that you do not " +
 			"want published. walferry must be running.",
 		Example: "  walferry settle --assume-delivered --database shop",
 		Args:    noArgs,
@@ -33,7 +33,7 @@ func settleCommand() *cobra.Command {
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		return t.end(db.Name, prune.AssumeDelivered(ctx, prune.Options{DB: options(cfg, db), Timeout: *timeout, Say: t.say(db.Name)}))
+		return t.end(db.Name, survey.Settle(ctx, survey.Options{DB: options(cfg, db), Timeout: *timeout, Say: t.say(db.Name)}))
 	})
 	return cmd
 }

@@ -113,6 +113,9 @@ func printVerdict(w io.Writer, r status.Report) {
 	if text := danger(r); text != "" {
 		verdict += "; " + text
 	}
+	if r.Running != nil && r.Running.Pruned.Remaining().Rows > 0 {
+		verdict += "; old rows remain"
+	}
 	printf(w, "%s: %s\n", r.Database, verdict)
 	if r.Progress.Cure != "" {
 		printf(w, "  next\t%s\n", r.Progress.Cure)
@@ -191,12 +194,21 @@ func printUpkeep(w io.Writer, r status.Report) {
 	if r.Audit.Alarming() {
 		printf(w, "  next\t%s\n", audit.RepairHint)
 	}
+	if r.Running == nil || r.Running.Pruned == nil {
+		return
+	}
+	pruned := r.Running.Pruned
+	kept := pruned.Remaining()
 	switch {
-	case r.Running == nil || r.Running.Pruned == nil:
-	case r.Running.Pruned.Failed():
-		printf(w, "  pruned\tfailed %s: %s\n", ago(r.Running.Pruned.Time), r.Running.Pruned.Error)
+	case pruned.Failed():
+		printf(w, "  pruned\tfailed %s: %s\n", ago(pruned.Time), pruned.Error)
+	case kept.Rows > 0:
+		printf(w, "  pruned\t%s\n", plural.Sprintf("not all: %d {row that is|rows that are} older than keep remained %s", kept.Rows, ago(pruned.Time)))
 	default:
-		printf(w, "  pruned\t%s\n", ago(r.Running.Pruned.Time))
+		printf(w, "  pruned\t%s\n", ago(pruned.Time))
+	}
+	for _, rows := range kept.Reasons {
+		printf(w, "  kept\t%s\n  next\t%s\n", rows, rows.Hint)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // traceCommands gives the commands that publish a tracer, if the environment asks for one. The caller must call end before the process exits.
 // A mistake in the OTEL_* variables fails only `config validate`, because platforms set them for all programs alike.
 func traceCommands(root *cobra.Command) (end func()) {
-	traced := []string{"run", "init", "replay", "recover", "reconcile", "dlq retry", "dlq skip", "switch-to-wal", "config validate"}
+	traced := []string{"run", "init", "replay", "recover", "reconcile", "repair", "dlq retry", "dlq skip", "switch-to-wal", "config validate"}
 	var tracer *tracing.Tracer
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		name := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")

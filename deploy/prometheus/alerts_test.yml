@@ -291,6 +291,8 @@ tests:
       - {series: 'walferry_audit_timestamp_seconds{job="healthy",instance="a",database="shop"}', values: 0+60x500}
       - {series: 'walferry_prune_failed{job="prod",instance="a",database="shop"}', values: 1x500}
       - {series: 'walferry_prune_failed{job="once",instance="a",database="shop"}', values: 1x60 0x440}
+      - {series: 'walferry_prune_kept_rows{job="prod",instance="a",database="shop",reason="unproven"}', values: 20x500}
+      - {series: 'walferry_prune_kept_rows{job="once",instance="a",database="shop",reason="not_passed"}', values: 3x60 0x440}
     promql_expr_test:
       - {eval_time: 3m, expr: 'count(ALERTS{alertname="WalferryUnsentRows",alertstate="firing"})', exp_samples: []}
       - {eval_time: 6m, expr: 'count(ALERTS{alertname="WalferryUnsentRows",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
@@ -300,6 +302,8 @@ tests:
       - {eval_time: 8h, expr: 'count(ALERTS{alertname="WalferryNotAudited",alertstate="firing"})', exp_samples: [{labels: '{}', value: 2}]}
       - {eval_time: 2h, expr: 'count(ALERTS{alertname="WalferryPruneFails",alertstate="firing"})', exp_samples: []}
       - {eval_time: 4h, expr: 'count(ALERTS{alertname="WalferryPruneFails",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
+      - {eval_time: 2h, expr: 'count(ALERTS{alertname="WalferryOldRowsRemain",alertstate="firing"})', exp_samples: []}
+      - {eval_time: 4h, expr: 'count(ALERTS{alertname="WalferryOldRowsRemain",alertstate="firing"})', exp_samples: [{labels: '{}', value: 1}]}
 
   - name: dead letters before the first scrape
     interval: 15s

@@ -157,7 +157,7 @@ func (b *Book) Row(row *table.Row) (State, error) {
 }
 
 // Omitted reports whether the Omission has a row.
-func (b *Book) Omitted(row *table.Row) bool { return b.Omission.has(row, b.streak.SystemID) }
+func (b *Book) Omitted(row *table.Row) bool { return b.Omission.has(sketchOf(row), b.streak.SystemID) }
 
 // Event returns the state of an event from the WAL if it is, or was, a dead letter. Otherwise the state is Unknown.
 func (b *Book) Event(ev *decode.Event) (State, error) {

@@ -17,7 +17,7 @@ import (
 // MaxNamed is how many rows an Omission knows by their content, so that it fits into one record.
 const MaxNamed = 20_000
 
-// Omission lists the rows that the condition of a backfill has left out. Their content identifies them after an UPDATE, a rewrite or a move of
+// Omission lists the rows that `walferry init` or `walferry switch-to-wal` has left out. Their content identifies them after an UPDATE, a rewrite or a move of
 // the table. If there are too many, only their transactions do. The condition itself is not stored: no stored text is run as SQL.
 //
 // A nil *Omission has no rows.
@@ -45,8 +45,8 @@ type omitted struct {
 
 const nameBytes = 8
 
-func nameOf(row *table.Row) []byte {
-	sum := digest(row.Event.ID, plain(row.Event.Payload))
+func nameOf(row Sketch) []byte {
+	sum := digest(row.ID, plain(row.Payload))
 	return sum[:nameBytes]
 }
 
@@ -63,13 +63,18 @@ func (m *Omission) Add(row *table.Row) {
 	}
 	switch t := m.Tables[i]; {
 	case m.ByContent() && !row.Unsent:
-		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(row)))
+		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(sketchOf(row))))
 	case row.XID >= m.ended:
 		t.recent.set(row.XID, row.XID+1, true)
 	case !t.XIDs.has(row.XID):
 		t.XIDs.set(row.XID, row.XID+1, true)
 		t.XIDs.coarsen(min(256, maxRanges/len(m.Tables)+1))
 	}
+}
+
+// AddOlder notes that the rows of all transactions below one are left out of a table or partition.
+func (m *Omission) AddOlder(name string, relation uint32, xid uint64) {
+	m.Tables = append(m.Tables, &omitted{Table: name, OID: relation, XIDs: ranges{0, xid}})
 }
 
 // ByContent reports whether the rows are known by their content.
@@ -111,13 +116,13 @@ func (s *Streak) Omission() (*Omission, error) {
 }
 
 // has reports whether a row of the cluster with that system identifier is left out.
-func (m *Omission) has(row *table.Row, systemID string) bool {
+func (m *Omission) has(row Sketch, systemID string) bool {
 	if m == nil {
 		return false
 	}
-	of, name := row.Table(), nameOf(row)
+	of, name := row.Table, nameOf(row)
 	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
-		same := t.OID == row.TableOID && m.SystemID == systemID
+		same := t.OID == row.Relation && m.SystemID == systemID
 		if same && t.XIDs.has(row.XID) {
 			return true
 		}
@@ -129,18 +134,25 @@ func (m *Omission) has(row *table.Row, systemID string) bool {
 	})
 }
 
-// CheckSettled fails until a person has said that the rows may be deleted. A wrong condition must not cost events.
+// Holds reports whether there are left-out rows that nobody has released. A wrong condition must not cost events.
+func (m *Omission) Holds() bool { return m != nil && !m.Settled }
+
+// CheckSettled returns an error that describes the rows that m holds, or nil.
 func (m *Omission) CheckSettled() error {
-	if m == nil || m.Settled {
+	switch {
+	case !m.Holds():
 		return nil
-	}
-	if m.Polled {
+	case m.Polled:
 		return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first insert copies of them",
 			"some rows were neither pending nor sent when polling ended, and nothing proves that they were delivered")
+	case !m.ByContent():
+		return hint.Errorf(HowToRelease, "`walferry init` has left out the older rows, or many of them, and nothing proves that they were delivered")
 	}
-	return hint.Errorf("if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`",
-		"`walferry init --backfill --where` has left out %d row{|s}, and nothing proves that {it was|they were} delivered", m.Rows)
+	return hint.Errorf(HowToRelease, "`walferry init` has left out %d row{|s}, and nothing proves that {it was|they were} delivered", m.Rows)
 }
+
+// HowToRelease says what a person can do about rows that are left out.
+const HowToRelease = "if consumers have them, or do not need them: `walferry settle --assume-delivered`. If not, first `walferry replay --from-table --in-place`"
 
 // SettleOmission records a person's word that the rows that a backfill has left out may be deleted.
 func (s *Streak) SettleOmission(ctx context.Context, o database.DB) error {

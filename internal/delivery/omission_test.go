@@ -55,8 +55,8 @@ func TestLeftOutRowsNeedAPersonsWord(t *testing.T) {
 		t.Error("the rows may be deleted at once")
 	}
 	d.must(Load(d.DB, d.values()).SettleOmission(t.Context(), d.DB))
-	if m := d.streamedBook().Omission; m.CheckSettled() != nil || !m.has(row, "7") {
-		t.Errorf("after a settlement: got %v, and the row is listed: %t", m.CheckSettled(), m.has(row, "7"))
+	if m := d.streamedBook().Omission; m.CheckSettled() != nil || !m.has(sketchOf(row), "7") {
+		t.Errorf("after a settlement: got %v, and the row is listed: %t", m.CheckSettled(), m.has(sketchOf(row), "7"))
 	}
 }
 

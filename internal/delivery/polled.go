@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"encoding/json"
+
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
@@ -27,6 +29,8 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 		s.marked[name], s.classes[name], s.Tables[name] = t.Marks, t.Class, &streamed{OID: t.OID, XIDs: ranges{0}}
 	}
 	settled := s.apply(state.SettledKey.In(p.Values, key))
+	lossUnsettled := p.Rows.Lost && settled == nil
+	s.lostEvents = lossUnsettled || owesAny(state.SettledKey.In(p.Values, key))
 	for _, t := range s.Tables {
 		if settled != nil && settled.OIDs == nil { // an earlier version has stored it, and tables may have exchanged their names since
 			for _, owed := range settled.Owed {
@@ -39,6 +43,12 @@ func StreakOf(db database.DB, p source.Proof) *Streak {
 		}
 	}
 	return s
+}
+
+// owesAny reports whether a stored Settlement has rows that are not accounted for, even if it no longer counts.
+func owesAny(stored []byte) bool {
+	var s Settlement
+	return json.Unmarshal(stored, &s) == nil && !s.Complete()
 }
 
 // ByRows reports whether each row shows if it is delivered, so that no ranges of transactions are stored.

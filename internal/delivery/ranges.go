@@ -60,3 +60,17 @@ func (r *ranges) coarsen(n int) {
 		*r = slices.Delete(b, closest, closest+2)
 	}
 }
+
+// Transactions is a set of transaction IDs of limited size: if it gets too many ranges, it takes in the IDs between some of them.
+type Transactions []uint64
+
+// Add puts an ID into the set.
+func (t *Transactions) Add(xid uint64) {
+	if r := (*ranges)(t); !r.has(xid) {
+		r.set(xid, xid+1, true)
+		r.coarsen(256)
+	}
+}
+
+// Has reports whether an ID is in the set.
+func (t Transactions) Has(xid uint64) bool { return ranges(t).has(xid) }

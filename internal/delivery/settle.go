@@ -48,6 +48,16 @@ func (s *Settlement) Owe(table string, xid uint64) {
 	}
 }
 
+// Complete reports whether all rows are accounted for.
+func (s *Settlement) Complete() bool { return !s.owesOthers(nil) }
+
+// StopAt limits the Settlement to what the bridge has passed, for a command that has not waited for it.
+func (s *Settlement) StopAt(streak *Streak) {
+	if !streak.ByRows() {
+		s.Checked = min(s.Checked, streak.Reached)
+	}
+}
+
 // Save stores the Settlement. streak is the one that the command has judged by.
 func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) error {
 	store := o.Store
@@ -128,11 +138,5 @@ func (r *record) settle(s *Settlement) {
 	}
 }
 
-// HowToSettle says what a person can do about rows whose state is Unknown.
-func HowToSettle(o database.DB) string {
-	const assume = "`walferry settle --assume-delivered`"
-	if _, ok := o.Broker.(broker.Readable); !ok {
-		return "`walferry replay --from-table --in-place` publishes all rows again; after that, or if their readers have them, " + assume + " settles them"
-	}
-	return "`walferry reconcile --repair` settles them: it finds their records, or publishes them. If their records have expired, " + assume + " does"
-}
+// HowToSettle says what a person can do about rows that are not known to be delivered. It works with every broker.
+const HowToSettle = "`walferry repair` publishes those that may be missing. If consumers have them, `walferry settle --assume-delivered` releases them instead"

@@ -1,14 +1,16 @@
 // Package delivery says which event is which, and what has become of it. prune, recover, reconcile, replay, status and doctor all ask it.
 //
 // Nothing is stored for an event that is simply delivered. A Streak says which transactions the bridge has streamed without a break, and the dead
-// letters are the exceptions. A Book puts the two together. Where the topics were read, State.Given adds that evidence. LastValues knows
-// whether a compacted topic has a newer value. See docs/adr/0013.
+// letters are the exceptions. A Book puts the two together, and Decide weighs that against the totals of the audit: start with rule.go.
+// Where the topics were read, State.Given adds that evidence. LastValues knows
+// whether a compacted topic has a newer value. See docs/adr/0013 and 0019.
 //
 // Its traps:
 //   - A range could cover an event whose dead letter was not read yet, and prune would delete its row. So Open reads the ranges first.
 //   - Running transactions may have IDs above a snapshot's xmax, and rows from before their table was published. So a range opens at nextSQL.
 //   - The xmin of a catalog row is replaced by the next change, and a savepoint has a higher ID than its transaction. So parts are stored.
 //   - An UPDATE gives a row a new transaction ID, and Postgres counts it late. So commands call Book.AwaitUpdates before they delete or settle.
+//   - The totals count a dead letter, and an event that the broker loses later. So they prove nothing while Facts.MayBeLost is true.
 //   - A topic that is deleted takes its acknowledged events with it. So Open compares the identities of topics.
 //   - After a promotion or a restore, transaction IDs are used again. So Resume cuts the ranges.
 //   - Compaction removes tombstones too, and a deleted key would come back. So standing compares with the rows of a key, not only with its last
@@ -37,7 +39,7 @@ func (s State) String() string {
 	return [...]string{"unknown", "open dead letter", "parked", "delivered", "superseded", "discarded", "waiting", "never sent", "left out", "held back"}[s]
 }
 
-// Settled reports whether nothing is left to do for the event, so that its row may be deleted. For LeftOut, see Omission.CheckSettled.
+// Settled reports whether nothing is left to do for the event, so that its row may be deleted. Decide has the last word on that.
 func (s State) Settled() bool {
 	return s == Delivered || s == Superseded || s == Discarded || s == LeftOut
 }

@@ -57,6 +57,8 @@ type Streak struct {
 	omission []byte            // see Omission
 	classes  map[string]string // see Book.Class; nil unless the database is polled
 	marked   map[string]bool   // the polled tables whose rows hold the progress
+	// lostEvents says that rows which were acknowledged or made dead letters may be lost, although the totals still count them.
+	lostEvents bool
 
 	publication string
 	looking     sync.Mutex // is held while parts are compared with the catalog
@@ -91,9 +93,14 @@ func Load(o database.DB, values state.Values) *Streak {
 	default:
 		s.Reach(c.Snapshot)
 	}
+	s.lostEvents = place != s.Letters
 	s.Letters = place
 	return s
 }
+
+// LettersMoved reports whether the dead letters had another place when the streak was stored. The totals must then begin anew, because they count
+// letters that are out of sight.
+func (s *Streak) LettersMoved() bool { return s.lostEvents }
 
 func (r *record) valid() bool {
 	for _, t := range r.Tables {

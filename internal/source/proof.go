@@ -41,7 +41,9 @@ type RowProof struct {
 	SystemID string
 	// Doubted is true if the broker may have lost the events of rows that look delivered.
 	Doubted bool
-	Tables  map[string]TableProof // by schema.table
+	// Lost says that the doubt is about more than the trigger or the partitions, so that the totals cannot end it.
+	Lost   bool
+	Tables map[string]TableProof // by schema.table
 }
 
 // TableProof is the part of a RowProof that is about one table.

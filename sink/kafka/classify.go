@@ -20,7 +20,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	if missing, is := errors.AsType[*kafka.MissingTopicError](err); is {
 		if missing.Vanished {
 			return sink.Fatal, "find out who deleted it; then: " + missing.Topic.Command() +
-				"; if consumers need its events again, `walferry reconcile --repair` publishes the rows that the outbox tables still hold", true
+				"; if consumers need its events again, `walferry repair` publishes the rows that the outbox tables still hold", true
 		}
 		return sink.Fatal, missing.Topic.Command(), true
 	}

@@ -32,9 +32,9 @@ func TestHarmlessChangesAreNoAlarm(t *testing.T) {
 			{"UPDATE outbox SET at = " + hour(2) + " WHERE seq = 3", verdict{Verified: 7, Unknown: 5}},
 			{"INSERT INTO outbox (at) VALUES (NULL)", verdict{Verified: 7, Unknown: 6}},
 			{"UPDATE outbox SET at = " + hour(3) + " WHERE at IS NULL", verdict{Verified: 5, Unknown: 8}},
-			{"ALTER TABLE outbox ALTER payload TYPE jsonb; ALTER TABLE outbox ALTER payload TYPE json", verdict{Verified: 3, Unknown: 10}},
-			{"ALTER TABLE outbox ALTER at TYPE timestamp, ALTER id TYPE text USING upper(id)", verdict{Unknown: 13}},
-			{insert("outbox", 2, 15), verdict{Verified: 2, Unknown: 13}},
+			{"ALTER TABLE outbox ALTER payload TYPE jsonb; ALTER TABLE outbox ALTER payload TYPE json", verdict{Verified: 5, Unknown: 8, Changed: 5}},
+			{"ALTER TABLE outbox ALTER at TYPE timestamp, ALTER id TYPE text USING upper(id)", verdict{Unknown: 13, Changed: 5}},
+			{insert("outbox", 2, 15), verdict{Verified: 2, Unknown: 13, Changed: 5}},
 		} {
 			s.T.Log(step.sql)
 			s.awaitBridge()

@@ -97,6 +97,7 @@ type verdict struct {
 	Verified int `json:"verified_rows"`
 	Unknown  int `json:"unknown_rows"`
 	Unsent   int `json:"unsent_rows"`
+	Changed  int `json:"changed_rows"`
 }
 
 func (s *shop) audit(code int) verdict {

@@ -99,7 +99,9 @@ func TestMutantKeepsOlderRowsAfterARewrite(t *testing.T) {
 				s.create("")
 				s.Exec(insert("outbox", 2, 5))
 				s.Use(audited, timed)
-				s.Do(0, "init --no-backfill")
+				s.Exec("CREATE PUBLICATION p FOR TABLE outbox WITH (publish = 'insert')")
+				s.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", s.Name) // so init does not ask about the rows
+				s.Do(0, "init")
 				s.stream()
 				s.send(1, 5)
 				for _, sql := range steps {

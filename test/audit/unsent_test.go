@@ -36,11 +36,6 @@ func trigger(assignment string) string {
 var ways = []way{
 	{"attached after a savepoint", onWAL, "seq", "2 unsent rows", []string{"BEGIN;" + staged + "SAVEPOINT s;" + fillPart + "RELEASE s;" + attach + "COMMIT"}},
 	{"written while unlogged", onWAL, "seq", "2 unsent rows", []string{"ALTER TABLE rest SET UNLOGGED;" + insert("outbox", 2, 5) + "ALTER TABLE rest SET LOGGED"}},
-	{"replaced while detached", onWAL, "seq", "1 unsent row", []string{
-		`ALTER TABLE outbox DETACH PARTITION rest;
-		WITH old AS (DELETE FROM rest WHERE seq = 1 RETURNING id, at) INSERT INTO rest (id, at, payload) SELECT id, at, '"other"' FROM old`,
-		"ALTER TABLE outbox ATTACH PARTITION rest DEFAULT",
-	}},
 	{"a row is reused for another id", allSources, "", "1 unsent row", []string{"UPDATE outbox SET id = gen_random_uuid() WHERE seq = 1"}},
 	{"a trigger sets an old xid", onPolling, "", "2 unsent rows", []string{trigger("NEW.xid := '3'"), insert("outbox", 2, 5)}},
 	{"inserted as sent", onMarking, "", "2 unsent rows", []string{trigger("NEW.status := 'sent'"), insert("outbox", 2, 5)}},
@@ -84,8 +79,8 @@ func TestTheBridgeReportsUnsentRowsEverywhere(t *testing.T) {
 		standby := s.Run()
 		const alarm = "1 unsent row from 2020-01-01 05:30"
 		s.bridge.AwaitOutput(alarm)
-		s.Do(1, "status", alarm, "walferry audit --repair")
-		s.Do(1, "doctor", alarm, "walferry audit --repair")
+		s.Do(1, "status", alarm, "walferry repair")
+		s.Do(1, "doctor", alarm, "walferry repair")
 		standby.AwaitState("standby", "unsent_rows:1")
 		_, page := standby.Get("/")
 		if got := standby.Metric(`walferry_audit_unsent_rows{database="` + s.Name + `"}`); got != "1" || !strings.Contains(page, alarm) {
@@ -121,18 +116,6 @@ func TestAnAlarmOutlastsDeletionsAndNewTotals(t *testing.T) {
 		s.Do(0, "settle --assume-delivered")
 		s.expect(verdict{Verified: 3})
 		s.pruneUntil("0")
-	})
-}
-
-// A repair takes a row whose record differs for delivered, as it does one whose record may have expired.
-func TestARepairEndsOnlyTheAlarmsThatItDisproves(t *testing.T) {
-	with(t, onWAL, func(s *shop) {
-		s.create("")
-		s.start()
-		s.send(3, 5)
-		s.Exec(`UPDATE outbox SET payload = '"other"' WHERE seq = 1`)
-		s.Do(exitUnsent, "reconcile --repair")
-		s.expectAlarm("1 unsent row", 5)
 	})
 }
 

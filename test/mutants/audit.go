@@ -23,7 +23,7 @@ var ofAudit = []mutant{
 	{
 		name:    "audit-corrects-busy-period",
 		repeats: "rows that are sent but not visible yet are taken for deleted ones",
-		edits:   []edit{{audit + "judge.go", "case l.steady && !l.busy:", "case l.steady:"}},
+		edits:   []edit{{audit + "judge.go", "confirmed := l.steady && !l.busy", "confirmed := l.steady"}},
 		checker: checker{"./internal/proof/audit", "TestRowsThatAreNotVisibleYetAreNotTakenForDeleted"},
 		says:    "a false alarm",
 	},

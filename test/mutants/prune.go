@@ -15,7 +15,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-unknown-rows",
 		repeats: "a row is deleted because it is old, and nothing says that it is not delivered",
-		edits:   []edit{{prune + "judge.go", "case !r.state.Settled():", "case false:"}},
+		edits:   []edit{{delivery + "rule.go", "case !f.State.Settled() && !f.provenByTotals():", "case false:"}},
 		checker: bySlotsModel,
 		says:    "is deleted, and is not delivered",
 	},
@@ -29,7 +29,7 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-drops-by-age",
 		repeats: "a partition is dropped with rows that must stay",
-		edits:   []edit{{prune + "table.go", "removable = removable && !keep", "removable = !keep"}},
+		edits:   []edit{{prune + "table.go", "removable = removable && fate == delivery.Done", "removable = fate == delivery.Done"}},
 		checker: bySlotsModel,
 		says:    "is deleted, and",
 	},
@@ -43,14 +43,14 @@ var ofPrune = []mutant{
 	{
 		name:    "prune-deletes-evidence",
 		repeats: "on a compacted topic, the rows are deleted which show that an unsettled event is superseded",
-		edits:   []edit{{prune + "judge.go", "case j.held == nil:", "case true:"}},
+		edits:   []edit{{delivery + "rule.go", "case f.Evidence:", "case false:"}},
 		checker: byPollingsModel,
 		says:    "another row of its key is not settled",
 	},
 	{
 		name:    "prune-other-status",
 		repeats: "a polled row is deleted whose status is neither pending nor sent",
-		edits:   []edit{{prune + "polled.go", "class == table.ClassOther || class == table.ClassHeld", "class == table.ClassHeld"}},
+		edits:   []edit{{delivery + "facts.go", "table.ClassHeld, table.ClassOther:", "table.ClassHeld:"}},
 		checker: byPollingsModel,
 		says:    "is deleted, and is not delivered",
 	},

@@ -210,6 +210,8 @@ func (w *world) answerSQL() {
 	})
 	w.pg.Handle("names", func(string) walsender.Result { return walsender.Result{} })
 	w.pg.Handle("polled", func(string) walsender.Result { return walsender.Result{} })
+	w.pg.Handle("end", func(string) walsender.Result { return walsender.Answer("0/0") })
+	w.pg.Handle("noted", func(string) walsender.Result { return walsender.Answer("", false) })
 	w.pg.Handle("storage", func(string) walsender.Result { return walsender.Result{} })
 	row("slot", func() []any {
 		restart, at := w.pg.RestartLSN(), w.pg.Confirmed()

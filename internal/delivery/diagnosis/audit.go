@@ -9,24 +9,34 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
-// checkAudit reports the latest audit, and what keeps the bridge from auditing and pruning.
-func (d *Database) checkAudit(ctx context.Context) error {
+// checkAudit reports the latest audit, which may be nil, the old rows that remain, and what keeps the bridge from auditing and pruning.
+func (d *Database) checkAudit(ctx context.Context, r *audit.Report) error {
 	const name = "audit"
-	switch r := database.PeekAudit(ctx, d.DB); {
+	switch {
 	case r == nil:
 	case r.Alarming():
 		d.Add(finding.Failure, name, strings.Join(r.Details(), "; "), "consumers do not have these events, and `walferry prune` keeps their periods",
-			"this publishes all rows of these periods, and so may repeat events:", "walferry audit --repair")
+			"this says what it will publish, and asks first:", "walferry repair")
 	case r.UnknownRows > 0 || r.VerifiedRows == 0:
 		d.Add(finding.Note, name, r.String(), "")
 	default:
 		d.OK(name, "%s", r)
 	}
-	if running := d.Running(); running != nil && running.Pruned.Failed() {
-		d.Add(finding.Warning, "keep", running.Pruned.Error, "the outbox grows")
+	if r != nil && r.ChangedRows > 0 {
+		d.Add(finding.Warning, "changed rows", r.Changed[0].Change(), "an update is not an event, so consumers have the former content",
+			"if that is intended, as when data is erased, do nothing. Otherwise let the service insert a new row for each event")
+	}
+	if running := d.Running(); running != nil {
+		if running.Pruned.Failed() {
+			d.Add(finding.Warning, "keep", running.Pruned.Error, "the outbox grows")
+		}
+		for _, rows := range running.Pruned.Remaining().Reasons {
+			d.Add(finding.Warning, "keep", "kept "+rows.String(), "the outbox has rows that are older than keep", rows.Hint)
+		}
 	}
 	found, err := CheckUpkeep(ctx, d.DB, d.Conn)
 	d.Take(found)
@@ -57,24 +67,38 @@ func CheckUpkeep(ctx context.Context, db database.DB, conn *pgx.Conn) (found fin
 	for _, t := range db.Database.Outbox {
 		names = append(names, t.Table)
 	}
-	var (
-		t           replication.Table
-		role, owner string
-		partitioned bool
-	)
-	rows, _ := conn.Query(ctx, undeletableSQL, names, maxObstacles) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&t.Schema, &t.Name, &partitioned, &role, &owner}, func() error {
-		cure := []string{fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT, DELETE ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), role, t)}
-		if partitioned {
-			cure = []string{"only the owner, " + owner + ", may drop partitions: make " + role + " a member of that role, or run `walferry prune --admin-dsn` instead"}
+	type undeletable struct {
+		Schema, Name string
+		Partitioned  bool
+		Role         string // quoted
+	}
+	rows, _ := conn.Query(ctx, undeletableSQL, names, maxObstacles) // CollectRows returns the error
+	tables, err := pgx.CollectRows(rows, pgx.RowToStructByPos[undeletable])
+	for _, u := range tables {
+		t := replication.Table{Schema: u.Schema, Name: u.Name}
+		cure := []string{fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s; GRANT SELECT, DELETE ON %s TO %[2]s;", replication.QuoteIdentifier(t.Schema), u.Role, t)}
+		if u.Partitioned {
+			owning, err := OwnershipSQL(ctx, conn, t.String())
+			if err == nil && owning != "" {
+				cure = []string{"only the owner may drop partitions. Run `walferry prune --admin-dsn` instead of keep, or:", owning}
+			}
 		}
-		found.Add(finding.Warning, "keep", fmt.Sprintf("role %s may not prune table %s", role, t), "the table grows", cure...)
-		return nil
-	})
+		found.Add(finding.Warning, "keep", fmt.Sprintf("role %s may not prune table %s", u.Role, t), "the table grows", cure...)
+	}
 	return found, err
 }
 
-const undeletableSQL = `/* walferry:keep */ select nspname::text, relname::text, relkind = 'p', quote_ident(current_user), relowner::regrole::text
+const undeletableSQL = `/* walferry:keep */ select nspname::text, relname::text, relkind = 'p', quote_ident(current_user)
 	from pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace
 	where nspname || '.' || relname = any($1::text[]) and not (has_schema_privilege(s.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT')
 		and has_table_privilege(c.oid, 'DELETE') and (relkind <> 'p' or pg_has_role(relowner, 'USAGE'))) order by 1, 2 limit $2`
+
+// OwnershipSQL returns the statements that make the role of conn the owner of a partitioned table, whose name is quoted, and of its partitions.
+// It returns "" if the table is not partitioned, or if the role owns them all.
+func OwnershipSQL(ctx context.Context, conn *pgx.Conn, name string) (statements string, err error) {
+	err = conn.QueryRow(ctx, `/* walferry:owning */ select coalesce(string_agg(format('ALTER TABLE %I.%I OWNER TO %I;', nspname, relname, current_user), ' '
+			order by level, relname), '')
+		from pg_partition_tree($1::regclass) join pg_catalog.pg_class c on c.oid = relid join pg_catalog.pg_namespace s on s.oid = relnamespace
+		where not pg_has_role(relowner, 'USAGE')`, name).Scan(&statements)
+	return statements, err
+}

@@ -9,10 +9,12 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
 )
@@ -36,14 +38,16 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 		d.Add(finding.Warning, "stored values", "cannot be read: "+strings.Join(keys, ", "), "they have no effect, so a decision among them does not count",
 			"find out who wrote them to "+d.DB.Store.Place()+"; walferry does not delete them")
 	}
-	d.checkBook(ctx)
-	if err := d.checkAudit(ctx); err != nil {
+	report := database.PeekAudit(ctx, d.DB)
+	d.checkBook(ctx, report)
+	if err := d.checkAudit(ctx, report); err != nil {
 		return err
 	}
 	return d.checkIDs(ctx)
 }
 
-func (d *Database) checkBook(ctx context.Context) {
+// checkBook reports the rows that the streak or the marks do not prove, unless the latest audit, which may be nil, has.
+func (d *Database) checkBook(ctx context.Context, report *audit.Report) {
 	const name, why = "dead letters", "consumers do not have these events"
 	book, err := delivery.Open(ctx, d.DB, nil)
 	if err != nil {
@@ -58,29 +62,36 @@ func (d *Database) checkBook(ctx context.Context) {
 			"walferry dlq list", "correct their cause, and then:", "walferry dlq retry")
 	}
 	if err := book.Omission.CheckSettled(); err != nil {
-		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` deletes nothing", Err: err}})
+		d.Take(finding.List{{Status: finding.Note, Name: "left-out rows", Why: "`walferry prune` keeps them", Err: err}})
 	}
 	if why := book.WhyLost(); why != "" {
-		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle(d.DB))
+		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle)
 		return
 	}
 	var unproven, added []string
+	period := audit.Unknown
+	if report.VerifiesAll() {
+		period = audit.Verified
+	}
 	for _, t := range d.DB.Database.Outbox {
-		if parts := book.Added(t.Table); len(parts) > 0 {
+		if parts := book.Added(t.Table); len(parts) > 0 { // that may be newer than the audit
 			added = append(added, parts...)
-		} else if polled := book.Class(t.Table) != ""; polled && book.Doubts(t.Table) || !polled && !book.Whole(t.Table) {
+		} else if delivery.Decide(book.WorstFacts(t.Table, period)) == delivery.IsUnproven {
 			unproven = append(unproven, t.Table)
 		}
 	}
 	if len(added) > 0 {
 		d.Add(finding.Warning, "delivery", finding.Some(added)+" "+delivery.WhyAdded,
-			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(d.DB))
+			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
 	}
 	if len(unproven) == 0 {
 		return
 	}
 	if running := d.Running(); running != nil && running.Lost != "" {
-		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle(d.DB))
+		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
+		return
+	}
+	if book.Omission.Holds() { // the note about those rows has the advice
 		return
 	}
 	causes := "an upgrade, a gap or the publication"
@@ -88,7 +99,7 @@ func (d *Database) checkBook(ctx context.Context) {
 		causes = "an upgrade, a gap or a change of the trigger or the partitions"
 	}
 	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),
-		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle(d.DB))
+		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle)
 }
 
 // checkIDs reports ids that may repeat within a topic, and claim checks whose rows the bridge may not look up.

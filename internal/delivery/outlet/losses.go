@@ -41,14 +41,14 @@ func (s *Session) awaitDisconnect(ctx context.Context) error {
 	return nil
 }
 
-const repairHint = "`walferry reconcile --repair` publishes what the outbox tables still hold of them"
+const repairHint = "`walferry repair` publishes what the outbox tables still hold of them"
 
 // reportLost withdraws all proof of delivery, because it is not known which events are lost, and says so.
 func (s *Session) reportLost(ctx context.Context, l broker.Loss) {
 	ctx, cancel := context.WithTimeout(ctx, lossCheckInterval)
 	defer cancel()
 	if err := s.feed.Doubt(ctx, 0); err != nil {
-		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
+		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry repair` has seen them")
 	}
 	s.announceLoss(l)
 }

@@ -98,7 +98,7 @@ func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafkas
 		why, where = "the topic was deleted", "deleted "+where
 		s.deleted.Store(broker.Identity{Name: l.Topic, ID: l.DeletedID}, true)
 	} else if err := s.feed.Doubt(ctx, after.CommitLSN); err != nil {
-		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry reconcile --repair` has seen them")
+		s.DB.Log.Warn().Err(err).Msg("until walferry connects again, `walferry prune` keeps new rows unless `walferry repair` has seen them")
 	}
 	hint := repairHint
 	if after != (event.Position{}) && s.DB.Database.RetentionSlot() != "" {

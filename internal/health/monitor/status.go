@@ -198,15 +198,6 @@ type Undelivered struct {
 	ParkedKeys  int   `json:"parked_keys"`
 }
 
-// Pruned is the result of the latest attempt to delete old rows.
-type Pruned struct {
-	Time  time.Time `json:"time"`
-	Error string    `json:"error,omitempty"`
-}
-
-// Failed reports whether there is an error. p may be nil.
-func (p *Pruned) Failed() bool { return p != nil && p.Error != "" }
-
 // RetentionStatus describes the slot that retains WAL for `walferry replay`: how far back it reaches, and what it costs the server.
 type RetentionStatus struct {
 	Slot       string    `json:"slot"`

@@ -59,6 +59,9 @@ func findings(s bridge.Status) (lines []string) {
 	if s.Pruned.Failed() {
 		lines = append(lines, "old rows are not deleted: "+s.Pruned.Error)
 	}
+	for _, rows := range s.Pruned.Remaining().Reasons {
+		lines = append(lines, "kept "+rows.String()+": "+rows.Hint)
+	}
 	return lines
 }
 

@@ -2,6 +2,7 @@
 package auditing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -30,38 +31,40 @@ func (o *Options) wait() source.Wait {
 }
 
 // Run compares the outbox tables with their totals, and stores the result. It may return a result and an error. Its errors are *bridge.Error.
-func Run(ctx context.Context, o Options) (report *audit.Report, err error) {
+func Run(ctx context.Context, o Options) (*audit.Report, error) {
+	report, failed, err := o.compare(ctx)
+	if err == nil && o.Repair && report.Alarming() {
+		var repaired *audit.Report
+		repaired, err = o.repair(ctx)
+		report = cmp.Or(repaired, report)
+	}
+	return report, bridge.Explain(o.Database.Name, cmp.Or(err, failed))
+}
+
+// compare returns the result of a new audit. failed concerns only some tables.
+func (o Options) compare(ctx context.Context) (report *audit.Report, failed, err error) {
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		if err := o.Resolve(ctx, conn); err != nil {
 			return err
 		}
 		options := database.AuditOptions(o.DB, conn, o.wait())
-		options.Background, options.NeedsIndex = o.Background, o.Background
-		return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) (err error) {
-			report, err = o.run(ctx, conn, a)
-			return err
+		options.Background = o.Background
+		options.NeedsIndex = o.Background
+		return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
+			// If only one process can publish, the bridge is stopped during a repair. That then goes by the latest audit.
+			if o.Repair && o.Broker.Traits().OneWriter && a.Report().Alarming() {
+				report = a.Report()
+				return nil
+			}
+			if err := a.Compare(ctx, o.Ages); err != nil {
+				return err
+			}
+			report = a.Report()
+			failed = failures(a)
+			return a.Save(ctx)
 		})
 	})
-	return report, bridge.Explain(o.Database.Name, err)
-}
-
-func (o *Options) run(ctx context.Context, conn *pgx.Conn, a *audit.Audit) (*audit.Report, error) {
-	// If only one process can publish, the bridge is stopped during a repair. That then goes by the latest audit.
-	alone := o.Repair && o.Broker.Traits().OneWriter && a.Report().Alarming()
-	if !alone {
-		if err := a.Compare(ctx, o.Ages); err != nil {
-			return nil, err
-		}
-		if err := a.Save(ctx); err != nil {
-			return a.Report(), err
-		}
-	}
-	if found := a.Report(); o.Repair && found.Alarming() {
-		if err := o.repair(ctx, conn, a, alone); err != nil {
-			return found, err
-		}
-	}
-	return a.Report(), failures(a)
+	return report, failed, err
 }
 
 func failures(a *audit.Audit) (err error) {

@@ -16,7 +16,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
@@ -41,7 +40,7 @@ type Daemon struct {
 	first       *config.Config // the configuration of the start
 	o           Options
 	reloads     reloadMetrics
-	pruneFailed *prometheus.GaugeVec
+	pruneGauges pruneGauges
 	ended       chan struct{} // signals that a bridge has ended
 	closeAdmin  func()
 	running     sync.WaitGroup // the bridges, and the guards of those that have failed
@@ -64,9 +63,7 @@ func Open(ctx context.Context, cfg *config.Config, o Options) (d *Daemon, err er
 	o.Bridge.Metrics = bridge.NewMetrics(registry, o.Version, o.Commit)
 	d = &Daemon{first: cfg, o: o, reloads: newReloadMetrics(registry), ended: make(chan struct{}, 1)}
 	d.process, d.asked, d.obeyed = instance.ThisProcess(o.Version, cfg.Admin.Listen), make(chan request), map[string]string{}
-	d.pruneFailed = promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{
-		Namespace: "walferry", Name: "prune_failed", Help: "1 if the latest attempt to delete the rows that are older than keep has failed.",
-	}, []string{"database"})
+	d.pruneGauges = newPruneGauges(registry)
 	for _, db := range cfg.Databases {
 		d.members = append(d.members, d.newMember(cfg, db, true))
 	}

@@ -44,7 +44,7 @@ func (d *Daemon) newMember(cfg *config.Config, db config.Database, first bool) *
 	b.Options = wiring.New(cfg, db, d.o.Bridge.Log)
 	b.AcceptGap, b.AdoptSlot, b.Databases = first && d.o.Bridge.AcceptGap, first && b.AdoptSlot, len(cfg.Databases)
 	m := &member{cfg: cfg, db: db, bridge: bridge.New(b), stop: func() {}, ended: make(chan struct{})}
-	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneFailed)
+	m.upkeep = newUpkeep(d.open(m), m.bridge.Status, d.pruneGauges)
 	m.presence = d.newPresence(m)
 	return m
 }

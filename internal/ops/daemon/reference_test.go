@@ -56,7 +56,7 @@ func TestReference(t *testing.T) {
 	var m metricRows
 	bridge.NewMetrics(&m, "", "")
 	newReloadMetrics(&m)
-	m.MustRegister(d.pruneFailed)
+	newPruneGauges(&m)
 	slices.Sort(m.rows)
 
 	var states []string

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/auditing"
@@ -18,17 +20,30 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
-// upkeep audits and prunes the outbox tables while its instance publishes. It works as the commands do, on connections of its own, so the
+// upkeep audits and prunes the outbox tables, and releases their rows to other readers, while its instance publishes. It works as the commands do, on connections of its own, so the
 // bridge never waits for it.
 type upkeep struct {
 	db     database.DB
 	status func() bridge.Status
-	failed *prometheus.GaugeVec
+	gauges pruneGauges
 	pruned atomic.Pointer[monitor.Pruned]
 
-	whole, recent, pruning schedule
-	audited                time.Time // how far the last successful audit has come, by Postgres' clock
-	lost                   string    // the last loss at the broker
+	whole, recent, pruning, releasing schedule
+	audited                           time.Time // how far the last successful audit has come, by Postgres' clock
+	lost                              string    // the last loss at the broker
+}
+
+// pruneGauges are the metrics of the option keep.
+type pruneGauges struct{ failed, kept *prometheus.GaugeVec }
+
+func newPruneGauges(registry prometheus.Registerer) pruneGauges {
+	gauge := func(name, help string, labels ...string) *prometheus.GaugeVec {
+		return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{Namespace: "walferry", Name: name, Help: help}, labels)
+	}
+	return pruneGauges{
+		failed: gauge("prune_failed", "1 if the latest attempt to delete the rows that are older than keep has failed.", "database"),
+		kept:   gauge("prune_kept_rows", "Rows older than keep that the latest attempt to delete them has left.", "database", "reason"),
+	}
 }
 
 // schedule spaces the runs of a task. The first ones follow each other quickly, so that a new deployment soon has a result.
@@ -64,12 +79,13 @@ func (s *schedule) run(task func() error) {
 	s.next = time.Now().Add(max(s.pause, rest))
 }
 
-func newUpkeep(db database.DB, status func() bridge.Status, failed *prometheus.GaugeVec) *upkeep {
+func newUpkeep(db database.DB, status func() bridge.Status, gauges pruneGauges) *upkeep {
 	u := &upkeep{
-		db: db, status: status, failed: failed,
-		whole:   schedule{every: time.Hour, rest: 200},
-		recent:  schedule{every: recentEvery, pause: recentEvery, rest: 1},
-		pruning: schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
+		db: db, status: status, gauges: gauges,
+		whole:     schedule{every: time.Hour, rest: 200},
+		recent:    schedule{every: recentEvery, pause: recentEvery, rest: 1},
+		pruning:   schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
+		releasing: schedule{every: recentEvery, rest: 50},
 	}
 	u.db.DialPostgres = u.dial
 	return u
@@ -79,7 +95,8 @@ func newUpkeep(db database.DB, status func() bridge.Status, failed *prometheus.G
 func (u *upkeep) run(ctx context.Context) error {
 	audits, prunes := u.db.Database.Audit, u.db.Database.Keep > 0
 	defer u.forgetPruned()
-	for ; (audits || prunes) && ctx.Err() == nil; wait.For(ctx, time.Second) {
+	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
+	for ; (audits || prunes || hasTables) && ctx.Err() == nil; wait.For(ctx, time.Second) {
 		s := u.status()
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)
@@ -88,6 +105,8 @@ func (u *upkeep) run(ctx context.Context) error {
 		case s.State == bridge.OnStandby:
 			u.forgetPruned()
 		case s.State != bridge.Streaming:
+		case hasTables && u.releasing.due():
+			u.releasing.run(func() error { return u.release(ctx) })
 		case prunes && u.pruning.due() && (!audits || u.pruning.next.Before(u.whole.next)):
 			u.pruning.run(func() error { return u.prune(ctx) })
 		case audits && u.whole.due():
@@ -117,25 +136,62 @@ func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
 	return err
 }
 
+func (u *upkeep) release(ctx context.Context) error {
+	log := u.db.Log
+	say := func(line string) { log.Debug().Str("task", "release").Msg(line) }
+	err := prune.Release(ctx, prune.Options{DB: u.db, Timeout: upkeepTimeout, Say: say})
+	if errors.Is(err, prune.ErrUnreleased) && ctx.Err() == nil && !errors.Is(err, audit.ErrGaveWay) {
+		log.Warn().Err(err).Msg("another walferry keeps rows that this one may have passed; that is repeated later")
+	}
+	return err
+}
+
 func (u *upkeep) prune(ctx context.Context) error {
 	log := u.db.Log
-	say := func(line string) { log.Info().Str("task", "prune").Msg(line) }
-	err := prune.Run(ctx, prune.Options{DB: u.db, Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout, Say: say})
+	var kept monitor.Kept
+	err := prune.Run(ctx, prune.Options{
+		DB: u.db, Keep: u.db.Database.Keep, Background: true, Timeout: upkeepTimeout,
+		Say: func(line string) { log.Info().Str("task", "prune").Msg(line) },
+		Pruned: func(table prune.Result) {
+			for _, rows := range table.Reasons {
+				kept.Add(rows)
+			}
+		},
+	})
 	if ctx.Err() != nil || errors.Is(err, audit.ErrGaveWay) {
 		return err
 	}
-	result, failed := &monitor.Pruned{Time: time.Now()}, 0.0
+	result := &monitor.Pruned{Time: time.Now()}
+	if kept.Rows > 0 {
+		result.Kept = &kept
+	}
 	if err != nil {
 		log.Warn().Err(err).Msg("old rows could not all be deleted; that is repeated later")
-		result.Error, failed = err.Error(), 1
+		result.Error = err.Error()
 	}
 	u.pruned.Store(result)
-	u.failed.WithLabelValues(u.db.Database.Name).Set(failed)
+	u.gauges.show(u.db.Database.Name, result)
 	return err
+}
+
+func (g pruneGauges) show(database string, result *monitor.Pruned) {
+	failed := 0.0
+	if result.Failed() {
+		failed = 1
+	}
+	g.failed.WithLabelValues(database).Set(failed)
+	kept := map[string]int64{}
+	for _, rows := range result.Remaining().Reasons {
+		kept[rows.Reason] = rows.Rows
+	}
+	for fate := delivery.Done + 1; fate < delivery.Fates; fate++ {
+		g.kept.WithLabelValues(database, fate.String()).Set(float64(kept[fate.String()]))
+	}
 }
 
 func (u *upkeep) forgetPruned() {
 	if u.pruned.Swap(nil) != nil {
-		u.failed.DeleteLabelValues(u.db.Database.Name)
+		u.gauges.failed.DeleteLabelValues(u.db.Database.Name)
+		u.gauges.kept.DeletePartialMatch(prometheus.Labels{"database": u.db.Database.Name})
 	}
 }

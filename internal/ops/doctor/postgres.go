@@ -58,6 +58,9 @@ func (p *postgres) checkSource(ctx context.Context) {
 	}
 	defer func() { _ = p.Conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
 	wiring.Diagnose(ctx, &p.Database)
+	if ctx.Err() == nil && !p.Conn.IsClosed() {
+		p.checkReaders(ctx)
+	}
 }
 
 // rejected finds the client's address in "no pg_hba.conf entry for host …", in any language.

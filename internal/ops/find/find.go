@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
@@ -49,6 +50,8 @@ type run struct {
 	decided    *bridge.PoisonNote // the event of a halt that `walferry dlq add` has ended
 	neighbours map[string]*run    // see neighbour
 	byKey      bool               // no id was given; Options.ID is then that of the event at hand
+	resolved   database.DB        // with the tables of its patterns
+	uncompared bool               // a comparison with the totals has failed
 	blind      bool               // an outbox table could not be read
 }
 
@@ -196,8 +199,10 @@ func (r *run) judge(ctx context.Context, e *Event, found outcome) {
 		} else {
 			e.Reason = r.whyWaiting(e)
 		}
+	case e.inAlarm:
+		e.Reason = "the audit has found unsent rows in its period, and " + found.why + ": " + audit.RepairHint
 	case e.state == delivery.Delivered && found.absent:
-		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry reconcile` looks for lost records"
+		e.state, e.Reason = delivery.Unknown, "the broker has acknowledged it, but "+found.why+": `walferry repair` publishes it if the broker has lost it"
 	case e.state == delivery.Delivered:
 		e.Reason = "the broker has acknowledged it, but its place is unknown: " + found.why
 	case e.Table != "":

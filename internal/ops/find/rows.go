@@ -12,8 +12,11 @@ import (
 
 	"github.com/walferry/walferry/checkpoint"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -42,6 +45,7 @@ func (r *run) readRows(ctx context.Context) error {
 		return err
 	}
 	defer snapshot.Close(ctx)
+	r.resolved = o
 	var queries []table.Query
 	for _, q := range book.Classify(o.Queries()) {
 		q, possible, err := r.narrow(ctx, snapshot, q)
@@ -75,13 +79,53 @@ func (r *run) readRows(ctx context.Context) error {
 			}
 		}
 		if book != nil {
-			e.state, err = book.Row(t)
+			err = r.weigh(ctx, book, t, e)
 		}
 		if err == nil && e.state == delivery.HeldBack {
 			e.state, err = r.heldOrWaiting(ctx, proof.Rows.Tables[t.Table()], t)
 		}
 		return err
 	})
+}
+
+// weigh sets the state of a row's event by delivery.Decide. It compares the row's period with its totals only if that may end a doubt.
+func (r *run) weigh(ctx context.Context, book *delivery.Book, t *table.Row, e *Event) (err error) {
+	if e.state, err = book.Row(t); err != nil {
+		return err
+	}
+	facts, err := book.Facts(t, survey.Stored(r.resolved, r.values).Verdicts.Of(t))
+	if err == nil && delivery.Decide(facts) == delivery.IsUnproven && r.Database.Audit && !facts.MayBeLost {
+		facts, err = book.Facts(t, r.compare(ctx, t))
+	}
+	switch fate := delivery.Decide(facts); {
+	case fate == delivery.IsInAlarm && facts.MayBeMissing():
+		e.state = delivery.Unknown
+		e.inAlarm = true
+	case e.state != delivery.Unknown:
+	case fate == delivery.IsLeftOut:
+		e.state = delivery.LeftOut
+	case fate == delivery.Done:
+		e.state = delivery.Delivered
+	}
+	return err
+}
+
+// compare returns the verdict on a row's period. It is audit.Unknown if no bridge answers soon.
+func (r *run) compare(ctx context.Context, t *table.Row) audit.Verdict {
+	db := r.resolved
+	ages := database.AuditTables(db.Settings, db.Database.Outbox)[t.Event.Source].Around(&t.Event)
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout/2)
+	defer cancel()
+	if r.uncompared || t.Unsent {
+		return audit.Unknown
+	}
+	var totals survey.Totals
+	err := db.WithSQL(ctx, func(conn *pgx.Conn) (err error) {
+		totals, err = survey.Compare(ctx, db, conn, source.Wait{Command: "find", Timeout: catchUp}, ages)
+		return err
+	})
+	r.uncompared = err != nil
+	return totals.Verdicts.Of(t)
 }
 
 // heldOrWaiting asks whether a polled row that is not sent meets progress.where now.

@@ -19,16 +19,16 @@ func (o Options) wait(command string) source.Wait {
 	return source.Wait{Command: command, Timeout: o.Timeout, Say: o.Say}
 }
 
-// withAudit compares the rows up to the cutoff with their totals, and gives each table its result. It then calls remove, and subtracts the
+// withAudit compares the rows of some ages with their totals, and gives each table its result. It then calls remove, and subtracts the
 // rows that were removed. own has walferry's role.
-func (o Options) withAudit(ctx context.Context, own *pgx.Conn, tables []*pruned, cutoff time.Time, remove func(context.Context) error) error {
+func (o Options) withAudit(ctx context.Context, own *pgx.Conn, tables []*pruned, ages audit.Span, remove func(context.Context) error) error {
 	if !o.audited || len(tables) == 0 {
 		return remove(ctx)
 	}
 	options := database.AuditOptions(o.DB, own, o.wait("prune"))
 	options.Conn, options.Background = tables[0].conn, o.Background
 	return audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error {
-		if err := a.Compare(ctx, audit.Until(cutoff)); err != nil {
+		if err := a.Compare(ctx, ages); err != nil {
 			return err
 		}
 		for i, result := range a.Results() {
@@ -47,16 +47,6 @@ func (o Options) withAudit(ctx context.Context, own *pgx.Conn, tables []*pruned,
 			o.Say(fmt.Sprintf("the periods of the deleted rows become unknown to the audit: %v", err))
 		}
 		return err
-	})
-}
-
-// settleTotals makes the totals agree with the tables.
-func (o Options) settleTotals(ctx context.Context, conn *pgx.Conn) error {
-	if !o.audited {
-		return nil
-	}
-	return audit.With(ctx, database.AuditOptions(o.DB, conn, o.wait("settle")), func(ctx context.Context, a *audit.Audit) error {
-		return a.Settle(ctx)
 	})
 }
 

@@ -15,13 +15,14 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/spill"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
 
-// judge decides which old rows must stay.
+// judge collects the facts about rows, and asks delivery.Decide.
 type judge struct {
 	*delivery.Book
 	// held has the hashed keys of rows that are not settled. It is nil unless a topic is compacted. Once a tombstone is gone, only the other rows of
@@ -31,67 +32,78 @@ type judge struct {
 
 // row is what prune reads of a row.
 type row struct {
-	ctid    string
-	key     []byte
-	state   delivery.State
-	class   []byte // see table.Row.Class; empty unless the table is polled
-	suspect bool   // its period may have unsent rows
+	delivery.Sketch
+	ctid   string
+	key    []byte
+	period audit.Verdict
 }
 
-// kept counts the old rows that stay, by the reason.
-type kept struct{ letters, unknown, evidence, unsent, suspect int64 }
+// maxPayload is the size up to which a payload is read to find out whether its row is left out.
+const maxPayload = 8 << 20
 
 // eachRow visits the rows of a FROM clause.
 func (t *pruned) eachRow(ctx context.Context, from string, visit func(*row) error) error {
 	text := func(role int, needed bool) string {
 		if !needed || t.outbox.Columns[role] == "" {
-			return "null"
+			return "null::text"
 		}
-		return "format('%s', " + replication.QuoteIdentifier(t.outbox.Columns[role]) + ")"
+		return fmt.Sprintf("case when num_nulls(%s) = 0 then format('%%s', %[1]s) end", replication.QuoteIdentifier(t.outbox.Columns[role]))
+	}
+	payload := text(decode.RolePayload, t.judge.NeedsPayload())
+	columns := []string{
+		"ctid::text",
+		"tableoid",
+		table.FullXID("xmin", next),
+		text(decode.RoleID, t.judge.Open > 0 || t.judge.NeedsPayload()),
+		text(decode.RoleAggregateID, t.judge.held != nil),
+		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"),
+		t.audit.VerdictSQL(),
+		fmt.Sprintf("left(%s, %d)", payload, maxPayload),
 	}
 	var (
-		r        row
-		relation uint32
-		xid      int64
-		id       []byte
+		r     = row{Sketch: delivery.Sketch{Table: t.outbox.Table}}
+		class []byte
 	)
-	rows, _ := t.conn.Query(ctx, fmt.Sprintf(`/* walferry:rows */ select ctid::text, tableoid, %s, %s, %s, %s, %s is true %s`, // ForEachRow returns the error
-		table.FullXID("xmin", next), text(decode.RoleID, t.judge.Open > 0), text(decode.RoleAggregateID, t.judge.held != nil),
-		cmp.Or(t.judge.Class(t.outbox.Table), "null::text"), cmp.Or(t.audit.Held(), "false"), from))
-	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &relation, &xid, &id, &r.key, &r.class, &r.suspect}, func() (err error) {
-		if r.state, err = t.judge.Glance(t.outbox.Table, relation, uint64(xid), id); err != nil {
-			return err
+	rows, _ := t.conn.Query(ctx, "/* walferry:rows */ select "+strings.Join(columns, ", ")+" "+from) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&r.ctid, &r.Relation, &r.XID, &r.ID, &r.key, &class, &r.period, &r.Payload}, func() error {
+		r.Class = 0
+		if len(class) > 0 {
+			r.Class = class[0]
 		}
-		if len(r.class) > 0 && !r.state.Open() {
-			r.state = t.judge.polledState(t.outbox.Table, r.class[0], uint64(xid))
-		}
+		r.TooLarge = len(r.Payload) >= maxPayload
 		return visit(&r)
 	})
 	return err
 }
 
-// keeps reports whether a row must stay, and counts it if so.
-func (j *judge) keeps(r *row, counts *kept) (bool, error) {
-	switch {
-	case r.state.Open():
-		counts.letters++
-	case r.state == delivery.Waiting && len(r.class) > 0:
-		counts.unsent++
-	case r.suspect:
-		counts.suspect++
-	case !r.state.Settled():
-		counts.unknown++
-	case j.held == nil:
-		return false, nil
-	default:
-		open, err := j.HasOpen(r.key)
-		held, heldErr := j.held.First(hashOf(r.key))
-		if err = cmp.Or(err, heldErr); err != nil || !open && held == nil {
-			return err != nil, err
-		}
-		counts.evidence++
+// decide returns the fate of a row that the bridge has passed.
+func (t *pruned) decide(r *row) (delivery.Fate, error) {
+	facts, err := t.judge.FactsOfSketch(r.Sketch, r.period)
+	if err != nil {
+		return delivery.IsUnproven, err
 	}
-	return true, nil
+	if facts.Evidence, err = t.judge.isEvidence(r.key); err != nil {
+		return delivery.IsUnproven, err
+	}
+	blocking := slices.IndexFunc(t.others, func(e readers.Entry) bool { return !e.Releases(r.XID) })
+	facts.OtherReader = blocking >= 0
+	fate := delivery.Decide(facts)
+	if fate == delivery.IsUnreleased {
+		t.blocker = &t.others[blocking]
+	}
+	return fate, nil
+}
+
+// isEvidence reports whether a compacted topic needs the rows of a key.
+func (j *judge) isEvidence(key []byte) (bool, error) {
+	if j.held == nil {
+		return false, nil
+	}
+	if open, err := j.HasOpen(key); open || err != nil {
+		return open, err
+	}
+	held, err := j.held.First(hashOf(key))
+	return held != nil, err
 }
 
 const hashBytes = 16
@@ -103,7 +115,8 @@ func hashOf(key []byte) []byte {
 
 // holdKeys fills j.held, if that is needed.
 func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) error {
-	tables = slices.DeleteFunc(slices.Clone(tables), func(t *pruned) bool { return j.Whole(t.outbox.Table) && t.audit.Held() == "" })
+	allSettled := func(t *pruned) bool { return j.Whole(t.outbox.Table) && !t.audit.Holds() && !j.Omission.Holds() }
+	tables = slices.DeleteFunc(slices.Clone(tables), allSettled)
 	if j.Open == 0 && len(tables) == 0 {
 		return nil
 	}
@@ -118,8 +131,10 @@ func (j *judge) holdKeys(ctx context.Context, o database.DB, tables []*pruned) e
 				return err
 			}
 			return t.eachRow(ctx, "from "+t.name+" as t", func(r *row) error {
-				if r.state != delivery.Unknown && !r.suspect {
-					return nil
+				facts, err := j.FactsOfSketch(r.Sketch, r.period)
+				mayBePublished := facts.MayBeMissing() || facts.Period.Holds() || delivery.Decide(facts) == delivery.IsLeftOut
+				if err != nil || !mayBePublished {
+					return err
 				}
 				return j.held.Add(hashOf(r.key))
 			})
@@ -152,27 +167,8 @@ func anyCompacted(ctx context.Context, o database.DB) (bool, error) {
 }
 
 func (j *judge) close() {
+	j.Close()
 	if j.held != nil {
 		j.held.Close()
 	}
-}
-
-// summary continues the summary of a table.
-func (k kept) summary(o database.DB) (text string) {
-	if k.letters > 0 {
-		text += plural.Sprintf("; kept %d old row{|s} of open dead letters: `walferry dlq retry` settles {it|them}", k.letters)
-	}
-	if k.unsent > 0 {
-		text += plural.Sprintf("; kept %d old row{|s} that polling has not sent", k.unsent)
-	}
-	if k.suspect > 0 {
-		text += plural.Sprintf("; kept %d old row{|s} of periods that have unsent rows, or may have: `walferry audit` names them", k.suspect)
-	}
-	if k.evidence > 0 {
-		text += plural.Sprintf("; kept %d old row{|s} until the other events of their keys are settled, because a topic is compacted", k.evidence)
-	}
-	if k.unknown > 0 {
-		text += plural.Sprintf("; kept %d old {row that is|rows that are} not known to be delivered: %s", k.unknown, delivery.HowToSettle(o))
-	}
-	return text
 }

@@ -86,16 +86,18 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(map[bool]string{true: "{100,101,102}", false: "{}"}[len(s.rows) == 0])
 		result.OIDs[0] = bigints
 	case "leaves":
-		add(leafNames[expiredLeaf], "outbox", 1, true)
-		add(leafNames[presentLeaf], "outbox", 1, false)
+		add(leafNames[expiredLeaf], "outbox", 1, true, expiredLeaf)
+		add(leafNames[presentLeaf], "outbox", 1, false, presentLeaf)
+	case "readers":
+		add(false, walsender.JSON("{}"), int(s.nextXID))
 	case "left":
 		add(0, 0)
 	case "removable":
 		add(!slices.ContainsFunc(rows, func(r *modelRow) bool { return !selects(sql, r) }))
 	case "rows":
 		for _, r := range slices.DeleteFunc(rows, func(r *modelRow) bool { return !selects(sql, r) }) {
-			add(r.ctid(), r.leaf, int(r.xid), ifSelected(sql, `"id"`, r.id), ifSelected(sql, `"aggregateid"`, r.key), ifSelected(sql, classSQL, string(r.class)), false)
-			result.OIDs[3], result.OIDs[4], result.OIDs[5] = text, text, text
+			add(r.ctid(), r.leaf, int(r.xid), ifSelected(sql, `"id"`, r.id), ifSelected(sql, `"aggregateid"`, r.key), ifSelected(sql, classSQL, string(r.class)), 0, walsender.JSON(""))
+			result.OIDs[3], result.OIDs[4], result.OIDs[5], result.OIDs[7] = text, text, text, text
 		}
 	case "prune", "truncate", "drop":
 		for _, r := range rows {

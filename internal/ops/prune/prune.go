@@ -1,9 +1,9 @@
-// Package prune removes old rows from outbox tables, but only rows that are known to be settled: see package delivery.
+// Package prune removes old rows from outbox tables, but only those that delivery.Decide releases.
 //
 // It takes a transaction snapshot, and waits until the slot has confirmed all WAL before it. Transactions below the snapshot's xmin had
 // ended by then, so the bridge has passed them. A row's age proves nothing: a row with an old ID may have been committed a moment ago.
 //
-// With the audit, it then compares the old rows with their totals, and keeps each period that has unsent rows: see audit.go.
+// With the audit, it then compares the old rows with their totals: see audit.go. release.go tells other readers of a table which rows they may delete.
 package prune
 
 import (
@@ -18,11 +18,10 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
-	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -46,122 +45,135 @@ func Run(ctx context.Context, o Options) error {
 		o.Say("no outbox table is configured, so there is nothing to prune")
 		return nil
 	}
-	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		server, err := o.Source().ReadServer(ctx, conn)
+	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
+		if err := o.Resolve(ctx, own); err != nil {
+			return err
+		}
+		p, err := o.begin(ctx, own)
 		if err != nil {
 			return err
 		}
-		snapshot, streak, err := o.awaitProof(ctx, conn, "prune", false)
-		if err != nil {
-			return err
-		}
-		book, err := delivery.Open(ctx, o.DB, streak)
-		if err != nil {
-			return err
-		}
-		defer book.Close()
-		if err := book.Omission.CheckSettled(); err != nil {
-			return err
-		}
-		if _, err := book.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
-			return err
-		}
-		if why := book.WhyLost(); why != "" {
-			o.Say(why + ", so no row counts as delivered")
-		}
-		horizon, _, _ := table.SnapshotLimits(snapshot)
-		return o.pruneTables(ctx, conn, server, horizon, &judge{Book: book})
+		defer p.close(ctx)
+		return p.prune(ctx)
 	}))
 }
 
-// AssumeDelivered records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.
-func AssumeDelivered(ctx context.Context, o Options) error {
-	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
-		lost, err := delivery.LostTopics(ctx, o.DB)
-		if err != nil {
-			return err
-		}
-		snapshot, streak, err := o.awaitProof(ctx, conn, "settle", true)
-		if err != nil {
-			return err
-		}
-		expired, err := state.Expired(ctx, o.Letters)
-		if err != nil {
-			return err
-		}
-		s := delivery.NewSettlement(o.DB, snapshot, expired)
-		s.Lost = lost
-		if err := s.Save(ctx, o.DB, streak); err != nil {
-			return err
-		}
-		if err := streak.SettleOmission(ctx, o.DB); err != nil {
-			return err
-		}
-		if err := o.settleTotals(ctx, conn); err != nil {
-			return err
-		}
-		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", len(s.Owed), s.Checked))
-		return nil
-	}))
+// pass is one look at the rows of all tables.
+type pass struct {
+	Options
+	own     *pgx.Conn // has walferry's role
+	conn    *pgx.Conn // reads and deletes the rows
+	server  replication.Server
+	horizon uint64 // the bridge has passed the transactions below it
+	cutoff  time.Time
+	judge   *judge
+	tables  []*pruned
 }
 
-// awaitProof resolves the patterns of o, and calls source.Source.AwaitProof. It returns the snapshot of the moment.
-func (o *Options) awaitProof(ctx context.Context, conn *pgx.Conn, command string, all bool) (snapshot string, _ *delivery.Streak, _ error) {
-	if err := o.Resolve(ctx, conn); err != nil {
-		return "", nil, err
+// begin waits for the bridge, and collects what is recorded about the rows. Resolve the patterns of o first.
+func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) {
+	p := &pass{Options: o, own: own}
+	defer func() {
+		if err != nil {
+			p.close(ctx)
+		}
+	}()
+	if p.server, err = o.Source().ReadServer(ctx, own); err != nil {
+		return nil, err
 	}
-	now, proof, err := o.Source().AwaitProof(ctx, conn, o.wait(command), all)
+	now, proof, err := o.Source().AwaitProof(ctx, own, o.wait("prune"), false)
 	if err = cmp.Or(err, proof.Err()); err != nil {
-		return "", nil, err
+		return nil, err
 	}
-	o.audited = o.Database.Audit || audit.InUse(proof.Values, o.CheckpointKey())
-	return now.Snapshot, delivery.StreakOf(o.DB, proof), nil
+	p.horizon, _, _ = table.SnapshotLimits(now.Snapshot)
+	p.audited = o.Database.Audit || audit.InUse(proof.Values, o.CheckpointKey())
+	book, err := delivery.Open(ctx, o.DB, delivery.StreakOf(o.DB, proof))
+	if err != nil {
+		return nil, err
+	}
+	p.judge = &judge{Book: book}
+	if _, err := book.AwaitUpdates(ctx, o.DB, o.Say); err != nil {
+		return nil, err
+	}
+	if why := book.WhyLost(); why != "" {
+		o.Say(why + ", so no row counts as delivered")
+	}
+	if err := p.connect(ctx); err != nil {
+		return nil, err
+	}
+	for _, outbox := range o.Database.Outbox {
+		t := newTable(p.conn, p.judge, outbox, p.cutoff, p.horizon, o.DryRun)
+		t.background = o.Background
+		p.tables = append(p.tables, t)
+	}
+	return p, nil
 }
 
-// pruneTables removes old rows of transactions below the horizon.
-func (o Options) pruneTables(ctx context.Context, own *pgx.Conn, server replication.Server, horizon uint64, j *judge) error {
-	cfg := own.Config()
-	if o.Admin != nil {
-		cfg = o.Admin.Copy()
-		cfg.Database = server.Database
+// connect opens p.conn, and sets the cutoff by the server's clock.
+func (p *pass) connect(ctx context.Context) (err error) {
+	cfg := p.own.Config()
+	if p.Admin != nil {
+		cfg = p.Admin.Copy()
+		cfg.Database = p.server.Database
 	}
-	conn, err := o.ConnectAs(ctx, cfg)
+	if p.conn, err = p.ConnectAs(ctx, cfg); err != nil {
+		return err
+	}
+	reached, err := p.Source().ReadServer(ctx, p.conn)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = conn.Close(ctx) }() // everything is committed
-	reached, err := o.Source().ReadServer(ctx, conn)
-	if err != nil {
-		return err
-	}
-	if !reached.Same(&server) {
+	if !reached.Same(&p.server) {
 		return hint.Errorf("make sure that all DSNs lead to the primary, and run it again", "the tables and the slot were reached on different servers")
 	}
 	var now time.Time
-	if err := conn.QueryRow(ctx, `/* walferry:now */ select to_json(now())`).Scan(&now); err != nil {
+	if err := p.conn.QueryRow(ctx, `/* walferry:now */ select to_json(now())`).Scan(&now); err != nil {
 		return fmt.Errorf("read the server's clock: %w", err)
 	}
-	var tables []*pruned
-	for _, outbox := range o.Database.Outbox {
-		t := newTable(conn, j, outbox, now.Add(-o.Keep), horizon, o.DryRun)
-		t.background = o.Background
-		tables = append(tables, t)
+	p.cutoff = now.Add(-p.Keep)
+	return nil
+}
+
+func (p *pass) close(ctx context.Context) {
+	if p.conn != nil {
+		_ = p.conn.Close(ctx) // everything is committed
 	}
-	return o.withAudit(ctx, own, tables, now.Add(-o.Keep), func(ctx context.Context) error { return o.remove(ctx, j, tables) })
+	if p.judge != nil {
+		p.judge.close()
+	}
+}
+
+// prune removes the old rows that neither this database nor another reader needs.
+func (p *pass) prune(ctx context.Context) error {
+	list, err := readers.Read(ctx, p.own, &p.Database)
+	if err != nil {
+		return err
+	}
+	for _, t := range p.tables {
+		t.others = list.Others(t.outbox.Table, p.server.SystemID)
+		t.announce = func(ctx context.Context, r readers.Removed) error {
+			if err := list.Announce(ctx, p.own, t.outbox.Table, r); !lacksRight(err) {
+				return err
+			}
+			return nil // without that right, pollers warn of the deletion
+		}
+	}
+	return p.withAudit(ctx, p.own, p.tables, audit.Until(p.cutoff), p.remove)
 }
 
 // remove prunes the tables. If one fails, it continues with the others.
-func (o Options) remove(ctx context.Context, j *judge, tables []*pruned) (err error) {
-	defer j.close()
-	if err := j.holdKeys(ctx, o.DB, tables); err != nil {
+func (p *pass) remove(ctx context.Context) (err error) {
+	if err := p.judge.holdKeys(ctx, p.DB, p.tables); err != nil {
 		return err
 	}
-	for _, t := range tables {
+	for _, t := range p.tables {
 		failed := t.prune(ctx)
-		if failed == nil && (!o.Background || t.kept != kept{}) || t.deleted > 0 || t.dropped > 0 {
-			o.Say(t.summary() + t.kept.summary(o.DB))
-			if o.Pruned != nil {
-				o.Pruned(t.result())
+		eventful := t.deleted > 0 || t.dropped > 0 || t.kept != kept{}
+		if eventful || failed == nil && !p.Background {
+			result := t.result(ctx)
+			p.Say(t.summary(result))
+			if p.Pruned != nil {
+				p.Pruned(result)
 			}
 		}
 		err = errors.Join(err, t.explain(ctx, failed))

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/pgoutput"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -176,7 +177,7 @@ func (s *scene) settle() {
 	for _, r := range s.committed() {
 		r.givenUp = r.givenUp || r.passed && r.letter == nil
 	}
-	s.must(AssumeDelivered(s.t.Context(), s.options()))
+	s.must(survey.Settle(s.t.Context(), survey.Options{DB: s.db, Timeout: time.Minute, Say: s.options().Say}))
 	s.doubted = false
 }
 

@@ -13,8 +13,10 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/diagnosis"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -46,9 +48,13 @@ type pruned struct {
 	// expired is an SQL condition on the string `bound`, a partition's upper bound: the partition can only hold old rows.
 	expired string
 
-	deleted, undated, unconfirmed int64 // rows
-	dropped, busy                 int   // partitions
-	kept                          kept
+	others   []readers.Entry                              // the other readers of the table
+	announce func(context.Context, readers.Removed) error // precedes each removal
+
+	deleted, undated int64 // rows
+	dropped, busy    int   // partitions
+	kept             kept
+	blocker          *readers.Entry // one of others that has not released an old row
 }
 
 func newTable(conn *pgx.Conn, j *judge, outbox config.Outbox, cutoff time.Time, horizon uint64, dryRun bool) *pruned {
@@ -75,13 +81,20 @@ func newTable(conn *pgx.Conn, j *judge, outbox config.Outbox, cutoff time.Time, 
 type leaf struct {
 	Name, Parent string // quoted; Parent is empty if it is no partition
 	Pages        int64
-	Expired      bool // its range can only hold old rows
+	Expired      bool   // its range can only hold old rows
+	File         uint32 // changes when rows get other places
+}
+
+// fromStep returns a FROM clause for the rows of the step that begins at a page.
+func (l leaf) fromStep(page int64) string {
+	return fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
 }
 
 func (t *pruned) leaves(ctx context.Context) ([]leaf, error) {
 	rows, _ := t.conn.Query(ctx, `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
 			pg_relation_size(c.oid) / current_setting('block_size')::int,
-			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (`+t.expired+`) is true else false end
+			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (`+t.expired+`) is true else false end,
+			c.relfilenode
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$') as bound
 		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by 1`, t.name, t.column)
@@ -127,6 +140,9 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 	done, err := t.ifRemovable(ctx, l, l.Name+" in share row exclusive mode", "lock table "+l.Name+" nowait; truncate ")
 	if done && !t.dryRun {
 		t.audit.Subtract(rows)
+		if err := t.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
+			return err
+		}
 		done, err = t.ifRemovable(ctx, l, "only "+l.Parent+", "+l.Name, "drop table ")
 	}
 	switch refused, ok := errors.AsType[*pgconn.PgError](err); {
@@ -149,8 +165,8 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 			return err
 		}
 		return t.eachRow(ctx, "from only "+l.Name+" as t", func(r *row) error {
-			keep, err := t.judge.keeps(r, &kept{})
-			removable = removable && !keep
+			fate, err := t.decide(r)
+			removable = removable && fate == delivery.Done
 			return err
 		})
 	}
@@ -212,7 +228,7 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Re
 			return deleted, err
 		}
 	}
-	pages := fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
+	pages := l.fromStep(page)
 	passed := " and " + t.old + " and " + t.passed(l)
 	var undated, unconfirmed int64
 	err = t.conn.QueryRow(ctx, fmt.Sprintf(`/* walferry:left */ select count(*) filter (where (%s) is not true), count(*) filter (where %s and not %s) %s`,
@@ -220,50 +236,27 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Re
 	if err != nil {
 		return deleted, err
 	}
-	t.undated, t.unconfirmed = t.undated+undated, t.unconfirmed+unconfirmed
+	t.undated += undated
+	t.kept[delivery.IsNotPassed] += unconfirmed
 	var places []string
 	err = t.eachRow(ctx, pages+passed, func(r *row) error {
-		keep, err := t.judge.keeps(r, &t.kept)
-		if !keep {
+		fate, err := t.decide(r)
+		if fate == delivery.Done {
 			places = append(places, r.ctid)
+		} else {
+			t.kept[fate]++
 		}
 		return err
 	})
 	if err != nil || t.dryRun || len(places) == 0 {
 		return audit.Removal{Rows: int64(len(places))}, err
 	}
+	if err := t.announce(ctx, readers.Removed{Rows: int64(len(places))}); err != nil {
+		return deleted, err
+	}
 	// A hidden array makes the planner choose a scan by place. A row that has taken the place of another is not confirmed.
 	chosen := `(select '{"` + strings.Join(places, `","`) + `"}'::tid[])::tid[]`
 	return t.delete(ctx, `/* walferry:prune */ delete from only `+l.Name+` as t where ctid = any(`+chosen+`)`+passed)
-}
-
-// Result is what was removed from one table. After a dry run, it is what would be removed.
-type Result struct {
-	Table   string `json:"table"`
-	Deleted int64  `json:"deleted_rows"`
-	Dropped int    `json:"dropped_partitions"`
-	Kept    int64  `json:"kept_rows"` // old enough, but not known to be delivered, or still needed
-}
-
-func (t *pruned) result() Result {
-	k := t.kept
-	return Result{t.outbox.Table, t.deleted, t.dropped, t.unconfirmed + k.letters + k.unknown + k.evidence + k.unsent + k.suspect}
-}
-
-// summary says what was removed, and what was left for the next run.
-func (t *pruned) summary() string {
-	text := plural.Sprintf("table %s: deleted %d row{|s}, dropped %d partition{|s}", t.name, t.deleted, t.dropped)
-	if t.dryRun {
-		text = plural.Sprintf("table %s: would delete %d row{|s} and drop %d partition{|s}", t.name, t.deleted, t.dropped)
-	}
-	if t.unconfirmed > 0 {
-		text += plural.Sprintf("; %d old {row stays|rows stay} until the next run, because {it was|they were} written just now "+
-			"or after a transaction that is still open", t.unconfirmed)
-	}
-	if t.busy > 0 {
-		text += plural.Sprintf("; %d {partition stays|partitions stay} until the next run, because other transactions hold locks", t.busy)
-	}
-	return text
 }
 
 // explain adds to an error of Postgres what the user can do about it.
@@ -289,6 +282,9 @@ func (t *pruned) explain(ctx context.Context, err error) error {
 
 // missingRight says how the role gets access to all rows. Postgres has one code for a missing privilege and for row-level security.
 func (t *pruned) missingRight(ctx context.Context) string {
+	if advice := t.missingOwnership(ctx); advice != "" {
+		return advice
+	}
 	var role, hidden string
 	var forced bool
 	err := t.conn.QueryRow(ctx, `/* walferry:hidden */ select current_user::text, c.oid::regclass::text, relforcerowsecurity from pg_catalog.pg_class c
@@ -296,10 +292,24 @@ func (t *pruned) missingRight(ctx context.Context) string {
 		order by relforcerowsecurity desc limit 1`, t.name).Scan(&role, &hidden, &forced)
 	bypass := "ALTER ROLE " + replication.QuoteIdentifier(role) + " BYPASSRLS"
 	switch {
+	case err != nil && t.background:
+		return "GRANT SELECT, DELETE ON " + t.name + " to walferry's role, or let `walferry init --admin-dsn` do that"
 	case err != nil:
 		return "pass the table's owner with --admin-dsn. If it has no partitions, it is enough to GRANT SELECT, DELETE ON " + t.name + " to walferry's role"
 	case forced:
 		return "row-level security applies even to the owner of " + hidden + ": " + bypass + ", or ALTER TABLE " + hidden + " NO FORCE ROW LEVEL SECURITY and prune as its owner"
 	}
 	return "row-level security would hide rows of " + hidden + ": " + bypass + ", or pass the table's owner with --admin-dsn"
+}
+
+// missingOwnership returns the statements that let the option keep drop partitions, or "" if the role owns them all. Only a command has --admin-dsn.
+func (t *pruned) missingOwnership(ctx context.Context) string {
+	if !t.background {
+		return ""
+	}
+	statements, err := diagnosis.OwnershipSQL(ctx, t.conn, t.name)
+	if err != nil || statements == "" {
+		return ""
+	}
+	return "walferry's role must own a partitioned table, and each partition: " + statements
 }

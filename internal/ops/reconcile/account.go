@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/walferry/walferry/bridge"
@@ -10,6 +11,8 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/route"
@@ -23,7 +26,9 @@ type account struct {
 	lost       []broker.Identity // see delivery.Settlement.Lost
 	unnoted    error             // why the repair could not note the identity of a topic
 	polled     bool              // the tables are polled, or were
-	unbroken   bool              // the bridge itself has passed all rows of the snapshot
+	values     state.Values
+	totals     survey.Totals // only during a repair
+	unbroken   bool          // the bridge itself has passed all rows of the snapshot
 
 	// found has the rows that are owed, and left those of them that a repair does not publish.
 	found, left  *delivery.Settlement
@@ -45,6 +50,7 @@ func (w *run) openBook(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	w.values = values
 	w.history = snapshots(checkpoint.Index(values, o.CheckpointKey()), w.server)
 	passed := ""
 	if doubt == nil {
@@ -81,16 +87,49 @@ func (a *account) owe(table string, xid uint64, repairable bool) {
 	}
 }
 
-// state returns what is recorded about a row.
-func (a *account) state(t *table.Row) (delivery.State, error) {
-	s, err := a.book.Row(t)
-	if s == delivery.LeftOut && t.Class == table.ClassEarlier && a.book.MayBeLost(t.Table(), t.XID) {
-		a.owe(t.Table(), t.XID, false)
+// state returns what is recorded about a row. inDoubt says that `walferry repair` publishes the row unless it finds its record.
+func (w *run) state(t *table.Row) (s delivery.State, inDoubt bool, err error) {
+	if s, err = w.book.Row(t); err != nil {
+		return s, false, err
 	}
-	if s == delivery.Waiting && a.unbroken {
+	if s == delivery.LeftOut && t.Class == table.ClassEarlier && w.book.MayBeLost(t.Table(), t.XID) {
+		w.owe(t.Table(), t.XID, false)
+	}
+	passed := s == delivery.Waiting && w.unbroken
+	if passed {
 		s = delivery.Delivered
 	}
-	return s, err
+	if !w.o.Repair {
+		return s, false, nil
+	}
+	facts, err := w.book.Facts(t, w.totals.Verdicts.Of(t))
+	if passed {
+		facts.State = delivery.Delivered
+	}
+	fate := delivery.Decide(facts)
+	switch {
+	case s == delivery.Unknown && fate == delivery.Done:
+		s = delivery.Delivered
+	case w.o.Approve == nil:
+	case s == delivery.Unknown && fate == delivery.IsLeftOut: // by polling, which has no other list of such rows
+		w.owe(t.Table(), t.XID, false)
+		s = delivery.LeftOut
+	case facts.MayBeMissing():
+		inDoubt = true
+		if s == delivery.LeftOut { // the totals refute the mark of another relay
+			s = delivery.Unknown
+		}
+	}
+	return s, inDoubt, err
+}
+
+// see tells the audit of a row, and returns its age. A row that is left out is not accounted for, and is no reason for an alarm either.
+func (w *run) see(t *table.Row, s delivery.State) audit.Minute {
+	omitted := s == delivery.LeftOut && t.Class != table.ClassEarlier
+	if omitted {
+		return unseen
+	}
+	return w.comparison.findings.See(t)
 }
 
 // compacted returns the state that a row has if its compacted topic has no record of it.
@@ -107,10 +146,19 @@ func (a *account) compacted(ctx context.Context, t *table.Row, m *route.Message,
 	return map[delivery.Standing]delivery.State{delivery.Newer: delivery.NeverSent, delivery.Last: delivery.Delivered, delivery.Older: delivery.Superseded}[standing], err
 }
 
+// stateOfPoison is state for a row that has no record to look for. If it is in doubt, that outweighs a recorded delivery.
+func (w *run) stateOfPoison(t *table.Row) (delivery.State, error) {
+	s, inDoubt, err := w.state(t)
+	if inDoubt {
+		s = delivery.Unknown
+	}
+	return s, err
+}
+
 // poison counts a row that cannot be published with today's configuration.
 func (w *run) poison(t *table.Row, broken *table.RowError) error {
-	s, err := w.state(t)
-	minute := w.comparison.findings.See(t)
+	s, err := w.stateOfPoison(t)
+	minute := w.see(t, s)
 	w.outside.Rows++
 	if !s.Owed() {
 		w.comparison.doubtUnless(s, t.Event.Source, minute)
@@ -131,22 +179,34 @@ func (w *run) poison(t *table.Row, broken *table.RowError) error {
 	return err
 }
 
-// settle records the result, so that `walferry prune` can go by it. A mere comparison writes only if prune would delete a missing row.
-func (w *run) settle(ctx context.Context) error {
-	if !w.o.Repair && !w.contradicted || w.o.Store == nil {
+// recordResult stores the result, so that `walferry prune` and the audit can go by it. A mere comparison writes only if prune would delete a missing row.
+func (w *run) recordResult(ctx context.Context) error {
+	refused := w.o.Approve != nil && w.refused != nil
+	writes := w.o.Repair && !refused || w.contradicted
+	if !writes || w.o.Store == nil {
 		return nil
 	}
-	result := w.found
+	w.closeSnapshot(ctx)
+	p := survey.Proved{Settlement: w.found, Streak: w.streak}
 	if w.repairs() {
-		result = w.left
+		p.Settlement = w.left
 	}
-	result.Lost = w.lost
-	err := w.unnoted // a deletion of that topic would go unnoticed, so its rows must not count as delivered
-	if err == nil {
-		err = result.Save(ctx, w.o.DB, w.streak)
+	p.Settlement.Lost = w.lost
+	if findings := w.comparison.findings; findings != nil && w.repairs() {
+		p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Correct(ctx, findings) }
 	}
-	if err != nil {
-		w.hints = append(w.hints, fmt.Sprintf("`walferry prune` does not learn of this result: %v", bridge.Explain(w.o.Database.Name, err)))
+	var unnoted error
+	if w.unnoted != nil { // a deletion of that topic would go unnoticed, so its rows must not count as delivered
+		p.Settlement = nil
+		unnoted = fmt.Errorf("`walferry prune` does not learn of this result: %w", w.unnoted)
+	}
+	_, err := p.Record(ctx, w.o.DB, w.conn, w.wait())
+	switch err = errors.Join(unnoted, err); {
+	case err == nil:
+	case w.o.Approve != nil:
+		return err
+	default:
+		w.hints = append(w.hints, bridge.Explain(w.o.Database.Name, err).Error())
 	}
 	return nil
 }

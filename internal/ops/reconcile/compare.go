@@ -48,6 +48,7 @@ type comparison struct {
 	added     partSet             // the headers that are newer than some records
 	differing map[string]int64    // the number of different records, by the name of a part
 
+	mayRepeat     int64  // how many missing rows are only in doubt, because their records may have expired
 	newestMissing uint64 // the highest transaction ID among the rows that are missing from Kafka
 }
 
@@ -151,7 +152,6 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 
 func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Different {
-		c.findings.Doubt(int(r.source), r.minute)
 		for _, name := range c.partNames(f.parts) {
 			c.differing[name]++
 		}
@@ -193,7 +193,10 @@ func (c *comparison) judgeSuspects(step func() error) error {
 		}
 		certain := t.mustHold(s.row.partition, xid)
 		switch known := s.row.state.Given(certain); {
-		case s.missing && known == delivery.NeverSent:
+		case s.missing && (known == delivery.NeverSent || s.row.inDoubt):
+			if known != delivery.NeverSent {
+				c.mayRepeat++
+			}
 			c.newestMissing = max(c.newestMissing, s.row.xid)
 			c.owed(&s.row, true)
 			return c.defect(&defect{kind: Missing, topic: s.row.topic, partition: s.row.partition, offset: -1, otherOffset: -1}, &s.row)

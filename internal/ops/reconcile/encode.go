@@ -25,6 +25,7 @@ type row struct {
 	source    uint16         // index of the row's outbox table in comparison.sources
 	state     delivery.State // what has become of its event, if no record is found
 	counted   bool           // another table may have its id
+	inDoubt   bool           // it is published unless its record is found
 	minute    audit.Minute   // its age, during a repair with the audit on
 	parts     parts          // follows the fields in an entry
 }
@@ -82,7 +83,7 @@ type defect struct {
 // The sizes, in bytes, of the fixed-width encodings that are sorted on disk.
 const (
 	entryWidth   = 16 + 1 + 4 + 8 + 4 + 8 + 8 + positionWidth + 5
-	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4
+	suspectWidth = 4 + 4 + 8 + 1 + 8 + locationWidth + 8 + 8 + 2 + positionWidth + 5 + 4 + 1
 	defectWidth  = locationWidth + 1 + 4 + 4 + 8 + 4 + 8 + 8
 
 	locationWidth = 4 + 8 // the size of a row's tableoid and ctid
@@ -100,7 +101,7 @@ const (
 func (r *row) fields() []any {
 	return []any{
 		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), &r.counted,
-		(*int32)(&r.minute),
+		(*int32)(&r.minute), &r.inDoubt,
 	}
 }
 
@@ -115,7 +116,7 @@ func (s *suspect) fields() []any {
 	return []any{
 		&s.row.topic, &s.row.partition, &s.row.key, &s.missing, &s.offset, &s.row.relation, &s.row.tuple, &s.row.xid, &s.row.rank, &s.row.source,
 		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned, (*uint8)(&s.row.state), &s.command, &s.retried, &s.repeat,
-		(*int32)(&s.row.minute),
+		(*int32)(&s.row.minute), &s.row.inDoubt,
 	}
 }
 

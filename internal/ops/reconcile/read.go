@@ -7,6 +7,7 @@ import (
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/deadletter"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
@@ -89,7 +90,7 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 	}
 	r := &row{
 		id: w.hash.identity(k.Topic, k.ID()), topic: number, relation: t.TableOID, tuple: t.Tuple, counted: w.sharesIDs && !t.HasUUID(),
-		content: w.content(k), key: w.hash.bytes([]byte(k.Topic), k.Key), xid: t.XID, source: uint16(t.Event.Source), minute: w.comparison.findings.See(t),
+		content: w.content(k), key: w.hash.bytes([]byte(k.Topic), k.Key), xid: t.XID, source: uint16(t.Event.Source),
 	}
 	r.parts = w.parts(k)
 	if n := len(w.comparison.topics[number].partitions); k.Key == nil && k.Partition < 0 || int(k.Partition) >= n {
@@ -107,7 +108,15 @@ func (w *run) row(ctx context.Context, ordinal uint64, t *table.Row, k *route.Me
 			r.rank = uint64(t.Event.Committed.UnixMicro())
 		}
 	}
-	if r.state, err = w.state(t); err == nil && !r.state.Withheld() && w.comparison.topics[number].compacted {
+	if r.state, r.inDoubt, err = w.state(t); err != nil {
+		return nil, err
+	}
+	r.minute = w.see(t, r.state)
+	if !r.state.Withheld() && w.comparison.topics[number].compacted {
+		if r.inDoubt { // only the last record of its key tells whether it may be published
+			r.state = delivery.Unknown
+			r.inDoubt = false
+		}
 		r.state, err = w.compacted(ctx, t, k, r.state)
 	}
 	return r, err

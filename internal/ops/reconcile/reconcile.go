@@ -21,6 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/route"
@@ -32,6 +33,9 @@ type Options struct {
 	// Repair makes Run publish the outbox rows that are missing from Kafka, unless there are more than MaxRepair of them.
 	Repair    bool
 	MaxRepair int64
+	// Approve, if not nil, makes the repair that of `walferry repair`: it also publishes the rows that may be missing, and whose records may have
+	// expired. Approve takes the place of MaxRepair. If it returns an error, nothing is published, and Run returns that error with the result.
+	Approve func(survey.Plan) error
 	// Report, if not nil, receives one JSON line per mismatch, with its kind, the event id, and the topic, partition and offset.
 	Report io.Writer
 	// Memory is the approximate number of bytes used to sort outbox rows and Kafka records in memory. The rest spills to temporary files
@@ -127,12 +131,9 @@ func (w *run) run(ctx context.Context) (err error) {
 	cfg.PositionHeader = ""
 	w.router, w.namer, w.sharesIDs = route.New(cfg), delivery.NewNamer(w.o.DB), w.o.SharesIDs()
 	w.comparison = newComparison(w.o.Dir, w.o.Memory, namedHeaders(columns, w.o.Database.Sources())...)
-	if w.o.Repair {
-		w.comparison.findings = database.NewFindings(w.o.DB)
-	}
 	defer func() { err = errors.Join(err, w.close(ctx)) }()
-	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst,
-		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.settle, w.correctTotals)
+	return ops.Steps(ctx, w.findLostTopics, w.open, w.waitForSlot, w.openBook, w.awaitUpdatesFirst, w.compareTotals,
+		w.readTables, w.readTopics, w.compare, w.awaitUpdatesLate, w.reportDefects, w.recordResult)
 }
 
 // open connects to Postgres and Kafka, and takes a snapshot of the outbox tables. For a repair it also takes the slot's advisory lock.

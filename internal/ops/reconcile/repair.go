@@ -4,29 +4,49 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
 // repairs reports whether missing rows are published.
 func (w *run) repairs() bool { return w.o.Repair && w.refused == nil }
 
-// newRepair opens the sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent topic now exists.
-func (w *run) newRepair(ctx context.Context, fail func(error)) (*publish.Command, error) {
+// approve returns why the missing rows must not be published, or nil.
+func (w *run) approve() error {
+	found := w.comparison.total()
+	switch {
+	case w.o.Approve != nil:
+		return w.o.Approve(survey.Plan{Rows: found.Missing + w.divertible, Repeats: w.comparison.mayRepeat, Differing: found.Different, Gone: w.totals.Gone()})
+	case !w.o.Repair || found.Missing <= w.o.MaxRepair:
+		return nil
+	}
+	return hint.Errorf("check them with --report first: if topics were copied or created again, or outbox.topic was changed, consumers may already have these events. "+
+		"To publish them all, raise --max-repair",
+		"%d {row is|rows are} missing, which is more than --max-repair %d: nothing was published", found.Missing, w.o.MaxRepair)
+}
+
+// send calls read with a sink for the missing rows. It fails if the advisory lock was lost, or if a previously absent topic now exists.
+func (w *run) send(ctx context.Context, read func(context.Context, *publish.Command) error) error {
 	if err := w.lock.Ping(ctx); err != nil {
-		return nil, fmt.Errorf("the connection that has the lock: %w", err)
+		return fmt.Errorf("the connection that has the lock: %w", err)
 	}
 	if err := w.checkAbsent(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	o := w.o.DB
 	w.book.Keys.DoubtRows(w.queries)
-	cfg := delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
-	return publish.Start(ctx, publish.Options{
-		DB: o, Rules: publish.Rules{Parked: w.book.Keys, LastValues: w.lastValues}, Server: w.server, Late: true, Book: w.book,
-		Open: publish.To(o.Broker, cfg), Fail: fail, Timeout: w.o.Timeout,
-	})
+	sender := survey.Sender{
+		DB: o, Server: w.server, Book: w.book, LastValues: w.lastValues, Late: true, Doubted: w.o.Approve != nil, Timeout: w.o.Timeout,
+		Sink: func(func(error)) broker.Config {
+			return delivery.NotingIfPossible(o, o.PublishingRows(), func(err error) { w.unnoted = err })
+		},
+	}
+	_, err := sender.Send(ctx, read)
+	return err
 }
 
 // repair publishes a missing row, and counts what has become of it. That is not acknowledged yet: if it fails, the whole result is discarded.
@@ -43,7 +63,7 @@ func repair(ctx context.Context, to *publish.Command, t *table.Row, counts *Coun
 
 // divert makes a dead letter of a row that cannot be published, if it is owed and on_poison says so.
 func (w *run) divert(ctx context.Context, to *publish.Command, t *table.Row, broken *table.RowError) error {
-	s, err := w.state(t)
+	s, err := w.stateOfPoison(t)
 	if err != nil || to == nil || !s.Owed() || !publish.Diverts(&w.o.Database.Outbox[t.Event.Source].Routing, broken.Kind) {
 		return err
 	}

@@ -1,14 +1,12 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/walferry/walferry/internal/delivery/publish"
-	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -34,28 +32,21 @@ type line struct {
 
 // reportDefects writes the mismatches to Options.Report, if set, and publishes the missing outbox rows if Options.Repair is set.
 func (w *run) reportDefects(ctx context.Context) (err error) {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
 	found := w.comparison.total()
-	if w.refused = w.checkMaxRepair(); !w.readsAgain() || found.defects(true)+w.divertible == 0 {
+	w.refused = w.approve()
+	if !w.readsAgain() || found.defects(true)+w.divertible == 0 {
 		return nil
-	}
-	var to *publish.Command
-	if w.repairs() && found.Missing+w.divertible > 0 {
-		if to, err = w.newRepair(ctx, fail); err != nil {
-			return err
-		}
-		defer to.Close()
 	}
 	defects, err := w.comparison.defectIndex()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, defects.Close()) }()
-	if err = w.readDefective(ctx, defects, to); err == nil && to != nil {
-		err = to.Finish(ctx)
+	read := func(ctx context.Context, to *publish.Command) error { return w.readDefective(ctx, defects, to) }
+	if w.repairs() && found.Missing+w.divertible > 0 {
+		return w.send(ctx, read)
 	}
-	return cmp.Or(context.Cause(ctx), err)
+	return read(ctx, nil)
 }
 
 // readDefective scans the outbox tables again, in the same snapshot, and reports each row's mismatches with Kafka. It looks them up by
@@ -82,17 +73,6 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 		}
 		return nil
 	})
-}
-
-// checkMaxRepair fails if a repair would publish more rows than --max-repair allows.
-func (w *run) checkMaxRepair() error {
-	missing := w.comparison.total().Missing
-	if !w.o.Repair || missing <= w.o.MaxRepair {
-		return nil
-	}
-	return hint.Errorf("check them with --report first: if topics were copied or created again, or outbox.topic was changed, consumers may already have these events. "+
-		"To publish them all, raise --max-repair",
-		"%d {row is|rows are} missing, which is more than --max-repair %d: nothing was published", missing, w.o.MaxRepair)
 }
 
 // reportDefect writes one mismatch of row t to the JSON report. If the row is missing from Kafka and a repair is running (to != nil), it

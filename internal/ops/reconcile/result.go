@@ -169,7 +169,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	if c.Missing > 0 && len(w.history) > 0 && w.comparison.newestMissing < w.history[0].xmin {
 		say(1, "all missing rows are older than the index of checkpoints. They may be older than the slot: `walferry init` publishes such rows only with --backfill")
 	}
-	say(c.Missing-c.Repaired, "`walferry reconcile --repair` publishes the missing events, after the existing records and with the header walferry-source: table")
+	say(c.Missing-c.Repaired, "`walferry repair` publishes the missing events, after the existing records and with the header walferry-source: table")
 	for _, part := range slices.Sorted(maps.Keys(w.comparison.differing)) {
 		say(1, "%d {record differs from its row|records differ from their rows} in: %s", w.comparison.differing[part], part)
 	}
@@ -180,7 +180,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 	}
 	say(c.Unknown, "%d {row has|rows have} no record, but it may have expired: {it does|they do} not count as missing, "+
 		"and --repair does not publish {it|them}. If consumers have {it|them}: `walferry settle --assume-delivered`. "+
-		"If not: `walferry replay --from-table --in-place`", c.Unknown)
+		"If not: `walferry repair`", c.Unknown)
 	say(c.Repaired, "%d {row is|rows are} published now: %s", c.Repaired, publish.Late)
 	say(c.Late, "%d event{|s} first arrived after a later one of {its|their} key, through a repair, recovery, retry or replay", c.Late)
 	say(c.DeadLetters+c.Parked, "%d {row is an open dead letter|rows are open dead letters}, and %d more {is|are} parked: "+
@@ -195,7 +195,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(c.LeftOut, "%d {row was|rows were} left alone by polling, because an earlier relay had marked {it|them}, "+
 			"or the status is not a pending one. --repair does not publish {it|them}", c.LeftOut)
 	} else {
-		say(c.LeftOut, "%d {row was|rows were} left out by `walferry init --backfill --where`, and --repair does not publish {it|them}", c.LeftOut)
+		say(c.LeftOut, "%d {row was|rows were} left out by `walferry init`, and a repair does not publish {it|them}", c.LeftOut)
 	}
 	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and --repair does not publish {it|them}", c.HeldBack)
 	say(c.Superseded, "%d {row is|rows are} superseded: the topic is compacted, and a later event of {its|their} key was delivered", c.Superseded)

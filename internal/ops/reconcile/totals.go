@@ -2,33 +2,40 @@ package reconcile
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
-	"github.com/walferry/walferry/internal/source"
 )
+
+// unseen is the age of a row that the audit was not told of.
+const unseen audit.Minute = -2
 
 // doubtUnless tells the audit of a row without a record, unless its state explains that. A recorded delivery does not: it is what the audit checks.
 func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minute) {
-	if !s.Withheld() || s == delivery.LeftOut {
+	unexplained := !s.Withheld() || s == delivery.LeftOut
+	if unexplained && minute != unseen {
 		c.findings.Doubt(source, minute)
 	}
 }
 
-// correctTotals tells the audit what a repair has found and published.
-func (w *run) correctTotals(ctx context.Context) error {
-	findings := w.comparison.findings
-	if findings == nil || !w.repairs() {
+// compareTotals gets the verdicts of the audit for a repair. If the totals cannot be compared, the stored alarms count.
+func (w *run) compareTotals(ctx context.Context) error {
+	db := w.o.DB
+	if !w.o.Repair || !survey.Audited(db, w.values) {
 		return nil
 	}
-	w.closeSnapshot(ctx)
-	options := database.AuditOptions(w.o.DB, w.conn, source.Wait{Command: "reconcile", Timeout: w.o.Timeout, Say: w.o.Say})
-	err := audit.With(ctx, options, func(ctx context.Context, a *audit.Audit) error { return a.Correct(ctx, findings) })
-	if err != nil {
-		w.hints = append(w.hints, fmt.Sprintf("the audit does not learn of this result: %v", bridge.Explain(w.o.Database.Name, err)))
+	w.comparison.findings = audit.NewFindings(database.AuditTables(db.Settings, db.Database.Outbox))
+	w.totals = survey.Stored(db, w.values)
+	if !w.unbroken {
+		return nil
+	}
+	switch totals, err := survey.Compare(ctx, db, w.conn, w.wait(), audit.Always()); {
+	case err == nil:
+		w.totals = totals
+	case w.o.Approve != nil:
+		return err
 	}
 	return nil
 }

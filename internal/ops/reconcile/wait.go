@@ -12,9 +12,17 @@ import (
 	"github.com/walferry/walferry/replication"
 )
 
+func (w *run) wait() source.Wait {
+	command := "reconcile"
+	if w.o.Approve != nil {
+		command = "repair"
+	}
+	return source.Wait{Command: command, Timeout: w.o.Timeout, Say: w.o.Say}
+}
+
 // waitForSlot waits until the slot's confirmed_flush_lsn reaches the LSN of the table snapshot. By then Kafka should have every visible row.
 func (w *run) waitForSlot(ctx context.Context) error {
-	wait := source.Wait{Command: "reconcile", Timeout: w.o.Timeout, Say: w.o.Say}
+	wait := w.wait()
 	if w.o.Progress != nil {
 		wait.Progress = func(done, total int64) { w.o.Progress(StageWait, done, total) }
 	}

@@ -54,7 +54,7 @@ func (s *search) checkCovered(ctx context.Context) error {
 	if err == nil {
 		s.doubted = w.recorded && (!t.Compacted || t.Assumed)
 		s.notef("warning: the checkpoint says that row %.100q of %s was published, but topic %s does not have it. If it has not expired there, older rows may be missing too: "+
-			"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry reconcile --repair` publishes such rows",
+			"a copy of this server wrote the checkpoint, or this server was restored from a backup. `walferry repair` publishes such rows",
 			w.id, w.table, w.topic)
 	}
 	return err

@@ -31,7 +31,7 @@ func (r *recovery) plan(ctx context.Context) error {
 		return r.planBackfill(current)
 	}
 	if current == nil {
-		return hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry reconcile --repair` for older rows. If not, `walferry init --backfill` publishes all rows",
+		return hint.Errorf("if the slot exists, run `walferry run --adopt-slot` once, and `walferry repair` for older rows. If not, `walferry init --backfill` publishes all rows",
 			"%s has no checkpoint %s: it is not known what was published", r.Store.Place(), key)
 	}
 	c := current // the checkpoint to recover from
@@ -118,7 +118,7 @@ func (r *recovery) boundOf(c *checkpoint.Checkpoint, entries []checkpoint.Entry)
 
 // SlotExists returns the error that rejects `walferry init --backfill` because the replication slot already exists.
 func SlotExists(name string) error {
-	return hint.Errorf("`walferry recover` if it is lost; else `walferry reconcile --repair` publishes rows that are older than it",
+	return hint.Errorf("`walferry recover` if it is lost; else `walferry repair` publishes rows that are older than it",
 		"slot %q exists already: what it does not send was decided when it was made", name)
 }
 

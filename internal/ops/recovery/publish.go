@@ -1,13 +1,14 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/lib/tally"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/table"
 )
 
@@ -18,15 +19,7 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	if r.report.Missing == 0 {
 		return nil
 	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	o, cfg := r.DB, r.PublishingRows()
-	cfg.Created = func(topic string) { r.note("created topic " + topic) }
-	cfg.Acked = func(s Sent) {
-		if err := r.sent(s); err != nil {
-			fail(err)
-		}
-	}
+	o := r.DB
 	lastValues, late := &delivery.LastValues{DB: o, Book: r.book, Say: r.Say}, r.unpublished || r.rewritten || r.From != ""
 	defer lastValues.Close()
 	if r.omission != nil {
@@ -38,32 +31,24 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 	if !late && r.reader != nil { // what was before a dead letter is in its topic, so a missing row follows it, whatever its transaction ID is
 		r.book.Keys.Passed()
 	}
-	out, err := publish.Start(ctx, publish.Options{
-		DB: o, Rules: publish.Rules{Parked: r.book.Keys, LastValues: lastValues}, Server: r.primary, Late: late, Book: r.book,
-		Open: publish.To(o.Broker, delivery.Noting(o, cfg)), Fail: fail, Timeout: publish.Timeout,
+	sender := survey.Sender{DB: o, Server: r.primary, Book: r.book, LastValues: lastValues, Sink: r.sinkConfig, Late: late, Timeout: publish.Timeout}
+	out, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
+		return r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, broken *table.RowError) error {
+			if found, err := missing.First(placeOf(row)); found == nil {
+				return err
+			}
+			if found, err := left.First(placeOf(row)); found != nil || err != nil {
+				return err
+			}
+			if err := r.countPublished(row); err != nil {
+				return err
+			}
+			_, err := out.Row(ctx, row, broken)
+			return err
+		})
 	})
 	if err != nil {
 		return err
-	}
-	defer out.Close()
-	err = r.snapshot.ReadAll(ctx, r.queries(), func(row *table.Row, broken *table.RowError) error {
-		if found, err := missing.First(placeOf(row)); found == nil {
-			return err
-		}
-		if found, err := left.First(placeOf(row)); found != nil || err != nil {
-			return err
-		}
-		if err := r.countPublished(row); err != nil {
-			return err
-		}
-		_, err := out.Row(ctx, row, broken)
-		return err
-	})
-	if err == nil {
-		err = out.Finish(ctx)
-	}
-	if err != nil {
-		return cmp.Or(context.Cause(ctx), err)
 	}
 	for _, line := range out.Counts.Lines() {
 		r.note(line)
@@ -72,6 +57,18 @@ func (r *recovery) publish(ctx context.Context, missing, left *spill.Table) (err
 		r.note("the bridge may have passed some of these rows: " + publish.Late)
 	}
 	return nil
+}
+
+// sinkConfig implements survey.Sender.Sink.
+func (r *recovery) sinkConfig(fail func(error)) broker.Config {
+	cfg := r.PublishingRows()
+	cfg.Created = func(topic string) { r.note("created topic " + topic) }
+	cfg.Acked = func(s Sent) {
+		if err := r.sent(s); err != nil {
+			fail(err)
+		}
+	}
+	return delivery.Noting(r.DB, cfg)
 }
 
 // sent counts an acknowledged row in the recovery report, and calls the Progress and Sent callbacks.

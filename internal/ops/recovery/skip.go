@@ -37,7 +37,7 @@ func (r *recovery) publishTransaction(ctx context.Context, t decode.Transaction)
 	}
 	r.note("lost: logical messages that it wrote after that, and rows that were deleted since")
 	if !r.snapshot.CommitTimes {
-		r.note("without track_commit_timestamp, rows that it wrote after a SAVEPOINT cannot be found. Once walferry has caught up, `walferry reconcile --repair` publishes them")
+		r.note("without track_commit_timestamp, rows that it wrote after a SAVEPOINT cannot be found. Once walferry has caught up, `walferry repair` publishes them")
 	}
 	return nil
 }

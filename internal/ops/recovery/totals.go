@@ -32,7 +32,7 @@ func (r *recovery) totals(ctx context.Context) (totals *audit.Stream, err error)
 		})
 	} else {
 		totals = database.NewTotals(r.DB)
-		if !r.doubted {
+		if !r.doubted && !r.streak.LettersMoved() {
 			totals.Resume(r.store.Values(), r.server)
 		}
 		totals.Follow(r.publication, nil)

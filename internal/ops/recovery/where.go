@@ -44,7 +44,7 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 	if total == 0 {
 		return nil
 	}
-	r.tell("the condition leaves out %d row{|s}. recover and reconcile --repair will not publish {it|them}, and prune waits for `walferry settle --assume-delivered`", total)
+	r.tell("the condition leaves out %d row{|s}. recover and repair will not publish {it|them}, and prune keeps {it|them} until `walferry settle --assume-delivered`", total)
 	if !r.omission.ByContent() {
 		r.tell("more than %d rows are known only by their transactions: delete them before you update them, rewrite the table or move the database", delivery.MaxNamed)
 	}

@@ -36,7 +36,7 @@ func Drop(ctx context.Context, o database.DB, tables bool, agree func([]string) 
 		})
 		return err
 	}
-	steps := []func(context.Context) error{d.connect, findSource, d.findCheckpoints, d.findBorder}
+	steps := []func(context.Context) error{d.connect, findSource, d.findCheckpoints, d.findBorder, d.findReader}
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}

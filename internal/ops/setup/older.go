@@ -30,5 +30,5 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 		return err
 	}
 	return hint.Errorf(fmt.Sprintf("SELECT pg_drop_replication_slot(%s); -- if nobody else needs it. Then run `walferry init` again. "+
-		"If Patroni creates the slot again meanwhile, `walferry reconcile --repair` publishes the older rows", replication.QuoteLiteral(s.slot.Name)), "%v", err)
+		"If Patroni creates the slot again meanwhile, `walferry repair` publishes the older rows", replication.QuoteLiteral(s.slot.Name)), "%v", err)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/state"
@@ -21,7 +22,7 @@ import (
 // run in a transaction, and Postgres cannot create a slot in a transaction that has written data.
 var script = template.Must(template.New("").Funcs(template.FuncMap{
 	"literal": replication.QuoteLiteral, "identifier": replication.QuoteIdentifier,
-	"tableSQL": tableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL,
+	"tableSQL": tableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL, "noteSQL": printedNoteSQL,
 }).Parse(`{{$role := identifier .Conn.User}}{{$database := identifier .Conn.Database -}}
 -- Database {{.Name}}: run this in database {{$database}} on {{.Conn.Host}}, as the owner of the outbox tables, who may create roles and publications.
 -- It may run again, and in the transaction of a migration tool. Then run ` + "`walferry init`" + `: it creates the slot and the first checkpoint.
@@ -45,6 +46,7 @@ GRANT rds_iam TO {{$role}};{{end}}{{if eq .CatchUp.Mode "auto"}}
 DO $walferry$
 DECLARE
   lock_timeout_before text := current_setting('lock_timeout');
+  added boolean := false;
 BEGIN
 {{with .Published}}  -- Rows that open transactions have written to a table before it is published would be lost: the lock waits for them.
   -- If it fails with a lock timeout, run all of this again. Others can write to the tables again after the COMMIT.
@@ -55,13 +57,18 @@ BEGIN
   END IF;
 {{range .Published}}  IF NOT EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE pubname = {{literal $.Publication}} AND schemaname = {{literal .Schema}} AND tablename = {{literal .Name}}) THEN
     {{addSQL $.Publication .}};
+    added := true;
   END IF;
-{{end}}END $walferry$;
+{{end}}  -- This note makes a walferry with an older configuration wait at the first row of an added table.
+  IF added THEN
+    {{noteSQL .Database}};
+  END IF;
+END $walferry$;
 {{range .Patterns}}
 -- Add each table of {{.Table}} in the transaction that creates it:  ALTER PUBLICATION {{identifier $.Publication}} ADD TABLE ...;
 -- Let walferry read it, for a recovery:  GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
 {{end}}{{with .Published}}
--- The commands that read the tables need SELECT: recover, find, reconcile, replay --from-table and init --backfill.
+-- The commands that read the tables need SELECT: repair, recover, find, replay --from-table and init --backfill.
 {{range .}}{{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO {{$role}}; {{end}}GRANT SELECT ON {{.}} TO {{$role}};
 {{end}}
 -- A service that writes events with a role of its own needs INSERT:
@@ -91,7 +98,7 @@ func SQL(databases []config.Database) (string, error) {
 			return "", errors.New("database " + db.Name + ": the DSN has a control character in its user, database or host")
 		}
 		if db.Polls() {
-			b.WriteString(polledSQL(db, conn, len(databases) > 1) + upkeepSQL(db, conn.User))
+			b.WriteString(polledSQL(db, conn, len(databases) > 1) + upkeepSQL(db, conn.User) + readersSQL(db, conn.User))
 			continue
 		}
 		tables, published := database.Settings{Database: db}.Tables()
@@ -104,9 +111,17 @@ func SQL(databases []config.Database) (string, error) {
 		}{db, conn, len(databases) > 1, tables, published}); err != nil {
 			return "", err
 		}
-		b.WriteString(upkeepSQL(db, conn.User))
+		b.WriteString(upkeepSQL(db, conn.User) + readersSQL(db, conn.User))
 	}
 	return b.String(), nil
+}
+
+// readersSQL is the part of SQL that lets a role register as a reader of its tables.
+func readersSQL(db config.Database, role string) string {
+	if len(db.Outbox)+len(db.Patterns) == 0 {
+		return ""
+	}
+	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" + readers.SchemaSQL + readers.GrantSQL(role) + "\n\n"
 }
 
 // StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".

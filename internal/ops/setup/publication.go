@@ -61,19 +61,23 @@ func (s *setup) ensurePublication(ctx context.Context) error {
 		}
 		s.did("created publication " + quoted)
 		s.added, s.newPublication = s.tables, true
-		return nil
+		return s.noteSources(ctx)
 	}
 	s.did("publication " + quoted + " exists")
 	if s.added, err = replication.Unpublished(ctx, s.owner, name, s.tables); err != nil {
 		return err
 	}
-	for _, t := range s.added {
-		if err := s.publish(ctx, addSQL(name, t), []replication.Table{t}); err != nil {
+	note, err := s.noteSQL(ctx)
+	if err != nil {
+		return err
+	}
+	for _, t := range s.added { // a bridge with an older configuration must find the note at the table's first row
+		if err := s.publish(ctx, note+addSQL(name, t), []replication.Table{t}); err != nil {
 			return s.explainPublish(ctx, fmt.Errorf("add %s to publication %q: %w", t, name, err))
 		}
 		s.did(fmt.Sprintf("added %s to publication %s", t, quoted))
 	}
-	return nil
+	return s.noteSources(ctx)
 }
 
 func (s *setup) hasPublication(ctx context.Context) (bool, error) {

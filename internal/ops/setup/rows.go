@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
@@ -38,15 +37,19 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		tables = s.tables
 	}
 	found, err := s.withRows(ctx, tables)
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	next := ""
+	switch {
+	case s.omits && s.firstSlot:
+		next = ". They are left out: no repair publishes them, and they are not deleted until `walferry settle --assume-delivered`"
+		s.omission, err = s.listOlder(ctx)
+	case s.Store != nil:
+		next = ". Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
+	}
 	for _, rows := range found {
-		note := "note: " + rows + ". Rows from before the table was published, or from before the slot existed, are never sent"
-		if _, ok := s.Broker.(broker.Readable); ok {
-			note += ": `walferry reconcile --repair` publishes those that no topic has"
-		}
-		if s.Database.Audit {
-			note += ". The audit may report them as unsent; if consumers do not need them, run `walferry settle --assume-delivered` once the bridge runs"
-		}
-		s.did(note)
+		s.did("note: " + rows + ". Rows from before the table was published, or from before the slot existed, are never sent" + next)
 	}
 	return err
 }

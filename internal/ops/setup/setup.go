@@ -9,6 +9,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/replication"
@@ -18,13 +19,16 @@ import (
 type setup struct {
 	target
 	backfill func(context.Context) error // if not nil, publishes the existing outbox rows and creates the slot
+	omits    bool                        // the user wants none of the existing rows published
 
 	slot            *replication.Slot // nil if the slot did not exist when the setup began
 	needsCheckpoint bool              // the slot's first checkpoint must be written to Kafka
 	unfinished      bool              // a failure from here on may leave a slot that no bridge reads
 	snapshot        string            // a pg_current_snapshot() from before the slot was created, "" if none is known
 	publication     *replication.Publication
-	newPublication  bool // this run has created it
+	newPublication  bool               // this run has created it
+	omission        *delivery.Omission // the rows that are left out, or nil
+	firstSlot       bool               // no earlier slot has left a checkpoint
 	tables          []replication.Table
 	added           []replication.Table // the outbox tables that this run added to the publication
 }
@@ -38,6 +42,12 @@ func Run(ctx context.Context, o database.DB, did func(string)) error {
 		return Poll(ctx, o, false, did)
 	}
 	return (&setup{target: target{DB: o, did: did}}).run(ctx)
+}
+
+// LeaveOut is Run for a user who wants none of the existing rows published. It records them as left out, so that they raise no alarm, and no repair
+// publishes them. After an earlier slot, it is the same as Run.
+func LeaveOut(ctx context.Context, o database.DB, did func(string)) error {
+	return (&setup{target: target{DB: o, did: did}, omits: true}).run(ctx)
 }
 
 // Backfill sets up the database like Run, and also publishes the existing outbox rows. The slot must not exist yet. Actions are reported to o.Say.
@@ -100,6 +110,7 @@ func (s *setup) look(ctx context.Context) (err error) {
 	if c != nil {
 		moved = c.OfCluster(s.Database.Slot, s.server.SystemID)
 	}
+	s.firstSlot = c == nil
 	s.needsCheckpoint = s.slot == nil || c == nil || moved != nil
 	switch {
 	case moved != nil && !s.AcceptGap:
@@ -130,9 +141,6 @@ func (s *setup) ensureTables(ctx context.Context) error {
 		}
 	}
 	if err := s.ensurePublication(ctx); err != nil {
-		return err
-	}
-	if err := s.noteSources(ctx); err != nil {
 		return err
 	}
 	return s.checkPublication(ctx)

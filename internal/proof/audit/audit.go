@@ -101,10 +101,7 @@ func (a *Audit) load(ctx context.Context) error {
 	}
 	a.values = maps.Collect(maps.All(values))
 	if value := state.CorrectionsKey.In(a.values, a.o.Key); value != nil {
-		var c storedCorrections
-		if json.Unmarshal(value, &c) == nil && c.Version == version {
-			a.stored, _ = parseTables(c.Tables) // nil after an error
-		}
+		a.stored = parseCorrections(value)
 		if a.stored == nil {
 			a.damaged = value
 		}
@@ -180,7 +177,7 @@ func (a *Audit) Save(ctx context.Context) error {
 func (a *Audit) allCorrections() map[Key]*Totals {
 	all := map[Key]*Totals{}
 	for key, c := range a.stored { // of tables that this configuration does not have
-		if a.counts.Totals[key] != nil || slices.ContainsFunc(c.periods, period.holdsRows) {
+		if a.counts.Totals[key] != nil || slices.ContainsFunc(c.periods, period.unresolved) {
 			all[key] = c
 		}
 	}

@@ -136,7 +136,7 @@ func (a *Audit) prepare(r *Result, ages Span) *comparison {
 			r.String(), "the bridge keeps no totals for these columns",
 			"`walferry run` needs this configuration with `audit: true`, and a few seconds to find a new table",
 		}
-	case r.corrections.basis != r.basis(&r.catalog), r.corrections.edition != totals.edition, slices.ContainsFunc(r.sheet, line.holdsRows):
+	case r.corrections.basis != r.basis(&r.catalog), r.corrections.edition != totals.edition, slices.ContainsFunc(r.sheet, line.unresolved):
 		return &comparison{Result: r, ages: Always()}
 	default:
 		return &comparison{Result: r, ages: ages}
@@ -222,9 +222,6 @@ func (c *comparison) flagChanges() {
 		c.latest.flag(inexact, Always())
 	case editions == 1:
 		c.latest.flag(inexact, c.totals.uncounted)
-	}
-	if was.content != is.content {
-		c.latest.flag(inexactContent, Always())
 	}
 }
 

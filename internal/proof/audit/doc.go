@@ -1,7 +1,7 @@
-// Package audit checks the bridge's work against the outbox tables, by control totals. Read docs/adr/0017 first.
+// Package audit checks the bridge's work against the outbox tables, by control totals. Read docs/adr/0017 and 0019 first.
 //
 // A source adds each acknowledged Row to the Totals of its table; with the WAL, a Stream does that. An Audit compares the totals with the tables,
-// and keeps their corrections. judge.go has the rules that turn a difference into a verdict.
+// and keeps their corrections. judge.go says what a difference means, and verdict.go what follows for the rows of its period.
 //
 // Its traps:
 //   - Counting too much makes a period unknown, but counting too little is a false alarm. So rows are subtracted after they are deleted.

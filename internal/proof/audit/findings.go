@@ -72,12 +72,15 @@ func (a *Audit) Correct(ctx context.Context, f *Findings) error {
 	})
 }
 
-// Excuse is Correct for a command that runs while no bridge does, so that nothing can be compared. The periods that it has seen become unknown.
+// Excuse is Correct for a command that runs while no bridge does, so that nothing can be compared. The command must have published all rows of
+// the periods with an alarm. These, and the other periods that it has seen, become unknown.
 func (a *Audit) Excuse(ctx context.Context, f *Findings) error {
 	for _, r := range a.results {
 		for i := range r.sheet {
 			l := &r.sheet[i]
-			l.correct(f.of(r.key).seen.in(l.Span), sum{})
+			if l.unsent > 0 || f.of(r.key).seen.in(l.Span).rows > 0 {
+				l.excuse()
+			}
 		}
 	}
 	return a.Save(ctx)
@@ -120,21 +123,34 @@ func (a *Audit) correct(ctx context.Context, f *Findings, change func(*Result, *
 	return errors.Join(failed, a.Save(ctx))
 }
 
+// correct applies what a repair has seen and published of a line's rows.
 func (l *line) correct(seen period, published sum) {
+	sawAll := l.scanned && !l.busy && l.found == seen.sum
 	switch {
 	case seen.rows == 0:
 	case seen.has(doubted):
 		l.sum = l.plus(published)
-	case l.scanned && !l.busy && l.found == seen.sum:
+	case sawAll:
 		l.accountFor()
-	default: // rows have come or gone since the command's snapshot
+	default: // rows have come or gone since the command's snapshot, or it has left some alone
 		l.sum = l.plus(published)
-		l.excuse()
+		if !l.scanned || !l.agrees() {
+			l.excuse()
+		}
+		l.endAlarm()
+	}
+	if l.unsentGone() {
+		l.endAlarm()
 	}
 }
 
 // excuse ends the alarm of a line whose rows are accounted for, but whose difference is not known exactly.
 func (l *line) excuse() {
-	l.unsent, l.suspected = 0, 0
+	l.endAlarm()
 	l.flags |= inexact
+}
+
+func (l *line) endAlarm() {
+	l.unsent = 0
+	l.suspected = 0
 }

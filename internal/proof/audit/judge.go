@@ -1,99 +1,11 @@
 package audit
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
-// line is one period of a comparison.
-type line struct {
-	period      // the correction of its totals, and its notes
-	counted sum // by the bridge, after it has passed the scan
-	found   sum // in the table
-
-	scanned bool
-	waiting bool // it has polled rows that are not delivered
-	busy    bool // the bridge has counted rows during the scan, or before they were visible, so the scan may lack some
-	steady  bool // a second comparison has found the same difference
-}
-
-// sheet is the comparison of one table.
-type sheet []line
-
-// newSheet compares what a scan of some ages has found with the totals from before and after it. Each period of more is within one line.
-func newSheet(corrections, before, after, found periods, ages Span, more ...periods) (s sheet) {
-	for _, p := range frame(append(more, corrections, before, after, found)...) {
-		l := line{period: corrections.in(p.Span), counted: after.in(p.Span).sum, scanned: ages.contains(p.Span)}
-		l.busy, l.found = l.counted != before.in(p.Span).sum, l.counted.plus(l.sum)
-		if in := found.in(p.Span); l.scanned {
-			l.found, l.waiting = in.sum, in.has(undelivered)
-		}
-		s = append(s, l)
-	}
-	return s
-}
-
-func (l *line) difference() sum { return l.found.minus(l.counted).minus(l.sum) }
-
-func (l *line) agrees() bool { return l.difference() == sum{} }
-
-// open reports whether the period still gets rows, so that it cannot be judged yet.
-func (l *line) open() bool { return l.busy && !l.agrees() && l.From != undated }
-
-// surplus returns how many rows of the table cannot be among the counted ones, at least.
-func (l *line) surplus() int64 {
-	d := l.difference()
-	if d.rows == 0 && (d.ids != 0 || d.content != 0 && !l.has(inexactContent)) {
-		return 1
-	}
-	return max(d.rows, 0)
-}
-
-// questionable reports whether the line has a difference that new rows do not explain.
-func (l *line) questionable() bool { return !l.agrees() && (!l.busy || l.surplus() > 0) }
-
-// questionable returns a Span that contains the questionable lines.
-func (s sheet) questionable() (ages Span) {
-	for i := range s {
-		if s[i].questionable() {
-			ages = ages.With(s[i].Span)
-		}
-	}
-	return ages
-}
-
-// confirm notes the differences that a later comparison has found too.
-func (s sheet) confirm(later sheet) {
-	for i := range s {
-		l := &s[i]
-		l.steady = slices.ContainsFunc(later, func(o line) bool {
-			return o.Span == l.Span && o.scanned && (o.difference() == l.difference() || o.surplus() > 0 && l.surplus() > 0)
-		})
-	}
-}
-
-// flag sets a flag in the lines that overlap the ages.
-func (s sheet) flag(f flags, ages Span) {
-	for i := range s {
-		if s[i].overlaps(ages) {
-			s[i].flags |= f
-		}
-	}
-}
-
-// followAlarms passes an alarm on to each line with a surplus, if its rows may be there now: because another column tells their age, or because
-// their line is empty. Otherwise that surplus could count as harmless.
-func (s sheet) followAlarms(redated bool) {
-	if !redated && !slices.ContainsFunc(s, func(l line) bool { return l.unsent > 0 && l.emptied() }) {
-		return
-	}
-	for i := range s {
-		if l := &s[i]; l.surplus() > 0 && l.From != undated {
-			l.unsent = max(l.unsent, 1)
-		}
-	}
-}
-
-func (l *line) emptied() bool { return l.scanned && l.found.rows == 0 && !l.waiting }
-
-// circumstances are the facts about a table that may make a surplus harmless.
+// circumstances are the facts about a table that may explain a difference.
 type circumstances struct {
 	now        Minute
 	skips      bool // the source leaves some rows out on purpose
@@ -101,120 +13,172 @@ type circumstances struct {
 	updated    bool // rows may have been updated
 }
 
-// moves is the evidence that rows have gone from one period to another.
-type moves struct {
-	certain    bool   // the differences cancel out
-	amongQuiet bool   // those of the periods that are not busy do
-	possible   bool   // some periods lack rows
-	enough     bool   // they lack as many as others have too many
-	open       []Span // it is not known yet whether these periods lack rows
-}
-
-func (s sheet) moves(c circumstances) (m moves) {
-	if !c.timeColumn {
-		return m
-	}
-	var total, quiet sum
-	var lacking, surplus int64
-	for i := range s {
-		l := &s[i]
-		total, surplus = total.plus(l.difference()), surplus+max(l.difference().rows, 0)
-		if !l.busy {
-			quiet = quiet.plus(l.difference())
-		}
-		m.enough = m.enough || c.updated && l.has(received)
-		switch {
-		case l.agrees(), !c.updated && l.From != undated: // without an UPDATE, a row moves only if the WAL lacks its time
-		case l.has(inexact):
-			m.possible, m.enough = true, true
-		case l.busy && l.From != undated:
-			m.open = append(m.open, l.Span)
-		default:
-			lacking += max(-l.difference().rows, 0)
-		}
-	}
-	m.certain, m.amongQuiet, m.possible = total == sum{}, quiet == sum{}, m.possible || lacking > 0
-	m.enough = m.enough || lacking > 0 && lacking >= surplus
-	return m
-}
-
 // judge draws the conclusions from a comparison: it updates the corrections and notes of the lines.
 func (s sheet) judge(c circumstances) {
-	m := s.moves(c)
+	t := s.overview(c)
 	for i := range s {
 		if s[i].scanned {
-			s[i].judge(c, m)
+			s[i].judge(t)
 		}
 	}
 }
 
-func (l *line) judge(c circumstances, m moves) {
-	moved := m.certain || m.amongQuiet && !l.busy
-	returned := l.gone != 0 && l.gone == uint32(l.difference().content)
-	harmless := l.has(inexact) || l.From == undated || c.skips || moved || m.enough || returned
+func (l *line) judge(t overview) {
+	confirmed := l.steady && !l.busy
+	postponed := t.postpones(l)
 	switch {
-	case l.found == l.counted:
+	case l.unsent > 0: // only a repair or settle ends an alarm
+		if l.steady && !l.has(inexact) {
+			l.unsent = max(l.unsent, l.surplus())
+		}
+	case l.found == l.counted && !postponed:
 		l.accountFor()
 	case l.agrees():
 		l.endDoubts()
-	case l.surplus() > 0 && !harmless:
-		l.accuse(c, m)
-	case l.unsent > 0 && !l.emptied() && !moved: // nothing proves that the unsent rows are gone
-	case l.steady && !l.busy:
-		l.accept()
-	case l.surplus() > 0 || m.possible: // the cause may not be visible any more when the period is quiet
-		l.flags |= inexact | received
+	case l.idsAgree():
+		l.suspected = 0
+		if confirmed {
+			l.acceptChange()
+		}
+	case t.onlyMoved(l):
+		l.acceptUnknown()
+		if t.movedAndChanged {
+			l.flags |= changed
+		}
+	case l.surplus() > 0 && !t.expectsSurplus(l):
+		l.suspected = cmp.Or(l.suspected, t.now)
+		if l.steady && !postponed {
+			l.unsent = l.surplus()
+		}
+	case l.surplus() == 0 && postponed:
+		l.suspected = cmp.Or(l.suspected, t.now)
+	case confirmed:
+		l.acceptUnknown()
 	}
 }
 
-// accuse raises the alarm, unless the surplus may still go away or be explained.
-func (l *line) accuse(c circumstances, m moves) {
-	if l.suspected == 0 {
-		l.suspected = c.now
-	}
-	undecided := slices.ContainsFunc(m.open, func(s Span) bool { return s != l.Span && s.From <= l.suspected })
-	if l.steady && !undecided {
-		l.unsent = l.surplus()
-	}
+// overview is what the judgement of one line needs to know about the others.
+type overview struct {
+	circumstances
+	allCancel       bool   // the count and the ids of the whole table agree
+	quietCancel     bool   // those of the periods that are not busy do
+	movedAndChanged bool   // the rows that have moved have other content too
+	timeless        bool   // no counted row had a time, as when the publication lacks that column
+	differing       int    // how many lines have other ids than were counted
+	open            []Span // these lines cannot be compared exactly yet
 }
 
-// accept makes a harmless difference a part of the correction.
-func (l *line) accept() {
+func (s sheet) overview(c circumstances) overview {
+	t := overview{circumstances: c}
+	var all, quiet sum
+	var countedDated, countedUndated bool
+	for i := range s {
+		l := &s[i]
+		if l.counted.rows > 0 {
+			countedDated = countedDated || l.From != undated
+			countedUndated = countedUndated || l.From == undated
+		}
+		if l.idsAgree() {
+			continue
+		}
+		t.differing++
+		all = all.plus(l.difference())
+		if !l.busy {
+			quiet = quiet.plus(l.difference())
+		}
+		if l.open() {
+			t.open = append(t.open, l.Span)
+		}
+	}
+	t.allCancel = all.sameIDs()
+	t.quietCancel = quiet.sameIDs()
+	t.movedAndChanged = quiet.content != 0
+	if t.allCancel {
+		t.movedAndChanged = all.content != 0
+	}
+	t.timeless = c.timeColumn && countedUndated && !countedDated
+	return t
+}
+
+// onlyMoved reports whether the difference of a line consists of rows that were counted in other periods, or are in other periods now.
+func (t overview) onlyMoved(l *line) bool {
+	amongQuiet := t.quietCancel && !l.busy
+	return t.timeColumn && (t.allCancel || amongQuiet)
+}
+
+// expectsSurplus reports whether a line may have rows that are not counted, although they are not unsent.
+func (t overview) expectsSurplus(l *line) bool {
+	notCounted := l.has(inexact) || t.skips
+	notDated := l.From == undated || t.timeless
+	returned := l.gone != 0 && l.gone == uint32(l.difference().content)
+	return notCounted || notDated || returned
+}
+
+// postpones reports whether a later audit may still find that the rows of a line have only moved: a period that was open when its difference
+// was first found is open still.
+func (t overview) postpones(l *line) bool {
+	mayHaveMoved := t.timeColumn && t.updated && t.differing > 1 && !l.idsAgree()
+	firstFound := cmp.Or(l.suspected, t.now)
+	return mayHaveMoved && slices.ContainsFunc(t.open, func(s Span) bool { return s.From <= firstFound })
+}
+
+// acceptUnknown makes a difference a part of the correction, although its rows are not accounted for.
+func (l *line) acceptUnknown() {
 	d := l.difference()
-	l.sum, l.gone = l.plus(d), 0
-	l.flags |= unknown
+	l.sum = l.plus(d)
+	l.gone = 0
 	if d.rows < 0 {
 		l.gone = uint32(-d.content)
-		l.flags |= inexact // it stays only if the rows may be among the waiting ones
 	}
+	l.flags |= unknown
+	l.flags &^= inexact
+	l.endDoubts()
+}
+
+// acceptChange makes the other content of the same rows a part of the correction.
+func (l *line) acceptChange() {
+	l.sum = l.plus(l.difference())
+	l.flags |= changed
 	l.endDoubts()
 }
 
 // accountFor makes the line agree, because each of its rows is accounted for.
 func (l *line) accountFor() {
-	l.sum, l.gone = l.found.minus(l.counted), 0
-	l.flags &^= unknown
+	l.sum = l.found.minus(l.counted)
+	l.gone = 0
+	l.unsent = 0
+	l.flags &^= unknown | changed
 	l.endDoubts()
 }
 
 // endDoubts removes the notes that do not hold for a line that agrees.
 func (l *line) endDoubts() {
-	l.unsent, l.suspected = 0, 0
-	l.flags &^= received
+	l.suspected = 0
+	l.flags &^= retired
 	if l.found.rows == 0 {
-		l.flags &^= unknown
+		l.flags &^= unknown | changed
 	}
 	if !l.waiting { // a row in flight may have been read before its column has changed
-		l.flags &^= inexact | inexactContent
+		l.flags &^= inexact
 	}
 }
 
-// corrections returns what is to be stored of the lines.
-func (s sheet) corrections() (ps periods) {
-	for _, l := range s {
-		if l.period != (period{Span: l.Span}) {
-			ps = append(ps, l.period)
+// followAlarms passes an alarm on to each line with a surplus, if its rows may be there now: because another column tells their age, or because
+// they have left their line. Otherwise that surplus could be taken in as unknown.
+func (s sheet) followAlarms(redated bool) {
+	if !redated && !slices.ContainsFunc(s, func(l line) bool { return l.unsentGone() }) {
+		return
+	}
+	passedOn := false
+	for i := range s {
+		if l := &s[i]; l.surplus() > 0 && l.From != undated {
+			l.unsent = max(l.unsent, 1)
+			passedOn = true
 		}
 	}
-	return ps
+	for i := range s {
+		if l := &s[i]; redated && passedOn && l.unsentGone() { // the period was one of the former column
+			l.unsent = 0
+		}
+	}
 }

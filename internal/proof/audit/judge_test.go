@@ -58,8 +58,19 @@ func (m *model) audit(load bool) sheet {
 	return s
 }
 
-// step does something harmless. If meddles is true, users also delete rows and update their times.
-func (m *model) step(meddles bool) {
+// meddling is what users do to delivered rows.
+type meddling int
+
+const (
+	none meddling = iota
+	deleting
+	redating
+	changing
+	meddlings
+)
+
+// step does something harmless.
+func (m *model) step(kind meddling) {
 	m.insert(m.someMinute(), true)
 	i := m.IntN(len(m.rows))
 	switch choice := m.IntN(8); {
@@ -68,10 +79,15 @@ func (m *model) step(meddles bool) {
 	case choice == 1 && !m.unsent[m.rows[i].Content]: // as prune does
 		m.corrections.add(period{Span: m.rows[i].Span(), sum: sum{}.minus(m.rows[i].period().sum)})
 		m.rows = slices.Delete(m.rows, i, i+1)
-	case choice == 2 && meddles:
+	case choice > 3:
+	case kind == deleting:
 		m.rows = slices.Delete(m.rows, i, i+1)
-	case choice == 3 && meddles:
+	case kind == redating:
 		m.rows[i].Minute, m.updated = m.someMinute(), true
+	case kind == changing:
+		content := m.Uint64()
+		m.unsent[content] = m.unsent[m.rows[i].Content]
+		m.rows[i].Content, m.updated = content, true
 	}
 }
 
@@ -84,31 +100,84 @@ func (m *model) unsentIn(ages Span) (n int64) {
 	return n
 }
 
-func (l *line) verified() bool { return l.agrees() && !l.has(unknown) && !l.holdsRows() }
+func (l *line) verified() bool { return l.verdict() == Verified || l.verdict() == Changed }
 
+func (m *model) expectNoAlarm(t *testing.T, seed uint64, load bool) {
+	t.Helper()
+	for _, l := range m.audit(load) {
+		if l.unsent > 0 {
+			t.Fatalf("seed %d: a false alarm in %+v", seed, l)
+		}
+	}
+}
+
+// An update of the time is told from an unsent row only when the whole table agrees, so nothing else is done to the table until then.
 func TestThereIsNoAlarmWhileAllRowsAreSent(t *testing.T) {
 	for seed := range uint64(2000) {
 		m := newModel(seed)
-		for round := range 12 {
-			for range m.IntN(8) {
-				m.step(true)
+		for range 12 {
+			kind := meddling(m.IntN(int(meddlings)))
+			if kind == redating {
+				m.expectNoAlarm(t, seed, false)
 			}
-			for _, l := range m.audit(m.IntN(2) == 0) {
-				if l.unsent > 0 {
-					t.Fatalf("seed %d, round %d: a false alarm in %+v", seed, round, l)
-				}
+			for range m.IntN(8) {
+				m.step(kind)
+			}
+			m.expectNoAlarm(t, seed, m.IntN(2) == 0)
+			if kind == redating {
+				m.now++
+				m.expectNoAlarm(t, seed, false)
 			}
 		}
+	}
+}
+
+func TestMissingRowsExcuseNoSurplusInAnotherPeriod(t *testing.T) {
+	m := newModel(1)
+	m.updated = true
+	for range 5 {
+		m.insert(90, true)
+	}
+	m.rows = nil
+	for range 3 {
+		m.insert(95, false)
+	}
+	if s := m.audit(false); s[1].unsent != 3 {
+		t.Fatalf("got %+v, want 3 unsent rows", s)
+	}
+	m.rows = nil
+	if l := m.audit(false)[1]; l.verdict() != FormerSurplus || l.unsent != 3 {
+		t.Errorf("got %+v, want the alarm to outlast the rows", l)
+	}
+}
+
+func TestAPeriodTakesInUncountedRowsOnlyOnce(t *testing.T) {
+	m := newModel(1)
+	m.insert(90, false)
+	s := m.look(false)
+	s[0].flags, s[0].waiting = inexact, true
+	s.confirm(m.look(false))
+	s.judge(m.circumstances)
+	m.corrections = s.corrections()
+	m.insert(90, false)
+	if l := m.audit(false)[0]; s[0].verdict() != Unknown || l.unsent != 1 {
+		t.Errorf("got %+v, and then %+v; want unknown, and then an alarm", s[0], l)
 	}
 }
 
 func TestVerdictsAreExactUnlessUsersMeddle(t *testing.T) {
 	for seed := range uint64(2000) {
 		m, meddles := newModel(seed), seed%2 == 0
+		kind := func() meddling {
+			if !meddles {
+				return none
+			}
+			return meddling(m.IntN(int(meddlings)))
+		}
 		m.updated = m.IntN(2) == 0
 		for round := range 8 {
 			for range m.IntN(8) {
-				m.step(meddles)
+				m.step(kind())
 			}
 			if m.IntN(4) == 0 {
 				m.insert(m.someMinute(), false)
@@ -134,7 +203,7 @@ func TestADifferenceThatDoesNotPersistIsNoAlarm(t *testing.T) {
 	m.totals.add(m.rows[0].period())
 	s.confirm(m.look(false))
 	s.judge(m.circumstances)
-	if s[0].unsent > 0 || !s[0].holdsRows() {
+	if s[0].unsent > 0 || !s[0].verdict().Holds() {
 		t.Errorf("got %+v, want no alarm, but its rows kept", s[0])
 	}
 }
@@ -151,7 +220,7 @@ func TestRowsThatAreNotVisibleYetAreNotTakenForDeleted(t *testing.T) {
 	s.confirm(m.look(false))
 	s.judge(m.circumstances)
 	m.rows, m.corrections = rows[:1], s.corrections()
-	if l := m.audit(false)[0]; l.holdsRows() {
+	if l := m.audit(false)[0]; l.verdict().Holds() {
 		t.Errorf("a false alarm in %+v", l)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/walferry/walferry/decode"
 )
 
 // Minute is the age of a row, in minutes since 1970 (UTC). Earlier times count as minute 0, and those from the year 6000 on as lastMinute.
@@ -34,6 +36,9 @@ func Since(t time.Time) Span { return Span{MinuteOf(t), lastMinute + 1} }
 // Until returns the Span of the rows up to the end of the minute of t.
 func Until(t time.Time) Span { return Span{0, MinuteOf(t) + 1} }
 
+// Around returns the Span of the minute of a row of t.
+func (t *Table) Around(ev *decode.Event) Span { return t.minute(ev).span() }
+
 func (at Minute) span() Span { return Span{at, at + 1} }
 
 func (s Span) overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
@@ -57,30 +62,33 @@ type sum struct {
 func (s sum) plus(o sum) sum  { return sum{s.rows + o.rows, s.ids + o.ids, s.content + o.content} }
 func (s sum) minus(o sum) sum { return sum{s.rows - o.rows, s.ids - o.ids, s.content - o.content} }
 
+// sameIDs reports whether a difference of two sums is at most one of content.
+func (s sum) sameIDs() bool { return s.rows == 0 && s.ids == 0 }
+
 // flags say what is known about a period. Their values are stored.
 type flags uint8
 
 const (
-	unknown        flags = 1 << iota // its correction stands for rows that nobody has accounted for
-	inexact                          // the next difference is harmless
-	inexactContent                   // the next difference is harmless if the ids agree
-	received                         // it may have rows of other periods that are in no correction yet, and these may move on
-	undelivered                      // only in a scan: it has polled rows that are not delivered yet
-	doubted                          // only in Findings: it has a row that is not accounted for
+	unknown     flags = 1     // its correction stands for rows that nobody has accounted for
+	inexact     flags = 2     // it may have sent rows that are not counted, so its next difference is no alarm
+	retired     flags = 4 | 8 // earlier releases have stored these
+	undelivered flags = 16    // only in a scan: it has polled rows that are not delivered yet
+	doubted     flags = 32    // only in Findings: it has a row that is not accounted for
+	changed     flags = 64    // rows were changed after they were sent
 )
 
 // notes are what audits remember of a period.
 type notes struct {
 	flags     flags
 	unsent    int64  // how many rows are unsent, at least
-	suspected Minute // when rows were first found that may be unsent, or may have come from another period; 0 if there are none
+	suspected Minute // when a difference was first found that is not judged yet; 0 if there is none
 	gone      uint32 // identifies the rows that were last found deleted, so that their return is no alarm
 }
 
 func (n notes) has(f flags) bool { return n.flags&f != 0 }
 
-// holdsRows reports whether prune must keep the rows of the period.
-func (n notes) holdsRows() bool { return n.unsent > 0 || n.suspected != 0 }
+// unresolved reports whether the period has an alarm, or a difference that is not judged yet.
+func (n notes) unresolved() bool { return n.unsent > 0 || n.suspected != 0 }
 
 // period is the sum of the rows of a Span.
 type period struct {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/replication"
@@ -19,18 +20,34 @@ func (r *Result) Failure() error {
 	return fmt.Errorf("audit table %s: %w", r.relation(), r.Err)
 }
 
-// Unsent returns an SQL condition for the rows of the periods that have unsent rows, or "" if there are none.
-func (r *Result) Unsent() string { return r.inLines(func(l line) bool { return l.unsent > 0 }) }
+// Holds reports whether a period of the table holds its rows. r may be nil.
+func (r *Result) Holds() bool {
+	return slices.ContainsFunc(r.verdicts(), func(p judged) bool { return p.verdict.Holds() })
+}
 
-// Held is like Unsent, but also selects the periods that may have unsent rows. None of these rows may be deleted. r may be nil.
-func (r *Result) Held() string {
-	if r == nil {
-		return ""
+// VerdictSQL returns an SQL expression for the Verdict on the period of a row. It is valid for the rows that Judged selects. r may be nil.
+func (r *Result) VerdictSQL() string {
+	var runs []judged
+	for _, p := range r.verdicts() {
+		if last := len(runs) - 1; last >= 0 && r.Compared() && runs[last].verdict == p.verdict {
+			runs[last].To = p.To // the comparison has found no row in between
+			continue
+		}
+		runs = append(runs, p)
 	}
-	if r.redated() {
-		return "true"
+	var cases strings.Builder
+	for _, p := range runs {
+		switch {
+		case p.Span == Always():
+			return fmt.Sprint(p.verdict)
+		case p.verdict != Unknown:
+			fmt.Fprintf(&cases, "when %s then %d ", r.within(p.Span), p.verdict)
+		}
 	}
-	return r.inLines(line.holdsRows)
+	if cases.Len() == 0 {
+		return fmt.Sprint(Unknown)
+	}
+	return fmt.Sprintf("case %selse %d end", &cases, Unknown)
 }
 
 func (r *Result) inLines(chosen func(line) bool) string {
@@ -56,7 +73,7 @@ func (r *Result) Judged(name string) string {
 	for _, p := range r.catalog.Parts {
 		files = append(files, fmt.Sprint(p.File))
 	}
-	open := cmp.Or(r.inLines(func(l line) bool { return l.open() && !l.holdsRows() }), "false")
+	open := cmp.Or(r.inLines(func(l line) bool { return l.open() && !l.verdict().Holds() }), "false")
 	return fmt.Sprintf("(select pg_relation_filenode(%s) = any('{%s}')) and not %s", replication.QuoteLiteral(name), strings.Join(files, ","), open)
 }
 

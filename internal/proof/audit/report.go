@@ -7,6 +7,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -19,26 +20,29 @@ type Report struct {
 	UnknownRows  int64     `json:"unknown_rows"`
 	UndatedRows  int64     `json:"undated_rows"` // those of the unknown rows that have no time
 	UnsentRows   int64     `json:"unsent_rows"`  // at least
+	ChangedRows  int64     `json:"changed_rows"` // at least so many rows were changed after they were sent
 
 	Unsent     []Rows     `json:"unsent,omitempty"`    // the first maxListed
 	Suspected  []Rows     `json:"suspected,omitempty"` // the first maxListed periods that may have unsent rows
 	Unknown    []Rows     `json:"unknown,omitempty"`   // the first maxListed tables; without undated rows
+	Changed    []Rows     `json:"changed,omitempty"`   // the first tables that have changed rows
 	NotAudited int        `json:"tables_not_audited"`
 	Obstacles  []Obstacle `json:"not_audited,omitempty"` // the first maxListed
 }
 
-// Rows are the unsent or unknown rows of a table in a range of time.
+// Rows are the unsent, changed or unknown rows of a table in a range of time.
 type Rows struct {
 	Table string    `json:"table"`
 	From  time.Time `json:"from"`
 	To    time.Time `json:"to"`
-	Count int64     `json:"rows"` // for unsent rows, a lower bound
+	Count int64     `json:"rows"`           // for unsent and changed rows, a lower bound
+	Gone  bool      `json:"gone,omitempty"` // the unsent rows were deleted, or altered since
 }
 
 const maxListed = 20
 
 // RepairHint says how unsent rows are published.
-const RepairHint = "`walferry audit --repair` publishes all rows of these periods, and so may repeat events"
+const RepairHint = "`walferry repair` publishes the rows that may be missing, and ends the alarm"
 
 // Report returns the result so far. If the present was not compared, only its unsent rows are new.
 func (a *Audit) Report() *Report {
@@ -61,19 +65,32 @@ func (a *Audit) Report() *Report {
 	return r
 }
 
+func (l *line) listed(t *Result, rows int64) Rows {
+	return Rows{Table: t.String(), From: l.From.Time(), To: l.To.Time(), Count: rows}
+}
+
 func (r *Report) addUnsent(t *Result) {
 	for _, l := range t.sheet {
-		if l.holdsRows() {
-			r.stopAt(l.From)
+		if !l.verdict().Holds() {
+			continue
 		}
+		r.stopAt(l.From)
 		r.UnsentRows += l.unsent
-		if l.unsent == 0 && l.holdsRows() && len(r.Suspected) < maxListed {
-			r.Suspected = append(r.Suspected, Rows{t.String(), l.From.Time(), l.To.Time(), 0})
-		}
-		if l.unsent > 0 && len(r.Unsent) < maxListed {
-			r.Unsent = append(r.Unsent, Rows{t.String(), l.From.Time(), l.To.Time(), l.unsent})
+		rows := l.listed(t, l.unsent)
+		rows.Gone = l.unsentGone()
+		if l.unsent == 0 {
+			r.Suspected = appendListed(r.Suspected, rows)
+		} else {
+			r.Unsent = appendListed(r.Unsent, rows)
 		}
 	}
+}
+
+func appendListed(list []Rows, rows Rows) []Rows {
+	if len(list) == maxListed {
+		return list
+	}
+	return append(list, rows)
 }
 
 func (r *Report) addRows(t *Result) {
@@ -88,14 +105,19 @@ func (r *Report) addRows(t *Result) {
 		}
 		return
 	}
-	var unjudged period
+	var unjudged, altered line
 	for _, l := range t.sheet {
 		rows := max(l.found.rows, 0)
+		if l.has(changed) {
+			altered.Span = altered.With(l.Span)
+			altered.rows++
+		}
 		switch {
 		case l.unsent > 0:
 		case l.From == undated:
-			r.UnknownRows, r.UndatedRows = r.UnknownRows+rows, r.UndatedRows+rows
-		case l.agrees() && !l.has(unknown):
+			r.UnknownRows += rows
+			r.UndatedRows += rows
+		case l.agrees() && !l.has(unknown): // by this comparison, or by an earlier one
 			r.VerifiedRows += rows
 		case l.open():
 			r.stopAt(l.From)
@@ -104,9 +126,13 @@ func (r *Report) addRows(t *Result) {
 			unjudged.rows += rows
 		}
 	}
-	r.UnknownRows += unjudged.rows
-	if unjudged.rows > 0 && len(r.Unknown) < maxListed {
-		r.Unknown = append(r.Unknown, Rows{t.String(), unjudged.From.Time(), unjudged.To.Time(), unjudged.rows})
+	if unjudged.rows > 0 {
+		r.UnknownRows += unjudged.rows
+		r.Unknown = appendListed(r.Unknown, unjudged.listed(t, unjudged.rows))
+	}
+	if altered.rows > 0 {
+		r.ChangedRows += altered.rows
+		r.Changed = appendListed(r.Changed, altered.listed(t, altered.rows))
 	}
 }
 
@@ -137,6 +163,14 @@ func StoredReport(values state.Values, key string) *Report {
 
 // Alarming reports whether there are unsent rows. r may be nil.
 func (r *Report) Alarming() bool { return r != nil && r.UnsentRows > 0 }
+
+// VerifiesAll reports whether the audit has verified each row that it has found. r may be nil.
+func (r *Report) VerifiesAll() bool {
+	if r == nil || r.Time.IsZero() {
+		return false
+	}
+	return !r.Alarming() && len(r.Suspected) == 0 && r.UnknownRows == 0 && r.NotAudited == 0
+}
 
 const toTheMinute = "2006-01-02 15:04"
 
@@ -169,6 +203,9 @@ func (r *Report) Details() (lines []string) {
 	for _, p := range r.Suspected {
 		lines = append(lines, fmt.Sprintf("table %s has rows %s that are unsent, or whose time was updated; a later audit tells which", p.Table, p.times()))
 	}
+	for _, p := range r.Changed {
+		lines = append(lines, "warning: "+p.Change())
+	}
 	for _, p := range r.Unknown {
 		lines = append(lines, fmt.Sprintf("table %s has %s %s", p.Table, rowsText(p.Count, "unknown "), p.times()))
 	}
@@ -190,7 +227,15 @@ func (r *Report) Details() (lines []string) {
 
 // Alarm describes an element of Report.Unsent.
 func (p Rows) Alarm() string {
+	if p.Gone {
+		return plural.Sprintf("at least %d unsent row{|s} of table %s %s {was|were} deleted, or altered since", p.Count, p.Table, p.times())
+	}
 	return fmt.Sprintf("table %s has at least %s %s", p.Table, rowsText(p.Count, "unsent "), p.times())
+}
+
+// Change describes an element of Report.Changed.
+func (p Rows) Change() string {
+	return fmt.Sprintf("table %s has rows %s that were changed after they were sent", p.Table, p.times())
 }
 
 func (p Rows) times() string {

@@ -90,12 +90,15 @@ func (t *Table) Row(ev *decode.Event) Row {
 		high, low := bits.Mul64(bits.RotateLeft64(r.Content, 23)^t.hash(ev.Value(i)), odd)
 		r.Content = high ^ low
 	}
-	if t.hasTimeColumn() {
-		r.Minute = minuteOfTime(ev.Value(t.age))
-	} else {
-		r.Minute = minuteOfUUID(ev.ID)
-	}
+	r.Minute = t.minute(ev)
 	return r
+}
+
+func (t *Table) minute(ev *decode.Event) Minute {
+	if t.hasTimeColumn() {
+		return minuteOfTime(ev.Value(t.age))
+	}
+	return minuteOfUUID(ev.ID)
 }
 
 func (t *Table) hash(value []byte) uint64 {

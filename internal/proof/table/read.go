@@ -220,6 +220,18 @@ func (s *Snapshot) Count(ctx context.Context, q Query) (n int64, err error) {
 	return n, nil
 }
 
+// CountUpTo is Count that stops at a limit.
+func (s *Snapshot) CountUpTo(ctx context.Context, q Query, limit int) (n int64, err error) {
+	only, err := s.lock(ctx, q)
+	if err == nil {
+		err = s.conn.QueryRow(ctx, fmt.Sprintf("select count(*) from (select%s limit %d) found", s.from(q, only), limit)).Scan(&n)
+	}
+	if err != nil {
+		return 0, s.failed(ctx, q, err)
+	}
+	return n, nil
+}
+
 // Newest returns the highest 64-bit xmin below q.Since among the table's rows, or 0 if there is none.
 func (s *Snapshot) Newest(ctx context.Context, q Query) (xid uint64, err error) {
 	only, err := s.lock(ctx, q)

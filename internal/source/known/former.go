@@ -17,6 +17,8 @@ type FormerSources struct {
 	Passed func(event.Position) bool
 	// Warn is called once for each table, and for the first prefix, whose rows or messages are skipped although they may be events.
 	Warn func(source, why string)
+	// Joined, if not nil, fails if a later configuration has a table. It is asked before the first row of a table is skipped.
+	Joined func(table string, looksLikeOutbox bool, at event.Position) error
 	// Lenient turns each refusal into a warning. It is for a reader that confirms nothing.
 	Lenient bool
 
@@ -33,7 +35,7 @@ func (g *FormerSources) Watches(r decode.Relation, source bool) bool {
 		}
 		return false
 	}
-	return g.refusal(r, event.Position{}) != nil || g.looksLikeOutbox(r)
+	return g.Joined != nil || g.refusal(r, event.Position{}) != nil || g.looksLikeOutbox(r)
 }
 
 // Row implements decode.Guard.
@@ -46,10 +48,16 @@ func (g *FormerSources) Row(r decode.Relation, at event.Position) error {
 	if err := g.refusal(r, at); err != nil {
 		return g.refuse(r.OID, "table "+name, ignored, err)
 	}
+	looksLikeOutbox := g.looksLikeOutbox(r)
+	if g.Joined != nil && !ignored {
+		if err := g.Joined(name, looksLikeOutbox, at); err != nil {
+			return err
+		}
+	}
 	g.markWarned(r.OID)
-	if !ignored {
+	if looksLikeOutbox && !ignored {
 		g.Warn("table "+name, "it has the columns of an outbox, but its rows are not published: if they are events, add it to outbox, "+
-			"and run `walferry reconcile --repair`. If not, add it to ignore.tables")
+			"and run `walferry repair`. If not, add it to ignore.tables")
 	}
 	return nil
 }

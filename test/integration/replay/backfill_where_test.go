@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -12,6 +13,7 @@ import (
 	delivered "github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/ops/prune"
 	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/testkit/world"
 )
 
@@ -110,7 +112,7 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 				t.Errorf("doctor says %s", all)
 			}
 			w.Postgres().WALEnd()
-			if err := prune.AssumeDelivered(t.Context(), w.Commands().PruneOptions()); err != nil {
+			if err := survey.Settle(t.Context(), survey.Options{DB: w.Commands().PruneOptions().DB, Timeout: time.Minute, Say: func(string) {}}); err != nil {
 				t.Fatal(err)
 			}
 			mustLeaveOut(w, c.sent)

@@ -344,7 +344,7 @@ groups:
           description: A partition ends before records that were acknowledged. A disk was lost, or a replica became leader that was not in sync.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferrykafkalostevents
           runbook: >-
-            The log and /status name topic, partition and offsets. `walferry reconcile --repair` publishes what the outbox tables still hold of
+            The log and /status name topic, partition and offsets. `walferry repair` publishes what the outbox tables still hold of
             them: do not delete their rows before. Then give the topic three replicas and min.insync.replicas=2.
 
       - alert: WalferryUnsentRows
@@ -355,7 +355,7 @@ groups:
           description: The audit has found rows that the bridge has passed without sending them. walferry deletes no row of their periods.
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryunsentrows
           runbook: >-
-            `walferry status` names the tables and periods. `walferry audit --repair` publishes all rows of these periods, and so may repeat events.
+            `walferry status` names the tables and periods. `walferry repair` publishes the rows that may be missing, and ends the alarm.
 
       - alert: WalferryNotAudited
         expr: >-
@@ -380,6 +380,17 @@ groups:
           runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryprunefails
           runbook: >-
             `walferry status` has the error, and `walferry doctor` names a missing right.
+
+      - alert: WalferryOldRowsRemain
+        expr: sum by (cluster, namespace, job, database) (walferry_prune_kept_rows) > 0
+        for: 3h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.database }}: {{ $value | humanize }} outbox rows are older than keep"
+          description: walferry does not delete these rows, because they may not be delivered, or are still needed. New events are still published.
+          runbook_url: https://github.com/walferry/walferry/blob/main/docs/runbooks.md#walferryoldrowsremain
+          runbook: >-
+            `walferry status` says why the rows remain, and what releases them.
 
       - alert: WalferryRestarts
         expr: sum by (cluster, namespace, job, database, class) (increase(walferry_session_restarts_total[15m])) > 5

@@ -62,7 +62,7 @@ func (d *Database) Advise(ctx context.Context, conn *pgx.Conn, t *Table) (found 
 	if !t.Progress.Marks() && !t.StampsAll {
 		found.Add(finding.Note, "trigger", "trigger "+stampTrigger+" of table "+name+" does not fire with session_replication_role = replica",
 			"a row that such a session inserts with an old value in "+t.Progress.Column+" is not published",
-			append(strings.Split(t.DDL().StampSQL(), "\n"), "then `walferry reconcile --repair` publishes such rows")...)
+			append(strings.Split(t.DDL().StampSQL(), "\n"), "then `walferry repair` publishes such rows")...)
 	}
 	if d.Notify != "" && !t.Notifies {
 		found.Add(finding.Note, "notify", "table "+name+" has no trigger "+notifyTrigger,

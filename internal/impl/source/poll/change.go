@@ -217,7 +217,7 @@ func (d *Database) LettersGap(r *Record, values state.Values) *GapError {
 		return nil
 	}
 	return &GapError{Reason: reason, doubts: true, Hint: "with the former configuration, retry or discard the open dead letters. With this one, " + acceptGap +
-		". `walferry prune` keeps all rows after that, until `walferry reconcile --repair` or `walferry settle --assume-delivered`"}
+		". `walferry prune` keeps all rows after that, until `walferry repair` or `walferry settle --assume-delivered`"}
 }
 
 // Doubt notes that rows which count as delivered may not be. It needs no lease.

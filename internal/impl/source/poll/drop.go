@@ -42,7 +42,7 @@ func (s Source) Removals(ctx context.Context, d source.Drop) ([]source.Removal, 
 		case err != nil:
 			lost += ". It is not known whether the broker has lost some of them"
 		case t != nil:
-			return nil, hint.Errorf(delivery.HowToSettle(s.of),
+			return nil, hint.Errorf(delivery.HowToSettle,
 				"nothing was dropped: marked rows of table %s are not known to be delivered, and a later walferry would take them for delivered", t.SQLName())
 		}
 	}

@@ -26,6 +26,8 @@ type keeper struct {
 	final   bool
 	markAt  []time.Time // by table: when a mark that has failed is tried again
 
+	sawRemovals time.Time // when it last looked for rows that have vanished
+
 	endReads  func() // stops the poller in order
 	heeded    time.Time
 	handsOver bool
@@ -60,7 +62,14 @@ func (k *keeper) step(ctx context.Context, now bool) (next time.Duration, err er
 	rows, final := k.queue.take(k.db.Tables, k.lease.Places)
 	k.dirty, k.final = k.dirty || rows > 0, k.final || final
 	next, left := watchEvery, false
+	looksForRemovals := !now && time.Since(k.sawRemovals) >= removalsEvery
+	if looksForRemovals {
+		k.sawRemovals = time.Now()
+	}
 	for i := range k.db.Tables {
+		if looksForRemovals {
+			k.watchRemovals(ctx, i)
+		}
 		if err := k.mark(ctx, i, now); err != nil {
 			return 0, err
 		}

@@ -108,6 +108,7 @@ func (k *keeper) mark(ctx context.Context, table int, now bool) error {
 	if err := k.lease.noteFirstMark(ctx, k.conn, t); err != nil {
 		return err
 	}
+	k.expectMarks(t, len(rows))
 	counter := k.queue.counters[table]
 	result, err := k.writeMark(ctx, counter, marker{t}.markSQL(rows, counter.unmarkedSQL(k.db.Entry)))
 	if err != nil {

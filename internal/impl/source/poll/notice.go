@@ -15,7 +15,7 @@ const (
 )
 
 // Notice counts rows that show a problem which does not stop polling. It is stored with the progress, so that commands can show it.
-// Each session begins without one.
+// Each session begins without those about ignored and changed rows.
 type Notice struct {
 	Rows int64     `json:"rows"`
 	Last time.Time `json:"last"`
@@ -28,7 +28,7 @@ type Counter interface{ Add(float64) }
 type noticeKind struct {
 	name, found, why, cure string // found takes the number of rows and the table
 	of                     func(*Place) *Notice
-	counter                func(*Poller) Counter
+	counter                func(*Poller) Counter // may be nil
 }
 
 var (
@@ -48,12 +48,26 @@ var (
 		of:      func(p *Place) *Notice { return &p.Changed },
 		counter: func(p *Poller) Counter { return p.Changed },
 	}
+	deletedRows = noticeKind{
+		name:  "vanished rows",
+		found: "something other than walferry has deleted %s of the rows of table %s",
+		why:   "polling cannot send a deleted row, so those that were pending are lost",
+		cure:  "let only `keep` or `walferry prune` delete rows. A service that inserts and deletes a row in one transaction needs source: wal",
+		of:    func(p *Place) *Notice { return &p.Deleted },
+	}
+	detachedParts = noticeKind{
+		name:  "vanished rows",
+		found: "something other than walferry has dropped or detached %s of the partitions of table %s",
+		why:   "polling cannot send their rows, so those that were pending are lost",
+		cure:  "let only `keep` or `walferry prune` drop partitions. If a detached one has pending rows, attach it again",
+		of:    func(p *Place) *Notice { return &p.Dropped },
+	}
 )
 
 // Notices returns warnings about what the last poller has noticed in the table.
 func (r Rows) Notices() (found finding.List) {
 	t, p := r.table, r.place
-	for _, kind := range []*noticeKind{&ignoredRows, &changedRows} {
+	for _, kind := range []*noticeKind{&ignoredRows, &changedRows, &deletedRows, &detachedParts} {
 		if n := kind.of(&p); n.Rows > 0 && time.Since(n.Last) < noticeFor {
 			text := fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ", the last at " + n.Last.Format(time.RFC3339)
 			found.Add(finding.Warning, kind.name, text, kind.why, kind.cure)
@@ -70,10 +84,15 @@ func (k *keeper) notice(table int, kind *noticeKind, rows int64) {
 	t := &k.db.Tables[table]
 	p := k.lease.Places[t.Name()]
 	n := kind.of(&p)
+	if time.Since(n.Last) >= noticeFor {
+		n.Rows = 0
+	}
 	n.Rows, n.Last = n.Rows+rows, time.Now().UTC()
 	k.lease.Places[t.Name()], k.noticed = p, true
-	kind.counter(k.Poller).Add(float64(rows))
-	if k.mayLog(t.Name(), kind.name) {
+	if kind.counter != nil {
+		kind.counter(k.Poller).Add(float64(rows))
+	}
+	if k.mayLog(t.Name(), kind.found) {
 		k.Log.Warn().Str("table", t.Name()).Str("hint", kind.cure).Msg(fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ": " + kind.why)
 	}
 }

@@ -104,7 +104,7 @@ func (p *Poller) Run(ctx, stop context.Context, conn *pgx.Conn, out Output) erro
 	testifies, endWitness := context.WithCancel(finishing)
 
 	for _, why := range p.lease.doubts {
-		p.Log.Warn().Str("hint", "`walferry reconcile --repair` publishes such rows; until then, `walferry prune` keeps all rows").Msg(why)
+		p.Log.Warn().Str("hint", "`walferry repair` publishes such rows; until then, `walferry prune` keeps all rows").Msg(why)
 	}
 	var readers, keepers, witnesses sync.WaitGroup
 	var readErr, keepErr error

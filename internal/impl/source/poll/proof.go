@@ -2,6 +2,7 @@ package poll
 
 import (
 	"context"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -48,6 +49,8 @@ func (s Source) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, a
 // ProofOf is Proof for a database whose tables are described, and whose record has passed Check.
 func (d *Database) ProofOf(r *Record, values state.Values) source.Proof {
 	rows := &source.RowProof{Doubted: r.Doubt != "", Tables: map[string]source.TableProof{}}
+	ofEvents, _, _ := strings.Cut(r.Doubt, "/") // see doubtParts
+	rows.Lost = ofEvents != ""
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		rows.ID, rows.SystemID = r.ID+"/"+t.SystemID+r.Doubt, t.SystemID

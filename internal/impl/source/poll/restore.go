@@ -264,7 +264,7 @@ func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 		t := &l.db.Tables[i]
 		p := places[t.Name()]
 		if t.Progress.Marks() {
-			p = Place{Marked: true, FirstMark: p.FirstMark}
+			p = Place{Marked: true, FirstMark: p.FirstMark, Deleted: p.Deleted, Dropped: p.Dropped, Removals: p.Removals}
 		} else {
 			p.claimParts(t.Parts)
 		}

@@ -64,7 +64,7 @@ func (c *coverage) warnOfAdded(ctx context.Context, known replication.Membership
 				continue
 			}
 			c.DB.Log.Warn().Stringer("table", t).Msg("the table is new to this slot, and rows that were written to it before may not be published: " +
-				"`walferry reconcile` finds them as soon as the transactions that are open now have ended, and `--repair` publishes them")
+				"`walferry repair` publishes them as soon as the transactions that are open now have ended")
 			if c.skipsAdded {
 				c.staleUntil.Store(next)
 			}
@@ -91,7 +91,7 @@ func wasWritten(ctx context.Context, conn *pgx.Conn, t replication.Table) (writt
 
 // errStaleWalsender forces a reconnect, because the walsender may be ignoring a newly added table. See replication.Server.SkipsAddedTables.
 var errStaleWalsender = source.Restart(errors.New("this minor version of Postgres may have left out every row of the table that was added or attached, up to now: " +
-	"`walferry reconcile --repair` publishes them; a new session gets the later ones"))
+	"`walferry repair` publishes them; a new session gets the later ones"))
 
 // replaceStaleWalsender ends the session if its walsender may be ignoring a table that was added to the publication. It does so only once a written
 // checkpoint covers every transaction that was open when the table was added.

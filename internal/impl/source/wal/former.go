@@ -19,6 +19,7 @@ func (s *session) formerSources() *known.FormerSources {
 	return &known.FormerSources{
 		Memory: s.DB.Memory(),
 		Passed: func(at event.Position) bool { return s.resumed.Covers(at.CommitLSN, at.Index) },
+		Joined: (&joinedTables{db: &s.DB}).check,
 		Warn:   func(source, why string) { s.DB.Log.Warn().Str("source", source).Msg(why) },
 	}
 }

@@ -67,6 +67,9 @@ func (s *session) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if streak.LettersMoved() {
+		totals.Withdraw()
+	}
 	if err := database.UseSources(ctx, s.DB, s.Store.Values(), found, s.stream.Publication); err != nil {
 		return err
 	}

@@ -23,7 +23,9 @@ import (
 // WouldRepeat reports whether the next session may hit err again at the same WAL position. If so, all earlier events must be published now, or they
 // never will be. It is false for a broken connection, and when another instance has taken over the slot.
 func WouldRepeat(err error, class sink.Class) bool {
-	return match.Of[*replication.ServerError](err) || match.Is(kafkasink.ErrTopicChanged, schema.ErrUnavailable)(err) || class != sink.Retry && class != source.Standby
+	atSamePlace := match.Of[*replication.ServerError](err) || match.Of[*joinedError](err) || match.Is(kafkasink.ErrTopicChanged, schema.ErrUnavailable)(err)
+	stops := class != sink.Retry && class != source.Standby
+	return atSamePlace || stops
 }
 
 // confirm writes the session's final checkpoint and confirms its LSN. If the stream is intact, it waits until Postgres has stored that LSN.

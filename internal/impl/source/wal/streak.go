@@ -76,7 +76,7 @@ func (c *coverage) lookAtParts(ctx context.Context, conn *pgx.Conn, streak *deli
 		c.DB.Log.Debug().Err(err).Msg("changes of the outbox tables are not known")
 	}
 	for _, name := range added {
-		c.DB.Log.Warn().Str("table", name).Str("hint", delivery.HowToSettle(*c.DB)).Msg("the table " + delivery.WhyAdded)
+		c.DB.Log.Warn().Str("table", name).Str("hint", delivery.HowToSettle).Msg("the table " + delivery.WhyAdded)
 	}
 }
 

@@ -95,7 +95,7 @@ func (c *checker) checkServer(good bool) {
 	switch {
 	case c.server.SkipsAddedTables():
 		c.Add(finding.Note, "version", version,
-			"it has a bug: rows of a table that is added to the publication may be left out. After you add one, run `walferry reconcile`",
+			"it has a bug: rows of a table that is added to the publication may be left out. After you add one, run `walferry repair`",
 			"install the latest minor version of Postgres "+fmt.Sprint(c.server.Version/10000))
 	case good && c.server.Version >= 190000:
 		c.OK("server", "%s, wal_level allows logical decoding, role %s", version, s.role)

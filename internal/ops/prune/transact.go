@@ -5,22 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
-
-// polledState returns the state of a polled row that is no open dead letter. A row with the status of a sent one may go, also if another relay has sent it.
-// One with any other status stays, and so does one that is held back.
-func (j *judge) polledState(name string, class byte, xid uint64) delivery.State {
-	if class == table.ClassOther || class == table.ClassHeld {
-		return delivery.Waiting
-	}
-	if class == table.ClassEarlier && j.Unproven(name, xid) {
-		return delivery.Unknown
-	}
-	return j.ByClass(name, class, xid)
-}
 
 // transact runs do in a transaction. It brings its own settings, because with polling the connection may pass a pooler.
 //

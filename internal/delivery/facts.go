@@ -1,0 +1,119 @@
+package delivery
+
+import (
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+)
+
+// Sketch is what is needed of a row to decide whether it may be deleted.
+type Sketch struct {
+	Table    string // schema.table of its outbox table
+	Relation uint32 // the OID of the table or partition that stores it
+	XID      uint64
+	Class    byte   // see table.Row.Class
+	ID       []byte // needed if there are open dead letters, or if Book.NeedsPayload
+	Payload  []byte // needed if Book.NeedsPayload
+	TooLarge bool   // Payload was not read
+}
+
+func sketchOf(row *table.Row) Sketch {
+	return Sketch{Table: row.Table(), Relation: row.TableOID, XID: row.XID, Class: row.Class, ID: row.Event.ID, Payload: row.Event.Payload}
+}
+
+// NeedsPayload reports whether only the content of a table's rows tells which of them are left out.
+func (b *Book) NeedsPayload() bool { return b.Omission.Holds() && b.Omission.ByContent() }
+
+// Facts returns the facts about a row that was read whole.
+func (b *Book) Facts(row *table.Row, period audit.Verdict) (Facts, error) {
+	state, err := b.Row(row)
+	if err != nil {
+		return Facts{}, err
+	}
+	s := sketchOf(row)
+	glance, err := b.Glance(s.Table, s.Relation, s.XID, s.ID)
+	sharesIDWithLetter := glance.Open() && !state.Open()
+	if sharesIDWithLetter && !period.Holds() { // the totals may have counted that letter for it
+		period = audit.Unknown
+	}
+	return b.complete(s, state, period), err
+}
+
+// FactsOfSketch is Facts for a command that deletes. Any open dead letter with the row's id counts as the row's: see Glance.
+func (b *Book) FactsOfSketch(s Sketch, period audit.Verdict) (Facts, error) {
+	state, err := b.Glance(s.Table, s.Relation, s.XID, s.ID)
+	if s.Class != 0 && !state.Open() {
+		state = b.ByClass(s.Table, s.Class, s.XID)
+	}
+	return b.complete(s, state, period), err
+}
+
+// WorstFacts returns the facts about the least certain row that a table may have, if all of its periods have one verdict. It reads no row.
+func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
+	proven := b.Whole(table)
+	if b.streak.ByRows() {
+		proven = b.Class(table) != "" && !b.Doubts(table)
+	}
+	f := Facts{State: Unknown, Period: period, MayBeLost: b.mayHaveLost(table)}
+	if proven {
+		f.State = Delivered
+	}
+	return f
+}
+
+// complete adds to the state of a row what its class, the omission and the catalog say.
+func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
+	f := Facts{State: state, Period: period, MayBeLost: b.mayHaveLost(s.Table), Attached: b.attached(s)}
+	switch s.Class {
+	case table.ClassPending, table.ClassHeld, table.ClassOther:
+		f.NotSent = true
+	case table.ClassSkipped:
+		f.LeftOut = state == Unknown
+	case table.ClassEarlier:
+		if state == LeftOut { // the mark of another relay counts as proof
+			f.State = Delivered
+		}
+		f.MayBeLeftOut = b.Unproven(s.Table, s.XID)
+	}
+	if b.Omission.Holds() {
+		f.LeftOut = f.LeftOut || b.Omission.has(s, b.streak.SystemID)
+		f.MayBeLeftOut = f.MayBeLeftOut || b.hidesOmitted(s)
+	}
+	return f
+}
+
+// mayHaveLost reports whether something may have happened to events of a table after they were acknowledged.
+func (b *Book) mayHaveLost(name string) bool {
+	t := b.streak.Tables[name]
+	return b.unproven || b.streak.lostEvents || t != nil && t.owes()
+}
+
+// owes reports whether a command has looked at the rows, and has left some unaccounted for.
+func (t *streamed) owes() bool {
+	allChecked := t.XIDs.has(0) && t.XIDs.upTo(t.Checked-1) == 1
+	return t.Checked > 0 && !allChecked
+}
+
+func (b *Book) attached(s Sketch) bool {
+	if b.streak.ByRows() {
+		return b.streak.Tables[s.Table] == nil || b.streak.Tables[s.Table].XIDs == nil // the trigger was off, or is new
+	}
+	d := b.doubts[s.Table]
+	if d == nil {
+		return true
+	}
+	p, known := d.parts[s.Relation]
+	return !known || p.Added.unchecked(b.streak.Tables[s.Table])
+}
+
+// hidesOmitted reports whether a row may be a left-out one that the Omission no longer recognizes.
+func (b *Book) hidesOmitted(s Sketch) bool {
+	if b.Omission.ByContent() {
+		return s.TooLarge
+	}
+	d := b.doubts[s.Table]
+	if d == nil || b.Omission.SystemID != b.streak.SystemID {
+		return true
+	}
+	p := d.parts[s.Relation]
+	return p.Updated || s.XID < p.Rewritten.Until
+}

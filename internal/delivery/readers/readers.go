@@ -1,0 +1,155 @@
+// Package readers keeps the list of the walferry deployments that read each outbox table, and of the rows that they have released. It is a table in
+// Postgres, because readers may have different stores. See docs/adr/0019.
+//
+// Its traps:
+//   - A dump copies the table to a cluster with other transaction IDs. So a report counts only in the cluster that it names.
+//   - A table may be renamed or replaced while a reader is stopped. So an entry has the name and the relation, and either makes it a reader.
+//   - A reader may be gone without `walferry drop`. It holds rows all the same, and the message says how to remove it.
+package readers
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/replication"
+)
+
+// version is that of an Entry.
+const version = 1
+
+// What a reader that is not registered is told.
+const (
+	WhyRegister   = "this walferry is not registered as a reader of its tables, so another one may delete rows before it has sent them"
+	HowToRegister = "run `walferry init --admin-dsn`, or the SQL of `walferry init --print`"
+)
+
+// Entry says that a reader reads a table, or the tables of a pattern.
+type Entry struct {
+	Reader   string
+	Outbox   string // schema.table or a pattern, as in the reader's configuration
+	Relation uint32 // 0 for a pattern
+	Polls    bool
+	Version  int
+	Release
+}
+
+// Release is a reader's report on the rows of one table.
+type Release struct {
+	SystemID string
+	Passed   uint64                // it releases the rows of the transactions below this one,
+	Held     delivery.Transactions // except for these
+	Why      string                // names the reasons for Held
+}
+
+// NameOf returns the name under which a database of the configuration is listed.
+func NameOf(db *config.Database) string {
+	if db.Polls() {
+		return pollerName(db.Name)
+	}
+	return slotName(db.Slot)
+}
+
+func pollerName(name string) string { return "poller " + name }
+func slotName(slot string) string   { return "slot " + slot }
+
+// List has the entries of all readers of a Postgres database.
+type List struct {
+	Exists  bool // the table of the entries does
+	entries []Entry
+	self    string
+	own     map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
+	next    uint64            // the next transaction ID
+}
+
+// Read returns the list as a database of the configuration sees it. Resolve its patterns first.
+func Read(ctx context.Context, conn *pgx.Conn, db *config.Database) (*List, error) {
+	l := &List{self: NameOf(db)}
+	var names []string
+	for _, t := range slices.Concat(db.Outbox, db.Patterns) {
+		names = append(names, t.Table)
+	}
+	err := conn.QueryRow(ctx, lookUpSQL, names).Scan(&l.Exists, &l.own, &l.next)
+	if err == nil && l.Exists {
+		err = conn.QueryRow(ctx, entriesSQL).Scan(&l.entries)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read from %s which other walferry reads the outbox tables: %w", tableName, err)
+	}
+	return l, nil
+}
+
+// reads reports whether the entry is about a table.
+func (e *Entry) reads(name string, relation uint32) bool {
+	schemas, tables, _ := strings.Cut(e.Outbox, ".")
+	schema, table, _ := strings.Cut(name, ".")
+	byName := decode.Match(schemas, schema) && decode.Match(tables, table)
+	return byName || relation != 0 && e.Relation == relation
+}
+
+// Others returns an entry for each other reader of a table. Its Release is empty unless it holds for this table in this cluster.
+func (l *List) Others(table, systemID string) []Entry {
+	var others []Entry
+	relation := l.own[table]
+	for _, e := range l.entries {
+		if e.Reader == l.self || !e.reads(table, relation) {
+			continue
+		}
+		valid := e.Version == version && e.Relation == relation && e.SystemID == systemID && e.Passed <= l.next
+		if !valid {
+			e.Release = Release{}
+		}
+		switch i := slices.IndexFunc(others, func(o Entry) bool { return o.Reader == e.Reader }); {
+		case i < 0:
+			others = append(others, e)
+		case valid: // the other entry is its pattern
+			others[i] = e
+		}
+	}
+	return others
+}
+
+// Shared reports whether another reader reads a table.
+func (l *List) Shared(table string) bool { return len(l.Others(table, "")) > 0 }
+
+// Polled reports whether any reader polls a table.
+func (l *List) Polled(table string) bool {
+	return slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Polls && e.reads(table, l.own[table]) })
+}
+
+// Registered reports whether the list has the database's own tables, and no others for it.
+func (l *List) Registered() bool {
+	listed := map[string]uint32{}
+	for _, e := range l.entries {
+		if e.Reader == l.self {
+			listed[e.Outbox] = e.Relation
+		}
+	}
+	return maps.Equal(listed, l.own)
+}
+
+// Has reports whether a reader has any entry.
+func (l *List) Has(reader string) bool {
+	return slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Reader == reader })
+}
+
+// Releases reports whether the reader no longer needs the rows of a transaction.
+func (r *Release) Releases(xid uint64) bool { return xid < r.Passed && !r.Held.Has(xid) }
+
+// Advice says how the rows that the reader holds are released.
+func (e *Entry) Advice() string {
+	next := "it releases them within minutes after it has published them"
+	if e.Why != "" {
+		next += "; `walferry doctor` with its configuration explains those that it keeps as " + quote.Text(e.Why)
+	}
+	return fmt.Sprintf("%s. If it is not used any more, run `walferry drop` with its configuration, or `DELETE FROM %s WHERE reader = %s`",
+		next, tableName, quote.SQL(replication.QuoteLiteral(e.Reader)))
+}

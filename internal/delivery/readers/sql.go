@@ -1,0 +1,129 @@
+package readers
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+const tableName = "walferry_readers.tables"
+
+// SchemaSQL creates the table if it is missing. Any role may read it, because a role that cannot register must still respect the others.
+// It has a primary key, because a publication FOR ALL TABLES would otherwise forbid updates.
+const SchemaSQL = `DO $walferry$ BEGIN
+  PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'walferry_readers') THEN
+    CREATE SCHEMA walferry_readers;
+  END IF;
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_readers' AND tablename = 'tables') THEN
+    CREATE TABLE walferry_readers.tables (
+      reader text, outbox text, relation regclass, polls boolean NOT NULL, version integer NOT NULL DEFAULT 1,
+      system_id text NOT NULL DEFAULT '', passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why text NOT NULL DEFAULT '',
+      deleted_rows bigint NOT NULL DEFAULT 0, dropped_partitions bigint NOT NULL DEFAULT 0, PRIMARY KEY (reader, outbox)
+    );
+    GRANT USAGE ON SCHEMA walferry_readers TO PUBLIC;
+    GRANT SELECT ON walferry_readers.tables TO PUBLIC;
+  END IF;
+END $walferry$;
+`
+
+// GrantSQL lets a role register.
+func GrantSQL(role string) string {
+	return "GRANT INSERT, UPDATE, DELETE ON " + tableName + " TO " + replication.QuoteIdentifier(role) + ";"
+}
+
+// ExistsSQL is true if the table exists. It needs no right.
+const ExistsSQL = `exists (select from pg_catalog.pg_tables where schemaname = 'walferry_readers' and tablename = 'tables')`
+
+const lookUpSQL = `/* walferry:readers */ select ` + ExistsSQL + `,
+	(select coalesce(json_object_agg(name, coalesce(c.oid::bigint, 0)), '{}') from unnest($1::text[]) as name
+		left join (pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace and relkind in ('r', 'p')) on name = nspname || '.' || relname),
+	` + table.SnapshotXmax
+
+const entriesSQL = `/* walferry:entries */ select coalesce(json_agg(json_build_object('Reader', reader, 'Outbox', outbox,
+		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'SystemID', system_id, 'Passed', passed, 'Held', held, 'Why', why)
+	order by reader, outbox), '[]') from ` + tableName
+
+// Register makes the database's entries those of its tables and patterns. A new entry releases no row. A slot also takes the place of the poller
+// with the same name, which `walferry switch-to-wal` has ended.
+func (l *List) Register(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
+	if l.Registered() {
+		return nil
+	}
+	var (
+		names     []string
+		relations []uint32
+	)
+	for name, relation := range l.own {
+		names = append(names, name)
+		relations = append(relations, relation)
+	}
+	_, err := conn.Exec(ctx, `/* walferry:register */ with gone as (
+			delete from `+tableName+` where reader = $1 and outbox <> all($2::text[]) or not $4 and reader = $5)
+		insert into `+tableName+` as t (reader, outbox, relation, polls)
+		select $1, name, nullif(relation, 0), $4 from unnest($2::text[], $3::oid[]) as w(name, relation)
+		on conflict (reader, outbox) do update set relation = excluded.relation, passed = 0 where t.relation is distinct from excluded.relation`,
+		l.self, names, relations, db.Polls(), pollerName(db.Name))
+	if err != nil {
+		return fmt.Errorf("register in %s: %w", tableName, err)
+	}
+	return nil
+}
+
+// Report stores which rows of a table the database releases.
+func (l *List) Report(ctx context.Context, conn *pgx.Conn, outbox string, r Release) error {
+	_, err := conn.Exec(ctx, `/* walferry:release */ update `+tableName+` set system_id = $3, passed = $4, held = coalesce($5::bigint[], '{}'), why = $6, version = $7
+		where reader = $1 and outbox = $2`, l.self, outbox, r.SystemID, r.Passed, []uint64(r.Held), r.Why, version)
+	if err != nil {
+		return fmt.Errorf("store in %s which rows are released: %w", tableName, err)
+	}
+	return nil
+}
+
+// Removed counts what walferry has removed from a table, or has tried to.
+type Removed struct {
+	Rows       int64 `json:"rows,omitempty"`
+	Partitions int64 `json:"partitions,omitempty"`
+}
+
+// Announce tells the pollers of a table that the database is about to remove rows, so that they do not report these as vanished.
+func (l *List) Announce(ctx context.Context, conn *pgx.Conn, outbox string, r Removed) error {
+	if !l.Has(l.self) || !l.Polled(outbox) {
+		return nil
+	}
+	_, err := conn.Exec(ctx, `/* walferry:announce */ update `+tableName+` set deleted_rows = deleted_rows + $3, dropped_partitions = dropped_partitions + $4
+		where reader = $1 and outbox = $2`, l.self, outbox, r.Rows, r.Partitions)
+	if err != nil {
+		return fmt.Errorf("note in %s that rows are deleted: %w", tableName, err)
+	}
+	return nil
+}
+
+// AnnouncedSQL returns a query for all that was announced for a relation, as the JSON of a Removed. It is NULL unless the poller with that name
+// is registered.
+func AnnouncedSQL(poller string, relation uint32) string {
+	return fmt.Sprintf(`select json_build_object('rows', sum(deleted_rows), 'partitions', sum(dropped_partitions)) from %s
+		where relation = %d::oid having bool_or(reader = %s)`, tableName, relation, replication.QuoteLiteral(pollerName(poller)))
+}
+
+// Remove deletes the entries of a database. It drops the table with the last entry, if the role owns it.
+func Remove(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
+	_, err := conn.Exec(ctx, "DO "+replication.QuoteLiteral(fmt.Sprintf(`BEGIN
+		PERFORM pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('walferry_readers', 0));
+		LOCK %s IN SHARE ROW EXCLUSIVE MODE;
+		DELETE FROM %[1]s WHERE reader = %s;
+		IF NOT EXISTS (SELECT FROM %[1]s) THEN
+			BEGIN
+				DROP TABLE %[1]s;
+				DROP SCHEMA walferry_readers;
+			EXCEPTION WHEN insufficient_privilege OR dependent_objects_still_exist THEN NULL;
+			END;
+		END IF;
+	END`, tableName, replication.QuoteLiteral(NameOf(db)))))
+	return err
+}

@@ -1,0 +1,58 @@
+package readers
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/lib/match"
+)
+
+// slotsSQL returns the tables that `walferry init` has noted for each slot in the comment of a publication.
+const slotsSQL = `/* walferry:slots */ select slot_name::text, substr(line, length(label) + 1)
+	from pg_catalog.pg_replication_slots, format('slot %s reads tables: ', slot_name) label, pg_catalog.pg_publication p,
+		regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
+	where database = current_database() and starts_with(line, label)`
+
+const pollersSQL = `/* walferry:pollers */ select name, json_agg(key)::text from walferry_poll.pollers, jsonb_each(progress)
+	where switched is null and value @> '{"polled": true}' group by name`
+
+// Unlisted returns the other readers of the database's tables that Postgres shows, and that have no entry. It misses pollers if the role may not
+// read their progress. conn must not be in a transaction.
+func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
+	var unlisted []string
+	for _, kind := range []struct {
+		sql  string
+		name func(string) string
+	}{{slotsSQL, slotName}, {pollersSQL, pollerName}} {
+		var name, tables string
+		rows, _ := conn.Query(ctx, kind.sql) // ForEachRow returns the error
+		_, err := pgx.ForEachRow(rows, []any{&name, &tables}, func() error {
+			reader := kind.name(name)
+			if reader != l.self && !l.Has(reader) && l.sharesAny(tables) {
+				unlisted = append(unlisted, reader)
+			}
+			return nil
+		})
+		if notThere := match.SQLState("42P01", "42501"); err != nil && !notThere(err) {
+			return nil, fmt.Errorf("look for other readers of the outbox tables: %w", err)
+		}
+	}
+	slices.Sort(unlisted)
+	return slices.Compact(unlisted), nil
+}
+
+// sharesAny reports whether a JSON array of names and patterns has a table of the database.
+func (l *List) sharesAny(array string) bool {
+	var names []string
+	_ = json.Unmarshal([]byte(array), &names) // a comment that somebody has edited names no table
+	for own := range l.own {
+		if slices.ContainsFunc(names, func(name string) bool { return (&Entry{Outbox: name}).reads(own, 0) }) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,112 @@
+package delivery
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/proof/audit"
+)
+
+func byTotals(f Facts) bool {
+	return !f.MayBeLost && (f.Period == audit.Verified || f.Period == audit.Changed && !f.Attached)
+}
+
+func needed(f Facts) bool { return f.Evidence || f.OtherReader }
+
+// rule is the table of the manual. The first line that applies decides.
+var rule = []struct {
+	row     string
+	applies func(Facts) bool
+	fate    Fate
+}{
+	{"It is an open dead letter, or parked.", func(f Facts) bool { return f.State == DeadLetter || f.State == Parked }, IsLetter},
+	{"Polling has not sent it: it is pending, held back, or of another status.", func(f Facts) bool { return f.NotSent }, IsNotSent},
+	{"You have left it out.", func(f Facts) bool { return f.LeftOut }, IsLeftOut},
+	{
+		"The totals of its period show more rows or other ids, or did so since the last repair.",
+		func(f Facts) bool { return f.Period == audit.Surplus || f.Period == audit.FormerSurplus }, IsInAlarm,
+	},
+	{"The bridge has not passed it.", func(f Facts) bool { return f.State == Waiting }, IsNotPassed},
+	{"The totals of its period agree, and nothing else needs it.", func(f Facts) bool { return byTotals(f) && !needed(f) }, Done},
+	{
+		"The totals cannot tell, and neither the streak nor a mark proves its delivery.",
+		func(f Facts) bool {
+			return !byTotals(f) && (f.State == Unknown || f.State == NeverSent || f.State == HeldBack)
+		}, IsUnproven,
+	},
+	{"The totals cannot tell, and it may be a row that was left out.", func(f Facts) bool { return !byTotals(f) && f.MayBeLeftOut }, IsLeftOut},
+	{"A topic is compacted, and another row of its key stays.", func(f Facts) bool { return f.Evidence }, IsEvidence},
+	{"Another walferry reads the table, and has not released it.", func(f Facts) bool { return f.OtherReader }, IsUnreleased},
+	{"Otherwise, the streak or a mark proves its delivery.", func(Facts) bool { return true }, Done},
+}
+
+func allFacts(visit func(Facts)) {
+	for state := Unknown; state <= HeldBack; state++ {
+		for period := audit.Unknown; period <= audit.FormerSurplus; period++ {
+			for bits := range 1 << 7 {
+				bit := func(i int) bool { return bits>>i&1 == 1 }
+				visit(Facts{state, period, bit(0), bit(1), bit(2), bit(3), bit(4), bit(5), bit(6)})
+			}
+		}
+	}
+}
+
+func TestDecideFollowsTheRule(t *testing.T) {
+	allFacts(func(f Facts) {
+		for _, line := range rule {
+			if !line.applies(f) {
+				continue
+			}
+			if got := Decide(f); got != line.fate {
+				t.Fatalf("%+v: got %s, want %s: %s", f, got, line.fate, line.row)
+			}
+			return
+		}
+	})
+}
+
+func TestTheManualHasTheRule(t *testing.T) {
+	manual, err := os.ReadFile("../../docs/concepts/delivery.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var table strings.Builder
+	for _, line := range rule {
+		result := fmt.Sprintf("stays: `%s`", line.fate)
+		if line.fate == Done {
+			result = "may be deleted"
+		}
+		fmt.Fprintf(&table, "| %s | %s |\n", line.row, result)
+	}
+	if !strings.Contains(string(manual), table.String()) {
+		t.Errorf("docs/concepts/delivery.md lacks this table:\n%s", &table)
+	}
+}
+
+func TestARepairPublishesNoRowThatIsWithheld(t *testing.T) {
+	allFacts(func(f Facts) {
+		withheld := f.State.Open() || f.State == Discarded || f.State == Superseded || f.State == LeftOut || f.LeftOut || f.NotSent
+		if f.MayBeMissing() && (withheld || Decide(f) == Done) {
+			t.Fatalf("%+v: a repair would publish the row", f)
+		}
+	})
+}
+
+func TestOnlyACommandThatLeavesRowsOwes(t *testing.T) {
+	for _, c := range []struct {
+		table streamed
+		want  bool
+	}{
+		{streamed{XIDs: ranges{100}}, false}, // a break alone
+		{streamed{XIDs: ranges{0}, Checked: 50}, false},
+		{streamed{XIDs: ranges{0, 50, 100}, Checked: 50}, false},
+		{streamed{XIDs: ranges{0, 49, 50}, Checked: 50}, true},
+		{streamed{XIDs: ranges{10}, Checked: 50}, true},
+	} {
+		if got := c.table.owes(); got != c.want {
+			t.Errorf("%+v: got %t", c.table, got)
+		}
+	}
+}

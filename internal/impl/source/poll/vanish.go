@@ -1,0 +1,118 @@
+package poll
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/replication"
+)
+
+// A row that is deleted before a poll reads it leaves no trace, except in Postgres' count of deleted rows. walferry announces its own deletions before
+// it makes them, and Postgres counts a deletion afterwards. So whatever Postgres counts beyond the announcements was deleted by something else.
+
+// removalsEvery is how often a poller looks for rows that have vanished.
+const removalsEvery = 10 * time.Second
+
+// Removals is what a poller last knew of the rows that have left a table. It is stored with the progress, so it covers the time between two sessions.
+type Removals struct {
+	Table     string           `json:"table"`   // as in FirstMark
+	Deleted   map[uint32]int64 `json:"deleted"` // Postgres' count, for the table and each partition
+	Announced readers.Removed  `json:"announced"`
+	// Expected is what walferry has announced or marked, and Postgres has not shown yet.
+	Expected readers.Removed `json:"expected"`
+	// MarksDelete says that Postgres counts a mark as a deletion, because it deletes the row or moves it to another partition.
+	MarksDelete bool `json:"marks_delete,omitempty"`
+}
+
+// advance returns the successor of was, which may be nil, and what has left the table in between without walferry.
+func (now Removals) advance(was *Removals) (_ *Removals, vanished readers.Removed) {
+	if was == nil || was.Table != now.Table {
+		return &now, vanished
+	}
+	var left readers.Removed
+	for part, deleted := range now.Deleted {
+		left.Rows += max(deleted-was.Deleted[part], 0) // a reset of the statistics lowers the count
+	}
+	for part := range was.Deleted {
+		if _, present := now.Deleted[part]; !present {
+			left.Partitions++
+		}
+	}
+	rows := was.Expected.Rows + max(now.Announced.Rows-was.Announced.Rows, 0)
+	partitions := was.Expected.Partitions + max(now.Announced.Partitions-was.Announced.Partitions, 0)
+	now.Expected = readers.Removed{Rows: max(rows-left.Rows, 0), Partitions: max(partitions-left.Partitions, 0)}
+	return &now, readers.Removed{Rows: max(left.Rows-rows, 0), Partitions: max(left.Partitions-partitions, 0)}
+}
+
+// readRemovals returns the present counts, or nil if the poller is not registered as a reader, so that its own deletions are not announced.
+func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string) (*Removals, error) {
+	movesMarked := "false"
+	if t.partitioned() && t.Progress.Marks() {
+		movesMarked = fmt.Sprintf(`exists (select from pg_catalog.pg_partitioned_table join pg_catalog.pg_attribute on attrelid = partrelid
+			where partrelid = part and attname in (%s, %s) and (attnum = any(partattrs::int2[]) or partexprs is not null))`,
+			literal(t.Progress.Column), literal(t.Progress.SentAt))
+	}
+	registry, err := run(ctx, conn, "select "+readers.ExistsSQL)
+	if err != nil || !isTrue(registry[0][0]) {
+		return nil, err
+	}
+	settings := replication.LocalSettings(map[string]string{"jit": "off", "lock_timeout": "50ms", "statement_timeout": "500ms"})
+	deleted := fmt.Sprintf(`/* walferry:removals */ select json_build_object('deleted', json_object_agg(part, pg_stat_get_tuples_deleted(part)),
+		'marks_delete', bool_or(%s)) from unnest(%s) part;`, movesMarked, table.Tree(fmt.Sprint(t.OID)))
+	// The counts are read first, so that the announcements cover them.
+	sql := "set transaction isolation level read committed, read only;" + settings + deleted + readers.AnnouncedSQL(poller, t.OID)
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	counts := results[len(results)-2].Rows
+	announced := results[len(results)-1].Rows
+	if len(announced) == 0 {
+		return nil, nil
+	}
+	r := &Removals{Table: t.identity()}
+	if err := errors.Join(json.Unmarshal(counts[0][0], r), json.Unmarshal(announced[0][0], &r.Announced)); err != nil {
+		return nil, err
+	}
+	r.MarksDelete = r.MarksDelete || t.deletes()
+	return r, nil
+}
+
+// watchRemovals notices rows that have left a table. After an error, the next look covers the same time.
+func (k *keeper) watchRemovals(ctx context.Context, i int) {
+	t := &k.db.Tables[i]
+	now, err := t.readRemovals(ctx, k.conn, k.db.Entry.Name)
+	if err != nil {
+		return
+	}
+	p := k.lease.Places[t.Name()]
+	was := p.Removals
+	var vanished readers.Removed
+	p.Removals = nil
+	if now != nil {
+		p.Removals, vanished = now.advance(was)
+	}
+	k.lease.Places[t.Name()] = p
+	k.noticed = k.noticed || (was == nil) != (now == nil)
+	k.notice(i, &deletedRows, vanished.Rows)
+	k.notice(i, &detachedParts, vanished.Partitions)
+}
+
+// expectMarks adds to what Postgres is expected to count as deleted. Call it before a mark, because Postgres counts one that fails too.
+func (k *keeper) expectMarks(t *Table, rows int) {
+	p := k.lease.Places[t.Name()]
+	if p.Removals == nil || !p.Removals.MarksDelete {
+		return
+	}
+	r := *p.Removals // copies of the Place share it
+	r.Expected.Rows += int64(rows)
+	p.Removals = &r
+	k.lease.Places[t.Name()] = p
+}

@@ -1,0 +1,53 @@
+package doctor
+
+import (
+	"context"
+	"slices"
+
+	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+// checkReaders reports the other deployments that read the outbox tables, and those that are not registered.
+func (p *postgres) checkReaders(ctx context.Context) {
+	const name = "readers"
+	if len(p.DB.Database.Outbox) == 0 {
+		return
+	}
+	list, err := readers.Read(ctx, p.Conn, &p.DB.Database)
+	var unlisted, others []string
+	if err == nil {
+		unlisted, err = list.Unlisted(ctx, p.Conn)
+	}
+	if err != nil {
+		p.Add(finding.Note, name, "unknown: "+finding.Line(err), "another walferry may read the same tables")
+		return
+	}
+	for _, t := range p.DB.Database.Outbox {
+		for _, e := range list.Others(t.Table, "") {
+			others = append(others, e.Reader)
+		}
+	}
+	slices.Sort(others)
+	others = slices.Compact(others)
+	if len(others) > 0 {
+		p.OK(name, "rows are deleted only after these other readers have passed them: %s", finding.Some(others))
+	}
+	if len(unlisted) > 0 {
+		p.Add(finding.Warning, name, "these other readers of the outbox tables are not registered: "+finding.Some(unlisted),
+			"`keep` and `walferry prune` do not wait for them, and may delete rows that they have not sent",
+			"upgrade them, and with the configuration of each, "+readers.HowToRegister)
+	}
+	if list.Has(readers.NameOf(&p.DB.Database)) {
+		return
+	}
+	status := finding.Note
+	if len(others)+len(unlisted) > 0 {
+		status = finding.Warning
+	}
+	why := ""
+	if p.DB.ReadsTables {
+		why = "polling does not report rows that vanish either"
+	}
+	p.Add(status, name, readers.WhyRegister, why, readers.HowToRegister)
+}

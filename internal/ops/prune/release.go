@@ -1,0 +1,170 @@
+package prune
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+)
+
+var lacksRight = match.SQLState("42501")
+
+// ErrUnreleased is in the error of Release if there is another reader, which then keeps rows.
+var ErrUnreleased = errors.New("release the rows of a shared table")
+
+// Release registers the database as a reader of its tables, and tells the other readers which rows it no longer needs. It does nothing if the role
+// cannot register, and reads no table that has no other reader. Its errors are *bridge.Error.
+func Release(ctx context.Context, o Options) error {
+	o.Background = true
+	o.DryRun = true // it stores no result of the audit
+	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
+		if err := o.Resolve(ctx, own); err != nil {
+			return err
+		}
+		list, err := readers.Read(ctx, own, &o.Database)
+		if err != nil || !list.Exists {
+			return err
+		}
+		err = list.Register(ctx, own, &o.Database)
+		shares := slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
+		switch {
+		case lacksRight(err): // doctor says so
+			return nil
+		case err != nil, !shares:
+			return err
+		}
+		if err := o.releaseShared(ctx, own, list); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnreleased, err)
+		}
+		return nil
+	}))
+}
+
+func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers.List) error {
+	if o.Store == nil && !o.ReadsTables {
+		return o.releasePassed(ctx, own, list)
+	}
+	p, err := o.begin(ctx, own)
+	if err != nil {
+		return err
+	}
+	defer p.close(ctx)
+	return p.withAudit(ctx, own, p.tables, audit.Always(), func(ctx context.Context) error { return p.release(ctx, list) })
+}
+
+// releasePassed releases all rows that the slot has confirmed. Without a store, nothing else is known of them.
+func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers.List) error {
+	server, err := o.Source().ReadServer(ctx, own)
+	if err != nil {
+		return err
+	}
+	slot, err := replication.ReadSlot(ctx, own, o.Database.Slot)
+	if err != nil {
+		return err
+	}
+	if err := o.Source().Await(ctx, own, source.Moment{Snapshot: slot.Snapshot, LSN: slot.SnapshotLSN}, o.wait("run")); err != nil {
+		return err
+	}
+	passed, _, _ := table.SnapshotLimits(slot.Snapshot)
+	for _, t := range o.Database.Outbox {
+		err = errors.Join(err, list.Report(ctx, own, t.Table, readers.Release{SystemID: server.SystemID, Passed: passed}))
+	}
+	return err
+}
+
+func (p *pass) release(ctx context.Context, list *readers.List) (err error) {
+	if err := p.judge.holdKeys(ctx, p.DB, p.tables); err != nil {
+		return err
+	}
+	for _, t := range p.tables {
+		if !list.Shared(t.outbox.Table) {
+			continue
+		}
+		r := readers.Release{SystemID: p.server.SystemID, Passed: p.horizon}
+		failed := t.findNeeded(ctx, &r)
+		allDelivered := t.judge.Open == 0 && t.judge.Whole(t.outbox.Table) && t.judge.WhyLost() == "" && !t.audit.Holds()
+		if failed == nil || lacksRight(failed) && allDelivered { // a slot can publish a table that its role may not read
+			failed = list.Report(ctx, p.own, t.outbox.Table, r)
+		}
+		err = errors.Join(err, t.explain(ctx, failed))
+	}
+	return err
+}
+
+// findNeeded adds the transactions of the rows that this database would not delete to r.
+func (t *pruned) findNeeded(ctx context.Context, r *readers.Release) error {
+	if err := t.audit.Failure(); err != nil {
+		return err
+	}
+	var (
+		leaves  []leaf
+		reasons []string
+	)
+	err := t.transact(ctx, func(pgx.Tx) (err error) {
+		leaves, err = t.leaves(ctx)
+		return err
+	})
+	hold := func(xid uint64, fate delivery.Fate) {
+		r.Held.Add(xid)
+		if fate != delivery.IsNotPassed && !slices.Contains(reasons, fate.String()) {
+			reasons = append(reasons, fate.String())
+		}
+	}
+	for _, l := range leaves {
+		for page := int64(0); page < l.Pages && err == nil; page += stepPages {
+			began := time.Now()
+			err = t.transact(ctx, func(pgx.Tx) error { return t.findNeededIn(ctx, l, page, hold) })
+			wait.For(ctx, time.Since(began))
+		}
+	}
+	r.Why = strings.Join(reasons, ", ")
+	if err != nil {
+		return err
+	}
+	return t.checkUnmoved(ctx, leaves)
+}
+
+func (t *pruned) findNeededIn(ctx context.Context, l leaf, page int64, hold func(uint64, delivery.Fate)) error {
+	err := t.eachRow(ctx, l.fromStep(page)+" and "+t.passed(l), func(r *row) error {
+		fate, err := t.decide(r)
+		if fate != delivery.Done {
+			hold(r.XID, fate)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return t.eachRow(ctx, l.fromStep(page)+" and "+t.confirmed+" and not "+t.passed(l), func(r *row) error {
+		hold(r.XID, delivery.IsNotPassed)
+		return nil
+	})
+}
+
+// checkUnmoved fails if rows may have changed their places between two steps, so that none of them has seen these.
+func (t *pruned) checkUnmoved(ctx context.Context, before []leaf) error {
+	var now []leaf
+	err := t.transact(ctx, func(pgx.Tx) (err error) {
+		now, err = t.leaves(ctx)
+		return err
+	})
+	if err == nil && !slices.EqualFunc(before, now, func(a, b leaf) bool { return a.File == b.File }) {
+		return table.RewrittenError(t.name)
+	}
+	return err
+}

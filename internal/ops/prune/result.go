@@ -1,0 +1,94 @@
+package prune
+
+import (
+	"context"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/replication"
+)
+
+// Result is what was removed from one table. After a dry run, it is what would be removed.
+type Result struct {
+	Table   string             `json:"table"`
+	Deleted int64              `json:"deleted_rows"`
+	Dropped int                `json:"dropped_partitions"`
+	Kept    int64              `json:"kept_rows"`              // old enough, but not known to be delivered, or still needed
+	Reasons []monitor.KeptRows `json:"kept_because,omitempty"` // the kept rows, by the reason
+}
+
+// kept counts the old rows that stay, by their fate.
+type kept [delivery.Fates]int64
+
+func (t *pruned) result(ctx context.Context) Result {
+	r := Result{Table: t.outbox.Table, Deleted: t.deleted, Dropped: t.dropped}
+	for fate := delivery.Done + 1; fate < delivery.Fates; fate++ {
+		if n := t.kept[fate]; n > 0 {
+			which, hint := t.explainFate(ctx, fate)
+			r.Kept += n
+			r.Reasons = append(r.Reasons, monitor.KeptRows{Reason: fate.String(), Rows: n, Which: which, Hint: hint})
+		}
+	}
+	return r
+}
+
+// explainFate returns the words that follow "old rows", and what releases such rows.
+func (t *pruned) explainFate(ctx context.Context, fate delivery.Fate) (which, hint string) {
+	switch fate {
+	case delivery.IsLetter:
+		return "of open dead letters", "`walferry dlq retry` publishes or discards them"
+	case delivery.IsNotSent:
+		return "that polling has not sent", "they are pending, held back by progress.where, or have a status that outbox.progress lacks. Make them pending, or delete them"
+	case delivery.IsLeftOut:
+		return "that walferry has left out, or may have", delivery.HowToRelease
+	case delivery.IsInAlarm:
+		return "of periods that have unsent rows, or may have", "`walferry audit` names the periods. " + audit.RepairHint
+	case delivery.IsNotPassed:
+		return "until the next run, written just now or after a transaction that is still open", t.endOldest(ctx)
+	case delivery.IsEvidence:
+		return "until the other events of their keys are settled, because a topic is compacted", "release the other old rows first"
+	case delivery.IsUnreleased:
+		return "that another walferry still needs, " + quote.Text(t.blocker.Reader), t.blocker.Advice()
+	}
+	return "not known to be delivered", delivery.HowToSettle
+}
+
+// oldestSQL returns the oldest transaction that has written: the name and the database of a prepared one, or else the process ID.
+const oldestSQL = `/* walferry:oldest */ select gid, database, pid from (
+		select gid, database::text, 0 as pid, age(transaction) as age from pg_catalog.pg_prepared_xacts
+		union all select '', '', pid, age(backend_xid) from pg_catalog.pg_stat_activity where backend_xid is not null) open
+	order by age desc limit 1`
+
+// endOldest says how the transaction that holds rows back can be ended.
+func (t *pruned) endOldest(ctx context.Context) string {
+	var (
+		name, database string
+		pid            int
+	)
+	switch err := t.conn.QueryRow(ctx, oldestSQL).Scan(&name, &database, &pid); {
+	case err != nil:
+		return "the next run deletes them"
+	case pid != 0:
+		return plural.Sprintf("if they stay, end the oldest transaction of the server, that of pid %d", pid)
+	}
+	return "a prepared transaction holds them back: in database " + quote.Text(database) +
+		", run COMMIT PREPARED or ROLLBACK PREPARED " + quote.SQL(replication.QuoteLiteral(name))
+}
+
+// summary says what was removed, and what was left.
+func (t *pruned) summary(r Result) string {
+	text := plural.Sprintf("table %s: deleted %d row{|s}, dropped %d partition{|s}", t.name, t.deleted, t.dropped)
+	if t.dryRun {
+		text = plural.Sprintf("table %s: would delete %d row{|s} and drop %d partition{|s}", t.name, t.deleted, t.dropped)
+	}
+	if t.busy > 0 {
+		text += plural.Sprintf("; %d {partition stays|partitions stay} until the next run, because other transactions hold locks", t.busy)
+	}
+	for _, rows := range r.Reasons {
+		text += "; kept " + rows.String() + ": " + rows.Hint
+	}
+	return text
+}

@@ -1,0 +1,139 @@
+// Package repair publishes the outbox rows that may be missing, on any broker: `walferry repair`. If the broker can be read back, package reconcile
+// looks for their records first. Otherwise a survey.Survey sends all rows that delivery.Decide leaves in doubt.
+package repair
+
+import (
+	"context"
+	"errors"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops/reconcile"
+	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/proof/table"
+)
+
+// Options say what is repaired, and who agrees to it.
+type Options struct {
+	survey.Options
+	DryRun bool
+	// Agree is called after the plan was said, unless that is empty. If it returns an error, nothing is published.
+	Agree func() error
+}
+
+// Result is what a repair has planned and done.
+type Result struct {
+	Database string `json:"database"` // the name of the database in the configuration
+	DryRun   bool   `json:"dry_run"`  // nothing was published
+	survey.Plan
+	Published int64 `json:"published"` // rows that the broker has acknowledged
+	Remaining int64 `json:"remaining"` // at least so many rows are still unsent or in doubt, apart from open dead letters
+}
+
+// memory is how many bytes the comparison with the broker sorts in memory. The command may run beside a bridge, within its limit.
+const memory = 64 << 20
+
+var errDryRun = errors.New("this is a dry run")
+
+// Run repairs one database. If it is interrupted, it can be run again. An error of Options.Agree is returned as it is, and others are *bridge.Error.
+func Run(ctx context.Context, o Options) (*Result, error) {
+	o.Command = "repair"
+	r := &repair{Options: o, result: Result{Database: o.Database.Name, DryRun: o.DryRun}}
+	if len(o.Database.Outbox)+len(o.Database.Patterns) == 0 {
+		o.Say("no outbox table is configured, so there is nothing to repair")
+		return &r.result, nil
+	}
+	var err error
+	if _, readable := o.Broker.(broker.Readable); readable {
+		err = r.readBack(ctx)
+	} else {
+		err = bridge.Explain(o.Database.Name, table.Retry(func() error { return r.sendDoubted(ctx) }))
+	}
+	switch {
+	case errors.Is(r.refused, errDryRun):
+		return &r.result, nil
+	case r.refused != nil:
+		return &r.result, r.refused
+	case err != nil:
+		return nil, err
+	}
+	if r.result.Rows > 0 {
+		o.Say(plural.Sprintf("published %d row{|s}", r.result.Published))
+	}
+	if report := database.PeekAudit(ctx, o.DB); report.Alarming() {
+		o.Say("the audit still has an alarm: " + report.Unsent[0].Alarm())
+		r.result.Remaining = max(r.result.Remaining, report.UnsentRows)
+	}
+	return &r.result, nil
+}
+
+type repair struct {
+	Options
+	result  Result
+	refused error // why the plan is not carried out
+}
+
+// approve says what the repair is about to do, and returns an error unless it may.
+func (r *repair) approve(plan survey.Plan) error {
+	r.result.Plan = plan
+	for _, line := range plan.Lines() {
+		r.Say(line)
+	}
+	switch {
+	case r.DryRun:
+		r.refused = errDryRun
+	case !plan.Empty():
+		r.refused = r.Agree()
+	}
+	return r.refused
+}
+
+func (r *repair) readBack(ctx context.Context) error {
+	found, err := reconcile.Run(ctx, reconcile.Options{
+		DB: r.DB, Repair: true, Approve: r.approve, Memory: memory, Timeout: r.Timeout, Say: r.Say, Progress: r.Progress,
+	})
+	if err != nil {
+		return err
+	}
+	c := &found.Total
+	r.result.Published = c.Repaired
+	r.result.Remaining = c.Unknown + c.Blocked
+	say := func(n int64, text string) {
+		if n > 0 {
+			r.Say(plural.Sprintf("%d row{|s} "+text, n))
+		}
+	}
+	say(c.DeadLetters+c.Parked, "{is an open dead letter|are open dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
+	say(c.Blocked, "cannot be published: correct the configuration, or set on_poison to dead_letter, and run this again. `walferry reconcile` names the first")
+	say(c.Unknown, "cannot be published safely, for example because a compacted topic may have a newer value. "+
+		"If consumers do not need {it|them}: `walferry settle --assume-delivered`")
+	return nil
+}
+
+func (r *repair) sendDoubted(ctx context.Context) error {
+	s, err := survey.Open(ctx, r.Options.Options)
+	if err != nil {
+		return err
+	}
+	defer s.Close(ctx)
+	plan, err := s.Plan(ctx, survey.All)
+	if err != nil {
+		return err
+	}
+	if err := r.approve(plan); err != nil {
+		return err
+	}
+	counts, err := s.Send(ctx, survey.All, plan)
+	if err != nil {
+		return err
+	}
+	r.result.Published = counts[delivery.Delivered]
+	for _, line := range counts.Lines() {
+		r.Say(line)
+	}
+	_, err = s.Record(ctx)
+	return err
+}

@@ -1,0 +1,82 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Proved is what a command has found out about the rows, in the terms of both proofs.
+type Proved struct {
+	// Settlement, if not nil, extends Streak, by which the command has judged.
+	Settlement *delivery.Settlement
+	Streak     *delivery.Streak
+	// Correct, if not nil, corrects and saves the totals.
+	Correct func(context.Context, *audit.Audit) error
+}
+
+// Record stores both, even if one of them fails. It returns the new result of the audit, or nil. conn has walferry's role.
+func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait) (report *audit.Report, err error) {
+	if p.Settlement != nil {
+		if failed := p.Settlement.Save(ctx, db, p.Streak); failed != nil {
+			err = fmt.Errorf("`walferry prune` does not learn of this result: %w", failed)
+		}
+	}
+	if p.Correct == nil {
+		return nil, err
+	}
+	failed := audit.With(ctx, database.AuditOptions(db, conn, w), func(ctx context.Context, a *audit.Audit) error {
+		defer func() { report = a.Report() }()
+		return p.Correct(ctx, a)
+	})
+	if failed != nil {
+		err = errors.Join(err, fmt.Errorf("the audit does not learn of this result: %w", failed))
+	}
+	return report, err
+}
+
+// Settle records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.
+func Settle(ctx context.Context, o Options) error {
+	o.Command = "settle"
+	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		lost, err := delivery.LostTopics(ctx, o.DB)
+		if err != nil {
+			return err
+		}
+		if err := o.Resolve(ctx, conn); err != nil {
+			return err
+		}
+		now, proof, err := o.Source().AwaitProof(ctx, conn, o.wait(), true)
+		if err = cmp.Or(err, proof.Err()); err != nil {
+			return err
+		}
+		expired, err := state.Expired(ctx, o.Letters)
+		if err != nil {
+			return err
+		}
+		p := Proved{Settlement: delivery.NewSettlement(o.DB, now.Snapshot, expired), Streak: delivery.StreakOf(o.DB, proof)}
+		p.Settlement.Lost = lost
+		if Audited(o.DB, proof.Values) {
+			p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Settle(ctx) }
+		}
+		if _, err := p.Record(ctx, o.DB, conn, o.wait()); err != nil {
+			return err
+		}
+		if err := p.Streak.SettleOmission(ctx, o.DB); err != nil {
+			return err
+		}
+		o.Say(plural.Sprintf("the rows of %d table{|s} count as delivered up to transaction %d, except for dead letters", len(p.Settlement.Owed), p.Settlement.Checked))
+		return nil
+	}))
+}

@@ -1,0 +1,60 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/replication"
+)
+
+// Sender publishes rows that the bridge may not have sent. It leaves out what its Book withholds, and makes dead letters as the bridge would.
+type Sender struct {
+	DB         database.DB
+	Server     replication.Server
+	Book       *delivery.Book
+	LastValues *delivery.LastValues
+	// Sink configures the sink. It must note the topics that it uses: see delivery.Noting.
+	Sink func(fail func(error)) broker.Config
+	// Late and Doubted are those of publish.Options.
+	Late, Doubted bool
+	Timeout       time.Duration
+}
+
+// Sent is what has become of the rows that a Sender was given.
+type Sent struct {
+	publish.Counts
+	Unordered bool // see publish.Command
+}
+
+// Send opens the sink, and calls read, which gives it rows. It returns when they are all acknowledged.
+func (s Sender) Send(ctx context.Context, read func(context.Context, *publish.Command) error) (Sent, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	out, err := publish.Start(ctx, publish.Options{
+		DB:      s.DB,
+		Rules:   publish.Rules{Parked: s.Book.Keys, LastValues: s.LastValues},
+		Server:  s.Server,
+		Late:    s.Late,
+		Book:    s.Book,
+		Doubted: s.Doubted,
+		Open:    publish.To(s.DB.Broker, s.Sink(fail)),
+		Fail:    fail,
+		Timeout: s.Timeout,
+	})
+	if err != nil {
+		return Sent{}, err
+	}
+	defer out.Close()
+	if err = read(ctx, out); err == nil {
+		err = out.Finish(ctx)
+	}
+	if err != nil {
+		return Sent{}, cmp.Or(context.Cause(ctx), err)
+	}
+	return Sent{out.Counts, out.Unordered}, nil
+}

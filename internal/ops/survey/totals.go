@@ -1,0 +1,44 @@
+package survey
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/proof/audit"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// Totals is what the audit says about the periods of all outbox tables. The zero Totals says nothing.
+type Totals struct {
+	Verdicts *audit.Verdicts
+	Alarms   []audit.Rows // the first ones
+}
+
+// Audited reports whether there may be totals or alarms, even if the configuration has turned the audit off since.
+func Audited(db database.DB, values state.Values) bool {
+	return db.Database.Audit || audit.InUse(values, db.CheckpointKey())
+}
+
+// Compare compares the rows of some ages with their totals, and stores nothing. It needs a running bridge. Resolve the patterns of db first.
+func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait, ages audit.Span) (t Totals, err error) {
+	err = audit.With(ctx, database.AuditOptions(db, conn, w), func(ctx context.Context, a *audit.Audit) error {
+		if err := a.Compare(ctx, ages); err != nil {
+			return err
+		}
+		t = Totals{a.Verdicts(), a.Report().Unsent}
+		return nil
+	})
+	return t, err
+}
+
+// Stored returns the alarms of earlier audits. It verifies no period.
+func Stored(db database.DB, values state.Values) Totals {
+	key := db.CheckpointKey()
+	return Totals{
+		Verdicts: audit.StoredVerdicts(values, key, database.AuditTables(db.Settings, db.Database.Outbox)),
+		Alarms:   audit.StoredReport(values, key).Unsent,
+	}
+}

@@ -1,0 +1,128 @@
+package audit
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/site"
+)
+
+// second returns another deployment for the same table, with a name, a slot and a broker of its own.
+func (s *shop) second() *shop {
+	other := *s.Site
+	other.Name = s.Name + "b"
+	other.Path = filepath.Join(s.Dir, "second.yaml")
+	return &shop{Deployment: &site.Deployment{Site: &other, Source: s.Source, Broker: brokers.JetStream(&other)}}
+}
+
+func TestARowIsDeletedOnlyWhenEachReaderHasPassedIt(t *testing.T) {
+	with(t, []site.Source{site.WAL, site.Polling}, func(a *shop) {
+		a.create("")
+		a.start()
+		b := a.second()
+		b.SetUp(timed)
+		a.Exec(insert("outbox", 4, 5))
+		a.AwaitDo(0, "prune --keep 1d", "deleted 0 rows", "kept 4 old rows that another walferry still needs", b.Name, "walferry drop")
+		a.Start("doctor").AwaitOutput("only after these other readers have passed them")
+
+		b.stream()
+		a.pruneUntil("0")
+		b.expectEvents(4)
+
+		b.bridge.Stop()
+		a.Exec(insert("outbox", 2, 7))
+		a.AwaitDo(0, "prune --keep 1d", "kept 2 old rows that another walferry still needs")
+		b.AwaitDo(0, "drop --yes", "dropped its entry")
+		a.pruneUntil("0")
+	})
+}
+
+func TestAnotherReadersDeadLetterHoldsOnlyItsRow(t *testing.T) {
+	with(t, onWAL, func(a *shop) {
+		a.create("")
+		a.start()
+		b := a.second()
+		b.SetUp(timed, site.Keys{Table: "on_poison: dead_letter", Sink: "max_record: 1KiB"})
+		a.Exec("INSERT INTO outbox (at, payload) VALUES (" + hour(5) + ", to_json(repeat('x', 1500)))")
+		a.Exec(insert("outbox", 3, 5))
+		b.stream()
+		a.pruneUntil("1")
+		a.Do(0, "prune --keep 1d", "kept 1 old row that another walferry still needs", "dead_letter")
+	})
+}
+
+func TestAReaderThatIsNotRegisteredBlocksNothing(t *testing.T) {
+	with(t, onWAL, func(a *shop) {
+		a.create("")
+		a.start()
+		b := a.second()
+		b.SetUp(timed)
+		a.Exec("DELETE FROM walferry_readers.tables WHERE reader = $1", "slot "+b.Name) // as an earlier release leaves it
+		a.Do(1, "doctor", "are not registered: slot "+b.Name)
+		a.send(2, 5)
+		a.pruneUntil("0")
+	})
+}
+
+func TestATableThatJoinsUnderARunningLeaderLosesNothing(t *testing.T) {
+	t.Parallel()
+	for name, add := range map[string]func(*shop){
+		"init":      func(s *shop) { s.Do(0, "init", "added") },
+		"migration": func(s *shop) { s.Exec(s.Do(0, "init --print")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := webhookShop(site.New(t), site.WAL)
+			s.create("")
+			s.start()
+			s.Exec("CREATE TABLE second (LIKE outbox INCLUDING ALL); CREATE TABLE foreign_one (LIKE outbox); ALTER PUBLICATION p ADD TABLE foreign_one")
+			s.Exec("INSERT INTO foreign_one SELECT gen_random_uuid(), 1, 'order', 'k'")
+			s.send(1, 5)
+
+			older, err := os.ReadFile(s.Path)
+			s.Check(err)
+			newer := strings.Replace(string(older), "outbox: [", "outbox: [{table: second, time_column: at, topic: '"+s.Name+".{aggregatetype}'}, ", 1)
+			s.Check(os.WriteFile(s.Path, []byte(newer), 0o600))
+			add(s)
+			s.Exec(insert("second", 3, 5))
+			s.bridge.AwaitOutput("which `walferry init` has added for this slot")
+			s.bridge.Reload("applied")
+			s.awaitBridge()
+			s.expectEvents(4)
+		})
+	}
+}
+
+func TestPollingReportsRowsThatVanish(t *testing.T) {
+	with(t, onMarking, func(s *shop) {
+		s.create("at")
+		s.Exec(`CREATE TABLE early PARTITION OF outbox FOR VALUES FROM ('2020-01-01 00:00Z') TO ('2020-01-01 06:00Z');
+			CREATE TABLE late PARTITION OF outbox FOR VALUES FROM ('2020-01-01 06:00Z') TO ('2020-01-02Z')`)
+		s.start()
+		s.AwaitQuery("true", "SELECT progress -> 'public.outbox' ? 'removals' FROM walferry_poll.pollers")
+		s.Exec("INSERT INTO outbox (at) VALUES ('2019-01-01'), ('2019-01-01')")
+		s.awaitBridge()
+		s.bridge.Stop()
+		s.Exec("DROP TABLE late")
+		s.pruneUntil("0") // it deletes two rows, and drops the other partition
+
+		s.Exec("INSERT INTO outbox DEFAULT VALUES; DELETE FROM outbox")
+		s.AwaitQuery("3", "SELECT n_tup_del FROM pg_stat_user_tables WHERE relname = 'rest'")
+		s.stream()
+		s.AwaitDo(0, "status", "has deleted 1 of the rows", "needs source: wal", "dropped or detached 1 of the partitions")
+		s.Do(1, "doctor", "those that were pending are lost")
+	})
+}
+
+func TestAServiceThatDeletesItsEventsAtOnceIsTold(t *testing.T) {
+	with(t, onPolling, func(s *shop) {
+		s.create("")
+		s.start()
+		s.AwaitQuery("true", "SELECT progress -> 'public.outbox' ? 'removals' FROM walferry_poll.pollers")
+		s.Exec(insert("outbox", 10, 5) + "DELETE FROM outbox")
+		s.bridge.AwaitOutput("has deleted 10 of the rows")
+	})
+}
