@@ -99,9 +99,7 @@ func TestMutantKeepsOlderRowsAfterARewrite(t *testing.T) {
 				s.create("")
 				s.Exec(insert("outbox", 2, 5))
 				s.Use(audited, timed)
-				s.Exec("CREATE PUBLICATION p FOR TABLE outbox WITH (publish = 'insert')")
-				s.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", s.Name) // so init does not ask about the rows
-				s.Do(0, "init")
+				s.Do(0, "init --accept-gap") // it does not leave the rows out, so they are unsent
 				s.stream()
 				s.send(1, 5)
 				for _, sql := range steps {

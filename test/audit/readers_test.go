@@ -2,20 +2,17 @@ package audit
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 // second returns another deployment for the same table, with a name, a slot and a broker of its own.
 func (s *shop) second() *shop {
-	other := *s.Site
-	other.Name = s.Name + "b"
-	other.Path = filepath.Join(s.Dir, "second.yaml")
-	return &shop{Deployment: &site.Deployment{Site: &other, Source: s.Source, Broker: brokers.JetStream(&other)}}
+	other := site.New(s.T)
+	other.DSN = s.DSN
+	return newShop(other, s.Source)
 }
 
 func TestARowIsDeletedOnlyWhenEachReaderHasPassedIt(t *testing.T) {

@@ -126,8 +126,8 @@ func (w *world) restoreTotals(r stateRecording) {
 	if !needsRecentTotals(r.State) {
 		w.Fatal("the recording has no recent totals")
 	}
-	w.restoreTables(r.Tables) // before the slot exists, which would count the rows again
-	w.ok(today, "init", "--no-backfill")
+	w.restoreTables(r.Tables)           // before the slot exists, which would count the rows again
+	w.ok(today, "init", "--accept-gap") // so that it neither asks about the rows nor leaves them out
 	w.storeAll(r.values(w.T, "/totals/1", "/totals/1/recent", "/corrections/1", "/audit/1", "/streak/1"))
 	w.continueCheckpoint(r)
 }

@@ -47,7 +47,7 @@ func TestLostTailIsReportedAndRepaired(t *testing.T) {
 	restore()
 	bridge.AwaitOutput("stream " + w.name + " has lost the sequences 3 to 5")
 	s.CaughtUp()
-	if lost := fmt.Sprint(bridge.Status()["lost"]); !strings.Contains(lost, "`walferry reconcile --repair`") {
+	if lost := fmt.Sprint(bridge.Status()["lost"]); !strings.Contains(lost, "`walferry repair`") {
 		t.Errorf("/status has %s", lost)
 	}
 	s.Start("prune", "--keep", "1ms").Wait()

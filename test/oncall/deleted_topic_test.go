@@ -76,7 +76,7 @@ func TestATopicIsReplacedUnderTheBridge(t *testing.T) {
 		d.pruneKeeps(3) // the bridge has had no reason to look
 		d.write("order", "a", "4")
 		bridge.AwaitOutput("the brokers have lost events that they had acknowledged: the topic was deleted")
-		awaitText(d.T, bridge, "/status", "deleted topic "+d.topic(), "walferry reconcile --repair")
+		awaitText(d.T, bridge, "/status", "deleted topic "+d.topic(), "walferry repair")
 		if _, metrics := bridge.Get("/metrics"); !regexp.MustCompile(`walferry_lost_offsets_total\{.*\} [3-9]\n`).MatchString(metrics) {
 			d.T.Error("walferry_lost_offsets_total does not count the lost events")
 		}

@@ -29,6 +29,7 @@ var needs = []struct{ command, postgres, events, checkpoints, deadLetters, trans
 	{"replay --from-table", "SELECT", "WRITE, CONFIGS", "READ", "READ", "-"},
 	{"recover", "REPLICATION, SELECT", "READ, WRITE, CONFIGS", "READ, WRITE, CONFIGS", "READ", "WRITE"},
 	{"reconcile", "SELECT", "READ, CONFIGS", "READ", "READ", "-"},
+	{"repair", "SELECT", "READ, WRITE, CONFIGS", "READ, WRITE", "READ", "-"},
 	{"reconcile --repair", "SELECT", "READ, WRITE, CONFIGS", "READ, WRITE", "READ", "-"},
 	{"settle", "REPLICATION, SELECT", "DESCRIBE", "READ, WRITE", "READ", "-"},
 	{"prune", "REPLICATION, SELECT, DELETE", "DESCRIBE, CONFIGS", "READ", "READ", "-"},
@@ -52,6 +53,8 @@ const additions = "\n## Further cases\n\n" +
 	"- `run` also needs SELECT for the audit and for claim checks, and the permissions of `prune` for `keep`.\n" +
 	"- `run --recover`, `init --backfill` and `dlq skip` need the permissions of `recover`.\n" +
 	"- `audit` needs the permissions of `settle`, and with `--repair` also those of `reconcile --repair`.\n" +
+	"- With the audit, `repair` needs REPLICATION to learn which periods are verified. Otherwise it may repeat their rows.\n" +
+	"- To register as a reader of its tables, the role needs INSERT, UPDATE and DELETE on `walferry_readers.tables`. `init` grants that.\n" +
 	"- With the audit, `prune` should have WRITE on the checkpoints. Otherwise the periods in which it deletes rows become unknown.\n" +
 	"- `config validate`, `route` and `healthcheck` need no permissions.\n\n" +
 	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check.\n"

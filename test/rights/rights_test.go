@@ -151,9 +151,17 @@ func uses() map[string]func(*shop) {
 			s.withoutLetter()
 			s.Do(0, "drop --yes")
 			s.insert(3, "order")
-			s.Do(0, "init --no-backfill")
+			s.Do(0, "init --accept-gap") // unlike --no-backfill, it leaves the older row to a repair
 			s.streaming()
 			s.limited("reconcile --repair", "repaired")
+		},
+		"repair": func(s *shop) {
+			s.withoutLetter()
+			s.Do(0, "drop --yes")
+			s.insert(3, "order")
+			s.Do(0, "init --accept-gap")
+			s.streaming()
+			s.limited("repair --yes", "published 1 row")
 		},
 		"settle": func(s *shop) {
 			s.Do(0, "drop --yes")

@@ -11,17 +11,16 @@ func audit(c *cell) {
 	c.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload, at) VALUES ('order', 'c', 'placed', '\"c1\"', '2020-01-02Z')")
 	c.AwaitDo(0, "audit", "verified up to", "(3 rows)\n")
 
-	c.Exec(`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ($1, 'order', 'a', 'placed', '"a2"')
-		ON CONFLICT (id) DO UPDATE SET payload = excluded.payload`, c.IDOf("a1"))
+	c.Exec(`UPDATE outbox SET id = gen_random_uuid(), payload = '"a2"' WHERE id = $1`, c.IDOf("a1"))
 	const alarm = "table public.outbox has at least 1 unsent row from 2020-01-01 10:30 to 2020-01-01 10:31 UTC"
-	c.Do(exitDefects, "audit", alarm, "`walferry audit --repair`", "may repeat events")
+	c.Do(exitDefects, "audit", alarm, "`walferry repair`")
 	c.pruneUntil("a2 b1!")
 
 	if c.oneWriter {
 		c.Do(exitDefects, "audit --repair", "stop `walferry run`")
 		bridge.Stop()
 	}
-	c.Do(0, "audit --repair", "this may repeat events", "rows published: 1")
+	c.Do(0, "repair --yes", "1 row will be published", "published 1 row")
 	c.Expect("a1 c1 a2")
 	if c.oneWriter {
 		c.stream()

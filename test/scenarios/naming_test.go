@@ -185,7 +185,7 @@ func replayBeforeARecovery(c *cell) {
 	c.SetUp()
 	c.Do(0, "drop --yes")
 	c.Write("a1", "b1")
-	c.Do(0, "init --no-backfill")
+	c.Do(0, "init --accept-gap") // unlike --no-backfill, it leaves the older row to a repair
 	c.Do(0, "replay --key b --in-place")
 	c.dropSlots()
 	if said := c.Do(0, "recover"); c.readable && !strings.Contains(said, "older rows may be missing too") {

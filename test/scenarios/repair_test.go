@@ -99,18 +99,19 @@ func lostSlot(c *cell) {
 }
 
 // leaveOutARow sets up a deployment whose table has the row a1 from before, which is not published. The row b1 is.
-func (c *cell) leaveOutARow() {
+// With --no-backfill, a1 is left out on purpose. With --accept-gap, init does not ask about it.
+func (c *cell) leaveOutARow(flag string) {
 	c.SetUp()
 	c.Do(0, "drop --yes")
 	c.Write("a1")
-	c.Do(0, "init --no-backfill")
+	c.Do(0, "init "+flag)
 	c.Run()
 	c.Write("b1")
 	c.Expect("b1")
 }
 
 func repair(c *cell) {
-	c.leaveOutARow()
+	c.leaveOutARow("--accept-gap")
 	c.Do(exitDefects, "reconcile", "publishes the missing events")
 	c.Expect("b1")
 	c.Do(0, "reconcile --repair", "1 row is published now")
@@ -120,8 +121,9 @@ func repair(c *cell) {
 }
 
 func olderRows(c *cell) {
-	c.leaveOutARow()
+	c.leaveOutARow("--no-backfill")
 	c.pruneUntil("a1")
+	c.Do(0, "repair", "no row is missing")
 	c.Do(exitUsage, "settle", "--assume-delivered")
 	c.Do(0, "settle --assume-delivered")
 	c.pruneUntil("")

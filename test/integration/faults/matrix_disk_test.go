@@ -50,7 +50,7 @@ func loseDisk(f *faultRun) {
 	says := func(r *world.Running, parts ...string) {
 		f.Helper()
 		world.Await(f.T, "the loss to be reported", func() error {
-			for _, part := range append(parts, weak, "reconcile --repair") {
+			for _, part := range append(parts, weak, "walferry repair") {
 				if !strings.Contains(r.Bridge.Status().Lost, part) {
 					return fmt.Errorf("status has %q, not %q", r.Bridge.Status().Lost, part)
 				}

@@ -12,7 +12,7 @@ func TestPruneKeepsRowsFromBeforeTheirPublication(t *testing.T) {
 	d := world.NewDesk(t, "on_poison: halt", "")
 	d.LateTenant("1, 'k', 1")
 	d.Write("c", "2, 'k', 2")
-	if said := d.PruneUntil("c", "1"); !strings.Contains(said, "kept 1 old row that is not known to be delivered: `walferry reconcile --repair`") {
+	if said := d.PruneUntil("c", "1"); !strings.Contains(said, "kept 1 old row not known to be delivered: `walferry repair`") {
 		t.Errorf("prune says %q", said)
 	}
 	// Both give the row the ID of a transaction that was streamed.

@@ -104,11 +104,12 @@ func TestASmallRepairNeedsNoTemporaryFile(t *testing.T) {
 	w.Exec(containerOutbox)
 	w.Insert("k", "1")
 	c := newContainer(t, w.ConfigFile(""))
-	c.run("init --no-backfill", 0)
+	c.run("init --accept-gap", 0) // unlike --no-backfill, it leaves the older row to a repair
 	r := w.Run("")
 	w.Insert("k", "2")
 	w.CaughtUp()
 	c.run("reconcile --repair", 0)
+	c.run("repair", 0)
 	r.Drain()
 	if got := len(w.Records()); got != 2 {
 		t.Errorf("got %d records, want 2", got)

@@ -175,5 +175,5 @@ func TestACopyOfTheServerWritesCheckpoints(t *testing.T) {
 	if int(r.Sent) >= len(ours) {
 		t.Errorf("%d of %d rows were sent: this tests nothing", r.Sent, len(ours))
 	}
-	r.MustSay(t, "`walferry reconcile --repair` publishes such rows")
+	r.MustSay(t, "`walferry repair` publishes such rows")
 }

@@ -106,8 +106,18 @@ func TestRowsThatABackfillHasLeftOut(t *testing.T) {
 			mustLeaveOut(w, c.sent)
 
 			w.Postgres().WALEnd()
-			world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, fmt.Sprintf("left out %d rows", c.sent),
-				"settle --assume-delivered")
+			o, leftOut := w.Commands().PruneOptions(), int64(0)
+			o.DryRun = true
+			o.Pruned = func(r prune.Result) {
+				for _, rows := range r.Reasons {
+					if rows.Reason == "left_out" {
+						leftOut += rows.Rows
+					}
+				}
+			}
+			if err := prune.Run(t.Context(), o); err != nil || leftOut < int64(c.sent) {
+				t.Errorf("prune would keep %d of the %d rows that are left out: %v", leftOut, c.sent, err)
+			}
 			if _, all := w.Commands().Doctor(0); !strings.Contains(all, "note left-out rows: ") {
 				t.Errorf("doctor says %s", all)
 			}

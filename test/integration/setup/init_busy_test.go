@@ -189,7 +189,7 @@ func TestInitFinishesWhatAnotherBegan(t *testing.T) {
 
 	w.Cfg.Checkpoint.Topic = w.Prefix + ".lost"
 	did, err := w.Commands().TryInit(false)
-	world.MustSay(t, world.AsError(t, err), bridge.Fatal, "it is not known what was published", "--adopt-slot", "walferry reconcile")
+	world.MustSay(t, world.AsError(t, err), bridge.Fatal, "it is not known what was published", "--adopt-slot", "walferry repair")
 	if len(did) != 0 {
 		t.Errorf("init did %q to a slot that was read", did)
 	}

@@ -16,7 +16,8 @@ import (
 
 // What init says of rows that no slot will send.
 func olderRows(table string) string {
-	return "note: " + table + " has rows. Rows from before the table was published, or from before the slot existed, are never sent: `walferry reconcile --repair` publishes those that no topic has"
+	return "note: " + table + " has rows. Rows from before the table was published, or from before the slot existed, are never sent. " +
+		"Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
 }
 
 func mustDo(t *testing.T, did []string, want ...string) {

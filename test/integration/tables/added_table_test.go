@@ -28,7 +28,7 @@ func TestATableThatWasAddedByHand(t *testing.T) {
 		t.Errorf("reconcile --repair says %+v, want the one row that is missing", report)
 	}
 	r.Drain()
-	if said := r.Log.String(); strings.Count(said, "the table is new to this slot") != 1 || !strings.Contains(said, `"table":"\"public\".\"added\""`) || !strings.Contains(said, "walferry reconcile") {
+	if said := r.Log.String(); strings.Count(said, "the table is new to this slot") != 1 || !strings.Contains(said, `"table":"\"public\".\"added\""`) || !strings.Contains(said, "walferry repair") {
 		t.Errorf("the log says %s, want one warning, of the table that was written to", said)
 	}
 	keys := ""

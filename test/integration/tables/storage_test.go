@@ -42,7 +42,7 @@ func TestRowsStoredUnderAnotherName(t *testing.T) {
 	unlogged := partitioned.Numbered("outbox", 15, 15)
 
 	t.Run("a table that inherits", func(t *testing.T) {
-		w, says := inherited, []string{`table "public"."child" inherits from "public"."outbox"`, "walferry init", "walferry reconcile --repair"}
+		w, says := inherited, []string{`table "public"."child" inherits from "public"."outbox"`, "walferry init", "walferry repair"}
 		parent.MustStop(bridge.Fatal, says...)
 		eachRefuses(w, says...)
 		child := w.Cfg.Databases[0].Outbox[0]
@@ -53,7 +53,7 @@ func TestRowsStoredUnderAnotherName(t *testing.T) {
 	})
 	t.Run("an unlogged partition", func(t *testing.T) {
 		w, cure := partitioned, `ALTER TABLE "public"."outbox_1" SET LOGGED`
-		says := []string{`partition "public"."outbox_1" of "public"."outbox" is unlogged`, cure, "walferry reconcile --repair"}
+		says := []string{`partition "public"."outbox_1" of "public"."outbox" is unlogged`, cure, "walferry repair"}
 		root.MustStop(bridge.Fatal, says...)
 		eachRefuses(w, says...)
 		w.Exec(cure)
