@@ -119,7 +119,9 @@ func TestAServiceThatDeletesItsEventsAtOnceIsTold(t *testing.T) {
 		s.create("")
 		s.start()
 		s.AwaitQuery("true", "SELECT progress -> 'public.outbox' ? 'removals' FROM walferry_poll.pollers")
-		s.Exec(insert("outbox", 10, 5) + "DELETE FROM outbox")
-		s.bridge.AwaitOutput("has deleted 10 of the rows")
+		s.Exec(insert("outbox", 10, 5) + "TRUNCATE outbox")
+		s.bridge.AwaitOutput("TRUNCATE has emptied")
+		s.Exec(insert("outbox", 7, 5) + "DELETE FROM outbox")
+		s.bridge.AwaitOutput("has deleted 7 of the rows")
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/shape"
+	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -42,6 +43,7 @@ type column = shape.Column
 type fitting struct {
 	*File
 	destination config.Sink
+	conn        *pgx.Conn
 	table       *shape.Table
 	unused      shape.Columns
 	framework   framework
@@ -64,7 +66,7 @@ func (f *File) Fit(ctx context.Context, o database.DB) (lines []Line, err error)
 		if len(tables[0].Columns) == 0 {
 			return missing(ctx, conn, t)
 		}
-		lines, err = (&fitting{File: f, destination: o.Sink, table: tables[0], unused: tables[0].Columns}).run(ctx)
+		lines, err = (&fitting{File: f, destination: o.Sink, conn: conn, table: tables[0], unused: tables[0].Columns}).run(ctx)
 		return err
 	})
 	return lines, bridge.Explain(o.Database.Name, err)
@@ -87,7 +89,7 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if f.Polls {
 		choose = f.chooseProgress
 	}
-	if err := ops.Steps(ctx, choose, f.review); err != nil {
+	if err := ops.Steps(ctx, choose, f.review, f.chooseAudit); err != nil {
 		return nil, err
 	}
 	return f.report(), nil
@@ -179,6 +181,23 @@ func (f *fitting) review(ctx context.Context) error {
 			return item.Err
 		}
 		f.say(item.Label(), "%s", item.Sentence())
+	}
+	return err
+}
+
+// chooseAudit turns the audit off if the table does not allow one. Otherwise an alert would fire until the table is changed.
+func (f *fitting) chooseAudit(ctx context.Context) error {
+	if f.Progress.By == config.ByDelete {
+		return nil
+	}
+	t := decode.Table{Schema: f.table.Name.Schema, Name: f.table.Name.Name, Columns: decode.Columns{{Name: f.columns[decode.RoleID]}}}
+	if f.timeColumn != "" {
+		t.Columns = append(t.Columns, decode.Column{Name: f.timeColumn})
+	}
+	obstacle, err := audit.NewTable(t, f.timeColumn, nil, 0).Unfit(ctx, f.conn)
+	if obstacle != nil {
+		f.noAudit = obstacle.Reason
+		f.say("note", "the audit is off, because %s (hint: %s)", obstacle.Reason, obstacle.Hint)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/quote"
 )
 
 // File is what varies in a new configuration. Its texts may refer to environment variables.
@@ -26,6 +27,7 @@ type File struct {
 	nullKeys, byteaKey      bool
 	fitted                  bool // the columns are those of a table that exists
 	unaudited               bool
+	noAudit                 string // why the table cannot be audited
 }
 
 // New returns the File for the table that `walferry init` creates. An empty argument selects an example.
@@ -67,7 +69,11 @@ func (f *File) YAML() string {
 	if f.Polls {
 		source, retain = "    source: poll\n", ""
 	}
-	if !f.unaudited && f.Progress.By != config.ByDelete {
+	switch {
+	case f.unaudited, f.Progress.By == config.ByDelete:
+	case f.noAudit != "":
+		source += "    audit: false # " + literal(quote.Text(f.noAudit)) + "\n"
+	default:
 		source += "    audit: true # check that each row of the outbox was sent\n"
 	}
 	b.WriteString(source + "    outbox:\n")

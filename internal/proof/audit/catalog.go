@@ -127,6 +127,25 @@ func (t *Table) Check(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 	return t.obstacle(&c, true), nil
 }
 
+// Unfit is Check for a table that `walferry init` has yet to prepare. That grants the rights, and indexes the time column of a table without rows.
+func (t *Table) Unfit(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
+	c, err := t.describe(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	c.Hidden = false
+	for i := range c.Columns {
+		c.Columns[i].Readable = true
+	}
+	var empty bool
+	err = conn.QueryRow(ctx, "/* walferry:size */ select sum(pg_relation_size(part)) = 0 is true from unnest("+table.Tree("$1")+") part", c.OID).Scan(&empty)
+	if err != nil {
+		return nil, fmt.Errorf("read the size of table %s: %w", t.relation(), err)
+	}
+	getsIndex := empty && t.hasTimeColumn()
+	return t.obstacle(&c, !getsIndex), nil
+}
+
 func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 	because := func(reason, hint string) *Obstacle { return &Obstacle{t.String(), reason, hint} }
 	if t.Obstacle != "" {

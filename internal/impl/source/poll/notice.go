@@ -62,12 +62,19 @@ var (
 		cure:  "let only `keep` or `walferry prune` drop partitions. If a detached one has pending rows, attach it again",
 		of:    func(p *Place) *Notice { return &p.Dropped },
 	}
+	truncations = noticeKind{
+		name:  "vanished rows",
+		found: "at least %s TRUNCATE has emptied table %s",
+		why:   deletedRows.why,
+		cure:  "let only `keep` or `walferry prune` delete rows",
+		of:    func(p *Place) *Notice { return &p.Truncated },
+	}
 )
 
 // Notices returns warnings about what the last poller has noticed in the table.
 func (r Rows) Notices() (found finding.List) {
 	t, p := r.table, r.place
-	for _, kind := range []*noticeKind{&ignoredRows, &changedRows, &deletedRows, &detachedParts} {
+	for _, kind := range []*noticeKind{&ignoredRows, &changedRows, &deletedRows, &detachedParts, &truncations} {
 		if n := kind.of(&p); n.Rows > 0 && time.Since(n.Last) < noticeFor {
 			text := fmt.Sprintf(kind.found, humanize.Comma(n.Rows), t.SQLName()) + ", the last at " + n.Last.Format(time.RFC3339)
 			found.Add(finding.Warning, kind.name, text, kind.why, kind.cure)

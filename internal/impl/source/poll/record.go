@@ -59,11 +59,7 @@ type Place struct {
 
 	Ignored Notice `json:"ignored,omitzero"` // new rows that were neither pending nor marked by the poller
 	Changed Notice `json:"changed,omitzero"` // rows that another writer has changed between their read and their mark
-	Deleted Notice `json:"deleted,omitzero"` // rows that something else has deleted
-	Dropped Notice `json:"dropped,omitzero"` // partitions that something else has dropped or detached
-
-	Removals *Removals `json:"removals,omitempty"`
-
+	Vanished
 	Counted
 }
 

@@ -264,7 +264,7 @@ func (l *Lease) Claim(ctx context.Context, conn *pgx.Conn) error {
 		t := &l.db.Tables[i]
 		p := places[t.Name()]
 		if t.Progress.Marks() {
-			p = Place{Marked: true, FirstMark: p.FirstMark, Deleted: p.Deleted, Dropped: p.Dropped, Removals: p.Removals}
+			p = Place{Marked: true, FirstMark: p.FirstMark, Vanished: p.Vanished}
 		} else {
 			p.claimParts(t.Parts)
 		}

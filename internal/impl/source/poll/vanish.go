@@ -20,6 +20,14 @@ import (
 // removalsEvery is how often a poller looks for rows that have vanished.
 const removalsEvery = 10 * time.Second
 
+// Vanished is the part of a Place that is about rows which have left the table. It outlasts a session.
+type Vanished struct {
+	Deleted   Notice    `json:"deleted,omitzero"`   // rows that something else has deleted
+	Dropped   Notice    `json:"dropped,omitzero"`   // partitions that something else has dropped or detached
+	Truncated Notice    `json:"truncated,omitzero"` // statements that have emptied the table
+	Removals  *Removals `json:"removals,omitempty"`
+}
+
 // Removals is what a poller last knew of the rows that have left a table. It is stored with the progress, so it covers the time between two sessions.
 type Removals struct {
 	Table     string           `json:"table"`   // as in FirstMark
@@ -29,12 +37,24 @@ type Removals struct {
 	Expected readers.Removed `json:"expected"`
 	// MarksDelete says that Postgres counts a mark as a deletion, because it deletes the row or moves it to another partition.
 	MarksDelete bool `json:"marks_delete,omitempty"`
+
+	// These three are from the table's row in pg_class.
+	File      uint32 `json:"file"`
+	Toast     uint32 `json:"toast"`
+	Uncounted bool   `json:"uncounted"` // it has no estimate of the rows
 }
 
-// advance returns the successor of was, which may be nil, and what has left the table in between without walferry.
-func (now Removals) advance(was *Removals) (_ *Removals, vanished readers.Removed) {
+// truncatedSince reports whether a TRUNCATE has given the table a new file. VACUUM FULL and CLUSTER leave an estimate of the rows, and a rewrite
+// makes a new TOAST table. It is false for a partitioned table, which has no file.
+func (now *Removals) truncatedSince(was *Removals) bool {
+	sameTable := was != nil && was.Table == now.Table && was.Toast == now.Toast
+	return sameTable && was.File != now.File && now.Uncounted
+}
+
+// advance makes now the successor of was, which may be nil. It returns what has left the table in between without walferry.
+func (now *Removals) advance(was *Removals) (vanished readers.Removed) {
 	if was == nil || was.Table != now.Table {
-		return &now, vanished
+		return vanished
 	}
 	var left readers.Removed
 	for part, deleted := range now.Deleted {
@@ -48,7 +68,7 @@ func (now Removals) advance(was *Removals) (_ *Removals, vanished readers.Remove
 	rows := was.Expected.Rows + max(now.Announced.Rows-was.Announced.Rows, 0)
 	partitions := was.Expected.Partitions + max(now.Announced.Partitions-was.Announced.Partitions, 0)
 	now.Expected = readers.Removed{Rows: max(rows-left.Rows, 0), Partitions: max(partitions-left.Partitions, 0)}
-	return &now, readers.Removed{Rows: max(left.Rows-rows, 0), Partitions: max(left.Partitions-partitions, 0)}
+	return readers.Removed{Rows: max(left.Rows-rows, 0), Partitions: max(left.Partitions-partitions, 0)}
 }
 
 // readRemovals returns the present counts, or nil if the poller is not registered as a reader, so that its own deletions are not announced.
@@ -65,7 +85,8 @@ func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string)
 	}
 	settings := replication.LocalSettings(map[string]string{"jit": "off", "lock_timeout": "50ms", "statement_timeout": "500ms"})
 	deleted := fmt.Sprintf(`/* walferry:removals */ select json_build_object('deleted', json_object_agg(part, pg_stat_get_tuples_deleted(part)),
-		'marks_delete', bool_or(%s)) from unnest(%s) part;`, movesMarked, table.Tree(fmt.Sprint(t.OID)))
+		'marks_delete', bool_or(%s), 'file', min(relfilenode::bigint), 'toast', min(reltoastrelid::bigint), 'uncounted', bool_or(reltuples < 0))
+		from unnest(%s) part, pg_catalog.pg_class c where c.oid = %d::oid;`, movesMarked, table.Tree(fmt.Sprint(t.OID)), t.OID)
 	// The counts are read first, so that the announcements cover them.
 	sql := "set transaction isolation level read committed, read only;" + settings + deleted + readers.AnnouncedSQL(poller, t.OID)
 	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
@@ -94,15 +115,18 @@ func (k *keeper) watchRemovals(ctx context.Context, i int) {
 	}
 	p := k.lease.Places[t.Name()]
 	was := p.Removals
-	var vanished readers.Removed
-	p.Removals = nil
-	if now != nil {
-		p.Removals, vanished = now.advance(was)
-	}
+	p.Removals = now
 	k.lease.Places[t.Name()] = p
 	k.noticed = k.noticed || (was == nil) != (now == nil)
+	if now == nil {
+		return
+	}
+	vanished := now.advance(was)
 	k.notice(i, &deletedRows, vanished.Rows)
 	k.notice(i, &detachedParts, vanished.Partitions)
+	if now.truncatedSince(was) {
+		k.notice(i, &truncations, 1)
+	}
 }
 
 // expectMarks adds to what Postgres is expected to count as deleted. Call it before a mark, because Postgres counts one that fails too.

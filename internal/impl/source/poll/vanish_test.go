@@ -23,8 +23,9 @@ func TestOnlyRemovalsThatWereNotAnnouncedVanish(t *testing.T) {
 		{"another reader is dropped", counts{1: 0, 3: 0}, readers.Removed{}, readers.Removed{}},
 		{"a partition is detached", counts{1: 0}, readers.Removed{}, readers.Removed{Partitions: 1}},
 	} {
-		var got readers.Removed
-		was, got = Removals{Table: "7/1", Deleted: step.deleted, Announced: step.announced}.advance(was)
+		now := &Removals{Table: "7/1", Deleted: step.deleted, Announced: step.announced}
+		got := now.advance(was)
+		was = now
 		if got != step.want {
 			t.Errorf("%s: got %+v, want %+v", step.name, got, step.want)
 		}
