@@ -152,6 +152,9 @@ func each(s *spill.Sorter, step func() error, visit func([]byte) error) error {
 
 func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Different {
+		if r.counted { // the record may be that of another table, so it does not show that the id was sent
+			c.doubtUnless(r.state, int(r.source), r.minute)
+		}
 		for _, name := range c.partNames(f.parts) {
 			c.differing[name]++
 		}

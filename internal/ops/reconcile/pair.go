@@ -221,5 +221,7 @@ func (e *group) end() error {
 // ownsStranger reports whether a record with the id of t and other content counts as t's. It does if the topic must have a record of t. It also does if
 // t may have been updated, so that a repair does not publish the update.
 func (e *group) ownsStranger(t *twin) bool {
-	return len(e.strangers) > 0 && (t.state == delivery.Delivered && e.topics[t.topic].complete() || t.state.Owed() && e.sources[t.source].undated)
+	mustHaveRecord := t.state == delivery.Delivered && !t.inDoubt && e.topics[t.topic].complete()
+	mayBeUpdated := t.state.Owed() && e.sources[t.source].undated
+	return len(e.strangers) > 0 && (mustHaveRecord || mayBeUpdated)
 }

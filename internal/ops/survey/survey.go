@@ -197,6 +197,9 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 			}
 			return nil
 		}
+		if isLetter := f.State.Withheld() && f.State != delivery.LeftOut; isLetter && f.Period == audit.Surplus {
+			s.findings.See(row) // the totals count a dead letter like an event
+		}
 		onlySettleReleases := row.Class != 0 && delivery.Decide(f) == delivery.IsLeftOut // polling has no other list of such rows
 		if missing || onlySettleReleases {
 			s.settlement.Owe(row.Table(), row.XID)
@@ -232,9 +235,6 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 	sent, err := sender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
 		return s.each(ctx, func(row *table.Row, broken *table.RowError, f delivery.Facts) error {
 			if !f.MayBeMissing() || !chosen(f) {
-				if givenUp := f.State.Withheld() && f.State != delivery.LeftOut; givenUp && f.Period == audit.Surplus {
-					s.findings.See(row) // a dead letter is counted like an event
-				}
 				return nil
 			}
 			s.findings.See(row)
