@@ -1,6 +1,9 @@
 package compat
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // The second release records no exceptions, so today's record of what was delivered must not reach across the time in which it ran.
 func TestPruneKeepsWhatARollbackHasNotSent(t *testing.T) {
@@ -24,5 +27,47 @@ func TestPruneKeepsWhatARollbackHasNotSent(t *testing.T) {
 		w.ok(old, "checkpoint", "forget", texts(w.ok(today, "checkpoint", "list", "--json"), ".saved[].name")[0]) // else prune refuses
 		w.ok(today, "prune", "--keep", "7d")
 		contains(t, w.text("select coalesce(string_agg(id, ' '), '') from outbox"), "b1", "c1!")
+	})
+}
+
+func TestANightlyPruneEmptiesTheTableAfterAnUpgradeAndARollback(t *testing.T) {
+	eachRelease(t, func(t *testing.T, old *version) {
+		for _, options := range []string{"audit: false", "audit: true"} {
+			t.Run(options, func(t *testing.T) {
+				t.Parallel()
+				w := newWorld(t)
+				w.exec("alter table outbox alter written set default '2020-01-01'")
+				use := func() {
+					w.outbox = "time_column: written"
+					w.database = options
+				}
+				prunesAll := func(v *version, id string) {
+					bridge := w.run(v, "streaming")
+					w.insert(id)
+					if !slices.Contains(since(third), old) { // it has recorded no delivery, so its rows are looked for once
+						contains(t, w.ok(v, "repair"), "no row is missing")
+					}
+					bridge.await("an empty table", func() bool {
+						w.ok(v, "prune", "--keep", "7d")
+						return w.text("select count(*)::text from outbox") == "0"
+					})
+					bridge.stop().exits(0)
+				}
+				if old == fourth {
+					use()
+				}
+				w.ok(old, "init")
+				w.insert("a1")
+				w.catchUp(old).exits(0)
+
+				use()
+				w.ok(today, "init")
+				prunesAll(today, "a2")
+				if old == fourth {
+					prunesAll(old, "a3")
+					prunesAll(today, "a4")
+				}
+			})
+		}
 	})
 }
