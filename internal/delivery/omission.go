@@ -110,7 +110,7 @@ func (s *Streak) Omission() (*Omission, error) {
 	m := &Omission{}
 	if json.Unmarshal(s.omission, m) != nil || m.Version != version || slices.Contains(m.Tables, nil) {
 		return nil, hint.Errorf("find out who wrote it. If the rows are deleted, delete the value too",
-			"the stored value %s cannot be read, so it is not known which rows `walferry init --backfill --where` has left out", state.LeftOutKey.Of(s.key))
+			"the stored value %s cannot be read, so it is not known which rows `walferry init` has left out", state.LeftOutKey.Of(s.key))
 	}
 	return m, nil
 }

@@ -10,7 +10,6 @@ package readers
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -123,17 +122,6 @@ func (l *List) Shared(table string) bool { return len(l.Others(table, "")) > 0 }
 // Polled reports whether any reader polls a table.
 func (l *List) Polled(table string) bool {
 	return slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Polls && e.reads(table, l.own[table]) })
-}
-
-// Registered reports whether the list has the database's own tables, and no others for it.
-func (l *List) Registered() bool {
-	listed := map[string]uint32{}
-	for _, e := range l.entries {
-		if e.Reader == l.self {
-			listed[e.Outbox] = e.Relation
-		}
-	}
-	return maps.Equal(listed, l.own)
 }
 
 // Has reports whether a reader has any entry.

@@ -3,6 +3,7 @@ package readers
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -49,28 +50,55 @@ const entriesSQL = `/* walferry:entries */ select coalesce(json_agg(json_build_o
 		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'SystemID', system_id, 'Passed', passed, 'Held', held, 'Why', why)
 	order by reader, outbox), '[]') from ` + tableName
 
-// Register makes the database's entries those of its tables and patterns. A new entry releases no row. A slot also takes the place of the poller
-// with the same name, which `walferry switch-to-wal` has ended.
+// Register adds the entries that the database lacks. A new entry releases no row.
 func (l *List) Register(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
-	if l.Registered() {
-		return nil
-	}
 	var (
 		names     []string
 		relations []uint32
 	)
 	for name, relation := range l.own {
-		names = append(names, name)
-		relations = append(relations, relation)
+		listed := func(e Entry) bool { return e.Reader == l.self && e.Outbox == name && e.Relation == relation }
+		if !slices.ContainsFunc(l.entries, listed) {
+			names = append(names, name)
+			relations = append(relations, relation)
+		}
 	}
-	_, err := conn.Exec(ctx, `/* walferry:register */ with gone as (
-			delete from `+tableName+` where reader = $1 and outbox <> all($2::text[]) or not $4 and reader = $5)
-		insert into `+tableName+` as t (reader, outbox, relation, polls)
+	if names == nil {
+		return nil
+	}
+	_, err := conn.Exec(ctx, `/* walferry:register */ insert into `+tableName+` (reader, outbox, relation, polls)
 		select $1, name, nullif(relation, 0), $4 from unnest($2::text[], $3::oid[]) as w(name, relation)
-		on conflict (reader, outbox) do update set relation = excluded.relation, passed = 0 where t.relation is distinct from excluded.relation`,
-		l.self, names, relations, db.Polls(), pollerName(db.Name))
+		on conflict (reader, outbox) do update set relation = excluded.relation, passed = 0`, l.self, names, relations, db.Polls())
 	if err != nil {
 		return fmt.Errorf("register in %s: %w", tableName, err)
+	}
+	return nil
+}
+
+// ForgetFormer deletes the entries of the database's earlier configurations: those of other tables, and those of the poller that
+// `walferry switch-to-wal` has ended. Call it only when a configuration is first used. Later, a newer one may have added entries.
+func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
+	switched := false
+	if !db.Polls() && l.Has(pollerName(db.Name)) {
+		// After an error, the poller is taken for another deployment.
+		_ = conn.QueryRow(ctx, `/* walferry:switched */ select switched is not null from walferry_poll.pollers where name = $1`, db.Name).Scan(&switched)
+	}
+	var readers, tables []string
+	for _, e := range l.entries {
+		_, configured := l.own[e.Outbox]
+		formerTable := e.Reader == l.self && !configured
+		formerPoller := switched && e.Reader == pollerName(db.Name)
+		if formerTable || formerPoller {
+			readers = append(readers, e.Reader)
+			tables = append(tables, e.Outbox)
+		}
+	}
+	if readers == nil {
+		return nil
+	}
+	_, err := conn.Exec(ctx, `/* walferry:forget */ delete from `+tableName+` where (reader, outbox) in (select * from unnest($1::text[], $2::text[]))`, readers, tables)
+	if err != nil {
+		return fmt.Errorf("remove former entries from %s: %w", tableName, err)
 	}
 	return nil
 }

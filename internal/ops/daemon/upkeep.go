@@ -30,6 +30,7 @@ type upkeep struct {
 
 	whole, recent, pruning, releasing schedule
 	audited                           time.Time // how far the last successful audit has come, by Postgres' clock
+	registered                        bool      // as a reader of its tables
 	lost                              string    // the last loss at the broker
 }
 
@@ -139,7 +140,8 @@ func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
 func (u *upkeep) release(ctx context.Context) error {
 	log := u.db.Log
 	say := func(line string) { log.Debug().Str("task", "release").Msg(line) }
-	err := prune.Release(ctx, prune.Options{DB: u.db, Timeout: upkeepTimeout, Say: say})
+	err := prune.Release(ctx, prune.Options{DB: u.db, Timeout: upkeepTimeout, Say: say}, !u.registered)
+	u.registered = u.registered || err == nil || errors.Is(err, prune.ErrUnreleased)
 	if errors.Is(err, prune.ErrUnreleased) && ctx.Err() == nil && !errors.Is(err, audit.ErrGaveWay) {
 		log.Warn().Err(err).Msg("another walferry keeps rows that this one may have passed; that is repeated later")
 	}

@@ -28,8 +28,9 @@ var lacksRight = match.SQLState("42501")
 var ErrUnreleased = errors.New("release the rows of a shared table")
 
 // Release registers the database as a reader of its tables, and tells the other readers which rows it no longer needs. It does nothing if the role
-// cannot register, and reads no table that has no other reader. Its errors are *bridge.Error.
-func Release(ctx context.Context, o Options) error {
+// cannot register, and reads no table that has no other reader. first says that the configuration has not called it before.
+// Its errors are *bridge.Error.
+func Release(ctx context.Context, o Options, first bool) error {
 	o.Background = true
 	o.DryRun = true // it stores no result of the audit
 	return bridge.Explain(o.Database.Name, o.WithSQL(ctx, func(own *pgx.Conn) error {
@@ -41,7 +42,12 @@ func Release(ctx context.Context, o Options) error {
 			return err
 		}
 		err = list.Register(ctx, own, &o.Database)
-		shares := slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
+		if err == nil && first {
+			if err = list.ForgetFormer(ctx, own, &o.Database); err == nil {
+				list, err = readers.Read(ctx, own, &o.Database)
+			}
+		}
+		shares := err == nil && slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
 		switch {
 		case lacksRight(err): // doctor says so
 			return nil

@@ -174,7 +174,7 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(1, "%d {record differs from its row|records differ from their rows} in: %s", w.comparison.differing[part], part)
 	}
 	say(c.Different, "a record differs if its row was updated, if another event has the same id, or if the configuration was changed since: --report lists them")
-	say(c.OutOfOrder, "events of one key are out of order, as after a record that the brokers rejected. Consumers have read them in that order, and --repair does not change it")
+	say(c.OutOfOrder, "events of one key are out of order, as after a record that the brokers rejected. Consumers have read them in that order, and a repair does not change it")
 	if !w.o.ExactlyOnce {
 		say(c.Duplicated, "delivery at_least_once allows duplicates: consumers must skip an id that they have handled")
 	}
@@ -189,15 +189,15 @@ func (w *run) advice(c *Counts) (hints []string) {
 		say(1, "%d open dead {letter has|letters have} no row that waits for {it|them}: `walferry dlq list`", others)
 	}
 	say(c.Blocked, "%d row{|s} cannot be published, and {is not a dead letter|are no dead letters}: correct the configuration, or delete {it|them}. "+
-		"With on_poison: dead_letter, --repair moves {it|them}", c.Blocked)
+		"With on_poison: dead_letter, `walferry repair` moves {it|them}", c.Blocked)
 	say(c.Discarded, "%d {row was|rows were} discarded as {a dead letter|dead letters}", c.Discarded)
 	if w.polled {
 		say(c.LeftOut, "%d {row was|rows were} left alone by polling, because an earlier relay had marked {it|them}, "+
-			"or the status is not a pending one. --repair does not publish {it|them}", c.LeftOut)
+			"or the status is not a pending one. A repair does not publish {it|them}", c.LeftOut)
 	} else {
 		say(c.LeftOut, "%d {row was|rows were} left out by `walferry init`, and a repair does not publish {it|them}", c.LeftOut)
 	}
-	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and --repair does not publish {it|them}", c.HeldBack)
+	say(c.HeldBack, "%d {row is|rows are} held back by progress.where, and a repair does not publish {it|them}", c.HeldBack)
 	say(c.Superseded, "%d {row is|rows are} superseded: the topic is compacted, and a later event of {its|their} key was delivered", c.Superseded)
 	say(c.Recorded, "%d {row has|rows have} no record to compare, but walferry has recorded {its|their} delivery", c.Recorded)
 	say(c.BeforeHeader, "%d {record is|records are} older than the first use of %s, which is not a defect",

@@ -43,7 +43,10 @@ func (s *target) register(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return list.Register(ctx, s.owner, &s.Database)
+	if err := list.Register(ctx, s.owner, &s.Database); err != nil {
+		return err
+	}
+	return list.ForgetFormer(ctx, s.owner, &s.Database)
 }
 
 // findReader schedules the database's entries among the readers for removal.
