@@ -108,6 +108,7 @@ func TestAnAlarmOutlastsDeletionsAndNewTotals(t *testing.T) {
 		s.bridge.Reload("applied")
 		s.send(2, 7)
 		s.pruneUntil("2")
+		s.Do(0, "repair --dry-run", "1 row will be published") // it knows of the alarm, although the audit is off
 		s.Use(timed, audited)
 		s.bridge.Reload("applied")
 		s.send(1, 9)

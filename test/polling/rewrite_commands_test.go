@@ -50,7 +50,7 @@ func TestCommandsReadAgainAfterAMigration(t *testing.T) {
 func TestRewriteDuringReconcile(t *testing.T) {
 	t.Parallel()
 	w := withSlot(t)
-	w.Do(0, "init --no-backfill")
+	w.Do(0, "init --accept-gap") // unlike --no-backfill, it leaves the older rows to a repair
 	w.Exec(insert(3))
 	p := w.Start("reconcile", "--repair") // it takes its snapshot, and then waits for the bridge
 	p.AwaitOutput("start `walferry run`")

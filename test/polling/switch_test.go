@@ -128,7 +128,7 @@ func TestSwitchKeepsWhatIsKnownOfOlderRows(t *testing.T) {
 	w.Exec(insert(7))
 	w.Do(68, "reconcile --repair", "1 row is an open dead letter, and 3 more are parked", "2 rows were left alone by polling")
 	w.expect("3 6")
-	w.Do(1, "prune --keep 1ms", "neither pending nor sent")
+	w.AwaitDo(0, "prune --keep 1ms --dry-run", "kept 2 old rows that walferry has left out")
 	w.Do(0, "settle --assume-delivered")
 
 	bridge.Stop()

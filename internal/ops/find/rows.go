@@ -36,6 +36,7 @@ type row struct {
 // readRows adds an event for each row with the id.
 func (r *run) readRows(ctx context.Context) error {
 	o := r.DB
+	o.Database.Audit = survey.Audited(o, r.values)
 	book, proof := r.openBook(ctx)
 	if book != nil {
 		defer book.Close()

@@ -111,6 +111,11 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 func (w *run) run(ctx context.Context) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	if w.o.Repair {
+		if w.o.DB, err = survey.WithTotals(ctx, w.o.DB); err != nil {
+			return err
+		}
+	}
 	if err := w.o.WithSQL(ctx, func(conn *pgx.Conn) error { return w.o.Resolve(ctx, conn) }); err != nil {
 		return err
 	}

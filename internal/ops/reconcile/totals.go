@@ -23,10 +23,10 @@ func (c *comparison) doubtUnless(s delivery.State, source int, minute audit.Minu
 // compareTotals gets the verdicts of the audit for a repair. If the totals cannot be compared, the stored alarms count.
 func (w *run) compareTotals(ctx context.Context) error {
 	db := w.o.DB
-	if !w.o.Repair || !survey.Audited(db, w.values) {
+	if !w.o.Repair || !db.Database.Audit {
 		return nil
 	}
-	w.comparison.findings = audit.NewFindings(database.AuditTables(db.Settings, db.Database.Outbox))
+	w.comparison.findings = database.NewFindings(db)
 	w.totals = survey.Stored(db, w.values)
 	if !w.unbroken {
 		return nil

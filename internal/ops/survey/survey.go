@@ -56,6 +56,9 @@ type Survey struct {
 
 // Open takes a snapshot, and waits until the bridge has passed it. So no row overtakes one that the bridge has yet to send.
 func Open(ctx context.Context, o Options) (_ *Survey, err error) {
+	if o.DB, err = WithTotals(ctx, o.DB); err != nil {
+		return nil, err
+	}
 	s := &Survey{o: o}
 	defer func() {
 		if err != nil {
@@ -120,10 +123,9 @@ func (s *Survey) prove(ctx context.Context) (source.Proof, error) {
 }
 
 func (s *Survey) readTotals(ctx context.Context, values state.Values) (err error) {
-	if !Audited(s.o.DB, values) {
+	if s.findings = database.NewFindings(s.o.DB); s.findings == nil {
 		return nil
 	}
-	s.findings = audit.NewFindings(database.AuditTables(s.o.Settings, s.o.Database.Outbox))
 	if s.alone {
 		s.totals = Stored(s.o.DB, values)
 		return nil

@@ -22,6 +22,16 @@ func Audited(db database.DB, values state.Values) bool {
 	return db.Database.Audit || audit.InUse(values, db.CheckpointKey())
 }
 
+// WithTotals turns the audit of db on if it is Audited, so that its queries read the age of each row.
+func WithTotals(ctx context.Context, db database.DB) (database.DB, error) {
+	if db.Database.Audit || db.Store == nil {
+		return db, nil
+	}
+	values, err := db.Store.Read(ctx)
+	db.Database.Audit = Audited(db, values)
+	return db, err
+}
+
 // Compare compares the rows of some ages with their totals, and stores nothing. It needs a running bridge. Resolve the patterns of db first.
 func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait, ages audit.Span) (t Totals, err error) {
 	err = audit.With(ctx, database.AuditOptions(db, conn, w), func(ctx context.Context, a *audit.Audit) error {
@@ -34,8 +44,11 @@ func Compare(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait,
 	return t, err
 }
 
-// Stored returns the alarms of earlier audits. It verifies no period.
+// Stored returns the alarms of earlier audits. It verifies no period. It says nothing if the audit of db is off.
 func Stored(db database.DB, values state.Values) Totals {
+	if !db.Database.Audit {
+		return Totals{}
+	}
 	key := db.CheckpointKey()
 	return Totals{
 		Verdicts: audit.StoredVerdicts(values, key, database.AuditTables(db.Settings, db.Database.Outbox)),

@@ -105,6 +105,6 @@ func (r *Runner) rowUpdated(table string) {
 	if !r.sawUpdate {
 		r.sawUpdate = true
 		r.DB.Log.Warn().Str("table", table).Msg("a published column was updated, but the event has the values of the INSERT: write each row complete, in one INSERT. " +
-			"`walferry audit` names the periods of such rows. Further updates are only counted, in walferry_updates_ignored_total")
+			"With the audit on, `walferry status` names the periods of such rows. Further updates are only counted, in walferry_updates_ignored_total")
 	}
 }

@@ -69,7 +69,7 @@ func (c *checker) updated(t replication.Table, updates int64, partitioned bool, 
 	found := plural.Sprintf("rows of %s were updated %d time{|s}", t, updates)
 	if len(unpublished) > 0 {
 		c.Add(finding.Note, name, found,
-			"that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise consumers have the former content, and `walferry audit` names the periods")
+			"that is harmless if only "+finding.Some(unpublished)+" changed. Otherwise consumers have the former content")
 		return
 	}
 	reset := "SELECT pg_stat_reset_single_table_counters(%s::regclass);"
@@ -77,7 +77,7 @@ func (c *checker) updated(t replication.Table, updates int64, partitioned bool, 
 		reset = "SELECT pg_stat_reset_single_table_counters(relid) FROM pg_partition_tree(%s);"
 	}
 	c.Add(finding.Warning, name, found, why,
-		"let the service write each row complete, in one INSERT. With `audit: true`, `walferry audit` names the periods of changed rows",
+		"let the service write each row complete, in one INSERT. With the audit on, `walferry status` names the periods of changed rows",
 		"once the updated rows are deleted:", fmt.Sprintf(reset, replication.QuoteLiteral(t.String())))
 }
 
