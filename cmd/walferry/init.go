@@ -134,7 +134,7 @@ func printNextSteps(cmd *cobra.Command, hasSlots bool) {
 		printf(textOut(cmd), "From now on Postgres keeps its WAL until walferry has published it. `walferry drop%s` ends that. ", sameConfig(cmd))
 	}
 	printf(textOut(cmd), "Next:\n\n  walferry run%s\n\n"+
-		"If walferry is already running, restart it. A service with its own role needs INSERT on the outbox table.\n", sameConfig(cmd))
+		"If walferry is already running, reload or restart it. A service with its own role needs INSERT on the outbox table.\n", sameConfig(cmd))
 }
 
 // initPolled sets up a database with source: poll. That publishes all pending rows, so --backfill changes nothing.

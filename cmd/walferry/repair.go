@@ -46,7 +46,9 @@ func repairCommand() *cobra.Command {
 		var incomplete error
 		for _, db := range databases {
 			progress := newProgress(db.Name)
-			agree := func() error {
+			mayHaveSent := false
+			agree := func() (err error) {
+				defer func() { mayHaveSent = err == nil }()
 				if *yes {
 					return nil
 				}
@@ -66,8 +68,11 @@ func repairCommand() *cobra.Command {
 				Agree:   agree,
 			})
 			progress.end()
-			if failed != nil && ctx.Err() != nil {
+			switch interrupted := failed != nil && ctx.Err() != nil; {
+			case interrupted && mayHaveSent:
 				return errors.New("interrupted: run `walferry repair` again, which may repeat the rows that were published so far")
+			case interrupted:
+				return errors.New("interrupted: nothing was published for database " + db.Name)
 			}
 			err = errors.Join(err, failed)
 			if result == nil {

@@ -75,7 +75,9 @@ func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
 		f.MayBeLeftOut = b.Unproven(s.Table, s.XID)
 	}
 	if b.Omission.Holds() {
-		f.LeftOut = f.LeftOut || b.Omission.has(s, b.streak.SystemID)
+		// A later row with the same id is told from an updated one only by the totals.
+		mayBeUpdated := b.Omission.hasID(s, b.streak.SystemID) && period != audit.Verified && !period.Holds()
+		f.LeftOut = f.LeftOut || b.Omission.has(s, b.streak.SystemID) || mayBeUpdated
 		f.MayBeLeftOut = f.MayBeLeftOut || b.hidesOmitted(s)
 	}
 	return f
@@ -107,8 +109,11 @@ func (b *Book) attached(s Sketch) bool {
 
 // hidesOmitted reports whether a row may be a left-out one that the Omission no longer recognizes.
 func (b *Book) hidesOmitted(s Sketch) bool {
-	if b.Omission.ByContent() {
-		return s.TooLarge
+	if b.Omission.byID() {
+		return false
+	}
+	if s.TooLarge {
+		return true
 	}
 	d := b.doubts[s.Table]
 	if d == nil || b.Omission.SystemID != b.streak.SystemID {

@@ -37,10 +37,11 @@ type omitted struct {
 	Table string `json:"table"`
 	OID   uint32 `json:"oid"`
 	Names []byte `json:"names,omitempty"` // sorted hashes of id and payload, nameBytes each
+	IDs   []byte `json:"ids,omitempty"`   // the same for the id alone; releases up to 5ef01bc9 store none
 	XIDs  ranges `json:"xids,omitempty"`
 
-	names  []uint64
-	recent ranges // must stay exact: between them are transactions that the slot sends
+	names, ids []uint64
+	recent     ranges // must stay exact: between them are transactions that the slot sends
 }
 
 const nameBytes = 8
@@ -48,6 +49,25 @@ const nameBytes = 8
 func nameOf(row Sketch) []byte {
 	sum := digest(row.ID, plain(row.Payload))
 	return sum[:nameBytes]
+}
+
+func idOf(row Sketch) []byte {
+	sum := digest(row.ID)
+	return sum[:nameBytes]
+}
+
+// appendSorted appends hashes in their stored form.
+func appendSorted(stored []byte, hashes []uint64) []byte {
+	slices.Sort(hashes)
+	for _, hash := range hashes {
+		stored = binary.BigEndian.AppendUint64(stored, hash)
+	}
+	return stored
+}
+
+func hasHash(stored, hash []byte) bool {
+	_, found := sort.Find(len(stored)/nameBytes, func(i int) int { return bytes.Compare(hash, stored[i*nameBytes:][:nameBytes]) })
+	return found
 }
 
 // NewOmission returns an Omission for that many rows of a snapshot. Call Add for each, and then Values.
@@ -64,6 +84,7 @@ func (m *Omission) Add(row *table.Row) {
 	switch t := m.Tables[i]; {
 	case m.ByContent() && !row.Unsent:
 		t.names = append(t.names, binary.BigEndian.Uint64(nameOf(sketchOf(row))))
+		t.ids = append(t.ids, binary.BigEndian.Uint64(idOf(sketchOf(row))))
 	case row.XID >= m.ended:
 		t.recent.set(row.XID, row.XID+1, true)
 	case !t.XIDs.has(row.XID):
@@ -83,12 +104,12 @@ func (m *Omission) ByContent() bool { return m.Rows <= MaxNamed }
 // seal brings the rows of Add into their stored form.
 func (m *Omission) seal() {
 	for _, t := range m.Tables {
-		slices.Sort(t.names)
-		for _, name := range t.names {
-			t.Names = binary.BigEndian.AppendUint64(t.Names, name)
-		}
+		t.Names = appendSorted(t.Names, t.names)
+		t.IDs = appendSorted(t.IDs, t.ids)
 		t.XIDs.setAll(t.recent, true)
-		t.names, t.recent = nil, nil
+		t.names = nil
+		t.ids = nil
+		t.recent = nil
 	}
 }
 
@@ -126,12 +147,22 @@ func (m *Omission) has(row Sketch, systemID string) bool {
 		if same && t.XIDs.has(row.XID) {
 			return true
 		}
-		if !same && t.Table != of {
-			return false
-		}
-		_, found := sort.Find(len(t.Names)/nameBytes, func(i int) int { return bytes.Compare(name, t.Names[i*nameBytes:][:nameBytes]) })
-		return found
+		return (same || t.Table == of) && hasHash(t.Names, name)
 	})
+}
+
+// hasID reports whether a left-out row had the id of a row. That may be the same row with another payload, or a later one.
+func (m *Omission) hasID(row Sketch, systemID string) bool {
+	id := idOf(row)
+	return slices.ContainsFunc(m.Tables, func(t *omitted) bool {
+		same := t.OID == row.Relation && m.SystemID == systemID
+		return (same || t.Table == row.Table) && hasHash(t.IDs, id)
+	})
+}
+
+// byID reports whether each row is known by its id, so that an UPDATE does not hide it.
+func (m *Omission) byID() bool {
+	return m.ByContent() && !slices.ContainsFunc(m.Tables, func(t *omitted) bool { return len(t.IDs) != len(t.Names) })
 }
 
 // Holds reports whether there are left-out rows that nobody has released. A wrong condition must not cost events.

@@ -33,8 +33,8 @@ func TestHarmlessChangesAreNoAlarm(t *testing.T) {
 			{"INSERT INTO outbox (at) VALUES (NULL)", verdict{Verified: 7, Unknown: 6}},
 			{"UPDATE outbox SET at = " + hour(3) + " WHERE at IS NULL", verdict{Verified: 5, Unknown: 8}},
 			{"ALTER TABLE outbox ALTER payload TYPE jsonb; ALTER TABLE outbox ALTER payload TYPE json", verdict{Verified: 5, Unknown: 8, Changed: 5}},
-			{"ALTER TABLE outbox ALTER at TYPE timestamp, ALTER id TYPE text USING upper(id)", verdict{Unknown: 13, Changed: 5}},
-			{insert("outbox", 2, 15), verdict{Verified: 2, Unknown: 13, Changed: 5}},
+			{"ALTER TABLE outbox ALTER at TYPE timestamp, ALTER id TYPE text USING upper(id)", verdict{Unknown: 13}},
+			{insert("outbox", 2, 15), verdict{Verified: 2, Unknown: 13}},
 		} {
 			s.T.Log(step.sql)
 			s.awaitBridge()

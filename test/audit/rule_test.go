@@ -117,7 +117,7 @@ func TestVerifiedRowsGoWhileLeftOutRowsStay(t *testing.T) {
 	s.Use(audited, timed, keeping)
 	s.Do(0, "init --no-backfill", "They are left out")
 	s.Exec(insert("outbox", 20, 5))
-	s.Exec("UPDATE outbox SET type = 'handled'")
+	s.Exec("UPDATE outbox SET type = 'handled'; UPDATE outbox SET payload = NULL WHERE seq = 1")
 	s.stream()
 	s.AwaitQuery("2", "SELECT count(*) FROM outbox")
 	const kept = "2 old rows that walferry has left out"

@@ -52,6 +52,8 @@ type search struct {
 	foreign string                    // another database that has written a record with the id
 	expired bool                      // records of its time are deleted
 	thinned bool                      // its topic may have lost it to compaction
+
+	differing bool // a record has the id and the key of the row, and other content
 }
 
 // outcome is what a search that has found nothing can say.
@@ -80,6 +82,8 @@ func (s *search) outcome() outcome {
 	switch partial := len(s.whole) < len(s.ends) || s.event.row == nil && len(s.Topics) > 0; {
 	case s.foreign != "":
 		return outcome{why: "the record with this id is of a row in database " + s.foreign}
+	case s.differing:
+		return outcome{why: "a record with its id and key has other content, as when the row was changed after it was sent"}
 	case partial && s.expired:
 		return outcome{why: expired + ", or " + s.whatWasRead()}
 	case partial:
@@ -337,7 +341,12 @@ func (s *search) matches(k *broker.Stored) bool {
 	case r == nil:
 		return table.SameID(strings.Trim(string(m.ID()), `"`), strings.Trim(s.ID, `"`))
 	}
-	return delivery.Named(m) == r.named && (r.identity == delivery.Digest{} || s.namer.Identity(m) == r.identity)
+	if delivery.Named(m) != r.named {
+		return false
+	}
+	same := r.identity == delivery.Digest{} || s.namer.Identity(m) == r.identity
+	s.differing = s.differing || !same
+	return same
 }
 
 func (s *search) keep(k *broker.Stored) {

@@ -111,8 +111,10 @@ func (w *run) state(t *table.Row) (s delivery.State, inDoubt bool, err error) {
 	case s == delivery.Unknown && fate == delivery.Done:
 		s = delivery.Delivered
 	case w.o.Approve == nil:
-	case s == delivery.Unknown && fate == delivery.IsLeftOut: // by polling, which has no other list of such rows
-		w.owe(t.Table(), t.XID, false)
+	case fate == delivery.IsLeftOut && facts.LeftOut && !s.Withheld():
+		if t.Class != 0 { // polling has no other list of such rows
+			w.owe(t.Table(), t.XID, false)
+		}
 		s = delivery.LeftOut
 	case facts.MayBeMissing():
 		inDoubt = true

@@ -70,7 +70,7 @@ func verifyComplete(ctx context.Context, db database.DB, conn *pgx.Conn) (source
 	c, err := checkpoint.Parse(values[db.CheckpointKey()])
 	for _, t := range db.Database.Outbox {
 		if err == nil && c.Membership[t.Table] == "" {
-			err = hint.Errorf("restart `walferry run` with this configuration, then run `walferry repair`", "the bridge does not publish table %s yet", t.Table)
+			err = hint.Errorf("reload or restart `walferry run` with this configuration. If the table has older rows, `walferry repair` then publishes them", "the bridge does not publish table %s yet", t.Table)
 		}
 	}
 	return now, values, err
