@@ -79,6 +79,20 @@ func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) er
 	return state.Put(ctx, store, state.SettledKey.Of(o.CheckpointKey()), value)
 }
 
+// CheckCounts fails unless a Settlement that is saved counts for all of its tables. now is the present streak.
+func (s *Settlement) CheckCounts(now *Streak) error {
+	if now.ID != s.Streak {
+		return hint.Errorf("run the command again", "the bridge has found a new reason to doubt the rows meanwhile")
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Owed)) {
+		if now.Tables[name] == nil {
+			return hint.Errorf("reload `walferry run` with this configuration, or give it a few seconds to find the table. Then run the command again",
+				"the bridge does not publish table %s yet", name)
+		}
+	}
+	return nil
+}
+
 // apply adds a stored Settlement to the record, and returns it if it counts.
 func (r *record) apply(value []byte) *Settlement {
 	var s Settlement

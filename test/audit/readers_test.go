@@ -51,6 +51,40 @@ func TestAnotherReadersDeadLetterHoldsOnlyItsRow(t *testing.T) {
 	})
 }
 
+func TestAReaderWithdrawsItsReleaseWhenItFindsUnsentRows(t *testing.T) {
+	with(t, onWAL, func(b *shop) {
+		b.create("")
+		b.start()
+		a := b.second()
+		a.SetUp(timed)
+		a.stream()
+		b.send(3, 5)
+		a.AwaitDo(0, "prune --keep 1d --dry-run", "would delete 3 rows")
+		b.smuggle()
+		b.expect(verdict{Unsent: 1})
+		a.AwaitDo(0, "prune --keep 1d --dry-run", "would delete 0 rows", "keeps as alarm")
+		b.Do(0, "repair --yes")
+		a.pruneUntil("0")
+	})
+}
+
+func TestAReleaseDoesNotCoverALaterPartition(t *testing.T) {
+	with(t, onWAL, func(a *shop) {
+		a.create("seq")
+		a.start()
+		b := a.second()
+		b.SetUp(timed)
+		b.stream()
+		a.Exec(staged + fillPart)
+		a.send(1, 7)
+		a.pruneUntil("0")
+		b.bridge.Stop()
+		a.Exec(attach)
+		a.AwaitDo(0, "repair --yes")
+		a.AwaitDo(0, "prune --keep 1d", "kept 2 old rows that another walferry still needs")
+	})
+}
+
 func TestAReaderThatIsNotRegisteredBlocksNothing(t *testing.T) {
 	with(t, onWAL, func(a *shop) {
 		a.create("")

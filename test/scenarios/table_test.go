@@ -62,7 +62,7 @@ var table = []scenario{
 	{"lost slot", []string{"recover", "recover --dry-run"}, []need{wal}, lostSlot},
 	{"repair", []string{"reconcile"}, []need{reading}, repair},
 	{"older rows", []string{"settle", "prune"}, nil, olderRows},
-	{"audit", []string{"audit", "prune"}, nil, audit},
+	{"audit", []string{"audit", "prune", "repair"}, nil, audit},
 	{"shadow", []string{"shadow"}, []need{reading, kafka, wal}, shadow},
 }
 

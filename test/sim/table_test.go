@@ -238,6 +238,8 @@ func (t *table) execute(p *process, sql string) (result walsender.Result, wrote 
 	case begins("set ", "select set_config(", "select name from walferry_poll.pollers"):
 	case begins("/* walferry:locked */"):
 		return walsender.Answer("pid 1"), false
+	case begins("/* walferry:registry */"): // no reader is registered
+		return walsender.Answer(false), false
 	case begins("explain "):
 		return walsender.Answer(`Node Type: "Index Scan"`), false
 	case begins("select json_build_object('SystemID'"):

@@ -44,6 +44,7 @@ type Entry struct {
 // Release is a reader's report on the rows of one table.
 type Release struct {
 	SystemID string
+	Parts    []uint32              // the OIDs of the table and its partitions at that time; a later partition may bring old rows
 	Passed   uint64                // it releases the rows of the transactions below this one,
 	Held     delivery.Transactions // except for these
 	Why      string                // names the reasons for Held
@@ -129,8 +130,11 @@ func (l *List) Has(reader string) bool {
 	return slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Reader == reader })
 }
 
-// Releases reports whether the reader no longer needs the rows of a transaction.
-func (r *Release) Releases(xid uint64) bool { return xid < r.Passed && !r.Held.Has(xid) }
+// Releases reports whether the reader no longer needs the rows of a transaction in a table or partition.
+func (r *Release) Releases(relation uint32, xid uint64) bool {
+	_, judged := slices.BinarySearch(r.Parts, relation)
+	return judged && xid < r.Passed && !r.Held.Has(xid)
+}
 
 // Advice says how the rows that the reader holds are released.
 func (e *Entry) Advice() string {

@@ -3,7 +3,7 @@ package readers
 import "testing"
 
 func TestAReportCountsOnlyForItsTableAndCluster(t *testing.T) {
-	report := Release{SystemID: "7", Passed: 100}
+	report := Release{SystemID: "7", Parts: []uint32{1}, Passed: 100}
 	report.Held.Add(50)
 	entry := Entry{Reader: "slot b", Outbox: "public.outbox", Relation: 1, Version: version, Release: report}
 	with := func(change func(*Entry)) []Entry {
@@ -29,11 +29,11 @@ func TestAReportCountsOnlyForItsTableAndCluster(t *testing.T) {
 	} {
 		l := &List{entries: c.entries, self: "slot a", own: map[string]uint32{"public.outbox": 1}, next: 200}
 		others := l.Others("public.outbox", "7")
-		if shared := len(others) == 1; shared != c.shared || shared && others[0].Releases(49) != c.releases {
+		if shared := len(others) == 1; shared != c.shared || shared && others[0].Releases(1, 49) != c.releases {
 			t.Errorf("%s: got %+v", name, others)
 		}
-		if len(others) > 0 && (others[0].Releases(50) || others[0].Releases(100)) {
-			t.Errorf("%s: a row is released that is held, or not passed", name)
+		if len(others) > 0 && (others[0].Releases(1, 50) || others[0].Releases(1, 100) || others[0].Releases(3, 49)) {
+			t.Errorf("%s: a row is released that is held, not passed, or of a later partition", name)
 		}
 	}
 }

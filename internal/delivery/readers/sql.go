@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -24,7 +25,8 @@ const SchemaSQL = `DO $walferry$ BEGIN
   IF NOT EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'walferry_readers' AND tablename = 'tables') THEN
     CREATE TABLE walferry_readers.tables (
       reader text, outbox text, relation regclass, polls boolean NOT NULL, version integer NOT NULL DEFAULT 1,
-      system_id text NOT NULL DEFAULT '', passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why text NOT NULL DEFAULT '',
+      system_id text NOT NULL DEFAULT '', parts bigint[] NOT NULL DEFAULT '{}',
+      passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why text NOT NULL DEFAULT '',
       deleted_rows bigint NOT NULL DEFAULT 0, dropped_partitions bigint NOT NULL DEFAULT 0, PRIMARY KEY (reader, outbox)
     );
     GRANT USAGE ON SCHEMA walferry_readers TO PUBLIC;
@@ -38,6 +40,22 @@ func GrantSQL(role string) string {
 	return "GRANT INSERT, UPDATE, DELETE ON " + tableName + " TO " + replication.QuoteIdentifier(role) + ";"
 }
 
+// RegisterSQL is Register for a script.
+func RegisterSQL(db *config.Database) (sql string) {
+	literal := replication.QuoteLiteral
+	insert := func(outbox, relation string) {
+		sql += fmt.Sprintf("INSERT INTO %s (reader, outbox, relation, polls) VALUES (%s, %s, %s, %t) ON CONFLICT DO NOTHING;\n",
+			tableName, literal(NameOf(db)), literal(outbox), relation, db.Polls())
+	}
+	for _, t := range db.Outbox {
+		insert(t.Table, literal(pgx.Identifier(strings.SplitN(t.Table, ".", 2)).Sanitize()))
+	}
+	for _, t := range db.Patterns {
+		insert(t.Table, "NULL")
+	}
+	return sql
+}
+
 // ExistsSQL is true if the table exists. It needs no right.
 const ExistsSQL = `exists (select from pg_catalog.pg_tables where schemaname = 'walferry_readers' and tablename = 'tables')`
 
@@ -47,7 +65,8 @@ const lookUpSQL = `/* walferry:readers */ select ` + ExistsSQL + `,
 	` + table.SnapshotXmax
 
 const entriesSQL = `/* walferry:entries */ select coalesce(json_agg(json_build_object('Reader', reader, 'Outbox', outbox,
-		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'SystemID', system_id, 'Passed', passed, 'Held', held, 'Why', why)
+		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'SystemID', system_id,
+		'Parts', parts, 'Passed', passed, 'Held', held, 'Why', why)
 	order by reader, outbox), '[]') from ` + tableName
 
 // Register adds the entries that the database lacks. A new entry releases no row.
@@ -103,12 +122,40 @@ func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn, db *config.Data
 	return nil
 }
 
+// Parts returns the value of Release.Parts for each table that has another reader. Call it before their rows are judged.
+func (l *List) Parts(ctx context.Context, conn *pgx.Conn) (map[string][]uint32, error) {
+	parts := map[string][]uint32{}
+	for name, relation := range l.own {
+		if relation == 0 || !l.Shared(name) {
+			continue
+		}
+		var oids []uint32
+		if err := conn.QueryRow(ctx, "/* walferry:tree */ select "+table.Tree("$1"), relation).Scan(&oids); err != nil {
+			return nil, fmt.Errorf("look up the partitions of table %s: %w", name, err)
+		}
+		parts[name] = oids
+	}
+	return parts, nil
+}
+
 // Report stores which rows of a table the database releases.
 func (l *List) Report(ctx context.Context, conn *pgx.Conn, outbox string, r Release) error {
-	_, err := conn.Exec(ctx, `/* walferry:release */ update `+tableName+` set system_id = $3, passed = $4, held = coalesce($5::bigint[], '{}'), why = $6, version = $7
-		where reader = $1 and outbox = $2`, l.self, outbox, r.SystemID, r.Passed, []uint64(r.Held), r.Why, version)
+	_, err := conn.Exec(ctx, `/* walferry:release */ update `+tableName+` set system_id = $3, passed = $4, held = coalesce($5::bigint[], '{}'), why = $6, version = $7,
+		parts = coalesce($8::bigint[], '{}') where reader = $1 and outbox = $2`, l.self, outbox, r.SystemID, r.Passed, []uint64(r.Held), r.Why, version, r.Parts)
 	if err != nil {
 		return fmt.Errorf("store in %s which rows are released: %w", tableName, err)
+	}
+	return nil
+}
+
+// Withdraw takes back all that the database has released.
+func (l *List) Withdraw(ctx context.Context, conn *pgx.Conn) error {
+	released := func(e Entry) bool { return e.Reader == l.self && e.Passed > 0 }
+	if !slices.ContainsFunc(l.entries, released) {
+		return nil
+	}
+	if _, err := conn.Exec(ctx, `/* walferry:withdraw */ update `+tableName+` set passed = 0 where reader = $1`, l.self); err != nil {
+		return fmt.Errorf("withdraw the released rows in %s: %w", tableName, err)
 	}
 	return nil
 }

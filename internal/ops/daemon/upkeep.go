@@ -27,6 +27,8 @@ type upkeep struct {
 	status func() bridge.Status
 	gauges pruneGauges
 	pruned atomic.Pointer[monitor.Pruned]
+	// withdrawn says that other readers wait for a new release.
+	withdrawn atomic.Bool
 
 	whole, recent, pruning, releasing schedule
 	audited                           time.Time // how far the last successful audit has come, by Postgres' clock
@@ -86,7 +88,7 @@ func newUpkeep(db database.DB, status func() bridge.Status, gauges pruneGauges) 
 		whole:     schedule{every: time.Hour, rest: 200},
 		recent:    schedule{every: recentEvery, pause: recentEvery, rest: 1},
 		pruning:   schedule{every: min(db.Database.Keep, time.Hour), rest: 4},
-		releasing: schedule{every: recentEvery, rest: 50},
+		releasing: schedule{every: recentEvery, rest: 10},
 	}
 	u.db.DialPostgres = u.dial
 	return u
@@ -96,6 +98,7 @@ func newUpkeep(db database.DB, status func() bridge.Status, gauges pruneGauges) 
 func (u *upkeep) run(ctx context.Context) error {
 	audits, prunes := u.db.Database.Audit, u.db.Database.Keep > 0
 	defer u.forgetPruned()
+	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
 	for ; (audits || prunes || hasTables) && ctx.Err() == nil; wait.For(ctx, time.Second) {
 		s := u.status()
@@ -106,6 +109,9 @@ func (u *upkeep) run(ctx context.Context) error {
 		case s.State == bridge.OnStandby:
 			u.forgetPruned()
 		case s.State != bridge.Streaming:
+		case u.withdrawn.Swap(false):
+			u.releasing.pause = 0
+			u.releasing.next = time.Time{}
 		case hasTables && u.releasing.due():
 			u.releasing.run(func() error { return u.release(ctx) })
 		case prunes && u.pruning.due() && (!audits || u.pruning.next.Before(u.whole.next)):
@@ -135,6 +141,34 @@ func (u *upkeep) audit(ctx context.Context, ages audit.Span) error {
 		log.Warn().Err(err).Msg("the audit has failed, and is repeated later")
 	}
 	return err
+}
+
+// doubt is what casts doubt on rows that were released to other readers.
+type doubt struct {
+	lost   string
+	unsent int64
+}
+
+// watchDoubts withdraws the released rows as soon as the broker has lost events, or the audit has found unsent rows. It does not wait for
+// the other tasks, which may take minutes.
+func (u *upkeep) watchDoubts(ctx context.Context) error {
+	var handled doubt
+	for ; ctx.Err() == nil; wait.For(ctx, time.Second) {
+		s := u.status()
+		now := doubt{lost: s.Lost}
+		if s.Audit != nil {
+			now.unsent = s.Audit.UnsentRows
+		}
+		isNew := now.lost != handled.lost || now.unsent > handled.unsent
+		if isNew && s.State != bridge.OnStandby && prune.Withdraw(ctx, u.db) != nil {
+			continue
+		}
+		if now != handled {
+			u.withdrawn.Store(true)
+		}
+		handled = now
+	}
+	return nil
 }
 
 func (u *upkeep) release(ctx context.Context) error {

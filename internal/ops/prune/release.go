@@ -12,6 +12,7 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -61,20 +62,35 @@ func Release(ctx context.Context, o Options, first bool) error {
 	}))
 }
 
+// Withdraw keeps other readers from deleting any row until the next Release. It is for a new doubt about rows that may be released already.
+func Withdraw(ctx context.Context, db database.DB) error {
+	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
+		list, err := readers.Read(ctx, conn, &db.Database)
+		if err != nil {
+			return err
+		}
+		return list.Withdraw(ctx, conn)
+	})
+}
+
 func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers.List) error {
+	parts, err := list.Parts(ctx, own)
+	if err != nil {
+		return err
+	}
 	if o.Store == nil && !o.ReadsTables {
-		return o.releasePassed(ctx, own, list)
+		return o.releasePassed(ctx, own, list, parts)
 	}
 	p, err := o.begin(ctx, own)
 	if err != nil {
 		return err
 	}
 	defer p.close(ctx)
-	return p.withAudit(ctx, own, p.tables, audit.Always(), func(ctx context.Context) error { return p.release(ctx, list) })
+	return p.withAudit(ctx, own, p.tables, audit.Always(), func(ctx context.Context) error { return p.release(ctx, list, parts) })
 }
 
 // releasePassed releases all rows that the slot has confirmed. Without a store, nothing else is known of them.
-func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers.List) error {
+func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers.List, parts map[string][]uint32) error {
 	server, err := o.Source().ReadServer(ctx, own)
 	if err != nil {
 		return err
@@ -87,21 +103,23 @@ func (o Options) releasePassed(ctx context.Context, own *pgx.Conn, list *readers
 		return err
 	}
 	passed, _, _ := table.SnapshotLimits(slot.Snapshot)
-	for _, t := range o.Database.Outbox {
-		err = errors.Join(err, list.Report(ctx, own, t.Table, readers.Release{SystemID: server.SystemID, Passed: passed}))
+	for name, oids := range parts {
+		err = errors.Join(err, list.Report(ctx, own, name, readers.Release{SystemID: server.SystemID, Parts: oids, Passed: passed}))
 	}
 	return err
 }
 
-func (p *pass) release(ctx context.Context, list *readers.List) (err error) {
+// release reports on the tables that parts has.
+func (p *pass) release(ctx context.Context, list *readers.List, parts map[string][]uint32) (err error) {
 	if err := p.judge.holdKeys(ctx, p.DB, p.tables); err != nil {
 		return err
 	}
 	for _, t := range p.tables {
-		if !list.Shared(t.outbox.Table) {
+		oids, shared := parts[t.outbox.Table]
+		if !shared {
 			continue
 		}
-		r := readers.Release{SystemID: p.server.SystemID, Passed: p.horizon}
+		r := readers.Release{SystemID: p.server.SystemID, Parts: oids, Passed: p.horizon}
 		failed := t.findNeeded(ctx, &r)
 		allDelivered := t.judge.Open == 0 && t.judge.Whole(t.outbox.Table) && t.judge.WhyLost() == "" && !t.audit.Holds()
 		if failed == nil || lacksRight(failed) && allDelivered { // a slot can publish a table that its role may not read

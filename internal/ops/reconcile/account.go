@@ -189,7 +189,7 @@ func (w *run) recordResult(ctx context.Context) error {
 		return nil
 	}
 	w.closeSnapshot(ctx)
-	p := survey.Proved{Settlement: w.found, Streak: w.streak}
+	p := survey.Proved{Settlement: w.found, Streak: w.streak, MustCount: w.o.Approve != nil && !refused}
 	if w.repairs() {
 		p.Settlement = w.left
 	}

@@ -123,6 +123,9 @@ func (r *repair) sendDoubted(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := s.CheckFree(plan); err != nil {
+		return err
+	}
 	if err := r.approve(plan); err != nil {
 		return err
 	}

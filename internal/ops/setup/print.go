@@ -46,7 +46,6 @@ GRANT rds_iam TO {{$role}};{{end}}{{if eq .CatchUp.Mode "auto"}}
 DO $walferry$
 DECLARE
   lock_timeout_before text := current_setting('lock_timeout');
-  added boolean := false;
 BEGIN
 {{with .Published}}  -- Rows that open transactions have written to a table before it is published would be lost: the lock waits for them.
   -- If it fails with a lock timeout, run all of this again. Others can write to the tables again after the COMMIT.
@@ -57,10 +56,9 @@ BEGIN
   END IF;
 {{range .Published}}  IF NOT EXISTS (SELECT FROM pg_catalog.pg_publication_tables WHERE pubname = {{literal $.Publication}} AND schemaname = {{literal .Schema}} AND tablename = {{literal .Name}}) THEN
     {{addSQL $.Publication .}};
-    added := true;
   END IF;
 {{end}}  -- This note makes a walferry with an older configuration wait at the first row of an added table.
-  IF added THEN
+  IF (SELECT pg_has_role(pubowner, 'USAGE') FROM pg_catalog.pg_publication WHERE pubname = {{literal .Publication}}) THEN
     {{noteSQL .Database}};
   END IF;
 END $walferry$;
@@ -121,7 +119,8 @@ func readersSQL(db config.Database, role string) string {
 	if len(db.Outbox)+len(db.Patterns) == 0 {
 		return ""
 	}
-	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" + readers.SchemaSQL + readers.GrantSQL(role) + "\n\n"
+	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" +
+		readers.SchemaSQL + readers.GrantSQL(role) + "\n" + readers.RegisterSQL(&db) + "\n"
 }
 
 // StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".

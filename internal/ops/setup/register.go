@@ -6,6 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/match"
 )
 
 // Register lists a database that is set up as a reader of its tables, so that no other walferry deletes rows before it has passed them.
@@ -16,7 +17,10 @@ func Register(ctx context.Context, o database.DB, did func(string)) {
 	}
 	s := &target{DB: o, did: did}
 	defer s.close(ctx)
-	if err := s.register(ctx); err != nil {
+	switch err := s.register(ctx); {
+	case match.SQLState(insufficientPrivilege)(err):
+		did(fmt.Sprintf("note: %s: role %s may not write to schema walferry_readers (hint: %s)", readers.WhyRegister, s.ownerRole(), readers.HowToRegister))
+	case err != nil:
 		did(fmt.Sprintf("warning: %s: %v (hint: %s)", readers.WhyRegister, err, readers.HowToRegister))
 	}
 }
@@ -52,9 +56,18 @@ func (s *target) register(ctx context.Context) (err error) {
 // findReader schedules the database's entries among the readers for removal.
 func (d *dropping) findReader(ctx context.Context) error {
 	list, err := readers.Read(ctx, d.owner, &d.Database)
-	if err == nil && list.Has(readers.NameOf(&d.Database)) {
+	name := readers.NameOf(&d.Database)
+	if err != nil || !list.Has(name) {
+		return err
+	}
+	may, err := d.ask(ctx, "the permissions on schema walferry_readers", "/* walferry:role */ select has_table_privilege('walferry_readers.tables', 'DELETE')")
+	switch {
+	case err != nil:
+	case may:
 		remove := func(ctx context.Context) error { return readers.Remove(ctx, d.owner, &d.Database) }
 		d.add("its entry in schema walferry_readers", "another walferry may delete rows that this one has not sent", remove)
+	default:
+		d.did("its entry in schema walferry_readers stays, and keeps another walferry from deleting rows: run this again with --admin-dsn")
 	}
 	return err
 }

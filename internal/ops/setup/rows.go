@@ -45,6 +45,8 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	case s.omits && s.firstSlot:
 		next = ". They are left out: no repair publishes them, and they are not deleted until `walferry settle --assume-delivered`"
 		s.omission, err = s.listOlder(ctx)
+	case s.Store != nil && s.Broker.Traits().OneWriter:
+		next = ". To publish them, run the bridge once, stop it, and run `walferry repair`. If consumers do not need them, run `walferry settle --assume-delivered`"
 	case s.Store != nil:
 		next = ". Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
 	}

@@ -22,6 +22,8 @@ type Proved struct {
 	// Settlement, if not nil, extends Streak, by which the command has judged.
 	Settlement *delivery.Settlement
 	Streak     *delivery.Streak
+	// MustCount makes it an error if the bridge has ended that streak meanwhile, or does not follow a table yet.
+	MustCount bool
 	// Correct, if not nil, corrects and saves the totals.
 	Correct func(context.Context, *audit.Audit) error
 }
@@ -29,7 +31,7 @@ type Proved struct {
 // Record stores both, even if one of them fails. It returns the new result of the audit, or nil. conn has walferry's role.
 func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w source.Wait) (report *audit.Report, err error) {
 	if p.Settlement != nil {
-		if failed := p.Settlement.Save(ctx, db, p.Streak); failed != nil {
+		if failed := p.save(ctx, db); failed != nil {
 			err = fmt.Errorf("`walferry prune` does not learn of this result: %w", failed)
 		}
 	}
@@ -44,6 +46,17 @@ func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w so
 		err = errors.Join(err, fmt.Errorf("the audit does not learn of this result: %w", failed))
 	}
 	return report, err
+}
+
+func (p Proved) save(ctx context.Context, db database.DB) error {
+	if err := p.Settlement.Save(ctx, db, p.Streak); err != nil || !p.MustCount {
+		return err
+	}
+	proof, err := db.Source().Proof(ctx)
+	if err = cmp.Or(err, proof.Err()); err != nil {
+		return err
+	}
+	return p.Settlement.CheckCounts(delivery.StreakOf(db, proof))
 }
 
 // Settle records a person's word that all rows so far were delivered, or need not be. Open dead letters stay open. Its errors are *bridge.Error.

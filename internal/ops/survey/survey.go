@@ -16,6 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -213,6 +214,15 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 	return plan, err
 }
 
+// CheckFree fails if the running bridge would keep Send from publishing.
+func (s *Survey) CheckFree(plan Plan) error {
+	if traits := s.o.Broker.Traits(); traits.OneWriter && !s.alone && plan.Rows > 0 {
+		return hint.Errorf("stop `walferry run`, run `walferry repair` again, and then start it", "%d row{|s} may be missing, and only one process can write to %s",
+			plan.Rows, traits.Name)
+	}
+	return nil
+}
+
 // Send publishes the rows of a Plan, and returns when they are acknowledged.
 func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish.Counts, error) {
 	if plan.Rows == 0 {
@@ -252,7 +262,7 @@ func (s *Survey) Send(ctx context.Context, chosen Selection, plan Plan) (publish
 // Record stores that the rows are accounted for. It returns the new result of the audit, or nil.
 func (s *Survey) Record(ctx context.Context) (*audit.Report, error) {
 	s.closeSnapshot(ctx)
-	p := Proved{Streak: s.streak}
+	p := Proved{Streak: s.streak, MustCount: true}
 	if !s.partial { // rows that a settlement owes count as lost, and the totals could no longer release them
 		p.Settlement = s.settlement
 	}

@@ -79,7 +79,7 @@ func (t *Table) readRemovals(ctx context.Context, conn *pgx.Conn, poller string)
 			where partrelid = part and attname in (%s, %s) and (attnum = any(partattrs::int2[]) or partexprs is not null))`,
 			literal(t.Progress.Column), literal(t.Progress.SentAt))
 	}
-	registry, err := run(ctx, conn, "select "+readers.ExistsSQL)
+	registry, err := run(ctx, conn, "/* walferry:registry */ select "+readers.ExistsSQL)
 	if err != nil || !isTrue(registry[0][0]) {
 		return nil, err
 	}
