@@ -44,7 +44,9 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 	switch {
 	case s.omits && s.firstSlot:
 		next = ". They are left out: no repair publishes them, and they are not deleted until `walferry settle --assume-delivered`"
-		s.omission, err = s.listOlder(ctx)
+		if s.omission, err = s.listOlder(ctx); err == nil && !s.omission.ByContent() {
+			next += ". They are known only by their transactions: settle or delete them before you update them, rewrite the table or move the database"
+		}
 	case s.Store != nil && s.Broker.Traits().OneWriter:
 		next = ". To publish them, run the bridge once, stop it, and run `walferry repair`. If consumers do not need them, run `walferry settle --assume-delivered`"
 	case s.Store != nil:

@@ -15,12 +15,16 @@ import (
 )
 
 // formerSources returns what keeps the session's decoder from skipping the events of a former source.
-func (s *session) formerSources() *known.FormerSources {
+func (s *session) formerSources(ctx context.Context) *known.FormerSources {
+	ctx = context.WithoutCancel(ctx) // the decoder outlives the opening of the session
+	joined := &joinedTables{db: &s.DB}
 	return &known.FormerSources{
 		Memory: s.DB.Memory(),
 		Passed: func(at event.Position) bool { return s.resumed.Covers(at.CommitLSN, at.Index) },
-		Joined: (&joinedTables{db: &s.DB}).check,
-		Warn:   func(source, why string) { s.DB.Log.Warn().Str("source", source).Msg(why) },
+		Joined: func(table string, looksLikeOutbox bool, at event.Position) error {
+			return joined.check(ctx, table, looksLikeOutbox, at)
+		},
+		Warn: func(source, why string) { s.DB.Log.Warn().Str("source", source).Msg(why) },
 	}
 }
 

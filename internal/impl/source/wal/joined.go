@@ -37,10 +37,10 @@ type joinedTables struct {
 
 // check implements known.FormerSources.Joined. A publication FOR ALL TABLES may have thousands of other tables, so there it asks again only for one
 // that looks like an outbox.
-func (j *joinedTables) check(table string, looksLikeOutbox bool, at event.Position) error {
+func (j *joinedTables) check(ctx context.Context, table string, looksLikeOutbox bool, at event.Position) error {
 	stale := at.CommitLSN >= j.readAt
 	if stale && (looksLikeOutbox || !j.allTables) {
-		if err := j.read(); err != nil {
+		if err := j.read(ctx); err != nil {
 			return source.Restart(fmt.Errorf("find out whether `walferry init` has added table %s: %w", table, err))
 		}
 	}
@@ -50,9 +50,8 @@ func (j *joinedTables) check(table string, looksLikeOutbox bool, at event.Positi
 	return nil
 }
 
-// read has a context of its own, because the decoder has none.
-func (j *joinedTables) read() error {
-	ctx, cancel := context.WithTimeout(context.Background(), noteTimeout)
+func (j *joinedTables) read(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	var comment, end string
 	err := j.db.WithSQL(ctx, func(conn *pgx.Conn) error {

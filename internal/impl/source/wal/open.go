@@ -59,7 +59,7 @@ func (s *session) open(ctx context.Context) error {
 	if s.stream.Publication.Updates { // to notice one, the decoder hashes each row
 		s.decode.Updated = s.rowUpdated
 	}
-	s.decode.Guard = s.formerSources()
+	s.decode.Guard = s.formerSources(ctx)
 	s.decoder = NewDecoder(s.stream, s.decode)
 	s.wire.decoder = s.decoder
 	s.inflight = replication.NewInflight(s.stream.Start, s.DB.Limits().Chunks, replication.Hooks{Failed: s.Fail, Finished: s.finished})
