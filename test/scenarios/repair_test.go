@@ -111,7 +111,11 @@ func (c *cell) leaveOutARow(flag string) {
 }
 
 func repair(c *cell) {
-	c.leaveOutARow("--accept-gap")
+	flag := "--accept-gap"
+	if c.Source.Polls { // polling would publish the row by itself. It keeps no list of skipped rows, so reconcile takes them for missing
+		flag = "--no-backfill"
+	}
+	c.leaveOutARow(flag)
 	c.Do(exitDefects, "reconcile", "publishes the missing events")
 	c.Expect("b1")
 	c.Do(0, "reconcile --repair", "1 row is published now")
