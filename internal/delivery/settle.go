@@ -51,12 +51,8 @@ func (s *Settlement) Owe(table string, xid uint64) {
 // Complete reports whether all rows are accounted for.
 func (s *Settlement) Complete() bool { return !s.owesOthers(nil) }
 
-// StopAt limits the Settlement to what the bridge has passed, for a command that has not waited for it.
-func (s *Settlement) StopAt(streak *Streak) {
-	if !streak.ByRows() {
-		s.Checked = min(s.Checked, streak.Reached)
-	}
-}
+// StopAt limits the Settlement to the transactions before one that the bridge has yet to send.
+func (s *Settlement) StopAt(waiting uint64) { s.Checked = min(s.Checked, waiting) }
 
 // Save stores the Settlement. streak is the one that the command has judged by.
 func (s *Settlement) Save(ctx context.Context, o database.DB, streak *Streak) error {

@@ -9,12 +9,14 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
 // checkAudit reports the latest audit, which may be nil, the old rows that remain, and what keeps the bridge from auditing and pruning.
-func (d *Database) checkAudit(ctx context.Context, r *audit.Report) error {
+// ended is the result of checkBook: a repair may be newer than the last attempt to prune.
+func (d *Database) checkAudit(ctx context.Context, r *audit.Report, ended map[string]bool) error {
 	const name = "audit"
 	switch {
 	case r == nil:
@@ -35,6 +37,10 @@ func (d *Database) checkAudit(ctx context.Context, r *audit.Report) error {
 			d.Add(finding.Warning, "keep", running.Pruned.Error, "the outbox grows")
 		}
 		for _, rows := range running.Pruned.Remaining().Reasons {
+			if ended[rows.Reason] {
+				d.Add(finding.Note, "keep", plural.Sprintf("%d old {row was|rows were} kept, and the next run deletes {it|them}", rows.Rows), "")
+				continue
+			}
 			d.Add(finding.Warning, "keep", "kept "+rows.String(), "the outbox has rows that are older than keep", rows.Hint)
 		}
 	}

@@ -39,22 +39,28 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 			"find out who wrote them to "+d.DB.Store.Place()+"; walferry does not delete them")
 	}
 	report := database.PeekAudit(ctx, d.DB)
-	d.checkBook(ctx, report)
-	if err := d.checkAudit(ctx, report); err != nil {
+	ended := d.checkBook(ctx, report)
+	if err := d.checkAudit(ctx, report, ended); err != nil {
 		return err
 	}
 	return d.checkIDs(ctx)
 }
 
 // checkBook reports the rows that the streak or the marks do not prove, unless the latest audit, which may be nil, has.
-func (d *Database) checkBook(ctx context.Context, report *audit.Report) {
+// It returns the names of the fates that no row can have now.
+func (d *Database) checkBook(ctx context.Context, report *audit.Report) (ended map[string]bool) {
 	const name, why = "dead letters", "consumers do not have these events"
 	book, err := delivery.Open(ctx, d.DB, nil)
 	if err != nil {
 		d.Add(finding.Note, name, "unknown: "+err.Error(), "there may be events that consumers do not have")
-		return
+		return ended
 	}
 	defer book.Close()
+	ended = map[string]bool{
+		delivery.IsLetter.String():  book.Open == 0,
+		delivery.IsInAlarm.String(): report != nil && !report.Alarming() && len(report.Suspected) == 0,
+		delivery.IsLeftOut.String(): !book.Omission.Holds() && !d.DB.ReadsTables,
+	}
 	if book.Open == 0 {
 		d.OK(name, "none is open")
 	} else {
@@ -66,7 +72,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) {
 	}
 	if why := book.WhyLost(); why != "" {
 		d.Add(finding.Warning, "delivery", why, "consumers may not have these events, and `walferry prune` keeps all rows", delivery.HowToSettle)
-		return
+		return ended
 	}
 	var unproven, added []string
 	period := audit.Unknown
@@ -85,14 +91,15 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) {
 			"consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
 	}
 	if len(unproven) == 0 {
-		return
+		ended[delivery.IsUnproven.String()] = len(added) == 0
+		return ended
 	}
 	if running := d.Running(); running != nil && running.Lost != "" {
 		d.Add(finding.Warning, "delivery", running.Lost, "consumers may not have these events, and `walferry prune` keeps their rows", delivery.HowToSettle)
-		return
+		return ended
 	}
 	if book.Omission.Holds() { // the note about those rows has the advice
-		return
+		return ended
 	}
 	causes := "an upgrade, a gap or the publication"
 	if book.Class(unproven[0]) != "" {
@@ -100,6 +107,7 @@ func (d *Database) checkBook(ctx context.Context, report *audit.Report) {
 	}
 	d.Add(finding.Note, "delivery", "unknown for rows from before "+causes+" of "+finding.Some(unproven),
 		"such rows may never have been sent, or the broker has lost them, and `walferry prune` keeps them", delivery.HowToSettle)
+	return ended
 }
 
 // checkIDs reports ids that may repeat within a topic, and claim checks whose rows the bridge may not look up.

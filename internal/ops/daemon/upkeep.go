@@ -60,6 +60,8 @@ type schedule struct {
 const (
 	firstPause  = 2 * time.Second
 	recentEvery = 5 * time.Minute
+	// keptEvery is the pause between two attempts to prune while old rows remain.
+	keptEvery = 10 * time.Minute
 	// upkeepTimeout limits each wait for the bridge or for Postgres.
 	upkeepTimeout = 5 * time.Minute
 	// overhead is the part of a run that is taken for waiting, and not for work.
@@ -204,6 +206,10 @@ func (u *upkeep) prune(ctx context.Context) error {
 	if err != nil {
 		log.Warn().Err(err).Msg("old rows could not all be deleted; that is repeated later")
 		result.Error = err.Error()
+	}
+	u.pruning.every = min(u.db.Database.Keep, time.Hour)
+	if kept.Rows > 0 { // a person may release them at any time, and then expects the warning to end
+		u.pruning.every = min(u.pruning.every, keptEvery)
 	}
 	u.pruned.Store(result)
 	u.gauges.show(u.db.Database.Name, result)

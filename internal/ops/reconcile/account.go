@@ -33,6 +33,7 @@ type account struct {
 	// found has the rows that are owed, and left those of them that a repair does not publish.
 	found, left  *delivery.Settlement
 	contradicted bool  // a row is missing that is recorded as delivered
+	unresolved   int64 // rows of topics that are owed, and that a repair does not publish
 	divertible   int64 // rows that on_poison makes dead letters of
 }
 
@@ -77,6 +78,9 @@ func (w *run) openBook(ctx context.Context) (err error) {
 	w.comparison.owed = func(r *row, missing bool) {
 		w.contradicted = w.contradicted || r.state == delivery.Delivered
 		w.owe(w.rows[r.source].Table, r.xid, missing)
+		if !missing {
+			w.unresolved++
+		}
 	}
 	return nil
 }

@@ -29,6 +29,8 @@ type Result struct {
 	Hints   []string      `json:"hints,omitempty"` // advice for the user: what the mismatches mean, and what to do
 	// Differs counts the different records by the part that differs.
 	Differs map[string]int64 `json:"differs,omitempty"`
+	// Unresolved counts the rows of Topics that are not known to be delivered, and that a repair does not publish. Some may be Different.
+	Unresolved int64 `json:"-"`
 }
 
 // Verdict sums up a Result.
@@ -143,6 +145,7 @@ func (w *run) result() *Result {
 	r := &Result{
 		Database: w.o.Database.Name, Delivery: "at_least_once", Time: w.taken.UTC().Truncate(time.Second), LSN: w.lsn.String(),
 		Total: w.comparison.total(), Topics: []TopicResult{}, Tables: w.rows, Hints: w.hints, Differs: w.comparison.differing,
+		Unresolved: w.unresolved,
 	}
 	if w.o.ExactlyOnce {
 		r.Delivery = "exactly_once"

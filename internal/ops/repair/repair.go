@@ -100,7 +100,8 @@ func (r *repair) readBack(ctx context.Context) error {
 	}
 	c := &found.Total
 	r.result.Published = c.Repaired
-	r.result.Remaining = c.Unknown + c.Blocked
+	differing := max(found.Unresolved-c.Unknown, 0)
+	r.result.Remaining = c.Unknown + c.Blocked + differing
 	say := func(n int64, text string) {
 		if n > 0 {
 			r.Say(plural.Sprintf("%d row{|s} "+text, n))
@@ -108,6 +109,8 @@ func (r *repair) readBack(ctx context.Context) error {
 	}
 	say(c.DeadLetters+c.Parked, "{is an open dead letter|are open dead letters}: `walferry dlq list` says why, and `walferry dlq retry` publishes {it|them}")
 	say(c.Blocked, "cannot be published: correct the configuration, or set on_poison to dead_letter, and run this again. `walferry reconcile` names the first")
+	say(differing, "{is|are} not known to be delivered, because the broker has other content under {its id|their ids}. "+
+		"If {it was|they were} only updated: `walferry settle --assume-delivered`. If not, `walferry reconcile --report` names {it|them} for a replay")
 	say(c.Unknown, "cannot be published safely, for example because a compacted topic may have a newer value. "+
 		"If consumers do not need {it|them}: `walferry settle --assume-delivered`")
 	return nil

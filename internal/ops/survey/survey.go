@@ -192,6 +192,9 @@ func (s *Survey) Plan(ctx context.Context, chosen Selection) (Plan, error) {
 	err := s.each(ctx, func(row *table.Row, _ *table.RowError, f delivery.Facts) error {
 		read++
 		s.progress("rows read", read, 0)
+		if f.State == delivery.Waiting && !f.NotSent { // the bridge is stopped
+			s.settlement.StopAt(row.XID)
+		}
 		missing := f.MayBeMissing()
 		if missing && chosen(f) {
 			plan.Rows++
@@ -265,9 +268,6 @@ func (s *Survey) Record(ctx context.Context) (*audit.Report, error) {
 	p := Proved{Streak: s.streak, MustCount: true}
 	if !s.partial { // rows that a settlement owes count as lost, and the totals could no longer release them
 		p.Settlement = s.settlement
-	}
-	if s.alone {
-		s.settlement.StopAt(s.streak)
 	}
 	switch {
 	case s.findings == nil:
