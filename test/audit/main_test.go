@@ -119,7 +119,7 @@ func (s *shop) expectAlarm(rows string, h int) {
 	s.T.Helper()
 	count := "SELECT count(*) FROM outbox WHERE at = " + hour(h)
 	before := s.Query(count)
-	s.AwaitDo(0, "prune --keep 1d", "kept "+before+" old rows of periods that have unsent rows") // it compares for itself
+	s.AwaitDo(0, "prune --keep 1d", "kept "+before+" old row", "of periods that have unsent rows") // it compares for itself
 	s.Do(exitUnsent, "audit", fmt.Sprintf("at least %s from 2020-01-01 %02d:30 to 2020-01-01 %02[2]d:31 UTC", rows, h))
 	if after := s.Query(count); after != before {
 		s.T.Fatalf("prune has left %s of %s rows", after, before)
