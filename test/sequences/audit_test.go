@@ -42,12 +42,15 @@ func (p *plan) addAudits(always bool) {
 // disturbs reports whether a step may make rows unknown to the audit.
 func (s step) disturbs() bool {
 	verb, _, _ := strings.Cut(s.verb, "/")
-	return slices.Contains(migrations, verb) ||
+	return slices.Contains(migrations, verb) || slices.Contains([]string{"delete", "update", "mark", "join-table"}, verb) ||
 		slices.Contains([]string{"rewrite", "rewrite-table", "attach", "add-tenant", "lose-slot", "unpublish", "switch-to-wal", "recreate-topic"}, verb)
 }
 
 // age returns that of the row of event n. The option keep deletes a third of the rows, and the step prune all of them.
 func (db *database) age(n int) time.Duration {
+	if age, ok := db.ages[n]; ok {
+		return age
+	}
 	if !db.options[audited] && !db.options[keep] {
 		return 2 * time.Hour
 	}
@@ -67,17 +70,30 @@ func awaitKeep(w *world) {
 		return
 	}
 	p := w.bridge.process
+	var body []struct {
+		Pruned *struct {
+			Error string
+			Kept  struct{ Rows int }
+		}
+	}
 	w.bridge.await("the bridge has pruned", func() bool {
-		var body []struct{ Pruned any }
 		return p.hasEnded() || json.Unmarshal(p.get("/status"), &body) == nil && len(body) > 0 && body[0].Pruned != nil
 	})
 	w.observer.invalidate()
 	w.bridge.settle()
 	w.story.tell("-> rows %v", w.db.rows())
+	if p.hasEnded() || body[0].Pruned.Error != "" { // an error reports all rows
+		return
+	}
+	w.story.tally["old rows reported by keep"] += body[0].Pruned.Kept.Rows
+	w.observer.observe(model.Observation{Cleaning: &model.Cleaning{ByKeep: true, Reported: body[0].Pruned.Kept.Rows}})
 }
 
 // audit runs `walferry audit`, and returns its alarms.
-func audit(w *world) []model.Alarm {
+func audit(w *world) []model.Alarm { return auditAs(w, model.Audit{}) }
+
+// auditAs is audit for a step that knows more of the circumstances. It completes a with the result.
+func auditAs(w *world, a model.Audit) []model.Alarm {
 	if !w.options[audited] || w.bridge.runChecked() != caughtUp {
 		return nil
 	}
@@ -93,10 +109,10 @@ func audit(w *world) []model.Alarm {
 		w.story.abort(stuck, "audit has printed no result: %v\n%s", err, r.output)
 	}
 	got := reports[0]
-	for i, a := range got.Alarms {
-		got.Alarms[i].Table = w.db.table(a.Table).names[0]
+	for i, alarm := range got.Alarms {
+		got.Alarms[i].Table = w.db.table(alarm.Table).names[0]
 	}
-	noTotals := w.model.Deletes && w.db.polls() || slices.ContainsFunc(w.db.tables, func(t *table) bool { return !t.known })
+	noTotals := w.model.Deletes && w.db.polls() || w.db.hasNewTable()
 	w.story.expect(r, either(got.Unsent > 0, []int{exitDiffer}, []int{0, either(noTotals, exitError, 0)})...)
 	undisturbed := !slices.ContainsFunc(w.story.done, step.disturbs)
 	w.story.tell("%d verified, %d unknown, %d unsent", got.Verified, got.Unknown, got.Unsent)
@@ -104,20 +120,24 @@ func audit(w *world) []model.Alarm {
 	w.story.tally["audited rows unknown"] += got.Unknown
 	w.story.tally["audited rows unsent"] += got.Unsent
 	w.story.tally["audits without a disturbance"] += either(undisturbed && !w.model.Reconfigured, 1, 0)
-	w.observer.observe(model.Observation{CaughtUp: true, Audit: &model.Audit{Verified: got.Verified, Alarms: got.Alarms, Undisturbed: undisturbed}})
+	a.Verified = got.Verified
+	a.Alarms = got.Alarms
+	a.Undisturbed = undisturbed
+	w.observer.observe(model.Observation{CaughtUp: true, Audit: &a})
 	return got.Alarms
 }
 
-// repairAudit follows the hint of an alarm. The repair may refuse a row that needs a decision, or one that could replace a newer value.
-func repairAudit(w *world) {
+// repairAudit reports whether it has repaired an alarm. It may refuse a row that needs a decision, or one that could replace a newer value.
+func repairAudit(w *world) bool {
 	alarms := audit(w)
 	if len(alarms) == 0 {
-		return
+		return false
 	}
 	w.makeRoom()
 	r := w.story.expect(w.command("audit --repair"), 0, either(w.bridge.mayHalt() || w.options[compacted], exitDiffer, 0))
 	w.observer.observe(model.Observation{Output: r.output, CaughtUp: true, Repairs: alarms, Repaired: r.exit == 0})
 	audit(w)
+	return r.exit == 0
 }
 
 var (

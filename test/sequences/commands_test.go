@@ -124,13 +124,22 @@ func reconcile(w *world, repair bool) {
 // find asks for one of the events that have a row.
 func find(w *world, pick int) {
 	w.bridge.rest()
+	if rows := findable(w); len(rows) > 0 {
+		findEvent(w, rows[pick%len(rows)])
+	}
+}
+
+// findable returns the events whose rows find must name.
+func findable(w *world) []int {
 	rows := slices.DeleteFunc(w.db.rows(), func(n int) bool { return w.model.Event(n).ID[0] == '-' }) // that would be a flag
 	rows = slices.DeleteFunc(rows, w.mayExpire)
-	if len(rows) == 0 {
-		return
-	}
 	slices.Sort(rows)
-	e := w.model.Event(rows[pick%len(rows)])
+	return rows
+}
+
+// findEvent returns the state of event n.
+func findEvent(w *world, n int) string {
+	e := w.model.Event(n)
 	r := w.story.expect(w.command("find", e.ID, "--json"), 0, exitError)
 	var reports []struct {
 		Events []struct{ State, Table string }
@@ -146,18 +155,35 @@ func find(w *world, pick int) {
 	}
 	w.story.tell("%d is %q", e.N, answer.State)
 	w.observer.observe(model.Observation{Output: r.output, Answer: answer})
+	return answer.State
 }
 
 // prune asks for all rows to be deleted, also while the bridge cannot confirm them.
 func prune(w *world) {
 	state, before := w.bridge.run(), len(w.db.rows())
 	ready := state == caughtUp && !w.gaps.disturbed
-	r := w.command("prune", "--keep", "1h", "--timeout", either(ready, "1m", "1s"))
-	newTable := slices.ContainsFunc(w.db.tables, func(t *table) bool { return !t.known }) // it may refuse until the bridge has seen that
-	w.story.expect(r, either(ready && !newTable, []int{0}, w.exits(0, exitError))...)
+	r := w.command("prune", "--json", "--keep", "1h", "--timeout", either(ready, "1m", "1s"))
+	w.story.expect(r, either(ready && !w.db.hasNewTable(), []int{0}, w.exits(0, exitError))...)
 	left := w.db.rows()
 	w.story.tell("-> rows %v", left)
 	w.story.tally["rows pruned"] += before - len(left)
 	w.story.tally["rows kept"] += len(left)
-	w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp})
+	o := model.Observation{Output: r.output, CaughtUp: state == caughtUp}
+	if r.exit == 0 { // an error reports all rows
+		o.Cleaning = &model.Cleaning{Reported: keptRows(w, r)}
+	}
+	w.observer.observe(o)
+}
+
+// keptRows returns how many old rows prune says that it has left.
+func keptRows(w *world, r result) (rows int) {
+	type report struct {
+		Tables []struct {
+			Kept int `json:"kept_rows"`
+		}
+	}
+	for _, t := range decode[report](w, r)[0].Tables {
+		rows += t.Kept
+	}
+	return rows
 }

@@ -87,6 +87,8 @@ func refuse(w *world, o option) {
 
 func (c *configFile) outbox(table string) object {
 	o := c.options
+	losesOrder := o[updates] || c.unordered && len(c.db.tables) > 1
+	ordered := o[orderColumn] || c.marked || losesOrder && !c.db.polls()
 	return object{
 		"table":          table,
 		"topic":          c.name + ".events.{aggregatetype}",
@@ -95,7 +97,7 @@ func (c *configFile) outbox(table string) object {
 		"columns":        object{"payload": c.db.payload, "timestamp": either(o[oldTimestamps], "at", "")},
 		"allowed_topics": either(o[onlyTopicA], []string{c.name + ".events.a"}, []string{}),
 		"tombstones":     either(o[noTombstones], "never", "on_null"),
-		"order_column":   either(o[orderColumn] || c.marked || c.unordered && !c.db.polls() && len(c.db.tables) > 1, "n", ""),
+		"order_column":   either(ordered, "n", ""),
 		"on_poison":      either(o[deadLetter], "dead_letter", "halt"),
 		"on_poison_kind": either(o[claimCheck], object{"too_large": "claim_check"}, object{}),
 		"park_keys":      o[parkKeys],

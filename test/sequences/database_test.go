@@ -2,6 +2,7 @@ package sequences
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -26,6 +27,8 @@ type database struct {
 	staged    string // a table with rows that is no partition yet
 	shuffled  bool   // a table with an attached partition was rewritten, so only order_column orders its rows
 	forgotten bool   // a table was renamed or partitioned, so walferry has forgotten what it knew of its rows
+
+	ages map[int]time.Duration // of the events that do not have the usual one
 
 	commits   []string // the LSN after each
 	lastEvent string   // the LSN after the last commit that gave the source an event

@@ -28,6 +28,7 @@ var (
 	sourceNames = flag.String("sources", "wal,wal,poll,wal,poll,wal", "the sources that a seed chooses from; poll is any of poll-snapshot, -status, -boolean, -timestamp and -delete")
 	migrates    = flag.Bool("migrations", true, "let the sequences rename, alter and replace the tables")
 	audits      = flag.Bool("audit", false, "give all seeds the options audit and keep, and not only some")
+	repairFlags = flag.Bool("repair-flags", false, "use the flags --repair in place of the command repair, which release 5ef01bc9 lacks")
 	onlySteps   = flag.String("steps", "", "run only the steps with these numbers, such as 0,3,4")
 	shortenFor  = flag.Duration("shorten", 2*time.Minute, "how long the first sequence that breaks a rule is shortened")
 	verbose     = flag.Bool("output", false, "print each sequence with the output of its commands")
@@ -125,8 +126,8 @@ func (r *results) add(s *worker, p plan, played *story) {
 		for _, step := range f.steps {
 			numbers = append(numbers, strconv.Itoa(step.index))
 		}
-		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -migrations=%t -audit=%t -steps %s -shorten 0 -output'\n\n",
-			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, *migrates, *audits, strings.Join(numbers, ","))
+		fmt.Printf("seed %d: %s: %s\n%s\n  again: make sequences SEEDS=1 SEQUENCES='-binary %s -first %d -brokers %s -sources %s -migrations=%t -audit=%t -repair-flags=%t -steps %s -shorten 0 -output'\n\n",
+			p.seed, f.Rule, f.Text, strings.Join(f.story, "\n"), *binary, p.seed, p.broker, p.source, *migrates, *audits, *repairFlags, strings.Join(numbers, ","))
 	}
 }
 

@@ -27,6 +27,8 @@ type observer struct {
 	processes []*process     // all bridges so far
 	letters   []letter       // the open ones
 	positions map[string]int // the event of each dead letter that was ever listed
+	second    *reader        // nil if there is none
+	copies    []int          // the events that it has sent
 }
 
 // invalidate notes that there may be something new to see.
@@ -36,6 +38,7 @@ func (ob *observer) invalidate() { ob.upToDate = false }
 func (ob *observer) observe(o model.Observation) {
 	// A bridge may delete a row at any time. If that is right, its record or dead letter exists by then, so the rows are read first.
 	o.Rows, o.Alarms = ob.db.rows(), ob.readLogs()
+	o.Copies = ob.copies
 	var arrived []int
 	for _, m := range ob.broker.read() {
 		r := m.record()

@@ -35,6 +35,7 @@ const (
 	progressWhere option = "progress_where"
 	audited       option = "audit"
 	keep          option = "keep"
+	updates       option = "updates" // the user updates rows, so the WAL needs order_column
 )
 
 type options map[option]bool
@@ -122,6 +123,8 @@ func newPlan(seed uint64, brokers, sources []string, migrates, audits bool) plan
 	p.addHolds()
 	p.addCatchUp()
 	p.addAudits(audits)
+	p.addOwnSteps()
+	p.addReaders()
 	return p
 }
 
@@ -180,10 +183,12 @@ func (d dice) step(index int, verb string) step {
 		}
 	}
 	switch verb, _, _ = strings.Cut(verb, "/"); verb {
-	case "write", "roll-back", "kill", "commit-late", "pause", "rewrite-table", "attach", "hold-back":
+	case "write", "roll-back", "kill", "commit-late", "pause", "rewrite-table", "attach", "hold-back", "join-table":
 		add(1+d.IntN(3), "", "", "", "", "null")
 	case "backlog":
 		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "big")
+	case "add-reader":
+		add(2+d.IntN(3), "", "", "", "", "null", "illegal-topic")
 	case "bad-row":
 		add(1, "big", "big", "big", "big", "no-key", "illegal-topic")
 		add(d.IntN(2), "")

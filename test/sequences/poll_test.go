@@ -17,6 +17,7 @@ type poll struct {
 	by          string
 	definitions string // of columns
 	pending     string // the condition for a row that is not delivered; outbox and attached are the name and that field of its table
+	sent        string // the assignment that marks a row; "" if there are no marks
 	switching   bool   // switch-to-wal fails if its lease expires, which a short one does on a busy machine
 }
 
@@ -26,11 +27,12 @@ func pollSources() map[string]func(*world) source {
 	for _, way := range []poll{
 		{
 			by: "snapshot", definitions: ", xid xid8 not null default pg_current_xact_id(), seq bigserial unique",
-			pending: `pg_visible_in_snapshot(greatest(xid, attached), (select (progress -> outbox ->> 'done')::pg_snapshot from walferry_poll.pollers)) is not true`,
+			pending: `pg_visible_in_snapshot(greatest(xid, attached), (select (progress -> outbox ->> 'done')::pg_snapshot from walferry_poll.pollers
+				where name = current_database())) is not true`,
 		},
-		{by: "status", definitions: ", status text not null default 'pending'", pending: "status = 'pending'"},
-		{by: "boolean", definitions: ", sent boolean", pending: "sent is not true"},
-		{by: "timestamp", definitions: ", sent_at timestamptz", pending: "sent_at is null"},
+		{by: "status", definitions: ", status text not null default 'pending'", pending: "status = 'pending'", sent: "status = 'sent'"},
+		{by: "boolean", definitions: ", sent boolean", pending: "sent is not true", sent: "sent = true"},
+		{by: "timestamp", definitions: ", sent_at timestamptz", pending: "sent_at is null", sent: "sent_at = now()"},
 		{by: "delete", pending: "true"},
 	} {
 		sources["poll-"+way.by] = func(w *world) source {

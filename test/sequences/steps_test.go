@@ -13,6 +13,9 @@ func do(w *world, s step) {
 		refuseWAL(w, s.pick)
 		return
 	}
+	if endsReader(s.verb) {
+		dropReader(w)
+	}
 	if b, ok := w.broker.(batcher); ok && s.pick%2 == 0 && slices.Contains([]string{"write", "kill", "pause", "reload"}, s.verb) && len(s.rows) > 0 {
 		s.rows = slices.Concat(s.rows, slices.Repeat(s.rows[:1], b.busyRows()))
 	}
@@ -70,6 +73,13 @@ func do(w *world, s step) {
 		"audit":        func() { audit(w) },
 		"audit-repair": func() { repairAudit(w) },
 		"await-keep":   func() { awaitKeep(w) },
+		"repair-yes":   func() { repairAll(w, s.pick) },
+		"delete":       func() { deleteRows(w, t, variant == "all", s.pick) },
+		"update":       func() { updateRows(w, t, variant == "payload", s.pick) },
+		"mark":         func() { mark(w, t, s.pick) },
+		"add-reader":   func() { addReader(w, t, s.rows) },
+		"run-reader":   func() { runReader(w); prune(w) },
+		"join-table":   func() { joinTable(w, s.rows, s.pick%2 == 0) },
 		"clean-up":     func() { cleanUp(w) },
 	}[verb]()
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/walferry/walferry/test/sequences/model"
 )
@@ -26,13 +27,18 @@ type failure struct {
 // A story is what has happened in one sequence, with the rules that it has broken.
 type story struct {
 	done     []step
-	lines    []string // a heading, and one for each step
+	began    time.Time // the last of them
+	lines    []string  // a heading, and one for each step
 	failures []failure
 	tally    map[string]int // what has happened how often, which shows that the steps do something
 }
 
 // begin opens the line of a step.
 func (s *story) begin(next step) {
+	if *verbose && len(s.done) > 0 {
+		s.tell("[%s]", time.Since(s.began).Round(100*time.Millisecond))
+	}
+	s.began = time.Now()
 	s.done = append(s.done, next)
 	s.lines = append(s.lines, fmt.Sprintf("  %2d %s", next.index, next.verb))
 }

@@ -49,6 +49,11 @@ func (db *database) table(name string) *table {
 	return db.tables[slices.IndexFunc(db.tables, func(t *table) bool { return slices.Contains(t.names, name) })]
 }
 
+// hasNewTable reports whether a command may refuse, because no bridge has seen one of the tables yet.
+func (db *database) hasNewTable() bool {
+	return slices.ContainsFunc(db.tables, func(t *table) bool { return !t.known })
+}
+
 func (db *database) addTenantColumn(t *table) {
 	db.exec("alter table " + t.name + " add column if not exists tenant text")
 }

@@ -57,7 +57,7 @@ func (s *worker) newWorld(p plan) *world {
 		ctx: s.t.Context(), name: fmt.Sprintf("s%d_%08x", p.seed, rand.Uint32()), dir: s.t.TempDir(), options: maps.Clone(p.options),
 		model: &model.Model{}, story: &story{tally: map[string]int{}}, gaps: &gaps{},
 	}
-	w.db = &database{ctx: w.ctx, story: w.story, model: w.model, options: w.options, payload: "payload"}
+	w.db = &database{ctx: w.ctx, story: w.story, model: w.model, options: w.options, payload: "payload", ages: map[int]time.Duration{}}
 	w.config = &configFile{story: w.story, options: w.options, db: w.db, path: filepath.Join(w.dir, "walferry.yaml"), name: w.name, admin: s.admin}
 	w.cli = &cli{ctx: w.ctx, story: w.story, configPath: w.config.path, dir: w.dir, admin: s.admin}
 	w.observer = &observer{story: w.story, model: w.model, options: w.options, db: w.db, cli: w.cli, positions: map[string]int{}}

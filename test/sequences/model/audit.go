@@ -16,12 +16,18 @@ func (a Alarm) covers(e *Event) bool {
 	return e.Table == a.Table && !e.At.Before(a.From) && e.At.Before(a.To)
 }
 
+func (a Alarm) overlaps(b Alarm) bool {
+	return a.Table == b.Table && a.From.Before(b.To) && b.From.Before(a.To)
+}
+
 // An Audit is what `walferry audit` has said while the bridge had caught up.
 type Audit struct {
 	Verified int // rows
 	Alarms   []Alarm
 	// Undisturbed says that no step so far has altered a table, deleted a row, or touched the source or the broker.
 	Undisturbed bool
+	// Unrepaired says that nothing has happened since the last audit but the user's own DELETE or UPDATE.
+	Unrepaired bool
 }
 
 // repeatNotice is what `audit --repair` prints before it publishes whole periods.
@@ -43,6 +49,7 @@ func (m *Model) judgeAlarms(alarms []Alarm) {
 // judgeAudit must come before judgeState: a row that is gone now may have been there during the audit.
 func (m *Model) judgeAudit(a Audit, o Observation) {
 	m.judgeAlarms(a.Alarms)
+	m.judgeSilence(a)
 	least, most := 0, 0
 	for _, e := range m.events {
 		if e.gone || !m.settled(e) && !e.lost && !slices.Contains(o.Letters, e.N) { // the audit cannot see a loss inside the broker

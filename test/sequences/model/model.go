@@ -23,18 +23,24 @@ type Event struct {
 	Hidden bool
 
 	delivered, streamed bool     // it has any record; one from the source
-	forms               []string // of each record that is not from a replay: its claim check, or ""
+	forms               []string // of each record that is not from a replay: its claim check, its changed payload, or ""
 	open, discarded     bool
-	lost                bool // the broker has once had it, and has lost it
-	bypassed            bool // it was kept from the bridge, and the audit may still report that
-	held                bool // its row is not due
-	replaced            bool // a compacted topic had a newer value when it lost both
-	gone                bool // its row is deleted
+	lost                bool     // the broker has once had it, and has lost it
+	bypassed            bool     // it was kept from the bridge, and the audit may still report that
+	held                bool     // its row is not due
+	replaced            bool     // a compacted topic had a newer value when it lost both
+	gone                bool     // its row is deleted
+	abandoned           bool     // the user has deleted its row while it was hidden
+	awaited             bool     // a second reader has yet to send it
+	changes             []string // the payloads that the user has given its row since
 }
 
 func (e *Event) String() string {
 	return fmt.Sprintf("event %d (%s id %s, key %s/%s)", e.N, e.Table, e.ID, e.Topic, e.Key)
 }
+
+// irretrievable reports whether its row is gone, and neither the source nor the broker has it.
+func (e *Event) irretrievable() bool { return e.abandoned || e.lost && e.gone }
 
 // A Path is the way that a record says it has come.
 type Path string
@@ -85,7 +91,12 @@ type Observation struct {
 	Audit    *Audit
 	Alarms   []Alarm // those that bridges have logged since the last observation
 	Repairs  []Alarm // those that `audit --repair` was run for
-	Repaired bool    // that has succeeded; without Repairs, `reconcile --repair` has accounted for all rows
+	Repaired bool    // that has succeeded; without Repairs, `repair` or `reconcile --repair` has accounted for all rows
+
+	Copies      []int // the events that a second reader has sent
+	Cleaning    *Cleaning
+	Doubts      []Doubt
+	AfterRepair bool // a repair has succeeded, and nothing was written since
 }
 
 // A Violation is a broken rule.
@@ -106,6 +117,8 @@ type Model struct {
 	last       map[key]int // the event of a key's last record
 	fresh      map[key]int // the newest event of a key that this step's command has delivered first
 	irregular  bool        // an event came late, twice, or first by a replay
+	shared     string      // the table that a second reader reads
+	alarms     []Alarm     // those of the last audit
 	violations []Violation
 }
 
@@ -119,20 +132,17 @@ func (m *Model) Next() int { return len(m.events) + 1 }
 // Commit notes an event.
 func (m *Model) Commit(e Event) {
 	e.bypassed = e.Hidden
+	e.awaited = m.shared != "" && e.Table == m.shared
 	m.events = append(m.events, &e)
 }
 
 // Event returns event n.
 func (m *Model) Event(n int) Event { return *m.events[n-1] }
 
-// Delete notes that the user has deleted the row of event n.
-func (m *Model) Delete(n int) { m.events[n-1].gone = true }
-
-// Hide notes that the user has accepted a gap. It returns the events that may be in it. An event that was lost with its topic after its row
-// was pruned is not among them: nothing can bring it back.
+// Hide notes that the user has accepted a gap. It returns the events that may be in it, and that a row can bring back.
 func (m *Model) Hide() (events []int) {
 	for _, e := range m.events {
-		if !m.settled(e) && !e.open && (!e.lost || !e.gone) {
+		if !m.settled(e) && !e.open && !e.irretrievable() {
 			e.Hidden, e.bypassed, events = true, true, append(events, e.N)
 		}
 	}
@@ -171,11 +181,11 @@ func (m *Model) Rewrite(table string) {
 	m.Rewritten, m.Unrecorded = true, m.Unrecorded || slices.ContainsFunc(m.events, unknown)
 }
 
-// Reveal notes that walferry can now know of these hidden events. As in [Model.Hide], that excludes one whose record and row are both gone.
+// Reveal notes that walferry can now know of these hidden events. As in [Model.Hide], that excludes one that nothing can bring back.
 func (m *Model) Reveal(events []int) {
 	for _, n := range events {
 		e := m.events[n-1]
-		e.Hidden = e.Hidden && e.lost && e.gone
+		e.Hidden = e.Hidden && e.irretrievable()
 	}
 }
 

@@ -27,6 +27,11 @@ const (
 	FalseUnsent   = "false-unsent"   // the audit reported a period in which no row has bypassed the bridge, or that is repaired
 	FalseVerified = "false-verified" // the audit verified more rows than are settled or dead letters
 	Unverified    = "unverified"     // the audit did not verify a history without a disturbance
+	Silenced      = "silenced"       // an alarm ended without a repair
+
+	Unshared   = "unshared"   // walferry deleted a row that a second reader has not sent
+	Unreported = "unreported" // prune or keep left an old row, and did not say so
+	Disputed   = "disputed"   // audit, doctor, find or prune doubted a row after a repair had succeeded
 )
 
 // lateNotice is what a command prints if it breaks the order of a key.
@@ -50,6 +55,7 @@ func (m *Model) Observe(o Observation) []Violation {
 	}
 	for _, e := range m.events {
 		e.endAlarm(o)
+		m.judgeSharing(e, o)
 		m.judgeState(e, o)
 		m.judgeLast(e, o)
 		if o.Replayed {
@@ -62,6 +68,10 @@ func (m *Model) Observe(o Observation) []Violation {
 	if o.Answer != nil {
 		m.judgeAnswer(*o.Answer)
 	}
+	if o.Cleaning != nil {
+		m.judgeCleaning(*o.Cleaning, o)
+	}
+	m.judgeDoubts(o)
 	return m.violations
 }
 
@@ -89,10 +99,10 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	if o.Paused && r.Path == Stream {
 		m.violate(Unpaused, "%s was published during a pause", e)
 	}
-	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse, or with the table's new name.
+	// recover knows a record by its content. It may repeat a claim check as a payload, or the reverse, or with the table's new name, or with a changed payload.
 	// A repair may do so only if the delivery is no longer recorded.
 	form := ""
-	if r.Reference && r.Value != nil {
+	if r.Reference && r.Value != nil || e.hasChange(r) {
 		form = *r.Value
 	}
 	visible := slices.Contains(e.forms, form) || e.forms != nil && o.Verdict != nil && !m.Unrecorded
@@ -117,6 +127,8 @@ func matches(r Record, e *Event) bool {
 		return false
 	case r.Reference:
 		return e.Flawed
+	case e.hasChange(r):
+		return true
 	case r.Value == nil || e.Value == nil:
 		return r.Value == e.Value
 	}
