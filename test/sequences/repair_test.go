@@ -30,6 +30,7 @@ func repairAll(w *world, pick int) {
 	}
 	w.model.Reveal(unsent)
 	w.gaps.unsent = nil
+	w.observer.invalidate() // the rows that were unsent are owed now
 	if w.bridge.run() != caughtUp {
 		return
 	}
@@ -43,7 +44,7 @@ func repair(w *world) bool {
 	w.makeRoom()
 	mayRefuse := w.bridge.mayHalt() || w.options[compacted]
 	r := w.command("repair --yes")
-	w.story.expect(r, 0, either(mayRefuse, exitDiffer, 0), either(w.bridge.mayHalt(), exitPoison, 0))
+	w.story.expect(r, 0, either(mayRefuse, exitDiffer, 0), either(w.bridge.mayHalt(), exitPoison, 0), either(w.db.hasNewTable(), exitError, 0))
 	w.observer.observe(model.Observation{Output: r.output, CaughtUp: true, Repaired: r.exit == 0})
 	return r.exit == 0
 }
