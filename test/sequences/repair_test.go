@@ -44,7 +44,8 @@ func repair(w *world) bool {
 	w.makeRoom()
 	mayRefuse := w.bridge.mayHalt() || w.options[compacted]
 	r := w.command("repair --yes")
-	w.story.expect(r, 0, either(mayRefuse, exitDiffer, 0), either(w.bridge.mayHalt(), exitPoison, 0), either(w.db.hasNewTable(), exitError, 0))
+	needsSettle := strings.Contains(r.output, "has other content under") // nothing tells an updated row from one that was never sent
+	w.story.expect(r, 0, either(mayRefuse || needsSettle, exitDiffer, 0), either(w.bridge.mayHalt(), exitPoison, 0), either(w.db.hasNewTable(), exitError, 0))
 	w.observer.observe(model.Observation{Output: r.output, CaughtUp: true, Repaired: r.exit == 0})
 	return r.exit == 0
 }
