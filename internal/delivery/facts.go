@@ -53,7 +53,7 @@ func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
 	if b.streak.ByRows() {
 		proven = b.Class(table) != "" && !b.Doubts(table)
 	}
-	f := Facts{State: Unknown, Period: period, MayBeLost: b.mayHaveLost(table)}
+	f := Facts{State: Unknown, Period: period, MayBeLost: b.mayHaveLost(table, 0)}
 	if proven {
 		f.State = Delivered
 	}
@@ -62,7 +62,7 @@ func (b *Book) WorstFacts(table string, period audit.Verdict) Facts {
 
 // complete adds to the state of a row what its class, the omission and the catalog say.
 func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
-	f := Facts{State: state, Period: period, MayBeLost: b.mayHaveLost(s.Table), Attached: b.attached(s)}
+	f := Facts{State: state, Period: period, MayBeLost: b.mayHaveLost(s.Table, s.XID), Attached: b.attached(s)}
 	switch s.Class {
 	case table.ClassPending, table.ClassHeld, table.ClassOther:
 		f.NotSent = true
@@ -83,10 +83,17 @@ func (b *Book) complete(s Sketch, state State, period audit.Verdict) Facts {
 	return f
 }
 
-// mayHaveLost reports whether something may have happened to events of a table after they were acknowledged.
-func (b *Book) mayHaveLost(name string) bool {
+// mayHaveLost reports whether something may have happened to the events of a transaction after they were acknowledged.
+func (b *Book) mayHaveLost(name string, xid uint64) bool {
+	if b.unproven || b.streak.lostEvents {
+		return true
+	}
 	t := b.streak.Tables[name]
-	return b.unproven || b.streak.lostEvents || t != nil && t.owes()
+	if t == nil {
+		return false
+	}
+	inherited := xid < t.Inherited && xid >= t.Checked
+	return inherited || t.owes()
 }
 
 // owes reports whether a command has looked at the rows, and has left some unaccounted for.

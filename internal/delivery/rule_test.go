@@ -110,3 +110,18 @@ func TestOnlyACommandThatLeavesRowsOwes(t *testing.T) {
 		}
 	}
 }
+
+// An earlier release has kept its totals when the dead letters moved, and has only begun the streak anew.
+func TestInheritedTotalsProveNothingBeforeTheStreak(t *testing.T) {
+	for restarts, want := range map[bool]Fate{false: IsUnproven, true: Done} {
+		s := &Streak{record: record{RestartsTotals: restarts, Tables: map[string]*streamed{"public.outbox": {XIDs: ranges{100}}}}}
+		s.inherit()
+		b := &Book{streak: s}
+		fateOf := func(xid uint64) Fate {
+			return Decide(b.complete(Sketch{Table: "public.outbox", XID: xid}, Unknown, audit.Verified))
+		}
+		if got := fateOf(99); got != want || fateOf(100) != Done {
+			t.Errorf("restarts: %t: got %s before the streak and %s in it, want %s and done", restarts, got, fateOf(100), want)
+		}
+	}
+}

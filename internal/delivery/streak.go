@@ -35,8 +35,10 @@ type record struct {
 	// Reached is a transaction ID below which the bridge has passed all transactions. Later checkpoints of the streak raise it.
 	Reached uint64 `json:"reached"`
 	// Stale, while it is above Reached, says that the walsender may ignore an added table. See replication.Server.SkipsAddedTables.
-	Stale  uint64               `json:"stale,omitempty"`
-	Tables map[string]*streamed `json:"tables"` // by schema.table
+	Stale uint64 `json:"stale,omitempty"`
+	// RestartsTotals says that its writer begins new totals when the dead letters move. Releases up to 5ef01bc9 do not, and drop the field.
+	RestartsTotals bool                 `json:"restarts_totals,omitempty"`
+	Tables         map[string]*streamed `json:"tables"` // by schema.table
 }
 
 // streamed says which rows of a table are accounted for.
@@ -46,6 +48,8 @@ type streamed struct {
 	XIDs ranges `json:"xids"`
 	// Checked is a transaction ID below which a command has looked at each row.
 	Checked uint64 `json:"checked,omitempty"`
+	// Inherited is where XIDs began when the streak was taken over from such a release. Earlier rows may be dead letters in a former place.
+	Inherited uint64 `json:"inherited,omitempty"`
 }
 
 // Streak records, for each outbox table, the ranges of transactions that were streamed without a break, or that a command has made up for. The writer
@@ -80,6 +84,7 @@ func Load(o database.DB, values state.Values) *Streak {
 		s.record, s.unreadable = record{Version: version, Tables: map[string]*streamed{}}, stored
 	}
 	s.apply(state.SettledKey.In(values, s.key))
+	s.inherit()
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	place := ""
 	if letters := o.Letters; letters != nil {
@@ -101,6 +106,20 @@ func Load(o database.DB, values state.Values) *Streak {
 // LettersMoved reports whether the dead letters had another place when the streak was stored. The totals must then begin anew, because they count
 // letters that are out of sight.
 func (s *Streak) LettersMoved() bool { return s.lostEvents }
+
+// inherit notes for which rows the totals of an earlier release prove nothing.
+func (r *record) inherit() {
+	if r.RestartsTotals {
+		return
+	}
+	r.RestartsTotals = true
+	for _, t := range r.Tables {
+		t.Inherited = r.Reached
+		if len(t.XIDs) > 0 {
+			t.Inherited = t.XIDs[0]
+		}
+	}
+}
 
 func (r *record) valid() bool {
 	for _, t := range r.Tables {

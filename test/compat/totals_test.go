@@ -83,6 +83,18 @@ func TestAuditContinuesAfterAnUpgradeAndARollback(t *testing.T) {
 	})
 }
 
+func TestARepairEndsTheAlarmOfAReleaseAboutAChangedRow(t *testing.T) {
+	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		w.outbox = "time_column: written"
+		w.fillTotals(old).stop().exits(0)
+		w.run(today, "streaming")
+		contains(t, w.ok(today, "repair", "--yes"), "no row is missing", "deleted, or altered since")
+		w.ok(today, "audit")
+		w.delivered("a1", "a2", "b1", "c1")
+	})
+}
+
 // newAuditedWorld has the same catalog in each run, because the totals name its rows.
 func newAuditedWorld(t *testing.T, source string) *world {
 	w := newWorldOnNewServer(t)
