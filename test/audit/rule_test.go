@@ -2,6 +2,7 @@ package audit
 
 import (
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
@@ -140,10 +141,12 @@ func TestKeepNamesAPreparedTransactionThatHoldsRows(t *testing.T) {
 	s.SetUp(audited, timed, keeping)
 	other := site.On(t, pg)
 	other.Exec("BEGIN; CREATE TABLE forgotten (); PREPARE TRANSACTION 'forgotten'")
+	rollBack := sync.OnceFunc(func() { other.Exec("ROLLBACK PREPARED 'forgotten'") })
+	defer rollBack() // or the clean-up would wait for it
 	s.Exec(insert("outbox", 3, 5))
 	s.stream()
 	s.AwaitDo(0, "status", "not all: 3 rows", "ROLLBACK PREPARED 'forgotten'")
-	other.Exec("ROLLBACK PREPARED 'forgotten'")
+	rollBack()
 	s.AwaitQuery("0", "SELECT count(*) FROM outbox")
 }
 
