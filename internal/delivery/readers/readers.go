@@ -66,6 +66,7 @@ type List struct {
 	Exists  bool // the table of the entries does
 	entries []Entry
 	self    string
+	former  string            // the database's own poller, if `walferry switch-to-wal` has ended it
 	own     map[string]uint32 // the relation of each table of the configuration; 0 for a pattern, or if it does not exist
 	next    uint64            // the next transaction ID
 }
@@ -84,6 +85,9 @@ func Read(ctx context.Context, conn *pgx.Conn, db *config.Database) (*List, erro
 	if err != nil {
 		return nil, fmt.Errorf("read from %s which other walferry reads the outbox tables: %w", tableName, err)
 	}
+	if poller := pollerName(db.Name); !db.Polls() && l.Has(poller) && hasSwitched(ctx, conn, db.Name) {
+		l.former = poller
+	}
 	return l, nil
 }
 
@@ -100,7 +104,7 @@ func (l *List) Others(table, systemID string) []Entry {
 	var others []Entry
 	relation := l.own[table]
 	for _, e := range l.entries {
-		if e.Reader == l.self || !e.reads(table, relation) {
+		if isOwn := e.Reader == l.self || e.Reader == l.former; isOwn || !e.reads(table, relation) {
 			continue
 		}
 		valid := e.Version == version && e.Relation == relation && e.SystemID == systemID && e.Passed <= l.next

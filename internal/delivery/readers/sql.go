@@ -94,20 +94,20 @@ func (l *List) Register(ctx context.Context, conn *pgx.Conn, db *config.Database
 	return nil
 }
 
+// hasSwitched reports whether `walferry switch-to-wal` has ended a poller. After an error, the poller is taken for another deployment.
+func hasSwitched(ctx context.Context, conn *pgx.Conn, name string) (switched bool) {
+	_ = conn.QueryRow(ctx, `/* walferry:switched */ select switched is not null from walferry_poll.pollers where name = $1`, name).Scan(&switched)
+	return switched
+}
+
 // ForgetFormer deletes the entries of the database's earlier configurations: those of other tables, and those of the poller that
 // `walferry switch-to-wal` has ended. Call it only when a configuration is first used. Later, a newer one may have added entries.
-func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
-	switched := false
-	if !db.Polls() && l.Has(pollerName(db.Name)) {
-		// After an error, the poller is taken for another deployment.
-		_ = conn.QueryRow(ctx, `/* walferry:switched */ select switched is not null from walferry_poll.pollers where name = $1`, db.Name).Scan(&switched)
-	}
+func (l *List) ForgetFormer(ctx context.Context, conn *pgx.Conn) error {
 	var readers, tables []string
 	for _, e := range l.entries {
 		_, configured := l.own[e.Outbox]
 		formerTable := e.Reader == l.self && !configured
-		formerPoller := switched && e.Reader == pollerName(db.Name)
-		if formerTable || formerPoller {
+		if formerTable || e.Reader == l.former {
 			readers = append(readers, e.Reader)
 			tables = append(tables, e.Outbox)
 		}

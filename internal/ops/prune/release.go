@@ -44,11 +44,9 @@ func Release(ctx context.Context, o Options, first bool) error {
 		}
 		err = list.Register(ctx, own, &o.Database)
 		if err == nil && first {
-			if err = list.ForgetFormer(ctx, own, &o.Database); err == nil {
-				list, err = readers.Read(ctx, own, &o.Database)
-			}
+			err = list.ForgetFormer(ctx, own)
 		}
-		shares := err == nil && slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
+		shares := slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
 		switch {
 		case lacksRight(err): // doctor says so
 			return nil

@@ -50,7 +50,7 @@ func (s *target) register(ctx context.Context) (err error) {
 	if err := list.Register(ctx, s.owner, &s.Database); err != nil {
 		return err
 	}
-	return list.ForgetFormer(ctx, s.owner, &s.Database)
+	return list.ForgetFormer(ctx, s.owner)
 }
 
 // findReader schedules the database's entries among the readers for removal.
