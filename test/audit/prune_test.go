@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -131,4 +132,18 @@ func TestPruneDeletesOnlyRowsThatItHasCompared(t *testing.T) {
 	if got := s.Query("SELECT count(*) FROM rest"); got != "2" {
 		t.Errorf("%s of 2 rows are left", got)
 	}
+}
+
+func TestKeepNamesTheStatementsThatLetItDropPartitions(t *testing.T) {
+	with(t, onWAL, func(s *shop) {
+		s.create("at")
+		s.Exec("CREATE TABLE early PARTITION OF outbox FOR VALUES FROM ('2020-01-01 00:00Z') TO ('2020-01-01 06:00Z')")
+		s.asRole(audited, timed, keeping)
+		s.Do(0, "init --admin-dsn "+s.DSN)
+		s.Exec(insert("outbox", 2, 5))
+		s.stream()
+		said := s.AwaitDo(0, "status", "OWNER TO")
+		s.Exec(regexp.MustCompile(`ALTER TABLE .*;`).FindString(said))
+		s.AwaitQuery("true", "SELECT to_regclass('early') IS NULL")
+	})
 }
