@@ -102,7 +102,8 @@ func (u *upkeep) run(ctx context.Context) error {
 	defer u.forgetPruned()
 	defer wait.Background(ctx, func(error) {}, u.watchDoubts)()
 	hasTables := len(u.db.Database.Outbox)+len(u.db.Database.Patterns) > 0
-	for ; (audits || prunes || hasTables) && ctx.Err() == nil; wait.For(ctx, time.Second) {
+	hasWork := audits || prunes || hasTables
+	for ; hasWork && ctx.Err() == nil; wait.For(ctx, time.Second) {
 		s := u.status()
 		if s.Lost != u.lost { // the totals are withdrawn
 			u.lost, u.whole.pause, u.whole.next = s.Lost, 0, time.Now().Add(firstPause)

@@ -67,7 +67,12 @@ func (s sheet) confirm(later sheet) {
 	for i := range s {
 		l := &s[i]
 		l.steady = slices.ContainsFunc(later, func(o line) bool {
-			return o.Span == l.Span && o.scanned && (o.difference() == l.difference() || o.surplus() > 0 && l.surplus() > 0)
+			if o.Span != l.Span || !o.scanned {
+				return false
+			}
+			sameDifference := o.difference() == l.difference()
+			bothHaveSurplus := o.surplus() > 0 && l.surplus() > 0
+			return sameDifference || bothHaveSurplus
 		})
 	}
 }
@@ -85,8 +90,9 @@ func (l *line) emptied() bool { return l.scanned && l.found.rows == 0 && !l.wait
 
 // unsentGone reports whether the line has an alarm, but none of the unsent rows any more.
 func (l *line) unsentGone() bool {
+	hasAlarm := l.unsent > 0
 	compared := l.scanned && !l.waiting
-	return l.unsent > 0 && compared && (l.emptied() || l.idsAgree())
+	return hasAlarm && compared && (l.emptied() || l.idsAgree())
 }
 
 // corrections returns what is to be stored of the lines.
