@@ -93,6 +93,27 @@ func TestDeletedStream(t *testing.T) {
 	s.Run().AwaitOutput("was deleted after it had acknowledged sequence 1")
 }
 
+// A second report would withdraw the result of a repair that has followed the first.
+func TestAStreamThatIsReplacedBetweenTwoEventsIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	w := shared(t)
+	w.stream(nil)
+	cfg := w.config()
+	s := open(t, w.broker(), cfg).send(order("a", 1), order("b", 2), order("c", 3)).flush()
+	must(t, w.js.DeleteStream(t.Context(), w.name))
+	w.stream(nil)
+	s.send(order("d", 4)).flush()
+	want := "stream " + w.name + " was deleted after it had acknowledged sequence 3"
+	if got := s.lost(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
+	cfg.Ends = s.Sink.(broker.LossWatcher).Ends()
+	if again := open(t, w.broker(), cfg).send(order("e", 5)).flush().lost(); again != "" {
+		t.Errorf("the next sink reports %q", again)
+	}
+}
+
 func TestGoneMessagesAreNotMissing(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -94,6 +94,12 @@ func (l *link) accepted(m *message, a answer) {
 
 // acknowledge ends a message that a stream has stored. See lossWatch.stored for floor.
 func (l *link) acknowledge(m *message, t *target, floor, sequence uint64) {
+	if l.losses.reveals(t.end, floor, sequence) {
+		// A later review would report the cause as a second loss, and so undo a repair that has followed the first.
+		if err := l.targets.lookIfReplaced(l.alive, t); err != nil {
+			l.end(err)
+		}
+	}
 	l.losses.stored(t.end, floor, sequence, m.Data.id())
 	m.Data.batch, m.Data.known = nil, nil
 	l.out.Ack(m, int64(sequence))

@@ -140,6 +140,16 @@ func (w *lossWatch) end(stream string) *end {
 	return w.ends[stream]
 }
 
+// reveals reports whether an acknowledgement shows a loss that is not reported yet. See stored for floor.
+func (w *lossWatch) reveals(e *end, floor, sequence uint64) bool {
+	if sequence > floor {
+		return false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return e.isNewLoss(floor)
+}
+
 // stored notes that the message with an id is acknowledged at a sequence. floor is what e.last was before it was sent.
 func (w *lossWatch) stored(e *end, floor, sequence uint64, id string) {
 	w.mu.Lock()
@@ -203,10 +213,13 @@ func (w *lossWatch) inspect(ctx context.Context, c *Conn, e *end) (*jetstream.St
 	return info, nil
 }
 
-// shortened reports that a stream has gone back from one sequence to another. Messages that were sent before that was found show the same loss.
-// The caller holds w.mu.
+// isNewLoss reports whether it is news that the stream has gone back from a sequence. Messages that were sent before a loss was found show the
+// same loss. The caller holds lossWatch.mu.
+func (e *end) isNewLoss(from uint64) bool { return from <= e.last.Load() || from > e.rewound }
+
+// shortened reports that a stream has gone back from one sequence to another. The caller holds w.mu.
 func (w *lossWatch) shortened(e *end, from, to uint64) {
-	if from <= e.last.Load() || from > e.rewound {
+	if e.isNewLoss(from) {
 		w.rewind(e, to, broker.Loss{What: fmt.Sprintf("has lost the sequences %d to %d", to+1, from), Events: from - to})
 	}
 }

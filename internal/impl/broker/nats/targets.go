@@ -172,6 +172,20 @@ func (s *targets) review(ctx context.Context, names []string) error {
 	return nil
 }
 
+// lookIfReplaced looks at a stream if it has another time of creation than t.
+func (s *targets) lookIfReplaced(ctx context.Context, t *target) error {
+	s.asking.Lock()
+	defer s.asking.Unlock()
+	info, err := s.conn.Info(ctx, t.Config.Name)
+	if err != nil {
+		return err
+	}
+	if info != nil && info.Created.Equal(t.Created) {
+		return nil
+	}
+	return s.look(ctx, t.Config.Name)
+}
+
 // look reads a stream, and has the lossWatch compare it with what it has acknowledged. The caller holds s.asking.
 func (s *targets) look(ctx context.Context, name string) error {
 	end, before := s.losses.end(name), s.known().named(name)
