@@ -48,6 +48,17 @@ func (r *ranges) setAll(other ranges, in bool) {
 	}
 }
 
+// rangesEach is how many ranges are stored for one table at most.
+const rangesEach = 256
+
+// add puts an ID into the set, and coarsens it to at most n ranges.
+func (r *ranges) add(xid uint64, n int) {
+	if !r.has(xid) {
+		r.set(xid, xid+1, true)
+		r.coarsen(n)
+	}
+}
+
 // coarsen joins the ranges that are closest to each other, until there are at most n. So the set only grows.
 func (r *ranges) coarsen(n int) {
 	for b := *r; len(b) > 2*n; b = *r {
@@ -65,12 +76,7 @@ func (r *ranges) coarsen(n int) {
 type Transactions []uint64
 
 // Add puts an ID into the set.
-func (t *Transactions) Add(xid uint64) {
-	if r := (*ranges)(t); !r.has(xid) {
-		r.set(xid, xid+1, true)
-		r.coarsen(256)
-	}
-}
+func (t *Transactions) Add(xid uint64) { (*ranges)(t).add(xid, rangesEach) }
 
 // Has reports whether an ID is in the set.
 func (t Transactions) Has(xid uint64) bool { return ranges(t).has(xid) }

@@ -41,11 +41,9 @@ func NewSettlement(o database.DB, snapshot string, expired int64) *Settlement {
 
 // Owe notes that a row of a transaction is not accounted for.
 func (s *Settlement) Owe(table string, xid uint64) {
-	if r := s.Owed[table]; !r.has(xid) {
-		r.set(xid, xid+1, true)
-		r.coarsen(min(256, maxRanges/len(s.Owed)+1))
-		s.Owed[table] = r
-	}
+	owed := s.Owed[table]
+	owed.add(xid, min(rangesEach, maxRanges/max(len(s.Owed), 1)+1))
+	s.Owed[table] = owed
 }
 
 // Complete reports whether all rows are accounted for.

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -65,6 +67,84 @@ func TestAReaderWithdrawsItsReleaseWhenItFindsUnsentRows(t *testing.T) {
 		a.AwaitDo(0, "prune --keep 1d --dry-run", "would delete 0 rows", "keeps as alarm")
 		b.Do(0, "repair --yes")
 		a.pruneUntil("0")
+	})
+}
+
+// gate makes each DELETE of an outbox row wait until the table gate is empty.
+const gate = `CREATE TABLE gate AS SELECT 1;
+	CREATE FUNCTION await_gate() RETURNS trigger LANGUAGE plpgsql AS
+		'BEGIN WHILE EXISTS (SELECT FROM public.gate) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN old; END';
+	CREATE TRIGGER gate BEFORE DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION await_gate()`
+
+func TestAPruneThatHasBegunRespectsAWithdrawal(t *testing.T) {
+	with(t, onWAL, func(a *shop) {
+		a.create("")
+		a.Exec(gate)
+		a.start()
+		b := a.second()
+		b.SetUp(timed)
+		b.stream()
+		a.send(3, 5)
+		a.AwaitDo(0, "prune --keep 1d --dry-run", "would delete 3 rows")
+
+		prune := a.Start("prune", "--keep", "1d")
+		a.AwaitQuery("1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'")
+		b.bridge.Stop() // or it would release the rows again
+		b.withdraw()
+		a.Exec("DELETE FROM gate")
+		prune.Exit(0, "deleted 0 rows", "kept 3 old rows that another walferry still needs")
+	})
+}
+
+func TestAReportThatHasBegunDoesNotUndoAWithdrawal(t *testing.T) {
+	with(t, onWAL, func(s *shop) {
+		s.create("")
+		s.SetUp(timed)
+		report := func(list *readers.List) {
+			s.Check(list.Report(t.Context(), s.Connect(), "public.outbox", readers.Release{Passed: 100}))
+		}
+		const passed = "SELECT passed FROM walferry_readers.tables"
+
+		before := s.readers()
+		s.withdraw()
+		report(before)
+		if got := s.Query(passed); got != "0" {
+			s.T.Errorf("the older report has released the transactions below %s", got)
+		}
+		report(s.readers())
+		if got := s.Query(passed); got != "100" {
+			s.T.Errorf("the next report has released the transactions below %s, want 100", got)
+		}
+	})
+}
+
+// reader returns what the list of readers needs of the shop's configuration.
+func (s *shop) reader() *config.Database {
+	return &config.Database{Slot: s.Name, Outbox: []config.Outbox{{Table: "public.outbox"}}}
+}
+
+func (s *shop) readers() *readers.List {
+	list, err := readers.Read(s.T.Context(), s.Connect(), s.reader())
+	s.Check(err)
+	return list
+}
+
+func (s *shop) withdraw() { s.Check(readers.Withdraw(s.T.Context(), s.Connect(), s.reader())) }
+
+func TestAComparisonThatMissesAReleasedRowWithdrawsTheRelease(t *testing.T) {
+	with(t, onWAL, func(a *shop) {
+		a.create("")
+		a.SetUp(timed)
+		a.stream()
+		b := a.second()
+		b.SetUp(timed)
+		b.stream()
+		b.send(3, 5)
+		b.smuggle()
+		a.AwaitDo(0, "prune --keep 1d --dry-run", "would delete 3 rows")
+		b.Do(exitUnsent, "reconcile")
+		b.bridge.Stop()
+		a.Do(0, "prune --keep 1d", "that another walferry still needs")
 	})
 }
 

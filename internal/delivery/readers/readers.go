@@ -4,6 +4,7 @@
 // Its traps:
 //   - A dump copies the table to a cluster with other transaction IDs. So a report counts only in the cluster that it names.
 //   - A table may be renamed or replaced while a reader is stopped. So an entry has the name and the relation, and either makes it a reader.
+//   - Judging and deleting rows take minutes, and a reader may withdraw its release meanwhile. So both compare Entry.Withdrawals before they commit.
 //   - A reader may be gone without `walferry drop`. It holds rows all the same, and the message says how to remove it.
 package readers
 
@@ -38,6 +39,8 @@ type Entry struct {
 	Relation uint32 // 0 for a pattern
 	Polls    bool
 	Version  int
+	// Withdrawals counts how often the reader has taken its Release back. Work that has begun with an earlier count must not go by that Release.
+	Withdrawals int64
 	Release
 }
 
@@ -80,7 +83,7 @@ func Read(ctx context.Context, conn *pgx.Conn, db *config.Database) (*List, erro
 	}
 	err := conn.QueryRow(ctx, lookUpSQL, names).Scan(&l.Exists, &l.own, &l.next)
 	if err == nil && l.Exists {
-		err = conn.QueryRow(ctx, entriesSQL).Scan(&l.entries)
+		err = conn.QueryRow(ctx, allSQL).Scan(&l.entries)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read from %s which other walferry reads the outbox tables: %w", tableName, err)
@@ -119,6 +122,33 @@ func (l *List) Others(table, systemID string) []Entry {
 		}
 	}
 	return others
+}
+
+// OthersNow is Others by the present entries. Like Read, it needs no right. conn may be in a transaction that reads committed rows.
+func (l *List) OthersNow(ctx context.Context, conn *pgx.Conn, table, systemID string) ([]Entry, error) {
+	now := *l
+	now.entries = nil
+	err := conn.QueryRow(ctx, "/* walferry:listed */ select "+ExistsSQL).Scan(&now.Exists)
+	if err == nil && now.Exists {
+		err = conn.QueryRow(ctx, othersSQL, l.self, table, l.own[table]).Scan(&now.entries, &now.next)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read from %s which other walferry reads table %s: %w", tableName, table, err)
+	}
+	return now.Others(table, systemID), nil
+}
+
+// Withdrawn reports whether a reader has joined, or has taken a release back, between two results of Others.
+func Withdrawn(before, now []Entry) bool {
+	for _, e := range now {
+		stillHolds := func(earlier Entry) bool {
+			return earlier.Reader == e.Reader && earlier.Withdrawals == e.Withdrawals && earlier.Passed <= e.Passed
+		}
+		if !slices.ContainsFunc(before, stillHolds) {
+			return true
+		}
+	}
+	return false
 }
 
 // Shared reports whether another reader reads a table.

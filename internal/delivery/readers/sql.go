@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
 )
@@ -26,7 +27,7 @@ const SchemaSQL = `DO $walferry$ BEGIN
     CREATE TABLE walferry_readers.tables (
       reader text, outbox text, relation regclass, polls boolean NOT NULL, version integer NOT NULL DEFAULT 1,
       system_id text NOT NULL DEFAULT '', parts bigint[] NOT NULL DEFAULT '{}',
-      passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why text NOT NULL DEFAULT '',
+      passed bigint NOT NULL DEFAULT 0, held bigint[] NOT NULL DEFAULT '{}', why text NOT NULL DEFAULT '', withdrawals bigint NOT NULL DEFAULT 0,
       deleted_rows bigint NOT NULL DEFAULT 0, dropped_partitions bigint NOT NULL DEFAULT 0, PRIMARY KEY (reader, outbox)
     );
     GRANT USAGE ON SCHEMA walferry_readers TO PUBLIC;
@@ -64,10 +65,16 @@ const lookUpSQL = `/* walferry:readers */ select ` + ExistsSQL + `,
 		left join (pg_catalog.pg_class c join pg_catalog.pg_namespace s on s.oid = relnamespace and relkind in ('r', 'p')) on name = nspname || '.' || relname),
 	` + table.SnapshotXmax
 
-const entriesSQL = `/* walferry:entries */ select coalesce(json_agg(json_build_object('Reader', reader, 'Outbox', outbox,
-		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'SystemID', system_id,
-		'Parts', parts, 'Passed', passed, 'Held', held, 'Why', why)
-	order by reader, outbox), '[]') from ` + tableName
+const entriesSQL = `coalesce(json_agg(json_build_object('Reader', reader, 'Outbox', outbox,
+		'Relation', coalesce(relation::oid::bigint, 0), 'Polls', polls, 'Version', version, 'Withdrawals', withdrawals,
+		'SystemID', system_id, 'Parts', parts, 'Passed', passed, 'Held', held, 'Why', why)
+	order by reader, outbox), '[]')`
+
+const allSQL = `/* walferry:entries */ select ` + entriesSQL + ` from ` + tableName
+
+// othersSQL returns the entries of other readers than $1 that may be about the table with the name $2 and the OID $3.
+const othersSQL = `/* walferry:others */ select ` + entriesSQL + `, ` + table.SnapshotXmax + ` from ` + tableName + `
+	where reader <> $1 and (outbox = $2 or relation::oid = $3::oid or relation is null)`
 
 // Register adds the entries that the database lacks. A new entry releases no row.
 func (l *List) Register(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
@@ -138,27 +145,43 @@ func (l *List) Parts(ctx context.Context, conn *pgx.Conn) (map[string][]uint32, 
 	return parts, nil
 }
 
-// Report stores which rows of a table the database releases.
+// Report stores which rows of a table the database releases. Read the list before the rows are judged: the report has no effect if the database
+// has withdrawn since.
 func (l *List) Report(ctx context.Context, conn *pgx.Conn, outbox string, r Release) error {
-	_, err := conn.Exec(ctx, `/* walferry:release */ update `+tableName+` set system_id = $3, passed = $4, held = coalesce($5::bigint[], '{}'), why = $6, version = $7,
-		parts = coalesce($8::bigint[], '{}') where reader = $1 and outbox = $2`, l.self, outbox, r.SystemID, r.Passed, []uint64(r.Held), r.Why, version, r.Parts)
+	var withdrawals int64 // a new entry has none
+	for _, e := range l.entries {
+		if e.Reader == l.self && e.Outbox == outbox {
+			withdrawals = e.Withdrawals
+		}
+	}
+	_, err := conn.Exec(ctx, `/* walferry:release */ update `+tableName+` set system_id = $4, passed = $5, held = coalesce($6::bigint[], '{}'),
+			why = $7, version = $8, parts = coalesce($9::bigint[], '{}')
+		where reader = $1 and outbox = $2 and withdrawals = $3`,
+		l.self, outbox, withdrawals, r.SystemID, r.Passed, []uint64(r.Held), r.Why, version, r.Parts)
 	if err != nil {
 		return fmt.Errorf("store in %s which rows are released: %w", tableName, err)
 	}
 	return nil
 }
 
-// Withdraw takes back all that the database has released.
-func (l *List) Withdraw(ctx context.Context, conn *pgx.Conn) error {
-	released := func(e Entry) bool { return e.Reader == l.self && e.Passed > 0 }
-	if !slices.ContainsFunc(l.entries, released) {
-		return nil
+// Withdraw keeps other readers from deleting any row until the database's next report. It is for a new doubt about rows that may be released
+// already. Store that doubt first.
+func Withdraw(ctx context.Context, conn *pgx.Conn, db *config.Database) error {
+	l, err := Read(ctx, conn, db)
+	if err != nil || !l.Has(l.self) {
+		return err
 	}
-	if _, err := conn.Exec(ctx, `/* walferry:withdraw */ update `+tableName+` set passed = 0 where reader = $1`, l.self); err != nil {
+	_, err = conn.Exec(ctx, `/* walferry:withdraw */ update `+tableName+` set passed = 0, withdrawals = withdrawals + 1 where reader = $1`, l.self)
+	hasReleased := slices.ContainsFunc(l.entries, func(e Entry) bool { return e.Reader == l.self && e.Passed > 0 })
+	cannotRelease := LacksRight(err) && !hasReleased
+	if err != nil && !cannotRelease {
 		return fmt.Errorf("withdraw the released rows in %s: %w", tableName, err)
 	}
 	return nil
 }
+
+// LacksRight reports whether Postgres has refused a statement for a missing privilege.
+func LacksRight(err error) bool { return match.SQLState("42501")(err) }
 
 // Removed counts what walferry has removed from a table, or has tried to.
 type Removed struct {

@@ -11,11 +11,22 @@ import (
 	"github.com/walferry/walferry/internal/lib/match"
 )
 
+// NoteLabel begins the lines of a publication's comment that are about a slot.
+func NoteLabel(slot string) string { return "slot " + slot + " reads " }
+
+// TablesLabel begins the line of that comment that lists the tables of a slot.
+func TablesLabel(slot string) string { return NoteLabel(slot) + "tables: " }
+
+// TablesLabelSQL is TablesLabel for a row of pg_replication_slots.
+func TablesLabelSQL() string { return "format('" + TablesLabel("%s") + "', slot_name)" }
+
 // slotsSQL returns the tables that `walferry init` has noted for each slot in the comment of a publication.
-const slotsSQL = `/* walferry:slots */ select slot_name::text, substr(line, length(label) + 1)
-	from pg_catalog.pg_replication_slots, format('slot %s reads tables: ', slot_name) label, pg_catalog.pg_publication p,
+func slotsSQL() string {
+	return `/* walferry:slots */ select slot_name::text, substr(line, length(label) + 1)
+	from pg_catalog.pg_replication_slots, ` + TablesLabelSQL() + ` label, pg_catalog.pg_publication p,
 		regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
 	where database = current_database() and starts_with(line, label)`
+}
 
 const pollersSQL = `/* walferry:pollers */ select name, json_agg(key)::text from walferry_poll.pollers, jsonb_each(progress)
 	where switched is null and value @> '{"polled": true}' group by name`
@@ -27,7 +38,7 @@ func (l *List) Unlisted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	for _, kind := range []struct {
 		sql  string
 		name func(string) string
-	}{{slotsSQL, slotName}, {pollersSQL, pollerName}} {
+	}{{slotsSQL(), slotName}, {pollersSQL, pollerName}} {
 		var name, tables string
 		rows, _ := conn.Query(ctx, kind.sql) // ForEachRow returns the error
 		_, err := pgx.ForEachRow(rows, []any{&name, &tables}, func() error {

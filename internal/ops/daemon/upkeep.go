@@ -7,12 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/auditing"
@@ -20,8 +22,8 @@ import (
 	"github.com/walferry/walferry/internal/proof/audit"
 )
 
-// upkeep audits and prunes the outbox tables, and releases their rows to other readers, while its instance publishes. It works as the commands do, on connections of its own, so the
-// bridge never waits for it.
+// upkeep audits and prunes the outbox tables, and releases their rows to other readers, while its instance publishes.
+// It works as the commands do, on connections of its own, so the bridge never waits for it.
 type upkeep struct {
 	db     database.DB
 	status func() bridge.Status
@@ -163,7 +165,7 @@ func (u *upkeep) watchDoubts(ctx context.Context) error {
 			now.unsent = s.Audit.UnsentRows
 		}
 		isNew := now.lost != handled.lost || now.unsent > handled.unsent
-		if isNew && s.State != bridge.OnStandby && prune.Withdraw(ctx, u.db) != nil {
+		if isNew && s.State != bridge.OnStandby && u.withdraw(ctx) != nil {
 			continue
 		}
 		if now != handled {
@@ -172,6 +174,10 @@ func (u *upkeep) watchDoubts(ctx context.Context) error {
 		handled = now
 	}
 	return nil
+}
+
+func (u *upkeep) withdraw(ctx context.Context) error {
+	return u.db.WithSQL(ctx, func(conn *pgx.Conn) error { return readers.Withdraw(ctx, conn, &u.db.Database) })
 }
 
 func (u *upkeep) release(ctx context.Context) error {

@@ -85,11 +85,11 @@ func (t *pruned) decide(r *row) (delivery.Fate, error) {
 	if facts.Evidence, err = t.judge.isEvidence(r.key); err != nil {
 		return delivery.IsUnproven, err
 	}
-	blocking := slices.IndexFunc(t.others, func(e readers.Entry) bool { return !e.Releases(r.Relation, r.XID) })
+	blocking := slices.IndexFunc(t.others.entries, func(e readers.Entry) bool { return !e.Releases(r.Relation, r.XID) })
 	facts.OtherReader = blocking >= 0
 	fate := delivery.Decide(facts)
 	if fate == delivery.IsUnreleased {
-		t.blocker = &t.others[blocking]
+		t.blocker = &t.others.entries[blocking]
 	}
 	return fate, nil
 }

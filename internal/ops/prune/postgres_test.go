@@ -90,6 +90,8 @@ func (s *scene) execute(sql string) (result walsender.Result) {
 		add(leafNames[presentLeaf], "outbox", 1, false, presentLeaf)
 	case "readers":
 		add(false, walsender.JSON("{}"), int(s.nextXID))
+	case "listed":
+		add(false)
 	case "left":
 		add(0, 0)
 	case "removable":

@@ -20,6 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/ops/survey"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/replication"
@@ -86,7 +87,7 @@ func (o Options) begin(ctx context.Context, own *pgx.Conn) (_ *pass, err error) 
 		return nil, err
 	}
 	p.horizon, _, _ = table.SnapshotLimits(now.Snapshot)
-	p.audited = o.Database.Audit || audit.InUse(proof.Values, o.CheckpointKey())
+	p.audited = survey.Audited(o.DB, proof.Values)
 	book, err := delivery.Open(ctx, o.DB, delivery.StreakOf(o.DB, proof))
 	if err != nil {
 		return nil, err
@@ -150,13 +151,7 @@ func (p *pass) prune(ctx context.Context) error {
 		return err
 	}
 	for _, t := range p.tables {
-		t.others = list.Others(t.outbox.Table, p.server.SystemID)
-		t.announce = func(ctx context.Context, r readers.Removed) error {
-			if err := list.Announce(ctx, p.own, t.outbox.Table, r); !lacksRight(err) {
-				return err
-			}
-			return nil // without that right, pollers warn of the deletion
-		}
+		t.others = newSharing(list, p.own, t.outbox.Table, p.server.SystemID)
 	}
 	return p.withAudit(ctx, p.own, p.tables, audit.Until(p.cutoff), p.remove)
 }

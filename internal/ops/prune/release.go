@@ -12,18 +12,14 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
-
-var lacksRight = match.SQLState("42501")
 
 // ErrUnreleased is in the error of Release if there is another reader, which then keeps rows.
 var ErrUnreleased = errors.New("release the rows of a shared table")
@@ -48,7 +44,7 @@ func Release(ctx context.Context, o Options, first bool) error {
 		}
 		shares := slices.ContainsFunc(o.Database.Outbox, func(t config.Outbox) bool { return list.Shared(t.Table) })
 		switch {
-		case lacksRight(err): // doctor says so
+		case readers.LacksRight(err): // doctor says so
 			return nil
 		case err != nil, !shares:
 			return err
@@ -58,17 +54,6 @@ func Release(ctx context.Context, o Options, first bool) error {
 		}
 		return nil
 	}))
-}
-
-// Withdraw keeps other readers from deleting any row until the next Release. It is for a new doubt about rows that may be released already.
-func Withdraw(ctx context.Context, db database.DB) error {
-	return db.WithSQL(ctx, func(conn *pgx.Conn) error {
-		list, err := readers.Read(ctx, conn, &db.Database)
-		if err != nil {
-			return err
-		}
-		return list.Withdraw(ctx, conn)
-	})
 }
 
 func (o Options) releaseShared(ctx context.Context, own *pgx.Conn, list *readers.List) error {
@@ -120,7 +105,7 @@ func (p *pass) release(ctx context.Context, list *readers.List, parts map[string
 		r := readers.Release{SystemID: p.server.SystemID, Parts: oids, Passed: p.horizon}
 		failed := t.findNeeded(ctx, &r)
 		allDelivered := t.judge.Open == 0 && t.judge.Whole(t.outbox.Table) && t.judge.WhyLost() == "" && !t.audit.Holds()
-		if failed == nil || lacksRight(failed) && allDelivered { // a slot can publish a table that its role may not read
+		if failed == nil || readers.LacksRight(failed) && allDelivered { // a slot can publish a table that its role may not read
 			failed = list.Report(ctx, p.own, t.outbox.Table, r)
 		}
 		err = errors.Join(err, t.explain(ctx, failed))
@@ -133,14 +118,8 @@ func (t *pruned) findNeeded(ctx context.Context, r *readers.Release) error {
 	if err := t.audit.Failure(); err != nil {
 		return err
 	}
-	var (
-		leaves  []leaf
-		reasons []string
-	)
-	err := t.transact(ctx, func(pgx.Tx) (err error) {
-		leaves, err = t.leaves(ctx)
-		return err
-	})
+	leaves, err := t.leaves(ctx)
+	var reasons []string
 	hold := func(xid uint64, fate delivery.Fate) {
 		r.Held.Add(xid)
 		if fate != delivery.IsNotPassed && !slices.Contains(reasons, fate.String()) {
@@ -180,11 +159,7 @@ func (t *pruned) findNeededIn(ctx context.Context, l leaf, page int64, hold func
 
 // checkUnmoved fails if rows may have changed their places between two steps, so that none of them has seen these.
 func (t *pruned) checkUnmoved(ctx context.Context, before []leaf) error {
-	var now []leaf
-	err := t.transact(ctx, func(pgx.Tx) (err error) {
-		now, err = t.leaves(ctx)
-		return err
-	})
+	now, err := t.leaves(ctx)
 	if err == nil && !slices.EqualFunc(before, now, func(a, b leaf) bool { return a.File == b.File }) {
 		return table.RewrittenError(t.name)
 	}

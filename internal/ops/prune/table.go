@@ -48,8 +48,7 @@ type pruned struct {
 	// expired is an SQL condition on the string `bound`, a partition's upper bound: the partition can only hold old rows.
 	expired string
 
-	others   []readers.Entry                              // the other readers of the table
-	announce func(context.Context, readers.Removed) error // precedes each removal
+	others sharing
 
 	deleted, undated int64 // rows
 	dropped, busy    int   // partitions
@@ -90,26 +89,27 @@ func (l leaf) fromStep(page int64) string {
 	return fmt.Sprintf("from only %s as t where ctid >= '(%d,0)' and ctid < '(%d,0)'", l.Name, page, page+stepPages)
 }
 
-func (t *pruned) leaves(ctx context.Context) ([]leaf, error) {
-	rows, _ := t.conn.Query(ctx, `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
+func (t *pruned) leaves(ctx context.Context) (leaves []leaf, err error) {
+	sql := `/* walferry:leaves */ select c.oid::regclass::text, coalesce(tree.parentrelid::text, ''),
 			pg_relation_size(c.oid) / current_setting('block_size')::int,
-			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (`+t.expired+`) is true else false end,
+			case when tree.level > 0 and pg_get_partkeydef(tree.parentrelid) = format('RANGE (%I)', $2::text) then (` + t.expired + `) is true else false end,
 			c.relfilenode
 		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
 			substring(pg_get_expr(c.relpartbound, c.oid), ' TO \(''(.*)''\)$') as bound
-		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by 1`, t.name, t.column)
-	return pgx.CollectRows(rows, pgx.RowToStructByPos[leaf])
+		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by 1`
+	err = t.transact(ctx, func(tx pgx.Tx) (err error) {
+		rows, _ := tx.Query(ctx, sql, t.name, t.column) // CollectRows returns the error
+		leaves, err = pgx.CollectRows(rows, pgx.RowToStructByPos[leaf])
+		return err
+	})
+	return leaves, err
 }
 
 func (t *pruned) prune(ctx context.Context) error {
 	if err := t.audit.Failure(); err != nil {
 		return err
 	}
-	var leaves []leaf
-	err := t.transact(ctx, func(pgx.Tx) (err error) {
-		leaves, err = t.leaves(ctx)
-		return err
-	})
+	leaves, err := t.leaves(ctx)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 	done, err := t.ifRemovable(ctx, l, l.Name+" in share row exclusive mode", "lock table "+l.Name+" nowait; truncate ")
 	if done && !t.dryRun {
 		t.audit.Subtract(rows)
-		if err := t.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
+		if err := t.others.announce(ctx, readers.Removed{Partitions: 1}); err != nil {
 			return err
 		}
 		done, err = t.ifRemovable(ctx, l, "only "+l.Parent+", "+l.Name, "drop table ")
@@ -151,6 +151,7 @@ func (t *pruned) pruneLeaf(ctx context.Context, l leaf) error {
 		return nil
 	case ok && refused.Code == replication.LockNotAvailable:
 		t.busy++
+	case errors.Is(err, errWithdrawn): // deleteRows judges the rows anew
 	case err != nil:
 		return err
 	}
@@ -184,8 +185,10 @@ func (t *pruned) ifRemovable(ctx context.Context, l leaf, lock, command string) 
 		if err := check(); err != nil || !removable {
 			return err
 		}
-		_, err := tx.Exec(ctx, command+l.Name)
-		return err
+		if _, err := tx.Exec(ctx, command+l.Name); err != nil {
+			return err
+		}
+		return t.others.checkReleases(ctx, tx)
 	})
 	return removable && err == nil, err
 }
@@ -205,11 +208,7 @@ func (t *pruned) checkOwner(ctx context.Context, l leaf) error {
 func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 	for page := int64(0); page < l.Pages; page += stepPages {
 		began := time.Now()
-		var deleted audit.Removal
-		err := t.transact(ctx, func(pgx.Tx) (err error) {
-			deleted, err = t.step(ctx, l, page)
-			return err
-		})
+		deleted, err := t.commitStep(ctx, l, page)
 		if err != nil {
 			return err
 		}
@@ -220,6 +219,26 @@ func (t *pruned) deleteRows(ctx context.Context, l leaf) error {
 		}
 	}
 	return nil
+}
+
+// commitStep runs a step in a transaction, and repeats it if another reader has withdrawn its release meanwhile.
+func (t *pruned) commitStep(ctx context.Context, l leaf, page int64) (deleted audit.Removal, err error) {
+	kept := t.kept
+	undated := t.undated
+	for {
+		err = t.transact(ctx, func(tx pgx.Tx) (err error) {
+			deleted, err = t.step(ctx, l, page)
+			if err != nil || deleted.Rows == 0 {
+				return err
+			}
+			return t.others.checkReleases(ctx, tx)
+		})
+		if !errors.Is(err, errWithdrawn) {
+			return deleted, err
+		}
+		t.kept = kept
+		t.undated = undated
+	}
 }
 
 func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Removal, err error) {
@@ -251,7 +270,7 @@ func (t *pruned) step(ctx context.Context, l leaf, page int64) (deleted audit.Re
 	if err != nil || t.dryRun || len(places) == 0 {
 		return audit.Removal{Rows: int64(len(places))}, err
 	}
-	if err := t.announce(ctx, readers.Removed{Rows: int64(len(places))}); err != nil {
+	if err := t.others.announce(ctx, readers.Removed{Rows: int64(len(places))}); err != nil {
 		return deleted, err
 	}
 	// A hidden array makes the planner choose a scan by place. A row that has taken the place of another is not confirmed.

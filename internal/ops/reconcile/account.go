@@ -93,7 +93,8 @@ func (a *account) owe(table string, xid uint64, repairable bool) {
 
 // state returns what is recorded about a row. inDoubt says that `walferry repair` publishes the row unless it finds its record.
 func (w *run) state(t *table.Row) (s delivery.State, inDoubt bool, err error) {
-	if s, err = w.book.Row(t); err != nil {
+	s, err = w.book.Row(t)
+	if err != nil {
 		return s, false, err
 	}
 	if s == delivery.LeftOut && t.Class == table.ClassEarlier && w.book.MayBeLost(t.Table(), t.XID) {
@@ -198,6 +199,7 @@ func (w *run) recordResult(ctx context.Context) error {
 		p.Settlement = w.left
 	}
 	p.Settlement.Lost = w.lost
+	p.Refutes = w.contradicted && !p.Settlement.Complete()
 	if findings := w.comparison.findings; findings != nil && w.repairs() {
 		p.Correct = func(ctx context.Context, a *audit.Audit) error { return a.Correct(ctx, findings) }
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -38,7 +38,7 @@ func (s *setup) noteSQL(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the comment of publication %s: %w", name, err)
 	}
-	label := wal.NoteLabel(s.Database.Slot)
+	label := readers.NoteLabel(s.Database.Slot)
 	lines := slices.DeleteFunc(strings.Split(comment, "\n"), func(line string) bool { return comment == "" || strings.HasPrefix(line, label) })
 	noted := strings.Join(append(lines, notesOf(s.Database)...), "\n")
 	if !owned || noted == comment {
@@ -67,7 +67,7 @@ func notesOf(db config.Database) (lines []string) {
 	}
 	note := func(kind string, names []string) {
 		list, _ := json.Marshal(names) // strings cannot fail
-		lines = append(lines, wal.NoteLabel(db.Slot)+kind+": "+string(list))
+		lines = append(lines, readers.NoteLabel(db.Slot)+kind+": "+string(list))
 	}
 	note("tables", tables)
 	if len(prefixes) > 0 {
@@ -87,5 +87,5 @@ func printedNoteSQL(db config.Database) string {
 	return fmt.Sprintf(`EXECUTE %s || quote_literal(concat_ws(chr(10), (SELECT string_agg(line, chr(10))
       FROM pg_catalog.pg_publication p, regexp_split_to_table(obj_description(p.oid, 'pg_publication'), chr(10)) line
       WHERE pubname = %s AND NOT starts_with(line, %s)), %s))`,
-		statement, literal(db.Publication), literal(wal.NoteLabel(db.Slot)), strings.Join(lines, ", "))
+		statement, literal(db.Publication), literal(readers.NoteLabel(db.Slot)), strings.Join(lines, ", "))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
@@ -114,7 +115,7 @@ func checkNoSlot(ctx context.Context, o database.DB, conn *pgx.Conn) error {
 	err := conn.QueryRow(ctx, `/* walferry:readers */ select slot_name::text, schemaname || '.' || tablename
 		from pg_catalog.pg_replication_slots, pg_catalog.pg_publication p join pg_catalog.pg_publication_tables using (pubname)
 		where database = current_database() and schemaname || '.' || tablename = any($1::text[])
-			and strpos(obj_description(p.oid, 'pg_publication'), format('slot %s reads tables: ', slot_name)) > 0 limit 1`, tables).Scan(&slot, &table)
+			and strpos(obj_description(p.oid, 'pg_publication'), `+readers.TablesLabelSQL()+`) > 0 limit 1`, tables).Scan(&slot, &table)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows), err == nil && o.AcceptGap:
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
@@ -24,6 +25,8 @@ type Proved struct {
 	Streak     *delivery.Streak
 	// MustCount makes it an error if the bridge has ended that streak meanwhile, or does not follow a table yet.
 	MustCount bool
+	// Refutes says that a row is missing which counted as delivered. Other readers may have been told that they can delete it.
+	Refutes bool
 	// Correct, if not nil, corrects and saves the totals.
 	Correct func(context.Context, *audit.Audit) error
 }
@@ -34,6 +37,9 @@ func (p Proved) Record(ctx context.Context, db database.DB, conn *pgx.Conn, w so
 		if failed := p.save(ctx, db); failed != nil {
 			err = fmt.Errorf("`walferry prune` does not learn of this result: %w", failed)
 		}
+	}
+	if p.Refutes {
+		err = errors.Join(err, readers.Withdraw(ctx, conn, &db.Database))
 	}
 	if p.Correct == nil {
 		return nil, err

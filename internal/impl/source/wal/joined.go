@@ -14,15 +14,13 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/sink"
 )
 
 // `walferry init` adds a table to the publication before the leader has the new configuration. In the same transaction, it notes the table in the
 // publication's comment. So a session asks that comment before it skips the first row of a table.
-
-// NoteLabel begins the lines of a publication's comment that are about a slot.
-func NoteLabel(slot string) string { return "slot " + slot + " reads " }
 
 // noteTimeout limits the time for reading the comment.
 const noteTimeout = 30 * time.Second
@@ -70,7 +68,7 @@ func (j *joinedTables) read(ctx context.Context) error {
 	}
 	j.noted = nil
 	for line := range strings.Lines(comment) {
-		if list, ok := strings.CutPrefix(line, NoteLabel(j.db.Database.Slot)+"tables: "); ok {
+		if list, ok := strings.CutPrefix(line, readers.TablesLabel(j.db.Database.Slot)); ok {
 			_ = json.Unmarshal([]byte(list), &j.noted) // a line that somebody has edited names no table
 		}
 	}
