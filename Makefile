@@ -47,7 +47,7 @@ SERVERLESS := test/layout test/mutants test/sequences/model test/targets
 unit_packages = all=$$($(GO) list ./...) && packages="$$(echo "$$all" | grep -vE '/test/|/internal/testkit/servers$$') $(SERVERLESS:%=./%)"
 
 # The folders of `make integration`: each one in test and test/integration that has no other target, and the examples.
-OTHER_TARGETS := $(addprefix test/,compat helm integration/faults rabbitmq scenarios sequences sim traces)
+OTHER_TARGETS := $(addprefix test/,compat deadends helm integration/faults rabbitmq scenarios sequences sim traces)
 folders_in = $(patsubst %/,%,$(sort $(dir $(wildcard $(1)/*/*_test.go))))
 other_folders = $(filter-out $(LONGEST) $(SERVERLESS) $(OTHER_TARGETS),$(call folders_in,test/integration) $(call folders_in,test))
 FOLDERS = $(LONGEST) $(other_folders) $(addprefix examples/,shop/test nats orm service)
@@ -169,6 +169,10 @@ sim: ## Simulate SEEDS (10000) runs of everything with faults, in fake time
 .PHONY: sequences
 sequences: servers build ## Judge SEEDS (30) random sequences of commands and options on real servers (SEQUENCES: more flags)
 	$(in_memory); cd test/sequences && $(GO) test -timeout 0 -args -seeds $(if $(filter file,$(origin SEEDS)),30,$(SEEDS)) $(SEQUENCES)
+
+.PHONY: dead-ends
+dead-ends: servers build ## Break deployments, and follow only the printed advice (CELLS='wal-kafka|poll-nats': only these; PAIRS=15 pairs of faults in each; SEED=n chooses them)
+	$(in_memory); $(with_binary); $(TEST) -count=1 -timeout 30m -parallel 6 ./test/deadends -cells '$(CELLS)' -pairs $(or $(PAIRS),15) -seed $(or $(SEED),1)
 
 .PHONY: compat
 compat: servers ## Compare API, commands and stored data with the releases, and run the latest one from Git's history (RELEASES=all: run each; RUN=regexp: only these tests)

@@ -145,11 +145,11 @@ var rules = []struct {
 	{match.When(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +
 		"first give the copy a `name` or a `checkpoint.topic` of its own. " +
 		"Then run `walferry run --accept-gap`: it publishes everything that the slot still has. Nothing is lost, and events that were published since are sent again"},
-	{match.Of[*replication.GapError], Gap, "`walferry recover` publishes what the outbox tables still hold, and creates a new slot if there is none. " +
+	{match.Of[*replication.GapError], Gap, "`walferry repair` publishes what the outbox tables still hold, and creates a new slot if that is needed. " +
 		"To continue without those events, and recover them later: `walferry run --accept-gap`, or, if the slot is gone, `walferry init --accept-gap`"},
 	{match.Is(replication.ErrNoSlot), Fatal, "`walferry init` creates it"},
-	{match.Of[*database.NoCheckpointError], Fatal, "`walferry run --adopt-slot`, once, publishes all that the slot still has; " +
-		"then `walferry repair` publishes older rows that may be missing"},
+	{match.Of[*database.NoCheckpointError], Fatal, "`walferry repair` writes one, and publishes the older rows or leaves them out. " +
+		"If the slot was that of another program, `walferry run --adopt-slot`, once, publishes all that the slot still has"},
 	{match.Of[*checkpoint.CorruptError], Fatal, "find out who wrote it; then set checkpoint.topic to another name, " +
 		"and `walferry run --adopt-slot`, once, publishes all that the slot still has; `walferry repair` publishes older rows that may be missing"},
 	{match.Is(checkpoint.ErrFenced), Retry, ""}, // the next session finds out which instance has the slot
@@ -175,7 +175,7 @@ var rules = []struct {
 	{match.SQLState("3D000"), Fatal, "the database of the DSN does not exist"},
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
 	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
-	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written: `walferry init` makes what is missing. " + replication.OlderThanPublication},
+	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + replication.OlderThanPublication},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
 	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
@@ -207,7 +207,7 @@ var rules = []struct {
 const (
 	// wayOut is the advice included in the hint for every event that can never be published.
 	wayOut      = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
-	recoverLost = "`walferry recover` publishes the rows that the outbox tables still hold, and makes a new slot. Other events after the last confirmed LSN are lost"
+	recoverLost = "`walferry repair` publishes the rows that the outbox tables still hold, and makes a new slot. Other events after the last confirmed LSN are lost"
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
 	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +
 		"`kafka-leader-election.sh --bootstrap-server <broker> --election-type unclean --topic %s --partition %d`; " +

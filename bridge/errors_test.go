@@ -131,13 +131,13 @@ func TestErrorsOfPostgres(t *testing.T) {
 		{"", code("3D000"), Fatal, "does not exist"}, // invalid_catalog_name
 		{"", code("42501"), Fatal, "REPLICATION"},    // insufficient_privilege
 		{"a setting that the server does not know", &pgconn.PgError{Severity: "FATAL", Code: "42704", Message: "translated", File: "guc.c"}, Fatal, "PGOPTIONS"},
-		{"", code("42704"), Fatal, "walferry init"}, // undefined_object
-		{"", code("55000"), Fatal, "see its log"},   // object_not_in_prerequisite_state
-		{"", code("22021"), Fatal, "encoding"},      // character_not_in_repertoire
-		{"", code("57P04"), Fatal, "SQLSTATE"},      // database_dropped
-		{"", code("58P01"), Fatal, "SQLSTATE"},      // undefined_file
-		{"", code("XX000"), Fatal, "SQLSTATE"},      // internal_error
-		{"", code("XX001"), Fatal, "SQLSTATE"},      // data_corrupted
+		{"", code("42704"), Fatal, "walferry repair"}, // undefined_object
+		{"", code("55000"), Fatal, "see its log"},     // object_not_in_prerequisite_state
+		{"", code("22021"), Fatal, "encoding"},        // character_not_in_repertoire
+		{"", code("57P04"), Fatal, "SQLSTATE"},        // database_dropped
+		{"", code("58P01"), Fatal, "SQLSTATE"},        // undefined_file
+		{"", code("XX000"), Fatal, "SQLSTATE"},        // internal_error
+		{"", code("XX001"), Fatal, "SQLSTATE"},        // data_corrupted
 	})
 }
 

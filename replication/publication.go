@@ -181,7 +181,7 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows), err == nil && len(p.tables) != len(tables): // the publication is missing, or was dropped between the queries
-		return nil, hint.Errorf("`walferry init` creates it. "+OlderThanPublication, "publication %q does not exist", name)
+		return nil, &hint.Error{Hint: "`walferry init` creates it", Reason: fmt.Sprintf("publication %q does not exist", name), Err: ErrNoPublication}
 	case err != nil:
 		return nil, fmt.Errorf("read publication %q and its tables: %w", name, err)
 	}
@@ -189,7 +189,8 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 }
 
 // OlderThanPublication is the hint for a slot that cannot decode WAL from before its publication existed.
-const OlderThanPublication = "A slot that is older than its publication cannot be used: drop it with pg_drop_replication_slot. Then `walferry recover` publishes the rows of the outbox tables and creates a new slot"
+const OlderThanPublication = "A slot that is older than its publication cannot be used: `walferry repair` replaces it, and publishes the rows of the outbox tables. " +
+	"Without checkpoints, drop it with pg_drop_replication_slot, and run `walferry init`"
 
 // split returns the schemas and names of the tables as parallel slices, for SQL's unnest.
 func split(tables []Table) (schemas, names []string) {
@@ -201,6 +202,12 @@ func split(tables []Table) (schemas, names []string) {
 
 // ErrNoTable is in the error for a configured table that does not exist.
 var ErrNoTable = errors.New("the table does not exist")
+
+// ErrNoPublication is in the error for a publication that does not exist.
+var ErrNoPublication = errors.New("the publication does not exist")
+
+// ErrUnpublished is in the error for a configured table that the publication does not contain.
+var ErrUnpublished = errors.New("the table is not published")
 
 // check makes sure that every insert into t, with all of its columns, is published under its own name.
 func (c *cataloged) check(p *publication, t Table) error {
@@ -225,8 +232,11 @@ func (c *cataloged) check(p *publication, t Table) error {
 			"Add new tables to the publication in the transaction that creates them (docs/guides/records.md)",
 			"table %s matches a pattern of outbox and was written to, but publication %q does not contain it", t, p.name)
 	case c.rows == nil:
-		return hint.Errorf(fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s; -- rows inserted before are not published by it", name, t),
-			"publication %q does not contain table %s", p.name, t)
+		return &hint.Error{
+			Hint:   fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE %s; -- rows inserted before are not published by it", name, t),
+			Reason: fmt.Sprintf("publication %q does not contain table %s", p.name, t),
+			Err:    ErrUnpublished,
+		}
 	case c.filtered:
 		return hint.Errorf(publishAll(name, t),
 			"publication %q filters the rows of %s, what it leaves out would be lost", p.name, t)

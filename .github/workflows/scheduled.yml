@@ -54,6 +54,7 @@ jobs:
           - command: make compat RELEASES=all
           - command: make nightly
           - command: make sequences
+          - command: make dead-ends
           - command: make mutants
           - command: make fuzz
           - command: make broker-kills batch-kills catch-up-kills poll-kills poll-switches poll-rewrites

@@ -31,7 +31,7 @@ func TestNoAdviceAcceptsAGapBeforeRecover(t *testing.T) {
 		n, bad := judgeAdvice(string(text))
 		seen += n
 		for _, block := range bad {
-			t.Errorf("%s: name `walferry recover` before --accept-gap: %q", path, block)
+			t.Errorf("%s: name `walferry repair` or `walferry recover` before --accept-gap: %q", path, block)
 		}
 		return err
 	})
@@ -54,7 +54,8 @@ func judgeAdvice(text string) (n int, bad []string) {
 			continue
 		}
 		n++
-		if !strings.Contains(before, "recover") && !nothingIsLost.MatchString(block) {
+		publishesFirst := strings.Contains(before, "recover") || strings.Contains(before, "repair")
+		if !publishesFirst && !nothingIsLost.MatchString(block) {
 			bad = append(bad, block)
 		}
 	}

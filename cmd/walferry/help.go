@@ -25,7 +25,7 @@ var exitCodes = []struct {
 	{2, "A bug in walferry. Please report the stack trace."},
 	{exitUsage, "The command line is wrong."},
 	{bridge.Poison.ExitCode(), "An event cannot be published. See `walferry dlq show`."},
-	{bridge.Lost.ExitCode(), "The replication slot is lost. See `walferry recover`."},
+	{bridge.Lost.ExitCode(), "The replication slot is lost. See `walferry repair`."},
 	{bridge.Gap.ExitCode(), "There is a gap: some events may not have been published."},
 	{exitDefects, "audit, reconcile, repair or shadow found missing or different events."},
 	{exitConfig, "The configuration is wrong, or does not support the command."},

@@ -52,6 +52,9 @@ func recoverCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if !*dryRun && o.PeekPause(ctx) != nil {
+			o.Say("the database is paused, so also run `walferry resume`")
+		}
 		return out.print(r)
 	}
 	return cmd

@@ -2,14 +2,20 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/repair"
 	"github.com/walferry/walferry/internal/ops/survey"
 )
@@ -17,73 +23,193 @@ import (
 func repairCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "repair",
-		Short: "Publish the outbox rows that may be missing",
+		Short: "Publish the outbox rows that may be missing, and restore what walferry needs",
 		Long: "Publish the outbox rows that are not known to be delivered, and those of the periods in which the audit has found unsent rows. With Kafka " +
 			"and JetStream, it reads the topics first, publishes only rows without a record, and also finds rows that the broker has lost. " +
 			"Dead letters and rows that you have left out are not published.\n\n" +
 			"The command says how many rows it will publish, and how many may be repeats. It then asks for confirmation. Afterwards the audit's alarm " +
 			"has ended, and `walferry prune` may delete the rows. If it is interrupted, run it again.\n\n" +
-			"walferry must be running, except with sink.file, where it must be stopped. This needs SELECT on the tables. " +
+			"If walferry cannot start, because its slot, publication, table or stored state is missing or replaced, the command restores that instead, " +
+			"as `walferry init` and `walferry recover` would. If nothing tells which rows were delivered, it asks whether to publish them all, " +
+			"or needs --backfill or --no-backfill.\n\n" +
+			"Otherwise walferry must be running, except with sink.file, where it must be stopped. This needs SELECT on the tables. " +
 			"The exit code is 68 if rows are still in doubt afterwards.",
 		Example: "  walferry repair --dry-run\n" +
-			"  walferry repair --database shop --yes",
+			"  walferry repair --database shop --yes\n" +
+			"  walferry repair --no-backfill --yes   # after a restore of production into staging",
 		Args: noArgs,
 	}
 	path := configFlag(cmd)
 	name := databaseFlag(cmd)
-	dryRun := cmd.Flags().Bool("dry-run", false, "publish nothing: only count the rows")
-	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation; required without a terminal")
-	timeout := cmd.Flags().Duration("timeout", 5*time.Minute, "maximum `duration` of each wait for the running walferry or the broker")
+	r := &repairing{cmd: cmd, admin: adminFlags(cmd)}
+	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "change nothing: only count the rows")
+	cmd.Flags().BoolVar(&r.yes, "yes", false, "do not ask for confirmation; required without a terminal")
+	cmd.Flags().BoolVar(&r.backfill, "backfill", false, "if walferry cannot start, and nothing tells which rows were delivered: publish them")
+	cmd.Flags().BoolVar(&r.noBackfill, "no-backfill", false, "in that case, leave the rows out")
+	cmd.Flags().DurationVar(&r.timeout, "timeout", 5*time.Minute, "maximum `duration` of each wait for the running walferry or the broker")
 	out := jsonFlag[[]*repair.Result](cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if r.backfill && r.noBackfill {
+			return &usageError{errors.New("choose one of --backfill and --no-backfill")}
+		}
 		cfg, databases, err := chosen(*path, *name, needsState)
 		if err != nil {
 			return err
 		}
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
-		results := []*repair.Result{}
-		var incomplete error
-		for _, db := range databases {
-			progress := newProgress(db.Name)
-			mayHaveSent := false
-			agree := func() (err error) {
-				defer func() { mayHaveSent = err == nil }()
-				if *yes {
-					return nil
-				}
-				if out.on || !isatty.IsTerminal(os.Stdin.Fd()) {
-					return &usageError{errors.New("nothing was published: add --yes to repair")}
-				}
-				defer progress.pause()()
-				agreed, err := confirm(ctx, cmd, "Repair?")
-				if err == nil && !agreed {
-					err = errors.New("nothing was published")
-				}
-				return err
-			}
-			result, failed := repair.Run(ctx, repair.Options{
-				Options: survey.Options{DB: progress.options(cfg, db), Timeout: *timeout, Say: progress.say(textOut(cmd)), Progress: progress.show},
-				DryRun:  *dryRun,
-				Agree:   agree,
-			})
-			progress.end()
-			switch interrupted := failed != nil && ctx.Err() != nil; {
-			case interrupted && mayHaveSent:
-				return errors.New("interrupted: run `walferry repair` again, which may repeat the rows that were published so far")
-			case interrupted:
-				return errors.New("interrupted: nothing was published for database " + db.Name)
-			}
+		r.cfg = cfg
+		r.canAsk = !out.on && isatty.IsTerminal(os.Stdin.Fd())
+
+		results, err := r.each(ctx, databases, r.restore)
+		if len(results) == 0 && !errors.Is(err, errInterrupted) { // after a restoration, the bridges of the other databases may not run either
+			intact, failed := r.each(ctx, r.intact, r.publish)
+			results = intact
 			err = errors.Join(err, failed)
-			if result == nil {
-				continue
-			}
-			results = append(results, result)
+		}
+		if errors.Is(err, errInterrupted) {
+			return err
+		}
+		var incomplete error
+		for _, result := range results {
 			if result.Remaining > 0 {
-				incomplete = fmt.Errorf("database %s: %w, or may have", db.Name, errUnsent)
+				incomplete = fmt.Errorf("database %s: %w, or may have", result.Database, errUnsent)
 			}
 		}
 		return cmp.Or(errors.Join(err, out.print(results)), incomplete)
 	}
 	return cmd
+}
+
+var errInterrupted = errors.New("interrupted")
+
+// repairing is one run of `walferry repair`.
+type repairing struct {
+	cmd   *cobra.Command
+	cfg   *config.Config
+	admin func([]config.Database) (*pgx.ConnConfig, error)
+
+	dryRun, yes          bool
+	backfill, noBackfill bool
+	timeout              time.Duration
+	canAsk               bool
+
+	intact      []config.Database // those that need no restoration
+	progress    *progress         // of the present database
+	mayHaveSent bool              // for the present database
+}
+
+// each runs a step for each database, also if it fails for one. A step returns no result if it has nothing to do.
+func (r *repairing) each(ctx context.Context, databases []config.Database, step func(context.Context, database.DB) (*repair.Result, error)) ([]*repair.Result, error) {
+	results := []*repair.Result{}
+	var failures error
+	for _, db := range databases {
+		r.progress = newProgress(db.Name)
+		r.mayHaveSent = false
+		result, err := step(ctx, r.progress.options(r.cfg, db))
+		r.progress.end()
+		switch interrupted := err != nil && ctx.Err() != nil; {
+		case interrupted && r.mayHaveSent:
+			return nil, fmt.Errorf("%w: run `walferry repair` again, which may repeat the rows that were published so far", errInterrupted)
+		case interrupted:
+			return nil, fmt.Errorf("%w: nothing was published for database %s", errInterrupted, db.Name)
+		}
+		failures = errors.Join(failures, err)
+		if result != nil {
+			results = append(results, result)
+		}
+	}
+	return results, failures
+}
+
+// restore lets the bridge of a database start again.
+func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result, error) {
+	inspecting, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	damage, err := repair.InspectFully(inspecting, db)
+	if err != nil {
+		return nil, bridge.Explain(db.Database.Name, err)
+	}
+	if damage == nil {
+		r.intact = append(r.intact, db.Database)
+		return nil, nil
+	}
+	administrator, err := r.admin([]config.Database{db.Database})
+	if err != nil {
+		return nil, err
+	}
+	say := r.progress.say(textOut(r.cmd))
+	rows, err := repair.Restore(ctx, repair.Restoration{
+		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, Say: say, Progress: r.progress.show},
+		Timeout: r.timeout,
+		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },
+		Agree:   func() error { return r.agree(ctx) },
+	}, damage)
+	if err != nil {
+		return nil, err
+	}
+	say(repair.Summary(ctx, db, rows, r.dryRun))
+	result := &repair.Result{Database: db.Database.Name, DryRun: r.dryRun, Restored: damage.Cause.Error()}
+	result.Rows = rows
+	if !r.dryRun {
+		result.Published = rows
+	}
+	return result, nil
+}
+
+func (r *repairing) publish(ctx context.Context, db database.DB) (*repair.Result, error) {
+	say := r.progress.say(textOut(r.cmd))
+	if r.noBackfill {
+		say("--no-backfill leaves no row out, because nothing needs to be restored")
+		return &repair.Result{Database: db.Database.Name, DryRun: r.dryRun}, nil
+	}
+	o := repair.Options{
+		Options: survey.Options{DB: db, Timeout: r.timeout, Say: say, Progress: r.progress.show},
+		DryRun:  r.dryRun,
+		Agree:   func() error { return r.agree(ctx) },
+	}
+	if err := repair.RestoreBroker(ctx, r.cfg, o); err != nil {
+		return nil, err
+	}
+	return repair.Run(ctx, o)
+}
+
+func (r *repairing) agree(ctx context.Context) error {
+	if !r.yes {
+		if !r.canAsk {
+			return &usageError{errors.New("nothing was published: add --yes to repair")}
+		}
+		defer r.progress.pause()()
+		agreed, err := confirm(ctx, r.cmd, "Repair?")
+		if err != nil {
+			return err
+		}
+		if !agreed {
+			return errors.New("nothing was published")
+		}
+	}
+	r.mayHaveSent = true
+	return nil
+}
+
+func (r *repairing) choose(ctx context.Context, why string) (repair.Choice, error) {
+	say := r.progress.say(textOut(r.cmd))
+	switch {
+	case r.backfill:
+		return repair.Backfill, nil
+	case r.noBackfill:
+		return repair.NoBackfill, nil
+	case r.dryRun:
+		say(why + ". " + repair.HowToChoose)
+		return repair.Undecided, nil
+	case !r.canAsk || r.yes:
+		return repair.Undecided, &usageError{errors.New("nothing was changed: " + why + ". " + repair.HowToChoose)}
+	}
+	say(why)
+	defer r.progress.pause()()
+	publishes, err := confirm(ctx, r.cmd, "Publish these rows? If not, they are left out.")
+	if publishes {
+		return repair.Backfill, err
+	}
+	return repair.NoBackfill, err
 }

@@ -27,7 +27,8 @@ func runCommand() *cobra.Command {
 			"If an event can never be published, the bridge of its database halts before it. It continues after a decision with\n" +
 			"`walferry dlq`. With --exit-on-poison or --until-lsn, that bridge ends instead. When all have ended, walferry exits with 65.\n\n" +
 			"With --recover, walferry recovers a slot that is lost or was dropped, as `walferry recover` does, and continues.\n" +
-			"Rows that were deleted meanwhile and logical messages are lost, and the log says so.",
+			"Rows that were deleted meanwhile and logical messages are lost, and the log says so. It also survives a reset of the database\n" +
+			"if the outbox is empty. Otherwise it exits, and `walferry repair` asks what is to become of the rows.",
 		Example: "  walferry run --config walferry.yaml\n" +
 			"  walferry run --recover      # if idle slots are dropped, as by Patroni\n" +
 			"  walferry run --adopt-slot   # once, for a slot that init did not create\n" +

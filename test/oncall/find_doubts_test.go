@@ -62,10 +62,10 @@ func TestFindNamesAGap(t *testing.T) {
 		skipped := d.write("order", "a", "3")
 		d.find("unknown", skipped, "may never get it", "ALTER PUBLICATION")
 		d.Exec("ALTER PUBLICATION p ADD TABLE outbox")
-		d.find("unknown", skipped, "there is a gap", "`walferry recover`")
+		d.find("unknown", skipped, "there is a gap", "`walferry repair`")
 		d.AwaitQuery("false", "SELECT active::text FROM pg_replication_slots WHERE slot_name = $1", d.Name)
 		d.Exec("SELECT pg_drop_replication_slot($1)", d.Name)
-		d.find("unknown", id, "it was dropped", "`walferry recover`")
+		d.find("unknown", id, "it was dropped", "`walferry repair`")
 	}, onKafka, inFile)
 }
 

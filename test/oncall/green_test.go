@@ -36,7 +36,7 @@ func TestStatusNamesAGapWithoutABridge(t *testing.T) {
 		d.write("order", "a", "1")
 		d.Do(0, "status", "unknown", "no walferry reads the slot")
 		d.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", d.Name)
-		d.AwaitDo(1, "status", "there is a gap", "walferry recover")
+		d.AwaitDo(1, "status", "there is a gap", "walferry repair")
 	}, onKafka)
 }
 

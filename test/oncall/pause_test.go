@@ -60,8 +60,8 @@ func TestALostSlotIsNotRecoveredDuringAPause(t *testing.T) {
 		p := d.Run("--recover")
 		p.AwaitState("paused")
 		p.AwaitOutput("stalled: the slot is lost")
-		awaitText(d.T, p, "/", "Halted: the slot is lost", "<code>walferry recover</code>", "paused since")
-		d.AwaitDo(1, "status", "the slot is lost", "walferry recover")
+		awaitText(d.T, p, "/", "Halted: the slot is lost", "<code>walferry repair</code>", "paused since")
+		d.AwaitDo(1, "status", "the slot is lost", "walferry repair")
 		if got := len(d.payloads()); got != 0 {
 			d.T.Errorf("got %d events during the pause", got)
 		}

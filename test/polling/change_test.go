@@ -115,8 +115,9 @@ func TestAnotherStoreDoesNotLeaveLettersBehind(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := to(withLetters(toJetStream(site.New(t)), byStatus).Site).configure(parking + byStatus.keys)
+			advice := map[string]string{"of another kind": "--accept-gap", "with the same names": "walferry repair"}[name]
 			for _, command := range []string{"init", "run", pruneAll, "drop --yes"} {
-				w.Do(exitGap, command, "dead letters", "--accept-gap")
+				w.Do(exitGap, command, "dead letters", advice)
 			}
 			w.Do(0, "init --accept-gap")
 			w.pruneUntil("1 2 3")

@@ -37,7 +37,7 @@ func TestLostCommitsAreNoticed(t *testing.T) {
 
 	w.DSN, w.dsn = standby.DSN(w.Name), standby.DSN(w.Name)
 	w.Exec(insert(4))
-	w.configure(bySnapshot.keys).Do(exitGap, "run", "older than its witness", "--accept-gap")
+	w.configure(bySnapshot.keys).Do(exitGap, "run", "older than its witness", "walferry repair")
 	w.Do(1, "doctor", "older than its witness")
 	p = w.run("--accept-gap")
 	w.expect("1 2 3 2 4")
@@ -66,7 +66,7 @@ func TestMoveToAnotherClusterIsNoticed(t *testing.T) {
 		w.Exec("INSERT INTO "+table+" SELECT * FROM json_populate_recordset(NULL::"+table+", $1)", old.Query("SELECT json_agg(t) FROM "+table+" t"))
 	}
 	w.Exec("SELECT setval('outbox_seq_seq', 3); ALTER TABLE outbox ENABLE TRIGGER walferry_xid; BEGIN; SAVEPOINT a;" + insert(4) + "COMMIT")
-	w.Do(exitGap, "run", "moved to another cluster", "walferry init --accept-gap")
+	w.Do(exitGap, "run", "moved to another cluster", "walferry repair")
 	w.Do(exitGap, "init", "moved to another cluster")
 	w.Do(0, "init --accept-gap", "3 rows of table")
 	w.run()

@@ -71,7 +71,7 @@ func lostSlot(c *cell) {
 	bridge.Stop()
 	c.Write("a2", "c1", "a3")
 	c.dropSlots()
-	c.Do(exitGap, "run", "walferry recover")
+	c.Do(exitGap, "run", "walferry repair")
 	c.Do(0, "recover --dry-run")
 	c.Expect("a1 b1")
 	if said := c.Do(0, "recover", "the first is"); !c.isKafka && strings.Contains(said, "partition") {

@@ -77,7 +77,7 @@ func Lost(invalidated bool) Judgement {
 	}
 	return Judgement{
 		Verdict: Stalled, Side: Postgres, SlotLost: true, Reason: "the slot is lost: " + why,
-		Cure: "`walferry recover` publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then",
+		Cure: "`walferry repair` publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then",
 	}
 }
 

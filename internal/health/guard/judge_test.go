@@ -267,7 +267,7 @@ func TestALostSlotComesFirst(t *testing.T) {
 		var log bytes.Buffer
 		r := watch(0, func(_ int, s *Sample) { s.Own, s.Slot.Active, s.Slot.WALStatus = own, false, "lost" })[0]
 		(&journal{log: zerolog.New(&log)}).note(&r, time.Now())
-		if !r.Progress.Lost() || !strings.Contains(log.String(), "the slot is lost") || !strings.Contains(log.String(), "walferry recover") {
+		if !r.Progress.Lost() || !strings.Contains(log.String(), "the slot is lost") || !strings.Contains(log.String(), "walferry repair") {
 			t.Errorf("%+v: got %+v, and the log %s", own, r.Progress, &log)
 		}
 	}

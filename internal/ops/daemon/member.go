@@ -12,6 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/instance"
 	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/repair"
 )
 
 // member is the bridge of one database, with the configuration that it was made from.
@@ -82,7 +83,7 @@ func (d *Daemon) runBridge(ctx context.Context, m *member) error {
 	}
 	o := recovery.Options{DB: d.open(m)}
 	o.Say = func(line string) { o.Log.Info().Msg(line) }
-	return recovery.RunBridge(ctx, m.bridge, o)
+	return repair.RunBridge(ctx, m.bridge, o)
 }
 
 func (m *member) status() bridge.Status {

@@ -34,7 +34,7 @@ func (r *run) obstacle(ctx context.Context) string {
 	case err == nil, errors.Is(err, state.ErrNone):
 		return ""
 	case gap, lost:
-		return "there is a gap, so it may never come without `walferry recover`: " + err.Error()
+		return "there is a gap, so it may never come without `walferry repair`: " + err.Error()
 	}
 	if e, ok := errors.AsType[source.Classified](err); ok {
 		if class, hint := e.Class(); class == source.Gap {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,10 +30,8 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	o.From = cmp.Or(o.From, current.GapName())
 	r.tell("the events that the slot still has may be older, so they are published first. If this command does not finish, "+
 		"continue with `walferry recover --from %s`", o.From)
-	draining := bridge.Options{Options: wiring.OptionsOf(o.Settings), Until: r.slot.ServerLSN}
-	draining.AcceptGap = true
-	if e, ok := errors.AsType[*bridge.Error](bridge.New(draining).Run(ctx)); ok {
-		return nil, e.Err
+	if ended := drain(ctx, o, r.slot.ServerLSN, false); ended != nil {
+		return nil, ended.Err
 	}
 	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
 		waiting, cancel := context.WithTimeout(ctx, time.Minute)
@@ -46,7 +44,16 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 	}
 	report, err := (&recovery{Options: o, drained: true}).run(ctx)
 	if err == nil && r.gap {
-		err = state.Put(ctx, o.Store, checkpoint.SavedKey(o.CheckpointKey(), current.GapName()), nil)
+		err = ForgetGap(ctx, o, current.GapName())
 	}
 	return report, err
+}
+
+// drain runs a bridge that accepts a gap, and publishes what the slot has up to an LSN. It returns why that has ended early, or nil.
+func drain(ctx context.Context, o Options, until event.LSN, adopt bool) *bridge.Error {
+	draining := bridge.Options{Options: wiring.OptionsOf(o.Settings), Until: until}
+	draining.AcceptGap = true
+	draining.AdoptSlot = adopt
+	ended, _ := errors.AsType[*bridge.Error](bridge.New(draining).Run(ctx))
+	return ended
 }

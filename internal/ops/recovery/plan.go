@@ -131,7 +131,7 @@ func (r *recovery) planBackfill(current *checkpoint.Checkpoint) error {
 	switch {
 	case moved != nil && !r.AcceptGap:
 		return moved
-	case r.slot != nil && moved == nil:
+	case r.slot != nil && moved == nil && !r.restart:
 		return SlotExists(r.Database.Slot)
 	case r.slot != nil && !r.lost: // keep the slot: pg_upgrade copied it, or it was created before the rows were written
 		r.kept = &checkpoint.Resume{From: replication.Progress{Flushed: r.slot.ConfirmedFlush}}
@@ -208,6 +208,9 @@ func (r *recovery) count(ctx context.Context) error {
 		}
 		r.report.Candidates += n
 		r.notef("checked %d row{|s} of %s.%s, ordered %s", n, q.Table.Schema, q.Table.Name, r.snapshot.Order(q))
+	}
+	if r.Bounded && r.bound.since == 0 && r.report.Candidates > 0 {
+		return ErrUnbounded
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/ops"
@@ -36,6 +37,8 @@ type Options struct {
 	From string
 	// Where, if set, is an SQL condition. A backfill publishes only the rows that meet it, and records the others as left out.
 	Where string
+	// Bounded makes it an ErrUnbounded if there are rows, and the checkpoint does not tell which of them were published.
+	Bounded bool
 	// DryRun only reports what would be done.
 	DryRun bool
 	// Say is called with each line of text for the user.
@@ -85,6 +88,7 @@ func Backfill(ctx context.Context, o Options) (*Report, error) {
 type recovery struct {
 	Options
 	backfill bool
+	restart  bool // see Restart
 
 	transaction *table.Transaction // if not nil, only the rows of this transaction are recovered
 	primary     replication.Server
@@ -234,15 +238,15 @@ func (r *recovery) inspect(ctx context.Context) error {
 		return err
 	}
 	server := r.primary
+	if err := r.readSlot(ctx, server.Database); err != nil { // first, because the slot may be that of another database
+		return err
+	}
 	if err := r.Resolve(ctx, r.conn); err != nil {
 		return err
 	}
 	_, published := r.Tables()
 	if r.publication, err = replication.CheckPublication(ctx, r.conn, r.Database.Publication, published); err != nil {
-		return err
-	}
-	if err := r.readSlot(ctx, server.Database); err != nil {
-		return err
+		return r.explainMissing(err)
 	}
 	if r.creator, err = replication.NewSlotCreator(ctx, cfg, server); err != nil {
 		return err
@@ -269,11 +273,11 @@ func (r *recovery) readSlot(ctx context.Context, database string) (err error) {
 	if err != nil {
 		return err
 	}
-	if r.slot.Active {
+	err = r.slot.Check(database)
+	if r.slot.Active && !match.Of[*hint.Error](err) {
 		return hint.Errorf("stop that process, and whatever restarts it",
 			"slot %q is in use by %s", r.Database.Slot, r.slot.Holder)
 	}
-	err = r.slot.Check(database)
 	if lost, ok := errors.AsType[*replication.SlotLostError](err); ok {
 		r.lost, r.reason = true, lost.Error()
 		return nil

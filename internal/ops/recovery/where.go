@@ -33,7 +33,7 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if n > 0 {
+		if n > 0 && !r.restart {
 			if err := r.showLeftOut(ctx, q); err != nil {
 				return err
 			}
@@ -44,7 +44,12 @@ func (r *recovery) leaveOut(ctx context.Context) error {
 	if total == 0 {
 		return nil
 	}
-	r.tell("the condition leaves out %d row{|s}. recover and repair will not publish {it|them}, and prune keeps {it|them} until `walferry settle --assume-delivered`", total)
+	chooser := "the condition"
+	if r.restart {
+		chooser = "--no-backfill"
+	}
+	r.tell("%s leaves out %d row{|s}. recover and repair will not publish {it|them}, and prune keeps {it|them} until `walferry settle --assume-delivered`",
+		chooser, total)
 	if !r.omission.ByContent() {
 		r.tell("more than %d rows are known only by their transactions: delete them before you update them, rewrite the table or move the database", delivery.MaxNamed)
 	}
@@ -95,7 +100,7 @@ func (r *recovery) checkEarlierOmission() error {
 // checkRelay looks for the work of a polling relay, if a backfill without a condition is about to publish rows. Records without an id cannot be
 // matched with rows. Other producers write such records too, so it fails only if a table also has a status.
 func (s *search) checkRelay(ctx context.Context) error {
-	if !s.backfill || s.Where != "" || s.report.Missing == 0 {
+	if !s.backfill || s.restart || s.Where != "" || s.report.Missing == 0 {
 		return nil
 	}
 	advice := ""

@@ -1,5 +1,7 @@
 // Package repair publishes the outbox rows that may be missing, on any broker: `walferry repair`. If the broker can be read back, package reconcile
 // looks for their records first. Otherwise a survey.Survey sends all rows that delivery.Decide leaves in doubt.
+//
+// If the bridge cannot start, Inspect finds out why, and Restore corrects that.
 package repair
 
 import (
@@ -29,8 +31,9 @@ type Result struct {
 	Database string `json:"database"` // the name of the database in the configuration
 	DryRun   bool   `json:"dry_run"`  // nothing was published
 	survey.Plan
-	Published int64 `json:"published"` // rows that the broker has acknowledged
-	Remaining int64 `json:"remaining"` // at least so many rows are still unsent or in doubt, apart from open dead letters
+	Restored  string `json:"restored,omitempty"` // why walferry could not start, if the repair has corrected that, or would
+	Published int64  `json:"published"`          // rows that the broker has acknowledged
+	Remaining int64  `json:"remaining"`          // at least so many rows are still unsent or in doubt, apart from open dead letters
 }
 
 // memory is how many bytes the comparison with the broker sorts in memory. The command may run beside a bridge, within its limit.

@@ -153,8 +153,7 @@ func (s *setup) checkPublication(ctx context.Context) (err error) {
 
 func (s *setup) ensureTable(ctx context.Context, t decode.Table, outbox config.Outbox) error {
 	name := database.Published(t).String()
-	exists, err := s.ask(ctx, "table "+name, `/* walferry:exists */ select exists(select from pg_catalog.pg_class
-		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1))`, t.Schema, t.Name)
+	exists, err := s.hasTable(ctx, database.Published(t))
 	switch {
 	case err != nil:
 		return err

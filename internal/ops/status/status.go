@@ -24,8 +24,10 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
+	"github.com/walferry/walferry/internal/ops/repair"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
 )
 
 // Report is what `walferry status` prints for a database.
@@ -113,12 +115,20 @@ func (r *Report) judge(ctx context.Context, v *View) {
 	}
 	obstacle, _ := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle))
 	note := v.haltedBefore(ctx, s.Free)
+	var damage *repair.Damage
+	if !r.Progress.Lost() && !unreachable(r.Database, err) {
+		damage = v.damage(ctx)
+	}
 	switch {
 	case r.Progress.Lost():
 	case v.Running != nil && v.Running.State.Halted():
 		r.Progress = monitor.Verdict(v.Running)
 	case obstacle != nil && obstacle.Class == bridge.Gap:
 		halted("there is a gap: "+s.Obstacle.Error(), obstacle.Hint)
+	case damage != nil && damage.Untraced:
+		r.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: finding.Line(damage.Cause), Cure: "`walferry init`"}
+	case damage != nil:
+		halted(finding.Line(damage.Cause), source.HowToRestore(errors.Is(damage.Cause, replication.ErrNoTable)))
 	case note != nil && !note.Unproven:
 		halted("event "+note.Position+" cannot be published: "+note.Reason, "`walferry dlq show`")
 		r.Errors = append(r.Errors, fmt.Sprintf("halted before event %s: `walferry dlq show`", note.Position))
@@ -143,6 +153,26 @@ func (v *View) countLetters(ctx context.Context) *bridge.Undelivered {
 		}
 	}
 	return cmp.Or(v.Running, &bridge.Status{}).Undelivered
+}
+
+// damage makes the checks of a bridge that starts, unless an instance tells. It returns nil if they pass, or if the servers do not answer.
+func (v *View) damage(ctx context.Context) *repair.Damage {
+	if v.Running != nil || v.storeErr != nil || v.held() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
+	d, err := repair.Inspect(ctx, v.DB)
+	if err != nil { // the source has reported it
+		return nil
+	}
+	return d
+}
+
+// unreachable reports whether err, which may be nil, says that a server does not answer now.
+func unreachable(database string, err error) bool {
+	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(database, err))
+	return ok && explained.Class == bridge.Retry
 }
 
 // haltedBefore returns the stored note about the event that has halted an earlier `walferry run`, if the source is free and no instance tells.

@@ -223,7 +223,7 @@ func TestWithoutTimelineHistory(t *testing.T) {
 	refusing()
 
 	w.Exec("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", w.Prefix)
-	w.MustStop(bridge.Gap, "does not tell where it left timeline 1", "`walferry recover`")
+	w.MustStop(bridge.Gap, "does not tell where it left timeline 1", "`walferry repair`")
 	w.Commands().Recover().MustSend(t, missing)
 	want = world.Concat(want, missing, w.Order("k", "3"))
 	w.DrainAll()
@@ -264,7 +264,7 @@ func TestSlotLostByIdlingSaysSo(t *testing.T) {
 		}
 		return nil
 	})
-	said := w.MustStop(bridge.Lost, "nobody read it", "raise idle_replication_slot_timeout", "`walferry recover`").Err.Error()
+	said := w.MustStop(bridge.Lost, "nobody read it", "raise idle_replication_slot_timeout", "`walferry repair`").Err.Error()
 	if strings.Contains(said, "removed WAL") || strings.Contains(said, "max_slot_wal_keep_size") {
 		t.Errorf("it blames the size of the WAL: %s", said)
 	}

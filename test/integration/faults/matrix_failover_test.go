@@ -322,7 +322,7 @@ func promoteWithoutSlot(f *faultRun) {
 		missed := w.Order("k", `"in the gap"`)
 		_, stderr := w.bridge.Exit(exitGap)
 		f.recoveries = append(f.recoveries, time.Since(promoted))
-		mustSayAll(f.T, stderr, missing, "walferry recover", "walferry init --accept-gap")
+		mustSayAll(f.T, stderr, missing, "walferry repair", "walferry init --accept-gap")
 		refuses(w.World, exitGap, missing)
 		world.MustExit(f.T, exitGap, []string{"init", "--config", w.ConfigFile("")}, "the slot does not exist any more")
 		if n := w.Query("SELECT count(*)::text FROM pg_replication_slots"); n != "0" {

@@ -129,11 +129,11 @@ func TestRowsThatAppearAndStopTheBridge(t *testing.T) {
 	}{
 		"inheritance": {other + "ALTER TABLE a.other INHERIT a.outbox", "inherits from", 1},
 		"a swap": {
-			other + "DROP TABLE a.outbox; ALTER TABLE a.other RENAME TO outbox; ALTER PUBLICATION walferry ADD TABLE a.outbox", "walferry recover", 67,
+			other + "DROP TABLE a.outbox; ALTER TABLE a.other RENAME TO outbox; ALTER PUBLICATION walferry ADD TABLE a.outbox", "walferry repair", 67,
 		},
 		"out of the publication": {
 			"ALTER PUBLICATION walferry DROP TABLE a.outbox; INSERT INTO a.outbox VALUES (1, 'k', 1); ALTER PUBLICATION walferry ADD TABLE a.outbox",
-			"walferry recover", 67,
+			"walferry repair", 67,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestRowsThatAppearAndStopTheBridge(t *testing.T) {
 			if rows := d.Query("SELECT count(*)::text FROM a.outbox"); rows != "1" {
 				t.Errorf("the table has %s rows, want 1", rows)
 			}
-			if c.says == "walferry recover" {
+			if c.says == "walferry repair" {
 				d.Do(0, "recover")
 				d.MustHave("1")
 			}

@@ -129,7 +129,7 @@ func TestPruneKeepsTheRowsOfAGap(t *testing.T) {
 	w := world.New(t, world.Newest(t), nil)
 	w.Exec(insertWithID(uuidOf(8, 7), "missing"))
 	w.Exec("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", w.Prefix)
-	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Gap, "walferry recover")
+	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Gap, "walferry repair")
 	w.Commands().Accept(false)
 	world.MustSay(t, world.AsError(t, prune.Run(t.Context(), w.Commands().PruneOptions())), bridge.Fatal, "walferry recover --from gap-", "checkpoint forget")
 	world.WithoutCheckpoints(w.Cfg)

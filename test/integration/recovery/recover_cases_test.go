@@ -191,7 +191,7 @@ func TestRecoverWhatAPublicationHasLeftOut(t *testing.T) {
 	w.Exec("ALTER PUBLICATION walferry DROP TABLE outbox")
 	missing := w.Order("k", "2")
 	w.Exec("ALTER PUBLICATION walferry ADD TABLE outbox")
-	w.MustStop(bridge.Gap, "walferry recover")
+	w.MustStop(bridge.Gap, "walferry repair")
 	r := w.Commands().Recover()
 	r.MustSend(t, missing)
 	r.MustSay(t, "every row is a candidate", "taken out of the publication", "from the beginning")
@@ -402,7 +402,7 @@ func TestRecoverCommand(t *testing.T) {
 	want := world.Concat(w.Order("k", "2"), w.Order("k2", "3"))
 	w.Postgres().DropOwnSlot()
 	path, report := w.ConfigFile(""), filepath.Join(t.TempDir(), "report")
-	world.MustExit(t, 67, []string{"run", "--config", path}, "walferry recover")
+	world.MustExit(t, 67, []string{"run", "--config", path}, "walferry repair")
 	slots := func() string {
 		return w.Query("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()")
 	}
@@ -507,7 +507,7 @@ func TestRecoverAfterAPromotionThatLosesWAL(t *testing.T) {
 	}
 	w.Postgres().Reconnect()
 	missing := world.Concat(w.Order("k", `"new"`), w.Order("k", `"new"`))
-	w.MustStop(bridge.Gap, "walferry recover")
+	w.MustStop(bridge.Gap, "walferry repair")
 	rec := w.Commands().Recover()
 	rec.MustSend(t, missing)
 	if said := strings.Join(rec.Said, "\n"); strings.Contains(said, "by the checkpoint at") {

@@ -34,7 +34,7 @@ func TestRecoverADroppedSlot(t *testing.T) {
 		w.Exec(fmt.Sprintf(insertOrder, world.NumberedID(99), 99))
 		w.Exec("DELETE FROM outbox WHERE id = $1", world.NumberedID(99))
 		w.Postgres().DropOwnSlot()
-		w.MustStop(bridge.Gap, "does not exist any more", "walferry recover")
+		w.MustStop(bridge.Gap, "does not exist any more", "walferry repair")
 		dry, err := w.Commands().Recovering(t.Context(), recovery.Run, func(o *recovery.Options) { o.DryRun = true })
 		if err != nil || dry.Missing != 3 || len(dry.SentIDs) != 0 {
 			t.Errorf("dry run: %+v, %v", dry, err)
@@ -120,7 +120,7 @@ func TestRecoverALostSlot(t *testing.T) {
 			w.DrainAll()
 			missing := w.Order("k", "2")
 			w.Postgres().LoseSlot()
-			w.MustStop(bridge.Lost, "walferry recover")
+			w.MustStop(bridge.Lost, "walferry repair")
 			r := w.Commands().Recover()
 			r.MustSend(t, missing)
 			r.MustSay(t, "is lost", "dropped the lost slot")

@@ -27,7 +27,7 @@ func TestSlotIsLost(t *testing.T) {
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
 			pg := forgetfulPostgres(t, version)
-			says := []string{"is lost", "walferry recover", "max_slot_wal_keep_size"}
+			says := []string{"is lost", "walferry repair", "max_slot_wal_keep_size"}
 			t.Run("while running", func(t *testing.T) {
 				w := world.New(t, pg.DSN("postgres"), nil)
 				w.Exec("CREATE TABLE filler (id int, filler text)")
@@ -64,7 +64,7 @@ func TestSlotIsLost(t *testing.T) {
 
 				config := w.ConfigFile(world.FreeAddr(t))
 				_, stderr := world.Walferry(t, "run", "--config", config).Exit(66)
-				if n := strings.Count(stderr, "is lost"); n != 2 || !strings.Contains(stderr, "walferry recover") {
+				if n := strings.Count(stderr, "is lost"); n != 2 || !strings.Contains(stderr, "walferry repair") {
 					t.Errorf("%d lines say that the slot is lost, want one of the log and one at the end, with the hint:\n%s", n, stderr)
 				}
 				stdout, stderr := world.Walferry(t, "status", "--json", "--config", config).Exit(1)

@@ -76,7 +76,7 @@ func TestRecoverKeepsNoSlotThatCannotBeRead(t *testing.T) {
 		w.Exec("DROP PUBLICATION walferry")
 		want := w.Order("k", "1")
 		_, err := w.Commands().TryInit(false)
-		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "walferry recover")
+		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "walferry repair")
 		_, err = w.Commands().Recovering(t.Context(), recovery.Run, nil)
 		world.MustSay(t, world.AsError(t, err), bridge.Fatal, unreadableSlot, "pg_drop_replication_slot")
 		w.Postgres().DropOwnSlot()

@@ -158,7 +158,7 @@ func TestPublicationWasAwayForAWhile(t *testing.T) {
 		w.Exec("CREATE PUBLICATION walferry FOR TABLE outbox")
 		w.Order("k", "3")
 		for range 2 {
-			w.MustStop(bridge.Fatal, "publication", "walferry recover")
+			w.MustStop(bridge.Fatal, "publication", "walferry repair")
 			if confirmed := w.Postgres().Confirmed(); confirmed < before {
 				t.Errorf("%s is confirmed, %s was before", confirmed, before)
 			}

@@ -132,11 +132,11 @@ func TestBrokersWithoutTransactionsAndCompaction(t *testing.T) {
 
 	k.Insert("k", "2")
 	k.Exec("SELECT pg_replication_slot_advance($1, $2)", k.Prefix, k.Postgres().WALEnd())
-	k.Ends("run", 67, "walferry recover")
+	k.Ends("run", 67, "walferry repair")
 	k.Ends("recover", 0)
 	k.Insert("k", "3")
 	k.Postgres().DropSlot(k.Prefix)
-	k.Ends("run", 67, "walferry recover")
+	k.Ends("run", 67, "walferry repair")
 	k.Ends("recover", 0)
 	k.AwaitValues("1 2 3")
 

@@ -43,7 +43,7 @@ func TestFileNoticesAndRecoversAGap(t *testing.T) {
 			f.Insert("k", "1")
 			f.Insert("k", "2")
 			f.Exec(lose, f.Prefix)
-			f.ends("run", 67, "walferry recover")
+			f.ends("run", 67, "walferry repair")
 			f.ends("recover", 0, "schema walferry_state")
 			f.Insert("k", "3")
 			f.catchUp()

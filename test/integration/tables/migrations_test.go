@@ -74,7 +74,7 @@ func TestTheStepsOfMigrations(t *testing.T) {
 				d.Exec("ALTER TABLE " + entry.Table + " ADD IF NOT EXISTS type text")
 				eventIn(d, entry.Table, entry.Columns[decode.RolePayload], "3")
 				if command, ok := strings.CutPrefix(block("sh"), "walferry "); ok {
-					d.Drain(67, "replaced", "walferry recover")
+					d.Drain(67, "replaced", "walferry repair")
 					d.Do(0, command)
 				}
 				d.Drain(0)
@@ -267,7 +267,7 @@ func TestADeadLetterWithoutARow(t *testing.T) {
 	d.Stream()
 	d.Do(0, "reconcile", "1 open dead letter has no row")
 	d.LoseTheSlot()
-	d.Do(1, "reconcile", "`walferry recover`")
+	d.Do(1, "reconcile", "`walferry repair`")
 }
 
 func TestABackfillLeavesOutTheNewerValueOfAKey(t *testing.T) {

@@ -213,10 +213,11 @@ func (d *Database) LettersGap(r *Record, values state.Values) *GapError {
 		reason += ", and this configuration has " + cmp.Or(d.Letters, "no place for them")
 	case r.Witnessed && d.Store != nil && values != nil && d.witness(values).Record == "":
 		reason += ", but " + d.Store.Place() + " knows nothing of this database: it is on another server, or was deleted"
+		return &GapError{Reason: reason, doubts: true, Hint: "if the address is wrong, correct it. Otherwise " + source.HowToRestore(false)}
 	default:
 		return nil
 	}
-	return &GapError{Reason: reason, doubts: true, Hint: "with the former configuration, retry or discard the open dead letters. With this one, " + acceptGap +
+	return &GapError{Reason: reason, Configured: true, doubts: true, Hint: "with the former configuration, retry or discard the open dead letters. With this one, " + acceptGap +
 		". `walferry prune` keeps all rows after that, until `walferry repair` or `walferry settle --assume-delivered`"}
 }
 

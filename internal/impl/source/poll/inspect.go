@@ -122,14 +122,18 @@ func (t *Table) refresh(ctx context.Context, conn *pgx.Conn) error {
 	case err != nil:
 		return err
 	case !exists:
-		return hint.Errorf("`walferry init` creates it; or correct outbox.table", "table %s does not exist", t.SQLName())
+		return &hint.Error{Hint: "`walferry init` creates it; or correct outbox.table", Reason: "table " + t.SQLName() + " does not exist", Err: replication.ErrNoTable}
 	}
 	if err := t.Fits(); err != nil {
 		return err
 	}
 	if !t.Progress.Marks() && !t.Stamped {
-		return hint.Errorf("`walferry init` creates it, or: "+strings.ReplaceAll(t.DDL().StampSQL(), "\n", " "),
-			"table %s has no enabled trigger %s: a row that is inserted with an old value in %s would never be published", t.SQLName(), stampTrigger, t.Progress.Column)
+		return &hint.Error{
+			Hint: "`walferry init` creates it, or: " + strings.ReplaceAll(t.DDL().StampSQL(), "\n", " "),
+			Reason: fmt.Sprintf("table %s has no enabled trigger %s: a row that is inserted with an old value in %s would never be published",
+				t.SQLName(), stampTrigger, t.Progress.Column),
+			Err: ErrNoTrigger,
+		}
 	}
 	return nil
 }

@@ -24,6 +24,9 @@ import (
 type GapError struct {
 	Reason, Hint string
 
+	// Configured says that a change of the configuration has caused the gap, and not damage to the database or the store.
+	Configured bool
+
 	doubts bool // once it is accepted, no row is known to be delivered
 }
 
@@ -105,16 +108,24 @@ func (d *Database) gaps(ctx context.Context, conn *pgx.Conn, r *Record, values s
 	if err != nil {
 		return nil, err
 	}
-	gaps := []*GapError{d.restoreGap(r, values), left, d.LettersGap(r, values)}
+	gaps := []*GapError{d.restoreGap(r, values), configured(left), d.LettersGap(r, values)}
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		gap, err := t.At(r.Places[t.Name()]).checkWay(ctx, conn)
 		if err = cmp.Or(err, d.checkShared(ctx, conn, t)); err != nil {
 			return nil, err
 		}
-		gaps = append(gaps, gap)
+		gaps = append(gaps, configured(gap))
 	}
 	return slices.DeleteFunc(gaps, func(gap *GapError) bool { return gap == nil }), nil
+}
+
+// configured sets Configured in a gap, which may be nil.
+func configured(gap *GapError) *GapError {
+	if gap != nil {
+		gap.Configured = true
+	}
+	return gap
 }
 
 // together returns one error for all gaps, because one flag accepts them all.
@@ -122,6 +133,7 @@ func together(gaps []*GapError) *GapError {
 	all := *gaps[0]
 	for _, gap := range gaps[1:] {
 		all.Reason, all.doubts = all.Reason+". Also, "+gap.Reason, all.doubts || gap.doubts
+		all.Configured = all.Configured || gap.Configured
 	}
 	return &all
 }
@@ -132,12 +144,12 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 		if t := &d.Tables[i]; t.At(r.Places[t.Name()]).moved() {
 			return &GapError{
 				Reason: "table " + t.SQLName() + " was restored, replaced or moved to another cluster since its progress was stored: its transaction IDs may mean something else",
-				Hint: ifCopy + "polling needs no `walferry recover`: `walferry init --accept-gap` keeps what is delivered and publishes the rest. " +
+				Hint: ifCopy + "`walferry repair` keeps what is delivered, and has the rest published or leaves it out. " +
 					"It needs UPDATE on the table, or --admin-dsn. Rows that were not copied are lost",
 			}
 		}
 	}
-	const accept = ifCopy + "polling needs no `walferry recover`: `walferry run --accept-gap` publishes all rows that this server has as not delivered. " +
+	const accept = ifCopy + "after `walferry repair`, walferry publishes all rows that this server has as not delivered. " +
 		"Consumers may have events that it has lost, and may see their ids again"
 	switch w := d.witness(values); {
 	case w.Record == "":

@@ -84,7 +84,7 @@ func (s Slot) read(ctx context.Context, conn *pgx.Conn, server replication.Serve
 	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
 	if errors.Is(err, replication.ErrNoSlot) {
 		if c, _, _ := s.checkpoint(ctx); c != nil {
-			return nil, hint.Errorf("it was dropped: `walferry recover` publishes what it has not sent, and makes a new one", "%v", err)
+			return nil, hint.Errorf("it was dropped: `walferry repair` publishes what it has not sent, and makes a new one", "%v", err)
 		}
 	}
 	if err != nil {

@@ -1,0 +1,100 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// ErrUnbounded is returned with Options.Bounded, before anything is published, if each row is a candidate.
+var ErrUnbounded = errors.New("every row is a candidate")
+
+// Restart is Backfill for a database that may have a slot and a checkpoint. It keeps a slot that is not lost, and ignores the checkpoint. If
+// leaveOut is true, it publishes no row, and records all as left out.
+func Restart(ctx context.Context, o Options, leaveOut bool) (*Report, error) {
+	o.AcceptGap = true
+	if leaveOut {
+		o.Where = noRow
+	}
+	report, err := (&recovery{Options: o, backfill: true, restart: true}).run(ctx)
+	return report, bridge.Explain(o.Database.Name, err)
+}
+
+// noRow is the condition of a Restart that leaves all rows out.
+const noRow = "false"
+
+// DropUnreadableSlot drops the slot if it has changes from before its publication was created. First it publishes the events before these changes,
+// because only the slot may have them. If it has accepted a gap for that, it returns the name of the saved checkpoint: see Options.From and ForgetGap.
+func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) {
+	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		slot, err := replication.ReadSlot(ctx, conn, o.Database.Slot)
+		if errors.Is(err, replication.ErrNoSlot) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		err = wal.CheckSlotAge(ctx, o.DB, true)
+		if errors.Is(err, wal.ErrUnchecked) { // so it is with a slot that is lost. The recovery reports any other cause
+			return nil
+		}
+		if !errors.Is(err, wal.ErrOlderSlot) {
+			return err
+		}
+		o.Say(err.Error() + ". It is replaced, after it has sent the events before these")
+		gap, err = salvage(ctx, o, slot)
+		if err != nil {
+			return err
+		}
+		replication.AwaitFree(ctx, conn, slot.Name)
+		if err := wal.DropSlot(ctx, conn, slot.Name); err != nil {
+			return fmt.Errorf("drop slot %q: %w", slot.Name, err)
+		}
+		return nil
+	})
+	return gap, err
+}
+
+// salvage runs a bridge up to the first change that the slot cannot send.
+func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string, err error) {
+	former, err := o.ReadCheckpoint(ctx)
+	if err != nil {
+		return "", err
+	}
+	ended := drain(ctx, o, slot.ServerLSN, former == nil)
+	if ended != nil && !strings.Contains(ended.Hint, replication.OlderThanPublication) {
+		return "", ended
+	}
+	if former == nil || ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	values, err := o.Store.Read(ctx)
+	if values[checkpoint.SavedKey(o.CheckpointKey(), former.GapName())] == nil {
+		return "", err
+	}
+	return former.GapName(), err
+}
+
+// ForgetGap deletes the checkpoint that was saved before a gap, once the rows of the gap are accounted for.
+func ForgetGap(ctx context.Context, o Options, name string) error {
+	return state.Put(ctx, o.Store, checkpoint.SavedKey(o.CheckpointKey(), name), nil)
+}
+
+// explainMissing names the command that does what `walferry init` does, and then recovers.
+func (r *recovery) explainMissing(err error) error {
+	if r.backfill || !wal.IsMissing(err) {
+		return err
+	}
+	return &hint.Error{Reason: err.Error(), Hint: source.HowToRestore(errors.Is(err, replication.ErrNoTable)), Err: err}
+}

@@ -1,0 +1,36 @@
+package repair
+
+import (
+	"context"
+	"slices"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/broker"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/lib/finding"
+)
+
+// RestoreBroker creates what the broker has lost, such as a stream. Call it before Run, which would wait for a bridge that cannot publish.
+func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
+	prepared, needsObjects := o.Broker.(broker.Prepared)
+	checked, canTell := o.Broker.(broker.Checked)
+	if !needsObjects || !canTell {
+		return nil
+	}
+	found := checked.Check(ctx, cfg, o.UsedTopics())
+	createdByInit := func(f finding.Finding) bool {
+		return f.Status == finding.Failure && slices.Equal(f.Cure, []string{"walferry init"})
+	}
+	i := slices.IndexFunc(found.List, createdByInit)
+	if i < 0 {
+		return nil
+	}
+	o.Say(found.List[i].Name + ": " + found.List[i].Found)
+	if o.DryRun {
+		return nil
+	}
+	if err := o.Agree(); err != nil {
+		return err
+	}
+	return bridge.Explain(o.Database.Name, prepared.Prepare(ctx, o.UsedTopics(), o.Say))
+}

@@ -1,0 +1,186 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/poll"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/setup"
+)
+
+// Choice is what a person wants for the present rows, if nothing tells which of them were delivered.
+type Choice int
+
+// The choices.
+const (
+	Undecided Choice = iota
+	Backfill
+	NoBackfill
+)
+
+// Restoration says how a deployment is restored, and who agrees to it.
+type Restoration struct {
+	recovery.Options
+	Timeout time.Duration // limits each step but the one that publishes rows
+	// Choose is called if each row is a candidate, and there are rows. why says that. It may return Undecided in a dry run.
+	Choose func(why string) (Choice, error)
+	// Agree is called before the first change. If it returns an error, nothing is changed.
+	Agree func() error
+}
+
+// Restore creates what a deployment lacks, as `walferry init` does, and closes its gap, as `walferry recover` does. It returns how many rows it
+// has published, or would. If it is interrupted, it can be run again. Errors of Choose and Agree are returned as they are, and others are *bridge.Error.
+func Restore(ctx context.Context, o Restoration, d *Damage) (rows int64, err error) {
+	o.Say("walferry cannot start: " + d.Cause.Error())
+	r := &restorer{Restoration: o, damage: d}
+	if o.Database.Polls() {
+		return 0, r.restorePolling(ctx)
+	}
+	report, err := r.restoreSlot(ctx)
+	if errors.Is(err, recovery.ErrUnbounded) {
+		d.Unbounded = true
+		report, err = r.restoreSlot(ctx)
+	}
+	switch {
+	case report == nil:
+		return 0, err
+	case o.DryRun:
+		return report.Missing, err
+	}
+	return report.Sent, err
+}
+
+type restorer struct {
+	Restoration
+	damage *Damage
+	choice Choice
+	agreed bool
+}
+
+func (r *restorer) explain(err error) error { return bridge.Explain(r.Database.Name, err) }
+
+// limited runs a step within the timeout.
+func (r *restorer) limited(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	return r.explain(step(ctx))
+}
+
+// ask gets the choice, if one is needed for these tables, and the agreement. It precedes all changes, so that a refusal leaves the same damage.
+func (r *restorer) ask(ctx context.Context, tables []config.Outbox) error {
+	if r.damage.Unbounded && r.choice == Undecided {
+		found, err := setup.WithRows(ctx, r.DB, tables)
+		if err != nil {
+			return r.explain(err)
+		}
+		if len(found) > 0 {
+			r.choice, err = r.Choose(strings.Join(found, "; ") + ", and nothing tells which of them were delivered")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if r.DryRun || r.agreed {
+		return nil
+	}
+	r.agreed = true
+	return r.Agree()
+}
+
+func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
+	d := r.damage
+	if d.hasSlot && d.Unbounded {
+		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows of that time are lost")
+	}
+	if err := r.ask(ctx, slices.Concat(r.Database.Outbox, r.Database.Patterns)); err != nil {
+		return nil, err
+	}
+	o := r.Options
+	o.Bounded = !d.Unbounded
+	if r.DryRun {
+		if wal.IsMissing(d.Cause) || d.Unbounded { // a recovery could not count the rows before the rest is restored
+			return nil, nil
+		}
+		return recovery.Run(ctx, o)
+	}
+	if err := r.limited(ctx, func(ctx context.Context) error { return setup.Objects(ctx, r.DB, r.Say) }); err != nil {
+		return nil, err
+	}
+	err := r.limited(ctx, func(ctx context.Context) (err error) {
+		o.From, err = recovery.DropUnreadableSlot(ctx, o)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var report *recovery.Report
+	switch {
+	case !d.continues, r.choice == NoBackfill:
+		report, err = recovery.Restart(ctx, o, r.choice == NoBackfill)
+	case d.gap:
+		report, err = recovery.Run(ctx, o)
+	}
+	if err == nil && o.From != "" {
+		err = r.explain(recovery.ForgetGap(ctx, o, o.From))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return report, r.limited(ctx, func(ctx context.Context) error { return setup.Finish(ctx, r.DB, r.Say) })
+}
+
+func (r *restorer) restorePolling(ctx context.Context) error {
+	hasMarks := func(t config.Outbox) bool { return t.Progress.Marks() }
+	unmarked := slices.DeleteFunc(slices.Clone(r.Database.Outbox), hasMarks) // a mark tells whether its row is delivered
+	if err := r.ask(ctx, unmarked); err != nil || r.DryRun {
+		return err
+	}
+	db := r.DB
+	db.AcceptGap = true
+	return r.limited(ctx, func(ctx context.Context) error {
+		skips := r.choice == NoBackfill
+		if skips {
+			err := db.WithSQL(ctx, func(conn *pgx.Conn) error { return poll.New(db).ForgetReplaced(ctx, conn) })
+			if err != nil && !errors.Is(err, poll.ErrNotSetUp) {
+				return fmt.Errorf("forget the progress of the former tables: %w", err)
+			}
+		}
+		if err := setup.Poll(ctx, db, skips, r.Say); err != nil {
+			return err
+		}
+		setup.Register(ctx, db, r.Say)
+		return nil
+	})
+}
+
+// Summary says what a call of Restore has done, and what comes next.
+func Summary(ctx context.Context, db database.DB, rows int64, dryRun bool) string {
+	if dryRun {
+		return cmp.Or(countIfAny("would publish %d row{|s}; ", rows), "would restore that; ") + "nothing was changed"
+	}
+	next := "start `walferry run`, or reload it if it still runs"
+	if db.PeekPause(ctx) != nil {
+		next += ". The database is paused, so also run `walferry resume`"
+	}
+	return countIfAny("published %d row{|s}; ", rows) + next
+}
+
+func countIfAny(format string, n int64) string {
+	if n == 0 {
+		return ""
+	}
+	return plural.Sprintf(format, n)
+}

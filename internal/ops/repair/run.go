@@ -1,0 +1,87 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/ops/recovery"
+	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/replication"
+)
+
+// HowToChoose names the choice for rows of which nothing tells whether they were delivered.
+const HowToChoose = "`walferry repair --backfill` publishes them. If they are not for these consumers, as after a restore into staging, " +
+	"`walferry repair --no-backfill` leaves them out"
+
+const (
+	// resetTimeout limits each step of a restoration that nobody watches.
+	resetTimeout = time.Minute
+	// migrationPause is the time between two looks for a table that a migration has yet to create.
+	migrationPause = 2 * time.Second
+)
+
+// RunBridge is `walferry run --recover`. It recovers from gaps as recovery.RunBridge does. It also survives a reset of the database, but only if
+// the outbox is empty: otherwise a person must choose what becomes of the rows.
+func RunBridge(ctx context.Context, b *bridge.Bridge, o recovery.Options) error {
+	for {
+		err := recovery.RunBridge(ctx, b, o)
+		ended, ok := errors.AsType[*bridge.Error](err)
+		if !ok || ended.Class == bridge.Poison {
+			return err
+		}
+		if err := afterReset(ctx, o, ended); err != nil && ctx.Err() == nil {
+			return err
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+	}
+}
+
+// afterReset restores the deployment of a bridge that has ended. It returns nil if the bridge may run again.
+func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) error {
+	d, err := awaitTables(ctx, o)
+	if d == nil || err != nil || !d.Unbounded {
+		return ended
+	}
+	_, err = Restore(ctx, Restoration{
+		Options: o,
+		Timeout: resetTimeout,
+		Choose: func(why string) (Choice, error) {
+			return Undecided, &bridge.Error{Database: ended.Database, Class: ended.Class, Err: ended.Err, Hint: why + ". " + HowToChoose}
+		},
+		Agree: func() error { return nil },
+	}, d)
+	if err == nil {
+		return nil
+	}
+	if left, failed := Inspect(ctx, o.DB); left == nil && failed == nil { // another instance was faster
+		return nil
+	}
+	return err
+}
+
+// awaitTables is Inspect, but waits for the application's migration to create the tables that a reset has dropped. It returns nil if a table is
+// missing and nothing shows a reset.
+func awaitTables(ctx context.Context, o recovery.Options) (*Damage, error) {
+	for said := false; ctx.Err() == nil; wait.For(ctx, migrationPause) {
+		d, err := Inspect(ctx, o.DB)
+		if d == nil || err != nil {
+			return nil, err
+		}
+		err = setup.CheckTablesExist(ctx, o.DB)
+		switch {
+		case err == nil:
+			return d, nil
+		case !errors.Is(err, replication.ErrNoTable), d.Untraced, !d.Unbounded:
+			return nil, err
+		case !said:
+			o.Say(err.Error() + ": walferry waits for a migration to create it")
+			said = true
+		}
+	}
+	return nil, ctx.Err()
+}

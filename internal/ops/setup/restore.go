@@ -1,0 +1,85 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/replication"
+)
+
+// These are the parts of Run that `walferry repair` needs before and after it closes a gap.
+
+// Objects creates what a slot needs and is missing: the role, the broker's objects, the store, the tables and the publication.
+func Objects(ctx context.Context, o database.DB, did func(string)) error {
+	s := &setup{target: target{DB: o, did: did}}
+	defer s.close(ctx)
+	store := func(ctx context.Context) error {
+		if err := s.reachBroker(ctx, false); err != nil {
+			return err
+		}
+		return s.PrepareCheckpoints(ctx, s.server.SystemID, did)
+	}
+	return ops.Steps(ctx, s.connect, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, store, s.ensureTables, s.grantSelect)
+}
+
+// Finish is Run and Register for a database whose slot agrees with its checkpoint. It tells did only of the retention slot and the registration.
+func Finish(ctx context.Context, o database.DB, did func(string)) error {
+	s := &setup{target: target{DB: o, did: did}}
+	err := ops.Steps(ctx, s.connect, s.connectOwn, s.look, s.prepareUpkeep, s.endFailover, s.ensureRetention, s.prepareCatchUp)
+	s.close(ctx)
+	if err == nil {
+		Register(ctx, o, did)
+	}
+	return err
+}
+
+// WithRows returns a message for each of these tables that has rows, or may have. A pattern stands for the tables that match it.
+func WithRows(ctx context.Context, o database.DB, among []config.Outbox) (found []string, err error) {
+	s := &setup{target: target{DB: o}}
+	defer s.close(ctx)
+	if err := s.connectOwner(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.ResolveAll(ctx, s.owner); err != nil {
+		return nil, err
+	}
+	var tables []replication.Table
+	for _, q := range s.Queries() {
+		name := q.Table.Schema + "." + q.Table.Name
+		if slices.ContainsFunc(among, func(t config.Outbox) bool { return decode.Match(t.Table, name) }) {
+			tables = append(tables, database.Published(q.Table))
+		}
+	}
+	return s.withRows(ctx, tables)
+}
+
+// CheckTablesExist fails with replication.ErrNoTable if a table of the configuration is missing.
+func CheckTablesExist(ctx context.Context, o database.DB) error {
+	return o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		s := &target{DB: o, owner: conn}
+		for _, q := range o.Queries() {
+			t := database.Published(q.Table)
+			exists, err := s.hasTable(ctx, t)
+			if err != nil {
+				return err
+			}
+			if !exists {
+				return &hint.Error{Reason: fmt.Sprintf("table %s does not exist", t), Hint: "run the migration that creates it", Err: replication.ErrNoTable}
+			}
+		}
+		return nil
+	})
+}
+
+func (s *target) hasTable(ctx context.Context, t replication.Table) (bool, error) {
+	return s.ask(ctx, "table "+t.String(), `/* walferry:exists */ select exists(select from pg_catalog.pg_class
+		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1))`, t.Schema, t.Name)
+}
