@@ -58,6 +58,10 @@ databases:
         # `"*.outbox"` is the table outbox in every schema. See docs/guides/records.md. Required.
         table: public.outbox
 
+        # The application's migrations own the table: walferry never creates or drops it, and adds no index. `walferry config new
+        # --table` sets this. See docs/guides/schema.md.
+        external: false
+
         # The column that has each role. Only id and payload are needed, and "" means none. One column may have several roles.
         columns:
           # The event's id, which becomes the header id.
@@ -184,7 +188,7 @@ databases:
         debezium: {}
 
     # Transactional logical messages, from `pg_logical_emit_message(true, prefix, content)`. For several prefixes, write a list. All
-    # keys of an outbox table apply, except table, order_column, time_column, former_columns and bytea_key.
+    # keys of an outbox table apply, except table, external, order_column, time_column, former_columns and bytea_key.
     messages:
       # Messages with this prefix are events. * stands for any text, and "" turns messages off. Any database role can write
       # messages.

@@ -15,7 +15,7 @@ const (
 	oneReader   = "one_reader"
 )
 
-// catchesUp is the line of a database that `walferry config new` writes.
+// catchesUp is the line of a database that turns the catch-up on.
 const catchesUp = "    catch_up: auto\n"
 
 // catchingUp returns the experiments of the catch-up. A server logs a restart point every 15 s, and these backlogs are written faster than

@@ -20,12 +20,14 @@ func configNewCommand() *cobra.Command {
 		Short: "Write a short configuration file to start with",
 		Long: "Write a short configuration file. An existing file is not replaced. walferry.example.yaml describes all options.\n\n" +
 			"The file publishes the type of each event in the header eventType. It keeps 24 hours of WAL for replays, but at most about 1 GiB.\n\n" +
-			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. If walferry's role does not exist yet, " +
+			"If you already have an outbox table, pass --table: walferry inspects it and chooses the columns. " +
+			"The table is then external: your migrations create and index it, and walferry never does. If walferry's role does not exist yet, " +
 			"add --admin-dsn.\n\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
 		Example: "  walferry config new --dsn postgres://walferry@db/shop --brokers kafka:9092\n" +
 			"  walferry config new --dsn \"$DSN\" --table public.events\n" +
 			"  walferry config new --dsn \"$DSN\" --sink nats --url nats://127.0.0.1:4222\n" +
+			"  walferry config new --dsn \"$DSN\" --sink file\n" +
 			"  walferry config new --dsn \"$DSN\" --source poll --table outbox_events\n" +
 			"  walferry config new --dsn 'postgres://walferry:${PASSWORD}@db/shop' --config -",
 		Args: noArgs,
@@ -35,8 +37,8 @@ func configNewCommand() *cobra.Command {
 	table := cmd.Flags().String("table", "", "outbox `table` that exists, as schema.table")
 	topic := cmd.Flags().String("topic", "", "`topic` of the events, which may have columns such as {type}")
 	brokers := cmd.Flags().String("brokers", "", "brokers of Kafka, as `host:port`, with commas between them")
-	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq or webhook")
-	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook")
+	sink := cmd.Flags().String("sink", "kafka", "`broker` that gets the events: kafka, nats, rabbitmq, webhook or file")
+	url := cmd.Flags().String("url", "", "`URL` of the server, with --sink nats, rabbitmq or webhook; with --sink file, a path or - (default events.ndjson)")
 	source, timeout := sourceFlags(cmd), timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		given := starter.Flags{DSN: *dsn, Brokers: *brokers, Table: *table, Topic: *topic, URL: *url}
@@ -60,6 +62,7 @@ func configNewCommand() *cobra.Command {
 			return err
 		}
 		file.NameAfter(cfg.Databases[0])
+		file.Succeed(os.LookupEnv)
 		if cmd.Flags().Changed("table") {
 			cfg.Databases[0].Name = file.Name
 			o := options(cfg, cfg.Databases[0])

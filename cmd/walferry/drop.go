@@ -28,7 +28,7 @@ func dropCommand() *cobra.Command {
 		Args: noArgs,
 	}
 	path, name, admin := configFlag(cmd), databaseFlag(cmd), adminFlags(cmd)
-	tables := cmd.Flags().Bool("tables", false, "also drop the outbox tables, with their rows, and dead letters that are kept in Postgres")
+	tables := cmd.Flags().Bool("tables", false, "also drop the outbox tables that are not external, with their rows, and dead letters that are kept in Postgres")
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	timeout := timeoutFlag(cmd, time.Minute)
 	runWithTranscript(cmd, func(t *transcript, _ []string) error {

@@ -50,6 +50,23 @@ func TestTheDefaultFileIsUsedIfItExists(t *testing.T) {
 	walferry(t, "config", "validate").exits(0).says("walferry.yaml is valid: 1 database")
 }
 
+// A deployment without a file keeps its slot, after an upgrade and when it gets a file.
+func TestTheEnvironmentKeepsItsSlot(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("WALFERRY_DSN", "postgres://walferry@127.0.0.1:1/shop")
+	walferry(t, "config", "new", "-c", "-").exits(0).says("slot: walferry_shop")
+	t.Setenv("WALFERRY_BROKERS", "127.0.0.1:1")
+	cfg, err := readConfig(fromEnvironment)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if db := cfg.Databases[0]; db.Slot != "walferry" || !db.CatchesUp() {
+		t.Errorf("got the slot %s and catch_up: %s, want walferry and auto", db.Slot, db.CatchUp.Mode)
+	}
+	walferry(t, "config", "new", "-c", "-").exits(0).says("slot: walferry\n")
+	walferry(t, "config", "new", "-c", "-", "--dsn", "postgres://walferry@127.0.0.1:1/billing").exits(0).says("slot: walferry_billing")
+}
+
 func TestAConfigurationFromStandardInput(t *testing.T) {
 	file, err := os.Open(configFile(t, "", "a@127.0.0.1:1"))
 	if err != nil {

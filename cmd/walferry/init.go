@@ -23,11 +23,12 @@ import (
 )
 
 const initLong = "Create whatever is missing: the outbox tables, the publication, the replication slot and the first checkpoint. It is safe to run init " +
-	"again. `walferry drop` undoes it.\n\n" +
+	"again. `walferry drop` undoes it. A table with `external: true` is not created: run your migration first.\n\n" +
 	"There are three ways to get the necessary permissions:\n\n" +
 	"  - Pass --admin-dsn. The administrator creates the tables, the publication,\n" +
 	"    and walferry's role, which gets REPLICATION and SELECT on the tables.\n" +
-	"  - Run the SQL of --print in a migration, and then run init.\n" +
+	"  - Run the SQL of --print in a migration, and then run init. If the migration\n" +
+	"    may not create walferry's role, it warns, and init needs --admin-dsn.\n" +
 	"  - Use one role that owns the tables and has REPLICATION, such as a superuser.\n\n" +
 	"A new slot sends only rows that are written after it was created. If a table already has rows, choose --backfill to publish them first, " +
 	"or --no-backfill. In a terminal, walferry asks.\n\n" +

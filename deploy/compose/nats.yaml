@@ -4,7 +4,6 @@ databases:
     dsn: ${WALFERRY_DSN}
     slot: walferry_nats
     publication: walferry_nats
-    catch_up: auto
     audit: true
     outbox:
       - table: public.outbox

@@ -4,7 +4,6 @@ databases:
     dsn: ${WALFERRY_DSN}
     slot: walferry_rabbitmq
     publication: walferry_rabbitmq
-    catch_up: auto
     audit: true
     outbox:
       - table: public.outbox

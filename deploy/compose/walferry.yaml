@@ -4,7 +4,6 @@ databases:
     dsn: ${WALFERRY_DSN}
     slot: walferry
     publication: walferry
-    catch_up: auto
     audit: true
     outbox:
       - table: public.outbox

@@ -114,6 +114,8 @@ type Outbox struct {
 	// Table is schema.table, with the case that the catalog has. Required. Parsing removes the quotes of SQL, and adds "public." if there is no schema.
 	// In both parts, * stands for any text.
 	Table string `yaml:"table,required"`
+	// External says that the application's migrations own the table. walferry then never creates or drops it, and adds no index. Default false.
+	External bool `yaml:"external"`
 	Routing
 	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
 	// Only what queries the table uses it, such as polling and `walferry recover`. Default "": none.

@@ -76,7 +76,7 @@ func (d validator) state(c *Config) {
 	case c.State == State{}:
 	case c.State.Store == "":
 		d.errorf("state.store", "is required for the other keys of state to have an effect")
-	case c.Sink.File != "" && isStream(c.Sink.File):
+	case c.Sink.File != "" && IsStream(c.Sink.File):
 		d.errorf("state.store", "needs a sink.file that is the path of a regular file: "+
 			"a command such as `walferry recover` would print events to its own output, and count them as delivered")
 	case c.State.Elsewhere():
@@ -90,8 +90,8 @@ func (d validator) state(c *Config) {
 	}
 }
 
-// isStream reports whether a sink.file is an output of the process, a pipe or a device.
-func isStream(path string) bool {
+// IsStream reports whether a sink.file is an output of the process, a pipe or a device.
+func IsStream(path string) bool {
 	if dir := filepath.Dir(path); path == "-" || dir == "/dev" || dir == "/dev/fd" || strings.HasPrefix(dir, "/proc/") {
 		return true
 	}

@@ -40,6 +40,9 @@ type Settings struct {
 	source.Traits
 	// Resolved is how many entries Resolve has appended to Database.Outbox.
 	Resolved int
+	// MissingOrder has the tables whose order_column Resolve has cleared, because they lack config.OwnOrder. The value is true if there is a sign
+	// that the column was dropped.
+	MissingOrder map[string]bool
 }
 
 // ConnConfig returns the settings for connecting to the database.

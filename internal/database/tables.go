@@ -3,6 +3,7 @@ package database
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -72,17 +73,28 @@ func (o *Settings) resolveOrder(ctx context.Context, conn *pgx.Conn) error {
 	if indexes == nil {
 		return nil
 	}
-	rows, _ := conn.Query(ctx, `/* walferry:unordered */ select i from unnest($1::name[], $2::name[], $3::int[]) as w(schema, name, i)
+	type unordered struct {
+		Index   int
+		Dropped bool // of a dropped column, Postgres keeps only the size, which is 8 for a timestamp
+	}
+	rows, _ := conn.Query(ctx, `/* walferry:unordered */ select i,
+			exists (select from pg_catalog.pg_attribute where attrelid = c.oid and attisdropped and attlen = 8)
+		from unnest($1::name[], $2::name[], $3::int[]) as w(schema, name, i)
 		join pg_catalog.pg_namespace s on nspname = schema join pg_catalog.pg_class c on relnamespace = s.oid and relname = name
 		where not exists (select from pg_catalog.pg_attribute where attrelid = c.oid and attname = $4)`, schemas, names, indexes, config.OwnOrder)
-	lacking, err := pgx.CollectRows(rows, pgx.RowTo[int]) // it returns the error of Query
+	lacking, err := pgx.CollectRows(rows, pgx.RowToStructByPos[unordered]) // it returns the error of Query
 	if err != nil {
 		return fmt.Errorf("look up the order columns: %w", err)
 	}
-	o.Database.Outbox = slices.Clone(o.Database.Outbox) // copies of o share the array
-	for _, i := range lacking {
-		o.Database.Outbox[i].OrderColumn = ""
+	missing := map[string]bool{} // copies of o share the map and the array
+	maps.Copy(missing, o.MissingOrder)
+	o.Database.Outbox = slices.Clone(o.Database.Outbox)
+	for _, l := range lacking {
+		t := &o.Database.Outbox[l.Index]
+		t.OrderColumn = ""
+		missing[t.Table] = l.Dropped || t.External // `walferry config new --table` names only a column that it has seen
 	}
+	o.MissingOrder = missing
 	return nil
 }
 

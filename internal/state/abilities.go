@@ -11,8 +11,8 @@ import (
 
 // Tables is a Store that consists of SQL tables.
 type Tables interface {
-	// SQL returns a script that does what Prepare does. elsewhere is true if it is not for the database of the events.
-	SQL() (sql string, elsewhere bool, err error)
+	// SQL returns the statements that do what Prepare does. elsewhere is true if they are not for the database of the events.
+	SQL() (create, grant string, elsewhere bool, err error)
 	// Exist reports whether the tables were created.
 	Exist(ctx context.Context) (bool, error)
 	// Drop deletes the database's dead letters. If the tables then hold nothing, it drops them.

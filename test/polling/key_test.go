@@ -13,7 +13,7 @@ func (w *world) configNew(table, flags string, says ...string) string {
 	w.T.Helper()
 	p := w.Start(strings.Fields("config new --dsn " + w.DSN + " --topic " + w.Name + " --table " + table + " " + flags)...)
 	p.Exit(0, says...)
-	w.edit(`slot: walferry`, "slot: "+w.Name)
+	w.edit(`slot: \w+`, "slot: "+w.Name)
 	w.edit(`(?s)(    retain:.*)?kafka:.*`, strings.ReplaceAll(w.sink, "$NAME", w.Name)+"\nadmin: {listen: '$${SITE_ADMIN}'}\n")
 	return p.Output()
 }

@@ -73,7 +73,7 @@ func TestFindNamesAHaltWithoutReadingTheTable(t *testing.T) {
 func newWALConfig(c *cell) {
 	c.open()
 	text := c.Do(0, "config new --sink kafka -c - --dsn "+c.DSN+" --topic "+c.Name+".{aggregatetype}")
-	text, _, _ = strings.Cut(strings.Replace(text, "slot: walferry", "slot: $NAME", 1), "kafka:")
+	text, _, _ = strings.Cut(strings.Replace(text, "slot: walferry_", "slot: ", 1), "kafka:")
 	keys := c.Broker.Keys()
 	c.Configure(text + "sink: {" + keys.Sink + "}\n" + keys.Top)
 }
@@ -106,7 +106,7 @@ func TestANewConfigurationFitsAnOldTable(t *testing.T) {
 		newWALConfig(c)
 		c.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text NOT NULL, aggregateid text NOT NULL, type text NOT NULL, payload json)")
 		c.Do(0, "init", "note: no column gives the order of the rows in public.outbox")
-		c.Do(0, "doctor", "track_commit_timestamp")
+		c.Do(0, "doctor", "walferry_order is missing", "track_commit_timestamp")
 		c.dropSlots()
 		c.insert("outbox", uuid(1), "order", "a1")
 		c.Do(0, "recover", "by transaction ID")

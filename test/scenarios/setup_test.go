@@ -12,10 +12,13 @@ import (
 )
 
 func firstSteps(c *cell) {
-	if address := c.Broker.Address(); address == "" {
+	switch address := c.Broker.Address(); {
+	case c.name == toFile.name:
+		c.writeNewConfig("events") // where brokers.File reads
+	case address == "":
 		c.Do(exitUsage, "config new --sink "+c.name+" --dsn "+c.DSN, "--sink")
 		c.Use()
-	} else {
+	default:
 		ofBroker := c.Env
 		c.Env = append(c.Env, "WALFERRY_DSN="+c.DSN, "WALFERRY_BROKERS="+address)
 		c.Bare("config", "validate").Exit(0, "the environment is valid")
@@ -36,7 +39,7 @@ func firstSteps(c *cell) {
 	}
 }
 
-// writeNewConfig runs `config new`, and changes only what the tests on one machine cannot share: the slot and the admin port.
+// writeNewConfig runs `config new`, and changes only the admin port, and the slot's name to the one that the harness knows.
 func (c *cell) writeNewConfig(address string) {
 	flag := " --url "
 	if c.isKafka {
@@ -46,7 +49,7 @@ func (c *cell) writeNewConfig(address string) {
 	text, err := os.ReadFile(c.Path)
 	c.Check(err)
 	withoutAdmin, _, _ := strings.Cut(string(text), "admin:")
-	c.Configure(strings.Replace(withoutAdmin, "slot: walferry", "slot: $NAME", 1))
+	c.Configure(strings.Replace(withoutAdmin, "slot: walferry_", "slot: ", 1))
 }
 
 func withoutServers(c *cell) {

@@ -136,7 +136,11 @@ func (d *dropping) findTables(ctx context.Context) error {
 		d.did("the tables of " + pattern.Table + " stay: only tables that are named in outbox are dropped")
 	}
 	_, tables := d.Tables()
-	for _, t := range tables {
+	for i, t := range tables {
+		if d.Database.Outbox[i].External {
+			d.did("table " + t.String() + " stays, because outbox.external is set")
+			continue
+		}
 		switch owned, err := d.owns(ctx, t); {
 		case errors.Is(err, pgx.ErrNoRows):
 		case err != nil:

@@ -32,7 +32,7 @@ type pollSetup struct {
 func Poll(ctx context.Context, o database.DB, skipOlder bool, did func(string)) error {
 	s := &pollSetup{target{DB: o, did: did}, poll.New(o), skipOlder}
 	defer s.close(ctx)
-	err := ops.Steps(ctx, s.connect, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
+	err := ops.Steps(ctx, s.connect, s.checkMigrated, s.ensureAccess, s.ensureSchema, s.ensurePolledTables, s.warnOfTables, s.prepareUpkeep, s.begin, s.noteSuperuser)
 	return bridge.Explain(o.Database.Name, err)
 }
 
@@ -217,28 +217,28 @@ func do(body string) string {
 // polledSQL is the part of SQL for a database with source: poll.
 func polledSQL(db config.Database, conn *pgx.ConnConfig, several bool) string {
 	role, name := replication.QuoteIdentifier(conn.User), replication.QuoteIdentifier(conn.Database)
-	sql := fmt.Sprintf("-- Database %s: run this in database %s on %s, as the owner of the outbox tables, who may create roles and schemas.\n"+
-		"-- It may run again, and in the transaction of a migration tool. Then run `walferry init`.\n", db.Name, name, conn.Host)
+	sql := fmt.Sprintf("-- Database %s: run this in database %s on %s, or in a migration, as the owner of the outbox tables, who may create schemas.\n"+
+		"-- It may run again, and in a transaction. Then run `walferry init`.\n", db.Name, name, conn.Host)
 	if several {
 		sql += `\connect ` + name + "\n"
 	}
-	sql += "\n-- The role of walferry. Its password belongs in no migration. Set it in psql, which sends only a hash:  \\password " + role + "\n" +
-		do(fmt.Sprintf("IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s LOGIN; END IF;", replication.QuoteLiteral(conn.User), role)) +
-		"GRANT CONNECT ON DATABASE " + name + " TO " + role + ";\n"
-	if db.AWSIAM {
-		sql += "GRANT rds_iam TO " + role + ";\n"
-	}
-	sql += "\n-- The lease and the progress of polling.\n" + poll.SchemaSQL + poll.GrantSQL(conn.User) + "\n"
+	sql += "\n-- The role of walferry. Its password belongs in no migration. Set it in psql, which sends only a hash:  \\password " + role + "\n"
+	sql += roleSQL(db, conn.User)
+	sql += "\n-- The lease and the progress of polling.\n" + poll.SchemaSQL + optional(poll.GrantSQL(conn.User))
 	for i, q := range (database.Settings{Database: db}).Queries() {
 		t := &poll.Table{Query: q, Progress: db.Outbox[i].Progress}
-		sql += "\n" + polledTableSQL(t, db.Outbox[i], 140000)
+		if db.Outbox[i].External {
+			sql += "\n" + externalSQL(database.Published(q.Table)) + comment("Polling needs this index, unless the table has it:  "+t.DDL().IndexSQL(""))
+		} else {
+			sql += "\n" + polledTableSQL(t, db.Outbox[i], 140000)
+		}
 		if !t.Progress.Marks() {
 			sql += t.DDL().StampSQL() + "\n"
 		}
 		if db.Poll.Notify != "" {
 			sql += t.DDL().NotifySQL(db.Poll.Notify) + "\n"
 		}
-		sql += t.DDL().GrantSQL(conn.User) + "\n"
+		sql += optional(t.DDL().GrantSQL(conn.User))
 	}
 	return sql + "\n"
 }

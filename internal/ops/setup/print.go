@@ -23,25 +23,21 @@ import (
 var script = template.Must(template.New("").Funcs(template.FuncMap{
 	"literal": replication.QuoteLiteral, "identifier": replication.QuoteIdentifier,
 	"tableSQL": tableSQL, "lockSQL": lockSQL, "publicationSQL": publicationSQL, "addSQL": addSQL, "noteSQL": printedNoteSQL,
+	"roleSQL": roleSQL, "readSQL": readSQL, "optional": optional, "externalSQL": externalSQL,
 }).Parse(`{{$role := identifier .Conn.User}}{{$database := identifier .Conn.Database -}}
--- Database {{.Name}}: run this in database {{$database}} on {{.Conn.Host}}, as the owner of the outbox tables, who may create roles and publications.
--- It may run again, and in the transaction of a migration tool. Then run ` + "`walferry init`" + `: it creates the slot and the first checkpoint.
+-- Database {{.Name}}: run this in database {{$database}} on {{.Conn.Host}}, or in a migration, as the owner of the outbox tables, who may create publications.
+-- It may run again, and in a transaction. Then run ` + "`walferry init`" + `: it creates the slot and the first checkpoint.
 {{if .Several}}\connect {{$database}}
 {{end}}
 -- The role of walferry. REPLICATION can read everything in the cluster: let pg_hba.conf admit this role from walferry's hosts only.
 -- Its password belongs in no migration. Set it in psql, which sends only a hash:  \password {{$role}}
 -- On Amazon RDS, use instead:  CREATE ROLE {{$role}} LOGIN; GRANT rds_replication TO {{$role}};
-DO $walferry$ BEGIN
-  IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = {{literal .Conn.User}}) THEN
-    CREATE ROLE {{$role}} LOGIN REPLICATION;
-  END IF;
-END $walferry$;
-GRANT CONNECT ON DATABASE {{$database}} TO {{$role}};{{if .AWSIAM}}
-GRANT rds_iam TO {{$role}};{{end}}{{if eq .CatchUp.Mode "auto"}}
--- For catch_up, as a superuser, on Postgres 15 and later:  GRANT SET ON PARAMETER temp_file_limit TO {{$role}};{{end}}
-{{with .Tables}}
--- The default of {{(index (index . 0).Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
-{{range $i, $t := .}}{{tableSQL $t (index $.Outbox $i) 140000}};
+{{roleSQL .Database .Conn.User}}{{if eq .CatchUp.Mode "auto" -}}
+-- For catch_up, as a superuser, on Postgres 15 and later:  GRANT SET ON PARAMETER temp_file_limit TO {{$role}};
+{{end}}{{range $i, $t := .Tables}}{{$outbox := index $.Outbox $i}}
+{{if $outbox.External}}{{externalSQL (index $.Published $i)}}{{else -}}
+-- The default of {{(index $t.Columns 0).Name}} is a UUIDv7. On Postgres 18 and later, uuidv7() is the same and shorter.
+{{tableSQL $t $outbox 140000}};
 {{end}}{{end}}
 DO $walferry$
 DECLARE
@@ -67,8 +63,7 @@ END $walferry$;
 -- Let walferry read it, for a recovery:  GRANT USAGE ON SCHEMA ... TO {{$role}}; GRANT SELECT ON ... TO {{$role}};
 {{end}}{{with .Published}}
 -- The commands that read the tables need SELECT: repair, recover, find, replay --from-table and init --backfill.
-{{range .}}{{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO {{$role}}; {{end}}GRANT SELECT ON {{.}} TO {{$role}};
-{{end}}
+{{range .}}{{optional (readSQL . $role)}}{{end}}
 -- A service that writes events with a role of its own needs INSERT:
 {{range .}}-- {{if ne .Schema "public"}}GRANT USAGE ON SCHEMA {{identifier .Schema}} TO your_service; {{end}}GRANT INSERT ON {{.}} TO your_service;
 {{end}}{{end}}{{if (index .Messages 0).Prefix}}
@@ -81,7 +76,8 @@ END $walferry$;
 
 // SQL returns a script, for psql or a migration, that creates the same Postgres objects as Run except the slot. walferry's role gets
 // LOGIN, REPLICATION and SELECT on the tables, and with the option keep also DELETE.
-// The script is safe to rerun, even if some of the objects already exist.
+// The script is safe to rerun, even if some of the objects already exist. That of one database also runs in a database of another name, and as a
+// role that may not create roles.
 func SQL(databases []config.Database) (string, error) {
 	var b strings.Builder
 	for _, db := range databases {
@@ -96,7 +92,7 @@ func SQL(databases []config.Database) (string, error) {
 			return "", errors.New("database " + db.Name + ": the DSN has a control character in its user, database or host")
 		}
 		if db.Polls() {
-			b.WriteString(polledSQL(db, conn, len(databases) > 1) + upkeepSQL(db, conn.User) + readersSQL(db, conn.User))
+			b.WriteString(polledSQL(db, conn, len(databases) > 1) + upkeepSQL(db, conn.User) + readersSQL(db, conn))
 			continue
 		}
 		tables, published := database.Settings{Database: db}.Tables()
@@ -109,18 +105,28 @@ func SQL(databases []config.Database) (string, error) {
 		}{db, conn, len(databases) > 1, tables, published}); err != nil {
 			return "", err
 		}
-		b.WriteString(upkeepSQL(db, conn.User) + readersSQL(db, conn.User))
+		b.WriteString(upkeepSQL(db, conn.User) + readersSQL(db, conn))
 	}
 	return b.String(), nil
 }
 
-// readersSQL is the part of SQL that lets a role register as a reader of its tables.
-func readersSQL(db config.Database, role string) string {
+// readSQL lets a role, whose name is quoted, read a table.
+func readSQL(t replication.Table, role string) string {
+	if t.Schema == "public" {
+		return "GRANT SELECT ON " + t.String() + " TO " + role + ";"
+	}
+	return grantSQL("SELECT", t, role) + ";"
+}
+
+// readersSQL is the part of SQL that registers a database as a reader of its tables. A database of another name may have another slot, and an
+// entry that nobody uses would keep all rows there.
+func readersSQL(db config.Database, conn *pgx.ConnConfig) string {
 	if len(db.Outbox)+len(db.Patterns) == 0 {
 		return ""
 	}
+	register := "IF current_database() = " + replication.QuoteLiteral(conn.Database) + " THEN\n" + readers.RegisterSQL(&db) + "END IF;"
 	return "-- The readers of each outbox table. A row is deleted only when all of them have passed it.\n" +
-		readers.SchemaSQL + readers.GrantSQL(role) + "\n" + readers.RegisterSQL(&db) + "\n"
+		readers.SchemaSQL + optional(readers.GrantSQL(conn.User)) + optional(register) + "\n"
 }
 
 // StateSQL returns the script that follows that of SQL if the state is kept in tables, and else "".
@@ -150,10 +156,9 @@ func stateSQL(o database.DB) (string, error) {
 	if !ok {
 		return "", nil
 	}
-	sql, elsewhere, err := tables.SQL()
+	create, grant, elsewhere, err := tables.SQL()
 	if elsewhere {
-		return "-- If the role of state.dsn may not create a schema, run this in the database of state.dsn:\n-- " +
-			strings.NewReplacer("\n", "\n-- ", "\r", "\r-- ").Replace(strings.TrimSpace(sql)) + "\n", err
+		return comment("If the role of state.dsn may not create a schema, run this in the database of state.dsn:\n" + create + grant), err
 	}
-	return "-- Checkpoints and dead letters.\n" + sql, err
+	return "-- Checkpoints and dead letters.\n" + create + optional(grant), err
 }

@@ -11,6 +11,7 @@ import (
 )
 
 // checkSources fails before a table is created in the place of one that was renamed, or beside one that is spelled otherwise.
+// It also fails if an external table is missing.
 func (s *setup) checkSources(ctx context.Context) error {
 	unmatched, former, err := database.CheckSources(ctx, s.DB, s.owner, s.server.SystemID)
 	if err != nil {
@@ -22,12 +23,18 @@ func (s *setup) checkSources(ctx context.Context) error {
 	for _, t := range former {
 		s.did("warning: " + t.String() + ". If the slot has a row of it, `walferry run` stops there: see docs/guides/migrations.md")
 	}
-	return nil
+	return s.checkMigrated(ctx)
 }
+
+// checkMigrated fails if an external table is missing. It runs before anything is created, because a migration tool may expect an empty database.
+func (s *target) checkMigrated(ctx context.Context) error { return s.CheckMigrated(ctx, s.owner) }
 
 // checkNewTable fails if a table that is to be created cannot be what the user meant. Without a store, nothing remembers a table that was
 // renamed. So any table that the publication lists with the same columns may be that.
 func (s *target) checkNewTable(ctx context.Context, t replication.Table) error {
+	if err := s.checkMigrated(ctx); err != nil {
+		return err
+	}
 	if strings.Contains(t.Schema+t.Name, `"`) {
 		return hint.Errorf("in outbox, write the name without quotes", "table %s.%s does not exist, and would be created with the quotes in its name", t.Schema, t.Name)
 	}

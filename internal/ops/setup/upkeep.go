@@ -27,9 +27,9 @@ func grantSQL(rights string, t replication.Table, role string) string {
 }
 
 // ageIndexSQL returns a statement that creates the audit's index on the time column, unless there is one. It leaves a table alone that has ever had rows,
-// because it would block its writers. It returns "" if the audit needs no such index.
+// because it would block its writers. It returns "" if the audit needs no such index, or if the table is external.
 func ageIndexSQL(db config.Database, outbox config.Outbox, t replication.Table) string {
-	if !db.Audit || outbox.TimeColumn == "" {
+	if !db.Audit || outbox.TimeColumn == "" || outbox.External {
 		return ""
 	}
 	return do(fmt.Sprintf(`IF EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute ON attrelid = c.oid
@@ -48,7 +48,11 @@ func upkeepSQL(db config.Database, role string) (sql string) {
 	}
 	_, tables := database.Settings{Database: db}.Tables()
 	for i, t := range tables {
-		sql += grantSQL(rights, t, replication.QuoteIdentifier(role)) + ";\n" + ageIndexSQL(db, db.Outbox[i], t)
+		outbox := db.Outbox[i]
+		sql += optional(grantSQL(rights, t, replication.QuoteIdentifier(role))+";") + ageIndexSQL(db, outbox, t)
+		if db.Audit && outbox.External && outbox.TimeColumn != "" {
+			sql += comment(fmt.Sprintf("The audit needs this index, unless the table has it:  CREATE INDEX ON %s (%s);", t, replication.QuoteIdentifier(outbox.TimeColumn)))
+		}
 	}
 	return "-- The options audit and keep need " + rights + " on each outbox table.\n" + sql + "\n"
 }

@@ -20,8 +20,11 @@ var sinks = map[string]string{
 	"nats": "nats", "tls": "nats", "ws": "nats", "wss": "nats", "amqp": "rabbitmq", "amqps": "rabbitmq", "http": "webhook", "https": "webhook",
 }
 
-// FromEnvironment returns the configuration that `walferry config new` would write, with environment variables for its flags. So that
-// file can take its place later, with the same checkpoint.
+// environmentSlot is the slot of a configuration from the environment. Deployments of earlier versions have it.
+const environmentSlot = "walferry"
+
+// FromEnvironment returns about the configuration that `walferry config new` would write, with environment variables for its flags. That
+// file can take its place later, with the same checkpoint: see File.Succeed.
 func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 	if ref(env, brokersVariable) == "" {
 		return nil, fmt.Errorf("there is no walferry.yaml, and %s is set without WALFERRY_BROKERS (hint: set both, or write a file with `walferry config new`)", DSNVariable)
@@ -35,7 +38,7 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 	if referred := f.ChooseSecret(env); f.secret != "" && referred == nil { // no receiver would know a new one
 		return nil, errors.New(brokersVariable + " is the URL of a webhook, which needs " + secretVariable)
 	}
-	f.unaudited = true // an upgrade must not make such a deployment read its tables
+	f.fromEnvironment = true
 	cfg, err := config.Parse("the environment", []byte(f.YAML()), env)
 	if problems, ok := errors.AsType[config.Errors](err); ok { // nobody has seen the lines that they name
 		err = nil
@@ -47,7 +50,19 @@ func FromEnvironment(env func(string) (string, bool)) (*config.Config, error) {
 		return nil, err
 	}
 	f.NameAfter(cfg.Databases[0])
+	f.slot = environmentSlot
 	return config.Parse("the environment", []byte(f.YAML()), env)
+}
+
+// Succeed gives f the slot of the configuration in the environment, if there is one for the same database. A new slot would miss the events that
+// wait in that one, which would keep WAL for ever. Call NameAfter first.
+func (f *File) Succeed(env func(string) (string, bool)) {
+	if ref(env, DSNVariable) == "" {
+		return
+	}
+	if cfg, err := FromEnvironment(env); err == nil && cfg.Databases[0].Name == f.Name {
+		f.slot = environmentSlot
+	}
 }
 
 // ref returns a reference to a variable, or "" if that is empty.

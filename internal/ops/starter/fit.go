@@ -18,7 +18,6 @@ import (
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/setup"
 	"github.com/walferry/walferry/internal/ops/shape"
-	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -89,7 +88,7 @@ func (f *fitting) run(ctx context.Context) ([]Line, error) {
 	if f.Polls {
 		choose = f.chooseProgress
 	}
-	if err := ops.Steps(ctx, choose, f.review, f.chooseAudit); err != nil {
+	if err := ops.Steps(ctx, choose, f.review, f.chooseAudit, f.reviewServer); err != nil {
 		return nil, err
 	}
 	return f.report(), nil
@@ -181,23 +180,6 @@ func (f *fitting) review(ctx context.Context) error {
 			return item.Err
 		}
 		f.say(item.Label(), "%s", item.Sentence())
-	}
-	return err
-}
-
-// chooseAudit turns the audit off if the table does not allow one. Otherwise an alert would fire until the table is changed.
-func (f *fitting) chooseAudit(ctx context.Context) error {
-	if f.Progress.By == config.ByDelete {
-		return nil
-	}
-	t := decode.Table{Schema: f.table.Name.Schema, Name: f.table.Name.Name, Columns: decode.Columns{{Name: f.columns[decode.RoleID]}}}
-	if f.timeColumn != "" {
-		t.Columns = append(t.Columns, decode.Column{Name: f.timeColumn})
-	}
-	obstacle, err := audit.NewTable(t, f.timeColumn, nil, 0).Unfit(ctx, f.conn)
-	if obstacle != nil {
-		f.noAudit = obstacle.Reason
-		f.say("note", "the audit is off, because %s (hint: %s)", obstacle.Reason, obstacle.Hint)
 	}
 	return err
 }

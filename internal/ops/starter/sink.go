@@ -5,32 +5,61 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/config/input"
 )
 
 // exampleURLs has the brokers that are configured under sink.
 var exampleURLs = map[string]string{
 	"nats": "nats://127.0.0.1:4222", "rabbitmq": "amqp://guest:guest@127.0.0.1:5672/", "webhook": "http://127.0.0.1:8080/events",
+	"file": "events.ndjson",
 }
 
 // ChooseSink sets the broker by the flags --sink, --url and --brokers. An empty url selects an example.
 func (f *File) ChooseSink(sink, url string, brokersGiven bool) error {
-	sink, _ = input.Choice(sink, "kafka", "nats", "rabbitmq", "webhook")
+	sink, _ = input.Choice(sink, "kafka", "nats", "rabbitmq", "webhook", "file")
 	example, known := exampleURLs[sink]
 	switch {
 	case sink == "kafka" && url != "":
-		return errors.New("--url needs --sink nats, rabbitmq or webhook")
+		return errors.New("--url needs --sink nats, rabbitmq, webhook or file")
 	case sink == "kafka":
 	case !known:
-		return errors.New("--sink must be kafka, nats, rabbitmq or webhook")
+		return errors.New("--sink must be kafka, nats, rabbitmq, webhook or file")
 	case brokersGiven:
 		return errors.New("--sink " + sink + " takes --url, not --brokers")
 	default:
 		f.sink, f.url = sink, cmp.Or(url, example)
 	}
+	if f.sink == "file" {
+		return f.completePath()
+	}
 	return nil
 }
+
+// completePath makes the path of the sink absolute, so that commands in any directory write to the same file.
+func (f *File) completePath() error {
+	if strings.Contains(f.url, "://") {
+		return errors.New("--sink file takes a path in --url, or - for standard output")
+	}
+	beginsWithVariable := strings.HasPrefix(f.url, "${")
+	if f.url == "-" || beginsWithVariable || filepath.IsAbs(f.url) {
+		return nil
+	}
+	dir, err := os.Getwd()
+	if err != nil {
+		return fmt.Errorf("--url must be an absolute path: %w", err)
+	}
+	f.url = filepath.Join(literal(dir), f.url)
+	return nil
+}
+
+// stateless reports whether the sink allows no checkpoints, which the audit and replays need.
+func (f *File) stateless() bool { return f.sink == "file" && config.IsStream(f.url) }
 
 const secretVariable = "WALFERRY_WEBHOOK_SECRET"
 

@@ -19,14 +19,16 @@ type File struct {
 	Polls                            bool                   // source: poll
 	Progress                         config.ProgressOptions // what the user has said of it; Fit adds the rest
 
-	sink, url               string // "" for Kafka
+	slot                    string
+	sink, url               string // "" for Kafka; the url of a file is its path
 	secret                  string // signs requests
 	columns                 config.Columns
 	typeColumn              string // "" if the table has none
 	orderColumn, timeColumn string
 	nullKeys, byteaKey      bool
-	fitted                  bool // the columns are those of a table that exists
-	unaudited               bool
+	fitted                  bool   // the columns are those of a table that the application has created
+	fromEnvironment         bool   // it stands for WALFERRY_DSN and WALFERRY_BROKERS, whose meaning an upgrade must not change
+	noRetention             bool   // the server cannot keep WAL for replays
 	noAudit                 string // why the table cannot be audited
 }
 
@@ -36,19 +38,12 @@ func New(dsn, brokers, table, topic string) *File {
 		Name: "shop", DSN: cmp.Or(dsn, "postgres://walferry@127.0.0.1:5432/shop"), Brokers: cmp.Or(brokers, "127.0.0.1:9092"),
 		Table: cmp.Or(table, "public.outbox"), Topic: topic,
 	}
+	f.slot = slotOf(f.Name)
 	for role, c := range decode.DefaultColumns() {
 		f.columns[role] = c.Name
 	}
 	f.typeColumn = f.columns[decode.RoleType]
 	return f
-}
-
-// NameAfter sets f.Name from the name of the Postgres database that db connects to.
-func (f *File) NameAfter(db config.Database) {
-	if conn, err := db.ConnConfig(); err == nil { // config.Parse reports an invalid DSN
-		label := regexp.MustCompile(`[^a-z0-9_-]+`).ReplaceAllString(strings.ToLower(cmp.Or(conn.Database, conn.User, f.Name)), "-")
-		f.Name = label[:min(len(label), 63)]
-	}
 }
 
 const byAggregateType = "outbox.event.{aggregatetype}"
@@ -64,20 +59,11 @@ func (f *File) YAML() string {
 	b.WriteString("# walferry.example.yaml has every key, with its default and what it does.\ndatabases:\n")
 	line(2, "- name", f.Name)
 	line(4, "dsn", f.DSN)
-	source, retain := "    slot: walferry\n    publication: walferry\n    catch_up: auto # read a backlog faster than the stream can\n",
-		"    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n"
-	if f.Polls {
-		source, retain = "    source: poll\n", ""
-	}
-	switch {
-	case f.unaudited, f.Progress.By == config.ByDelete:
-	case f.noAudit != "":
-		source += "    audit: false # " + literal(quote.Text(f.noAudit)) + "\n"
-	default:
-		source += "    audit: true # check that each row of the outbox was sent\n"
-	}
-	b.WriteString(source + "    outbox:\n")
+	b.WriteString(f.sourceYAML() + f.auditYAML() + "    outbox:\n")
 	line(6, "- table", f.Table)
+	if f.fitted {
+		b.WriteString("        external: true # your migrations own the table: walferry does not create it, or add an index\n")
+	}
 	heading := "        columns:\n"
 	for role, standard := range decode.DefaultColumns() {
 		if name := f.columns[role]; name != standard.Name {
@@ -102,17 +88,48 @@ func (f *File) YAML() string {
 		line(8, "order_column", config.OwnOrder)
 	}
 	line(8, "time_column", f.timeColumn)
-	b.WriteString(f.progressYAML() + retain)
-	if f.sink == "" {
+	b.WriteString(f.progressYAML())
+	if !f.Polls && !f.stateless() && !f.noRetention {
+		b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n")
+	}
+	switch f.sink {
+	case "":
 		b.WriteString("kafka:\n")
 		line(2, "brokers", f.Brokers)
-	} else {
+	case "file":
+		b.WriteString("sink:\n")
+		line(2, "file", f.url)
+		if !f.stateless() {
+			b.WriteString("state:\n  store: postgres # checkpoints and dead letters\n")
+		}
+	default:
 		b.WriteString("sink:\n  " + f.sink + ":\n")
 		line(4, "url", f.url)
 		line(4, "secret", f.secret)
 	}
 	b.WriteString("admin:\n  listen: 127.0.0.1:9400 # status page, metrics and health\n")
 	return b.String()
+}
+
+func (f *File) sourceYAML() string {
+	if f.Polls {
+		return "    source: poll\n"
+	}
+	source := "    slot: " + f.slot + "\n    publication: walferry\n"
+	if f.fromEnvironment {
+		source += "    catch_up: auto\n"
+	}
+	return source
+}
+
+func (f *File) auditYAML() string {
+	switch {
+	case f.fromEnvironment, f.stateless(), f.Progress.By == config.ByDelete:
+		return ""
+	case f.noAudit != "":
+		return "    audit: false # " + literal(quote.Text(f.noAudit)) + "\n"
+	}
+	return "    audit: true # check that each row of the outbox was sent\n"
 }
 
 // literal keeps a name from being read as a reference to an environment variable.

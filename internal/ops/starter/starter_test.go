@@ -28,6 +28,22 @@ func TestFlagsStayText(t *testing.T) {
 	}
 }
 
+func TestEachDatabaseGetsItsOwnSlots(t *testing.T) {
+	long := strings.Repeat("a", 62)
+	owners := map[string]string{}
+	for _, database := range []string{"shop", "Shop", "shop_retain", "order_db", "order-db", "order db", "магазин", "склад", long + "1", long + "2"} {
+		f := New("host=127.0.0.1 user=u dbname='"+database+"'", "", "", "")
+		f.NameAfter(parse(t, f).Databases[0])
+		db := parse(t, f).Databases[0]
+		for _, slot := range []string{db.Slot, db.RetentionSlot()} {
+			if other, taken := owners[slot]; taken {
+				t.Errorf("%s and %s both get the slot %s", other, database, slot)
+			}
+			owners[slot] = database
+		}
+	}
+}
+
 // The file names a column exactly as the catalog does.
 func FuzzColumn(f *testing.F) {
 	for _, name := range []string{"Body", "null", "1.5", "1.2.3", "a: b", "a,b", "a{b}", "${HOME}", "$${", "#", "a\nb", `"\`, "é\u2028", "*a", "a:", "- a"} {

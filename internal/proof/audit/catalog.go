@@ -127,7 +127,7 @@ func (t *Table) Check(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 	return t.obstacle(&c, true), nil
 }
 
-// Unfit is Check for a table that `walferry init` has yet to prepare. That grants the rights, and indexes the time column of a table without rows.
+// Unfit is Check for an external table on which `walferry init` has yet to grant the rights.
 func (t *Table) Unfit(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 	c, err := t.describe(ctx, conn)
 	if err != nil {
@@ -137,13 +137,7 @@ func (t *Table) Unfit(ctx context.Context, conn *pgx.Conn) (*Obstacle, error) {
 	for i := range c.Columns {
 		c.Columns[i].Readable = true
 	}
-	var empty bool
-	err = conn.QueryRow(ctx, "/* walferry:size */ select sum(pg_relation_size(part)) = 0 is true from unnest("+table.Tree("$1")+") part", c.OID).Scan(&empty)
-	if err != nil {
-		return nil, fmt.Errorf("read the size of table %s: %w", t.relation(), err)
-	}
-	getsIndex := empty && t.hasTimeColumn()
-	return t.obstacle(&c, !getsIndex), nil
+	return t.obstacle(&c, true), nil
 }
 
 func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
@@ -172,7 +166,7 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 	case c.Hidden:
 		return because("row-level security would hide rows from role "+role, "ALTER ROLE "+role+" BYPASSRLS;")
 	case !slices.Contains(dating, age.Output):
-		return because(fmt.Sprintf("column %q does not tell the age of a row", age.Name), setTimeColumn)
+		return because(fmt.Sprintf("column %q does not tell the age of a row", age.Name), SetTimeColumn)
 	case needsIndex && !c.Indexed:
 		how := "CONCURRENTLY "
 		if c.Partitioned {
@@ -184,4 +178,5 @@ func (t *Table) obstacle(c *catalog, needsIndex bool) *Obstacle {
 	return nil
 }
 
-const setTimeColumn = "set outbox.time_column to a column of type timestamptz, timestamp or date"
+// SetTimeColumn is the hint for rows whose age is not known.
+const SetTimeColumn = "set outbox.time_column to a column of type timestamptz, timestamp or date"

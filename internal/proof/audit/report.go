@@ -220,7 +220,7 @@ func (r *Report) Details() (lines []string) {
 		lines = append(lines, fmt.Sprintf("further tables that are not audited: %d", more))
 	}
 	if r.UndatedRows > 0 {
-		lines = append(lines, "the time of "+rowsText(r.UndatedRows, "")+" is NULL, or the id is no UUIDv7 (hint: "+setTimeColumn+")")
+		lines = append(lines, "the time of "+rowsText(r.UndatedRows, "")+" is NULL, or the id is no UUIDv7 (hint: "+SetTimeColumn+")")
 	}
 	return lines
 }

@@ -108,6 +108,9 @@ func (t *Table) hash(value []byte) uint64 {
 	return xxhash.Sum64(value[:min(len(value), t.hashed)])
 }
 
+// IsUUIDv7 reports whether an id tells the age of its row.
+func IsUUIDv7(id string) bool { return minuteOfUUID([]byte(id)) != undated }
+
 // minuteOfUUID returns the age of a UUIDv7, which begins with 48 bits of milliseconds (RFC 9562, 5.7).
 func minuteOfUUID(id []byte) Minute {
 	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[14] != '7' || id[18] != '-' || id[23] != '-' {

@@ -29,7 +29,7 @@ func TestConfigNewForATableThatExists(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own := strings.NewReplacer("slot: walferry\n", "slot: "+w.Prefix+"\n", "127.0.0.1:9400", world.FreeAddr(t)).Replace(string(text)) // other tests run beside it
+	own := strings.NewReplacer("slot: walferry_"+w.Prefix+"\n", "slot: "+w.Prefix+"\n", "127.0.0.1:9400", world.FreeAddr(t)).Replace(string(text)) // other tests run beside it
 	if err := os.WriteFile(path, []byte(own), 0o600); err != nil {
 		t.Fatal(err)
 	}

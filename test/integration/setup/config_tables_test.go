@@ -120,7 +120,7 @@ func TestConfigNewForCommonTables(t *testing.T) {
 			if _, stderr := create.Exit(0); !strings.Contains(stderr, c.says) || strings.Contains(stderr, "s3cret") {
 				t.Errorf("config new does not say %q, or prints a secret: %s", c.says, stderr)
 			}
-			world.ReplaceInFile(t, path, "slot: walferry", "slot: "+w.Prefix) // other tests run beside it
+			world.ReplaceInFile(t, path, "slot: walferry_", "slot: ") // the world drops the slot with its own name
 			world.ReplaceInFile(t, path, "127.0.0.1:9400", world.FreeAddr(t))
 			world.ReplaceInFile(t, path, `topic: "`, `topic: "`+w.Prefix+".")
 			if text, _ := os.ReadFile(path); !strings.Contains(string(text), `topic: "`) {

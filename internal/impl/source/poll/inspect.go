@@ -13,6 +13,7 @@ import (
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
@@ -121,6 +122,8 @@ func (t *Table) refresh(ctx context.Context, conn *pgx.Conn) error {
 	switch {
 	case err != nil:
 		return err
+	case !exists && t.External:
+		return database.NotMigrated(database.Published(t.Query.Table))
 	case !exists:
 		return hint.Errorf("`walferry init` creates it; or correct outbox.table", "table %s does not exist", t.SQLName())
 	}

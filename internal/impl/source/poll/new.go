@@ -13,7 +13,8 @@ func New(db database.DB) *Database {
 		d.Letters = db.Letters.PlaceID()
 	}
 	for i, q := range db.Queries() {
-		d.Tables = append(d.Tables, Table{Query: q, Progress: db.Database.Outbox[i].Progress})
+		outbox := db.Database.Outbox[i]
+		d.Tables = append(d.Tables, Table{Query: q, Progress: outbox.Progress, External: outbox.External})
 	}
 	return d
 }

@@ -15,7 +15,8 @@ import (
 type Table struct {
 	Query    table.Query // for all of its rows
 	Progress config.ProgressOptions
-	Catalog  // Database.Inspect fills it in
+	External bool // see config.Outbox
+	Catalog       // Database.Inspect fills it in
 
 	future bool // a row has a transaction ID that this cluster has not reached
 }

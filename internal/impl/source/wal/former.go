@@ -45,17 +45,23 @@ func (r *Runner) checkNotPolled(ctx context.Context) error {
 
 // explainMissingTable returns err, or what has become of the table that err says is missing.
 func (r *Runner) explainMissingTable(ctx context.Context, err error) error {
-	if r.DB.Store == nil || !errors.Is(err, replication.ErrNoTable) {
+	if !errors.Is(err, replication.ErrNoTable) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, outlet.OpenTimeout)
 	defer cancel()
-	values, found := r.DB.Store.Read(ctx)
-	if found == nil {
-		_, found = r.DB.Remember(values).RecallNow(ctx)
+	if r.DB.Store != nil {
+		values, found := r.DB.Store.Read(ctx)
+		if found == nil {
+			_, found = r.DB.Remember(values).RecallNow(ctx)
+		}
+		if match.Of[*hint.Error](found) {
+			return found
+		}
 	}
-	if match.Of[*hint.Error](found) {
-		return found
+	notMigrated := r.DB.WithSQL(ctx, func(conn *pgx.Conn) error { return r.DB.CheckMigrated(ctx, conn) })
+	if errors.Is(notMigrated, replication.ErrNoTable) {
+		return notMigrated
 	}
 	return err
 }

@@ -3,11 +3,14 @@ package wal
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/replication"
 )
 
 // Risks returns notes about defaults of Postgres that hurt only after an outage. They are no warnings, because `walferry doctor` would then fail
@@ -24,16 +27,42 @@ func Risks(ctx context.Context, o database.DB, conn *pgx.Conn) (found finding.Li
 			"while walferry cannot publish, Postgres keeps all WAL, which can fill the disk",
 			"set it below the free disk space. A slot that exceeds the limit is lost, and `walferry recover` publishes the rows that the tables still have")
 	}
-	var unordered []string
+	return append(found, orderRisks(o, commitTimes)...), nil
+}
+
+// orderRisks reports the tables without an order column. One that has lost its column is a warning, because no default explains it.
+func orderRisks(o database.DB, commitTimes bool) (found finding.List) {
+	const name, why = "row order", "after a lost slot, events with the same key may be published in the wrong order"
+	var unset, neverHad, dropped []string
 	for _, t := range o.Database.Outbox {
-		if t.OrderColumn == "" {
-			unordered = append(unordered, t.Table)
+		switch wasDropped, missing := o.MissingOrder[t.Table]; {
+		case wasDropped:
+			dropped = append(dropped, t.Table)
+		case t.OrderColumn != "", commitTimes:
+		case missing:
+			neverHad = append(neverHad, t.Table)
+		default:
+			unset = append(unset, t.Table)
 		}
 	}
-	if len(unordered) > 0 && !commitTimes {
-		found.Add(finding.Note, "row order", "no column gives the order of the rows in "+finding.Some(unordered),
-			"after a lost slot, events with the same key may be published in the wrong order",
+	if len(dropped) > 0 {
+		found.Add(finding.Warning, name, "column "+config.OwnOrder+", which outbox.order_column names, is missing in "+finding.Some(dropped), why,
+			"a schema tool may have dropped it: see docs/guides/schema.md. Remove the option, or add the column to each table:", addOrderSQL(dropped[0]))
+	}
+	if len(neverHad) > 0 {
+		found.Add(finding.Note, name, "no column gives the order of the rows in "+finding.Some(neverHad)+", because "+config.OwnOrder+" is missing", why,
+			"turn track_commit_timestamp on, or add the column to each table. Both help only for rows that are written afterwards:", addOrderSQL(neverHad[0]))
+	}
+	if len(unset) > 0 {
+		found.Add(finding.Note, name, "no column gives the order of the rows in "+finding.Some(unset), why,
 			"set outbox.order_column to an identity column, or turn track_commit_timestamp on. Both help only for rows that are written afterwards")
 	}
-	return found, nil
+	return found
+}
+
+// addOrderSQL adds config.OwnOrder to a table. With its own default at once, Postgres would rewrite the table. Without any, old rows would sort last.
+func addOrderSQL(table string) string {
+	schema, name, _ := strings.Cut(table, ".")
+	return fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s timestamptz DEFAULT now(), ALTER COLUMN %[2]s SET DEFAULT clock_timestamp();",
+		replication.Table{Schema: schema, Name: name}, config.OwnOrder)
 }

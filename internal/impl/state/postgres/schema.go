@@ -40,12 +40,12 @@ func grantSQL(role string) string {
 }
 
 // SQL implements state.Tables.
-func (s Store) SQL() (sql string, elsewhere bool, err error) {
+func (s Store) SQL() (create, grant string, elsewhere bool, err error) {
 	cfg, err := s.Config()
 	if err != nil {
-		return "", false, err
+		return "", "", false, err
 	}
-	return tablesSQL + grantSQL(cfg.User) + "\n", s.Elsewhere, nil
+	return tablesSQL, grantSQL(cfg.User), s.Elsewhere, nil
 }
 
 // Prepare implements state.Store.

@@ -22,6 +22,10 @@ func (c *checker) checkPublication(ctx context.Context) error {
 	if err := c.DB.ResolveAll(ctx, c.Conn); err != nil {
 		return err
 	}
+	if err := c.DB.CheckMigrated(ctx, c.Conn); err != nil {
+		c.Fail("table", "walferry does not start", err)
+		return nil
+	}
 	_, tables := c.DB.Tables()
 	publication, problems, err := replication.InspectPublication(ctx, c.Conn, name, tables)
 	if err != nil {
