@@ -375,6 +375,17 @@ rabbitmq-frameworks: servers build .cache/frameworks/installed ## Read messages 
 	mvn -q -B -f $< org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory='$(CURDIR)/$(@D)/java'
 	touch $@
 
+.PHONY: migration-tools
+migration-tools: servers build .cache/migration-tools/installed ## Run the SQL of init --print with real Django and Flyway, and check Alembic's autogenerate (needs Python 3.10+ and a JDK)
+	$(in_memory); $(with_binary); $(GO) test -tags interop -count=1 -v -run '^TestTool' ./test/integration/setup
+
+.cache/migration-tools/installed: test/integration/setup/testdata/flyway/pom.xml
+	rm -rf $(@D)
+	python3 -m venv $(@D)/python
+	$(@D)/python/bin/pip install -q Django==5.2.20 alembic==1.20.1 SQLAlchemy==2.1.10 'psycopg[binary]==3.3.11'
+	mvn -q -B -f $< org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory='$(CURDIR)/$(@D)/java'
+	touch $@
+
 .PHONY: debezium
 debezium: servers build ## Compare records with a real Debezium, in Kafka Connect and as Server, on generated rows (needs what switch needs)
 	cd bench && $(GO) test -tags debezium -count=1 -timeout 30m -v -run TestRecordsEqual .

@@ -66,6 +66,7 @@ jobs:
           - command: make webhook
           - command: make docs-test
           - command: make interop snippets
+          - command: make migration-tools
           - command: make debezium switch
           - command: make temporal
             conda: temporalio-cli
