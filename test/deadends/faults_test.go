@@ -1,6 +1,8 @@
 package deadends
 
 import (
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -8,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -100,6 +103,13 @@ func (s *shop) deleteInKafka(topic string) {
 	defer client.Close()
 	_, err = kadm.NewClient(client).DeleteTopic(s.T.Context(), topic)
 	s.Check(err)
+	site.Await(s.T, "the deletion to reach the broker", func() error {
+		all, err := kmsg.NewPtrMetadataRequest().RequestWith(s.T.Context(), client) // kadm would answer from a cache
+		if err == nil && slices.ContainsFunc(all.Topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == topic }) {
+			return errors.New("it still has the topic")
+		}
+		return err
+	})
 }
 
 func (s *shop) withJetStream(do func(jetstream.JetStream)) {

@@ -125,7 +125,7 @@ func keepsStateInside(db database.DB) bool {
 	if !ok {
 		return false
 	}
-	_, elsewhere, err := tables.SQL()
+	_, _, elsewhere, err := tables.SQL()
 	return err == nil && !elsewhere
 }
 
