@@ -1,39 +1,105 @@
 package main
 
 import (
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
 
-// reconcile is refused with a broker that cannot be read back. So only the code of the other brokers, and that of the command, may advise it.
-func TestHintsForAnyBrokerDoNotNameReconcile(t *testing.T) {
-	readable := []string{
-		"cmd/walferry/reconcile.go", "bridge/reconcile/", "internal/ops/reconcile/", "internal/ops/repair/", "internal/testkit/",
-		"sink/kafka/", "checkpoint/kafkastore/", "internal/impl/broker/kafka/", "internal/impl/broker/nats/",
-	}
-	advice := regexp.MustCompile(`(?m)^[^/]*".*(walferry reconcile|audit --repair).*`)
-	for _, folder := range []string{"cmd/walferry", "bridge", "checkpoint", "internal", "replication", "route", "sink"} {
-		err := filepath.WalkDir("../../"+folder, func(path string, _ fs.DirEntry, err error) error {
-			name := strings.TrimPrefix(path, "../../")
-			shipped := strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go")
-			if err != nil || !shipped || slices.ContainsFunc(readable, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
-				return err
-			}
-			source, err := os.ReadFile(path)
-			for line := range strings.Lines(string(source)) {
-				if advice.MatchString(line) {
-					t.Errorf("%s: %s", name, strings.TrimSpace(line))
-				}
-			}
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
+// unknownText stands for a part of a message that is computed.
+const unknownText = "%s"
+
+// textOf returns the value of a string expression, with unknownText for each operand that is no literal.
+func textOf(e ast.Expr) string {
+	switch e := e.(type) {
+	case *ast.BasicLit:
+		if text, err := strconv.Unquote(e.Value); err == nil {
+			return text
 		}
+	case *ast.BinaryExpr:
+		return textOf(e.X) + textOf(e.Y)
+	}
+	return unknownText
+}
+
+var quotedCommand = regexp.MustCompile("`walferry ([^`]+)`")
+
+// commandsIn returns the commands that the strings of a Go file name, without the word walferry.
+func commandsIn(t *testing.T, path string) (lines []string) {
+	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ast.Inspect(file, func(n ast.Node) bool {
+		e, ok := n.(ast.Expr)
+		if !ok {
+			return true
+		}
+		found := quotedCommand.FindAllStringSubmatch(textOf(e), -1)
+		for _, match := range found {
+			lines = append(lines, match[1])
+		}
+		return len(found) == 0
+	})
+	return lines
+}
+
+// misuse returns what the command line does not know of a command, or "". Messages often leave out arguments, so these are not counted.
+func misuse(line string) string {
+	words := strings.Fields(regexp.MustCompile(`%(\[\d\])?[a-z]`).ReplaceAllString(line, " "))
+	if len(words) == 0 { // all of it is computed
+		return ""
+	}
+	cmd, rest, err := rootCommand().Find(words)
+	if err != nil {
+		return err.Error()
+	}
+	cmd.InitDefaultHelpFlag()
+	for i, word := range rest {
+		name, isFlag := strings.CutPrefix(word, "--")
+		name, _, _ = strings.Cut(name, "=")
+		switch {
+		case isFlag && cmd.Flag(name) == nil:
+			return cmd.CommandPath() + " has no flag " + word
+		case !isFlag && i == 0 && cmd.HasSubCommands():
+			return cmd.CommandPath() + " has no command " + word
+		}
+	}
+	return ""
+}
+
+func TestEachCommandInAMessageExists(t *testing.T) {
+	for _, wrong := range []string{"mend", "dlq empty", "repair --all"} {
+		if misuse(wrong) == "" {
+			t.Errorf("`walferry %s` passes", wrong)
+		}
+	}
+	root := filepath.Join("..", "..")
+	seen := 0
+	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && path != root && strings.HasPrefix(entry.Name(), "."):
+			return fs.SkipDir
+		case filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go"):
+			return nil
+		}
+		for _, line := range commandsIn(t, path) {
+			seen++
+			if why := misuse(line); why != "" {
+				t.Errorf("%s names `walferry %s`: %s", path, line, why)
+			}
+		}
+		return nil
+	})
+	if err != nil || seen < 200 {
+		t.Errorf("found %d commands, %v: are they written otherwise by now?", seen, err)
 	}
 }

@@ -36,7 +36,7 @@ func repairCommand() *cobra.Command {
 			"The exit code is 68 if rows are still in doubt afterwards.",
 		Example: "  walferry repair --dry-run\n" +
 			"  walferry repair --database shop --yes\n" +
-			"  walferry repair --no-backfill --yes   # after a restore of production into staging",
+			"  walferry repair --no-backfill --yes   # after a restore into staging",
 		Args: noArgs,
 	}
 	path := configFlag(cmd)

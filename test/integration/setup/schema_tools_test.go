@@ -99,8 +99,8 @@ func (p project) use(developer application, source string) {
 		}
 		events = append(events, event)
 		a.publishes(events...)
-		a.Do(0, "drop --yes --admin-dsn "+a.DSN)
 		p.reset(a, role)
+		setUp = "repair --yes --admin-dsn " + a.DSN
 	}
 }
 
