@@ -53,7 +53,7 @@ func commandsIn(t *testing.T, path string) (lines []string) {
 // misuse returns what the command line does not know of a command, or "". Messages often leave out arguments, so these are not counted.
 func misuse(line string) string {
 	words := strings.Fields(regexp.MustCompile(`%(\[\d\])?[a-z]`).ReplaceAllString(line, " "))
-	if len(words) == 0 { // all of it is computed
+	if len(words) == 0 || words[0] == "COMMAND" { // it stands for any command
 		return ""
 	}
 	cmd, rest, err := rootCommand().Find(words)
