@@ -180,6 +180,9 @@ func (s *Stream) StartAt(ctx context.Context, from event.LSN) error {
 	s.updated.Store(&now) // the server expects the first status update within wal_sender_timeout from here
 	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.LogicalReplication, PluginArgs: args}
 	if err := pglogrepl.StartReplication(ctx, s.conn, s.cfg.Slot, pglogrepl.LSN(from), options); err != nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			err = fmt.Errorf("%w: %w", ErrNoStream, err)
+		}
 		return fmt.Errorf("start replication from slot %q: %w", s.cfg.Slot, err)
 	}
 	return nil

@@ -111,7 +111,11 @@ func (s *switchover) limited(step func(context.Context) error) func(context.Cont
 
 // connect checks the server, excludes other switches and repairs, and reads the progress.
 func (s *switchover) connect(ctx context.Context) (err error) {
-	if s.conn, err = s.wal.ConnectSQL(ctx); err != nil {
+	cfg, err := s.wal.ConnConfig()
+	if err != nil {
+		return err
+	}
+	if s.conn, err = replication.ConnectSQL(ctx, cfg); err != nil { // unlike polling, the switch does not work through a pooler
 		if pooler, ok := errors.AsType[*hint.Error](err); ok {
 			return hint.Errorf("in dsn, "+pooler.Hint+". A running walferry need not be restarted for that", "a slot needs a direct connection: %s", pooler.Reason)
 		}
@@ -177,6 +181,9 @@ func (s *switchover) checkRoom(ctx context.Context) error {
 func (s *switchover) prepare(ctx context.Context) error {
 	if err := setup.BeforeSlot(ctx, s.wal, s.Say); err != nil {
 		return err
+	}
+	if _, err := replication.ProbeStream(ctx, s.conn.Config(), s.server); errors.Is(err, replication.ErrNoStream) {
+		return err // the next step explains other errors
 	}
 	return s.connectWalsender(ctx)
 }

@@ -117,7 +117,7 @@ func (c *checker) checkServer(good bool) {
 	}
 }
 
-// checkReplication counts free slots and walsenders, and opens a replication connection.
+// checkReplication counts free slots and walsenders, and tries a stream.
 func (c *checker) checkReplication(ctx context.Context) (err error) {
 	const name = "replication connection"
 	slot, err := replication.ReadSlot(ctx, c.Conn, c.DB.Database.Slot)
@@ -135,7 +135,7 @@ func (c *checker) checkReplication(ctx context.Context) (err error) {
 		c.OK(name, "in use")
 		return nil
 	}
-	c.timelines, err = replication.ReadTimelines(ctx, c.Config, c.server)
+	c.timelines, err = replication.ProbeStream(ctx, c.Config, c.server)
 	if err == nil {
 		c.OK(name, "works, %d of %d walsenders are free", c.settings.freeSends, c.settings.sends)
 		if !c.timelines.Known() {
