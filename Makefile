@@ -189,7 +189,7 @@ rabbitmq: servers build ## Test the sink, consume/rabbitmq and examples/rabbitmq
 webhook: servers build ## Test webhooks behind nginx and with the reference verifiers, which it installs (needs pip and npm; KILLS=30)
 	sh test/servers/debian.sh nginx usr/sbin/nginx nginx
 	sh test/servers/verifiers.sh
-	$(call with_installed,nginx); $(in_memory); $(with_binary); $(TEST) -tags webhook -count=1 -timeout 30m -parallel 4 -v -run 'Nginx|Verifiers|Kills' ./test/webhook -kills $(or $(KILLS),30)
+	$(call with_installed,nginx); $(in_memory); $(with_binary); $(TEST) -tags webhook -count=1 -timeout 30m -parallel 4 -v -run 'Nginx|Verifiers|Kills|SlowTransaction' ./test/webhook -kills $(or $(KILLS),30)
 
 .PHONY: redis
 redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it installs unless redis-server is on PATH
@@ -349,8 +349,9 @@ temporal: servers $(GOLANGCI_LINT) ## Test and lint the shop's Temporal style, o
 	cd examples/shop/temporal && $(CURDIR)/$(GOLANGCI_LINT) run ./...
 
 .PHONY: poll-pooler
-poll-pooler: servers ## Test polling through PgBouncer in transaction mode (needs make neighbours)
-	$(TEST) -count=1 -tags pooler ./test/polling -run ThroughPgBouncer
+poll-pooler: servers ## Test polling through PgBouncer, Pgpool-II and a proxy that hangs (needs make neighbours and apt-get)
+	sh test/servers/debian.sh pgpool usr/sbin/pgpool pgpool2
+	$(call with_installed,pgpool); $(TEST) -count=1 -tags pooler ./test/polling -run 'ThroughPgBouncer|ThroughPgpool|HangsWhileItOpens'
 
 .PHONY: interop
 interop: servers .cache/interop/registry.jar ## Read the formats with a real schema registry and real deserializers (needs Python 3.10+)

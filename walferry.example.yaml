@@ -12,7 +12,7 @@ databases:
     name: shop
 
     # The connection string: a URL or key=value pairs. PG* variables and ~/.pgpass supply what it leaves out. Use
-    # sslmode=verify-full for a server on another host. With several hosts, target_session_attrs is read-write and connect_timeout
+    # sslmode=verify-full for a server on another host. With several hosts, target_session_attrs is primary and connect_timeout
     # is 3 seconds, unless you set them. Required, unless dsn_file is set.
     dsn: postgres://walferry@127.0.0.1:5432/shop
 

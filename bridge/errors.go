@@ -158,7 +158,9 @@ var rules = []struct {
 
 	// Postgres errors. An ambiguous SQLSTATE is resolved by the server's function or source file, never by the message, which may be translated.
 	{match.Is(replication.ErrStreamEnded, replication.ErrSilent, replication.ErrPaused, replication.ErrServerShutdown), Retry, ""},
-	{match.Is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrReadOnlyConnection, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
+	{match.Is(replication.ErrInRecovery, replication.ErrOtherServer, pgconn.ErrStandbyConnection), Retry, ""}, // a failover
+	{match.Is(pgconn.ErrReadOnlyConnection), Retry, "if the primary is read-only, as with a full disk, set target_session_attrs=primary in the DSN"},
+	{match.Is(replication.ErrNoStream), Retry, "a pooler or proxy such as Pgpool-II may not pass streams on: the DSN must name Postgres itself"},
 	{match.Is(pgconn.ErrConnClosed), Retry, ""}, // the connection broke while pgx was reading a response
 	// The server shut down while the walsender was waiting for a standby in synchronized_standby_slots.
 	{match.When(func(e *pgconn.PgError) bool { return e.Routine == "StandbySlotsHaveCaughtup" }), Retry, ""},

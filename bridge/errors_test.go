@@ -84,7 +84,7 @@ func TestErrorsOfTheRooms(t *testing.T) {
 		{"silence", fmt.Errorf("slot: %w", replication.ErrSilent), Retry, ""},
 		{"a shutdown", fmt.Errorf("slot: %w", replication.ErrServerShutdown), Retry, ""},
 		{"a standby", replication.ErrInRecovery, Retry, ""},
-		{"no host is read-write", fmt.Errorf("connect: %w", pgconn.ErrReadOnlyConnection), Retry, ""},
+		{"no host is read-write", fmt.Errorf("connect: %w", pgconn.ErrReadOnlyConnection), Retry, "target_session_attrs=primary"},
 		{"no host is primary", fmt.Errorf("connect: %w", pgconn.ErrStandbyConnection), Retry, ""},
 		{"SQL led elsewhere", fmt.Errorf("slot: %w", replication.ErrOtherServer), Retry, ""},
 		{"a connection that broke in an answer", fmt.Errorf("read slot: %w", pgconn.ErrConnClosed), Retry, ""},

@@ -40,7 +40,7 @@ type Database struct {
 	// not change while the slot exists. Required, unique.
 	Name string `yaml:"name,required"`
 	// DSN is a connection string that [input.DSN] can read. The PG* environment variables and ~/.pgpass complete it. With several
-	// hosts, walferry uses the first one that accepts writes, and waits 3 s for each; target_session_attrs and connect_timeout change this.
+	// hosts, walferry uses the first one that is not a standby, and waits 3 s for each; target_session_attrs and connect_timeout change this.
 	// Exactly one of DSN and DSNFile is set.
 	DSN Secret `yaml:"dsn"`
 	// DSNFile is a file that holds the DSN. It is read again at every connect.

@@ -45,7 +45,7 @@ func (db *Database) connConfig() (config *pgx.ConnConfig, ignored []string, err 
 	if len(hosts(config)) > 1 {
 		config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
 		if config.ValidateConnect == nil { // by default pgx would use the first reachable host, even if it is a standby
-			config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
+			config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
 		}
 	}
 	config.Password = cmp.Or(input.Line(db.Password.Reveal()), config.Password)

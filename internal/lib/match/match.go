@@ -39,3 +39,9 @@ func SQLState(prefixes ...string) Matcher {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
 	})
 }
+
+// ReadWriteRefused matches the error with which a standby of Postgres answers the access mode READ WRITE.
+func ReadWriteRefused(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.Code == "0A000" && e.Routine == "call_bool_check_hook"
+}

@@ -165,7 +165,7 @@ func (w *run) open(ctx context.Context) (err error) {
 		return err
 	}
 	if !of.Same(&w.server) {
-		return hint.Errorf("run it again. If the DSN has several hosts, add target_session_attrs=read-write, so that only the primary is used",
+		return hint.Errorf("run it again. If the DSN has several hosts, add target_session_attrs=primary, so that only the primary is used",
 			"the tables were read from server %s on timeline %d, but the slot from server %s on timeline %d",
 			of.SystemID, of.Timeline, w.server.SystemID, w.server.Timeline)
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Pooler is a PgBouncer in front of all databases of a server, for its superuser.
+// Pooler is a PgBouncer or a Pgpool-II in front of all databases of a server, for its superuser.
 type Pooler struct{ *daemon }
 
 // PgBouncer starts one with more settings, such as "pool_mode = transaction". The caller must call Close.

@@ -76,7 +76,9 @@ func TestPostgresStateIsRestoredWithTheData(t *testing.T) {
 func TestPostgresStateDoesNotFeedItself(t *testing.T) {
 	for _, version := range world.OldestAndNewest(servers.PostgresVersions()) {
 		t.Run(version, func(t *testing.T) {
-			w := world.Bare(t, world.OwnPostgres(t, version, servers.PostgresOptions{}).DSN("postgres"), "", world.StateInPostgres(t))
+			pg := world.OwnPostgres(t, version, servers.PostgresOptions{Settings: map[string]string{"shared_preload_libraries": "pg_stat_statements"}})
+			w := world.Bare(t, pg.DSN("postgres"), "", world.StateInPostgres(t))
+			w.Exec("CREATE EXTENSION pg_stat_statements")
 			w.Exec("CREATE PUBLICATION walferry FOR ALL TABLES WITH (publish_via_partition_root = true)")
 			w.Setup()
 			r := w.Run("")
@@ -89,7 +91,7 @@ func TestPostgresStateDoesNotFeedItself(t *testing.T) {
 			})
 			first, asked := coveringCheckpoint(w), map[string]bool{}
 			world.Await(t, "five checkpoints to be postponed", func() error {
-				asked[w.Query("SELECT concat(max(query_start)) FROM pg_stat_activity WHERE query LIKE 'select pg_try_advisory%'")] = true
+				asked[w.Query("SELECT concat(sum(calls)) FROM pg_stat_statements WHERE query LIKE '%select pg_try_advisory%'")] = true
 				if c := coveringCheckpoint(w); c.Pos != first.Pos && c.Time.Sub(first.Time) < 30*time.Second {
 					t.Fatalf("a checkpoint without events after %s", c.Time.Sub(first.Time))
 				}
@@ -135,33 +137,21 @@ func TestPostgresStateInAFastShutdown(t *testing.T) {
 }
 
 func TestPostgresStateThatCannotBeWritten(t *testing.T) {
-	for name, block := range map[string]func(*world.World) (free func()){
-		"full disk": func(w *world.World) func() { return w.Postgres().FillDisk() },
-		"read-only": func(w *world.World) func() {
-			w.Exec("ALTER DATABASE " + w.Prefix + " SET default_transaction_read_only = on")
-			w.Exec(`SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
-				WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()`)
-			return func() { w.Exec("ALTER DATABASE " + w.Prefix + " RESET default_transaction_read_only") }
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := world.New(t, world.Newest(t), world.StateInPostgres(t))
-			r := w.Run("")
-			r.AwaitState(bridge.Streaming)
-			free := block(w)
-			w.Insert("k", "1")
-			awaitHint(r, "free some space")
-			if c := coveringCheckpoint(w); c.Last.LSN != 0 {
-				t.Errorf("the checkpoint covers the event: %+v", c)
-			}
-			sent := strings.Repeat("1 ", len(w.Records()))
-			free()
-			w.Insert("k", "2")
-			fileHas(w, sent+"1 2")
-			hurry(w)
-			r.Drain()
-		})
+	w := world.New(t, world.Newest(t), world.StateInPostgres(t))
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming)
+	free := w.Postgres().FillDisk()
+	w.Insert("k", "1")
+	awaitHint(r, "free some space")
+	if c := coveringCheckpoint(w); c.Last.LSN != 0 {
+		t.Errorf("the checkpoint covers the event: %+v", c)
 	}
+	sent := strings.Repeat("1 ", len(w.Records()))
+	free()
+	w.Insert("k", "2")
+	fileHas(w, sent+"1 2")
+	hurry(w)
+	r.Drain()
 }
 
 func TestPostgresStateWithoutItsSynchronousStandby(t *testing.T) {

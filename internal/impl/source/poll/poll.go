@@ -82,13 +82,18 @@ var (
 	reading = "set transaction isolation level repeatable read, read only;" + replication.LocalSettings(map[string]string{
 		"row_security": "off", "jit": "off", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0", "lock_timeout": "1s", "work_mem": "16MB",
 	})
-	writing = "set transaction isolation level read committed;" + replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}) +
+	// Providers turn default_transaction_read_only on when the disk is nearly full. Pending rows are still delivered then.
+	writing = "set transaction isolation level read committed, read write;" +
+		replication.LocalSettings(map[string]string{"row_security": "off", "jit": "off"}) +
 		"select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true);"
 )
 
 // run sends statements as one message, which makes them one transaction, and returns the rows of the last.
 func run(ctx context.Context, conn *pgx.Conn, sql string) ([][][]byte, error) {
 	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if match.ReadWriteRefused(err) {
+		return nil, replication.ErrInRecovery
+	}
 	if err != nil {
 		return nil, err
 	}

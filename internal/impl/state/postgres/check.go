@@ -12,11 +12,11 @@ func (s Store) Check(ctx context.Context, systemID string, _ finding.Broker) (fo
 	const name, why = "state", "walferry cannot move on until it has stored its progress and its dead letters"
 	l := s.link()
 	defer l.Close()
-	var beside, readOnly, synced bool
+	var beside, synced bool
 	var publications string
-	err := l.query(ctx, `select system_identifier::text = $1, current_setting('transaction_read_only')::bool, current_setting('fsync')::bool,
+	err := l.query(ctx, `select system_identifier::text = $1, current_setting('fsync')::bool,
 			(select coalesce(string_agg(quote_ident(pubname), ', '), '') from pg_catalog.pg_publication where puballtables)
-		from pg_control_system()`, []any{systemID}, []any{&beside, &readOnly, &synced, &publications}, nil)
+		from pg_control_system()`, []any{systemID}, []any{&beside, &synced, &publications}, nil)
 	if err == nil {
 		err = l.checkRights(ctx)
 	}
@@ -28,8 +28,6 @@ func (s Store) Check(ctx context.Context, systemID string, _ finding.Broker) (fo
 		found.Fail(name, why, err, "start the server, or correct its address")
 		found.Unreadable = s.Place()
 		return found
-	case readOnly:
-		found.Add(finding.Failure, name, s.Place()+" is read-only", why, "turn default_transaction_read_only off for walferry's role")
 	default:
 		found.OK(name, "%s has version %d, and role %s may write to it", s.Place(), version, l.role)
 	}

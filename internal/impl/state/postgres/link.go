@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -28,9 +29,10 @@ type link struct {
 	closed    chan struct{}
 	closeOnce sync.Once
 
-	mu      sync.Mutex // held during a statement; guards the following
-	conn    *pgx.Conn
-	checked bool // the tables exist, and have our version
+	mu        sync.Mutex // held during a statement; guards the following
+	conn      *pgx.Conn
+	described map[string]*pgconn.StatementDescription // by the text of the statement
+	checked   bool                                    // the tables exist, and have our version
 }
 
 func (s Store) link() *link { return &link{store: s, closed: make(chan struct{})} }
@@ -42,20 +44,15 @@ func (l *link) query(ctx context.Context, sql string, args, targets []any, each 
 		if err := l.checkVersion(ctx); err != nil {
 			return err
 		}
-		rows, _ := l.conn.Query(ctx, sql, append([]any{pgx.QueryExecModeCacheDescribe}, args...)...) // ForEachRow returns the error
-		_, err := pgx.ForEachRow(rows, targets, func() error {
-			if each != nil {
-				each()
-			}
-			return nil
-		})
-		return err
+		return l.transact(ctx, sql, args, targets, each)
 	})
 }
 
 // script runs statements, each of which ends with a semicolon, in one transaction.
 func (l *link) script(ctx context.Context, sql string) error {
-	return l.use(ctx, func(ctx context.Context) error { return l.conn.PgConn().Exec(ctx, sql+"select "+durably).Close() })
+	return l.use(ctx, func(ctx context.Context) error {
+		return l.conn.PgConn().Exec(ctx, "set transaction "+transactionModes+";"+sql+"select "+durably).Close()
+	})
 }
 
 // use calls do while l.conn is open.
@@ -83,6 +80,9 @@ func (l *link) use(ctx context.Context, do func(context.Context) error) error {
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 		err = errSilent
 	}
+	if match.ReadWriteRefused(err) { // a pooler has led the session to a standby
+		err = replication.ErrInRecovery
+	}
 	return l.explain(err)
 }
 
@@ -95,6 +95,7 @@ func (l *link) connect(ctx context.Context) error {
 		return err
 	}
 	l.role, l.checked = cfg.User, false
+	l.described = map[string]*pgconn.StatementDescription{}
 	if admin := l.store.Admin; admin != nil {
 		admin = admin.Copy()
 		admin.Database, cfg = cfg.Database, admin
@@ -110,10 +111,10 @@ func (l *link) connect(ctx context.Context) error {
 		_ = l.conn.Close(ctx)
 		return replication.ErrInRecovery
 	}
-	return l.set(ctx, "set default_transaction_isolation = 'read committed'")
+	return nil
 }
 
-// set changes a setting that only avoids retries or slow plans, unless other clients may get the session.
+// set changes a setting that only avoids slow plans, unless other clients may get the session.
 func (l *link) set(ctx context.Context, sql string) (err error) {
 	if !l.store.Pooled {
 		_, err = l.conn.Exec(ctx, sql)
@@ -126,7 +127,7 @@ func (l *link) checkVersion(ctx context.Context) error {
 		return nil
 	}
 	var found int
-	err := l.conn.QueryRow(ctx, "select coalesce(max(version), 0) from walferry_state.version").Scan(&found)
+	err := l.transact(ctx, "select coalesce(max(version), 0) from walferry_state.version", nil, []any{&found}, nil)
 	switch {
 	case sqlState(err) == undefinedTable:
 		return errNoTables

@@ -1,0 +1,81 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// transactionModes apply to each transaction of the store, also to one that only reads.
+//
+// Providers turn default_transaction_read_only on when the disk is nearly full. The slot's WAL may be the cause, and only a checkpoint frees it.
+const transactionModes = "isolation level read committed, read write"
+
+// onPrimary begins each statement. Pgpool-II would send a SELECT to a standby even in a transaction that is READ WRITE, and an outdated
+// standby may lack a dead letter.
+const onPrimary = "/*NO LOAD BALANCE*/ "
+
+// transact runs one statement in a transaction. BEGIN, the statement and COMMIT are sent together, so Postgres never waits for the client
+// while it holds a lock. The caller holds l.mu.
+func (l *link) transact(ctx context.Context, sql string, args, targets []any, each func()) error {
+	sql = onPrimary + sql
+	statement, err := l.describe(ctx, sql)
+	if err != nil {
+		return err
+	}
+	var params pgx.ExtendedQueryBuilder
+	if err := params.Build(l.conn.TypeMap(), statement, args); err != nil {
+		return err
+	}
+	var batch pgconn.Batch
+	batch.ExecParams("begin "+transactionModes, nil, nil, nil, nil)
+	batch.ExecParams(sql, params.ParamValues, statement.ParamOIDs, params.ParamFormats, params.ResultFormats)
+	batch.ExecParams("commit", nil, nil, nil, nil)
+
+	conn := l.conn.PgConn()
+	results := conn.ExecBatch(ctx, &batch)
+	scanErr := l.scan(results, targets, each)
+	err = cmp.Or(results.Close(), scanErr)
+	if conn.IsClosed() || conn.TxStatus() == idle {
+		return err
+	}
+	if conn.Exec(ctx, "rollback").Close() != nil { // after an error, Postgres has skipped the COMMIT
+		_ = conn.Close(ctx) // the next statement connects again
+	}
+	return err
+}
+
+// idle is the status of a connection outside of a transaction.
+const idle = 'I'
+
+// describe returns the types of a statement's parameters and columns. It leaves no prepared statement in the session, which a pooler may share.
+func (l *link) describe(ctx context.Context, sql string) (*pgconn.StatementDescription, error) {
+	if statement, ok := l.described[sql]; ok {
+		return statement, nil
+	}
+	statement, err := l.conn.PgConn().Prepare(ctx, "", sql, nil)
+	if err == nil {
+		l.described[sql] = statement
+	}
+	return statement, err
+}
+
+// scan reads the rows of the statement that follows BEGIN. If there is no such result, results.Close returns the error.
+func (l *link) scan(results *pgconn.MultiResultReader, targets []any, each func()) error {
+	if !results.NextResult() {
+		return nil
+	}
+	if _, err := results.ResultReader().Close(); err != nil || !results.NextResult() {
+		return err
+	}
+	rows := pgx.RowsFromResultReader(l.conn.TypeMap(), results.ResultReader())
+	_, err := pgx.ForEachRow(rows, targets, func() error {
+		if each != nil {
+			each()
+		}
+		return nil
+	})
+	return err
+}
