@@ -146,6 +146,9 @@ func (b *Bridge) Run(ctx context.Context) error {
 		if b.out.Experimenting() || confirmed || v.class == Standby || time.Since(began) > backoffLast {
 			backoff = backoffFirst // the servers were reachable, so reset the backoff
 		}
+		if errors.Is(err, outlet.ErrSlowOpening) {
+			backoff = backoffLast // a standby needs a moment to take over
+		}
 		if stop.Err() == nil {
 			b.sessionEnded(v, err)
 			wait.For(stop, retryafter.Of(err)+backoff/2+rand.N(backoff)) // jitter, so that bridges that failed together do not retry together

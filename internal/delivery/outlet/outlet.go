@@ -65,6 +65,8 @@ type Outlet struct {
 	Streamed   bool // a session has connected to Postgres and the sink, so the credentials were once valid
 	Unnoted    bool // the note of the last halt could not be stored
 
+	slowOpenings int // sessions that have reached the limit of LimitOpening since one was open
+
 	sources   []*config.Routing // indexed by decode.Event.Source
 	where     func(source int) string
 	letterLog zerolog.Logger // logs dead letters, rate-limited to letterLines a minute

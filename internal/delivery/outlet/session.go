@@ -43,6 +43,7 @@ type Session struct {
 	Renew context.CancelFunc      // drains the session, so that the next one starts
 
 	feed     Feed
+	opening  *time.Timer             // see LimitOpening
 	writer   state.LetterWriter      // nil without a place for dead letters
 	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
 	alone    event.Position          // the last event that was sent in a batch of its own

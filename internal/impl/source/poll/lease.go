@@ -142,6 +142,20 @@ func (l *Lease) Release(ctx context.Context, conn *pgx.Conn) error {
 	return l.write(ctx, conn, l.update("expires = clock_timestamp()"))
 }
 
+// abandon tries to release the lease of a session that was not opened. If the failed step has closed conn, it uses a new connection.
+func (l *Lease) abandon(ctx context.Context, conn *pgx.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
+	defer cancel()
+	if conn.IsClosed() {
+		var err error
+		if conn, err = l.db.Connect(ctx); err != nil {
+			return
+		}
+		defer closeConn(ctx, conn)
+	}
+	_ = l.Release(ctx, conn) // else it expires
+}
+
 // Fence ends polling for good: from now on Acquire fails with ErrSwitched. It stores note, which must not be empty, as Record.Switched.
 // A later call replaces the note.
 func (l *Lease) Fence(ctx context.Context, conn *pgx.Conn, note string) error {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"sync/atomic"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -67,9 +66,7 @@ func (r *Runner) session(stop context.Context) (published bool, err error) {
 	defer s.CloseStore()
 	defer s.CloseSink()
 	if err := s.open(ctx, stop, db, conn, lease); err != nil {
-		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		_ = lease.Release(last, conn) // else it expires
+		lease.abandon(ctx, conn)
 		return false, err
 	}
 	r.Streamed, r.last = true, s.poller

@@ -1,7 +1,6 @@
 package poll
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"time"
@@ -37,11 +36,8 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	opening, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(stop, cancel)()
-	defer func() {
-		if err != nil {
-			err = cmp.Or(context.Cause(ctx), stop.Err(), err)
-		}
-	}()
+	s.LimitOpening(ctx)
+	defer func() { err = s.EndOpening(ctx, stop, err) }()
 	defer s.Background(ctx, lease.Keep)()
 	if err := db.Inspect(opening, conn); err != nil {
 		return err

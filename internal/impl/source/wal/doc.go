@@ -3,6 +3,7 @@
 //
 // The traps of a session:
 //   - pgconn's handshake has no time limit. So all steps up to the open stream share outlet.OpenTimeout.
+//     With the store and the sink, they share outlet.OpeningLimit.
 //   - An instance that was paused would report its successor's progress as a gap. So call checkNotStale first. If the stream has ended,
 //     Stream.TerminalError says why.
 //   - kgo's linger applies to the whole client, so every single event would wait for it. So atLeastOnce.receive flushes when it has caught up.

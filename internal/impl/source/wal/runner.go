@@ -56,6 +56,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	defer renew()
 	defer func() { err = r.explainMissingTable(context.WithoutCancel(ctx), err) }()
 	s := r.begin(fail, renew)
+	s.LimitOpening(ctx)
 	opening, cancel := context.WithTimeout(stop, outlet.OpenTimeout)
 	defer cancel()
 	if err := s.open(opening); err != nil {

@@ -116,10 +116,13 @@ func (s *session) publish(ctx, stop context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(stop, cancel)()
 	endSupply := s.openSupply(ctx, stop)
-	if err := s.openDelivery(opening); err != nil {
-		return cmp.Or(context.Cause(ctx), stop.Err(), err)
+	err := s.openDelivery(opening)
+	if err == nil {
+		defer s.CloseSink()
 	}
-	defer s.CloseSink()
+	if err := s.EndOpening(ctx, stop, err); err != nil {
+		return err
+	}
 	s.Prepare(s.wire.save, s.IsDecided)
 	s.Streamed = true
 	defer s.keepCheckpoints(ctx)()
@@ -128,7 +131,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	s.DB.Log.Info().Stringer("confirmed_lsn", s.stream.Start).Str("system_id", s.stream.Server.SystemID).
 		Int("server_version", s.stream.Server.Version).Msg("streaming")
 
-	err := s.pump(ctx, stop)
+	err = s.pump(ctx, stop)
 	endSupply()
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the cancellation cause is more informative than the error from pump
