@@ -79,6 +79,11 @@ func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = standby.Close() })
+	const unchecked = "1 standby server outside of the DSN is not checked"
+	if said, _ := world.Walferry(t, "doctor", "--config", w.ConfigFile("")).Exit(0); !strings.Contains(said, unchecked) {
+		t.Errorf("with one host, doctor does not say %q:\n%s", unchecked, said)
+	}
+
 	w.Cfg.Databases[0].DSN = config.Secret(world.DSNOf(t, world.Hosts(standby, primary), w.Prefix))
 	host := fmt.Sprint("127.0.0.1:", standby.Port())
 	awaitReport := func(part string) {
@@ -94,6 +99,9 @@ func TestDoctorLooksAtTheStandbysOfTheDSN(t *testing.T) {
 		})
 	}
 	awaitReport("ok standby: " + host + " has a copy of slot " + w.Prefix)
+	if _, all := w.Commands().Doctor(0); strings.Contains(all, "outside of the DSN") {
+		t.Errorf("with all hosts, doctor misses a standby:\n%s", all)
+	}
 
 	w.Postgres().AwaitNoWalsender()
 	w.Cfg.Databases[0].SlotWithoutFailover = true

@@ -10,6 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -30,13 +31,22 @@ func (c *checker) checkFailover(ctx context.Context) error {
 		c.Add(finding.Warning, "failover", fmt.Sprintf("slot_without_failover is set, but slot %s has failover", db.Slot),
 			"Patroni does not copy such a slot to its standbys", "stop every walferry", "walferry init")
 	}
+	return c.noteOtherStandbys(ctx, c.checkCopies(ctx, failover))
+}
+
+// checkCopies checks the copy of the slot on each standby in the DSN. It returns for how many hosts it has added a finding.
+func (c *checker) checkCopies(ctx context.Context, failover replication.Failover) (reported int) {
 	hosts := config.EachHost(c.Config)
 	if len(hosts) < 2 {
-		return nil
+		return 0
 	}
 	for _, cfg := range hosts {
 		host := fmt.Sprintf("%s:%d", cfg.Host, cfg.Port)
-		switch standby, lack, err := c.lackOn(ctx, cfg); {
+		standby, lack, err := c.lackOn(ctx, cfg)
+		if standby || err != nil {
+			reported++
+		}
+		switch {
 		case err != nil:
 			c.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
 		case lack != "":
@@ -44,8 +54,28 @@ func (c *checker) checkFailover(ctx context.Context) error {
 				"after its promotion walferry stops until `walferry recover` has run, and events whose rows are deleted are lost",
 				c.copyAdvice(failover)...)
 		case standby:
-			c.OK("standby", "%s has a copy of slot %s", host, db.Slot)
+			c.OK("standby", "%s has a copy of slot %s", host, c.DB.Database.Slot)
 		}
+	}
+	return reported
+}
+
+// standbysSQL counts the standbys of the server: one for each physical slot, and those that stream without a slot. A walsender that has a
+// database is not that of a standby.
+const standbysSQL = `select (select count(*) from pg_catalog.pg_replication_slots where slot_type = 'physical')
+	+ (select count(*) from pg_catalog.pg_stat_replication r join pg_catalog.pg_stat_activity a using (pid)
+		where a.datid is null and not exists (select from pg_catalog.pg_replication_slots where active_pid = r.pid))`
+
+// noteOtherStandbys adds a note if the server has more standbys than were reported, as when the DSN has one name that follows the primary.
+func (c *checker) noteOtherStandbys(ctx context.Context, reported int) error {
+	var standbys int
+	if err := c.Conn.QueryRow(ctx, standbysSQL).Scan(&standbys); err != nil {
+		return fmt.Errorf("count the standbys: %w", err)
+	}
+	if others := standbys - reported; others > 0 {
+		c.Add(finding.Note, "standby", plural.Sprintf("%d standby server{|s} outside of the DSN {is|are} not checked", others),
+			"if a standby without the slot is promoted, walferry stops until its slot is replaced",
+			"run `walferry doctor` once with all hosts in the DSN (docs/guides/high-availability.md)")
 	}
 	return nil
 }
