@@ -69,7 +69,8 @@ var _ sink.Sink = (*Sink)(nil)
 // connectTimeout bounds how long Open waits for the brokers.
 const connectTimeout = 15 * time.Second
 
-// Open connects to the brokers, and makes sure that they accept an idempotent producer.
+// Open connects to the brokers, and asks them for a producer ID. If they lack that request, the client publishes without idempotence, and with
+// one request at a time: the order holds, but a retry may repeat records.
 func Open(ctx context.Context, cfg Config) (*Sink, error) {
 	alive, stop := context.WithCancel(context.WithoutCancel(ctx))
 	k := newSink(ctx, cfg)

@@ -10,8 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Features describes a broker's support for transactions.
+// Features describes a broker's support for idempotence and transactions.
 type Features struct {
+	Idempotence           bool  // the broker has the request that gives a producer its ID
 	Transactions          bool  // the broker has the request that ends a transaction
 	TransactionVersion    int16 // the finalized level of the Kafka feature transaction.version, or 0 if there is none
 	DescribesTransactions bool  // the broker supports the DescribeTransactions request (KIP-664, Kafka 3.0)
@@ -33,6 +34,7 @@ func ReadFeatures(ctx context.Context, from kmsg.Requestor) (f Features, err err
 	has := func(key kmsg.Key) bool {
 		return slices.ContainsFunc(response.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return kmsg.Key(k.ApiKey) == key })
 	}
+	f.Idempotence = has(kmsg.InitProducerID)
 	f.Transactions, f.DescribesTransactions = has(kmsg.EndTxn), has(kmsg.DescribeTransactions)
 	return f, nil
 }

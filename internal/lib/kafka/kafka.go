@@ -164,6 +164,9 @@ func FindTopic(ctx context.Context, client *kgo.Client, name string) (topic kmsg
 }
 
 func (t NewTopic) String() string {
+	if t.Partitions == 0 { // the brokers have not said what their default is
+		return fmt.Sprintf("%s (replicas: %d)", t.Name, t.Replicas)
+	}
 	return fmt.Sprintf("%s (partitions: %d, replicas: %d)", t.Name, t.Partitions, t.Replicas)
 }
 

@@ -2,6 +2,7 @@ package connection
 
 import (
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/walferry/walferry/internal/testkit/world"
 )
@@ -206,4 +208,56 @@ func TestRightsThatAreMissing(t *testing.T) {
 	deny("walferry.dead-letters")
 	k.Postgres().DropSlot(k.Prefix)
 	k.Ends("recover", 1, grant)
+}
+
+func TestBrokersWithoutIdempotence(t *testing.T) {
+	world.Parallel(t)
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.InitProducerID), -1)
+	k := world.NewStandIn(t, 1, kfake.MaxVersions(versions))
+	k.Rest = "state: {store: postgres}"
+	k.Ends("init", 0)
+	k.Ends("doctor", 0, "the brokers have no idempotent producers")
+	k.Insert("k", "1")
+	k.CatchUp()
+	k.AwaitValues("1")
+}
+
+// Up to version 2, the answer to CreateTopics does not have the number of partitions.
+func TestBrokersThatDoNotTellThePartitionsOfANewTopic(t *testing.T) {
+	world.Parallel(t)
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.CreateTopics), 2)
+	k := world.NewStandIn(t, 1, kfake.MaxVersions(versions))
+	k.Ends("init", 0)
+	k.Insert("k", "1")
+	k.MustNotSay(k.CatchUp("created a missing topic"), `"partitions":0`)
+}
+
+// A broker that restarts, or a load balancer without a backend, accepts a connection and closes it after the first request.
+func TestCommandsOutlastClosedConnections(t *testing.T) {
+	world.Parallel(t)
+	w := world.New(t, world.Newest(t), nil)
+	proxy := world.NewProxy(t, w.Cfg.Kafka.Brokers[0])
+	var toClose atomic.Int32
+	proxy.Mu.Lock()
+	proxy.Carry = func(to net.Conn, chunk []byte, _ bool) error {
+		if toClose.Add(-1) >= 0 {
+			return net.ErrClosed
+		}
+		_, err := to.Write(chunk)
+		return err
+	}
+	proxy.Mu.Unlock()
+	direct := w.Cfg.Kafka.Brokers
+	w.Cfg.Kafka.Brokers = []string{proxy.Listener.Addr().String()}
+	file := w.ConfigFile("")
+	w.Cfg.Kafka.Brokers = direct
+	for _, command := range []string{"dlq list", "checkpoint list"} {
+		toClose.Store(3)
+		world.Walferry(t, append(strings.Fields(command), "--config", file)...).Exit(0)
+		if left := toClose.Load(); left > 0 {
+			t.Errorf("%s has not met %d of the closed connections", command, left)
+		}
+	}
 }

@@ -75,6 +75,10 @@ func (b Broker) Creation(created func(topic string)) kafka.Creation {
 			created(t.String())
 			return
 		}
-		b.Log.Info().Str("topic", t.Name).Int32("partitions", t.Partitions).Int16("replicas", t.Replicas).Msg("created a missing topic")
+		line := b.Log.Info().Str("topic", t.Name)
+		if t.Partitions > 0 { // else the brokers have not said what their default is
+			line.Int32("partitions", t.Partitions)
+		}
+		line.Int16("replicas", t.Replicas).Msg("created a missing topic")
 	}}
 }

@@ -3,9 +3,11 @@ package kafka
 import (
 	"context"
 	"net"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
@@ -27,11 +29,28 @@ type Clients struct {
 	log    *kafkaLogger
 	dialer *brokerDialer
 	sasl   []sasl.Mechanism // OAUTHBEARER keeps its token
+
+	command bool // they belong to a command, which has no next session
 }
 
 // NewClients returns one logger and one dialer, which remembers the reachable broker addresses.
 func NewClients(o Options) *Clients {
-	return &Clients{newKafkaLogger(o.Log), newBrokerDialer(o), mechanisms(o.Kafka.SASL)}
+	return &Clients{log: newKafkaLogger(o.Log), dialer: newBrokerDialer(o), sasl: mechanisms(o.Kafka.SASL)}
+}
+
+func newCommandClients(o Options) *Clients {
+	c := NewClients(o)
+	c.command = true
+	return c
+}
+
+// commandRetryTimeout returns how long a command repeats a request. A broker that restarts closes new connections, but so does one that
+// wants TLS or SASL. Each client first asks for metadata, so that request decides how long a person waits to learn of a wrong setting.
+func commandRetryTimeout(request int16) time.Duration {
+	if kmsg.Key(request) == kmsg.Metadata {
+		return 15 * time.Second
+	}
+	return 30 * time.Second // kgo's default
 }
 
 // WhyUnacknowledged returns why the brokers are not acknowledging records, or "" if that is unknown. Call it regularly. While stalled is true,
@@ -48,9 +67,12 @@ const defaultBatch = 1_000_012
 func (b Broker) Client() (ClientOptions, error) {
 	c := b.Clients
 	if c == nil {
-		c = NewClients(b.Options)
+		c = newCommandClients(b.Options)
 	}
 	opts := []kgo.Opt{kgo.SeedBrokers(b.Kafka.Brokers...), kgo.ClientID(b.Kafka.ClientID), kgo.WithLogger(c.log), kgo.WithHooks(c.log)}
+	if c.command {
+		opts = append(opts, kgo.AlwaysRetryEOF(), kgo.RetryTimeoutFn(commandRetryTimeout))
+	}
 	if limit := int32(b.Kafka.MaxRequest); limit > 0 {
 		opts = append(opts, kgo.BrokerMaxWriteBytes(limit), kgo.ProducerBatchMaxBytes(min(limit, defaultBatch)))
 	}

@@ -102,7 +102,7 @@ func (b Broker) FailFast(ctx context.Context, do func(context.Context, Broker) e
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if b.Clients == nil {
-		b.Clients = NewClients(b.Options)
+		b.Clients = newCommandClients(b.Options)
 		b.Clients.dialer.unreachable = cancel
 	}
 	err := do(ctx, b)

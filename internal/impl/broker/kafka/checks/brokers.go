@@ -45,6 +45,8 @@ type brokers struct {
 	admin   *kadm.Client
 	live    []int32 // ids of the brokers that the cluster has now
 	version int16   // the highest transaction.version feature level that a broker reported
+
+	lacksIdempotence bool // some broker gives producers no ID
 }
 
 const (
@@ -75,23 +77,22 @@ func (b *brokers) run(ctx context.Context) {
 	}
 }
 
-// ask queries the brokers concurrently and stores the highest transaction.version in b.version. It returns one error, or nil, per broker.
+// ask queries the brokers concurrently and stores their features in b. It returns one error, or nil, per broker.
 func (b *brokers) ask(ctx context.Context, brokers []*kgo.Broker) []error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	errs := make([]error, len(brokers))
-	versions := make([]int16, len(brokers))
+	features := make([]kafka.Features, len(brokers))
 	var wg sync.WaitGroup
 	for i, broker := range brokers {
-		wg.Go(func() {
-			var features kafka.Features
-			features, errs[i] = kafka.ReadFeatures(ctx, broker)
-			versions[i] = features.TransactionVersion
-		})
+		wg.Go(func() { features[i], errs[i] = kafka.ReadFeatures(ctx, broker) })
 	}
 	wg.Wait()
-	for i := range versions {
-		b.version = max(b.version, versions[i])
+	for i, f := range features {
+		b.version = max(b.version, f.TransactionVersion)
+		if errs[i] == nil && !f.Idempotence {
+			b.lacksIdempotence = true
+		}
 	}
 	return errs
 }
@@ -145,8 +146,11 @@ func (b *brokers) checkBrokers(ctx context.Context) error {
 	return nil
 }
 
-// checkFeatures warns if exactly-once delivery is configured and the brokers' transaction.version is too low for it to be safe.
+// checkFeatures reports brokers without idempotence, and a transaction.version that is too low for exactly-once delivery to be safe.
 func (b *brokers) checkFeatures(context.Context) error {
+	if b.lacksIdempotence {
+		b.Add(finding.Note, "idempotence", "the brokers have no idempotent producers", "a request that is sent again may repeat its records")
+	}
 	if b.Config.ExactlyOnce() && b.version < kafkastore.SafeTransactionVersion {
 		b.Add(finding.Warning, "transaction.version", fmt.Sprintf("is %d", b.version), kafkastore.UnsafeTransactions,
 			fmt.Sprintf("upgrade transaction.version to %d with kafka-features.sh", kafkastore.SafeTransactionVersion))
