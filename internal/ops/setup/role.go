@@ -32,12 +32,13 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 		create += " PASSWORD " + replication.QuoteLiteral(scramSHA256(own.Password))
 	}
 	database := replication.QuoteIdentifier(own.Database)
+	replicate := replication.GrantSQL(ctx, s.owner, own.User)
 	for _, right := range []struct{ missing, grant, did string }{
 		{"not exists(select from pg_catalog.pg_roles where rolname = $1)", create, "created role " + s.role},
 		{
 			fmt.Sprint(replicates) + ` and not exists(select from pg_catalog.pg_roles r where rolname = $1 and (rolsuper or rolreplication or exists(
 				select from pg_catalog.pg_auth_members m join pg_catalog.pg_roles g on g.oid = roleid where member = r.oid and g.rolname = 'rds_replication')))`,
-			replication.GrantSQL(ctx, s.owner, own.User), "gave role " + s.role + " the permission to replicate",
+			replicate, "gave role " + s.role + " the permission to replicate",
 		},
 		{
 			fmt.Sprint(s.Database.AWSIAM, ` and not exists(select from pg_catalog.pg_roles where rolname = 'rds_iam' and pg_has_role($1, oid, 'MEMBER'))`),
@@ -59,7 +60,12 @@ func (s *target) ensureRole(ctx context.Context, replicates bool) error {
 				"in the provider's console or by CREATE ROLE "+s.role+" LOGIN PASSWORD '…', and run `walferry init` again", "create role %s: %v", s.role, err)
 		}
 		if err != nil {
-			return s.explain(fmt.Errorf("set up role %s: %w", s.role, err), "use a role that may create roles with REPLICATION, such as a superuser")
+			advice := "use an administrator who may create roles and grant their rights"
+			if right.grant == replicate {
+				advice = "the administrator must be able to replicate too: " + replication.GrantSQL(ctx, s.owner, s.owner.Config().User) +
+					"; -- as a superuser, or on a managed service as its administrator (docs/guides/providers.md)"
+			}
+			return s.explain(fmt.Errorf("set up role %s: %w", s.role, err), advice)
 		}
 	}
 	return s.connectOwn(ctx)

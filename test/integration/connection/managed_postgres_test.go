@@ -269,3 +269,30 @@ func TestSlotLostByIdlingSaysSo(t *testing.T) {
 		t.Errorf("it blames the size of the WAL: %s", said)
 	}
 }
+
+// init and doctor try a physical stream, which walferry does not need otherwise.
+func TestProviderThatForbidsPhysicalStreams(t *testing.T) {
+	world.Parallel(t)
+	w := world.Bare(t, world.Newest(t), "", nil)
+	behind(w, &relay{Refuses: "START_REPLICATION PHYSICAL", RefusesWith: "0A000"})
+	w.Setup()
+	w.Commands().MustBeHealthy()
+}
+
+// The administrator of Cloud SQL begins without REPLICATION, and there is no superuser.
+func TestAdministratorWhoCannotReplicate(t *testing.T) {
+	world.Parallel(t)
+	w := world.Bare(t, world.Newest(t), "", nil)
+	admin, role := w.Prefix+"_admin", w.Prefix+"_role"
+	w.Exec("CREATE ROLE " + admin + " LOGIN CREATEROLE; GRANT CREATE ON DATABASE " + w.Prefix + " TO " + admin + "; GRANT CREATE ON SCHEMA public TO " + admin)
+	adminDSN := strings.Replace(w.Cfg.Databases[0].DSN.Reveal(), "user=postgres", "user="+admin, 1)
+	w.As(role)
+	args := []string{"init", "--config", w.ConfigFile(""), "--admin-dsn", adminDSN}
+
+	advice := `ALTER ROLE "` + admin + `" LOGIN REPLICATION;`
+	if _, said := world.Walferry(t, args...).Exit(1); !strings.Contains(said, advice) {
+		t.Fatalf("init does not advise %s: %s", advice, said)
+	}
+	w.Exec(advice)
+	world.Walferry(t, args...).Exit(0)
+}
