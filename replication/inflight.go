@@ -31,7 +31,7 @@ import (
 // A failed event never leaves the window. So by I4 and I5 Flushed never moves past it.
 //
 // One goroutine calls Begin, Add, Withdraw, EndChunk, Commit, Keepalive, InTransaction and Submitted. Any goroutine may call Flushed, Pending,
-// Oldest, Progress and the functions that Add returns.
+// Oldest, Progress, Partial and the functions that Add returns.
 type Inflight struct {
 	hooks     Hooks
 	chunkSize int          // maximum number of events per chunk: chunkEvents, or fewer in tests
@@ -91,11 +91,12 @@ type Hooks struct {
 type chunk struct {
 	done func(error) // acknowledges one event; the closure is reused with the chunk, so that Add does not allocate
 	// unfinished counts the chunk's unacknowledged events, plus one while events can still be added. Zero means complete and fully acknowledged.
-	unfinished atomic.Int64
-	events     int
-	since      int64    // commit time of the chunk's transaction, in Unix microseconds; guarded by mu
-	after      Progress // the progress once all chunks up to this one are acknowledged; includes following transactions without events
-	next       *chunk   // next chunk in the in-flight list or the free list; guarded by mu
+	unfinished   atomic.Int64
+	events       int
+	acknowledged atomic.Int64 // how many of the events are acknowledged
+	since        int64        // commit time of the chunk's transaction, in Unix microseconds; guarded by mu
+	after        Progress     // the progress once all chunks up to this one are acknowledged; includes following transactions without events
+	next         *chunk       // next chunk in the in-flight list or the free list; guarded by mu
 }
 
 // chunkEvents is the maximum number of events in a chunk. Smaller chunks would cost more CPU, larger ones would make Progress less precise.
@@ -129,6 +130,17 @@ func (f *Inflight) Progress() Progress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.acked.after
+}
+
+// Partial returns the Progress, and how many events are acknowledged in the oldest chunk after it. Progress moves only by whole chunks,
+// which may take minutes with a slow sink. Later chunks do not count, because they say nothing about the oldest transaction.
+func (f *Inflight) Partial() (after Progress, acknowledged int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.acked != f.tail {
+		acknowledged = f.acked.next.acknowledged.Load()
+	}
+	return f.acked.after, acknowledged
 }
 
 // Submitted returns what Progress will return when every event that was added so far is acknowledged.
@@ -202,6 +214,7 @@ func (f *Inflight) beginChunk(ctx context.Context) error {
 	}
 	c.events, c.since, c.after.Flushed, c.next = 0, f.txn.Time, f.tail.after.Flushed, nil // Add sets the other fields of c.after
 	c.unfinished.Store(1)
+	c.acknowledged.Store(0)
 	f.before, f.tail.next, f.tail, f.chunk = f.tail, c, c, c
 	return nil
 }
@@ -212,6 +225,7 @@ func (f *Inflight) done(c *chunk, err error) {
 		return // the failed event stays unacknowledged, so no later LSN is confirmed
 	}
 	f.pending.Add(-1)
+	c.acknowledged.Add(1)
 	f.release(c)
 }
 

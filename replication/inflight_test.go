@@ -471,3 +471,36 @@ func TestTheOldestTransactionInTheWindow(t *testing.T) {
 	second(nil)
 	check(30)
 }
+
+func TestPartialCountsOnlyTheOldestTransaction(t *testing.T) {
+	f := NewInflight(1, 2, Hooks{})
+	var acks []func(error)
+	transact := func(commit event.LSN) {
+		f.Begin(commit, time.Now())
+		for index := range uint64(2) {
+			done, err := f.Add(t.Context(), index)
+			if err != nil {
+				t.Fatal(err)
+			}
+			acks = append(acks, done)
+		}
+		if err := f.Commit(commit + 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ack := func(i int, flushed event.LSN, want int64) {
+		t.Helper()
+		acks[i](nil)
+		if after, got := f.Partial(); after.Flushed != flushed || got != want {
+			t.Errorf("after event %d: got %d after %s, want %d after %s", i, got, after.Flushed, want, flushed)
+		}
+	}
+	transact(10)
+	transact(20)
+	ack(2, 1, 0)
+	ack(1, 1, 1)
+	ack(0, 11, 1)
+	ack(3, 21, 0)
+	transact(30) // it reuses a chunk
+	ack(4, 21, 1)
+}

@@ -6,6 +6,7 @@
 //   - A walsender that hangs keeps its slot active, and shows the wait event that it had last. Only movement is evidence.
 //   - One that decodes a large transaction may send nothing, and move neither its LSN nor its statistics. But its wait event changes.
 //   - confirmed_flush_lsn stands still inside of a large transaction, while the checkpoint moves. Before its first event, nothing moves.
+//   - The checkpoint moves by hundreds of events, which a slow broker acknowledges in minutes. So Own.Partial counts too.
 //   - WAL without events may stay unconfirmed for 30 s: see checkpoint.Keeper. And flushed WAL may end inside of a record for 15 s.
 //   - Every role sees pid, application and transaction ID of each session, but the start of its transaction only with pg_read_all_stats.
 //
@@ -142,10 +143,18 @@ type Own struct {
 	Delivered event.LSN
 	// Stored is the progress of the last checkpoint of that session, or without checkpoints that of the broker.
 	Stored         replication.Progress
+	Partial        Partial
 	Halted, Paused bool
 	Standby        bool // it waits for the lease of polling
 	// Idle is true if no session is there to tell of a lost slot, and none has told.
 	Idle bool
+}
+
+// Partial is what the broker has acknowledged of the oldest transaction, and what is too little for a checkpoint. It is zero while the
+// broker keeps refusing an event.
+type Partial struct {
+	After        replication.Progress // all events before it are acknowledged
+	Acknowledged int64                // events after it
 }
 
 // Sample is one look at a slot.

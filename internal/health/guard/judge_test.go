@@ -44,15 +44,21 @@ func TestWhoStalls(t *testing.T) {
 		side Side
 		says string
 	}{
-		"a frozen walsender":         {func(int, *Sample) {}, Walsender, "pg_terminate_backend(77)"},
-		"frozen while it decodes":    {func(_ int, s *Sample) { s.Slot.RestartLSN, s.Slot.Busy = 1, true }, Walsender, "pg_terminate_backend(77)"},
-		"a process of a catch-up":    {func(_ int, s *Sample) { s.Own.Reader = "78" }, Postgres, "pg_terminate_backend(78)"},
-		"that of the last session":   {func(_ int, s *Sample) { s.Own.Session = false }, OldWalsender, "session that has ended, pid 77"},
-		"the same, during a pause":   {func(second int, s *Sample) { s.Own.Session, s.Own.Paused = false, second >= 150 && second < 300 }, OldWalsender, "pid 77"},
-		"another instance":           {func(_ int, s *Sample) { s.Own = Own{} }, Other, "walferry status"},
-		"another, without a store":   {func(_ int, s *Sample) { s.Own, s.Blind = Own{}, true }, Other, "pid 77"},
-		"the broker":                 {func(_ int, s *Sample) { s.Own.Waits = Broker }, Broker, "repair the broker"},
-		"the store":                  {func(_ int, s *Sample) { s.Own.Waits = Store }, Store, "checkpoint"},
+		"a frozen walsender":       {func(int, *Sample) {}, Walsender, "pg_terminate_backend(77)"},
+		"frozen while it decodes":  {func(_ int, s *Sample) { s.Slot.RestartLSN, s.Slot.Busy = 1, true }, Walsender, "pg_terminate_backend(77)"},
+		"a process of a catch-up":  {func(_ int, s *Sample) { s.Own.Reader = "78" }, Postgres, "pg_terminate_backend(78)"},
+		"that of the last session": {func(_ int, s *Sample) { s.Own.Session = false }, OldWalsender, "session that has ended, pid 77"},
+		"the same, during a pause": {func(second int, s *Sample) { s.Own.Session, s.Own.Paused = false, second >= 150 && second < 300 }, OldWalsender, "pid 77"},
+		"another instance":         {func(_ int, s *Sample) { s.Own = Own{} }, Other, "walferry status"},
+		"another, without a store": {func(_ int, s *Sample) { s.Own, s.Blind = Own{}, true }, Other, "pid 77"},
+		"the broker":               {func(_ int, s *Sample) { s.Own.Waits = Broker }, Broker, "repair the broker"},
+		"the store":                {func(_ int, s *Sample) { s.Own.Waits = Store }, Store, "checkpoint"},
+		"the store, while the broker gets further": {func(second int, s *Sample) {
+			s.Own.Waits, s.Own.Partial = Store, Partial{replication.Progress{Index: uint64(second)}, int64(second)}
+		}, Store, "checkpoint"},
+		"sessions that repeat the same events": {func(second int, s *Sample) {
+			s.Own.Waits, s.Own.Partial.Acknowledged = Broker, 100-int64(second%20)
+		}, Broker, "repair the broker"},
 		"a standby server":           {func(_ int, s *Sample) { s.Slot.WaitsForStandby = true }, Standby, "start the standby"},
 		"a halt":                     {func(_ int, s *Sample) { s.Own, s.Slot.Active = Own{Halted: true}, false }, Bridge, "halted"},
 		"sessions that do not start": {func(_ int, s *Sample) { s.Own, s.Slot.Active = Own{}, false }, Bridge, "last error"},
@@ -106,7 +112,10 @@ func TestNoFalseAlarm(t *testing.T) {
 		"a large transaction that is published": func(second int, s *Sample) {
 			s.Slot.ServerLSN, s.Own.Waits, s.Stored = start+mib, Broker, replication.Progress{Commit: start, Index: uint64(second)}
 		},
-		"the same, seen by a standby that reads the checkpoint now and then": func(second int, s *Sample) {
+		"a transaction whose events are acknowledged slowly": func(second int, s *Sample) {
+			s.Slot.ServerLSN, s.Own.Waits, s.Own.Partial.Acknowledged = start+mib, Broker, 1+int64(second/20)
+		},
+		"a large transaction, seen by a standby that reads the checkpoint now and then": func(second int, s *Sample) {
 			if s.Slot.ServerLSN, s.Own = start+mib, (Own{}); second%15 == 0 {
 				s.Stored = replication.Progress{Commit: start, Index: uint64(second)}
 			}

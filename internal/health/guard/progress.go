@@ -16,6 +16,32 @@ const slowestDecoding = 1 << 20
 
 // stillSince returns the index of the first sample since which WAL has waited and nothing has moved. If no WAL waits, it is the last.
 func stillSince(samples []Sample) int {
+	first := unstoredSince(samples)
+	return first + lastAcknowledgement(samples[first:])
+}
+
+// lastAcknowledgement returns the index of the last sample in which more events are acknowledged than in any before, or 0.
+// Nothing was stored during the samples.
+//
+// Only events after one place count: if the broker gets further, it is the store that must move. And a new session repeats these events,
+// which is progress only once it has passed the earlier sessions.
+func lastAcknowledgement(samples []Sample) (last int) {
+	var most Partial
+	for i := range samples {
+		now := samples[i].Own.Partial
+		switch {
+		case most.Acknowledged == 0:
+			most = now
+		case now.After == most.After && now.Acknowledged > most.Acknowledged:
+			most = now
+			last = i
+		}
+	}
+	return last
+}
+
+// unstoredSince is stillSince for what is confirmed or stored.
+func unstoredSince(samples []Sample) int {
 	i := len(samples) - 1
 	last := &samples[i]
 	stored := last.Stored

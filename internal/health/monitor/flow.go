@@ -55,3 +55,9 @@ func (m *Monitor) SetBlocked(why string) {
 	}
 	m.blocked.Store(now)
 }
+
+// IsBlocked reports whether the broker keeps refusing an event.
+func (m *Monitor) IsBlocked() bool {
+	now := m.blocked.Load()
+	return now != nil && now.why != ""
+}

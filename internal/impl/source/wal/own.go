@@ -20,6 +20,9 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 		return o
 	}
 	o.Session, o.Delivered, o.Reader = true, s.inflight.Flushed(), r.catchUp.Awaited()
+	if !r.Monitor.IsBlocked() {
+		o.Partial.After, o.Partial.Acknowledged = s.inflight.Partial()
+	}
 	if r.DB.Store == nil {
 		o.Stored = s.inflight.Progress()
 	}
