@@ -94,3 +94,13 @@ func TestAMappedColumnGoesAwayInATransaction(t *testing.T) {
 	w.Run("").MustStopBefore(w, before, "public.outbox.aggregateid", "not among the columns")
 	w.MustPublish("order", want)
 }
+
+// docs/guides/migrations.md says so, and therefore asks for a restart instead of a reload.
+func TestLeaderExitsAfterAColumnIsRenamed(t *testing.T) {
+	world.Parallel(t)
+	w := world.New(t, world.Newest(t), nil)
+	r := w.Run("")
+	r.AwaitState(bridge.Streaming)
+	w.Exec("ALTER TABLE outbox RENAME payload TO body")
+	world.MustSay(t, world.AsError(t, r.Wait()), bridge.Fatal, `has no column "payload"`, "outbox.columns")
+}
