@@ -51,6 +51,6 @@ func TestSessionThatDoesNotOpenReleasesTheLease(t *testing.T) {
 				t.Errorf("session %d: the lease was released %d times", i+1, got)
 			}
 		}
-		time.Sleep(time.Minute) // pgconn closes interrupted connections in the background
+		<-time.After(time.Minute) // pgconn closes interrupted connections in the background
 	})
 }
