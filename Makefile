@@ -151,6 +151,10 @@ scenarios: servers build ## Run each command with each source and broker (CELLS=
 	$(if $(scenarios_with_rabbitmq),sh test/servers/rabbitmq.sh)
 	$(in_memory); $(with_binary); $(TEST) $(if $(scenarios_with_rabbitmq),-tags rabbitmq) -count=1 -timeout 30m -parallel 6 -run '$(RUN)' ./test/scenarios -cells '$(CELLS)'
 
+.PHONY: huge-rows
+huge-rows: servers build ## Give up rows of 500 MB within the memory of the Helm chart, with each source
+	$(with_binary); $(TEST) -count=1 -timeout 30m -parallel 1 -v -run 'Scenarios/oversized_rows' ./test/scenarios -cells 'wal-nats|poll-nats' -row-bytes 500000000
+
 # Tests change roles and settings of their servers, so folders take turns on servers that exist.
 .PHONY: integration
 integration: servers build ## Run the tests against real servers (PART=quick|slow, see test/slow.txt; FOLDERS=test/integration/replay; RACE=1; WALFERRY_TEST_DATA=dir: keep their data there)

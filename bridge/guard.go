@@ -41,8 +41,16 @@ func (b *Bridge) cure(hint string, n *PoisonNote) string {
 	if n.ID != "" {
 		what = quote.Sprintf("the event with id %q", strings.ReplaceAll(n.ID[:min(len(n.ID), halt.MaxID)], "`", "'"))
 	}
-	return strings.Replace(hint, wayOut, quote.Command("`walferry dlq add --database %s %s`", b.options.Database.Name, n.Position)+
-		" makes "+what+" a dead letter; until then nothing after it is published", 1)
+	add := quote.Command("`walferry dlq add --database %s %s`", b.options.Database.Name, n.Position) + " makes " + what + " a dead letter"
+	switch noRow := halt.WhyNoRow(b.out.DB, n); {
+	case !n.WithoutPayload:
+	case noRow == "":
+		add += " without its payload, which stays in its row (if the row is deleted, that needs --discard-payload)"
+	default:
+		add = quote.Command("`walferry dlq add --discard-payload --database %s %s`", b.options.Database.Name, n.Position) +
+			" gives up " + what + " for good, because " + noRow
+	}
+	return strings.Replace(hint, wayOut, add+"; until then nothing after it is published", 1)
 }
 
 var (

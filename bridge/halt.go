@@ -2,10 +2,12 @@ package bridge
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/route"
 )
@@ -26,6 +28,9 @@ func (b *Bridge) awaitDecision(ctx context.Context, err error) bool {
 	if refused || !match.Of[*decode.ContractError](err) && !match.Of[*route.PoisonError](err) && !match.Of[*TransactionError](err) {
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 		next = "within a minute after the brokers, or the schema registry, accept the event"
+	} else if unsaved, ok := errors.AsType[*publish.UnsavedError](err); ok && unsaved.Store != nil {
+		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
+		next = "within a minute after the store accepts the dead letter"
 	} else if b.out.Unnoted { // nobody can decide without the note, and only the holder of the source may write it
 		waiting, cancel = context.WithTimeout(ctx, brokersRetry)
 	}

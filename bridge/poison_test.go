@@ -494,3 +494,39 @@ func TestALargeDeadLetterComesInParts(t *testing.T) {
 		}
 	})
 }
+
+// Kafka's client repeats a record without end. A real broker would need a cluster for this answer.
+func TestAnEventThatKafkaNeverAcknowledgesCanBeGivenUp(t *testing.T) {
+	for _, rig := range []func(*testing.T) *rig{func(t *testing.T) *rig { return newCheckpointedRig(t, time.Second) }, newExactlyOnceRig} {
+		bubble(t, func(t *testing.T) {
+			r := rig(t)
+			const topic = "outbox.event.weak"
+			r.seed(topic)
+			weak := r.kafka.TopicInfo(topic).TopicID
+			r.kafka.ControlKey(int16(kmsg.Produce), func(request kmsg.Request) (kmsg.Response, error, bool) {
+				r.kafka.KeepControl()
+				produce := request.(*kmsg.ProduceRequest)
+				if !slices.ContainsFunc(produce.Topics, func(t kmsg.ProduceRequestTopic) bool { return t.TopicID == weak }) {
+					return nil, nil, false
+				}
+				return refusal.Of(produce, kerr.NotEnoughReplicas.Code, -1), nil, true
+			})
+			r.start()
+			at := first(r.commit(walsender.Row(outboxRelation, badRow("weak"))))
+			sleep(time.Minute)
+			if n := r.poisoned().Note; n == nil || n.Position != at.String() || n.ID != "id-x" || !n.Unproven {
+				t.Fatalf("the note is %+v, want one about %s", n, at)
+			}
+			r.decide(at)
+			sleep(time.Minute)
+			r.commit(outboxRow(0))
+			r.finishAfter(10 * time.Second)
+			if n := len(r.records(r.options.Kafka.DeadLetterTopic, kgo.FetchIsolationLevel(kgo.ReadCommitted()))); n != 1 {
+				t.Errorf("%d dead letters, want 1", n)
+			}
+			if got := r.delivered(); !slices.Equal(got, ids(0, 0)) {
+				t.Errorf("delivered %v", got)
+			}
+		})
+	}
+}

@@ -60,7 +60,7 @@ jobs:
           - command: make consumer-kills
           - command: make rabbitmq-cluster rabbitmq-frameworks
           - command: make neighbours poll-pooler
-          - command: make poison memory million topics audit-mutants
+          - command: make poison memory huge-rows million topics audit-mutants
           - command: make control outage
           - command: make drills
           - command: make webhook

@@ -47,6 +47,9 @@ func dlqAddCommand() *cobra.Command {
 			"instead.\n\n" +
 			"Consumers do not receive a dead letter. Correct the cause and run `walferry dlq retry`, or insert a corrected row and run `walferry dlq " +
 			"discard`.\n\n" +
+			"A dead letter cannot hold an event that is larger than max_buffered, or that the store has refused several times. It then has only the " +
+			"id, and `walferry dlq retry` reads the row, which `walferry prune` keeps. If there is no such row, the command fails without " +
+			"--discard-payload.\n\n" +
 			"--same-reason also covers the events committed so far that have the same table or prefix, and fail for the same reason. --until-lsn " +
 			"covers all failing events up to that LSN. If both are given, both must apply.\n\n" +
 			"The exit code is 1 if walferry has not halted before the event.",
@@ -57,6 +60,7 @@ func dlqAddCommand() *cobra.Command {
 	var scope bridge.Scope
 	cmd.Flags().BoolVar(&scope.SameReason, "same-reason", false, "also for events of the same source that cannot be published for the same reason")
 	until := cmd.Flags().String("until-lsn", "", "also for all later events that cannot be published, if they are committed before this `LSN`")
+	discard := cmd.Flags().Bool("discard-payload", false, "lose the event if neither its dead letter nor a row can keep it")
 	out := jsonFlag[decision](cmd)
 	atPosition(cmd, func(ctx context.Context, cfg *config.Config, db config.Database, at event.Position) error {
 		end, err := lsnFlag("--until-lsn", *until)
@@ -67,13 +71,23 @@ func dlqAddCommand() *cobra.Command {
 		if err := database.RefuseForeign(ctx, options(cfg, db)); err != nil {
 			return bridge.Explain(db.Name, err)
 		}
-		n, err := halt.Decide(ctx, options(cfg, db), at, scope)
+		decide := halt.Decide
+		if *discard {
+			decide = halt.DecideDiscarding
+		}
+		n, err := decide(ctx, options(cfg, db), at, scope)
 		if err != nil {
 			return bridge.Explain(db.Name, err)
 		}
 		printf(textOut(cmd), "%s: event %s of %s (%s) becomes a dead letter in %s%s\n%[1]s: %[7]s\n",
 			db.Name, at, n.Where, n.Reason, options(cfg, db).Letters.Place(), andOthers(n), continues)
-		if n.ID != "" {
+		switch {
+		case n.WithoutPayload && *discard:
+			printf(textOut(cmd), "%s: the dead letter will not have the payload, which is lost unless a row has it\n", db.Name)
+		case n.WithoutPayload:
+			printf(textOut(cmd), "%s: the dead letter will not have the payload, so do not delete the row with id %q: `walferry dlq retry` publishes it as it is then\n",
+				db.Name, n.ID)
+		case n.ID != "":
 			printf(textOut(cmd), "%s: to publish it after all, INSERT a correct copy of the row with id %q\n", db.Name, n.ID)
 		}
 		printf(textOut(cmd), "%s: the dead letter stays open until it is retried. If a copy replaces it, or it is not needed: %s%s\n",

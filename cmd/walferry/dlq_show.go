@@ -84,12 +84,17 @@ func showEvents(ctx context.Context, w io.Writer, path string, o database.DB, na
 	}
 	other := func(n *halt.PoisonNote) bool { return name != nil && !name.IsNote(n) }
 	maps.DeleteFunc(p.Decided, func(_ event.Position, n *halt.PoisonNote) bool { return other(n) })
-	if p.Note != nil && (other(p.Note) || p.Decided[halt.CauseOf(p.Note).At] != nil) {
-		p.Note = nil
+	if n := p.Note; n != nil {
+		at := halt.CauseOf(n).At
+		if other(n) || halt.Answers(p.Decided[at], n) {
+			p.Note = nil
+		} else {
+			delete(p.Decided, at)
+		}
 	}
 	s := &shownEvents{Database: o.Database.Name, Halted: p.Note}
 	s.Decided = slices.SortedFunc(maps.Values(p.Decided), func(a, b *halt.PoisonNote) int { return a.Time.Compare(b.Time) })
-	printPoison(w, path, s.Database, p)
+	printPoison(w, path, o, p)
 	switch {
 	case name != nil:
 		s.Letters, s.More, err = dlq.Describe(ctx, o, name)
@@ -144,7 +149,8 @@ func printCause(w io.Writer, where, id, column, reason string) {
 }
 
 // printPoison prints the unpublishable event that halted a bridge, and the operator's pending decisions to dead-letter events.
-func printPoison(w io.Writer, path, db string, p *bridge.Poisoned) {
+func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
+	db := o.Database.Name
 	for _, key := range p.Unreadable {
 		printf(w, "%s: the stored value %s cannot be read: it stays, and has no effect\n", db, key)
 	}
@@ -166,9 +172,20 @@ func printPoison(w io.Writer, path, db string, p *bridge.Poisoned) {
 	}
 	command := func(name string) string {
 		if path == fromEnvironment {
-			return quote.Command("walferry dlq %s --database %s %s", name, db, n.Position)
+			return "walferry dlq " + name + quote.Command(" --database %s %s", db, n.Position)
 		}
-		return quote.Command("walferry dlq %s --config %s --database %s %s", name, path, db, n.Position)
+		return "walferry dlq " + name + quote.Command(" --config %s --database %s %s", path, db, n.Position)
+	}
+	switch noRow := halt.WhyNoRow(o, n); {
+	case !n.WithoutPayload:
+	case noRow == "":
+		printf(w, "  next    correct that and reload walferry. Otherwise make a dead letter without the payload, which stays in the row:\n"+
+			"          %s\n          If the row is deleted, the payload is lost, and the command needs --discard-payload\n", command("add"))
+		return
+	default:
+		printf(w, "  next    correct that and reload walferry. Otherwise give the event up. Its payload is lost, because %s:\n          %s\n",
+			noRow, command("add --discard-payload"))
+		return
 	}
 	if at, _ := event.ParsePosition(n.Position); at.IsRowName() { // the note was parsed before
 		printf(w, "  next    correct the row or delete it, and walferry continues. If the configuration or a topic is wrong, correct it and\n"+

@@ -53,7 +53,7 @@ type Config struct {
 	Acked func(Receipt)
 	// Waiting is called serially with what must change for the broker to take an event, and with "" when nothing must. It must be quick.
 	Waiting func(why string)
-	// Failing is called after each attempt while the oldest event keeps failing in a way that may be its own fault, and with nil when that is over.
+	// Failing is called while the oldest event keeps failing, whatever the cause may be, and with nil when that event has passed.
 	// Calls are serial, and must be quick.
 	Failing func(*Failure)
 	// Busy is called serially with the key whose order limits the speed, or with nil if there is none. It must be quick.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"iter"
 
@@ -50,8 +51,13 @@ func (o *Opener) table(l *state.Letter) (name string, replaced bool) {
 	return o.memory.Now(binary.BigEndian.Uint32(l.WAL[1:]), l.Where)
 }
 
+var errNoEvent = errors.New("the dead letter does not have its event")
+
 // Events yields the events of l, as decode.Decoder.EachSaved does. There is more than one only if a message was too large as a whole.
 func (o *Opener) Events(l *state.Letter) iter.Seq2[*decode.Event, error] {
+	if l.IsPurged() {
+		return func(yield func(*decode.Event, error) bool) { yield(nil, errNoEvent) }
+	}
 	types := l.Types
 	if len(types) != len(l.Columns) { // the first form of a dead letter has none; the values can be read without them
 		types = make([]decode.Type, len(l.Columns))

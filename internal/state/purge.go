@@ -37,3 +37,16 @@ func (l *Letter) Summary() []byte {
 }
 
 func (l *Letter) isRow() bool { return len(l.WAL) > relationBytes && l.WAL[0] == 'I' }
+
+// maxStubID is the maximum size in bytes of the id that DropEvent leaves.
+const maxStubID = 1 << 10
+
+// DropEvent makes a new letter so small that any store can take it. It then looks like a purged letter that is open. No version publishes such a
+// letter as it is, and each keeps the row with its id.
+func (l *Letter) DropEvent() {
+	l.WAL = l.Stub(nil)
+	if len(l.ID) > maxStubID {
+		l.IDHash = Hash([]byte(l.ID))
+		l.ID = l.ID[:maxStubID]
+	}
+}

@@ -58,8 +58,9 @@ func (k *Sink) PublishDeadLetter(ctx context.Context, letter *kgo.Record, ev *de
 			r.Headers = append(slices.Clip(letter.Headers), kgo.RecordHeader{Key: "walferry-part", Value: fmt.Appendf(nil, "%d/%d", i+1, len(parts))})
 		}
 		r.topic, r.position, r.at, r.done = topic, ev.Position, at, acknowledge
+		r.isLetter = true
 		if k.txn == nil || !k.txn.add(ctx, r) {
-			k.client.Produce(ctx, &r.Record, r.promise)
+			k.produce(ctx, r)
 		}
 	}
 	return nil

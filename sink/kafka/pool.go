@@ -11,21 +11,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/route"
 )
 
 // record is a Kafka record plus the state that its produce callback needs. Once it is acknowledged, the pool reuses it and its buffer.
 type record struct {
 	kgo.Record
-	headers  [3]kgo.RecordHeader // backing array for Record.Headers
-	bytes    []byte              // key, value and header values
-	topic    *topic
-	position event.Position
-	source   int
-	at       time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it
-	done     func(error)
-	promise  func(*kgo.Record, error) // the kgo produce callback; allocated once and reused with this record
-	index    int                      // in the pool
-	small    [smallBuffer]byte        // backing array for bytes, if they fit
+	headers   [3]kgo.RecordHeader // backing array for Record.Headers
+	bytes     []byte              // key, value and header values
+	topic     *topic
+	position  event.Position
+	source    int
+	at        time.Time // when the event was received; Record.Timestamp cannot serve, because kgo rounds it
+	committed time.Time
+	isLetter  bool
+	number    atomic.Uint64 // not 0 while the client has the record, if Config.Waiting is set; see pool.oldest
+	done      func(error)
+	promise   func(*kgo.Record, error) // the kgo produce callback; allocated once and reused with this record
+	index     int                      // in the pool
+	small     [smallBuffer]byte        // backing array for bytes, if they fit
+}
+
+func (r *record) ref() route.EventRef {
+	id, _ := kafka.Header(&r.Record, event.HeaderID)
+	return route.EventRef{Position: r.position, Source: r.source, ID: string(id), Topic: r.Topic}
 }
 
 // pool holds Kafka records for reuse. The records in flight do not fit the processor's caches. So the pool hands them out in the order of
@@ -95,13 +105,14 @@ func (p *pool) take() {
 // put returns a record to the pool. It drops the record's buffer if the pool's large buffers would exceed p.keep bytes. Otherwise every record would
 // keep a buffer for the largest event that it ever carried.
 func (p *pool) put(r *record) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.number.Store(0)
 	if size := r.large(); size > 0 && p.kept.Add(size) > int64(p.keep) {
 		p.kept.Add(-size)
 		r.bytes, r.Record = r.small[:0], kgo.Record{}
 		clear(r.headers[:]) // they refer to the buffer too
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.free[r.index/blockSize] |= 1 << (r.index % blockSize)
 }
 

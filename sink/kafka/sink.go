@@ -13,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/kafka"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -42,6 +41,9 @@ type Config struct {
 	Acknowledged func(*kgo.Record)
 	// Using, if not nil, is called with the name and the ID of a topic before the first record goes to it. If it fails, so does Publish.
 	Using func(ctx context.Context, topic, id string) error
+	// Waiting, if not nil, is called serially while the oldest event has not been acknowledged for 10 seconds, and with nil when it has been.
+	// committed is that of the event. It must be quick.
+	Waiting func(oldest *route.EventRef, committed time.Time)
 }
 
 // Sink implements sink.Sink with an idempotent or a transactional producer.
@@ -61,6 +63,8 @@ type Sink struct {
 	requests atomic.Int64                      // produce requests in flight
 	due      atomic.Bool                       // FlushLinger has requested a flush, which waits for a produce response
 	records  pool
+	produced uint64       // how many records the client has got
+	endWatch func()       // ends watchOldest
 	txn      *transaction // nil if the sink does not use Kafka transactions
 }
 
@@ -110,6 +114,7 @@ func newSink(ctx context.Context, cfg Config) *Sink {
 		cfg: cfg, close: func() {}, expired: expired, router: route.New(cfg.Route), records: pool{keep: cfg.MaxBuffered}, topics: map[string]*topic{},
 	}
 	k.records.finish = k.finish
+	k.endWatch = func() {}
 	return k
 }
 
@@ -125,11 +130,21 @@ func (k *Sink) Publish(ctx context.Context, ev *decode.Event, at time.Time, done
 		return err
 	}
 	r.done, r.at, r.Timestamp = done, at, k.timestamp(ctx, r, k.next.Time, at)
+	r.committed = ev.Committed
+	r.isLetter = false
 	if k.txn != nil && k.txn.add(ctx, r) {
 		return nil
 	}
-	k.client.Produce(ctx, &r.Record, r.promise)
+	k.produce(ctx, r)
 	return nil
+}
+
+// produce hands r to the client.
+func (k *Sink) produce(ctx context.Context, r *record) {
+	if k.cfg.Waiting != nil {
+		k.watch(ctx, r)
+	}
+	k.client.Produce(ctx, &r.Record, r.promise)
 }
 
 // fill makes r the record of ev, and checks that its topic exists and accepts it.
@@ -162,9 +177,7 @@ func SetRecord(r *kgo.Record, m *route.Message, room []kgo.RecordHeader) {
 // finish is the produce callback of every Kafka record. kgo calls it serially.
 func (k *Sink) finish(r *record, err error) {
 	if err != nil {
-		id, _ := kafka.Header(&r.Record, event.HeaderID)
-		ref := route.EventRef{Position: r.position, Source: r.source, ID: string(id), Topic: r.Topic}
-		failure := &sink.PublishError{EventRef: ref, Err: err}
+		failure := &sink.PublishError{EventRef: r.ref(), Err: err}
 		k.failed.CompareAndSwap(nil, failure)
 		if class, _, _ := Classify(failure); class == sink.Poison && k.cfg.Screen {
 			k.cfg.Topics.suspect(r.position)
@@ -248,4 +261,7 @@ func (k *Sink) Failed() error {
 }
 
 // Close implements sink.Sink. It does not close a Kafka client that the caller supplied through Sink.Use.
-func (k *Sink) Close() { k.close() }
+func (k *Sink) Close() {
+	k.endWatch()
+	k.close()
+}

@@ -83,7 +83,7 @@ func (k *Sink) Committed() {
 	t.cut, t.events = false, 0
 	t.acknowledged.Store(0)
 	for _, r := range t.held {
-		k.client.Produce(r.Context, &r.Record, r.promise)
+		k.produce(r.Context, r)
 	}
 	clear(t.held)
 	t.held = t.held[:0]

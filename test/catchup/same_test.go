@@ -161,6 +161,23 @@ func TestTheSlotFreesWALAndStaysBeforePoison(t *testing.T) {
 	}
 }
 
+// A reader gets such a row in one piece, and shortens it as the stream does.
+func TestTheDeadLetterOfALargeRowIsWhole(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, "18", nil, small, "sink: {file: $FILE, max_record: 64KiB}\nstate: {store: postgres}")
+	l.write(30)
+	l.Exec("INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'k', 't', to_json(repeat('x', 1000000))")
+	l.write(30)
+	l.Configure(fmt.Sprintf("databases: [{name: $NAME, dsn: '$DSN', slot: $NAME, publication: $NAME, "+
+		"outbox: [{table: outbox, topic: $NAME, on_poison: dead_letter}], messages: {prefix: outbox, topic: $NAME}, %s}]\n"+
+		"sink: {file: %s, max_record: 64KiB}\nstate: {store: postgres}%s", small, l.file, ownAdmin(t)))
+	l.Run()
+	l.CaughtUp()
+	if got := l.Query("SELECT count(*) FROM walferry_state.dead_letters WHERE length(wal) > 1000000"); got != "1" {
+		t.Errorf("got %s whole dead letters, want 1", got)
+	}
+}
+
 func TestReplay(t *testing.T) {
 	t.Parallel()
 	const retain = ", retain: {max_bytes: 1GiB}"

@@ -35,7 +35,8 @@ func TestHugeRowHaltsInBoundedMemory(t *testing.T) {
 		w.expect("1")
 		w.Do(0, "dlq add "+rowName.FindString(w.Do(0, "dlq show", "the record has 60000")))
 		w.expect("1 3")
-		w.AwaitQuery("true", "SELECT bool_and(octet_length(wal) > $1) FROM walferry_state.dead_letters", hugeBytes)
+		w.Do(1, "dlq retry", "its row is larger than")
+		w.tookLessThanTheRow(p)
 	})
 }
 

@@ -52,6 +52,7 @@ const additions = "\n## Further cases\n\n" +
 	"  what it drops. These commands accept `--admin-dsn`.\n" +
 	"- `run` also needs SELECT for the audit and for claim checks, and the permissions of `prune` for `keep`.\n" +
 	"- `run --recover`, `init --backfill` and `dlq skip` need the permissions of `recover`.\n" +
+	"- For a dead letter without a payload, `dlq add` and `dlq retry` also need LOGIN, and SELECT on the outbox table.\n" +
 	"- `audit` needs the permissions of `settle`, and with `--repair` also those of `reconcile --repair`.\n" +
 	"- With the audit, `repair` needs REPLICATION to learn which periods are verified. Otherwise it may repeat their rows.\n" +
 	"- To register as a reader of its tables, the role needs INSERT, UPDATE and DELETE on `walferry_readers.tables`. `init` grants that.\n" +

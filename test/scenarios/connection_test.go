@@ -22,6 +22,7 @@ type cutter struct {
 	from, to string // host and port of the broker, and of the proxy
 	at       atomic.Pointer[regexp.Regexp]
 	cuts     atomic.Int64
+	letters  atomic.Bool // it also cuts at dead letters
 }
 
 func (b *cutter) Keys() site.Keys {
@@ -43,7 +44,8 @@ func (c *cell) behindCutter(texts string) *cutter {
 	proxy.Mu.Lock()
 	defer proxy.Mu.Unlock()
 	proxy.Carry = func(to net.Conn, chunk []byte, fromServer bool) error {
-		if !fromServer && b.at.Load().Match(chunk) && !bytes.Contains(chunk, []byte("__walferry.")) && !bytes.Contains(chunk, []byte("$KV.")) {
+		spared := bytes.Contains(chunk, []byte("$KV.")) || !b.letters.Load() && bytes.Contains(chunk, []byte("__walferry."))
+		if !fromServer && b.at.Load().Match(chunk) && !spared {
 			b.cuts.Add(1)
 			return errors.New("cut")
 		}
@@ -126,6 +128,7 @@ func cutWithOneKey(c *cell) {
 	c.Write("a1", "a2", "a3")
 	c.Run()
 	at := position.FindString(c.AwaitDo(0, "dlq show", c.IDOf("a2"), "outage"))
+	c.AwaitDo(1, "status", "`walferry dlq show` names the event")
 	c.expectFirst("a1")
 	c.Do(0, "dlq add "+at)
 	c.expectFirst("a1 a3")

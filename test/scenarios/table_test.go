@@ -41,6 +41,7 @@ var table = []scenario{
 	{"parked keys", []string{"dlq list", "dlq retry", "prune"}, nil, parkedKeys},
 	{"odd values", []string{"run"}, nil, oddValues},
 	{"large letters", []string{"dlq show"}, nil, largeLetters},
+	{"oversized rows", []string{"dlq add", "dlq retry"}, nil, oversizedRows},
 	{"bad rows", []string{"dlq show", "dlq add", "dlq discard"}, nil, badRows},
 	{"namesakes", []string{"dlq discard", "replay"}, nil, namesakes},
 	{"purge", []string{"dlq purge"}, nil, purge},

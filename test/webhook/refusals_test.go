@@ -105,6 +105,48 @@ func TestAPersonCanGiveUpAnEventThatKeepsFailing(t *testing.T) {
 	})
 }
 
+// These answers are usually about the endpoint, so walferry never makes a dead letter because of them. In a batch, a good event is older.
+func TestAPersonCanGiveUpAnEventWhateverTheAnswer(t *testing.T) {
+	eachWay(t, func(h hook) {
+		h.SetUp()
+		for i, status := range []int{http.StatusUnauthorized, http.StatusGone, http.StatusServiceUnavailable} {
+			bad := fmt.Sprint("b-bad", i)
+			h.answer(status, "bad")
+			h.Write(fmt.Sprint("a", i), bad, fmt.Sprint("b", i))
+			bridge := h.Run()
+			h.AwaitDo(0, "dlq show", "failing at event", h.IDOf(bad), fmt.Sprint("answers ", status))
+			h.Do(0, "dlq add "+h.IDOf(bad))
+			h.awaitLetters(fmt.Sprint(i+1, " refused"))
+			h.pass(fmt.Sprint("z", i))
+			bridge.Stop()
+		}
+		if got := h.firsts("a") + " " + h.firsts("b"); got != "a0 a1 a2 b0 b1 b2" {
+			h.T.Errorf("got %s, want all but the bad events", got)
+		}
+	})
+}
+
+// The sink itself stores the dead letter of an event that is in flight.
+func TestALetterThatTheStoreRefusesHaltsAtItsEvent(t *testing.T) {
+	eachWay(t, func(h hook) {
+		h.SetUp(letters)
+		h.Exec(`CREATE FUNCTION no_room() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+			CREATE TRIGGER no_room BEFORE INSERT ON walferry_state.dead_letters FOR EACH ROW WHEN (length(NEW.wal) > 1000) EXECUTE FUNCTION no_room()`)
+		h.answer(http.StatusRequestEntityTooLarge, "bad")
+		h.Write("a-bad!", "a2")
+		h.Run()
+		h.AwaitDo(0, "dlq show", "halted before", h.IDOf("a-bad!"), "its dead letter cannot be stored")
+		h.Do(0, "dlq add "+h.IDOf("a-bad!"))
+		h.awaitLetters("1 refused")
+		h.pass("z1")
+		h.SetJudge(nil)
+		h.Do(0, "dlq retry", "1 published")
+		if got := strings.Fields(h.firsts("a")); !slices.Equal(got, []string{"a2", "a-bad!"}) {
+			h.T.Errorf("got %s", got)
+		}
+	})
+}
+
 func TestAnEventThatPassesAfterAllIsNoLongerNamed(t *testing.T) {
 	eachWay(t, func(h hook) {
 		h.SetUp()

@@ -258,6 +258,13 @@ var errInPart = errors.New("only some events of a dead letter can be published")
 
 // publish publishes the events of l, and returns its state. If that is not a settled one, r.reason says why.
 func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.State, err error) {
+	orphan := r.opener.Orphaned(l)
+	if l.IsPurged() {
+		orphan = true // its key was not known, so the rows of later events may have been deleted
+		if l, r.reason, err = r.withRow(ctx, l); err != nil || r.reason != "" {
+			return delivery.NeverSent, err
+		}
+	}
 	if r.reason, err = r.types.complete(ctx, r.o, l); err != nil || r.reason != "" {
 		return delivery.NeverSent, err
 	}
@@ -271,7 +278,7 @@ func (r *retry) publish(ctx context.Context, l *state.Letter) (all delivery.Stat
 		s := delivery.NeverSent
 		if broken != nil {
 			r.reason = publish.Why(broken)
-		} else if s, err = r.out.Publish(ctx, &publish.Item{Event: ev, At: time.Now(), Known: delivery.DeadLetter, Orphan: r.opener.Orphaned(l)}); err != nil {
+		} else if s, err = r.out.Publish(ctx, &publish.Item{Event: ev, At: time.Now(), Known: delivery.DeadLetter, Orphan: orphan}); err != nil {
 			return s, err
 		}
 		switch {

@@ -10,6 +10,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
@@ -41,6 +42,7 @@ func NoteOf(db *database.DB, where func(source int) string, err error) *PoisonNo
 		n.at, n.Where, n.ID, n.Reason, n.source = ev.Position, cmp.Or(ev.Table, where(ev.Source)), ev.ID, e.Why(), ev.Source
 	}
 	n.Position, n.Column, n.kind = n.at.String(), publish.ColumnOf(err), publish.KindOf(db, err)
+	n.WithoutPayload = match.Of[*publish.UnsavedError](err)
 	return n
 }
 

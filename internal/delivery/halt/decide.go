@@ -12,7 +12,17 @@ import (
 
 // Decide stores the operator's decision to dead-letter the event that halted the bridge. If the event is still unpublishable, the next
 // session sends its original bytes to kafka.dead_letter_topic. scope extends the decision to other unpublishable events.
+// If a dead letter cannot hold the event, Decide fails unless the event's row exists and is kept.
 func Decide(ctx context.Context, o database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
+	return decide(ctx, o, at, scope, checkRowIsKept)
+}
+
+// DecideDiscarding is Decide for an operator who accepts the loss of an event that neither a dead letter nor a row keeps.
+func DecideDiscarding(ctx context.Context, o database.DB, at event.Position, scope Scope) (*PoisonNote, error) {
+	return decide(ctx, o, at, scope, func(context.Context, database.DB, *PoisonNote) error { return nil })
+}
+
+func decide(ctx context.Context, o database.DB, at event.Position, scope Scope, mayOmit func(context.Context, database.DB, *PoisonNote) error) (*PoisonNote, error) {
 	if o.ReadsTables && scope.Until != 0 {
 		return nil, hint.Errorf("use --same-reason, or on_poison: dead_letter", "--until-lsn needs the WAL: a polled event has no LSN")
 	}
@@ -22,6 +32,11 @@ func Decide(ctx context.Context, o database.DB, at event.Position, scope Scope) 
 	}
 	if n.XID != 0 {
 		return nil, hint.Errorf("`walferry dlq show` says how to skip it", "Postgres cannot send event %s, so there is nothing to make a dead letter of", at)
+	}
+	if n.WithoutPayload {
+		if err := mayOmit(ctx, o, n); err != nil {
+			return nil, err
+		}
 	}
 	n.Time, n.Scope = time.Now().UTC(), scope
 	return n, Write(ctx, o, state.Decisions.Key(n.Position), n)

@@ -27,10 +27,13 @@ type PoisonNote struct {
 	Time     time.Time `json:"time"` // when the bridge halted or the operator decided, by the writing host's clock
 	// Waiting is since when the event has waited: the time of its commit, or with polling that of the last poll before. It may be zero.
 	Waiting time.Time `json:"waiting_since,omitzero"`
-	// NotDiverted says why the bridge has halted although on_poison is dead_letter.
+	// NotDiverted says why the event has not become a dead letter by on_poison, or cannot.
 	NotDiverted string `json:"not_diverted,omitempty"`
 	// Unproven is true if the bridge has not halted, but keeps failing at the event. See WhyUnproven.
 	Unproven bool `json:"unproven,omitempty"`
+	// WithoutPayload is true if a dead letter cannot hold the event, because that is too large or the store has failed. In a decision, it is the
+	// permission to store the letter without the event.
+	WithoutPayload bool `json:"without_payload,omitempty"`
 	// XID, if not 0, identifies a transaction that Postgres cannot send from Position onward. See TransactionError.
 	XID uint32 `json:"xid,omitempty"`
 	// Refused is true if the event is to be dead-lettered and the brokers rejected it again when it was retried in its own batch.

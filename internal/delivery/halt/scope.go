@@ -32,6 +32,8 @@ func (d *PoisonNote) covers(n *PoisonNote, committed time.Time) bool {
 	switch {
 	case d.at == n.at:
 		return true
+	case n.Unproven && !d.Unproven: // a decision about poison must not make dead letters during an outage
+		return false
 	case d.Scope == Scope{}, d.SameReason && (d.Where != n.Where || WithoutDetails(d.Reason) != WithoutDetails(n.Reason)):
 		return false
 	case d.Until == 0:

@@ -111,6 +111,7 @@ func (s *Session) sendSuspect(ctx context.Context, ev *decode.Event, at time.Tim
 	err := s.sendAlone(ctx, ev, at)
 	if err == nil {
 		s.search.suspect, s.search.step, s.search.failed = nil, 0, nil
+		s.showFailing("")
 	}
 	return err
 }
@@ -172,7 +173,11 @@ func (s *Session) endControl(ctx context.Context, err error) error {
 // noteSuspect lets `walferry dlq show` name a suspect for which no control has passed, and `walferry dlq add` decide on it.
 func (s *Session) noteSuspect(ctx context.Context) {
 	n := s.unproven(s.search.poison())
-	if s.Store == nil || s.Poison.Note != nil && s.Poison.Note.Position == n.Position {
+	if s.Store == nil {
+		return
+	}
+	s.showFailing(n.Position)
+	if s.Poison.Note != nil && s.Poison.Note.Position == n.Position {
 		return
 	}
 	s.logUnproven(n)

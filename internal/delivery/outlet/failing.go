@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/delivery/halt"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -27,6 +29,35 @@ func (f *failing) tell(failure *broker.Failure) {
 
 var errGivenUp = source.Restart(errors.New("an event that keeps failing is to become a dead letter"))
 
+// An event gets its note if it still fails after firstLook. The store is then read for a decision, with pauses that grow to lastLook.
+const (
+	firstLook = time.Second
+	lastLook  = 4 * time.Second
+)
+
+// is reports whether the event of failure still fails.
+func (f *failing) is(failure *broker.Failure) bool {
+	last := f.last.Load()
+	return last != nil && last.Position == failure.Position
+}
+
+// lasts reports whether the event of failure still fails after a pause. It returns as soon as that is over, or ctx ends.
+func (f *failing) lasts(ctx context.Context, failure *broker.Failure, pause time.Duration) bool {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	for f.is(failure) {
+		select {
+		case <-timer.C:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-f.told:
+		}
+	}
+	wait.Wake(f.told) // another event may fail now
+	return false
+}
+
 // followFailures keeps the note of a failing event up to date until ctx ends. It ends the session once a person has decided on the event.
 func (s *Session) followFailures(ctx context.Context) error {
 	for {
@@ -35,32 +66,71 @@ func (s *Session) followFailures(ctx context.Context) error {
 			return nil
 		case <-s.failing.told:
 		}
-		decided, err := s.noteFailure(ctx, s.failing.last.Load())
-		if err != nil {
-			s.DB.Log.Debug().Err(err).Msg("the note of a failing event cannot be updated")
-		} else if decided {
+		if f := s.failing.last.Load(); f != nil && s.Store != nil && s.followFailure(ctx, f) {
 			return errGivenUp
 		}
 	}
 }
 
-// noteFailure stores the note of a failure, or deletes it if f is nil.
+// followFailure keeps the note of one event for as long as that fails. It reports whether a person has decided on the event.
+func (s *Session) followFailure(ctx context.Context, f *broker.Failure) (decided bool) {
+	var err error
+	pause := firstLook
+	for s.failing.lasts(ctx, f, pause) {
+		decided, err = s.noteFailure(ctx, f)
+		if decided {
+			return true
+		}
+		if err != nil {
+			s.DB.Log.Debug().Err(err).Msg("the note of a failing event cannot be stored")
+		}
+		pause = min(2*pause, lastLook)
+	}
+	mayBeNoted := pause > firstLook
+	if !mayBeNoted || ctx.Err() != nil {
+		return false
+	}
+	s.showFailing("")
+	if err := s.deleteFailure(ctx, f); err != nil {
+		s.DB.Log.Debug().Err(err).Msg("the note of an event that has passed cannot be deleted")
+	}
+	return false
+}
+
+// noteFailure stores the note of a failure, unless it is there.
 func (s *Session) noteFailure(ctx context.Context, f *broker.Failure) (decided bool, err error) {
 	stored, err := halt.Read(ctx, s.DB)
-	switch {
-	case err != nil:
+	if err != nil || !s.failing.is(f) { // the store may have been away together with the broker
 		return false, err
-	case f == nil && stored.Note != nil && stored.Note.Unproven:
-		return false, state.Put(ctx, s.DB.Store, state.HaltKey.Of(s.DB.CheckpointKey()), nil)
-	case f == nil:
-		return false, nil
 	}
 	n := s.unproven(refusal(f.EventRef, f.Reason))
-	if stored.Note == nil || stored.Note.Position != n.Position || !stored.Note.Unproven {
+	if !isNoteOf(stored.Note, f) {
+		if err := halt.Write(ctx, s.DB, state.HaltKey, n); err != nil {
+			return false, err
+		}
 		s.logUnproven(n)
-		return false, halt.Write(ctx, s.DB, state.HaltKey, n)
+		stored.Note = n
 	}
+	s.showFailing(n.Position)
 	return halt.Covers(stored, stored.Note, f.Committed), nil
+}
+
+// deleteFailure deletes the note of a failure, if it is there.
+func (s *Session) deleteFailure(ctx context.Context, f *broker.Failure) error {
+	stored, err := halt.Read(ctx, s.DB)
+	if err != nil || !isNoteOf(stored.Note, f) {
+		return err
+	}
+	return state.Put(ctx, s.DB.Store, state.HaltKey.Of(s.DB.CheckpointKey()), nil)
+}
+
+func isNoteOf(n *halt.PoisonNote, f *broker.Failure) bool {
+	return n != nil && n.Unproven && halt.CauseOf(n).At == f.Position
+}
+
+// showFailing puts the position of the event with such a note into the status, or "". Any goroutine may call it.
+func (o *Outlet) showFailing(position string) {
+	o.Monitor.Update(func(r *monitor.Record) { r.Failing = position })
 }
 
 func refusal(ref route.EventRef, reason string) error {

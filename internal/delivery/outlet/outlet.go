@@ -76,6 +76,7 @@ type Outlet struct {
 	judged    map[string]bool                     // topics that warnOfWeakTopics has checked
 	deleted   sync.Map                            // has the broker.Identity of each topic whose deletion was reported
 	search    search
+	unstored  unstored
 	failing   *failing  // of the current session
 	waiting   time.Time // see halt.PoisonNote.Waiting
 }

@@ -72,10 +72,13 @@ func (s *Session) SendLetter(ctx context.Context, l *state.Letter, at time.Time)
 	if l.Kind == route.Refused {
 		s.suspects = nil // the culprit is found
 	}
-	if err := s.feed.Publish(ctx, deadLetter{s.Sink, s.writer, l}, &decode.Event{Position: l.Position}, at); err != nil {
+	if err := s.addLetter(ctx, l, at); err != nil {
 		return err
 	}
 	s.reportLetter(l)
+	if s.search.suspects(l.Position) {
+		s.showFailing("")
+	}
 	if noted := s.Poison.Note; noted != nil && (noted.Refused || noted.Unproven) && halt.CauseOf(noted).At == l.Position || s.search.suspects(l.Position) {
 		return s.feed.Separate(ctx) // or else the next rejected event could abort this Kafka transaction, and replace the note
 	}
@@ -90,13 +93,40 @@ func (s *Session) reportLetter(l *state.Letter) {
 		Str("topic", strings.TrimPrefix(s.DB.Letters.Place(), "topic ")).Msg("an event that cannot be published is a dead letter")
 }
 
+// addLetter gives l to the writer. A letter that has failed before shares its batch with no other.
+func (s *Session) addLetter(ctx context.Context, l *state.Letter, at time.Time) error {
+	alone := s.unstored.at == l.Position
+	if alone {
+		if err := s.feed.Separate(ctx); err != nil {
+			return err
+		}
+	}
+	err := s.feed.Publish(ctx, deadLetter{s.Sink, s, l}, &decode.Event{Position: l.Position}, at)
+	if err == nil && alone {
+		err = s.feed.Separate(ctx)
+	}
+	return err
+}
+
 // deadLetter is a sink that stores a dead letter in place of the event that it is given.
 type deadLetter struct {
 	sink.Sink
-	writer state.LetterWriter
-	letter *state.Letter
+	session *Session
+	letter  *state.Letter
 }
 
 func (l deadLetter) Publish(ctx context.Context, _ *decode.Event, at time.Time, done func(error)) error {
-	return l.writer.Add(ctx, l.Sink, l.letter, at, done)
+	s := l.session
+	described := *l.letter // the callback must not keep the event in memory
+	described.WAL = nil
+	err := s.writer.Add(ctx, l.Sink, l.letter, at, func(err error) {
+		if s.letterFailed(err) {
+			s.storeFailed(&described, err)
+		}
+		done(err)
+	})
+	if err != nil && ctx.Err() == nil && l.Failed() == nil {
+		s.storeFailed(l.letter, err)
+	}
+	return err
 }

@@ -73,12 +73,14 @@ func (o *Outlet) NoteOf(err error) *halt.PoisonNote {
 	return n
 }
 
-// whyNotDiverted says why the event of n halts the bridge although its source has the policy dead_letter, or returns "".
+// whyNotDiverted says why the event of n cannot become a dead letter, or has not in spite of its policy, or returns "".
 func (o *Outlet) whyNotDiverted(n *halt.PoisonNote, err error) string {
+	unsaved, _ := errors.AsType[*publish.UnsavedError](err)
 	switch cause := halt.CauseOf(n); {
-	case match.Of[*publish.UnsavedError](err):
-		return fmt.Sprintf("it has not become a dead letter, because it is larger than sink.max_buffered (%s), which limits those: raise that, or decide on it",
-			humanize.IBytes(uint64(database.MaxLetter(o.DB.Settings))))
+	case unsaved != nil && unsaved.Store != nil:
+		return "its dead letter cannot be stored (" + unsaved.Store.Error() + ")"
+	case unsaved != nil:
+		return fmt.Sprintf("it is larger than sink.max_buffered (%s), which limits dead letters", humanize.IBytes(uint64(database.MaxLetter(o.DB.Settings))))
 	case o.letterFailed(err), n.XID != 0:
 	case cause.Kind == "" && o.sources[cause.Source].OnPoison == config.DeadLetter:
 		return "on_poison does not apply, because the cause may be in the configuration, the table or the broker, and then affects other events too"
@@ -119,6 +121,7 @@ var errDecided = source.Restart(errors.New("the brokers refuse an event that is 
 func (s *Session) NotePoison(ctx context.Context, err error, waiting time.Time) error {
 	s.waiting = waiting.UTC()
 	err = s.continueSearch(ctx, err)
+	err = s.noteUnstored(ctx, err)
 	n := s.NoteOf(err)
 	if n == nil || s.Store == nil {
 		return err

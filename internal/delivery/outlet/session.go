@@ -3,6 +3,7 @@ package outlet
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
@@ -47,21 +48,30 @@ type Session struct {
 	suspects map[event.Position]bool // events of the batch that the brokers rejected in the last session
 	alone    event.Position          // the last event that was sent in a batch of its own
 	attempt  attempt
+
+	failedLetter atomic.Pointer[letterFailure] // nil unless a dead letter could not be stored
 }
 
 // Begin returns a session that has opened nothing yet.
 func (o *Outlet) Begin(feed Feed, fail context.CancelCauseFunc, renew context.CancelFunc) *Session {
 	o.Monitor.BeginSession()
+	if o.search.suspect == nil {
+		o.showFailing("")
+	}
 	o.failing = &failing{told: make(chan struct{}, 1)}
 	return &Session{Outlet: o, Fail: fail, Renew: renew, feed: feed, attempt: attempt{firsts: make([]event.Position, len(o.sources))}}
 }
 
-// Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. save and decided are those of publish.Rules.
-func (s *Session) Prepare(save func(*state.Letter) bool, decided func(cause error, committed time.Time) bool) {
+// Prepare makes the Publisher, and the writer of dead letters. Call LoadPoison first. The source sets Save, Oversized and Decided in rules. If Save
+// returns false, it must still have set Where, and a WAL that begins like the whole one.
+func (s *Session) Prepare(rules publish.Rules) {
 	if s.DB.Letters != nil && s.Sink != nil {
 		s.writer = s.DB.Letters.Writer()
 	}
-	s.Publisher = publish.New(s.DB, s, publish.Rules{Parked: s.Parked, Save: save, Decided: decided})
+	rules.Parked = s.Parked
+	rules.Save = s.withoutPayloads(rules.Save)
+	rules.StoreFailed = s.storeFailed
+	s.Publisher = publish.New(s.DB, s, rules)
 	if s.MakesLetters() {
 		s.Publisher.AllowLateLetters(s.Sink, s.reportLetter)
 	}
@@ -105,8 +115,9 @@ func (s *Session) DrainWithin(ctx context.Context) {
 
 // LastWriteTimeout returns the timeout for a session's final writes to Kafka and Postgres. After a failure it is short, because Postgres may be
 // waiting to shut down. An unpublishable event gets the full timeout, because its note must be stored for `walferry dlq show`.
-func (o *Outlet) LastWriteTimeout(ctx context.Context, err error) time.Duration {
-	if ctx.Err() != nil && !o.stuck(err) && !errors.Is(err, errControlOver) {
+func (s *Session) LastWriteTimeout(ctx context.Context, err error) time.Duration {
+	mayNote := s.stuck(err) || errors.Is(err, errControlOver) || s.failedLetter.Load() != nil
+	if ctx.Err() != nil && !mayNote {
 		return 500 * time.Millisecond
 	}
 	return 3 * time.Second

@@ -123,6 +123,9 @@ func (f *fallback) store(ctx context.Context, kind route.Kind, reason string) (s
 	}
 	f.letter.Kind, f.letter.Reason = kind, reason
 	if err := all.writer.Store(ctx, f.letter); err != nil {
+		if all.p.StoreFailed != nil && ctx.Err() == nil {
+			all.p.StoreFailed(f.letter, err)
+		}
 		return false, err
 	}
 	if parks {

@@ -39,8 +39,18 @@ func Diverts(source *config.Routing, kind route.Kind) bool {
 	return kind == state.KindParked || kind != "" && source.Policy(kind) == config.DeadLetter
 }
 
-// UnsavedError wraps the error of an event that would be a dead letter if it were not too large to be kept.
-type UnsavedError struct{ error }
+// UnsavedError wraps the error of an event that no dead letter can hold.
+type UnsavedError struct {
+	error
+	// Store is the error of the place of dead letters. If it is nil, the event is too large to be kept in memory.
+	Store error
+}
+
+// Unstored returns the error of the event whose dead letter has failed with cause.
+func Unstored(l *state.Letter, cause error) error {
+	ref := route.EventRef{Position: l.Position, Table: l.Where, ID: l.ID}
+	return &UnsavedError{error: &route.PoisonError{EventRef: ref, Kind: l.Kind, Reason: l.Reason, Column: l.Column}, Store: cause}
+}
 
 func (e *UnsavedError) Unwrap() error { return e.error }
 

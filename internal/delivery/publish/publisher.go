@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
@@ -33,6 +34,10 @@ type Rules struct {
 
 	// Save completes the dead letter of the current event with its original bytes. It returns false if they were not kept.
 	Save func(l *state.Letter) bool
+	// Oversized, if not nil, reports whether the current event is too large for a dead letter.
+	Oversized func(event.Position) bool
+	// StoreFailed, if not nil, is called if the dead letter of an event in flight cannot be stored. Any goroutine may call it.
+	StoreFailed func(*state.Letter, error)
 	// Decided, if not nil, reports whether a person wants a dead letter of an event, whatever on_poison says. Any goroutine may call it.
 	Decided func(cause error, committed time.Time) bool
 
@@ -164,12 +169,15 @@ func (p *Publisher) reject(ctx context.Context, it *Item, cause error) (delivery
 	case p.LeftOut != nil:
 		return p.leaveOut(ctx, it, cause)
 	case !Diverts(p.sources[ev.Source], kind) && (p.Decided == nil || !p.Decided(cause, ev.Committed)):
+		if p.Oversized != nil && p.Oversized(ev.Position) {
+			return s, &UnsavedError{error: cause}
+		}
 		return s, cause
 	}
 	l := p.letterOf(ev)
 	l.Kind, l.Reason, l.Column = kind, Why(cause), ColumnOf(cause)
 	if !p.Save(l) {
-		return s, &UnsavedError{cause}
+		return s, &UnsavedError{error: cause}
 	}
 	if err := p.park(ctx, l, ev); err != nil {
 		return s, err

@@ -44,8 +44,9 @@ type Status struct {
 	Role     string    `json:"role"` // "leader" (holds the slot), "standby" (waits for the slot) or "none"
 	Since    time.Time `json:"since"`
 	Ready    bool      `json:"ready"`
-	Reason   string    `json:"reason,omitempty"` // why the bridge is not ready, or soon will not be
-	Hint     string    `json:"hint,omitempty"`   // what the operator should do if the bridge does not recover by itself
+	Reason   string    `json:"reason,omitempty"`        // why the bridge is not ready, or soon will not be
+	Hint     string    `json:"hint,omitempty"`          // what the operator should do if the bridge does not recover by itself
+	Failing  string    `json:"failing_event,omitempty"` // the position of the oldest event, if that keeps failing and can be given up
 
 	Sessions       int       `json:"sessions"` // Sessions, Events and DeadLetters count from the start of the process
 	Events         int64     `json:"events"`   // number of events that Kafka has acknowledged

@@ -19,7 +19,22 @@ func Name(s State) string {
 // Verdict returns whether events move, according to a status that was just taken. It may be nil.
 //
 // s.Progress is patient, because alerts and probes follow it. A person who asks also gets what the session knows already.
-func Verdict(s *Status) *guard.Judgement {
+func Verdict(s *Status) *guard.Judgement { return WithFailing(verdict(s), s) }
+
+// WithFailing returns j with the advice about the event that keeps failing in s, if there is one. Both may be nil.
+func WithFailing(j *guard.Judgement, s *Status) *guard.Judgement {
+	const advice = "If one event is at fault, `walferry dlq show` names the event"
+	fails := s != nil && s.Failing != "" && !s.State.Halted()
+	waits := j.Is(guard.Stalled) || j.Is(guard.Unknown)
+	if !fails || !waits || strings.HasSuffix(j.Cure, advice) {
+		return j
+	}
+	advised := *j
+	advised.Cure = strings.TrimPrefix(j.Cure+". "+advice, ". ")
+	return &advised
+}
+
+func verdict(s *Status) *guard.Judgement {
 	p := s.Progress
 	judge := func(v guard.Verdict, side guard.Side, cause, cure string) *guard.Judgement {
 		cause = strings.Join(strings.Fields(cause), " ")

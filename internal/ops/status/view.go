@@ -119,6 +119,10 @@ func (u unreadable) Read(context.Context) (state.Values, error) { return nil, u.
 
 // Conclude returns the verdict, given that of the source, which may be nil. waits says that the source has something to deliver.
 func (v *View) Conclude(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement {
+	return monitor.WithFailing(v.conclude(ctx, found, waits), v.Running)
+}
+
+func (v *View) conclude(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement {
 	if found == nil {
 		return nil
 	}

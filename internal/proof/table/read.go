@@ -24,6 +24,7 @@ type Query struct {
 	OrderColumn string // the column to sort the rows by, or "" for none
 	Since       uint64 // selects only rows whose xmin, extended to 64 bits, is at least this transaction ID; 0 selects all rows
 	Where       string // an SQL condition on the rows that Snapshot.CheckWhere has accepted; "" selects all
+	MaxBytes    int    // if not 0, selects only rows whose configured columns have at most so many bytes as text
 	Class       string // an SQL expression for Row.Class; "" if there is none
 	// Of, if not nil, restricts the query to the rows written by this transaction.
 	Of *Transaction

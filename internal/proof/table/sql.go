@@ -127,6 +127,9 @@ func (s *Snapshot) from(q Query, only bool) string {
 	if q.Where != "" {
 		where = append(where, enclosed(q.Where))
 	}
+	if q.MaxBytes > 0 {
+		where = append(where, q.bytesSQL()+" <= "+strconv.Itoa(q.MaxBytes))
+	}
 	if q.Since > 0 {
 		where = append(where, fullXID("t.xmin")+" >= "+strconv.FormatUint(q.Since, 10))
 	}
@@ -140,6 +143,17 @@ func (s *Snapshot) from(q Query, only bool) string {
 		where = append(where, fmt.Sprintf("t.tableoid = %d and t.ctid = '%s'", q.at.tableOID, q.at.ctid))
 	}
 	return sql + " where " + strings.Join(where, " and ")
+}
+
+// bytesSQL returns an SQL expression for the size of the values that q reads of a row.
+func (q *Query) bytesSQL() string {
+	sum := "0::bigint"
+	for i, c := range q.Table.Columns {
+		if q.selects(i) {
+			sum += " + coalesce(octet_length(" + column(c.Name) + "::text), 0)"
+		}
+	}
+	return sum
 }
 
 // column returns the SQL reference to the named column of the table alias t, or NULL if name is empty.

@@ -26,14 +26,14 @@ func hugeValues(f *faultRun) {
 			} {
 				position := w.Commands().HaltOnHuge(event.sql, size, event.payload)
 				w.Postgres().AwaitNoWalsender() // it may be in the middle of a value
-				world.Walferry(t, "dlq", "add", "--config", w.ConfigFile(""), position).Exit(0)
+				world.Walferry(t, "dlq", "add", "--discard-payload", "--config", w.ConfigFile(""), position).Exit(0)
 				c := world.Walferry(t, "run", "--until-lsn", w.Postgres().WALEnd(), "--config", w.ConfigFile(""))
-				if peak := c.PeakRSS(); peak > size+2*world.HugeRSS {
+				if peak := c.PeakRSS(); peak > 2*world.HugeRSS {
 					t.Errorf("the dead letter took %d bytes for an event of %d", peak, size)
 				}
 				c.Exit(0)
-				if letters := w.Kafka().DeadLetters(); len(letters) != i+1 || len(letters[i].Value) < size {
-					t.Errorf("%d dead letters, want %d, the last with the whole event", len(letters), i+1)
+				if letters := w.Kafka().DeadLetters(); len(letters) != i+1 || world.Header(letters[i], "walferry-id") != "huge" {
+					t.Errorf("%d dead letters, want %d, the last with the id of the event", len(letters), i+1)
 				}
 				want = append(want, w.Postgres().Small()...)
 			}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/lib/kafka"
+	"github.com/walferry/walferry/route"
 	"github.com/walferry/walferry/sink"
 	kafkasink "github.com/walferry/walferry/sink/kafka"
 )
@@ -55,6 +57,15 @@ func (b Broker) SinkConfig(cfg broker.Config) kafkasink.Config {
 	if cfg.Using != nil {
 		k.Using = func(ctx context.Context, topic, id string) error {
 			return cfg.Using(ctx, broker.Identity{Name: topic, ID: id})
+		}
+	}
+	if cfg.Failing != nil {
+		k.Waiting = func(oldest *route.EventRef, committed time.Time) {
+			if oldest == nil {
+				cfg.Failing(nil)
+				return
+			}
+			cfg.Failing(&broker.Failure{EventRef: *oldest, Reason: "Kafka does not acknowledge it in topic " + oldest.Topic, Committed: committed})
 		}
 	}
 	if cfg.Acked != nil {

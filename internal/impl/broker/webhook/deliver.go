@@ -123,12 +123,11 @@ func (l *link) repeat(e *endpoint, batch []*message, a answer, began time.Time) 
 	if e.lasting(&first.Data.record, a) {
 		why = e.explain(a)
 	}
-	if len(batch) == 1 {
-		l.report(first, a)
+	var reason string // a batch does not show which of its events fails
+	if len(batch) == 1 && why != "" {
+		reason = refusalOf(first, a.what).Why()
 	}
-	if first.Data.reported && !a.general {
-		why += "; `walferry dlq show` names the event"
-	}
+	l.isolateOldest(batch, a)
 	l.mu.Unlock()
 	switch {
 	case spent:
@@ -137,18 +136,21 @@ func (l *link) repeat(e *endpoint, batch []*message, a answer, began time.Time) 
 	default:
 		pause := max(backOff(first.Data.failures, maxEventPause), a.wait)
 		for _, m := range batch {
-			l.out.Again(m, pause, why)
+			l.out.AgainBecause(m, pause, why, reason)
 		}
 	}
 }
 
-// report tells broker.Config.Failing of m, if that holds up the source and may be at fault. The caller holds l.mu.
-func (l *link) report(m *message, a answer) {
-	if l.failing == nil || a.general || m.Data.failures < few || m.Data.number != l.oldest {
+// isolateOldest has the events of a failed batch sent singly, if the oldest event is among them and keeps failing. Any answer may be about one
+// event, and a person must not give up another. The caller holds l.mu.
+func (l *link) isolateOldest(batch []*message, a answer) {
+	holdsUp := func(m *message) bool { return m.Data.number == l.oldest && m.Data.failures >= few }
+	if a.status == 0 || !slices.ContainsFunc(batch, holdsUp) {
 		return
 	}
-	m.Data.reported = true
-	l.failing(&broker.Failure{EventRef: m.Ref, Reason: refusalOf(m, a.what).Why(), Committed: m.Data.committed})
+	for _, m := range batch {
+		m.Data.batch = 1
+	}
 }
 
 // refuse ends an event that its endpoint does not take.

@@ -24,14 +24,12 @@ type message = window.Message[flight]
 // flight is what the link keeps with a message.
 type flight struct {
 	record
-	number    uint64 // in the order of Publish
-	to        *endpoint
-	id        string
-	committed time.Time
-	column    uint32          // the type of the payload; 0 if the value does not come from that column
-	batch     int             // the largest batch that it may be in
-	fallback  broker.Fallback // nil if it cannot become a dead letter
-	reported  bool            // to broker.Config.Failing
+	number   uint64 // in the order of Publish
+	to       *endpoint
+	id       string
+	column   uint32          // the type of the payload; 0 if the value does not come from that column
+	batch    int             // the largest batch that it may be in
+	fallback broker.Fallback // nil if it cannot become a dead letter
 }
 
 // endpoint has the messages that may be sent to one URL. link.mu guards all but the client.
@@ -51,7 +49,6 @@ type link struct {
 	endpoints []*endpoint
 	fallbacks broker.Fallbacks // may be nil
 	retrying  bool
-	failing   func(*broker.Failure) // may be nil
 	maxKept   int
 
 	alive    context.Context
@@ -74,7 +71,7 @@ type halt struct {
 
 func newLink(cfg broker.Config, layout *layout) *link {
 	return &link{
-		layout: layout, retrying: cfg.Retrying, failing: cfg.Failing, maxKept: cfg.MaxBuffered, room: make(chan struct{}, 1), open: map[uint64]bool{},
+		layout: layout, retrying: cfg.Retrying, maxKept: cfg.MaxBuffered, room: make(chan struct{}, 1), open: map[uint64]bool{},
 	}
 }
 
@@ -85,7 +82,7 @@ func (l *link) Prepare(ctx context.Context, m *message, ev *decode.Event) error 
 		return route.Reject(route.Unroutable, "no endpoint of sink.webhook takes its topic")
 	}
 	e := l.endpoints[i]
-	m.Data = flight{to: e, batch: e.Batch, committed: ev.Committed}
+	m.Data = flight{to: e, batch: e.Batch}
 	if err := cmp.Or(l.layout.prepare(m, ev), l.awaitRoom(ctx)); err != nil {
 		return err
 	}
@@ -187,9 +184,6 @@ func (l *link) forget(m *message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.open, m.Data.number)
-	if m.Data.reported {
-		l.failing(nil)
-	}
 	for l.oldest < l.next && !l.open[l.oldest] {
 		l.oldest++
 	}

@@ -31,6 +31,7 @@ func (s *Sink[T]) Ack(m *Message[T], offset int64) {
 	s.pass(m)
 	s.mu.Unlock()
 
+	s.reportPassed(m)
 	s.lastAck.Store(int64(time.Since(s.began)))
 	if s.cfg.Observe != nil {
 		s.cfg.Observe(m.Topic, m.size, s.LastAck().Sub(m.at))
@@ -51,14 +52,23 @@ func (s *Sink[T]) Ack(m *Message[T], offset int64) {
 }
 
 // Again has m sent once more after a pause. Later messages of its key wait. why, if not empty, says what must change for the broker to take it.
+// It is also the reason of the dead letter, if a person gives m up.
 func (s *Sink[T]) Again(m *Message[T], pause time.Duration, why string) {
+	if why == "" && m.Tries > quietTries {
+		s.mu.Lock()
+		why = cmp.Or(m.refused, "an event for topic "+m.Topic+" is sent again and again, and not acknowledged: see the broker's log")
+		s.mu.Unlock()
+		pause = max(pause, leastPause)
+	}
+	s.AgainBecause(m, pause, why, why)
+}
+
+// AgainBecause is Again with another reason for the dead letter. If that is empty, m is not reported to broker.Config.Failing.
+func (s *Sink[T]) AgainBecause(m *Message[T], pause time.Duration, why, reason string) {
 	s.calls.Lock()
 	defer s.calls.Unlock()
 	s.mu.Lock()
 	failed := s.failed
-	if why == "" && m.Tries > quietTries {
-		why, pause = cmp.Or(m.refused, "an event for topic "+m.Topic+" is sent again and again, and not acknowledged: see the broker's log"), max(pause, leastPause)
-	}
 	if m.index >= 0 {
 		s.answered(m)
 		s.waits.refuse(&m.refused, why)
@@ -69,6 +79,7 @@ func (s *Sink[T]) Again(m *Message[T], pause time.Duration, why string) {
 		return
 	}
 	s.tell()
+	s.reportFailing(m, reason)
 	time.AfterFunc(pause, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -106,6 +117,7 @@ func (s *Sink[T]) Drop(m *Message[T], err error) {
 	s.pass(m)
 	s.open, s.bytes = s.open-1, s.bytes-m.size
 	s.mu.Unlock()
+	s.reportPassed(m)
 	m.done(err)
 	s.tell()
 	wait.Wake(s.progress)
@@ -166,6 +178,9 @@ func (s *Sink[T]) answered(m *Message[T]) {
 func (s *Sink[T]) remove(m *Message[T]) {
 	s.answered(m)
 	s.waits.refuse(&m.refused, "")
+	if s.oldest == m {
+		s.oldest = nil
+	}
 	n := len(s.pending) - 1
 	moved := s.pending[n]
 	s.pending[m.index], moved.index = moved, m.index

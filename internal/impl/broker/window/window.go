@@ -56,15 +56,17 @@ type Message[T any] struct {
 	Tries int // how often it was given to Send
 	Data  T
 
-	key     uint64
-	place   int // one more than that of the message before it with its key
-	size    int
-	at      time.Time // when the event was received
-	sent    time.Time // zero unless it waits for an answer
-	done    func(error)
-	index   int         // in Sink.pending; -1 once it has ended
-	next    *Message[T] // of its key
-	refused string      // why it had to be sent again
+	number    uint64 // in the order of Publish
+	committed time.Time
+	key       uint64
+	place     int // one more than that of the message before it with its key
+	size      int
+	at        time.Time // when the event was received
+	sent      time.Time // zero unless it waits for an answer
+	done      func(error)
+	index     int         // in Sink.pending; -1 once it has ended
+	next      *Message[T] // of its key
+	refused   string      // why it had to be sent again
 }
 
 // Sink implements sink.Sink.
@@ -95,6 +97,10 @@ type Sink[T any] struct {
 	sent    int
 	failed  error
 	waits   waits
+	added   uint64      // the number of the newest message
+	oldest  *Message[T] // of the pending messages; nil if that is not known
+
+	failing *Message[T] // what broker.Config.Failing was last told of; calls guards it
 }
 
 var _ sink.Sink = (*Sink[int])(nil)
@@ -124,6 +130,7 @@ func (s *Sink[T]) Publish(ctx context.Context, ev *decode.Event, at time.Time, d
 		return err
 	}
 	m.Ref, m.Tries, m.at, m.done, m.size = route.Ref(ev, m.Topic), 0, at, done, len(m.Buffer)
+	m.committed = ev.Committed
 	if err := s.link.Prepare(ctx, m, ev); err != nil {
 		if poison, ok := errors.AsType[*route.PoisonError](err); ok {
 			return &route.PoisonError{EventRef: m.Ref, Kind: poison.Kind, Reason: poison.Reason}
@@ -162,6 +169,8 @@ func (s *Sink[T]) add(m *Message[T]) (added bool, err error) {
 	}
 	m.index, s.pending = len(s.pending), append(s.pending, m)
 	s.open, s.bytes = s.open+1, s.bytes+m.size
+	s.added++
+	m.number = s.added
 	var before *Message[T]
 	if m.Key != nil {
 		before, s.last[m.key] = s.last[m.key], m

@@ -41,8 +41,6 @@ type Poller struct {
 	Failures         MarkFailures // give each Poller of a bridge the same one
 	Ignored, Changed Counter      // count the rows of Place.Ignored and Place.Changed
 	Large            Large
-	// Whole reports whether a large row must be read whole, because a person wants its dead letter.
-	Whole func(event.Position) bool
 
 	db        *Database
 	lease     *Lease // belongs to the keeper

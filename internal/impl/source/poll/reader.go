@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/decode"
-	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/proof/audit"
@@ -53,8 +52,6 @@ type cursor struct {
 	emptied   time.Time // the rows that are not read yet were committed after it; zero if that is not known
 	walks     bool      // an index has the pending rows in their order
 	ended     bool      // a query has found the end of the table
-
-	whole bool // the next row must not be abridged
 
 	// With progress by snapshot:
 	place   Place
@@ -230,18 +227,15 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 		parts = c.partsSQL()
 	}
 	r.rows.Large, r.rows.heads = r.Large, heads
-	if c.whole {
-		r.rows.Large, c.limit = Large{}, 1
-	}
 	defer func() { r.rows.Large = Large{} }()
 	results := r.conn.PgConn().Exec(ctx, c.reading(plan)+fmt.Sprintf("select 1 / (%s and %s::regclass::oid = %d)::int as guard, pg_current_snapshot(), %s; select %s%s limit %d",
 		r.held, literal(c.SQLName()), c.OID, parts, selected, rest, c.limit))
 	var guard [][]byte
-	sent, whole := 0, false
+	sent := 0
 	for results.NextResult() {
 		switch result := results.ResultReader(); {
 		case guard != nil:
-			sent, whole = r.copyRows(result, c, b, heads)
+			sent = r.copyRows(result, c, b, heads)
 		case len(result.FieldDescriptions()) > 0 && result.FieldDescriptions()[0].Name == "guard":
 			if rows := result.Read().Rows; len(rows) > 0 {
 				guard = rows[0]
@@ -257,7 +251,7 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 		return false, ErrLost
 	case guard == nil || !replication.CannotSend(err):
 		return false, err
-	case len(b.rows) == 0 && !whole:
+	case len(b.rows) == 0:
 		return false, r.unsendable(ctx, c, plan, "select t.tableoid, t.ctid"+rest+" limit 1", err)
 	default: // the next query begins with the row that has failed
 		more = true
@@ -272,7 +266,6 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 	if err := r.awaitFlush(ctx, b.rows, string(guard[1])); err != nil {
 		return false, err
 	}
-	c.whole = whole
 	if sent > len(b.rows) {
 		c.limit = max(len(b.rows), 1)
 	} else if sent == c.limit && len(v.data) < batchBytes/2 {
@@ -284,27 +277,23 @@ func (r *reader) fetch(ctx context.Context, c *cursor, b *batch, plan, head, res
 	return more, nil
 }
 
-// copyRows copies as many rows of a result as fit into b, and returns how many the server has sent. The others are read again. whole says that the
-// first of those was abridged, and must not be.
-func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, heads int) (sent int, whole bool) {
+// copyRows copies as many rows of a result as fit into b, and returns how many the server has sent. The others are read again.
+func (r *reader) copyRows(result *pgconn.ResultReader, c *cursor, b *batch, heads int) (sent int) {
 	fields, v := result.FieldDescriptions(), b.values
 	for i := heads; i < len(fields); i++ {
 		v.types[v.columns[i-heads]] = decode.Type{OID: fields[i].DataTypeOID, Modifier: fields[i].TypeModifier}
 	}
 	seed := uint64(crc32.ChecksumIEEE([]byte(c.Name())))
 	for ; result.NextRow(); sent++ {
-		if whole || len(v.data) >= batchBytes {
+		if len(v.data) >= batchBytes {
 			continue
 		}
 		row, cut := cutOf(result.Values(), len(fields))
 		id := parseRowID(row[:heads])
 		name := id.name(row[heads:], cut, seed)
-		whole = cut != nil && r.Whole(event.RowName(name))
-		if !whole {
-			b.add(id, name, row[heads:], cut)
-		}
+		b.add(id, name, row[heads:], cut)
 	}
-	return sent, whole
+	return sent
 }
 
 // unsendable names the row that Postgres has failed to send. sql selects its place, and cause is an error of replication.CannotSend.

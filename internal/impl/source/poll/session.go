@@ -76,8 +76,7 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 	s.poller.Count(opening, conn, audited)
 	s.poller.Watch(opening, conn)
 	s.poller.Large = Large{Row: database.MaxLetter(s.DB.Settings), Value: 2*int(s.DB.Kafka.MaxRecord) + len(`\x`)} // a bytea is sent in hex
-	s.poller.Whole = func(row event.Position) bool { return s.Poison.Decided[row] != nil }
-	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil { // names have no system identifier
+	if err := s.LoadPoison(opening, "", replication.Progress{}); err != nil {                                      // names have no system identifier
 		return err
 	}
 	s.Parked.Passed()
@@ -86,18 +85,22 @@ func (s *session) open(ctx, stop context.Context, db *Database, conn *pgx.Conn, 
 		return err
 	}
 	s.Sink = opened
-	save := func(l *state.Letter) bool {
-		if s.row.Event.Omitted > 0 { // as with the WAL, an event this large needs its own decision
-			return false
-		}
-		publish.SaveRow(l, s.row)
-		return true
-	}
-	// A row has no commit time, so a decision for many covers those that waited when the session began.
-	s.Prepare(save, func(cause error, _ time.Time) bool {
-		return s.IsDecided(cause, time.Time{}) && !s.poller.Status().CaughtUp
-	})
+	s.Prepare(publish.Rules{Save: s.save, Oversized: s.oversized, Decided: s.decided})
 	return nil
+}
+
+// save implements publish.Rules.Save.
+func (s *session) save(l *state.Letter) bool {
+	publish.SaveRow(l, s.row)
+	return !s.oversized(l.Position)
+}
+
+// oversized implements publish.Rules.Oversized.
+func (s *session) oversized(event.Position) bool { return s.row.Event.Omitted > 0 }
+
+// decided implements publish.Rules.Decided. A row has no commit time, so a decision for many covers those that waited when the session began.
+func (s *session) decided(cause error, _ time.Time) bool {
+	return s.IsDecided(cause, time.Time{}) && !s.poller.Status().CaughtUp
 }
 
 // rememberTables stores the names of the tables and their columns, so that a dead letter still belongs to its row after a rename.

@@ -32,9 +32,8 @@ func (s *session) openDelivery(ctx context.Context) error {
 	if err := s.LoadPoison(ctx, s.stream.Server.SystemID, s.resumed); err != nil {
 		return err
 	}
-	if s.MakesLetters() {
-		s.stream.OnLargeMessage(s.wire.keepLarge)
-	}
+	s.wire.keeps = s.MakesLetters()
+	s.stream.OnLargeMessage(s.wire.keepLarge)
 	if s.txn() != nil {
 		return nil
 	}

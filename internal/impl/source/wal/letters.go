@@ -5,6 +5,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/outlet"
+	"github.com/walferry/walferry/internal/delivery/publish"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -14,37 +15,54 @@ type wireCopy struct {
 	outlet  *outlet.Session
 	decoder *decode.Decoder
 	message *replication.Message
-	large   largeEvent // the latest oversized event
+	keeps   bool       // an event of the session may become a dead letter
+	large   largeEvent // the latest event that was read in parts
+}
+
+// rules returns what the outlet needs to make dead letters.
+func (w *wireCopy) rules() publish.Rules {
+	return publish.Rules{Save: w.save, Oversized: w.oversized, Decided: w.outlet.IsDecided}
 }
 
 // save implements publish.Rules.Save.
 func (w *wireCopy) save(l *state.Letter) bool {
 	l.Where, l.WAL = w.decoder.Where(), w.message.Data
+	whole := true
 	switch single := w.decoder.Single(l.WAL); {
 	case single != nil:
 		l.WAL = single
-	case w.large.at == l.Position:
-		l.WAL, w.large.wal = w.large.wal, nil // nil if the bytes were not kept: an event this large needs its own dead-letter decision
+	case w.large.at != l.Position:
+	case w.large.wal == nil:
+		whole = false
+	default:
+		l.WAL = w.large.wal
+		w.large.wal = nil
 	}
 	l.Columns, l.Types = w.decoder.Attributes(l.WAL)
-	return l.WAL != nil
+	return whole
+}
+
+// oversized implements publish.Rules.Oversized. An event of an array has a dead letter of its own, however large its message is.
+func (w *wireCopy) oversized(at event.Position) bool {
+	return w.large.at == at && w.large.oversized && w.decoder.Single(w.message.Data) == nil
 }
 
 // largeEvent is the most recent event that was so large that it had to be read from Postgres in parts.
 type largeEvent struct {
-	at   event.Position
-	wal  []byte // the complete pgoutput message, or nil if it was not kept
-	rest int    // number of bytes of the message not yet received
+	at        event.Position
+	oversized bool   // it is larger than database.MaxLetter
+	wal       []byte // the complete pgoutput message, or nil if it was not kept
+	rest      int    // number of bytes of the message not yet received
 }
 
-// keepLarge passes one part of an oversized event to Decoder.Abridge, and saves the original bytes for a possible dead letter. Because any role can
-// write a 1 GB message, it saves only events that fit database.MaxLetter. That limit does not apply if the operator has
-// decided to dead-letter this particular event.
+// keepLarge passes one part of a large event to Decoder.Abridge, and saves the original bytes for a possible dead letter. Because any role can
+// write a 1 GB message, it saves only events that fit database.MaxLetter.
 func (w *wireCopy) keepLarge(part []byte, rest int) []byte {
 	if w.large.rest == 0 { // this is the first part of a new message
 		t, _ := w.decoder.Transaction()
-		w.large = largeEvent{at: t.Next}
-		if size := len(part) + rest; size <= database.MaxLetter(w.outlet.DB.Settings) || w.outlet.Poison.Decided[t.Next] != nil {
+		size := len(part) + rest
+		w.large = largeEvent{at: t.Next, oversized: size > database.MaxLetter(w.outlet.DB.Settings)}
+		if w.keeps && !w.large.oversized {
 			w.large.wal = make([]byte, 0, size)
 		}
 		w.decoder.KeepCompleteIDs(w.large.wal != nil) // a dead letter is identified by the untruncated event ID

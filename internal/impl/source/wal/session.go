@@ -120,7 +120,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 		return cmp.Or(context.Cause(ctx), stop.Err(), err)
 	}
 	defer s.CloseSink()
-	s.Prepare(s.wire.save, s.IsDecided)
+	s.Prepare(s.wire.rules())
 	s.Streamed = true
 	defer s.keepCheckpoints(ctx)()
 	defer s.Watch(ctx, retention{s.Runner, s}.run)()

@@ -38,6 +38,7 @@ func TestLargeMessagesDoNotPileUp(t *testing.T) {
 	s := newSession(t)
 	s.decoder = decode.NewDecoder(s.decode)
 	s.wire.decoder = s.decoder
+	s.wire.keeps = true
 	for _, wal := range [][]byte{pgoutput.AppendBegin(nil, 0x1000, time.Now(), 7), pgoutput.AppendCommit(nil, 0, 0x1000, 0x1030, time.Now())} {
 		if _, err := s.decoder.Decode(wal); err != nil {
 			t.Fatal(err)

@@ -78,7 +78,7 @@ func (r *Runner) skip(ctx context.Context, at event.Position, rescue func(contex
 		return err
 	}
 	s.out = &lookout{atLeastOnce{stream: s.stream}, at}
-	s.Prepare(s.wire.save, s.IsDecided)
+	s.Prepare(s.wire.rules())
 	err = s.pump(ctx, ctx)
 	e, ok := errors.AsType[*halt.TransactionError](err)
 	switch {

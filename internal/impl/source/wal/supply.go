@@ -22,7 +22,7 @@ func (s *session) openSupply(ctx, stop context.Context) (end func()) {
 	if s.catchUp == nil {
 		return func() {}
 	}
-	supplier := s.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.DB.Database.Slot, Abridge: s.decoder.Abridge}, s.inflight)
+	supplier := s.catchUp.Supply(ctx, stop, catchup.Source{Stream: s.stream, Slot: s.DB.Database.Slot, Abridge: s.wire.keepLarge}, s.inflight)
 	s.supply, s.resumed = supplier, supplier.Published // a checkpoint, if there is one, replaces that
 	return supplier.Close
 }

@@ -1,0 +1,27 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+
+	"github.com/walferry/walferry/internal/delivery"
+	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/proof/table"
+	"github.com/walferry/walferry/internal/state"
+)
+
+// withRow returns a copy of a dead letter that does not hold its event, with the values that its row has now. reason says why that is not possible.
+func (r *retry) withRow(ctx context.Context, l *state.Letter) (_ *state.Letter, reason string, _ error) {
+	whole := *l
+	whole.Columns = nil
+	whole.Types = nil
+	kept, err := delivery.OpenKeptRow(ctx, r.o, r.opener.Where(l), l.ID)
+	if err == nil {
+		defer kept.Close(ctx)
+		err = kept.Read(ctx, func(row *table.Row) { publish.SaveRow(&whole, row) })
+	}
+	if e, ok := errors.AsType[*delivery.NoRowError](err); ok {
+		return nil, "the dead letter has no payload, and " + e.Reason, nil
+	}
+	return &whole, "", err
+}

@@ -1,0 +1,77 @@
+package kafka
+
+import (
+	"context"
+	"time"
+
+	"github.com/walferry/walferry/route"
+)
+
+// The client repeats a record without end, and reports none of its attempts. So the Sink looks at the oldest record at intervals.
+const (
+	watchEvery  = 2 * time.Second
+	waitingFrom = 10 * time.Second // longer than the election of a leader
+)
+
+// pending describes a record that the client has not finished.
+type pending struct {
+	number    uint64 // 0 if there is no such record
+	ref       route.EventRef
+	committed time.Time
+	isLetter  bool
+}
+
+// watch numbers a record that the client is about to get. The first one starts watchOldest.
+func (k *Sink) watch(ctx context.Context, r *record) {
+	if k.produced == 0 {
+		watching, stop := context.WithCancel(context.WithoutCancel(ctx))
+		k.endWatch = stop
+		go k.watchOldest(watching)
+	}
+	k.produced++
+	r.number.Store(k.produced)
+}
+
+// watchOldest calls Config.Waiting until ctx ends.
+func (k *Sink) watchOldest(ctx context.Context) {
+	ticker := time.NewTicker(watchEvery)
+	defer ticker.Stop()
+	var number uint64
+	var since time.Time
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+		oldest := k.records.oldest()
+		isEvent := oldest.number != 0 && !oldest.isLetter
+		switch {
+		case oldest.number != number:
+			number = oldest.number
+			since = time.Now()
+			k.cfg.Waiting(nil, time.Time{})
+		case isEvent && time.Since(since) >= waitingFrom:
+			k.cfg.Waiting(&oldest.ref, oldest.committed)
+		}
+	}
+}
+
+// oldest returns the record with the lowest number. Any goroutine may call it: a record gets its number when it is complete, and loses it under p.mu.
+func (p *pool) oldest() pending {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var first *record
+	for _, b := range p.blocks {
+		for i := range b {
+			n := b[i].number.Load()
+			if n != 0 && (first == nil || n < first.number.Load()) {
+				first = &b[i]
+			}
+		}
+	}
+	if first == nil {
+		return pending{}
+	}
+	return pending{number: first.number.Load(), ref: first.ref(), committed: first.committed, isLetter: first.isLetter}
+}
