@@ -38,6 +38,23 @@ func TestAnEventWithoutAQueueWaitsWhateverOnPoisonSays(t *testing.T) {
 	}
 }
 
+func TestAnEventWithoutAQueueCanBeGivenUp(t *testing.T) {
+	t.Parallel()
+	w := ready(t, "", "", "")
+	w.bind("q", orders)
+	w.insert("order", "k", 1)
+	w.insert("typo", "k", 2)
+	w.insert("order", "k", 3)
+	w.Run()
+	id := w.Query("SELECT id FROM outbox WHERE aggregatetype = 'typo'")
+	w.AwaitDo(0, "dlq show", "failing at event", id)
+	w.Do(0, "dlq add "+id)
+	w.CaughtUp()
+	if got := numbers(w.read("q")); got != "1 3" {
+		t.Errorf("got %s, want 1 3", got)
+	}
+}
+
 func TestUnbindUnderLoad(t *testing.T) {
 	t.Parallel()
 	w := ready(t, "", "", "")
