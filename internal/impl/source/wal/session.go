@@ -123,7 +123,7 @@ func (s *session) publish(ctx, stop context.Context) error {
 	if err := s.EndOpening(ctx, stop, err); err != nil {
 		return err
 	}
-	s.Prepare(s.wire.save, s.IsDecided)
+	s.Prepare(s.wire.rules())
 	s.Streamed = true
 	defer s.keepCheckpoints(ctx)()
 	defer s.Watch(ctx, retention{s.Runner, s}.run)()
