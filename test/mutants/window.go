@@ -54,8 +54,8 @@ var ofWindow = []mutant{
 			"internal/impl/broker/window/batches.go", "Split(batch []*Message[T]) {\n",
 			"Split(batch []*Message[T]) {\n\tfor _, m := range batch {\n\t\ts.Ack(m, -1)\n\t}\n\tif batch != nil {\n\t\treturn\n\t}\n",
 		}},
-		checker: checker{"./test/sim", "TestWindow"},
-		says:    "not in Kafka",
+		checker: checker{"./internal/impl/broker/window", "TestRefusedBatchGoesOneAtATime"},
+		says:    "are unanswered",
 	},
 	{
 		name:    "window-waits-for-ever",
