@@ -16,6 +16,8 @@ type FirstCheckpoint struct {
 	Resume      checkpoint.Resume
 	Streak      *Streak
 	Totals      *audit.Stream // if nil, the bridge begins new ones
+	// Adopted says that the slot is older than any checkpoint, so that it is not known whether its logical messages are events.
+	Adopted bool
 }
 
 // Write stores the checkpoint, together with the streak and the sources of o's configuration.
@@ -25,7 +27,8 @@ func (f FirstCheckpoint) Write(ctx context.Context, o database.DB, store checkpo
 	}
 	k := &checkpoint.Keeper{
 		Store: store, Key: o.CheckpointKey(), Kept: o.IndexKept(), ConfiguredMessages: o.Database.PrefixGiven,
-		Beside: f.Totals.Beside(o.Memory().Beside(f.Streak.Beside)),
+		UnknownMessages: f.Adopted,
+		Beside:          f.Totals.Beside(o.Memory().Beside(f.Streak.Beside)),
 	}
 	return k.Begin(ctx, f.Server, f.Resume, true)
 }

@@ -4,7 +4,7 @@ package source
 func HowToRestore(lacksTable bool) string {
 	const repair = "`walferry repair` restores what is missing, and publishes the rows that the broker may lack"
 	if lacksTable {
-		return "run the migration that creates the table, or correct outbox.table. Then " + repair
+		return "run the application's migration if that creates the table, or correct outbox.table. Then " + repair
 	}
 	return repair
 }

@@ -85,7 +85,7 @@ func (o *operator) watch(bridge *site.Process) (arrived bool) {
 // obey runs the first command of an advice, and before it the migration if the advice asks for that.
 func (o *operator) obey(advice string) {
 	o.T.Logf("advice: %s", advice)
-	if strings.HasPrefix(advice, "run the migration") {
+	if strings.HasPrefix(advice, "run the application's migration") {
 		o.Exec(migration)
 		o.write(2)
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -83,6 +84,15 @@ func TestASlotSendsWhatItCanBeforeItIsReplaced(t *testing.T) {
 	if listed := s.Do(0, "checkpoint list"); strings.Contains(listed, "gap-") {
 		t.Errorf("a gap remains:\n%s", listed)
 	}
+}
+
+func TestASlotWithoutACheckpointLosesNoMessageOfAnEarlierVersion(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, cell{site.WAL, "webhook"})
+	s.Query("SELECT pg_logical_emit_message(true, $1, '{}')", config.FormerPrefix)
+	s.deleteState()
+	s.Do(0, "repair --yes --backfill")
+	s.Do(1, "run", "messages.prefix is not set", "Nothing is lost")
 }
 
 func TestNoAdviceTouchesTheSlotOfAnotherDatabase(t *testing.T) {

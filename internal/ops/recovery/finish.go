@@ -35,6 +35,7 @@ func (r *recovery) finish(ctx context.Context) error {
 		return err
 	}
 	first := delivery.FirstCheckpoint{Server: r.server, Publication: r.publication, Resume: resume, Streak: r.streak, Totals: totals}
+	first.Adopted = r.restart && r.kept != nil && r.value == nil
 	if err := first.Write(ctx, r.DB, r.store); err != nil {
 		return err
 	}

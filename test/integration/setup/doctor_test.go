@@ -145,6 +145,9 @@ func (p *patient) typeInShell(line string) {
 		p.Exec("CHECKPOINT") // from there on a slot can keep less WAL
 		args = append(args, "--until-lsn", p.Postgres().WALEnd())
 	}
+	if args[0] == "repair" { // the answers to its questions
+		args = append(args, "--yes", "--backfill")
+	}
 	world.Walferry(p.T, args...).Exit(0)
 }
 

@@ -131,7 +131,7 @@ func (c *checker) checkSlot(ctx context.Context) error {
 	return nil
 }
 
-// failToRecover reports a failed check that `walferry recover` may fix. That command reads the outbox tables, so the suggested fix begins
+// failToRecover reports a failed check that `walferry repair` may fix. That command reads the outbox tables, so the suggested fix begins
 // with any missing GRANT statements.
 func (c *checker) failToRecover(name, why string, err error) {
 	c.Fail(name, why, err)
@@ -173,11 +173,13 @@ func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, s
 	const name, why = "checkpoint", "it says up to where the broker has the events"
 	if stored == nil {
 		read, err := slot.WasRead(ctx, c.Conn)
-		c.Fail(name, why, c.DB.NoCheckpoint())
-		if err == nil && !read {
-			c.ReplaceCure("walferry init")
+		if err != nil || read {
+			c.failToRecover(name, why, c.DB.NoCheckpoint())
+			return err
 		}
-		return err
+		c.Fail(name, why, c.DB.NoCheckpoint())
+		c.ReplaceCure("walferry init")
+		return nil
 	}
 	if err := stored.OfCluster(slot.Name, c.server.SystemID); err != nil {
 		c.Fail(name, why, err)
