@@ -177,7 +177,7 @@ var rules = []struct {
 	{match.SQLState("3D000"), Fatal, "the database of the DSN does not exist"},
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
 	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
-	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + replication.OlderThanPublication},
+	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
 	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.

@@ -172,3 +172,8 @@ func (t Timelines) End(id uint32) (event.LSN, bool) {
 	_, end, ok := t.Bounds(id)
 	return end, ok
 }
+
+// OlderThanPublication is advice for a slot that cannot decode WAL from before its publication existed.
+//
+// Deprecated: walferry's errors name `walferry repair` instead, which first publishes what the slot can still send.
+const OlderThanPublication = "A slot that is older than its publication cannot be used: drop it with pg_drop_replication_slot. Then `walferry recover` publishes the rows of the outbox tables and creates a new slot"

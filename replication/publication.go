@@ -188,10 +188,6 @@ func readPublication(ctx context.Context, conn *pgx.Conn, name string, tables []
 	return p, nil
 }
 
-// OlderThanPublication is the hint for a slot that cannot decode WAL from before its publication existed.
-const OlderThanPublication = "A slot that is older than its publication cannot be used: `walferry repair` replaces it, and publishes the rows of the outbox tables. " +
-	"Without checkpoints, drop it with pg_drop_replication_slot, and run `walferry init`"
-
 // split returns the schemas and names of the tables as parallel slices, for SQL's unnest.
 func split(tables []Table) (schemas, names []string) {
 	for _, t := range tables {

@@ -115,7 +115,7 @@ type Outbox struct {
 	// In both parts, * stands for any text.
 	Table string `yaml:"table,required"`
 	// External says that the application's migrations own the table. walferry then never creates or drops it, and adds no index. Default false.
-	External bool `yaml:"external"`
+	External bool `yaml:"external" fingerprint:"omitzero"`
 	Routing
 	// OrderColumn names a column, such as a sequence or a timestamp, that orders rows with the same Kafka key. Spell it exactly as in the catalog.
 	// Only what queries the table uses it, such as polling and `walferry recover`. Default "": none.

@@ -38,7 +38,9 @@ func appendSettings(b []byte, v reflect.Value) []byte {
 	case reflect.Struct:
 		for f, field := range v.Fields() {
 			key, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-			if f.IsExported() && f.Tag.Get("json") != "-" && !localKey.MatchString(key) {
+			isSetting := f.IsExported() && f.Tag.Get("json") != "-"
+			isUnused := f.Tag.Get("fingerprint") == "omitzero" && field.IsZero() // so a new key leaves the hash of an older file as it was
+			if isSetting && !isUnused && !localKey.MatchString(key) {
 				b = appendSettings(b, field)
 			}
 		}

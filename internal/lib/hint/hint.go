@@ -20,3 +20,7 @@ func (e *Error) Unwrap() error { return e.Err }
 func Errorf(hint, format string, args ...any) error {
 	return &Error{Reason: plural.Sprintf(format, args...), Hint: hint}
 }
+
+// ReplaceOlderSlot is the advice for a slot that cannot decode WAL from before its publication existed.
+const ReplaceOlderSlot = "A slot that is older than its publication cannot be used: `walferry repair` replaces it, and publishes the rows of the outbox tables. " +
+	"Without checkpoints, drop it with pg_drop_replication_slot, and run `walferry init`"

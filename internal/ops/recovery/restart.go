@@ -73,7 +73,7 @@ func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string
 		return "", err
 	}
 	ended := drain(ctx, o, slot.ServerLSN, former == nil)
-	if ended != nil && !strings.Contains(ended.Hint, replication.OlderThanPublication) {
+	if ended != nil && !strings.Contains(ended.Hint, hint.ReplaceOlderSlot) {
 		return "", ended
 	}
 	if former == nil || ctx.Err() != nil {

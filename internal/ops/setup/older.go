@@ -19,7 +19,7 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 	err := wal.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
 	switch unchecked := errors.Is(err, wal.ErrUnchecked); {
 	case unchecked && s.newPublication:
-		err = hint.Errorf(replication.OlderThanPublication, "slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
+		err = hint.Errorf(hint.ReplaceOlderSlot, "slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
 	case unchecked:
 		s.did("warning: " + err.Error())
 		return nil

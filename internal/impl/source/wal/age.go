@@ -59,7 +59,7 @@ func CheckSlotAge(ctx context.Context, o database.DB, patient bool) error {
 	switch {
 	case p.older, ok && refused.Code == "42704" && refused.Routine != "copy_replication_slot":
 		return &hint.Error{
-			Err: ErrOlderSlot, Hint: replication.OlderThanPublication,
+			Err: ErrOlderSlot, Hint: hint.ReplaceOlderSlot,
 			Reason: fmt.Sprintf("slot %q cannot be read: it has changes from before publication %q was created", p.slot, p.publication),
 		}
 	case ok:
