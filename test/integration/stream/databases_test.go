@@ -51,7 +51,7 @@ func TestADatabaseThatFailsLeavesTheOtherAlone(t *testing.T) {
 	}
 	_, stderr := c.Exit(bridge.Fatal.ExitCode())
 	last := stderr[strings.LastIndex(strings.TrimSpace(stderr), "\n")+1:]
-	if !strings.HasPrefix(last, "walferry: database broken: ") || !strings.Contains(last, "walferry init") {
+	if !strings.HasPrefix(last, "walferry: database broken: ") || !strings.Contains(last, "walferry repair") {
 		t.Errorf("the process ends with %q, want the error of the database that failed, with its hint", last)
 	}
 	if got := len(c.LogLines("stopped")); got != 1 {
