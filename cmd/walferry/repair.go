@@ -148,7 +148,7 @@ func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result
 	if err != nil {
 		return nil, err
 	}
-	say(repair.Summary(ctx, db, rows, r.dryRun))
+	say(repair.Summary(ctx, db, damage, rows, r.dryRun))
 	result := &repair.Result{Database: db.Database.Name, DryRun: r.dryRun, Restored: damage.Cause.Error()}
 	result.Rows = rows
 	if !r.dryRun {

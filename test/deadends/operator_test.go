@@ -18,6 +18,7 @@ type operator struct {
 	*shop
 	asksStatus bool // the first advice is that of `walferry status`, and not that of `walferry run`
 	done       []string
+	later      string // advice of a command for the time when the bridge runs
 }
 
 var command = regexp.MustCompile("`walferry ([^`]+)`")
@@ -64,6 +65,10 @@ func (o *operator) watch(bridge *site.Process) (arrived bool) {
 		if !running {
 			return fmt.Errorf("the state is %v", status["state"])
 		}
+		if advice := o.later; advice != "" {
+			o.later = ""
+			o.obey(advice)
+		}
 		for _, field := range []string{"unacknowledged_because", "lost"} {
 			advice, _ := status[field].(string)
 			if command.MatchString(advice) && !followed[field] {
@@ -107,7 +112,9 @@ func (o *operator) obey(advice string) {
 	if args[0] == "repair" {
 		args = append(args, "--yes", "--timeout", site.Patience.String())
 	}
-	o.Start(args...).Exit(0)
+	p := o.Start(args...)
+	p.Exit(0)
+	_, o.later, _ = strings.Cut(lastLine(p.Stdout()), "then run ")
 }
 
 // isNew reports whether `walferry init` asks about older rows.

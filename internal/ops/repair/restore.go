@@ -167,13 +167,16 @@ func (r *restorer) restorePolling(ctx context.Context) error {
 }
 
 // Summary says what a call of Restore has done, and what comes next.
-func Summary(ctx context.Context, db database.DB, rows int64, dryRun bool) string {
+func Summary(ctx context.Context, db database.DB, d *Damage, rows int64, dryRun bool) string {
 	if dryRun {
 		return cmp.Or(countIfAny("would publish %d row{|s}; ", rows), "would restore that; ") + "nothing was changed"
 	}
 	next := "start `walferry run`, or reload it if it still runs"
 	if db.PeekPause(ctx) != nil {
 		next += ". The database is paused, so also run `walferry resume`"
+	}
+	if gap, ok := errors.AsType[*poll.GapError](d.Cause); ok && gap.Doubts() {
+		next += ". The older rows are in doubt, so then run `walferry repair` again"
 	}
 	return countIfAny("published %d row{|s}; ", rows) + next
 }

@@ -32,6 +32,9 @@ type GapError struct {
 
 func (e *GapError) Error() string { return e.Reason }
 
+// Doubts reports whether no row is known to be delivered once the gap is accepted.
+func (e *GapError) Doubts() bool { return e.doubts }
+
 // Class implements source.Classified.
 func (e *GapError) Class() (sink.Class, string) { return source.Gap, e.Hint }
 
