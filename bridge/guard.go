@@ -48,7 +48,7 @@ func (b *Bridge) cure(hint string, n *PoisonNote) string {
 		add += " without its payload, which stays in its row (if the row is deleted, that needs --discard-payload)"
 	default:
 		add = quote.Command("`walferry dlq add --discard-payload --database %s %s`", b.options.Database.Name, n.Position) +
-			" gives up " + what + " for good, because " + noRow
+			" gives up " + what + " permanently, because " + noRow
 	}
 	return strings.Replace(hint, wayOut, add+"; until then nothing after it is published", 1)
 }

@@ -75,7 +75,7 @@ func misuse(line string) string {
 }
 
 func TestEachCommandInAMessageExists(t *testing.T) {
-	for _, wrong := range []string{"mend", "dlq empty", "repair --all"} {
+	for _, wrong := range []string{"fix", "dlq empty", "repair --all"} {
 		if misuse(wrong) == "" {
 			t.Errorf("`walferry %s` passes", wrong)
 		}

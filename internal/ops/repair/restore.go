@@ -103,7 +103,7 @@ func (r *restorer) ask(ctx context.Context, tables []config.Outbox) error {
 func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
 	d := r.damage
 	if d.hasSlot && d.Unbounded {
-		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows of that time are lost")
+		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
 	}
 	if err := r.ask(ctx, slices.Concat(r.Database.Outbox, r.Database.Patterns)); err != nil {
 		return nil, err

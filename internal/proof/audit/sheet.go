@@ -92,7 +92,8 @@ func (l *line) emptied() bool { return l.scanned && l.found.rows == 0 && !l.wait
 func (l *line) unsentGone() bool {
 	hasAlarm := l.unsent > 0
 	compared := l.scanned && !l.waiting
-	return hasAlarm && compared && (l.emptied() || l.idsAgree())
+	noSurplus := l.emptied() || l.idsAgree()
+	return hasAlarm && compared && noSurplus
 }
 
 // corrections returns what is to be stored of the lines.

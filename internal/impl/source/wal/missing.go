@@ -51,9 +51,11 @@ func (r *Runner) explainMissing(ctx context.Context, err error) error {
 			return failed
 		}
 		slot, _ := replication.ReadSlot(ctx, conn, r.DB.Database.Slot) // it is nil after an error
-		if slot != nil && match.Of[*hint.Error](slot.Check(server.Database)) {
-			err = slot.Check(server.Database)
-			return nil
+		if slot != nil {
+			if unusable := slot.Check(server.Database); match.Of[*hint.Error](unusable) {
+				err = unusable
+				return nil
+			}
 		}
 		c, values, failed := r.DB.ReadCheckpoints(ctx)
 		broke := failed == nil && c == nil && slot != nil
