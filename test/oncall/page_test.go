@@ -4,12 +4,16 @@ package oncall
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/chromium"
@@ -95,10 +99,16 @@ databases:
 	leader := s.Run()
 	awaitText(t, leader, "/readyz", "shop ready role=leader", "billing ready role=leader")
 	standby := s.Run()
-	s.Load(site.InsertOutbox, 40)
+	load := s.Load(site.InsertOutbox, 40)
 	billing.Load(site.InsertOutbox, 10)
 	s.write("order line")
-	awaitText(t, leader, "/", "verified up to", "Oldest open dead letters", "<td>standby</td>")
+	site.Await(t, "a second row", func() error {
+		if s.Query("SELECT count(*) FROM outbox") == "1" {
+			return errors.New("the load has not begun")
+		}
+		return nil
+	})
+	awaitText(t, leader, "/", "Oldest open dead letters", "<td>standby</td>")
 	if *images != "" {
 		<-time.After(25 * time.Second) // for the charts
 	}
@@ -106,16 +116,23 @@ databases:
 	awaitText(t, leader, "/", "Halted until somebody acts")
 	if *images != "" {
 		<-time.After(15 * time.Second)
+		awaitText(t, leader, "/", "verified up to")
 		for scheme, name := range []string{"status-dark.png", "status.png"} {
 			render(t, leader, "--window-size=1200,1540", "--screenshot="+filepath.Join(*images, name), fmt.Sprint("--blink-settings=preferredColorScheme=", scheme))
 		}
 	}
 
+	// An audit cannot judge a minute that gets rows meanwhile. Its result is steady once it has verified the last row.
+	load.Stop()
+	rows, err := strconv.ParseInt(s.Query("SELECT count(*) FROM outbox"), 10, 64)
+	s.Check(err)
+	verified := "(" + humanize.Comma(rows) + " rows)"
+
 	s.Configure(file + "\nmistake: 1")
 	leader.Reload("failed")
 	parts := []string{
 		fmt.Sprint("the last reload of pid ", leader.PID()), "mistake", "an instance needs a reload", fmt.Sprint("figures are those of pid ", leader.PID()),
-		"admin " + leader.Admin, "admin " + standby.Admin, "/shop → NATS", "WAL for replays", "verified up to", "Halted until somebody acts",
+		"admin " + leader.Admin, "admin " + standby.Admin, "/shop → NATS", "WAL for replays", "verified up to", verified, "Halted until somebody acts",
 		"Oldest open dead letters", s.Query("SELECT id FROM outbox WHERE aggregatetype = 'order line'"),
 	}
 	awaitText(t, standby, "/", parts...)
