@@ -36,6 +36,9 @@ func (r *recovery) totals(ctx context.Context) (totals *audit.Stream, err error)
 			totals.Resume(r.store.Values(), r.server)
 		}
 		totals.Follow(r.publication, nil)
+		if r.Where != "" { // the rows that are left out may be in any period of the earlier totals
+			totals.NoteUncounted()
+		}
 	}
 	totals.Recovered(r.findings, all)
 	return totals, err
