@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/event"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/outlet"
 	"github.com/walferry/walferry/internal/health/guard"
@@ -97,6 +98,7 @@ func New(o Options) *Bridge {
 	db := wiring.Open(o.Options).Remember(nil)
 
 	m := &monitor.Monitor{Log: o.Log, Broker: o.Sink.Name(), WhyUnacknowledged: o.WhyUnacknowledged}
+	status.Local.Deployment = database.DeploymentOf(db)
 	m.Update(func(r *monitor.Record) { r.Status = status })
 	b := &Bridge{options: o, monitor: m, out: outlet.New(db, m, topics)}
 	b.out.Options = outlet.Options{AdoptSlot: o.AdoptSlot, Until: o.Until, RetainEvery: cmp.Or(o.RetainEvery, RetainEvery)}
@@ -136,9 +138,9 @@ func (b *Bridge) Run(ctx context.Context) error {
 			b.metrics.restarts.WithLabelValues(b.options.Database.Name, string(v.class)).Inc()
 		}
 		if v.class != Retry && v.class != Standby {
-			b.sessionEnded(v, err)
+			ended := b.halt(stop, v, err)
 			if !b.awaitDecision(stop, err) {
-				return &Error{b.options.Database.Name, v.class, v.hint, err}
+				return ended
 			}
 			backoff = backoffFirst
 			continue
@@ -150,7 +152,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 			backoff = backoffLast // a standby needs a moment to take over
 		}
 		if stop.Err() == nil {
-			b.sessionEnded(v, err)
+			b.sessionFailed(v, err)
 			wait.For(stop, retryafter.Of(err)+backoff/2+rand.N(backoff)) // jitter, so that bridges that failed together do not retry together
 		}
 		if stop.Err() != nil {
@@ -174,39 +176,37 @@ func (b *Bridge) classify(err error) classification {
 	return v
 }
 
-// sessionEnded notes the error that ended a session. If another session follows, an error that repeats is logged once a minute.
-func (b *Bridge) sessionEnded(v classification, err error) {
-	state, level, text := Failed, zerolog.ErrorLevel, "stopped"
-	switch v.class {
-	case Standby:
+// sessionFailed notes the error of a session that another one follows. An error that repeats is logged once a minute.
+func (b *Bridge) sessionFailed(v classification, err error) {
+	if v.class == Standby {
 		return // another instance holds the slot, so no session ran; the source reports that
-	case Retry:
-		state, level, text = Waiting, zerolog.WarnLevel, "session failed, trying again"
-	case Lost, Gap:
-		state = State(v.class)
-	case Poison:
-		text = "halted"
 	}
-	now, n := time.Now(), b.out.NoteOf(err)
-	if n != nil && n.NotDiverted != "" {
-		v.hint = n.NotDiverted + "; " + v.hint
-	}
-	cure := b.cure(v.hint, n)
+	n := b.out.NoteOf(err)
 	err = halt.Naming(n, err)
 	b.monitor.Update(func(r *monitor.Record) {
-		if state != Waiting || r.LastError != err.Error() || now.Sub(r.Logged) >= time.Minute {
-			line := b.options.Log.WithLevel(level).Err(err).Str("class", string(v.class))
-			if v.hint != "" {
-				line.Str("hint", v.hint)
-			}
-			line.Msg(text)
-			r.Logged = now
+		if r.LastError != err.Error() || time.Since(r.Logged) >= time.Minute {
+			logEnd(b.options.Log.Warn(), v, err, "session failed, trying again")
+			r.Logged = time.Now()
 		}
-		r.LastError, r.LastErrorAt = err.Error(), now
-		r.Enter(state)
-		r.Hint = cure
-		if n != nil && !n.Waiting.IsZero() {
-			r.Oldest = n.Waiting.UnixMicro()
-		}
+		recordEnd(r, Waiting, n, err)
+		r.Hint = v.hint
 	})
+}
+
+func logEnd(line *zerolog.Event, v classification, err error, text string) {
+	line.Err(err).Str("class", string(v.class))
+	if v.hint != "" {
+		line.Str("hint", v.hint)
+	}
+	line.Msg(text)
+}
+
+// recordEnd enters the state after a session that has ended with err. n is the note about its event, or nil.
+func recordEnd(r *monitor.Record, state State, n *PoisonNote, err error) {
+	r.LastError = err.Error()
+	r.LastErrorAt = time.Now()
+	r.Enter(state)
+	if n != nil && !n.Waiting.IsZero() {
+		r.Oldest = n.Waiting.UnixMicro()
+	}
 }

@@ -173,12 +173,14 @@ var rules = []struct {
 	{match.SQLState("08", "25P03", "25P04", "57P05", "40", "55P03", "57014", "57P01", "57P02", "57P03", "53", "58030"), Retry, ""},
 	{awsiam.Rejected, Fatal, "the role needs GRANT rds_iam, and the IAM policy rds-db:connect for it. " +
 		"The server needs IAM authentication, and for replication the parameter rds.iam_auth_for_replication = 1"},
-	{match.SQLState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`"},
+	{match.SQLState("28"), Fatal, "check user, password, client certificate and pg_hba.conf; a replication connection matches lines of its database, not `replication`. " +
+		"If this server lacks the role, `walferry repair --admin-dsn postgres://ADMIN@HOST/` creates it"},
 	{match.SQLState("3D000"), Fatal, "the database of the DSN does not exist"},
 	{match.When(func(e *pgconn.PgError) bool { return e.Code == "42501" && e.Routine == "aclcheck_error" }), Fatal, "GRANT the role its right on the object that the message names"},
 	{match.SQLState("42501"), Fatal, "the role needs LOGIN and REPLICATION: see `walferry init --print`"},
 	{match.SQLState("42704"), Fatal, "slot or publication is missing, now or when this WAL was written. " + hint.ReplaceOlderSlot},
 	{match.SQLState("55000"), Fatal, "the server cannot stream from this slot: see its log"},
+	{match.SQLState("25006"), Fatal, "the database is read-only. To change it all the same, add options=-cdefault_transaction_read_only%3Doff to the URL of this connection"},
 	{match.SQLState("22021"), Fatal, "the WAL holds bytes that are not valid in the database's encoding"},
 	// Neon's proxy gives this code to its own errors, also if it cannot reach the server for a moment.
 	{match.When(func(e *pgconn.ConnectError) bool { return match.SQLState("XX000")(e) }), Retry, ""},
@@ -207,8 +209,7 @@ var rules = []struct {
 }
 
 const (
-	// wayOut is the advice included in the hint for every event that can never be published.
-	wayOut      = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
+	wayOut      = hint.WayOut
 	recoverLost = "`walferry repair` publishes the rows that the outbox tables still hold, and makes a new slot. Other events after the last confirmed LSN are lost"
 	malformed   = "nothing was confirmed past it; report it with the versions of Postgres and walferry"
 	electLeader = "only if the broker or its disk is lost for good: start a broker with the same node.id and an empty disk. If the partition has no leader then: " +

@@ -3,13 +3,10 @@ package bridge
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/guard"
-	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
 
@@ -25,32 +22,10 @@ func (b *Bridge) own() guard.Own {
 	r := b.monitor.Record()
 	known := guard.Own{Halted: r.State.Halted(), Paused: r.State == Paused, Stored: r.Stored}
 	known.Idle = r.State == Paused || r.State == Failed || r.State == Waiting || r.State == OnStandby
+	if stored := r.Local.Stored; r.State == OnStandby && stored != nil { // the checkpoint moves only by hundreds of events
+		known.Partial.Acknowledged = stored.Acknowledged
+	}
 	return b.source.Own(known, &r)
-}
-
-// cure returns the hint for the error that ended a session. After a halt, whose note is n, it has the command itself, which `walferry dlq show` would print.
-func (b *Bridge) cure(hint string, n *PoisonNote) string {
-	if n == nil || b.out.DB.Store == nil {
-		return hint
-	}
-	if n.XID != 0 {
-		return quote.Command("`walferry dlq skip --database %s %s`", b.options.Database.Name, n.Position) + " publishes the rows of this transaction that the outbox " +
-			"tables still hold, and loses the rest of it; until then nothing after it is published"
-	}
-	what := "the event"
-	if n.ID != "" {
-		what = quote.Sprintf("the event with id %q", strings.ReplaceAll(n.ID[:min(len(n.ID), halt.MaxID)], "`", "'"))
-	}
-	add := quote.Command("`walferry dlq add --database %s %s`", b.options.Database.Name, n.Position) + " makes " + what + " a dead letter"
-	switch noRow := halt.WhyNoRow(b.out.DB, n); {
-	case !n.WithoutPayload:
-	case noRow == "":
-		add += " without its payload, which stays in its row (if the row is deleted, that needs --discard-payload)"
-	default:
-		add = quote.Command("`walferry dlq add --discard-payload --database %s %s`", b.options.Database.Name, n.Position) +
-			" gives up " + what + " permanently, because " + noRow
-	}
-	return strings.Replace(hint, wayOut, add+"; until then nothing after it is published", 1)
 }
 
 var (
@@ -65,11 +40,15 @@ var (
 
 // collectGuard reports the guard's gauges.
 func collectGuard(s *Status, set func(gauge *prometheus.Desc, value float64, label ...string)) {
-	p := cmp.Or(s.Progress, &guard.Judgement{Verdict: guard.Unknown})
-	for _, v := range guard.Verdicts() {
-		set(progressGauge, oneIf(p.Verdict == v), string(v))
+	p := s.Progress
+	verdict := guard.Unknown
+	if p != nil {
+		verdict = p.Verdict
 	}
-	if p.Verdict != guard.Unknown {
+	for _, v := range guard.Verdicts() {
+		set(progressGauge, oneIf(verdict == v), string(v))
+	}
+	if verdict != guard.Unknown {
 		set(waitingGauge, p.Seconds)
 		for _, side := range guard.Sides() {
 			set(stalledGauge, oneIf(p.Side == side), string(side))

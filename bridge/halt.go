@@ -6,8 +6,14 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/delivery/publish"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/impl/wiring"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/route"
 )
@@ -15,6 +21,70 @@ import (
 // brokersRetry is how often a halted bridge retries an event that the brokers rejected, in case their configuration has changed,
 // or whose note it could not store.
 const brokersRetry = time.Minute
+
+// inspectTimeout limits the look at a deployment whose bridge has stopped.
+const inspectTimeout = 10 * time.Second
+
+// halt notes an error that needs a person, and returns it with the advice of the verdict.
+func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
+	facts, err := b.inspect(ctx, v, err)
+	n := b.out.NoteOf(err)
+	named := halt.Naming(n, err)
+	facts.Reason = named.Error()
+	if n != nil && n.NotDiverted != "" {
+		facts.Hint = n.NotDiverted + "; " + facts.Hint
+	}
+	if n != nil && b.out.DB.Store != nil {
+		facts.Event = halt.EventOf(b.out.DB, n)
+	}
+	verdict := guard.JudgeHalt(database.DeploymentOf(b.out.DB), facts)
+
+	logged := classification{v.class, facts.Hint} // the verdict may have the id of the event, which is user data
+	if n == nil {
+		v.hint = verdict.Cure
+		logged = v
+	}
+	state, text := Failed, "stopped"
+	switch v.class {
+	case Lost, Gap:
+		state = State(v.class)
+	case Poison:
+		text = "halted"
+	}
+	b.monitor.Update(func(r *monitor.Record) {
+		logEnd(b.options.Log.Error(), logged, named, text)
+		recordEnd(r, state, n, named)
+		r.Hint = verdict.Cure
+		r.Local.Halt = facts
+	})
+	return &Error{b.options.Database.Name, v.class, v.hint, err}
+}
+
+// inspect finds out whether a command can end a halt, by the checks that `walferry status` and `walferry repair` make. It returns err, or the
+// cause behind it.
+func (b *Bridge) inspect(ctx context.Context, v classification, err error) (*guard.Halt, error) {
+	missing := wiring.IsMissing(err)
+	switch {
+	case wal.IsOlderSlot(err) && b.out.DB.Store != nil:
+		return &guard.Halt{Hint: v.hint, Damage: guard.Gap}, err
+	case !missing && v.class != Lost && v.class != Gap:
+		return &guard.Halt{Hint: v.hint}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	damage, failed := database.Inspect(ctx, b.out.DB)
+	switch {
+	case damage != nil && missing:
+		return damage.Halt("", classify(damage.Cause).hint), err
+	case damage != nil:
+		return damage.Halt("", v.hint), err
+	case missing && match.Of[*hint.Error](failed): // such as the slot of another database
+		return &guard.Halt{Hint: classify(failed).hint}, failed
+	case v.class == Lost: // that needs no answer
+		return &guard.Halt{Hint: v.hint, Damage: guard.Gap}, err
+	}
+	return &guard.Halt{Hint: v.hint}, err
+}
 
 // awaitDecision blocks after an unpublishable event has halted the bridge. It returns true once the operator has decided what to do, or the event
 // is due for a retry. It returns false if ctx ends, if waiting is disabled, or if err is not about an event.

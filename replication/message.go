@@ -112,7 +112,7 @@ func (s *Stream) control(kind byte, body []byte) error {
 		// Postgres 18 only warns when it skips a missing publication, although events are lost (pgoutput.c, LoadPublications). Other warnings share
 		// the SQLSTATE and the message may be localized, so match on the source file too.
 		if m.Code == "55000" && m.File == "pgoutput.c" {
-			return hint.Errorf(hint.ReplaceOlderSlot, "the server skips the publication, because it did not exist when this WAL was written")
+			return hint.OlderSlot("the server skips the publication, because it did not exist when this WAL was written")
 		}
 		return nil
 	case 'S': // ParameterStatus: the server has reloaded its configuration

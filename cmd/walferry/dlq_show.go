@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
-	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/ops/dlq"
 )
 
@@ -67,6 +67,7 @@ func dlqShowCommand() *cobra.Command {
 type shownEvents struct {
 	Database string             `json:"database"`
 	Halted   *halt.PoisonNote   `json:"halted,omitempty"`
+	Next     *guard.Step        `json:"next,omitempty"` // the step that ends the halt
 	Decided  []*halt.PoisonNote `json:"decided,omitempty"`
 	Letters  []dlq.Detail       `json:"dead_letters,omitempty"`
 	More     bool               `json:"more_dead_letters,omitempty"`
@@ -93,6 +94,9 @@ func showEvents(ctx context.Context, w io.Writer, path string, o database.DB, na
 		}
 	}
 	s := &shownEvents{Database: o.Database.Name, Halted: p.Note}
+	if p.Note != nil {
+		s.Next = nextAfter(path, o, p.Note)
+	}
 	s.Decided = slices.SortedFunc(maps.Values(p.Decided), func(a, b *halt.PoisonNote) int { return a.Time.Compare(b.Time) })
 	printPoison(w, path, o, p)
 	switch {
@@ -170,36 +174,44 @@ func printPoison(w io.Writer, path string, o database.DB, p *bridge.Poisoned) {
 	if n.NotDiverted != "" {
 		printf(w, "  policy  %s\n", n.NotDiverted)
 	}
-	command := func(name string) string {
-		if path == fromEnvironment {
-			return "walferry dlq " + name + quote.Command(" --database %s %s", db, n.Position)
-		}
-		return "walferry dlq " + name + quote.Command(" --config %s --database %s %s", path, db, n.Position)
-	}
+	command := nextAfter(path, o, n).Line()
 	switch noRow := halt.WhyNoRow(o, n); {
 	case !n.WithoutPayload:
 	case noRow == "":
 		printf(w, "  next    correct that and reload walferry. Otherwise make a dead letter without the payload, which stays in the row:\n"+
-			"          %s\n          If the row is deleted, the payload is lost, and the command needs --discard-payload\n", command("add"))
+			"          %s\n          If the row is deleted, the payload is lost, and the command needs --discard-payload\n", command)
 		return
 	default:
 		printf(w, "  next    correct that and reload walferry. Otherwise give the event up. Its payload is lost, because %s:\n          %s\n",
-			noRow, command("add --discard-payload"))
+			noRow, command)
 		return
 	}
 	if at, _ := event.ParsePosition(n.Position); at.IsRowName() { // the note was parsed before
-		printf(w, "  next    correct the row or delete it, and walferry continues. If the configuration or a topic is wrong, correct it and\n"+
-			"          reload walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", command("add"))
+		then := "walferry continues"
+		if n.Unproven { // the session repeats the row as it has read it
+			then = "restart walferry"
+		}
+		printf(w, "  next    correct the row or delete it, and %s. If the configuration or a topic is wrong, correct it and\n"+
+			"          reload walferry. Otherwise move the event to the dead letters:\n          %s\n          For more events at once, add --same-reason\n", then, command)
 		return
 	}
 	if n.XID != 0 {
 		printf(w, "  next    skip what Postgres cannot send. Rows that the outbox tables still hold are published. Everything else that follows in\n"+
-			"          that transaction is lost:\n          %s\n", command("skip"))
+			"          that transaction is lost:\n          %s\n", command)
 		return
 	}
 	printf(w, "  next    if the configuration or a topic is wrong, correct it and reload walferry. Otherwise move the event to the\n"+
 		"          dead letters, and then INSERT a correct row. An UPDATE of the old one does not help:\n          %s\n"+
-		"          For more events at once, add --same-reason or --until-lsn LSN\n", command("add"))
+		"          For more events at once, add --same-reason or --until-lsn LSN\n", command)
+}
+
+// nextAfter returns the step that passes the event of n, as the verdict on a halt has it.
+func nextAfter(path string, o database.DB, n *halt.PoisonNote) *guard.Step {
+	next := guard.JudgeHalt(database.DeploymentOf(o), halt.Facts(o, n)).Next
+	if path == fromEnvironment {
+		return next
+	}
+	return next.WithFile(path)
 }
 
 // andOthers returns a clause that describes the additional events covered by the operator's dead-letter decision d, or "" if there are none.

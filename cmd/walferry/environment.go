@@ -36,6 +36,14 @@ func configFlag(cmd *cobra.Command) *string {
 	return path
 }
 
+// givenFile returns the value of --config, or "" if cmd was run without it.
+func givenFile(cmd *cobra.Command) string {
+	if flag := cmd.Flags().Lookup("config"); flag.Changed {
+		return flag.Value.String()
+	}
+	return ""
+}
+
 func missing(path string) bool {
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)

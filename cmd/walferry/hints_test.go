@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/walferry/walferry/internal/health/guard"
 )
 
 // unknownText stands for a part of a message that is computed.
@@ -101,5 +103,48 @@ func TestEachCommandInAMessageExists(t *testing.T) {
 	})
 	if err != nil || seen < 200 {
 		t.Errorf("found %d commands, %v: are they written otherwise by now?", seen, err)
+	}
+}
+
+// stepsOfVerdicts returns the next steps for facts that lead to each command.
+func stepsOfVerdicts() (steps []*guard.Step) {
+	const position = "7000/1/0/16B3748/0"
+	all := []guard.Facts{
+		{Watch: &guard.Watch{Dropped: true}},
+		{Inquiry: &guard.Inquiry{}},
+		{Inquiry: &guard.Inquiry{Paused: true}},
+		{Inquiry: &guard.Inquiry{Look: guard.Look{Problem: "refused"}}},
+		{Instance: &guard.Instance{EventFails: true, Session: &guard.Session{WaitsFor: guard.Broker}}},
+	}
+	for _, h := range []guard.Halt{
+		{Damage: guard.NeverSetUp},
+		{Damage: guard.Gone},
+		{Event: &guard.Event{Position: position}},
+		{Event: &guard.Event{Position: position, Unsendable: true}},
+		{Event: &guard.Event{Position: position, WithoutPayload: true, NoRow: "it has no row"}},
+	} {
+		all = append(all, guard.Facts{Instance: &guard.Instance{Halt: &h}})
+	}
+	for _, f := range all {
+		for _, noStore := range []bool{false, true} {
+			f.Deployment = guard.Deployment{Database: "-my shop", NoStore: noStore}
+			steps = append(steps, guard.Judge(f).Next.WithFile("my file.yaml"))
+		}
+	}
+	return steps
+}
+
+func TestTheCommandLineAcceptsEachNextStep(t *testing.T) {
+	for _, step := range stepsOfVerdicts() {
+		cmd, rest, err := rootCommand().Find(step.Command[1:])
+		if err == nil {
+			err = cmd.ParseFlags(rest)
+		}
+		if err == nil {
+			err = cmd.ValidateArgs(cmd.Flags().Args())
+		}
+		if err != nil || !cmd.Runnable() || cmd.Flag("config").Value.String() != "my file.yaml" {
+			t.Errorf("%s: %v", step.Line(), err)
+		}
 	}
 }

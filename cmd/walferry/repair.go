@@ -15,9 +15,11 @@ import (
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/wiring"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/repair"
 	"github.com/walferry/walferry/internal/ops/survey"
+	"github.com/walferry/walferry/internal/source"
 )
 
 func repairCommand() *cobra.Command {
@@ -124,37 +126,53 @@ func (r *repairing) each(ctx context.Context, databases []config.Database, step 
 
 // restore lets the bridge of a database start again.
 func (r *repairing) restore(ctx context.Context, db database.DB) (*repair.Result, error) {
-	inspecting, cancel := context.WithTimeout(ctx, r.timeout)
-	defer cancel()
-	damage, err := repair.InspectFully(inspecting, db)
-	if err != nil {
-		return nil, bridge.Explain(db.Database.Name, err)
-	}
-	if damage == nil {
-		r.intact = append(r.intact, db.Database)
-		return nil, nil
-	}
 	administrator, err := r.admin([]config.Database{db.Database})
 	if err != nil {
 		return nil, err
 	}
 	say := r.progress.say(textOut(r.cmd))
-	rows, err := repair.Restore(ctx, repair.Restoration{
+	o := repair.Restoration{
 		Options: recovery.Options{DB: withAdmin(db, administrator), DryRun: r.dryRun, Say: say, Progress: r.progress.show},
 		Timeout: r.timeout,
 		Choose:  func(why string) (repair.Choice, error) { return r.choose(ctx, why) },
 		Agree:   func() error { return r.agree(ctx) },
-	}, damage)
+	}
+	result := &repair.Result{Database: db.Database.Name, DryRun: r.dryRun}
+	damage, err := r.inspect(ctx, db)
+	if administrator != nil && wiring.LacksAccess(err) {
+		cause := errors.Unwrap(err)
+		result.Restored = cause.Error()
+		err = repair.RestoreAccess(ctx, o, cause)
+		if err == nil && !r.dryRun {
+			damage, err = r.inspect(ctx, db)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
-	say(repair.Summary(ctx, db, damage, rows, r.dryRun))
-	result := &repair.Result{Database: db.Database.Name, DryRun: r.dryRun, Restored: damage.Cause.Error()}
-	result.Rows = rows
+	if damage == nil && result.Restored == "" {
+		r.intact = append(r.intact, db.Database)
+		return nil, nil
+	}
+	if damage != nil {
+		result.Restored = damage.Cause.Error()
+		result.Rows, err = repair.Restore(ctx, o, damage)
+	}
+	if err != nil {
+		return nil, err
+	}
+	say(repair.Summary(ctx, db, damage, result.Rows, r.dryRun))
 	if !r.dryRun {
-		result.Published = rows
+		result.Published = result.Rows
 	}
 	return result, nil
+}
+
+func (r *repairing) inspect(ctx context.Context, db database.DB) (*source.Damage, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	damage, err := repair.InspectFully(ctx, db)
+	return damage, bridge.Explain(db.Database.Name, err)
 }
 
 func (r *repairing) publish(ctx context.Context, db database.DB) (*repair.Result, error) {

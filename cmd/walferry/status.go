@@ -48,6 +48,9 @@ func statusCommand() *cobra.Command {
 		ctx, cancel := within(cmd, *timeout)
 		defer cancel()
 		reports := status.Collect(ctx, cfg, databases, version)
+		for _, r := range reports {
+			r.Progress.Next = r.Progress.Next.WithFile(givenFile(cmd))
+		}
 		if out.on {
 			err = out.print(reports)
 		} else {
@@ -225,8 +228,8 @@ func printBridge(w io.Writer, r status.Report) {
 	case b.State == bridge.Waiting:
 		printf(w, "  last error\t%s\n", b.LastError)
 	}
-	if b.Hint != "" && b.Hint != r.Progress.Cure && (b.Progress == nil || b.Hint != b.Progress.Cure) {
-		printf(w, "  next\t%s\n", b.Hint)
+	if hint := monitor.HintBeside(b, r.Progress); hint != "" {
+		printf(w, "  next\t%s\n", hint)
 	}
 	printf(w, "  published\t%s\n", eventCount(b.Events))
 	printf(w, "  in flight\t%s\t%s so far\n", eventCount(b.Inflight), plural.Sprintf("%d session{|s}", b.Sessions))

@@ -29,6 +29,8 @@ type Settings struct {
 	ExactlyOnce bool
 	// AcceptGap lets the bridge, `walferry init` and `walferry recover` continue once although events may be missing.
 	AcceptGap bool
+	// IgnoresPause lets the bridge that a repair runs publish during a pause, as the rest of the repair does.
+	IgnoresPause bool
 	// Offline is set by `walferry route`, which has no servers. A format that would ask one uses placeholders, and says so with a warning in Log.
 	Offline bool
 	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.

@@ -49,9 +49,12 @@ type Source interface {
 	Verify(ctx context.Context, conn *pgx.Conn) (Moment, state.Values, error)
 	// Hold says who holds the source, so that no other bridge can publish. It returns the zero Hold if nobody does.
 	Hold(ctx context.Context, conn *pgx.Conn) (Hold, error)
-	// Status judges whether events move, which may take seconds. running is the status of a bridge that answers, or nil. paused says that a pause
-	// is stored. After an error, the result has what was found until then.
-	Status(ctx context.Context, running *monitor.Status, paused bool) (Status, error)
+	// Status collects the facts about whether events move, which may take seconds. running is the status of a bridge that answers, or nil.
+	// After an error, the result has what was found until then.
+	Status(ctx context.Context, running *monitor.Status) (Status, error)
+	// Inspect makes the checks that a bridge makes at its start, and changes nothing. It returns nil if they pass. If a check fails for a reason
+	// that only a person can correct, it returns that error.
+	Inspect(ctx context.Context, conn *pgx.Conn) (*Damage, error)
 	// Removals returns what `walferry drop` removes of the source in Postgres, in order. It fails while a bridge holds the source.
 	Removals(ctx context.Context, d Drop) ([]Removal, error)
 }

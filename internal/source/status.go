@@ -10,19 +10,14 @@ import (
 type Status struct {
 	Slot    *SlotStatus
 	Polling *PollingStatus
-	guard.Assessment
-	Free bool // it was read, and no instance holds it
-	// Obstacle, if not nil, is the error with which the next bridge would stop.
-	Obstacle error
+	Look    guard.Look
+	// Room and HeldBackBy are those of guard.Assessment.
+	Room       *guard.Room
+	HeldBackBy *guard.Transaction
 }
 
-// Waits reports whether the source may have something to deliver.
-func (s Status) Waits() bool {
-	if s.Polling != nil {
-		return s.Polling.Waiting > 0
-	}
-	return s.Slot == nil || s.Slot.ConfirmedLagBytes > 0
-}
+// Readable reports whether the source has been read.
+func (s Status) Readable() bool { return s.Slot != nil || s.Polling != nil }
 
 // SlotStatus is the state of the slot in Postgres.
 type SlotStatus struct {

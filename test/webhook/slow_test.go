@@ -21,10 +21,14 @@ func TestSlowTransactionIsNoStall(t *testing.T) {
 	})
 	p := h.Run()
 	p.AwaitState("streaming")
+	standby := h.Run()
+	standby.AwaitState("standby")
 	h.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) SELECT 'order', 'k', 'T', to_json(n) FROM generate_series(1, 400) n")
 	h.awaitEvents(110)
-	if code, body := p.Get("/readyz"); code != http.StatusOK {
-		t.Errorf("/readyz: got %d %s, want 200", code, body)
+	for _, instance := range []*site.Process{p, standby} {
+		if code, body := instance.Get("/readyz"); code != http.StatusOK {
+			t.Errorf("/readyz: got %d %s, want 200", code, body)
+		}
 	}
 	h.Do(0, "status", "flowing")
 }

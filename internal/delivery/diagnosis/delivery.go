@@ -26,12 +26,12 @@ func (d *Database) CheckDelivery(ctx context.Context, held bool, name string) er
 	if err != nil {
 		return err
 	}
-	switch n := poison.Note; {
+	switch n := halt.Open(poison); {
 	case n == nil:
 	case n.Unproven:
 		d.Add(finding.Warning, name, "sessions fail at event "+n.Position+": "+n.Reason, halt.WhyUnproven, "walferry dlq show")
 	case !held: // a bridge that halts releases its source
-		d.Add(finding.Failure, name, "halted before event "+poison.Note.Position+": "+poison.Note.Reason,
+		d.Add(finding.Failure, name, "halted before event "+n.Position+": "+n.Reason,
 			"no later event is published, and all wait in Postgres", "walferry dlq show")
 	}
 	if keys := poison.Unreadable; len(keys) > 0 {

@@ -2,9 +2,7 @@
 package diagnosis
 
 import (
-	"cmp"
 	"context"
-	"regexp"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -30,8 +28,8 @@ type Database struct {
 	TransactionAge time.Duration // older transactions are reported; zero means one hour
 	// Running returns the status of the instance that knows best whether events move, or nil.
 	Running func() *monitor.Status
-	// Conclude turns the verdict of a source into that of `walferry status`. waits says that the source has something to deliver.
-	Conclude func(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement
+	// Assess returns what `walferry status` says. Only its first call asks the servers.
+	Assess func(context.Context) guard.Assessment
 	// InspectTables returns the warnings about the outbox tables that `walferry init` prints too.
 	InspectTables func(context.Context, database.DB, *pgx.Conn) (finding.List, error)
 
@@ -47,12 +45,12 @@ func (d *Database) InspectStore(ctx context.Context, systemID string) (found fin
 	return found
 }
 
-// ReportProgress reports a verdict, which may be nil, unless events move.
+// ReportProgress reports a verdict, unless events move.
 func (d *Database) ReportProgress(v *guard.Judgement) {
 	const name, why = "progress", "no event is published meanwhile"
 	switch {
 	case v.Alarming():
-		d.Add(finding.Failure, name, v.Sentence(), why, withSQL(cmp.Or(v.Cure, "walferry status"))...)
+		d.Add(finding.Failure, name, v.Sentence(), why, CureOf(v)...)
 	case v.Is(guard.Decoding):
 		d.Add(finding.Note, name, v.Sentence(), why, v.Cure)
 	case v.Is(guard.Unknown):
@@ -60,12 +58,15 @@ func (d *Database) ReportProgress(v *guard.Judgement) {
 	}
 }
 
-var quotedStatement = regexp.MustCompile("`(SELECT [^`]*)`")
-
-// withSQL returns a cure, followed by its statement as a step of its own.
-func withSQL(cure string) []string {
-	if m := quotedStatement.FindStringSubmatch(cure); m != nil {
-		return []string{cure, m[1] + ";"}
+// CureOf returns the next step of a verdict: its text, and then its statement or its command on a line of its own.
+func CureOf(v *guard.Judgement) []string {
+	switch {
+	case v.Next == nil:
+		return []string{"walferry status"}
+	case v.Next.SQL != "":
+		return []string{v.Cure, v.Next.SQL + ";"}
+	case v.Next.Command != nil:
+		return []string{v.Cure, v.Next.Line()}
 	}
-	return []string{cure}
+	return []string{v.Cure}
 }

@@ -116,6 +116,9 @@ func (o *Outlet) SinkConfig() broker.Config {
 
 // SeePause returns the pause among values, or nil, and shows it in the status. Any goroutine may call it.
 func (o *Outlet) SeePause(values state.Values) *state.Pause {
+	if o.DB.IgnoresPause {
+		return nil
+	}
 	p := state.PauseOf(values, o.DB.CheckpointKey())
 	o.Monitor.Update(func(r *monitor.Record) { r.Pause = p })
 	return p

@@ -1,6 +1,8 @@
-// Package guard watches a replication slot from outside of any session: whether its WAL is confirmed, how much room is left before Postgres
-// gives it up, and which transaction holds it back. If tables are polled, their waiting rows take the place of WAL.
-// [Judge] is a pure function of samples; a [Watcher] takes them.
+// Package guard says whether the events of a database move, and what to do if they do not. [Judge] alone decides that, as a pure function of
+// [Facts]. Sources, instances and commands collect them.
+//
+// A [Watcher] collects facts about a replication slot from outside of any session: whether its WAL is confirmed, how much room is left before
+// Postgres gives it up, and which transaction holds it back. If tables are polled, their waiting rows take the place of WAL.
 //
 // Traps:
 //   - A walsender that hangs keeps its slot active, and shows the wait event that it had last. Only movement is evidence.
@@ -19,103 +21,6 @@ import (
 	"github.com/walferry/walferry/event"
 	"github.com/walferry/walferry/replication"
 )
-
-// Verdict says whether events move.
-type Verdict string
-
-// The verdicts.
-const (
-	Flowing  Verdict = "flowing"  // nothing waits, or what waits moves
-	Decoding Verdict = "decoding" // nothing moves, and a large transaction explains it
-	Paused   Verdict = "paused"   // nothing moves, as a person has asked
-	Stalled  Verdict = "stalled"
-	Unknown  Verdict = "unknown"
-)
-
-// Verdicts lists all verdicts.
-func Verdicts() []Verdict { return []Verdict{Flowing, Decoding, Paused, Stalled, Unknown} }
-
-// Side is who stalls.
-type Side string
-
-// The sides.
-const (
-	Walsender    Side = "walsender"      // of this instance's session
-	OldWalsender Side = "old_walsender"  // of a session of this instance that has ended
-	Other        Side = "other_instance" // or its walsender
-	Standby      Side = "standby_server" // of synchronized_standby_slots
-	Postgres     Side = "postgres"       // it holds up polling or a catch-up, or has lost the slot
-	Broker       Side = "broker"
-	Store        Side = "store"
-	Bridge       Side = "bridge" // it has halted, or its sessions fail
-)
-
-// Sides lists all sides.
-func Sides() []Side {
-	return []Side{Walsender, OldWalsender, Other, Standby, Postgres, Broker, Store, Bridge}
-}
-
-// Judgement says whether events move.
-type Judgement struct {
-	Verdict Verdict `json:"verdict"`
-	Side    Side    `json:"side,omitempty"`  // if stalled; if unknown, who is suspected
-	Seconds float64 `json:"waiting_seconds"` // for how long something has waited, and nothing has moved
-	Reason  string  `json:"reason,omitempty"`
-	Cure    string  `json:"cure,omitempty"`
-	// SlotLost is true if the stall is that the slot is lost or dropped.
-	SlotLost bool `json:"slot_lost,omitempty"`
-	// Halted is true if the stall lasts until a person acts on walferry.
-	Halted bool `json:"halted,omitempty"`
-	// Cause is the part of Reason that does not depend on who asks, or when. It is empty if that is all of it.
-	Cause string `json:"cause,omitempty"`
-}
-
-// Lost returns the judgement of a slot that is invalidated, or else dropped.
-func Lost(invalidated bool) Judgement {
-	why := "it has a checkpoint, but does not exist any more"
-	if invalidated {
-		why = "Postgres has invalidated it, and keeps no WAL for it"
-	}
-	return Judgement{
-		Verdict: Stalled, Side: Postgres, SlotLost: true, Reason: "the slot is lost: " + why,
-		Cure: "`walferry repair` publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then",
-	}
-}
-
-// Lost reports whether p, which may be nil, says that the slot is lost.
-func (p *Judgement) Lost() bool { return p != nil && p.SlotLost }
-
-// Is reports whether p, which may be nil, has the verdict.
-func (p *Judgement) Is(v Verdict) bool { return p != nil && p.Verdict == v }
-
-// Alarming reports whether p, which may be nil, has found or suspects a stall.
-func (p *Judgement) Alarming() bool { return p.Is(Stalled) || p.Is(Unknown) && p.Side != "" }
-
-// Blank reports whether p, which may be nil, tells nothing.
-func (p *Judgement) Blank() bool { return p == nil || p.Is(Unknown) && p.Side == "" }
-
-// Halted is the one name, in text for people, of all states that wait for a person.
-const Halted = "halted"
-
-// Name returns the name of the verdict in text for people.
-func (p *Judgement) Name() string {
-	if p.Halted || p.SlotLost {
-		return Halted
-	}
-	return string(p.Verdict)
-}
-
-// Sentence returns the verdict with its reason.
-func (p *Judgement) Sentence() string {
-	text := p.Name()
-	if text == string(Stalled) {
-		text += " by " + string(p.Side)
-	}
-	if p.Reason != "" {
-		text += ": " + p.Reason
-	}
-	return text
-}
 
 // Report is all that the guard says about a slot.
 type Report struct {
@@ -188,6 +93,11 @@ func (s *Sample) place() uint64 {
 	return uint64(s.Slot.ConfirmedFlush)
 }
 
+// invalidated reports whether Postgres has given the slot up.
+func (s *Sample) invalidated() bool {
+	return s.Slot.WALStatus == "lost" || s.Slot.InvalidationReason != ""
+}
+
 // locked reports whether a polled table cannot be read for a lock.
 func (s *Sample) locked() bool { return s.Rows != nil && s.Rows.Locked != "" }
 
@@ -202,11 +112,11 @@ func Patience(interval time.Duration) time.Duration {
 	return max(interval, 30*time.Second) + 10*time.Second
 }
 
-// Judge judges samples, oldest first. There must be one at least.
-func Judge(samples []Sample, patience time.Duration) Report {
-	slot := &samples[len(samples)-1].Slot
+// reportOf returns the report on a watch that has a sample at least.
+func reportOf(d Deployment, w *Watch) Report {
+	slot := &w.Samples[len(w.Samples)-1].Slot
 	return Report{
-		Progress: progress(samples, patience), Room: room(samples), HeldBackBy: heldBackBy(samples),
+		Progress: *Judge(Facts{Deployment: d, Watch: w}), Room: room(w.Samples), HeldBackBy: heldBackBy(w.Samples),
 		WALStatus: slot.WALStatus, RestartLag: slot.RestartLag(), ConfirmedLag: slot.ConfirmedLag(), ServerLSN: slot.ServerLSN,
 	}
 }

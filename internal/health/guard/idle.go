@@ -3,7 +3,6 @@ package guard
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -20,25 +19,28 @@ const keepAliveSQL = `/* walferry:alive */ select count(*) from pg_catalog.pg_re
 	where slot_name = $1 and database = current_database() and plugin = 'pgoutput' and not active and invalidation_reason is null
 		and inactive_since < clock_timestamp() - current_setting('idle_replication_slot_timeout')::interval / 4`
 
-// keepAlive keeps the slots from idling out. If Postgres refuses that for the slot of the events, which nobody reads, the report becomes a stall.
-func (w *Watcher) keepAlive(ctx context.Context, slot *replication.Slot, report *Report) {
-	if slot.IdleLimit == 0 || report.Progress.SlotLost || !w.refused && time.Since(w.keptAlive) < slot.IdleLimit/8 {
-		return
+// keepAlive keeps the slots from idling out. It returns nil unless Postgres refuses that for the slot of the events, which nobody reads.
+func (w *Watcher) keepAlive(ctx context.Context, s *Sample) *Expiry {
+	slot := &s.Slot
+	due := w.refused || time.Since(w.keptAlive) >= slot.IdleLimit/8
+	if slot.IdleLimit == 0 || s.invalidated() || !due {
+		return nil
 	}
-	w.keptAlive, w.refused = time.Now(), false
+	w.keptAlive = time.Now()
+	w.refused = false
 	if w.target.Retention != "" {
 		_ = w.peek(ctx, w.target.Retention) // the next session reports it if that slot is lost
 	}
 	if slot.Active {
-		return
+		return nil
 	}
 	const objectInUse = "55006"
-	if e, ok := errors.AsType[*pgconn.PgError](w.peek(ctx, w.target.Slot)); ok && e.Code != objectInUse {
-		w.refused = true
-		report.Progress.Verdict, report.Progress.Side = Stalled, Postgres
-		report.Progress.Reason = fmt.Sprintf("Postgres invalidates the slot %s, because walferry cannot keep it in use: %s", w.deadline(ctx, slot), e.Message)
-		report.Progress.Cure = "let walferry publish again before that, or raise idle_replication_slot_timeout"
+	e, ok := errors.AsType[*pgconn.PgError](w.peek(ctx, w.target.Slot))
+	if !ok || e.Code == objectInUse {
+		return nil
 	}
+	w.refused = true
+	return &Expiry{When: w.deadline(ctx, slot), Refusal: e.Message}
 }
 
 func (w *Watcher) peek(ctx context.Context, slot string) error {

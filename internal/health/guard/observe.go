@@ -6,83 +6,91 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/replication"
 )
 
-// observeFor is how long Observe waits for a slot to move.
-const observeFor = 5 * time.Second
+// lookAgainEvery is the time between two looks of a command.
+const lookAgainEvery = 250 * time.Millisecond
 
-// Observe judges an active slot for a command, which cannot watch for long. The age of the checkpoint stands in for earlier samples: a healthy
-// holder has written one lately, or writes one as soon as there is new WAL.
-func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Judgement {
-	first := Sample{Slot: *slot}
-	if !first.waits() {
-		return Judgement{Verdict: Flowing}
+// Observe completes the look of a command at a slot with WAL that waits, which may take LookFor. The age of the checkpoint stands in for earlier
+// samples: a healthy holder has written one lately, or writes one as soon as there is new WAL.
+func (t Target) Observe(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, l *Look) {
+	if first := (Sample{Slot: *slot}); !first.waits() {
+		l.Moves = slot.Active
+		return
 	}
+	if slot.Active {
+		t.observeHeld(ctx, conn, slot, l)
+	} else {
+		t.observeFree(ctx, conn, slot, l)
+	}
+}
+
+func (t Target) observeHeld(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, l *Look) {
 	c := t.checkpoint(ctx)
 	if c != nil && time.Since(c.Time) < t.Patience {
-		return Judgement{Verdict: Flowing}
+		l.Moves = true
+		return
 	}
-	samples := []Sample{first}
-	for began := time.Now(); time.Since(began) < observeFor; {
-		select {
-		case <-ctx.Done():
-		case <-time.After(250 * time.Millisecond):
-		}
-		now, err := replication.ReadSlot(ctx, conn, t.Slot)
-		if err != nil {
-			return unknown("the slot cannot be read: " + err.Error()).Progress
-		}
-		if now.ConfirmedFlush != slot.ConfirmedFlush {
-			return Judgement{Verdict: Flowing}
-		}
-		samples = append(samples, Sample{At: time.Now(), Slot: *now})
+	samples, ok := t.sampleWhileStill(ctx, conn, slot, l)
+	if !ok || c == nil {
+		return
 	}
-	if c == nil || samples[len(samples)-1].Slot.ServerLSN%walPage == 0 && slot.ConfirmedLag() < walPage { // the WAL may end inside of a record
-		return unknown("WAL waits, and none was confirmed within " + observeFor.String()).Progress
+	last := &samples[len(samples)-1]
+	if last.Slot.ServerLSN%walPage == 0 && slot.ConfirmedLag() < walPage { // the WAL may end inside of a record
+		return
 	}
 	if again := t.checkpoint(ctx); again != nil && again.Progress() != c.Progress() {
-		return Judgement{Verdict: Flowing}
+		l.Moves = true
+		return
 	}
-	if last := &samples[len(samples)-1]; last.Slot.Busy {
+	if last.Slot.Busy {
 		yes, err := works(ctx, conn, last.Slot.ActivePID)
 		last.Works = yes || err != nil
 	}
 	samples[0].At = c.Time
-	return progress(samples, t.Patience)
+	l.Still = time.Since(c.Time)
+	l.Watch = &Watch{Samples: samples, Patience: t.Patience}
 }
 
-// Unread judges a slot that nobody reads, for a command. It is stalled only if a bridge has read it before, WAL waits, and the checkpoint is old.
-func (t Target) Unread(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) Judgement {
+// observeFree finds a slot still only if a bridge has read it before, and its checkpoint is old.
+func (t Target) observeFree(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, l *Look) {
 	const (
 		restart      = 20 * time.Second // on top of Patience
 		storeTimeout = 2 * time.Second
 	)
-	nobody := Judgement{Verdict: Unknown, Reason: "no walferry reads the slot now", Cure: "`walferry run`"}
-	if first := (Sample{Slot: *slot}); !first.waits() {
-		return nobody
-	}
 	asking, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	c := t.checkpoint(asking)
 	if c == nil || time.Since(c.Time) < t.Patience+restart {
-		return nobody
+		return
 	}
 	if read, err := slot.WasRead(ctx, conn); err != nil || !read {
-		return nobody
+		return
 	}
-	for began := time.Now(); time.Since(began) < observeFor; { // the checkpoint of an idle bridge is old too, and it may be between two sessions
-		select {
-		case <-ctx.Done():
-		case <-time.After(250 * time.Millisecond):
+	// The checkpoint of an idle bridge is old too, and it may be between two sessions.
+	if _, ok := t.sampleWhileStill(ctx, conn, slot, l); ok {
+		l.Still = time.Since(c.Time)
+	}
+}
+
+// sampleWhileStill reads a slot for LookFor. If it moves, is taken or cannot be read, that is noted in l, and ok is false.
+func (t Target) sampleWhileStill(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, l *Look) (samples []Sample, ok bool) {
+	samples = []Sample{{Slot: *slot}}
+	for began := time.Now(); time.Since(began) < LookFor; {
+		wait.For(ctx, lookAgainEvery)
+		now, err := replication.ReadSlot(ctx, conn, t.Slot)
+		if err != nil {
+			l.Problem = "the slot cannot be read: " + err.Error()
+			return nil, false
 		}
-		if now, err := replication.ReadSlot(ctx, conn, t.Slot); err != nil || now.Active || now.ConfirmedFlush != slot.ConfirmedFlush {
-			return unknown("no walferry read the slot a moment ago").Progress
+		taken := now.Active && !slot.Active
+		if taken || now.ConfirmedFlush != slot.ConfirmedFlush {
+			l.Moves = true
+			return nil, false
 		}
+		samples = append(samples, Sample{At: time.Now(), Slot: *now})
 	}
-	age := time.Since(c.Time)
-	return Judgement{
-		Verdict: Stalled, Side: Bridge, Seconds: age.Seconds(), Cure: nobody.Cure, Cause: "no walferry reads the slot",
-		Reason: size(slot.ConfirmedLag()) + " of WAL wait, no walferry reads the slot, and its checkpoint is " + rough(age.Seconds()) + " old",
-	}
+	return samples, true
 }

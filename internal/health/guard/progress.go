@@ -61,42 +61,59 @@ func unstoredSince(samples []Sample) int {
 	return i
 }
 
-func progress(samples []Sample, patience time.Duration) Judgement {
-	last, first := &samples[len(samples)-1], stillSince(samples)
-	switch {
-	case last.Own.Idle && (last.Slot.WALStatus == "lost" || last.Slot.InvalidationReason != ""):
-		return Lost(true)
-	case last.rests(), last.Own.Paused && last.At.Sub(samples[first].At) < patience:
-		return Judgement{Verdict: Paused}
-	case !last.waits():
-		return Judgement{Verdict: Flowing}
-	}
+// bySamples judges a watch that has a sample at least.
+func (f *Facts) bySamples(w *Watch) *Judgement {
+	samples := w.Samples
+	last := &samples[len(samples)-1]
+	first := stillSince(samples)
 	waited := last.At.Sub(samples[first].At)
-	if waited < patience {
-		if last.locked() {
-			return Judgement{Verdict: Unknown, Seconds: waited.Seconds(), Reason: last.Rows.Locked}
-		}
-		unseen := first == 0 || samples[first-1].rests() && samples[first-1].place() == last.place()
-		if unseen && (last.Rows != nil || !last.Own.Session || !replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)) {
-			return Judgement{Verdict: Unknown, Seconds: waited.Seconds(), Reason: "something waits, and nothing has been seen to move yet"}
-		}
-		return Judgement{Verdict: Flowing, Seconds: waited.Seconds()}
+	patient := waited < w.Patience
+	switch {
+	case last.Own.Idle && last.invalidated():
+		return f.lost(true)
+	case last.rests(), last.Own.Paused && patient:
+		return f.paused()
+	case !last.waits():
+		return flowing()
+	case patient:
+		j := withinPatience(samples, first)
+		j.Seconds = waited.Seconds()
+		return j
 	}
+	var j *Judgement
+	var what string
 	if last.Rows != nil {
-		return rowsStalled(last, waited)
-	}
-	recent := samples[slices.IndexFunc(samples, func(s Sample) bool { return last.At.Sub(s.At) < patience }):]
-	p := blame(recent)
-	large := waited.Seconds() < float64(samples[first].Slot.RestartLag())/slowestDecoding
-	if large && mayDecode(p.Side, recent) {
-		p = Judgement{
-			Verdict: Decoding, Reason: fmt.Sprintf("the walsender, pid %s, seems to work on a large transaction", last.Slot.ActivePID),
-			Cure: "wait. If it stops working, that is reported as a stall",
+		j = blameRows(last)
+		what = "rows wait, and none was delivered"
+	} else {
+		recent := samples[slices.IndexFunc(samples, func(s Sample) bool { return last.At.Sub(s.At) < w.Patience }):]
+		j = blame(recent)
+		large := waited.Seconds() < float64(samples[first].Slot.RestartLag())/slowestDecoding
+		if large && mayDecode(j.Side, recent) {
+			j = &Judgement{Verdict: Decoding, Reason: fmt.Sprintf("the walsender, pid %s, seems to work on a large transaction", last.Slot.ActivePID)}
+			j = j.advising(action("wait. If it stops working, that is reported as a stall"))
 		}
+		what = size(last.Slot.ConfirmedLag()) + " of WAL wait, and nothing was confirmed"
 	}
-	p.Seconds, p.Cause = waited.Seconds(), p.Reason
-	p.Reason = fmt.Sprintf("%s of WAL wait, and nothing was confirmed for %s: %s", size(last.Slot.ConfirmedLag()), waited.Round(time.Second), p.Reason)
-	return p
+	j.Seconds = waited.Seconds()
+	j.Cause = j.Reason
+	j.Reason = fmt.Sprintf("%s for %s: %s", what, waited.Round(time.Second), j.Cause)
+	return j
+}
+
+// withinPatience judges a wait that is too short for a stall. It has begun with the sample at the index first.
+func withinPatience(samples []Sample, first int) *Judgement {
+	last := &samples[len(samples)-1]
+	if last.locked() {
+		return unknown(last.Rows.Locked)
+	}
+	afterPause := first > 0 && samples[first-1].rests() && samples[first-1].place() == last.place()
+	seenToMove := first > 0 && !afterPause
+	allDelivered := last.Rows == nil && last.Own.Session && replication.Reached(last.Own.Delivered, last.Slot.ServerLSN)
+	if seenToMove || allDelivered {
+		return flowing()
+	}
+	return unknown("something waits, and nothing has been seen to move yet")
 }
 
 // mayDecode reports whether the recent samples look like a large transaction.
@@ -105,20 +122,16 @@ func mayDecode(side Side, recent []Sample) bool {
 	return side == Walsender && decodes || side == Other && (decodes || recent[len(recent)-1].Blind)
 }
 
-// Reasons and cures that several verdicts share.
+// Reasons that several verdicts share.
 const (
-	Unacknowledged = "the broker does not acknowledge"
-	RepairBroker   = "repair the broker, or the network to it; walferry then continues by itself"
-	readLog        = "correct the cause of the last error in the log; walferry then continues by itself"
+	unacknowledged = "the broker does not acknowledge"
+	hasHalted      = "the bridge has halted"
 )
 
 // blame names who stalls.
-func blame(recent []Sample) Judgement {
+func blame(recent []Sample) *Judgement {
 	last := &recent[len(recent)-1]
 	pid := last.Slot.ActivePID
-	stalled := func(side Side, reason, cure string) Judgement {
-		return Judgement{Verdict: Stalled, Side: side, Reason: reason, Cure: cure}
-	}
 	// Sessions come and go while a broker or a store is away, so what counts is the last that was seen.
 	var waits Side
 	for _, s := range recent {
@@ -130,28 +143,24 @@ func blame(recent []Sample) Judgement {
 	foreign := kept && !last.ours() // instances whose sessions all fail take turns
 	switch {
 	case last.Own.Halted:
-		return stalled(Bridge, "the bridge has halted", "")
+		return stalled(Bridge, hasHalted, action(readLog))
 	case waits == Broker && !foreign:
-		return stalled(Broker, Unacknowledged, RepairBroker)
+		return stalled(Broker, unacknowledged, action(repairBroker))
 	case waits == Store && !foreign:
-		return stalled(Store, "the store does not take the checkpoint", "repair the server that keeps the checkpoints; walferry then continues by itself")
+		return stalled(Store, "the store does not take the checkpoint", action("repair the server that keeps the checkpoints; "+continues))
 	case !kept:
-		return stalled(Bridge, "no session has kept the slot for that long", readLog)
+		return stalled(Bridge, "no session has kept the slot for that long", action(readLog))
 	case last.Own.Reader != "":
 		return stalled(Postgres, "a process of the catch-up, pid "+last.Own.Reader+", does not answer", terminate(last.Own.Reader))
 	case last.Slot.WaitsForStandby:
-		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", "start the standby, or take its slot out of that setting")
+		return stalled(Standby, "Postgres sends nothing until the standbys of synchronized_standby_slots have the WAL", action(startStandby))
 	case foreign:
 		return stalled(Other, "another process holds the slot and does not move it ("+last.Slot.Holder+")",
-			"it may wait for the broker: `walferry status` asks both. If that finds no cause, see WalferryStalled in docs/runbooks.md")
+			action("it may wait for the broker: `walferry status` asks both. If that finds no cause, see WalferryStalled in docs/runbooks.md"))
 	case !last.Own.Session:
 		return stalled(OldWalsender, "the walsender of a session that has ended, pid "+pid+", hangs and still holds the slot", terminate(pid))
 	}
 	return stalled(Walsender, "the walsender, pid "+pid+", sends nothing", terminate(pid))
-}
-
-func terminate(pid string) string {
-	return fmt.Sprintf("`SELECT pg_terminate_backend(%s)`; if the process is stopped, also `kill -CONT %[1]s` on the host of Postgres. No event is lost", pid)
 }
 
 func size(bytes int64) string { return humanize.IBytes(uint64(max(0, bytes))) }

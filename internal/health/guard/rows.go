@@ -1,10 +1,5 @@
 package guard
 
-import (
-	"fmt"
-	"time"
-)
-
 // Rows is one look at the polled tables of a database.
 type Rows struct {
 	Wait   bool   // some row is not delivered
@@ -13,26 +8,21 @@ type Rows struct {
 	Locked string // if not "": which table cannot be read, and who has locked it. Its rows count as waiting
 }
 
-// rowsStalled names who keeps rows waiting.
-func rowsStalled(s *Sample, waited time.Duration) Judgement {
-	p := Judgement{Verdict: Stalled, Seconds: waited.Seconds()}
+// blameRows names who keeps rows waiting.
+func blameRows(s *Sample) *Judgement {
 	switch {
 	case s.Own.Halted:
-		p.Side, p.Reason = Bridge, "the bridge has halted"
+		return stalled(Bridge, hasHalted, action(readLog))
 	case s.locked():
-		p.Side, p.Reason, p.Cure = Postgres, s.Rows.Locked, "let that transaction end, or end it with pg_terminate_backend; walferry then continues by itself"
+		return stalled(Postgres, s.Rows.Locked, action("let that transaction end, or end it with pg_terminate_backend; "+continues))
 	case s.Own.Standby && s.Rows.Holder != "":
-		p.Side, p.Reason, p.Cure = Other, "another process has the lease ("+s.Rows.Holder+")", "if that process waits for the broker, repair the broker. Otherwise stop it"
+		return stalled(Other, "another process has the lease ("+s.Rows.Holder+")", action("if that process waits for the broker, repair the broker. Otherwise stop it"))
 	case s.Own.Waits == Broker:
-		p.Side, p.Reason, p.Cure = Broker, Unacknowledged, RepairBroker
+		return stalled(Broker, unacknowledged, action(repairBroker))
 	case s.Own.Waits == Postgres:
-		p.Side, p.Reason, p.Cure = Postgres, s.Own.Why, "correct that in Postgres; walferry then continues by itself"
+		return stalled(Postgres, s.Own.Why, action(correctPostgres))
 	case s.Own.Session:
-		p.Side, p.Reason, p.Cure = Postgres, "polling does not get them", "look for slow queries of walferry in pg_stat_activity"
-	default:
-		p.Side, p.Reason, p.Cure = Bridge, "no session polls", readLog
+		return stalled(Postgres, "polling does not get them", action("look for slow queries of walferry in pg_stat_activity"))
 	}
-	p.Cause = p.Reason
-	p.Reason = fmt.Sprintf("rows wait, and none was delivered for %s: %s", waited.Round(time.Second), p.Reason)
-	return p
+	return stalled(Bridge, "no session polls", action(readLog))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +17,7 @@ import (
 
 // Target is the slot that is watched.
 type Target struct {
+	Deployment
 	Slot string
 	// Retention is the slot that keeps WAL for replays, or "". Publication is needed only to keep the slots from idling out.
 	Retention, Publication string
@@ -97,7 +97,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	defer w.running.Unlock()
 	if !w.carried {
 		w.samples, w.stall = nil, nil
-		w.report.Store(unknown("Postgres has not been asked yet"))
+		w.report.Store(blindReport("Postgres has not been asked yet"))
 	}
 	w.carried = false
 	defer w.report.Store(nil)
@@ -129,8 +129,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 }
 
-func unknown(reason string) *Report {
-	return &Report{Progress: Judgement{Verdict: Unknown, Reason: reason}, blind: true}
+// blindReport returns the report of a look that has no sample.
+func blindReport(why string) *Report {
+	return &Report{Progress: *Judge(Facts{Watch: &Watch{Problem: why}}), blind: true}
 }
 
 // look takes a sample, and judges. If slot is nil, it reads it.
@@ -153,9 +154,9 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 		if err != nil {
 			w.samples = nil // another server may answer next
 			if errors.Is(err, replication.ErrNoSlot) && w.own().Idle && (w.Report().Progress.SlotLost || w.target.checkpoint(ctx) != nil) {
-				return &Report{Progress: Lost(false)}
+				return &Report{Progress: *Judge(Facts{Deployment: w.target.Deployment, Watch: &Watch{Dropped: true}})}
 			}
-			return unknown(what + " cannot be read: " + strings.Join(strings.Fields(err.Error()), " "))
+			return blindReport(what + " cannot be read: " + err.Error())
 		}
 	}
 	w.samples = append(w.samples, Sample{At: time.Now(), Slot: *slot, Rows: rows, Own: w.own()})
@@ -177,11 +178,13 @@ func (w *Watcher) look(ctx context.Context, slot *replication.Slot) *Report {
 	if suspectsTransaction(w.samples) {
 		s.Oldest = w.oldest(ctx)
 	}
-	lag, retained := w.meter.add(s), w.retained(ctx, s)
+	lag := w.meter.add(s)
+	retained := w.retained(ctx, s)
+	expiry := w.keepAlive(ctx, s)
 	w.samples = forget(w.samples)
-	report := Judge(w.samples, w.target.Patience)
-	report.Lag, report.Retained = lag, retained
-	w.keepAlive(ctx, slot, &report)
+	report := reportOf(w.target.Deployment, &Watch{Samples: w.samples, Patience: w.target.Patience, Expiry: expiry})
+	report.Lag = lag
+	report.Retained = retained
 	return &report
 }
 

@@ -1,19 +1,23 @@
 package monitor
 
 import (
+	"encoding/json"
 	"time"
 
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/state"
 )
 
 // Local is the part of a Status that only its own process uses. What it points to does not change.
 type Local struct {
 	// Turn is how the source knows the last session: by the pid of its walsender, or by its name in the lease.
-	Turn     string
-	Stored   *Stored         // nil until the store was read
-	Letters  *[]state.Letter // the oldest open dead letters, without their events
-	Retained int64           // bytes of WAL that the retention slot keeps, while there is no session to tell
+	Turn       string
+	Stored     *Stored         // nil until the store was read
+	Letters    *[]state.Letter // the oldest open dead letters, without their events
+	Retained   int64           // bytes of WAL that the retention slot keeps, while there is no session to tell
+	Halt       *guard.Halt     // nil unless the state is a halt
+	Deployment guard.Deployment
 }
 
 // Stored is what a bridge has last read in its store.
@@ -21,11 +25,14 @@ type Stored struct {
 	SetUp     bool         // the source may be set up, as far as the store tells
 	Moved     time.Time    // the earliest time since which events are known not to have moved, or zero
 	Instances state.Values // see state.OfInstances
+	// Acknowledged is the number of events in the latest record of a leader, if that says that they flow.
+	Acknowledged int64
 }
 
 // StoredOf returns what values say. passed is the result of source.Source.Passed for them.
 func StoredOf(values state.Values, base string, passed *checkpoint.Checkpoint) *Stored {
 	s := &Stored{SetUp: passed != nil, Instances: state.OfInstances(values, base)}
+	s.Acknowledged = acknowledgedByLeader(values, base)
 	var times []time.Time
 	if passed != nil {
 		times = append(times, passed.Time)
@@ -39,4 +46,23 @@ func StoredOf(values state.Values, base string, passed *checkpoint.Checkpoint) *
 		}
 	}
 	return s
+}
+
+// acknowledgedByLeader returns Stored.Acknowledged. Package instance writes the records.
+func acknowledgedByLeader(values state.Values, base string) int64 {
+	type record struct {
+		Written time.Time `json:"written"`
+		Status  Status    `json:"bridge"`
+	}
+	var latest record
+	for _, value := range state.Instances.In(values, base) {
+		var r record
+		if json.Unmarshal(value, &r) == nil && r.Status.Role == "leader" && r.Written.After(latest.Written) {
+			latest = r
+		}
+	}
+	if !latest.Status.Progress.Is(guard.Flowing) {
+		return 0
+	}
+	return latest.Status.Events
 }

@@ -102,6 +102,7 @@ func (r *Record) Enter(state State) {
 		return
 	}
 	r.State, r.Since, r.Hint = state, time.Now(), ""
+	r.Local.Halt = nil
 	if state != Streaming && state != Draining { // these are unknown without a session
 		r.Inflight, r.Oldest = 0, 0
 		r.WaitsFor = ""

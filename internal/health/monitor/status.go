@@ -171,26 +171,18 @@ func (s *Status) addGuard(r *guard.Report) {
 	s.Progress, s.Room, s.HeldBackBy = &r.Progress, r.Room, r.HeldBackBy
 	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
 	s.Local.Retained = r.Retained
-	switch {
-	case !r.Progress.SlotLost:
-	case s.Role == "leader": // the slot has been recovered since
-		s.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "the new slot has not been looked at yet"}
-	case s.State != SlotLost && s.State != InGap: // nothing else helps before that is fixed
-		s.Hint = r.Progress.Cure
-	}
-	if s.State == Paused && s.Progress.Is(guard.Flowing) { // the report is older than the pause
-		s.Progress = &guard.Judgement{Verdict: guard.Paused}
-	}
-	if s.State.Halted() && !s.Progress.Is(guard.Stalled) { // that needs no patience
-		s.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Seconds: r.Progress.Seconds, Reason: "the bridge has halted"}
+	s.Progress = guard.Judge(s.facts())
+	toldOfLoss := s.State == SlotLost || s.State == InGap
+	if s.Progress.Lost() && !toldOfLoss { // nothing else helps before that is fixed
+		s.Hint = s.Progress.Cure
 	}
 	if !s.Progress.Is(guard.Stalled) {
 		return
 	}
 	if s.Ready || s.WaitsFor == string(guard.Walsender) { // or else the session has a more exact reason
-		s.Ready, s.Reason = false, r.Progress.Reason
+		s.Ready, s.Reason = false, s.Progress.Reason
 	}
-	s.Hint = cmp.Or(s.Hint, r.Progress.Cure)
+	s.Hint = cmp.Or(s.Hint, s.Progress.Cure)
 }
 
 // Undelivered counts the events that the bridge has passed, and that consumers do not have.

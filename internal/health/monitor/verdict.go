@@ -19,51 +19,56 @@ func Name(s State) string {
 // Verdict returns whether events move, according to a status that was just taken. It may be nil.
 //
 // s.Progress is patient, because alerts and probes follow it. A person who asks also gets what the session knows already.
-func Verdict(s *Status) *guard.Judgement { return WithFailing(verdict(s), s) }
-
-// WithFailing returns j with the advice about the event that keeps failing in s, if there is one. Both may be nil.
-func WithFailing(j *guard.Judgement, s *Status) *guard.Judgement {
-	const advice = "If one event is at fault, `walferry dlq show` names the event"
-	fails := s != nil && s.Failing != "" && !s.State.Halted()
-	waits := j.Is(guard.Stalled) || j.Is(guard.Unknown)
-	if !fails || !waits || strings.HasSuffix(j.Cure, advice) {
-		return j
-	}
-	advised := *j
-	advised.Cure = strings.TrimPrefix(j.Cure+". "+advice, ". ")
-	return &advised
+func Verdict(s *Status) *guard.Judgement {
+	f := s.facts()
+	f.Instance.Session = s.session()
+	return guard.Judge(f)
 }
 
-func verdict(s *Status) *guard.Judgement {
-	p := s.Progress
-	judge := func(v guard.Verdict, side guard.Side, cause, cure string) *guard.Judgement {
-		cause = strings.Join(strings.Fields(cause), " ")
-		return &guard.Judgement{Verdict: v, Side: side, Seconds: cmp.Or(p, &guard.Judgement{}).Seconds, Reason: cause, Cure: cure, Halted: s.State.Halted()}
-	}
-	leads := s.Role == "leader"
+// facts returns what s says about whether events move, apart from its session.
+func (s *Status) facts() guard.Facts {
+	i := &guard.Instance{Leads: s.Role == "leader", Paused: s.State == Paused, EventFails: s.Failing != ""}
+	alreadyJudged := s.Progress != nil && s.Progress.Halted
 	switch {
-	case p.Lost():
-		return p
-	case s.State.Halted():
-		return judge(guard.Stalled, guard.Bridge, cmp.Or(s.LastError, s.Reason), s.Hint)
-	case s.State == Blocked:
-		return judge(guard.Stalled, guard.Broker, s.Reason, "correct that; walferry then continues by itself")
-	case p.Is(guard.Stalled), p.Is(guard.Decoding), p.Is(guard.Paused) && s.Pause != nil:
-		return p
-	case s.State == Paused:
-		return &guard.Judgement{Verdict: guard.Paused}
-	case s.State == Waiting:
-		return judge(guard.Unknown, guard.Bridge, "the last session has failed: "+s.LastError, s.Hint)
-	case leads && s.WaitsFor == "standby":
-		return judge(guard.Stalled, guard.Standby, s.Reason, "")
-	case leads && s.WaitsFor == string(guard.Postgres):
-		return judge(guard.Stalled, guard.Postgres, s.Reason, "")
-	case leads && s.Inflight > 0 && time.Since(s.LastProgress) > stallExplainedAfter:
-		return judge(guard.Stalled, guard.Broker, guard.Unacknowledged, guard.RepairBroker)
-	case p.Is(guard.Paused):
-		return judge(guard.Unknown, "", "the pause has just ended", "")
+	case !s.State.Halted(), alreadyJudged:
+	case s.Local.Halt != nil:
+		i.Halt = s.Local.Halt
+	default: // it is the status of another process
+		i.Halt = &guard.Halt{Reason: cmp.Or(s.LastError, s.Reason), Hint: s.Hint}
 	}
-	return p
+	deployment := cmp.Or(s.Local.Deployment, guard.Deployment{Database: s.Database})
+	return guard.Facts{Deployment: deployment, Told: s.Progress, Instance: i}
+}
+
+func (s *Status) session() *guard.Session {
+	session := &guard.Session{PauseStored: s.Pause != nil, Why: s.Reason}
+	switch {
+	case s.State == Blocked:
+		session.Blocked = s.Reason
+	case s.State == Waiting:
+		session.Failure = s.LastError
+		session.FailureHint = s.Hint
+	case s.Role != "leader":
+	case s.WaitsFor == "standby":
+		session.WaitsFor = guard.Standby
+	case s.WaitsFor == string(guard.Postgres):
+		session.WaitsFor = guard.Postgres
+	case s.Inflight > 0 && time.Since(s.LastProgress) > stallExplainedAfter:
+		session.WaitsFor = guard.Broker
+	}
+	return session
+}
+
+// HintBeside returns the Hint of s if that says more than the next step of a verdict, which may be nil. Otherwise it returns "".
+func HintBeside(s *Status, verdict *guard.Judgement) string {
+	if verdict == nil || verdict.Cure == "" {
+		return s.Hint
+	}
+	hasOwnHint := s.State == Waiting || s.State == Paused || s.State.Halted() // in other states, it is the step of the patient verdict
+	if !hasOwnHint || strings.Contains(verdict.Cure, s.Hint) {
+		return ""
+	}
+	return s.Hint
 }
 
 // backlog is the commit time of the last event that a session has worked on, and when it did.

@@ -39,6 +39,7 @@ type Options struct {
 
 	resolved     int                  // as database.Settings.Resolved
 	missingOrder map[string]bool      // as database.Settings.MissingOrder
+	ignoresPause bool                 // as database.Settings.IgnoresPause
 	others       bool                 // the configuration has more databases
 	topics       *kafkasink.Topics    // set by WithTopics
 	clients      *kafkabroker.Clients // set by Shared; if nil, each Kafka client gets its own logger and dialer
@@ -58,7 +59,7 @@ func OptionsOf(s database.Settings) Options {
 	return Options{
 		Database: s.Database, Kafka: s.Kafka, Sink: s.Sink, State: s.State, Checkpoint: s.Checkpoint, Log: s.Log, Databases: s.Databases,
 		ExactlyOnce: s.ExactlyOnce, AcceptGap: s.AcceptGap, Offline: s.Offline, Admin: s.Admin, Dial: s.Dial, DialPostgres: s.DialPostgres,
-		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others,
+		resolved: s.Resolved, missingOrder: s.MissingOrder, others: s.Others, ignoresPause: s.IgnoresPause,
 	}
 }
 
@@ -66,6 +67,6 @@ func (o Options) settings() database.Settings {
 	return database.Settings{
 		Database: o.Database, Kafka: o.Kafka, Sink: o.Sink, State: o.State, Checkpoint: o.Checkpoint, Log: o.Log, Databases: o.Databases,
 		ExactlyOnce: o.ExactlyOnce, AcceptGap: o.AcceptGap, Offline: o.Offline, Admin: o.Admin, Dial: o.Dial, DialPostgres: o.DialPostgres,
-		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, Traits: sourceOf(&o.Database).traits,
+		Resolved: o.resolved, MissingOrder: o.missingOrder, Others: o.others, IgnoresPause: o.ignoresPause, Traits: sourceOf(&o.Database).traits,
 	}
 }

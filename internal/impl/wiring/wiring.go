@@ -4,6 +4,7 @@ package wiring
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,8 +16,12 @@ import (
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/impl/source/wal/checks"
+	pgstate "github.com/walferry/walferry/internal/impl/state/postgres"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/proof/table"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
 // Open returns the database that o describes. It connects to nothing.
@@ -62,7 +67,7 @@ func sourceOf(db *config.Database) sourceKind {
 	}
 	return sourceKind{
 		source.Traits{},
-		func(db database.DB) source.Source { return wal.New(db, db.Database.Slot) },
+		slotSource,
 		func(out *outlet.Outlet) outlet.Runner { return SlotRunner(out) },
 		checks.Diagnose,
 	}
@@ -75,8 +80,29 @@ func Runner(out *outlet.Outlet) outlet.Runner { return sourceOf(&out.DB.Database
 func Diagnose(ctx context.Context, d *diagnosis.Database) { sourceOf(&d.DB.Database).diagnose(ctx, d) }
 
 // SlotRunner is Runner for a caller that needs a slot.
-func SlotRunner(out *outlet.Outlet) *wal.Runner {
-	return wal.NewRunner(out, func(ctx context.Context, conn *pgx.Conn) error {
-		return poll.CheckHandedOver(ctx, conn, out.DB.Database.Name)
-	})
+func SlotRunner(out *outlet.Outlet) *wal.Runner { return wal.NewRunner(out, notPolled(out.DB)) }
+
+func slotSource(db database.DB) source.Source {
+	slot := wal.New(db, db.Database.Slot)
+	slot.NotPolled = notPolled(db)
+	return slot
+}
+
+func notPolled(db database.DB) func(context.Context, *pgx.Conn) error {
+	name := db.Database.Name
+	return func(ctx context.Context, conn *pgx.Conn) error { return poll.CheckHandedOver(ctx, conn, name) }
+}
+
+// IsMissing reports whether err says that something which `walferry init` creates does not exist. source.Source.Inspect tells if it ever has.
+func IsMissing(err error) bool {
+	lacksSlot := errors.Is(err, replication.ErrNoSlot)
+	lacksState := match.Of[*database.NoCheckpointError](err) || pgstate.LacksTables(err)
+	return lacksSlot || lacksState || wal.IsMissing(err) || poll.IsMissing(err)
+}
+
+// LacksAccess reports whether Postgres has refused walferry's role, or a right of it.
+func LacksAccess(err error) bool {
+	const invalidAuthorization, insufficientPrivilege = "28", "42501"
+	explained := errors.Is(err, table.ErrForbidden) || match.Of[*replication.RightsError](err)
+	return explained || match.SQLState(invalidAuthorization, insufficientPrivilege)(err)
 }

@@ -2,6 +2,8 @@
 package hint
 
 import (
+	"errors"
+
 	"github.com/walferry/walferry/internal/lib/plural"
 )
 
@@ -21,6 +23,25 @@ func Errorf(hint, format string, args ...any) error {
 	return &Error{Reason: plural.Sprintf(format, args...), Hint: hint}
 }
 
-// ReplaceOlderSlot is the advice for a slot that cannot decode WAL from before its publication existed.
-const ReplaceOlderSlot = "A slot that is older than its publication cannot be used: `walferry repair` replaces it, and publishes the rows of the outbox tables. " +
-	"Without checkpoints, drop it with pg_drop_replication_slot, and run `walferry init`"
+// Advice that errors and verdicts share.
+const (
+	// Restore is for something that a deployment has had, and that is gone or replaced.
+	Restore = "`walferry repair` restores what is missing, and publishes the rows that the broker may lack"
+	// Migrate comes first if an outbox table is missing.
+	Migrate = "run the application's migration if that creates the table, or correct outbox.table"
+	// InitAsAdmin is for a step of `walferry init` that needs more rights.
+	InitAsAdmin = "`walferry init --admin-dsn postgres://ADMIN@HOST/`"
+	// WayOut is part of the advice for each event that can never be published.
+	WayOut = "`walferry dlq show` has the command that moves it out of the way; until then nothing after it is published"
+	// ReplaceOlderSlot is for a slot that cannot decode WAL from before its publication existed.
+	ReplaceOlderSlot = "A slot that is older than its publication cannot be used: `walferry repair` replaces it, and publishes the rows of the outbox tables. " +
+		"Without checkpoints, drop it with pg_drop_replication_slot, and run `walferry init`"
+)
+
+// ErrOlderSlot is in the error for a slot that has changes from before its publication existed.
+var ErrOlderSlot = errors.New("the slot is older than its publication")
+
+// OlderSlot returns such an error, with a Reason formatted as by fmt.Sprintf.
+func OlderSlot(format string, args ...any) error {
+	return &Error{Reason: plural.Sprintf(format, args...), Hint: ReplaceOlderSlot, Err: ErrOlderSlot}
+}

@@ -67,9 +67,6 @@ func findings(s bridge.Status) (lines []string) {
 
 // cures returns the commands for findings and dead letters.
 func cures(s bridge.Status) (lines []string) {
-	if p := s.Progress; p != nil && p.Cure != "" && (s.Hint == "" || s.State == bridge.Paused && s.Hint != p.Cure) {
-		lines = append(lines, "What to do: "+p.Cure)
-	}
 	if s.HeldBackBy != nil {
 		lines = append(lines, "For the transaction: "+s.HeldBackBy.Cure())
 	}

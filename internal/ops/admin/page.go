@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/instance"
 )
@@ -180,8 +181,11 @@ func why(s bridge.Status) string {
 
 // toDo returns the advice that the status page gives the operator for status s.
 func toDo(s bridge.Status) (todo []string) {
-	if s.Hint != "" {
-		todo = append(todo, "What to do: "+s.Hint)
+	if p := s.Progress; p != nil && p.Cure != "" {
+		todo = append(todo, "What to do: "+p.Cure)
+	}
+	if hint := monitor.HintBeside(&s, s.Progress); hint != "" {
+		todo = append(todo, "What to do: "+hint)
 	}
 	if s.Lost != "" {
 		todo = append(todo, s.Lost)

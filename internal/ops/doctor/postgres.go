@@ -31,7 +31,7 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 	p := &postgres{diagnosis.Database{
 		DB: opened, Broker: b, Databases: len(o.Config.Databases), TransactionAge: o.TransactionAge,
 		InspectTables: ops.InspectTables,
-		Running:       func() *bridge.Status { return view.Running }, Conclude: view.Conclude,
+		Running:       func() *bridge.Status { return view.Running }, Assess: view.Assess,
 	}}
 	p.checkSource(ctx)
 	p.checkSchemas(ctx)
@@ -58,8 +58,38 @@ func (p *postgres) checkSource(ctx context.Context) {
 	}
 	defer func() { _ = p.Conn.Close(context.WithoutCancel(ctx)) }() // the connection was only used for reading
 	wiring.Diagnose(ctx, &p.Database)
+	p.agreeWithVerdict(ctx)
 	if ctx.Err() == nil && !p.Conn.IsClosed() {
 		p.checkReaders(ctx)
+	}
+}
+
+// agreeWithVerdict gives the failures that keep a bridge from starting the next step of `walferry status`. A check sees only its own object,
+// and so cannot tell a new deployment from a damaged one.
+func (p *postgres) agreeWithVerdict(ctx context.Context) {
+	verdict := p.Assess(ctx).Progress
+	if !verdict.Halted && !verdict.SlotLost {
+		return
+	}
+	needsRepair := verdict.Next.Runs("repair")
+	failed := false
+	for i := range p.List {
+		f := &p.List[i]
+		failed = failed || f.Status == finding.Failure
+		if !needsRepair {
+			continue
+		}
+		if wiring.IsMissing(f.Err) {
+			f.Found = finding.Line(f.Err)
+			f.Err = nil
+			f.Missing = true
+		}
+		if f.Missing {
+			f.Cure = diagnosis.CureOf(verdict)
+		}
+	}
+	if !failed {
+		p.ReportProgress(verdict)
 	}
 }
 

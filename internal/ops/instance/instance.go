@@ -133,6 +133,9 @@ func (r Record) bounded() Record {
 			*text = strings.ToValidUTF8((*text)[:maxText], "") + "…"
 		}
 	}
+	if p.Next != nil && len(p.Next.Action) > maxText {
+		p.Next = &guard.Step{Action: p.Cure, SQL: p.Next.SQL, Command: p.Next.Command}
+	}
 	s.Audit = nil // the store has it already
 	return r
 }

@@ -51,6 +51,7 @@ func (r *recovery) drainSlot(ctx context.Context) (*Report, error) {
 
 // drain runs a bridge that accepts a gap, and publishes what the slot has up to an LSN. It returns why that has ended early, or nil.
 func drain(ctx context.Context, o Options, until event.LSN, adopt bool) *bridge.Error {
+	o.IgnoresPause = true
 	draining := bridge.Options{Options: wiring.OptionsOf(o.Settings), Until: until}
 	draining.AcceptGap = true
 	draining.AdoptSlot = adopt

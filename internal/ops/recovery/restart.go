@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
 
 	"github.com/walferry/walferry/bridge"
 	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
@@ -49,7 +50,7 @@ func DropUnreadableSlot(ctx context.Context, o Options) (gap string, err error) 
 		if errors.Is(err, wal.ErrUnchecked) { // so it is with a slot that is lost. The recovery reports any other cause
 			return nil
 		}
-		if !errors.Is(err, wal.ErrOlderSlot) {
+		if !errors.Is(err, hint.ErrOlderSlot) {
 			return err
 		}
 		o.Say(err.Error() + ". It is replaced, after it has sent the events before these")
@@ -72,8 +73,9 @@ func salvage(ctx context.Context, o Options, slot *replication.Slot) (gap string
 	if err != nil {
 		return "", err
 	}
+	o.Log = zerolog.Nop() // this bridge is expected to accept a gap, and to end with an error
 	ended := drain(ctx, o, slot.ServerLSN, former == nil)
-	if ended != nil && !strings.Contains(ended.Hint, hint.ReplaceOlderSlot) {
+	if ended != nil && !wal.IsOlderSlot(ended) {
 		return "", ended
 	}
 	if former == nil || ctx.Err() != nil {
@@ -96,5 +98,6 @@ func (r *recovery) explainMissing(err error) error {
 	if r.backfill || !wal.IsMissing(err) {
 		return err
 	}
-	return &hint.Error{Reason: err.Error(), Hint: source.HowToRestore(errors.Is(err, replication.ErrNoTable)), Err: err}
+	gone := &guard.Halt{Reason: err.Error(), Damage: guard.Gone, NeedsMigration: errors.Is(err, replication.ErrNoTable)}
+	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(r.DB), gone).Cure, Err: err}
 }

@@ -18,10 +18,7 @@ func RestoreBroker(ctx context.Context, cfg *config.Config, o Options) error {
 		return nil
 	}
 	found := checked.Check(ctx, cfg, o.UsedTopics())
-	createdByInit := func(f finding.Finding) bool {
-		return f.Status == finding.Failure && slices.Equal(f.Cure, []string{"walferry init"})
-	}
-	i := slices.IndexFunc(found.List, createdByInit)
+	i := slices.IndexFunc(found.List, func(f finding.Finding) bool { return f.Missing })
 	if i < 0 {
 		return nil
 	}

@@ -16,9 +16,12 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/impl/source/wal"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/source"
 )
 
 // Choice is what a person wants for the present rows, if nothing tells which of them were delivered.
@@ -35,6 +38,8 @@ const (
 type Restoration struct {
 	recovery.Options
 	Timeout time.Duration // limits each step but the one that publishes rows
+	// Unattended says that no person has agreed. A slot that cannot be read is then kept, because only it may have some events.
+	Unattended bool
 	// Choose is called if each row is a candidate, and there are rows. why says that. It may return Undecided in a dry run.
 	Choose func(why string) (Choice, error)
 	// Agree is called before the first change. If it returns an error, nothing is changed.
@@ -43,7 +48,7 @@ type Restoration struct {
 
 // Restore creates what a deployment lacks, as `walferry init` does, and closes its gap, as `walferry recover` does. It returns how many rows it
 // has published, or would. If it is interrupted, it can be run again. Errors of Choose and Agree are returned as they are, and others are *bridge.Error.
-func Restore(ctx context.Context, o Restoration, d *Damage) (rows int64, err error) {
+func Restore(ctx context.Context, o Restoration, d *source.Damage) (rows int64, err error) {
 	o.Say("walferry cannot start: " + d.Cause.Error())
 	r := &restorer{Restoration: o, damage: d}
 	if o.Database.Polls() {
@@ -63,14 +68,35 @@ func Restore(ctx context.Context, o Restoration, d *Damage) (rows int64, err err
 	return report.Sent, err
 }
 
+// RestoreAccess corrects an error of Inspect for which wiring.LacksAccess holds. It needs an administrator.
+func RestoreAccess(ctx context.Context, o Restoration, cause error) error {
+	o.Say("walferry cannot start: " + cause.Error())
+	if o.DryRun {
+		return nil
+	}
+	if err := o.Agree(); err != nil {
+		return err
+	}
+	r := &restorer{Restoration: o}
+	return r.limited(ctx, func(ctx context.Context) error { return setup.Access(ctx, o.DB, o.Say) })
+}
+
 type restorer struct {
 	Restoration
-	damage *Damage
+	damage *source.Damage
 	choice Choice
 	agreed bool
 }
 
-func (r *restorer) explain(err error) error { return bridge.Explain(r.Database.Name, err) }
+// explain returns a *bridge.Error, or nil. The steps are those of `walferry init`, but that command could not finish their work.
+func (r *restorer) explain(err error) error {
+	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(r.Database.Name, err))
+	if !ok {
+		return nil
+	}
+	explained.Hint = strings.Replace(explained.Hint, hint.InitAsAdmin, "this command with `--admin-dsn postgres://ADMIN@HOST/`", 1)
+	return explained
+}
 
 // limited runs a step within the timeout.
 func (r *restorer) limited(ctx context.Context, step func(context.Context) error) error {
@@ -102,7 +128,7 @@ func (r *restorer) ask(ctx context.Context, tables []config.Outbox) error {
 
 func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
 	d := r.damage
-	if d.hasSlot && d.Unbounded {
+	if d.HasSlot && d.Unbounded && !r.Unattended {
 		r.Say("if the slot has changes from before its publication was created, it is replaced. Logical messages and deleted rows from then on are lost")
 	}
 	if err := r.ask(ctx, slices.Concat(r.Database.Outbox, r.Database.Patterns)); err != nil {
@@ -120,6 +146,9 @@ func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
 		return nil, err
 	}
 	err := r.limited(ctx, func(ctx context.Context) (err error) {
+		if r.Unattended {
+			return r.checkSlotIsReadable(ctx)
+		}
 		o.From, err = recovery.DropUnreadableSlot(ctx, o)
 		return err
 	})
@@ -128,9 +157,9 @@ func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
 	}
 	var report *recovery.Report
 	switch {
-	case !d.continues, r.choice == NoBackfill:
+	case !d.Continues, r.choice == NoBackfill:
 		report, err = recovery.Restart(ctx, o, r.choice == NoBackfill)
-	case d.gap:
+	case d.Gap:
 		report, err = recovery.Run(ctx, o)
 	}
 	if err == nil && o.From != "" {
@@ -140,6 +169,13 @@ func (r *restorer) restoreSlot(ctx context.Context) (*recovery.Report, error) {
 		return nil, err
 	}
 	return report, r.limited(ctx, func(ctx context.Context) error { return setup.Finish(ctx, r.DB, r.Say) })
+}
+
+func (r *restorer) checkSlotIsReadable(ctx context.Context) error {
+	if err := wal.CheckSlotAge(ctx, r.DB, true); !errors.Is(err, wal.ErrUnchecked) { // the recovery reports the cause of that
+		return err
+	}
+	return nil
 }
 
 func (r *restorer) restorePolling(ctx context.Context) error {
@@ -166,8 +202,8 @@ func (r *restorer) restorePolling(ctx context.Context) error {
 	})
 }
 
-// Summary says what a call of Restore has done, and what comes next.
-func Summary(ctx context.Context, db database.DB, d *Damage, rows int64, dryRun bool) string {
+// Summary says what a call of Restore has done, and what comes next. d is nil after RestoreAccess alone.
+func Summary(ctx context.Context, db database.DB, d *source.Damage, rows int64, dryRun bool) string {
 	if dryRun {
 		return cmp.Or(countIfAny("would publish %d row{|s}; ", rows), "would restore that; ") + "nothing was changed"
 	}
@@ -175,7 +211,7 @@ func Summary(ctx context.Context, db database.DB, d *Damage, rows int64, dryRun 
 	if db.PeekPause(ctx) != nil {
 		next += ". The database is paused, so also run `walferry resume`"
 	}
-	if gap, ok := errors.AsType[*poll.GapError](d.Cause); ok && gap.Doubts() {
+	if d != nil && match.When((*poll.GapError).Doubts)(d.Cause) {
 		next += ". The older rows are in doubt, so then run `walferry repair` again"
 	}
 	return countIfAny("published %d row{|s}; ", rows) + next

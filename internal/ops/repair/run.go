@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/bridge"
+	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/ops/recovery"
 	"github.com/walferry/walferry/internal/ops/setup"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -48,8 +50,9 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 		return ended
 	}
 	_, err = Restore(ctx, Restoration{
-		Options: o,
-		Timeout: resetTimeout,
+		Options:    o,
+		Timeout:    resetTimeout,
+		Unattended: true,
 		Choose: func(why string) (Choice, error) {
 			return Undecided, &bridge.Error{Database: ended.Database, Class: ended.Class, Err: ended.Err, Hint: why + ". " + HowToChoose}
 		},
@@ -66,7 +69,7 @@ func afterReset(ctx context.Context, o recovery.Options, ended *bridge.Error) er
 
 // awaitTables is Inspect, but waits for the application's migration to create the tables that a reset has dropped. It returns nil if a table is
 // missing and nothing shows a reset.
-func awaitTables(ctx context.Context, o recovery.Options) (*Damage, error) {
+func awaitTables(ctx context.Context, o recovery.Options) (*source.Damage, error) {
 	for said := false; ctx.Err() == nil; wait.For(ctx, migrationPause) {
 		d, err := Inspect(ctx, o.DB)
 		if d == nil || err != nil {
@@ -76,7 +79,7 @@ func awaitTables(ctx context.Context, o recovery.Options) (*Damage, error) {
 		switch {
 		case err == nil:
 			return d, nil
-		case !errors.Is(err, replication.ErrNoTable), d.Untraced, !d.Unbounded:
+		case !errors.Is(err, replication.ErrNoTable), d.Kind == guard.NeverSetUp, !d.Unbounded:
 			return nil, err
 		case !said:
 			o.Say(err.Error() + ": walferry waits for a migration to create it")

@@ -19,11 +19,11 @@ func (s *setup) checkSlotAge(ctx context.Context) error {
 	err := wal.CheckSlotAge(ctx, s.DB, s.needsCheckpoint || s.newPublication)
 	switch unchecked := errors.Is(err, wal.ErrUnchecked); {
 	case unchecked && s.newPublication:
-		err = hint.Errorf(hint.ReplaceOlderSlot, "slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
+		err = hint.OlderSlot("slot %q is older than publication %q, which was created just now", s.slot.Name, s.Database.Publication)
 	case unchecked:
 		s.did("warning: " + err.Error())
 		return nil
-	case !errors.Is(err, wal.ErrOlderSlot):
+	case !errors.Is(err, hint.ErrOlderSlot):
 		return err
 	}
 	if !s.needsCheckpoint {

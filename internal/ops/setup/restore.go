@@ -10,8 +10,10 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/impl/source/poll"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/ops"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -28,6 +30,56 @@ func Objects(ctx context.Context, o database.DB, did func(string)) error {
 		return s.PrepareCheckpoints(ctx, s.server.SystemID, did)
 	}
 	return ops.Steps(ctx, s.connect, s.checkNotPolled, s.checkSources, s.ensureReplicationRole, store, s.ensureTables, s.grantSelect)
+}
+
+// Access lets the administrator create walferry's role if it is missing, and grant it its rights on the objects that exist.
+func Access(ctx context.Context, o database.DB, did func(string)) error {
+	s := &target{DB: o, did: did}
+	defer s.close(ctx)
+	if err := s.connect(ctx); err != nil {
+		return err
+	}
+	if err := s.ensureRole(ctx, !o.Database.Polls()); err != nil {
+		return err
+	}
+	if _, inPostgres := o.Store.(state.Tables); inPostgres {
+		if err := s.PrepareCheckpoints(ctx, s.server.SystemID, did); err != nil {
+			return err
+		}
+	}
+	if o.Database.Polls() {
+		return s.grantPolling(ctx)
+	}
+	return nil
+}
+
+func (s *target) grantPolling(ctx context.Context) error {
+	role := s.conn.Config().User
+	hasSchema, err := s.ask(ctx, "schema walferry_poll", "/* walferry:exists */ select to_regnamespace('walferry_poll') is not null")
+	if err != nil {
+		return err
+	}
+	var grants []string
+	if hasSchema {
+		grants = append(grants, poll.GrantSQL(role))
+	}
+	tables := poll.New(s.DB).Tables
+	for i := range tables {
+		exists, err := tables[i].Describe(ctx, s.owner)
+		if err != nil {
+			return err
+		}
+		if exists {
+			grants = append(grants, tables[i].DDL().GrantSQL(role))
+		}
+	}
+	for _, sql := range grants {
+		if _, err := s.owner.Exec(ctx, sql); err != nil {
+			return s.explain(fmt.Errorf("let role %s poll: %w", s.role, err), "as the owner: "+sql)
+		}
+	}
+	s.did("role " + s.role + " has the rights that polling needs")
+	return nil
 }
 
 // Finish is Run and Register for a database whose slot agrees with its checkpoint. It tells did only of the retention slot and the registration.

@@ -110,7 +110,7 @@ func (s *target) explain(err error, do string) error {
 		return err
 	}
 	if s.Admin == nil {
-		do += "; -- or let an administrator do it: `walferry init --admin-dsn postgres://ADMIN@HOST/`"
+		do += "; -- or let an administrator do it: " + hint.InitAsAdmin
 	}
 	return &hint.Error{Reason: err.Error(), Hint: do}
 }

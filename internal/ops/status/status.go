@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -17,17 +16,12 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/halt"
 	"github.com/walferry/walferry/internal/health/guard"
-	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/impl/wiring"
-	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops/admin"
 	"github.com/walferry/walferry/internal/ops/instance"
-	"github.com/walferry/walferry/internal/ops/repair"
 	"github.com/walferry/walferry/internal/proof/audit"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/replication"
 )
 
 // Report is what `walferry status` prints for a database.
@@ -105,43 +99,20 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 
 // judge adds what the source says of itself, and the verdict.
 func (r *Report) judge(ctx context.Context, v *View) {
-	s, err := v.DB.Source().Status(ctx, v.Running, v.Pause != nil)
-	r.Slot, r.Polling, r.Assessment = s.Slot, s.Polling, s.Assessment
-	if err != nil {
-		r.Errors = append(r.Errors, err.Error())
+	found := v.inquire(ctx)
+	r.Slot = found.source.Slot
+	r.Polling = found.source.Polling
+	r.Assessment = found.Assessment
+	if found.err != nil {
+		r.Errors = append(r.Errors, found.err.Error())
 	}
-	halted := func(reason, cure string) {
-		r.Progress = &guard.Judgement{Verdict: guard.Stalled, Side: guard.Bridge, Halted: true, Reason: reason, Cure: cure}
-	}
-	obstacle, _ := errors.AsType[*bridge.Error](bridge.Explain(r.Database, s.Obstacle))
-	note := v.haltedBefore(ctx, s.Free)
-	var damage *repair.Damage
-	if !r.Progress.Lost() && !unreachable(r.Database, err) {
-		damage = v.damage(ctx)
-	}
-	switch {
-	case r.Progress.Lost():
-	case v.Running != nil && v.Running.State.Halted():
-		r.Progress = monitor.Verdict(v.Running)
-	case obstacle != nil && obstacle.Class == bridge.Gap:
-		halted("there is a gap: "+s.Obstacle.Error(), obstacle.Hint)
-	case damage != nil && damage.Untraced:
-		r.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: finding.Line(damage.Cause), Cure: "`walferry init`"}
-	case damage != nil:
-		halted(finding.Line(damage.Cause), source.HowToRestore(errors.Is(damage.Cause, replication.ErrNoTable)))
-	case note != nil && !note.Unproven:
-		halted("event "+note.Position+" cannot be published: "+note.Reason, "`walferry dlq show`")
-		r.Errors = append(r.Errors, fmt.Sprintf("halted before event %s: `walferry dlq show`", note.Position))
-	case r.SlotUnusable() && err != nil && !r.Progress.Is(guard.Stalled):
-		r.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: finding.Line(err), Cure: "`walferry doctor`"}
-	case r.Progress == nil:
-		r.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "nothing waits, and no instance publishes now", Cure: "`walferry run`"}
-	default:
-		r.Progress = v.Conclude(ctx, r.Progress, s.Waits())
+	if n := found.note; n != nil && !n.Unproven {
+		r.Errors = append(r.Errors, fmt.Sprintf("halted before event %s: `walferry dlq show`", n.Position))
 	}
 	if !r.SlotUnusable() {
-		r.Behind = v.behind(r.Progress, s.Waits(), note)
-		r.AtMost = s.Waits() && r.Progress.Is(guard.Flowing) && v.unseen() > 0
+		waits := found.source.Look.Waits
+		r.Behind = v.behind(r.Progress, waits, found.note)
+		r.AtMost = waits && r.Progress.Is(guard.Flowing) && v.unseen() > 0
 	}
 }
 
@@ -153,40 +124,6 @@ func (v *View) countLetters(ctx context.Context) *bridge.Undelivered {
 		}
 	}
 	return cmp.Or(v.Running, &bridge.Status{}).Undelivered
-}
-
-// damage makes the checks of a bridge that starts, unless an instance tells. It returns nil if they pass, or if the servers do not answer.
-func (v *View) damage(ctx context.Context) *repair.Damage {
-	if v.Running != nil || v.storeErr != nil || v.held() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
-	defer cancel()
-	d, err := repair.Inspect(ctx, v.DB)
-	if err != nil { // the source has reported it
-		return nil
-	}
-	return d
-}
-
-// unreachable reports whether err, which may be nil, says that a server does not answer now.
-func unreachable(database string, err error) bool {
-	explained, ok := errors.AsType[*bridge.Error](bridge.Explain(database, err))
-	return ok && explained.Class == bridge.Retry
-}
-
-// haltedBefore returns the stored note about the event that has halted an earlier `walferry run`, if the source is free and no instance tells.
-func (v *View) haltedBefore(ctx context.Context, free bool) *halt.PoisonNote {
-	if !free || v.Running != nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
-	defer cancel()
-	p, err := halt.Read(ctx, v.DB)
-	if err != nil {
-		return nil
-	}
-	return p.Note
 }
 
 // Running asks the walferry that answers at listen for the status of its bridges.

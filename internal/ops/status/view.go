@@ -2,12 +2,10 @@ package status
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/walferry/walferry/bridge"
-	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/halt"
@@ -37,6 +35,7 @@ type View struct {
 	storeErr error
 	hold     *source.Hold // nil if Postgres has not told
 	seen     time.Time    // the last sign of life of Speaker, unless it has answered itself
+	inquiry  *inquiry     // nil until it is needed
 }
 
 // Local is what the process at admin.listen says.
@@ -84,8 +83,13 @@ func Look(ctx context.Context, cfg *config.Config, db database.DB, local Local) 
 	default:
 		return v
 	}
-	if p := v.Running.Progress; v.Running.Role != "leader" && (v.storeErr != nil && p.Is(guard.Flowing) || v.held() && !holds && p.Is(guard.Unknown)) {
-		v.Running.Progress = nil // it knows less than the command can see
+	told := v.Running.Progress
+	lacksStore := v.storeErr != nil && told.Is(guard.Flowing)
+	lacksHolder := v.held() && !holds && told.Is(guard.Unknown)
+	knowsLess := v.Running.Role != "leader" && (lacksStore || lacksHolder)
+	hasOtherSlot := !db.Database.Polls() && v.Running.Slot != db.Database.Slot && !v.Running.State.Halted()
+	if knowsLess || hasOtherSlot {
+		v.Running.Progress = nil
 	}
 	return v
 }
@@ -116,69 +120,6 @@ type unreadable struct {
 }
 
 func (u unreadable) Read(context.Context) (state.Values, error) { return nil, u.err }
-
-// Conclude returns the verdict, given that of the source, which may be nil. waits says that the source has something to deliver.
-func (v *View) Conclude(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement {
-	return monitor.WithFailing(v.conclude(ctx, found, waits), v.Running)
-}
-
-func (v *View) conclude(ctx context.Context, found *guard.Judgement, waits bool) *guard.Judgement {
-	if found == nil {
-		return nil
-	}
-	p := *found
-	silent := v.Instances.Find(func(i instance.Instance) bool { return i.Silent && v.held() && i.Holds(*v.hold) })
-	switch {
-	case p.Is(guard.Flowing) && waits && silent != nil && time.Since(v.moved()).Seconds() > silent.Every: // the source is more patient
-		p.Side = guard.Other
-	case p.SlotLost, p.Halted, p.Is(guard.Flowing), p.Is(guard.Paused):
-		return found
-	case p.Is(guard.Decoding) && (v.storeErr == nil || v.Running != nil && v.Running.Role == "leader"):
-		return found
-	case p.Is(guard.Unknown) && !waits:
-		p.Side = ""
-		return &p
-	case !slices.Contains([]guard.Side{"", guard.Other, guard.Bridge, guard.Broker, guard.Store}, p.Side), p.Side == guard.Store && v.storeErr == nil:
-		return found
-	}
-	blame := func(side guard.Side, cause, details, cure string) *guard.Judgement {
-		if !p.Is(guard.Stalled) {
-			p.Verdict = guard.Unknown
-		}
-		p.Side, p.Cause, p.Reason, p.Cure = side, cause, "events wait, and "+cause+": "+details, cure
-		return &p
-	}
-	if silent != nil && p.Side == guard.Other {
-		return blame(guard.Other, "the instance that holds the source, "+silent.Name()+", is silent", "it hangs, or is cut off",
-			"end that process. If its host is gone, another instance takes over after wal_sender_timeout, or with polling after poll.lease")
-	}
-	if why := v.brokerProblem(ctx); why != "" {
-		return blame(guard.Broker, v.DB.Sink.Name()+" cannot be reached", why, guard.RepairBroker)
-	}
-	if v.storeErr != nil && p.Side != guard.Broker {
-		return blame(guard.Store, v.DB.Store.Place()+" cannot be read", finding.Line(v.storeErr), "`walferry doctor` checks the store")
-	}
-	return found
-}
-
-// brokerProblem returns why the broker does not answer this command, or "".
-func (v *View) brokerProblem(ctx context.Context) string {
-	b, ok := v.DB.Broker.(broker.Checked)
-	if _, inPostgres := v.DB.Store.(state.Tables); !ok || ctx.Err() != nil || v.values != nil && !inPostgres { // then it has just answered
-		return ""
-	}
-	if v.Broker == nil {
-		ctx, cancel := context.WithTimeout(ctx, serverTimeout)
-		defer cancel()
-		v.Broker = new(b.Check(ctx, v.cfg, nil))
-	}
-	for _, f := range v.Broker.List {
-		if !v.Broker.Answered && f.Status == finding.Failure && f.Err != nil {
-			return finding.Line(f.Err)
-		}
-	}
-	return ""
-}
 
 // Findings returns what is wrong with the instances. version is that of the command.
 func (v *View) Findings(version string) finding.List {

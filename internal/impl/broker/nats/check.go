@@ -134,7 +134,7 @@ func (c *Conn) checkSubjects(ctx context.Context, found *finding.List, pattern s
 	}
 	switch name := "subjects " + filter; {
 	case len(streams) == 0:
-		found.Add(finding.Failure, name, "no stream takes them", why, "walferry init")
+		found.Lacks(name, "no stream takes them", why)
 	case anyCovers(subjects, filter):
 		found.OK(name, "go to stream %s", names[0])
 	default:

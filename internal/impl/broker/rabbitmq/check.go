@@ -109,7 +109,7 @@ func (k *check) exchange(ctx context.Context, t target) bool {
 	case err == nil:
 		k.OK(name, "%s is a durable %s exchange", t.exchange, kind)
 	case code(err) == amqp.NotFound:
-		k.Add(finding.Failure, name, t.exchange+" does not exist", "walferry halts at its first event", "walferry init")
+		k.Lacks(name, t.exchange+" does not exist", "walferry halts at its first event")
 		return false
 	case code(err) == amqp.AccessRefused:
 		k.Add(finding.Note, name, "unknown whether "+t.exchange+" is durable: the user may not configure it", "an exchange that is not durable loses its bindings at a restart")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/health/guard"
 )
 
@@ -36,7 +37,7 @@ func (d *Database) Backlog(ctx context.Context, conn *pgx.Conn) (r Record, waits
 // Target implements source.Source.
 func (s Source) Target() guard.Target {
 	return guard.Target{
-		Connect: s.db.Connect, Patience: guard.Patience(max(s.db.Interval, s.db.Lease) + s.db.SaveEvery),
+		Deployment: database.DeploymentOf(s.of), Connect: s.db.Connect, Patience: guard.Patience(max(s.db.Interval, s.db.Lease) + s.db.SaveEvery),
 		Rows: func(ctx context.Context, conn *pgx.Conn) (*guard.Rows, error) {
 			r, waits, err := s.db.Backlog(ctx, conn)
 			if !r.Held {

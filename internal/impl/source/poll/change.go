@@ -213,7 +213,7 @@ func (d *Database) LettersGap(r *Record, values state.Values) *GapError {
 		reason += ", and this configuration has " + cmp.Or(d.Letters, "no place for them")
 	case r.Witnessed && d.Store != nil && values != nil && d.witness(values).Record == "":
 		reason += ", but " + d.Store.Place() + " knows nothing of this database: it is on another server, or was deleted"
-		return &GapError{Reason: reason, doubts: true, Hint: "if the address is wrong, correct it. Otherwise " + source.HowToRestore(false)}
+		return &GapError{Reason: reason, doubts: true, Hint: "if the address is wrong, correct it. Otherwise " + hint.Restore}
 	default:
 		return nil
 	}

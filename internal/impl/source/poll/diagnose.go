@@ -91,12 +91,9 @@ func diagnoseProgress(ctx context.Context, d *diagnosis.Database, db *Database, 
 			d.OK("progress", "no row of %s waits; no instance polls", t.SQLName())
 		}
 	}
-	running := d.Running()
-	now, err := NewSource(d.DB).Status(ctx, running, state.PauseOf(values, d.DB.CheckpointKey()) != nil)
-	if err != nil {
-		return err
-	}
-	if p := d.Conclude(ctx, now.Progress, now.Waits()); p != nil && (running != nil || p.Side != guard.Bridge) { // or else it was said for each table
+	p := d.Assess(ctx).Progress
+	saidAbove := d.Running() == nil && !r.Held && (p.Side == "" || p.Side == guard.Bridge)
+	if !saidAbove {
 		d.ReportProgress(p)
 	}
 	if !d.Readable {

@@ -45,7 +45,7 @@ func (r *Runner) Run(stop context.Context) (published bool, err error) {
 	if match.SQLState("08P01")(err) { // PgBouncer's code for all of its errors, such as a lost server
 		err = source.Restart(err)
 	}
-	return published, New(r.DB).explainMissing(context.WithoutCancel(stop), err)
+	return published, err
 }
 
 // session runs one session. It reports whether it has published anything.

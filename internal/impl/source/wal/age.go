@@ -13,14 +13,18 @@ import (
 
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/replication"
 )
 
 // ErrUnchecked is wrapped by an error of CheckSlotAge that says nothing about the slot.
 var ErrUnchecked = errors.New("it is not known whether the slot is older than its publication")
 
-// ErrOlderSlot is wrapped by the error for a slot that cannot be read.
-var ErrOlderSlot = errors.New("the slot is older than its publication")
+// IsOlderSlot reports whether a session has ended at a change from before its publication existed.
+func IsOlderSlot(err error) bool {
+	const undefinedObject = "42704"
+	return errors.Is(err, hint.ErrOlderSlot) || match.SQLState(undefinedObject)(err)
+}
 
 // doubtSQL asks whether a slot that nobody reads may need a catalog from before the publication. The catalog cannot tell more: ALTER PUBLICATION renews
 // xmin, and the catalog_xmin of a new slot is as old as that of any other slot.
@@ -58,10 +62,7 @@ func CheckSlotAge(ctx context.Context, o database.DB, patient bool) error {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case p.older, ok && refused.Code == "42704" && refused.Routine != "copy_replication_slot":
-		return &hint.Error{
-			Err: ErrOlderSlot, Hint: hint.ReplaceOlderSlot,
-			Reason: fmt.Sprintf("slot %q cannot be read: it has changes from before publication %q was created", p.slot, p.publication),
-		}
+		return hint.OlderSlot("slot %q cannot be read: it has changes from before publication %q was created", p.slot, p.publication)
 	case ok:
 		return fmt.Errorf("%w: %w", ErrUnchecked, replication.Redact(refused))
 	case err != nil:

@@ -54,10 +54,7 @@ func (r *Runner) Run(stop context.Context) (confirmed bool, err error) {
 	defer fail(nil)
 	stop, renew := context.WithCancel(stop)
 	defer renew()
-	defer func() {
-		err = r.explainMissingTable(context.WithoutCancel(ctx), err)
-		err = r.explainMissing(context.WithoutCancel(ctx), err)
-	}()
+	defer func() { err = r.explainMissingTable(context.WithoutCancel(ctx), err) }()
 	s := r.begin(fail, renew)
 	s.LimitOpening(ctx)
 	opening, cancel := context.WithTimeout(stop, outlet.OpenTimeout)

@@ -26,13 +26,15 @@ const waitEvery = 250 * time.Millisecond
 // Slot implements source.Source for a replication slot.
 type Slot struct {
 	Config replication.Config // without Conn
-	db     database.DB
+	// NotPolled, if not nil, fails if polling has rows that a new slot would not send.
+	NotPolled func(context.Context, *pgx.Conn) error
+	db        database.DB
 }
 
 // New returns the source of a database that reads the slot with the given name. It connects to nothing.
 func New(db database.DB, name string) Slot {
 	_, tables := db.Tables()
-	return Slot{replication.Config{Slot: name, Publication: db.Database.Publication, Tables: tables, LocalOnly: db.Database.SkipReplicated}, db}
+	return Slot{Config: replication.Config{Slot: name, Publication: db.Database.Publication, Tables: tables, LocalOnly: db.Database.SkipReplicated}, db: db}
 }
 
 // checkpoint reads the stored values, and fails if they have no checkpoint.
@@ -152,7 +154,7 @@ func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
 // Target implements source.Source.
 func (s Slot) Target() guard.Target {
 	return guard.Target{
-		Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
+		Deployment: database.DeploymentOf(s.db), Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
 		Connect: s.db.ConnectSQL, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
 	}
 }

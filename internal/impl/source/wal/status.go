@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,38 +10,52 @@ import (
 
 	"github.com/walferry/walferry/internal/health/guard"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/replication"
 )
 
 // Status implements source.Source.
-func (s Slot) Status(ctx context.Context, running *monitor.Status, paused bool) (status source.Status, err error) {
-	told := running != nil && (running.State == monitor.SlotLost || running.State == monitor.InGap) // its own status names the loss
+func (s Slot) Status(ctx context.Context, running *monitor.Status) (status source.Status, err error) {
+	look := &status.Look
 	err = s.db.WithSQL(ctx, func(conn *pgx.Conn) error {
-		slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
-		if errors.Is(err, replication.ErrNoSlot) && !told && s.hadSlot(ctx) {
-			status.Progress = new(guard.Lost(false))
-		}
+		slot, err := ReadOwnSlot(ctx, conn, s.Config.Slot)
 		if err != nil {
+			look.Dropped = errors.Is(err, replication.ErrNoSlot) && s.hadSlot(ctx)
 			return err
 		}
-		status.Slot, status.Free = statusOf(slot), !slot.Active
-		if status.Slot.Lost() {
-			if !told {
-				status.Progress = new(guard.Lost(true))
-			}
+		status.Slot = statusOf(slot)
+		look.Invalidated = status.Slot.Lost()
+		look.Holder = status.Slot.Holder
+		look.WAL = slot.ConfirmedLag()
+		look.Waits = look.WAL > 0
+		if look.Invalidated {
 			return nil
 		}
-		if status.Assessment, err = s.Assess(ctx, conn, slot, running); err != nil || running != nil || slot.Active {
-			return err
+		untold := running == nil || running.Progress == nil || (slot.Active && running.Progress.Blank())
+		if untold {
+			s.Target().Observe(ctx, conn, slot, look)
 		}
-		if paused {
-			status.Progress = &guard.Judgement{Verdict: guard.Paused}
-		}
-		status.Obstacle = s.obstacle(ctx, conn)
-		return nil
+		return addRisks(ctx, conn, slot, running, &status)
 	})
 	return status, err
+}
+
+// ReadOwnSlot reads a slot, which may be lost. It fails if the slot is not one that walferry makes for this database.
+func ReadOwnSlot(ctx context.Context, conn *pgx.Conn, name string) (*replication.Slot, error) {
+	slot, err := replication.ReadSlot(ctx, conn, name)
+	if err != nil {
+		return nil, err
+	}
+	var database string
+	if err := conn.QueryRow(ctx, "/* walferry:database */ select current_database()").Scan(&database); err != nil {
+		return nil, err
+	}
+	if foreign := slot.Check(database); match.Of[*hint.Error](foreign) {
+		return nil, foreign
+	}
+	return slot, nil
 }
 
 func statusOf(s *replication.Slot) *source.SlotStatus {
@@ -63,40 +78,18 @@ func (s Slot) hadSlot(ctx context.Context) bool {
 	return c != nil
 }
 
-// obstacle returns the error of Verify for the tables that the next bridge would have, if the servers answer soon.
-func (s Slot) obstacle(ctx context.Context, conn *pgx.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	db := s.db
-	if err := db.Resolve(ctx, conn); err != nil {
-		return err
+// addRisks adds the room of a slot, and the transaction that holds it back. Only a running bridge, which may be nil, knows their trends.
+func addRisks(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, running *monitor.Status, status *source.Status) (err error) {
+	watched := cmp.Or(running, &monitor.Status{})
+	room := guard.RoomOf(slot)
+	if room != nil && watched.Room != nil && watched.Room.Left > 0 {
+		room.Seconds = watched.Room.Seconds * float64(room.Left) / float64(watched.Room.Left)
 	}
-	_, _, err := New(db, s.Config.Slot).Verify(ctx, conn)
+	oldest, err := guard.HeldBackBy(ctx, conn, slot)
+	if oldest != nil && watched.HeldBackBy != nil && watched.HeldBackBy.XID == oldest.XID {
+		oldest.Seconds = max(oldest.Seconds, watched.HeldBackBy.Seconds)
+	}
+	status.Room = room
+	status.HeldBackBy = oldest
 	return err
-}
-
-// Assess returns what a running bridge, which may be nil, has seen of its slot. What that does not know, it finds out itself.
-func (s Slot) Assess(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, running *monitor.Status) (g guard.Assessment, err error) {
-	if running != nil && running.Slot == slot.Name {
-		g = guard.Assessment{Progress: running.Progress, Room: running.Room, HeldBackBy: running.HeldBackBy}
-	}
-	if slot.Active && g.Progress.Blank() {
-		g.Progress = new(s.Target().Observe(ctx, conn, slot))
-	}
-	if g.Progress == nil {
-		g.Progress = new(s.Target().Unread(ctx, conn, slot))
-		if g.Progress.Is(guard.Stalled) && s.db.PeekPause(ctx) != nil {
-			g.Progress = &guard.Judgement{Verdict: guard.Paused}
-		}
-	}
-	watched := g
-	g.Room = guard.RoomOf(slot)
-	if g.Room != nil && watched.Room != nil && watched.Room.Left > 0 {
-		g.Room.Seconds = watched.Room.Seconds * float64(g.Room.Left) / float64(watched.Room.Left)
-	}
-	g.HeldBackBy, err = guard.HeldBackBy(ctx, conn, slot)
-	if g.HeldBackBy != nil && watched.HeldBackBy != nil && watched.HeldBackBy.XID == g.HeldBackBy.XID {
-		g.HeldBackBy.Seconds = max(g.HeldBackBy.Seconds, watched.HeldBackBy.Seconds)
-	}
-	return g, err
 }

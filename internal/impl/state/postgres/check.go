@@ -22,7 +22,7 @@ func (s Store) Check(ctx context.Context, systemID string, _ finding.Broker) (fo
 	}
 	switch {
 	case errors.Is(err, errNoTables):
-		found.Add(finding.Failure, name, err.Error(), why, "walferry init")
+		found.Lacks(name, err.Error(), why)
 		return found
 	case err != nil:
 		found.Fail(name, why, err, "start the server, or correct its address")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/sink"
 )
 
@@ -44,7 +45,7 @@ func (l *link) explain(err error) error {
 
 // Classify returns the class of an error of the store, and a hint for the operator. ok is false for other errors, and for those that any
 // connection to Postgres may have.
-func Classify(err error) (class sink.Class, hint string, ok bool) {
+func Classify(err error) (class sink.Class, advice string, ok bool) {
 	e, ok := errors.AsType[*storeError](err)
 	if _, connecting := errors.AsType[*pgconn.ConnectError](err); !ok || connecting {
 		return "", "", false
@@ -53,7 +54,7 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 	case errors.Is(err, errNoTables) && e.store.Elsewhere:
 		return sink.Fatal, "give the role of state.dsn CREATE on its database, or let an administrator run there what `walferry init --print` prints for it", true
 	case errors.Is(err, errNoTables), code == undefinedTable:
-		return sink.Fatal, "let an administrator create them: `walferry init --admin-dsn postgres://ADMIN@HOST/`, or the SQL of `walferry init --print`", true
+		return sink.Fatal, "let an administrator create them: " + hint.InitAsAdmin + ", or the SQL of `walferry init --print`", true
 	case errors.Is(err, errVersion):
 		return sink.Fatal, "use the walferry that wrote them, or a later one", true
 	case errors.Is(err, errNotOwner):
@@ -67,6 +68,12 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 			"If the slot's WAL has filled the disk, docs/guides/state.md has the way out", true
 	}
 	return "", "", false
+}
+
+// LacksTables reports whether err says that the tables of a store in the database of the events do not exist.
+func LacksTables(err error) bool {
+	e, ok := errors.AsType[*storeError](err)
+	return ok && !e.store.Elsewhere && errors.Is(err, errNoTables)
 }
 
 func sqlState(err error) string {

@@ -140,7 +140,7 @@ func (c *checker) checkReplication(ctx context.Context) (err error) {
 		c.OK(name, "works, %d of %d walsenders are free", c.settings.freeSends, c.settings.sends)
 		if !c.timelines.Known() {
 			c.Add(finding.Note, "timeline history", fmt.Sprintf("the server does not tell the history of timeline %d", c.server.Timeline),
-				"after each failover or restore, walferry stops with a gap until `walferry recover` has run")
+				"after each failover or restore, walferry stops with a gap until `walferry repair` has run")
 		}
 		return nil
 	}

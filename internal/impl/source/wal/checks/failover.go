@@ -51,7 +51,7 @@ func (c *checker) checkCopies(ctx context.Context, failover replication.Failover
 			c.Add(finding.Note, "standby", fmt.Sprintf("%s is not checked: %v", host, err), "it may lack the slot")
 		case lack != "":
 			c.Add(finding.Warning, "standby", host+" "+lack,
-				"after its promotion walferry stops until `walferry recover` has run, and events whose rows are deleted are lost",
+				"after its promotion walferry stops until `walferry repair` has run, and events whose rows are deleted are lost",
 				c.copyAdvice(failover)...)
 		case standby:
 			c.OK("standby", "%s has a copy of slot %s", host, c.DB.Database.Slot)

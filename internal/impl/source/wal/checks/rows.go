@@ -11,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/diagnosis"
 	"github.com/walferry/walferry/internal/impl/source/wal"
 	"github.com/walferry/walferry/internal/lib/finding"
+	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/replication"
 )
@@ -90,7 +91,7 @@ func (c *checker) checkSlotAge(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, diagnosis.Timeout/3)
 	defer cancel()
 	switch err := wal.CheckSlotAge(ctx, c.DB, false); {
-	case errors.Is(err, wal.ErrOlderSlot):
+	case errors.Is(err, hint.ErrOlderSlot):
 		c.failToRecover(name, why, err)
 	case err != nil:
 		c.Add(finding.Note, name, finding.Line(err), why)

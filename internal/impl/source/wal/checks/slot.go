@@ -246,14 +246,12 @@ func (c *checker) checkRetention(ctx context.Context) error {
 
 // checkProgress reports what a slot keeps, whether it moves, and the transaction that holds it back.
 func (c *checker) checkProgress(ctx context.Context, slot *replication.Slot) {
-	running := c.Running()
-	g, err := wal.New(c.DB, slot.Name).Assess(ctx, c.Conn, slot, running)
-	if err != nil {
-		c.Fail("catalog", "not everything could be checked", err)
-	}
-	g.Progress = c.Conclude(ctx, g.Progress, slot.ConfirmedLag() > 0)
-	c.judgeSlot(slot, g.Progress.Alarming())
-	if slot.Active || running != nil || !g.Progress.Blank() { // or else judgeSlot has said it
+	g := c.Assess(ctx)
+	unread := !slot.Active && c.Running() == nil
+	foundByOtherChecks := unread && g.Progress.Halted
+	c.judgeSlot(slot, g.Progress.Alarming() && !foundByOtherChecks)
+	saidAbove := unread && g.Progress.Blank()
+	if !saidAbove && !foundByOtherChecks {
 		c.ReportProgress(g.Progress)
 	}
 	if t := g.HeldBackBy; t != nil {

@@ -6,7 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
@@ -59,28 +61,36 @@ func (d *Database) ForgetReplaced(ctx context.Context, conn *pgx.Conn) error {
 	return lease.Save(ctx, conn)
 }
 
-// explainMissing corrects the advice about a missing object, which is meant for a new deployment. `walferry init` does not close a gap.
-func (d *Database) explainMissing(ctx context.Context, err error) error {
-	missing, ok := errors.AsType[*hint.Error](err)
-	if !ok || d.Store == nil {
-		return err
+// IsMissing reports whether err says that the progress, a table or its trigger does not exist.
+func IsMissing(err error) bool {
+	return match.Is(ErrNotSetUp, replication.ErrNoTable, ErrNoTrigger)(err)
+}
+
+// Inspect implements source.Source.
+func (s Source) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, error) {
+	_, values, cause := s.Verify(ctx, conn)
+	gap, isGap := errors.AsType[*GapError](cause)
+	repairable := IsMissing(cause) || (isGap && !gap.Configured)
+	if !repairable {
+		return nil, cause
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-	defer cancel()
-	lost := false
-	lacksTable := errors.Is(err, replication.ErrNoTable)
-	switch {
-	case errors.Is(err, ErrNotSetUp):
-		values, _ := d.Values(ctx) // without an answer, the advice stays
-		lost = state.WitnessKey.In(values, d.Key) != nil
-	case lacksTable, errors.Is(err, ErrNoTrigger):
-		if conn, failed := d.Connect(ctx); failed == nil {
-			defer closeConn(ctx, conn)
-			lost, _ = d.AnyReplaced(ctx, conn)
+	d := &source.Damage{Cause: cause, Kind: guard.Gone, Unbounded: true}
+	if errors.Is(cause, ErrNotSetUp) {
+		if state.WitnessKey.In(values, s.of.CheckpointKey()) == nil {
+			d.Kind = guard.NeverSetUp
 		}
+		return d, nil
 	}
-	if !lost {
-		return err
+	replaced, err := New(s.of).AnyReplaced(ctx, conn)
+	if err != nil {
+		return nil, err
 	}
-	return &hint.Error{Reason: err.Error(), Hint: source.HowToRestore(lacksTable), Err: missing.Err}
+	d.Unbounded = replaced
+	switch {
+	case isGap:
+		d.Kind = guard.Gap
+	case !replaced:
+		d.Kind = guard.Incomplete
+	}
+	return database.NoteMigration(ctx, s.of, conn, d), nil
 }

@@ -1,0 +1,43 @@
+package database
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/replication"
+)
+
+// DeploymentOf returns the facts that decide which commands can be advised.
+func DeploymentOf(o DB) guard.Deployment {
+	d := guard.Deployment{Database: o.Database.Name, NoStore: o.Store == nil}
+	if !o.Database.Polls() {
+		d.Slot = o.Database.Slot
+	}
+	return d
+}
+
+// Inspect is source.Source.Inspect on a connection of its own.
+func Inspect(ctx context.Context, o DB) (d *source.Damage, err error) {
+	err = o.WithSQL(ctx, func(conn *pgx.Conn) error {
+		d, err = o.Source().Inspect(ctx, conn)
+		return err
+	})
+	return d, err
+}
+
+// NoteMigration sets d.NeedsMigration, and returns d. An external table that is missing becomes the cause.
+func NoteMigration(ctx context.Context, o DB, conn *pgx.Conn, d *source.Damage) *source.Damage {
+	if !errors.Is(d.Cause, replication.ErrNoTable) {
+		return d
+	}
+	d.NeedsMigration = d.Kind == guard.Gone
+	if external := o.CheckMigrated(ctx, conn); errors.Is(external, replication.ErrNoTable) {
+		d.Cause = external
+		d.NeedsMigration = true
+	}
+	return d
+}

@@ -1,0 +1,183 @@
+package guard
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// Step is what to do next. If it has several parts, they are done in the order of the fields.
+type Step struct {
+	Action  string   `json:"action,omitempty"`  // what only a person can do
+	SQL     string   `json:"sql,omitempty"`     // a statement for an administrator
+	Command []string `json:"command,omitempty"` // "walferry" and its arguments
+}
+
+// WithFile returns a copy of s whose command, if it has one, reads a configuration file. s may be nil.
+func (s *Step) WithFile(path string) *Step {
+	if s == nil || s.Command == nil || path == "" {
+		return s
+	}
+	at := slices.Index(s.Command, "--database")
+	if at < 0 {
+		at = len(s.Command)
+	}
+	completed := *s
+	completed.Command = slices.Concat(s.Command[:at], []string{"--config", path}, s.Command[at:])
+	return &completed
+}
+
+// Runs reports whether the step has this subcommand. s may be nil.
+func (s *Step) Runs(subcommand string) bool {
+	return s != nil && len(s.Command) > 1 && s.Command[1] == subcommand
+}
+
+// Line returns the command for a shell, or "". s may be nil.
+func (s *Step) Line() string {
+	if s == nil {
+		return ""
+	}
+	return line(s.Command)
+}
+
+func line(command []string) string {
+	words := make([]string, len(command))
+	for i, word := range command {
+		words[i] = quote.Word(word)
+	}
+	return strings.Join(words, " ")
+}
+
+// advice is a step, and its text for people.
+type advice struct {
+	Step
+	text string
+}
+
+// advising returns a copy of p with another next step.
+func (p *Judgement) advising(next advice) *Judgement {
+	advised := *p
+	advised.Cure = next.text
+	advised.Next = &next.Step
+	return &advised
+}
+
+// Actions that several verdicts share.
+const (
+	continues       = "walferry then continues by itself"
+	repairBroker    = "repair the broker, or the network to it; " + continues
+	correctPostgres = "correct that in Postgres; " + continues
+	readLog         = "correct the cause of the last error in the log; " + continues
+	startStandby    = "start the standby, or take its slot out of that setting"
+)
+
+func action(text string) advice { return advice{Step{Action: text}, text} }
+
+func terminate(pid string) advice {
+	statement := "SELECT pg_terminate_backend(" + pid + ")"
+	text := fmt.Sprintf("`%s`; if the process is stopped, also `kill -CONT %s` on the host of Postgres. No event is lost", statement, pid)
+	return advice{Step{SQL: statement}, text}
+}
+
+// command returns a command that concerns no other database.
+func (d Deployment) command(words ...string) []string {
+	command := append([]string{"walferry"}, words...)
+	if words[0] == "run" { // one process serves all databases
+		return command
+	}
+	return append(command, "--database", d.Database)
+}
+
+// run advises a command. In the text, the effect follows it.
+func (d Deployment) run(effect string, words ...string) advice {
+	return advice{Step{Command: d.command(words...)}, "`walferry " + line(words) + "`" + effect}
+}
+
+func (d Deployment) resume() advice {
+	return advice{Step{Command: d.command("resume")}, state.ResumeHint}
+}
+
+func (d Deployment) replaceSlot() advice {
+	if d.NoStore {
+		return d.acceptGap()
+	}
+	return d.run(" publishes what the outbox tables still hold, and makes a new slot. Delete no rows until then", "repair")
+}
+
+// acceptGap takes the place of a repair if there is no store. Then a gap is noticed only with polling, or if the slot is invalidated.
+func (d Deployment) acceptGap() advice {
+	const missing = "without checkpoints, no repair can tell which events are missing. "
+	const effect = " continues without them, and `walferry replay --from-table` can send the rows again"
+	if d.Slot == "" {
+		return advice{Step{Command: d.command("init", "--accept-gap")}, missing + "`walferry init --accept-gap`" + effect}
+	}
+	next := d.run(effect, "init", "--no-backfill")
+	next.SQL = "SELECT pg_drop_replication_slot(" + replication.QuoteLiteral(d.Slot) + ")"
+	next.text = missing + "After `" + next.SQL + "`, " + next.text
+	return next
+}
+
+// afterHalt returns what ends a halt.
+func (d Deployment) afterHalt(h *Halt) advice {
+	var next advice
+	switch {
+	case h.Event != nil:
+		return d.giveUp(h.Event, h.Hint)
+	case h.Damage == Undamaged:
+		return action(cmp.Or(h.Hint, "correct that, and start walferry again"))
+	case h.Damage == NeverSetUp, h.Damage == Incomplete:
+		next = advice{Step{Command: d.command("init")}, h.Hint}
+	case d.NoStore:
+		next = d.acceptGap()
+	case h.Damage == Gap:
+		next = advice{Step{Command: d.command("repair")}, h.Hint}
+	default:
+		next = advice{Step{Command: d.command("repair")}, hint.Restore}
+	}
+	if !h.NeedsMigration {
+		return next
+	}
+	next.Action = hint.Migrate
+	if h.Damage == Gone {
+		next.text = hint.Migrate + ". Then " + next.text
+	}
+	return next
+}
+
+// giveUp advises the command that passes an event. If the advice of its error has hint.WayOut, the command takes that place.
+func (d Deployment) giveUp(e *Event, errorHint string) advice {
+	const blocks = "; until then nothing after it is published"
+	what := "the event"
+	if e.ID != "" {
+		what = quote.Sprintf("the event with id %q", strings.ReplaceAll(e.ID, "`", "'"))
+	}
+	command := d.command("dlq", "add")
+	effect := " makes " + what + " a dead letter"
+	switch {
+	case e.Unsendable:
+		command = d.command("dlq", "skip")
+		effect = " publishes the rows of this transaction that the outbox tables still hold, and loses the rest of it"
+	case e.WithoutPayload && e.NoRow == "":
+		effect += " without its payload, which stays in its row (if the row is deleted, that needs --discard-payload)"
+	case e.WithoutPayload:
+		command = d.command("dlq", "add", "--discard-payload")
+		effect = " gives up " + what + " permanently, because " + e.NoRow
+	}
+	command = append(command, e.Position)
+	text := "`" + line(command) + "`" + effect + blocks
+	switch before, after, found := strings.Cut(errorHint, hint.WayOut); {
+	case found:
+		text = before + text + after
+	case errorHint == "" && !e.Unsendable:
+		text = "if the configuration or a topic is wrong, correct it, and start walferry again. Otherwise " + text
+	case !e.Unsendable:
+		text = errorHint + ". Otherwise " + text
+	}
+	return advice{Step{Command: command}, text}
+}

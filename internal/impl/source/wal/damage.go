@@ -1,0 +1,164 @@
+package wal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/checkpoint"
+	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
+	"github.com/walferry/walferry/internal/source"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
+)
+
+// IsMissing reports whether err says that the publication or a table does not exist, or that the publication lacks a table.
+func IsMissing(err error) bool {
+	return match.Is(replication.ErrNoPublication, replication.ErrNoTable, replication.ErrUnpublished)(err)
+}
+
+// publicationBroke reports whether the publication may have left out rows of the tables that a checkpoint covers.
+func publicationBroke(ctx context.Context, db database.DB, conn *pgx.Conn, c *checkpoint.Checkpoint) (bool, error) {
+	_, tables := db.Tables()
+	isNew := func(t replication.Table) bool { return c.Membership[t.Schema+"."+t.Name] == "" }
+	p, err := replication.CheckPublication(ctx, conn, db.Database.Publication, slices.DeleteFunc(tables, isNew))
+	if err != nil {
+		if IsMissing(err) {
+			return true, nil
+		}
+		return false, err
+	}
+	db.Memory().Align(c, p)
+	return c.Membership.Changed(p.Membership) != "", nil
+}
+
+// Inspect implements source.Source.
+func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, error) {
+	db := s.db
+	server, err := s.ReadServer(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	slot, err := replication.ReadSlot(ctx, conn, s.Config.Slot)
+	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+		return nil, err
+	}
+	d := &source.Damage{HasSlot: slot != nil, Gap: slot == nil}
+	unusable := err
+	if slot != nil {
+		unusable = slot.Check(server.Database)
+		d.Gap = match.Of[*replication.SlotLostError](unusable)
+		if unusable != nil && !d.Gap {
+			return nil, unusable
+		}
+	}
+	if slot == nil && s.NotPolled != nil {
+		if err := s.NotPolled(ctx, conn); errors.Is(err, source.ErrStillPolled) {
+			return nil, err
+		}
+	}
+	if db.Store == nil {
+		return s.inspectWithoutStore(ctx, conn, d, unusable)
+	}
+	stored, values, err := db.ReadCheckpoints(ctx)
+	if err != nil {
+		return nil, err
+	}
+	db = db.Remember(values)
+	if _, _, err := database.CheckSources(ctx, db, conn, server.SystemID); err != nil { // a table that was renamed is not missing
+		return nil, err
+	}
+	if err := db.Resolve(ctx, conn); err != nil {
+		return nil, err
+	}
+	_, _, d.Cause = db.Source().Verify(ctx, conn)
+	if d.Cause == nil {
+		return nil, nil
+	}
+	gap, isGap := errors.AsType[*replication.GapError](d.Cause)
+	lacksCheckpoint := match.Of[*database.NoCheckpointError](d.Cause)
+	if !isGap && !lacksCheckpoint && !IsMissing(d.Cause) && !d.Gap {
+		return nil, d.Cause
+	}
+	d.Kind = guard.Gap
+	if IsMissing(d.Cause) {
+		d.Kind = guard.Gone
+	}
+	switch {
+	case stored == nil:
+		d.Unbounded = true
+		if slot == nil {
+			d.Kind = guard.NeverSetUp
+		}
+	case stored.OfCluster(s.Config.Slot, server.SystemID) != nil:
+		// Another server may be using the same checkpoint, unless that has come here inside a dump.
+		if !keepsStateInside(db) {
+			return nil, stored.OfCluster(s.Config.Slot, server.SystemID)
+		}
+		d.Unbounded = true
+		d.Kind = guard.Gone
+	case isGap && (gap.OtherServer || gap.SlotIntact):
+		return nil, d.Cause
+	default:
+		d.Continues = true
+		d.Unbounded, err = publicationBroke(ctx, db, conn, stored)
+		if err != nil {
+			return nil, err
+		}
+		d.Gap = d.Gap || isGap || d.Unbounded
+		if !d.Gap {
+			d.Kind = guard.Incomplete
+		}
+	}
+	return s.explained(ctx, conn, d), nil
+}
+
+// inspectWithoutStore completes d. unusable is why the slot cannot be streamed, or nil.
+func (s Slot) inspectWithoutStore(ctx context.Context, conn *pgx.Conn, d *source.Damage, unusable error) (*source.Damage, error) {
+	db := s.db
+	if err := db.Resolve(ctx, conn); err != nil {
+		return nil, err
+	}
+	_, tables := db.Tables()
+	_, err := replication.CheckPublication(ctx, conn, s.Config.Publication, tables)
+	if err != nil && !IsMissing(err) {
+		return nil, err
+	}
+	d.Cause = cmp.Or(err, unusable)
+	switch {
+	case d.Cause == nil:
+		return nil, nil
+	case !d.HasSlot:
+		d.Kind = guard.NeverSetUp
+	case d.Gap:
+		d.Kind = guard.Gap
+	default:
+		d.Kind = guard.Incomplete
+	}
+	return s.explained(ctx, conn, d), nil
+}
+
+// explained adds to d what its advice needs.
+func (s Slot) explained(ctx context.Context, conn *pgx.Conn, d *source.Damage) *source.Damage {
+	unpublished, ok := errors.AsType[*hint.Error](d.Cause)
+	if ok && errors.Is(d.Cause, replication.ErrUnpublished) {
+		d.Cause = &hint.Error{Reason: unpublished.Reason, Hint: "`walferry init` adds it. Or: " + unpublished.Hint, Err: unpublished.Err}
+	}
+	return database.NoteMigration(ctx, s.db, conn, d)
+}
+
+// keepsStateInside reports whether the store consists of tables in the database of the events.
+func keepsStateInside(db database.DB) bool {
+	tables, ok := db.Store.(state.Tables)
+	if !ok {
+		return false
+	}
+	_, _, elsewhere, err := tables.SQL()
+	return err == nil && !elsewhere
+}

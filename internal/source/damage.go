@@ -1,0 +1,28 @@
+package source
+
+import "github.com/walferry/walferry/internal/health/guard"
+
+// Damage says what keeps a bridge from starting, if `walferry init` or `walferry repair` can correct that.
+type Damage struct {
+	Cause error
+	Kind  guard.Damage
+	// NeedsMigration says that an outbox table is missing, and that the application may have to create it.
+	NeedsMigration bool
+	// Unbounded says that nothing tells which rows were delivered, so that each row is a candidate.
+	Unbounded bool
+
+	// The rest is about a slot.
+	HasSlot   bool
+	Continues bool // there is a checkpoint that a recovery can continue
+	Gap       bool // events may be missing between the checkpoint and what the slot sends
+}
+
+// Halt returns the facts for a verdict. d may be nil. hint is the advice of the error that has the reason.
+func (d *Damage) Halt(reason, hint string) *guard.Halt {
+	h := &guard.Halt{Reason: reason, Hint: hint}
+	if d != nil {
+		h.Damage = d.Kind
+		h.NeedsMigration = d.NeedsMigration
+	}
+	return h
+}
