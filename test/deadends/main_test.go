@@ -56,8 +56,12 @@ type shop struct {
 
 // newShop returns a shop that has published some rows, and is stopped.
 func newShop(t *testing.T, c cell) *shop {
-	s := site.New(t)
 	open := map[string]func(*site.Site) site.Broker{"kafka": brokers.Kafka, "nats": brokers.JetStream, "webhook": brokers.Webhook}[c.broker]
+	return newShopOn(t, c, open)
+}
+
+func newShopOn(t *testing.T, c cell, open func(*site.Site) site.Broker) *shop {
+	s := site.New(t)
 	d := &shop{Deployment: &site.Deployment{Site: s, Source: c.source, Broker: open(s)}, cell: c}
 	d.Exec(migration)
 	d.SetUp(site.Keys{Table: "order_column: seq"})

@@ -25,8 +25,10 @@ var command = regexp.MustCompile("`walferry ([^`]+)`")
 
 // follow ends when a bridge runs, and the broker has each row of the table.
 func (o *operator) follow() {
+	next := o.askStatus()
+	o.checkDoctor(next)
 	if o.asksStatus {
-		o.obey(o.askStatus())
+		o.take(next)
 	}
 	for {
 		bridge := o.Run()
@@ -36,8 +38,38 @@ func (o *operator) follow() {
 			return
 		}
 		_, advice, _ := strings.Cut(lastLine(bridge.Output()), "(hint: ")
-		o.obey(advice)
+		step := stepIn(advice)
+		if len(o.done) == 0 && (step.name() != next.name() || step.migrates() != next.migrates()) {
+			o.T.Errorf("status advises %+v, and run: %s", next, advice)
+		}
+		o.take(step)
 	}
+}
+
+// step is the next step in the JSON of `walferry status`.
+type step struct {
+	Action  string
+	SQL     string
+	Command []string
+}
+
+// name returns the subcommand, or "".
+func (s step) name() string {
+	if len(s.Command) < 2 {
+		return ""
+	}
+	return s.Command[1]
+}
+
+func (s step) migrates() bool { return strings.HasPrefix(s.Action, "run the application's migration") }
+
+// stepIn returns the first command of a text, with what comes before it.
+func stepIn(advice string) step {
+	at := command.FindStringSubmatchIndex(advice)
+	if at == nil {
+		return step{Action: advice}
+	}
+	return step{Action: advice[:at[0]], Command: append([]string{"walferry"}, strings.Fields(advice[at[2]:at[3]])...)}
 }
 
 func lastLine(output string) string {
@@ -45,12 +77,38 @@ func lastLine(output string) string {
 	return lines[len(lines)-1]
 }
 
-func (o *operator) askStatus() string {
-	p := o.Start("status", "--json")
+func (s *shop) askStatus() step {
+	p := s.Start("status", "--json")
 	p.Wait()
-	var reports []struct{ Progress struct{ Cure string } }
-	o.Check(json.Unmarshal([]byte(p.Stdout()), &reports))
-	return reports[0].Progress.Cure
+	var reports []struct{ Progress struct{ Next step } }
+	s.Check(json.Unmarshal([]byte(p.Stdout()), &reports))
+	return reports[0].Progress.Next
+}
+
+// checkDoctor checks that the first command which doctor advises for an error of the database is the next step of status.
+func (s *shop) checkDoctor(next step) {
+	if next.name() == "run" {
+		return
+	}
+	p := s.Start("doctor", "--json")
+	p.Exit(1)
+	var checks []struct {
+		On, Status string
+		Cure       []struct{ In, Text string }
+	}
+	s.Check(json.Unmarshal([]byte(p.Stdout()), &checks))
+	for _, c := range checks {
+		for _, cure := range c.Cure {
+			if c.Status != "error" || c.On != "database "+s.Name || cure.In != "shell" {
+				continue
+			}
+			if !strings.HasPrefix(cure.Text, "walferry "+next.name()) {
+				s.T.Errorf("status advises %+v, and doctor: %s", next, cure.Text)
+			}
+			return
+		}
+	}
+	s.T.Errorf("status advises %+v, and doctor no command", next)
 }
 
 // watch follows the advice of a running bridge. It reports whether all rows have arrived, and returns false if the bridge has ended.
@@ -67,13 +125,13 @@ func (o *operator) watch(bridge *site.Process) (arrived bool) {
 		}
 		if advice := o.later; advice != "" {
 			o.later = ""
-			o.obey(advice)
+			o.take(stepIn(advice))
 		}
 		for _, field := range []string{"unacknowledged_because", "lost"} {
 			advice, _ := status[field].(string)
 			if command.MatchString(advice) && !followed[field] {
 				followed[field] = true
-				o.obey(advice)
+				o.take(stepIn(advice))
 				break
 			}
 		}
@@ -87,22 +145,21 @@ func (o *operator) watch(bridge *site.Process) (arrived bool) {
 	return arrived
 }
 
-// obey runs the first command of an advice, and before it the migration if the advice asks for that.
-func (o *operator) obey(advice string) {
-	o.T.Logf("advice: %s", advice)
-	if strings.HasPrefix(advice, "run the application's migration") {
+// take runs the command of a step, and before it the migration if the step asks for that.
+func (o *operator) take(next step) {
+	o.T.Logf("advice: %+v", next)
+	if next.migrates() {
 		o.Exec(migration)
 		o.write(2)
 	}
-	found := command.FindStringSubmatch(advice)
-	if found == nil {
-		o.T.Fatalf("after %q, the advice has no command: %s", o.done, advice)
-	}
-	args := strings.Fields(found[1])
-	if slices.Equal(args, []string{"run"}) {
+	switch next.name() {
+	case "":
+		o.T.Fatalf("after %q, the advice has no command: %s", o.done, next.Action)
+	case "run":
 		return
 	}
-	o.done = append(o.done, found[1])
+	args := slices.Clone(next.Command[1:])
+	o.done = append(o.done, strings.Join(args, " "))
 	if len(o.done) > maxCommands {
 		o.T.Fatalf("events do not flow after %q", o.done)
 	}

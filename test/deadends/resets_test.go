@@ -102,8 +102,12 @@ func TestNoAdviceTouchesTheSlotOfAnotherDatabase(t *testing.T) {
 	source := site.Source{Name: "wal", Keys: site.Keys{Database: "publication: p, slot: " + first.Name}}
 	second := &site.Deployment{Site: s, Source: source, Broker: brokers.Webhook(s)}
 	second.Use()
-	for _, line := range []string{"run", "run --recover", "recover", "repair --yes", "init", "doctor"} {
+	for _, line := range []string{"run", "run --recover", "recover", "repair --yes", "init", "doctor", "status"} {
 		second.Do(1, line, "belongs to database")
+	}
+	first.Run().AwaitState("streaming")
+	for _, line := range []string{"repair --yes", "status"} {
+		second.Do(1, line, "belongs to database", "correct the database in the DSN")
 	}
 	if strings.Contains(second.Said(), "pg_drop_replication_slot") {
 		t.Errorf("a command advises to drop the slot:\n%s", second.Said())
