@@ -38,6 +38,9 @@ func (a *assignment) Call(call *engine.Call[*kgo.Record]) error {
 	if r.Context != nil && len(items) == 1 {
 		ctx = withValues{ctx, context.WithoutCancel(r.Context)}
 	}
+	if a.tier > 0 {
+		ctx = scope.WithRetried(ctx)
+	}
 	var records []*kgo.Record
 	if call.Scope != nil {
 		records = append(make([]*kgo.Record, 0, len(items)), r)
