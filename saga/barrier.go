@@ -14,7 +14,7 @@ import (
 // Barrier calls the functions of a [Participant], and remembers that in a row for each saga, ID and step. A repeated call does nothing, and
 // an Undo that comes first blocks the late Do.
 //
-// Its methods are for steps that no [Coordinator] sends: in a choreography, or behind HTTP. They write no reply. Call them before the
+// Do, Confirm and Undo are for steps that no [Coordinator] sends: in a choreography, or behind HTTP. They write no reply. Call them before the
 // transaction locks other rows, and roll back after an error.
 //
 // A rejection is not an error, so check the status that Do and Confirm return. These barriers are not deleted automatically: see
@@ -37,14 +37,14 @@ func NewBarrier[T any](e *Engine, p Participant[T]) (*Barrier[T], error) {
 		return nil, explain("participant "+name, err)
 	}
 	b := &Barrier[T]{engine: e, p: p}
-	if err := e.barriers.add(name, b.expire); err != nil {
+	if err := e.barriers.add(name, b.fire); err != nil {
 		return nil, err
 	}
 	return b, nil
 }
 
 // Do runs the action, unless the barrier knows the ID. The action is in effect if the status is [Done], [Held] or [Confirmed]. Then data is
-// what the action has made of it, also after a repeat.
+// what the action has made of it, also after a repeat. After [NotYet] the status is [Pending], and the caller must call Do again.
 func (b *Barrier[T]) Do(ctx context.Context, tx pgx.Tx, id string, data *T) (Result, error) {
 	c := command{subject: b.subject(id, do)}
 	var err error
@@ -66,6 +66,9 @@ func (b *Barrier[T]) Confirm(ctx context.Context, tx pgx.Tx, id string) (Result,
 }
 
 // Undo reverses whatever is in effect, and blocks a later Do. It also succeeds if there is nothing to reverse.
+//
+// It does not tell a coordinator, so the saga of a served step may still complete. Use [Engine.Cancel] for that, and call Undo only to
+// repair a saga that has ended.
 func (b *Barrier[T]) Undo(ctx context.Context, tx pgx.Tx, id string) error {
 	_, err := b.call(ctx, tx, command{subject: b.subject(id, undo)})
 	return err
@@ -92,7 +95,7 @@ func (b *Barrier[T]) call(ctx context.Context, tx pgx.Tx, c command) (row barrie
 
 // pass locks the barrier, applies the command, and queues the new state. If it succeeds, its savepoint is still set.
 func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c command) (barrierRow, error) {
-	row, err := b.claim(ctx, tx, c)
+	row, err := b.engine.claim(ctx, tx, c.subject)
 	if err != nil {
 		return row, err
 	}
@@ -102,26 +105,24 @@ func (b *Barrier[T]) pass(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, c co
 		_, _ = tx.Exec(ctx, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
 		return row, err
 	}
-	if row.state != before {
-		row.queueUpdate(b.engine, batch, b.p.Hold)
+	if row.state != before || row.dueIn > 0 {
+		row.queueUpdate(b.engine, batch)
 	}
 	return row, nil
 }
 
-func (b *Barrier[T]) claim(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
-	served := !c.Started.IsZero() // a coordinator has sent it, so the transaction is our own
-	if served && c.Action == do && c.Data != nil && b.p.Hold == 0 {
-		return b.engine.claimAsDone(ctx, tx, c)
-	}
-	return b.engine.claim(ctx, tx, c.subject)
-}
+// errPastDeadline rolls back the new barrier of a command that is skipped.
+var errPastDeadline = errors.New("the deadline of the command has passed")
 
 // apply calls the function that the state of the barrier allows, if any.
 func (b *Barrier[T]) apply(ctx context.Context, tx pgx.Tx, row *barrierRow, c command) error {
 	if err := row.admit(c.subject); err != nil {
 		return err
 	}
+	pastDeadline := !c.Deadline.IsZero() && row.now.After(c.Deadline)
 	switch {
+	case c.Action == do && pastDeadline && !row.begun():
+		return errPastDeadline
 	case c.Action == undo && c.Ran && row.state == Pending:
 		return subscribe.Permanent(errors.New("the step has run, but its barrier is gone: the participant's database was restored or replaced"))
 	case c.Action == undo:
@@ -150,9 +151,14 @@ func (b *Barrier[T]) do(ctx context.Context, tx pgx.Tx, row *barrierRow, c comma
 	if c.Kind == compensable && b.p.Undo == nil && b.p.Hold == 0 {
 		return subscribe.Permanent(errors.New("the saga may have to undo this step: set Participant.Undo, or make the step the Pivot"))
 	}
-	data, err := edit(c.Data, func(data *T) error { return b.p.Do(ctx, lentTx{tx}, data) })
+	data, err := edit(c.Data, func(data *T) error { return b.p.Do(withID(ctx, row.id), lentTx{tx}, data) })
 	if rejected, ok := errors.AsType[rejectedError](err); ok {
 		row.state, row.reason = Rejected, rejected.reason
+		_, err = tx.Exec(ctx, "ROLLBACK TO "+savepoint)
+		return err
+	}
+	if notYet, ok := errors.AsType[notYetError](err); ok {
+		row.await(c, notYet.after)
 		_, err = tx.Exec(ctx, "ROLLBACK TO "+savepoint)
 		return err
 	}
@@ -162,6 +168,7 @@ func (b *Barrier[T]) do(ctx context.Context, tx pgx.Tx, row *barrierRow, c comma
 	row.state, row.reason, row.data = Done, "", data
 	if b.p.Hold > 0 {
 		row.state = Held
+		row.dueIn = b.p.Hold
 	}
 	return nil
 }
@@ -184,10 +191,12 @@ func (b *Barrier[T]) finish(ctx context.Context, tx pgx.Tx, row *barrierRow, nam
 	}
 	data, err := decode[T](row.data)
 	if err == nil {
-		err = fn(ctx, lentTx{tx}, data)
+		err = fn(withID(ctx, row.id), lentTx{tx}, data)
 	}
-	if _, rejected := errors.AsType[rejectedError](err); rejected {
-		err = subscribe.Permanent(errors.New("only Do may return Reject"))
+	_, rejected := errors.AsType[rejectedError](err)
+	_, notYet := errors.AsType[notYetError](err)
+	if rejected || notYet {
+		err = subscribe.Permanent(errors.New("only Do may return Reject or NotYet"))
 	}
 	if err != nil {
 		return fmt.Errorf("in Participant.%s: %w", name, err)
@@ -196,13 +205,25 @@ func (b *Barrier[T]) finish(ctx context.Context, tx pgx.Tx, row *barrierRow, nam
 	return nil
 }
 
-// expire releases a hold whose row is locked, and tells its coordinator if it has one.
-func (b *Barrier[T]) expire(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, row *barrierRow) error {
+// fire handles the due time of a locked row.
+func (b *Barrier[T]) fire(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, row *barrierRow) error {
 	ctx = outbox.WithHeaders(ctx, row.headers)
-	if err := b.finish(ctx, tx, row, "Release", b.p.Release, Expired); err != nil {
+	handle := b.expire
+	if row.state == Pending {
+		handle = b.resume
+	}
+	if err := handle(ctx, tx, batch, row); err != nil {
 		return fmt.Errorf("%s.%s: %w", row.saga, row.step, err)
 	}
-	row.queueUpdate(b.engine, batch, 0)
+	return nil
+}
+
+// expire releases a hold, and tells its coordinator if it has one.
+func (b *Barrier[T]) expire(ctx context.Context, tx pgx.Tx, batch *pgx.Batch, row *barrierRow) error {
+	if err := b.finish(ctx, tx, row, "Release", b.p.Release, Expired); err != nil {
+		return err
+	}
+	row.queueUpdate(b.engine, batch)
 	if !row.started.Valid {
 		return nil
 	}

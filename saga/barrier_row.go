@@ -1,14 +1,12 @@
 package saga
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/walferry/walferry/consume/subscribe"
@@ -20,22 +18,25 @@ type barrierRow struct {
 	version        int
 	state          Status
 	reason         string
-	data           []byte // as Do has left it
+	data           []byte // as Do has left it; while Do waits, as the command has it
 	headers        map[string]string
 	started        pgtype.Timestamptz // of the saga; NULL without a coordinator
 	overdue        bool               // the time of the hold has passed
 	forgotten      bool               // the saga is so old that Maintain may have deleted an earlier row
-	presumed       []byte             // if not nil, the table already has the state Done with this data
+	hasDueTime     bool               // it is a hold, or its Do waits
+	now            time.Time
+	dueIn          time.Duration // to store: how long the hold lasts, or Do waits
 }
 
-// expireFunc releases a hold, for any type of data.
-type expireFunc func(context.Context, pgx.Tx, *pgx.Batch, *barrierRow) error
+// dueFunc releases a hold or calls a waiting Do, for any type of data.
+type dueFunc func(context.Context, pgx.Tx, *pgx.Batch, *barrierRow) error
 
 // A hold whose release has failed has a later due_at, but is still overdue.
-const barrierColumns = "saga, id, step, version, state, reason, data, headers, started_at, (due_at <= clock_timestamp() OR failures > 0) IS TRUE"
+const barrierColumns = `saga, id, step, version, state, reason, data, headers, started_at, (due_at <= clock_timestamp() OR failures > 0) IS TRUE,
+	due_at IS NOT NULL, clock_timestamp()`
 
 func (r *barrierRow) fields() []any {
-	return []any{&r.saga, &r.id, &r.step, &r.version, &r.state, &r.reason, &r.data, &r.headers, &r.started, &r.overdue}
+	return []any{&r.saga, &r.id, &r.step, &r.version, &r.state, &r.reason, &r.data, &r.headers, &r.started, &r.overdue, &r.hasDueTime, &r.now}
 }
 
 func (r *barrierRow) result() Result { return Result{Status: r.state, Reason: r.reason} }
@@ -54,50 +55,22 @@ func (e *Engine) claim(ctx context.Context, tx pgx.Tx, s subject) (r barrierRow,
 		ON CONFLICT (saga, id, step) DO UPDATE SET updated_at = now() RETURNING `+barrierColumns,
 		s.Saga, s.ID, s.Step, string(headers), timestamp(s.Started)).
 		QueryRow(func(row pgx.Row) error { return row.Scan(r.fields()...) })
-	err = r.finishClaim(ctx, e, tx, &batch, s)
+	// The INSERT may wait for Maintain to delete the row, and only a later statement sees the horizon of that deletion. Above READ COMMITTED
+	// none does. There, queueUpdate meets the deleted row, and the transaction starts again.
+	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2)`, s.Saga, timestamp(s.Started)).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&r.forgotten) })
+	batch.Queue(savepoint)
+	err = tx.SendBatch(ctx, &batch).Close()
 	return r, err
 }
 
-// claimAsDone is claim for a command that will probably create the barrier, succeed, and leave its data as it is. It stores that result at once,
-// which saves an UPDATE. So use it only in a transaction that is certain to be rolled back after an error.
-func (e *Engine) claimAsDone(ctx context.Context, tx pgx.Tx, c command) (barrierRow, error) {
-	r := barrierRow{saga: c.Saga, id: c.ID, step: c.Step, version: 1, state: Pending, data: []byte("{}"), started: timestamp(c.Started), presumed: c.Data}
-	var batch pgx.Batch
-	var created bool
-	batch.Queue(`INSERT INTO `+e.tables.Barriers+` (saga, id, step, headers, started_at, state, data) VALUES ($1, $2, $3, '{}', $4, 'done', $5)
-		ON CONFLICT (saga, id, step) DO NOTHING`, r.saga, r.id, r.step, r.started, string(c.Data)).
-		Exec(func(tag pgconn.CommandTag) error {
-			created = tag.RowsAffected() == 1
-			return nil
-		})
-	err := r.finishClaim(ctx, e, tx, &batch, c.subject)
-	if err != nil || created {
-		return r, err
-	}
-	return e.claim(ctx, tx, c.subject)
-}
-
-// finishClaim sends a batch that begins with the INSERT of the barrier.
-//
-// That may wait for Maintain to delete the row, and only a later statement sees the horizon of that deletion. Above READ COMMITTED none does.
-// There, queueUpdate must run: it meets the deleted row, and the transaction starts again.
-func (r *barrierRow) finishClaim(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Batch, s subject) error {
-	var readCommitted bool
-	batch.Queue(`SELECT EXISTS (SELECT FROM `+e.tables.Horizons+` WHERE saga = $1 AND started_at >= $2),
-		current_setting('transaction_isolation') = 'read committed'`, s.Saga, timestamp(s.Started)).
-		QueryRow(func(row pgx.Row) error { return row.Scan(&r.forgotten, &readCommitted) })
-	batch.Queue(savepoint)
-	err := tx.SendBatch(ctx, batch).Close()
-	if !readCommitted {
-		r.presumed = nil
-	}
-	return err
-}
+// begun reports whether an earlier command has left a result, or a Do that waits.
+func (r *barrierRow) begun() bool { return r.state != Pending || r.hasDueTime }
 
 // admit returns why the row cannot tell what to do with a command.
 func (r *barrierRow) admit(s subject) error {
 	switch {
-	case r.state == Pending && r.forgotten:
+	case !r.begun() && r.forgotten:
 		return subscribe.Permanent(errors.New("the saga is older than Config.KeepBarriers, so it is unknown whether this step has run"))
 	case r.started.Valid && !s.Started.IsZero() && !r.started.Time.Equal(s.Started):
 		return subscribe.Permanent(errors.New("another saga has used the same ID"))
@@ -105,17 +78,12 @@ func (r *barrierRow) admit(s subject) error {
 	return checkVersion(r.version)
 }
 
-// queueUpdate stores a new state. If that is Held, the hold begins now.
-func (r *barrierRow) queueUpdate(e *Engine, batch *pgx.Batch, hold time.Duration) {
-	if r.state == Done && bytes.Equal(r.data, r.presumed) {
-		return
-	}
-	if r.state != Held {
-		hold = 0
-	}
+// queueUpdate stores a new state and its due time. Waiting does not keep a barrier from being deleted: its saga may have been resolved.
+func (r *barrierRow) queueUpdate(e *Engine, batch *pgx.Batch) {
 	batch.Queue(`UPDATE `+e.tables.Barriers+`
-		SET state = $4, reason = $5, data = $6, due_at = clock_timestamp() + $7::interval, failures = 0, updated_at = now()
-		WHERE saga = $1 AND id = $2 AND step = $3`, r.saga, r.id, r.step, string(r.state), r.reason, string(r.data), interval(hold))
+		SET state = $4, reason = $5, data = $6, due_at = clock_timestamp() + $7::interval, failures = 0,
+			updated_at = CASE WHEN $4 = 'pending' THEN updated_at ELSE now() END
+		WHERE saga = $1 AND id = $2 AND step = $3`, r.saga, r.id, r.step, string(r.state), r.reason, string(r.data), interval(r.dueIn))
 }
 
 func (r *barrierRow) fire(ctx context.Context, e *Engine, tx pgx.Tx, batch *pgx.Batch) error {

@@ -23,9 +23,12 @@ type Coordinator[T any] struct {
 	onEnd  func(context.Context, pgx.Tx, Instance[T]) error
 }
 
-var errNoRouter = errors.New("saga: Define and Serve need Config.Router")
+var (
+	errNoRouter = errors.New("saga: Define and Serve need Config.Router")
+	errOnEnd    = errors.New("OnEnd")
+)
 
-// Define checks a definition, and adds the handler of its replies to the engine's router. Call it before the consumer runs.
+// Define checks a definition, and adds the handlers of its replies and timeout notices to the engine's router. Call it before the consumer runs.
 func Define[T any](e *Engine, d Definition[T]) (*Coordinator[T], error) {
 	if e.cfg.Router == nil {
 		return nil, errNoRouter
@@ -35,10 +38,12 @@ func Define[T any](e *Engine, d Definition[T]) (*Coordinator[T], error) {
 		return nil, explain("define "+d.Name, err)
 	}
 	c := &Coordinator[T]{engine: e, name: d.Name, steps: steps, onEnd: d.OnEnd}
-	if err := e.sagas.add(d.Name, c.end); err != nil {
+	if err := e.sagas.add(d.Name, defined{steps: steps, onEnd: c.end}); err != nil {
 		return nil, err
 	}
-	e.cfg.Router.On(replyType(d.Name), c.handle, subscribe.AnyVersion)
+	e.counts.add(d.Name)
+	e.route(d.Name, replyType(d.Name), c.handleReply)
+	e.route(d.Name, noticeType(d.Name), c.handleNotice)
 	return c, nil
 }
 
@@ -46,6 +51,15 @@ func Define[T any](e *Engine, d Definition[T]) (*Coordinator[T], error) {
 //
 // The ID has at most 255 bytes. Never use it for another saga of this name. All commands get the outbox headers of ctx, such as its trace.
 func (c *Coordinator[T]) Start(ctx context.Context, tx pgx.Tx, id string, data T) (started bool, err error) {
+	return c.start(ctx, pgxSession{tx}, id, data)
+}
+
+// StartSQL is [Coordinator.Start] for database/sql, GORM and sqlx.
+func (c *Coordinator[T]) StartSQL(ctx context.Context, tx SQLTx, id string, data T) (started bool, err error) {
+	return c.start(ctx, sqlSession{tx}, id, data)
+}
+
+func (c *Coordinator[T]) start(ctx context.Context, db session, id string, data T) (started bool, err error) {
 	defer func() { err = explain("start "+c.name, err) }()
 	if err := checkID(id); err != nil {
 		return false, err
@@ -60,17 +74,46 @@ func (c *Coordinator[T]) Start(ctx context.Context, tx pgx.Tx, id string, data T
 	r := sagaRow{saga: c.name, id: id, data: encoded}
 	r.progress = progress{Phase: Running, Steps: slices.Clone(c.steps), Headers: c.engine.cfg.Outbox.Headers(ctx)}
 	r.advance()
-	return r.insert(ctx, c.engine, tx)
+	return r.insert(ctx, c.engine, db)
 }
 
-// Get is [Engine.Get] with decoded data.
+// Get is [Engine.Get] with decoded data. It takes a connection of the pool, so inside a transaction use [Coordinator.GetIn].
 func (c *Coordinator[T]) Get(ctx context.Context, id string) (Instance[T], error) {
 	return get[T](ctx, c.engine, c.name, id)
 }
 
-// Cancel is [Engine.Cancel] in the caller's transaction.
+// GetIn is [Coordinator.Get] in the caller's transaction. It sees what that has started or cancelled, and locks nothing.
+func (c *Coordinator[T]) GetIn(ctx context.Context, tx pgx.Tx, id string) (Instance[T], error) {
+	s, err := read[T](ctx, c.engine, pgxSession{tx}, c.name, id)
+	return s, explain("get", err)
+}
+
+// GetSQL is [Coordinator.GetIn] for database/sql, GORM and sqlx.
+func (c *Coordinator[T]) GetSQL(ctx context.Context, tx SQLTx, id string) (Instance[T], error) {
+	s, err := read[T](ctx, c.engine, sqlSession{tx}, c.name, id)
+	return s, explain("get", err)
+}
+
+// Cancel is [Engine.Cancel] in the caller's transaction. The compensation is logged and counted even if that is rolled back.
 func (c *Coordinator[T]) Cancel(ctx context.Context, tx pgx.Tx, id, note string) error {
-	return explain("cancel", c.engine.intervene(ctx, tx, c.name, id, note, (*progress).cancel))
+	return c.cancel(ctx, pgxSession{tx}, id, note)
+}
+
+// CancelSQL is [Coordinator.Cancel] for database/sql, GORM and sqlx.
+func (c *Coordinator[T]) CancelSQL(ctx context.Context, tx SQLTx, id, note string) error {
+	return c.cancel(ctx, sqlSession{tx}, id, note)
+}
+
+// cancel needs no OnEnd: a running saga has a step to undo, so it does not end here.
+func (c *Coordinator[T]) cancel(ctx context.Context, db session, id, note string) error {
+	if err := checkNote(note); err != nil {
+		return explain("cancel", err)
+	}
+	r, err := c.engine.update(ctx, db, c.name, id, func(r *sagaRow) error { return r.cancel(note) })
+	if err == nil {
+		r.report(ctx, c.engine)
+	}
+	return explain("cancel", err)
 }
 
 func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, r *sagaRow) error {
@@ -82,12 +125,12 @@ func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, r *sagaRow) error {
 		err = c.onEnd(ctx, tx, instanceOf(r, data))
 	}
 	if err != nil {
-		return fmt.Errorf("OnEnd: %w", err)
+		return fmt.Errorf("%w: %w", errOnEnd, err)
 	}
 	return nil
 }
 
-func (c *Coordinator[T]) handle(ctx context.Context, e event.Event) error {
+func (c *Coordinator[T]) handleReply(ctx context.Context, e event.Event) error {
 	r, err := readReply(e)
 	if err == nil {
 		err = c.update(ctx, r.ID, func(row *sagaRow) error { return subscribe.Permanent(c.apply(row, r)) })
@@ -99,11 +142,26 @@ func (c *Coordinator[T]) handle(ctx context.Context, e event.Event) error {
 	if isDeadLetter(err) {
 		err = cmp.Or(c.reportDeadLetter(ctx, cmp.Or(string(e.Key), r.ID), err), err)
 	}
-	return explain("handle "+e.Type, err)
+	return err
+}
+
+func (c *Coordinator[T]) handleNotice(ctx context.Context, e event.Event) error {
+	n, err := readNotice(e)
+	if err != nil {
+		return err
+	}
+	err = c.update(ctx, n.ID, func(row *sagaRow) error {
+		row.receiveNotice(n.At)
+		return nil
+	})
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return err
 }
 
 func (c *Coordinator[T]) update(ctx context.Context, id string, change func(*sagaRow) error) error {
-	return c.engine.transact(ctx, func(tx pgx.Tx) error { return c.engine.update(ctx, tx, c.name, id, change) })
+	return c.engine.commit(ctx, c.name, id, c.end, change)
 }
 
 func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {

@@ -16,7 +16,8 @@ type Definition[T any] struct {
 	// Names of sagas and steps are 1 to 64 of the characters a-z A-Z 0-9 _ -.
 	Name string
 
-	// Steps run one after another; at most 32. A saga keeps the steps that it was started with.
+	// Steps run one after another; at most 32. A saga keeps the names, the order and the pivot that it was started with. It takes To and
+	// Timeout from the present definition, if that has the step.
 	Steps []Step
 
 	// OnEnd runs in the transaction that makes a saga [Completed] or [Compensated]. An error rolls that back. It takes effect once, unless a
@@ -31,11 +32,12 @@ type Step struct {
 	// To is the aggregate type of the commands: for payment, the participant's consumer must read outbox.event.payment.
 	To string
 
-	// Timeout limits the wait for each reply: from a millisecond to a year. After it, the saga is compensated. If it is too late for
-	// that, the command is repeated.
+	// Timeout limits the wait for each reply: from a millisecond to a year. After the first timeout the command is repeated, and after the
+	// second the saga is compensated. A timeout counts only while the coordinator gets its own messages: see the package's documentation.
+	// For a step that returns [NotYet], it is thus half of the time that the other system may take.
 	//
-	// A compensation or a confirm is repeated without a limit, and the wait grows from one Timeout to ten. Choose a Timeout that is longer than
-	// a consumer needs to take over after a crash.
+	// The pivot, later steps, a compensation and a confirm are repeated without a limit, and the wait grows from one Timeout to ten. Choose a
+	// Timeout that is longer than a consumer needs to take over after a crash.
 	Timeout time.Duration
 
 	// Pivot marks the first step that cannot be undone. Once it is sent, only its own rejection turns the saga back. Later steps are

@@ -14,11 +14,22 @@
 // A hold expires even if the coordinator is down. If the coordinator learns of the expiry before it has sent the pivot or a confirm, it
 // compensates the saga. If it learns of the expiry later, the saga becomes stuck.
 //
+// # Timeouts
+//
+// Before the pivot, a timeout writes a notice to the coordinator's own outbox, with the topic and the key of the replies. The timeout counts
+// when the coordinator's consumer gets that notice. So an outage of the coordinator or its walferry, or a backlog of replies, compensates
+// nothing. The first timeout that counts repeats the command, and the second compensates the saga. If Postgres was restarted or replaced
+// between the two, the command is repeated once more. A saga that was open during a failover may have lost the record of later steps. It is
+// not compensated for silence while steps or confirms remain, but becomes stuck until the participant answers.
+//
+// These commands have a deadline: one Timeout for the first, and half of one for the repeat. A participant skips a command that it has not
+// begun by then, so it has no backlog of abandoned steps after an outage. It compares the deadline with the clock of its own database.
+//
 // # Dead letters
 //
-// Set Attempts and DeadLetters in each consumer. Otherwise a Do that always fails blocks its own compensation, which has the same key, and
-// the saga becomes stuck. After a dead letter, the coordinator compensates the step or repeats the command. Replaying the dead letter never
-// runs a step twice, but see [Engine.Resolve].
+// Set Attempts and DeadLetters in each consumer. Otherwise a function that always fails blocks the later commands of its saga, which have the
+// same key. After a dead letter, the coordinator repeats the command or compensates the step. So no replay is needed, and messages that come
+// from one are skipped.
 //
 // # Traces
 //
@@ -33,5 +44,5 @@
 //   - A saga that has not ended has a due time, or is stuck. Each update checks that.
 //   - A due time is a column of the row that it belongs to, and all times come from Postgres.
 //
-// progress.go and receive.go have all decisions of the coordinator, and do no I/O.
+// progress.go, receive.go and timeout.go have all decisions of the coordinator, and do no I/O.
 package saga

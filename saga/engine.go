@@ -40,7 +40,8 @@ type Config struct {
 	// longest saga takes, including the time that it may be stuck. Default: 90 days. Minimum: an hour.
 	KeepBarriers time.Duration
 
-	// Log gets the errors of [Engine.Run]. Default: slog.Default().
+	// Log gets timeouts, compensations, outcomes, skipped messages, and the errors of [Engine.Run]. A line names a saga by its name and its
+	// start time, which [Engine.List] shows, and never has its ID or data. Default: slog.Default().
 	Log *slog.Logger
 }
 
@@ -55,8 +56,9 @@ const minKeep = time.Hour
 type Engine struct {
 	cfg      Config
 	tables   tables.Names
-	sagas    registry[endFunc]    // by name
-	barriers registry[expireFunc] // by saga.step
+	sagas    registry[defined] // by name
+	barriers registry[dueFunc] // by saga.step
+	counts   counter
 }
 
 // NewEngine returns an Engine. It does not connect to anything.

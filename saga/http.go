@@ -24,8 +24,8 @@ const maxRequestBytes = 16 << 10
 //	POST /{saga}/{id}/cancel   {"note": "…"}
 //	POST /{saga}/{id}/resolve  {"note": "…", "outcome": "compensated"}
 //
-// They call [Engine.List], [Engine.Get], [Engine.Retry], [Engine.Cancel] and [Engine.Resolve]. older_than is a duration, such as 1h. To get
-// the next page of a list, pass its member next as the parameter after.
+// They call [Engine.List], [Engine.Get], [Engine.Retry], [Engine.Cancel] and [Engine.Resolve], or with "skip_on_end": true
+// [Engine.ResolveWithoutOnEnd]. older_than is a duration, such as 1h. To get the next page of a list, pass its member next as the parameter after.
 //
 // The status is 400 for a wrong argument, 403 for a POST from another origin, 404 for an unknown saga, and 409 if the state of the saga
 // does not allow the change. Other errors, such as one from OnEnd, have the status 500, and their cause is logged.
@@ -84,8 +84,9 @@ func (a api) get(r *http.Request) (any, error) {
 
 func (a api) change(r *http.Request) (any, error) {
 	var body struct {
-		Note    string `json:"note"`
-		Outcome State  `json:"outcome"`
+		Note      string `json:"note"`
+		Outcome   State  `json:"outcome"`
+		SkipOnEnd bool   `json:"skip_on_end"`
 	}
 	decoder := json.NewDecoder(r.Body)
 	decoder.DisallowUnknownFields()
@@ -100,7 +101,11 @@ func (a api) change(r *http.Request) (any, error) {
 	case "cancel":
 		err = a.engine.Cancel(ctx, name, id, body.Note)
 	case "resolve":
-		err = a.engine.Resolve(ctx, name, id, body.Outcome, body.Note)
+		resolve := a.engine.Resolve
+		if body.SkipOnEnd {
+			resolve = a.engine.ResolveWithoutOnEnd
+		}
+		err = resolve(ctx, name, id, body.Outcome, body.Note)
 	default:
 		err = fmt.Errorf("%w: the path must end with retry, cancel or resolve", ErrInvalid)
 	}

@@ -56,6 +56,7 @@ func TestBadInput(t *testing.T) {
 		"must be a JSON object":  errorOf(c.Start(ctx, nil, "1", nil)),
 		"the limit is 262144":    errorOf(c.Start(ctx, nil, "1", data{"a": strings.Repeat("x", maxDataBytes)})),
 		"the note must be":       c.Cancel(ctx, nil, "1", ""),
+		"NotYet got 0s":          NotYet(0),
 		"exactly one of":         e.Schedule(ctx, nil, Timer{Name: "t", After: 1, Every: 1}),
 		"at least a second":      e.Schedule(ctx, nil, Timer{Name: "t", Every: -time.Hour}),
 		"must have no ID":        e.Schedule(ctx, nil, Timer{Name: "t", After: 1, Event: outbox.Event{ID: outbox.NewID()}}),
@@ -77,7 +78,8 @@ func FuzzMessages(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, commandErr := readCommand(event.Event{Type: "model.0.do", Data: data})
 		r, replyErr := readReply(event.Event{Type: "model.reply", Data: data})
-		for _, err := range []error{commandErr, replyErr} {
+		_, noticeErr := readNotice(event.Event{Type: "model.timeout", Data: data})
+		for _, err := range []error{commandErr, replyErr, noticeErr} {
 			if err != nil && !isDeadLetter(err) {
 				t.Fatalf("got %v, want a permanent error", err)
 			}

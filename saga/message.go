@@ -50,9 +50,10 @@ type subject struct {
 
 type command struct {
 	subject
-	Kind kind            `json:"kind"`
-	Ran  bool            `json:"ran,omitempty"` // the coordinator knows that the action has run
-	Data json.RawMessage `json:"data"`
+	Kind     kind            `json:"kind"`
+	Deadline time.Time       `json:"deadline,omitzero"` // after it, a participant does not begin the action
+	Ran      bool            `json:"ran,omitempty"`     // the coordinator knows that the action has run
+	Data     json.RawMessage `json:"data"`
 }
 
 type reply struct {
@@ -62,9 +63,17 @@ type reply struct {
 	Changes json.RawMessage `json:"changes,omitempty"`
 }
 
+// notice is what a coordinator sends to itself after a timeout: see [progress.timeOut].
+type notice struct {
+	subject
+	At time.Time `json:"at"`
+}
+
 func (s subject) commandType() string { return s.Saga + "." + s.Step + "." + string(s.Action) }
 
 func replyType(saga string) string { return saga + ".reply" }
+
+func noticeType(saga string) string { return saga + ".timeout" }
 
 func (s subject) check() error {
 	if s.Version != messageVersion {
@@ -115,6 +124,30 @@ func readReply(e event.Event) (r reply, err error) {
 	return r, subscribe.Permanent(err)
 }
 
+// readNotice returns a timeout notice. Its errors are permanent.
+func readNotice(e event.Event) (n notice, err error) {
+	err = e.JSON(&n)
+	if err == nil {
+		err = n.check()
+	}
+	if err == nil && n.At.IsZero() {
+		err = errors.New("the timeout notice lacks the member at")
+	}
+	return n, subscribe.Permanent(err)
+}
+
+// route adds a handler to the engine's router. It skips replays: the coordinator repeats each command that it still needs, so a replayed
+// one could only take effect in a saga that a person has resolved.
+func (e *Engine) route(saga, eventType string, handle subscribe.EventHandler) {
+	e.cfg.Router.On(eventType, func(ctx context.Context, ev event.Event) error {
+		if subscribe.Replayed(ctx, ev) {
+			e.report(ctx, saga, time.Time{}, news{event: replaySkipped, detail: eventType})
+			return nil
+		}
+		return explain("handle "+eventType, handle(ctx, ev))
+	}, subscribe.AnyVersion)
+}
+
 // isDeadLetter reports whether a consumer gives up a message after this error.
 func isDeadLetter(err error) bool { return subscribe.IsPermanent(err) && !subscribe.IsUnavailable(err) }
 
@@ -125,6 +158,11 @@ func (e *Engine) queueCommand(ctx context.Context, batch *pgx.Batch, to string, 
 // queueReply addresses a reply by the saga's name, so that a command that cannot be read can still be answered.
 func (e *Engine) queueReply(ctx context.Context, batch *pgx.Batch, r reply) error {
 	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: r.Saga, AggregateID: r.ID, Type: replyType(r.Saga)}, r)
+}
+
+// queueNotice gives a notice the topic and the key of the replies, so that it does not overtake them.
+func (e *Engine) queueNotice(ctx context.Context, batch *pgx.Batch, n notice) error {
+	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: n.Saga, AggregateID: n.ID, Type: noticeType(n.Saga)}, n)
 }
 
 func (e *Engine) queueJSON(ctx context.Context, batch *pgx.Batch, ev outbox.Event, payload any) (err error) {

@@ -3,6 +3,8 @@ package saga
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -14,22 +16,26 @@ func (e *Engine) Get(ctx context.Context, name, id string) (Instance[json.RawMes
 
 func get[T any](ctx context.Context, e *Engine, name, id string) (s Instance[T], err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
-		r, err := e.load(ctx, tx, name, id, "")
-		if err != nil {
-			return err
-		}
-		data, err := decode[T](r.data)
-		s = instanceOf(r, data)
+		s, err = read[T](ctx, e, pgxSession{tx}, name, id)
 		return err
 	})
 	return s, explain("get", err)
 }
 
-// Retry sends the present command again, and restarts its time limit. A stuck saga stays stuck until the reply arrives.
+func read[T any](ctx context.Context, e *Engine, db session, name, id string) (Instance[T], error) {
+	r, err := e.load(ctx, db, name, id, "")
+	if err != nil {
+		return Instance[T]{}, err
+	}
+	data, err := decode[T](r.data)
+	return instanceOf(r, data), err
+}
+
+// Retry sends the present command again, to the address in the present definition, and restarts its time limit. A stuck saga stays stuck until the reply arrives.
 //
 // Like Cancel and Resolve, it needs a note of at most 1000 bytes for the history, and returns [ErrState] if the saga does not allow it.
 func (e *Engine) Retry(ctx context.Context, name, id, note string) error {
-	return explain("retry", e.transact(ctx, func(tx pgx.Tx) error { return e.intervene(ctx, tx, name, id, note, (*progress).retry) }))
+	return explain("retry", e.intervene(ctx, name, id, note, nil, (*progress).retry))
 }
 
 // Cancel begins the compensation. That is possible until the pivot or the first confirm is sent. Without a pivot it is possible again when a
@@ -37,22 +43,35 @@ func (e *Engine) Retry(ctx context.Context, name, id, note string) error {
 //
 // A saga can also be cancelled if its pivot is itself a hold that has expired.
 func (e *Engine) Cancel(ctx context.Context, name, id, note string) error {
-	return explain("cancel", e.transact(ctx, func(tx pgx.Tx) error { return e.intervene(ctx, tx, name, id, note, (*progress).cancel) }))
+	return explain("cancel", e.intervene(ctx, name, id, note, nil, (*progress).cancel))
 }
 
 // Resolve ends a stuck saga as [Completed] or [Compensated], and calls OnEnd. It sends nothing: correct the participants' data first.
 // If a command that was on its way takes effect afterwards, the saga becomes stuck again.
 //
-// Do not replay the dead letters of a resolved saga, because a command that has not run yet would take effect. An open hold still expires.
-// OnEnd is not called if the saga has ended with the same outcome before.
+// An open hold still expires, and a step that waits after [NotYet] still runs when its answer arrives. OnEnd is not called if the saga has
+// ended with the same outcome before. If the engine does not define the saga, Resolve is [Engine.ResolveWithoutOnEnd].
 func (e *Engine) Resolve(ctx context.Context, name, id string, outcome State, note string) error {
-	resolve := func(p *progress, note string) error { return p.resolve(outcome, note) }
-	return explain("resolve", e.transact(ctx, func(tx pgx.Tx) error { return e.intervene(ctx, tx, name, id, note, resolve) }))
+	return e.resolve(ctx, name, id, outcome, note, e.sagas.get(name).onEnd)
 }
 
-func (e *Engine) intervene(ctx context.Context, tx pgx.Tx, name, id, note string, change func(p *progress, note string) error) error {
-	if err := checkText("the note", note, maxNoteBytes); err != nil {
+// ResolveWithoutOnEnd is [Engine.Resolve] for a saga whose OnEnd cannot succeed, for example because its data no longer fits the type of the
+// definition. Do the work of OnEnd by hand. The history and the log say that it was skipped.
+func (e *Engine) ResolveWithoutOnEnd(ctx context.Context, name, id string, outcome State, note string) error {
+	return e.resolve(ctx, name, id, outcome, note, nil)
+}
+
+func (e *Engine) resolve(ctx context.Context, name, id string, outcome State, note string, onEnd endFunc) error {
+	err := e.intervene(ctx, name, id, note, onEnd, func(p *progress, note string) error { return p.resolve(outcome, note) })
+	if errors.Is(err, errOnEnd) {
+		err = fmt.Errorf("%w; to end the saga without OnEnd, use Engine.ResolveWithoutOnEnd, or skip_on_end over HTTP", err)
+	}
+	return explain("resolve", err)
+}
+
+func (e *Engine) intervene(ctx context.Context, name, id, note string, onEnd endFunc, change func(p *progress, note string) error) error {
+	if err := checkNote(note); err != nil {
 		return err
 	}
-	return e.update(ctx, tx, name, id, func(r *sagaRow) error { return change(&r.progress, note) })
+	return e.commit(ctx, name, id, onEnd, func(r *sagaRow) error { return change(&r.progress, note) })
 }

@@ -10,22 +10,21 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/saga/internal/patch"
 )
 
 // Participant is a service's part in one step. T needs only those members of the saga's data that the step uses.
 //
 // Each function takes effect at most once for a saga, but may be called again after a rollback. So it must change nothing outside of tx: to
-// call another system, write an event. After an error the consumer tries again, unless the error is subscribe.Permanent.
+// call another system, see [NotYet]. After an error the consumer tries again, unless the error is subscribe.Permanent.
 //
 // The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved, except inside an array that Do
 // changes. A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
 type Participant[T any] struct {
 	Saga, Step string
 
-	// Do is the action. It refuses with [Reject]. Its changes to the data reach later steps and OnEnd. The other functions get the data as Do
-	// has left it, even if its reply was lost.
+	// Do is the action. It refuses with [Reject], and waits with [NotYet]. Its changes to the data reach later steps and OnEnd. The other
+	// functions get the data as Do has left it, even if its reply was lost.
 	Do func(ctx context.Context, tx pgx.Tx, data *T) error
 
 	// Undo reverses Do, and is called only if that has taken effect. The pivot and later steps need none.
@@ -59,7 +58,21 @@ func (rejectedError) Error() string { return "the step is rejected" }
 // The first 1000 bytes of the reason go into its history.
 func Reject(reason string) error { return rejectedError{clip(reason)} }
 
+type idKey struct{}
+
+// ID returns the ID of the saga in the context of a [Participant]'s function, and "" in any other. It is the same in all steps and all
+// attempts, so another system can use it to recognize a repeated request.
+func ID(ctx context.Context) string {
+	id, _ := ctx.Value(idKey{}).(string)
+	return id
+}
+
+func withID(ctx context.Context, id string) context.Context {
+	return context.WithValue(ctx, idKey{}, id)
+}
+
 // Serve is [NewBarrier], and also adds the handlers of the step's commands to the engine's router. Call it before the consumer runs.
+// Of the barrier's methods, a served step normally needs only [Barrier.Wake].
 func Serve[T any](e *Engine, p Participant[T]) (*Barrier[T], error) {
 	if e.cfg.Router == nil {
 		return nil, errNoRouter
@@ -69,9 +82,9 @@ func Serve[T any](e *Engine, p Participant[T]) (*Barrier[T], error) {
 		return nil, err
 	}
 	for _, a := range []action{do, confirm, undo} {
-		handle := func(ctx context.Context, ev event.Event) error { return b.handle(ctx, a, ev) }
-		e.cfg.Router.On(b.subject("", a).commandType(), handle, subscribe.AnyVersion)
+		e.route(p.Saga, b.subject("", a).commandType(), func(ctx context.Context, ev event.Event) error { return b.handle(ctx, a, ev) })
 	}
+	e.counts.add(p.Saga)
 	return b, nil
 }
 
@@ -82,28 +95,40 @@ func (b *Barrier[T]) handle(ctx context.Context, a action, e event.Event) error 
 	} else {
 		c.subject = b.subject(cmp.Or(string(e.Key), c.ID), a)
 	}
+	if errors.Is(err, errPastDeadline) { // it needs no reply, because a repeat or an undo follows
+		b.engine.report(ctx, c.Saga, c.Started, news{event: deadlinePassed, step: c.Step})
+		return nil
+	}
 	if isDeadLetter(err) {
 		err = cmp.Or(b.reportDeadLetter(ctx, c.subject, err), err)
 	}
-	return explain("handle "+e.Type, err)
+	return err
 }
 
-// answer runs a command, and replies with the state of its barrier.
+// answer runs a command, and replies.
 func (b *Barrier[T]) answer(ctx context.Context, tx pgx.Tx, c command) error {
 	return batched(ctx, tx, func(batch *pgx.Batch) error {
 		row, err := b.pass(ctx, tx, batch, c)
 		if err != nil {
 			return err
 		}
-		r := reply{subject: c.subject, Result: row.state, Reason: row.reason}
-		if c.Action == do && (row.state == Done || row.state == Held) {
-			r.Changes, err = patch.Diff(c.Data, row.data)
-			if err != nil {
-				return err
-			}
-		}
-		return b.engine.queueReply(ctx, batch, r)
+		return b.queueState(ctx, batch, c, &row)
 	})
+}
+
+// queueState replies to a command with the state of its barrier. A Do that waits has nothing to say yet.
+func (b *Barrier[T]) queueState(ctx context.Context, batch *pgx.Batch, c command, row *barrierRow) (err error) {
+	if row.state == Pending {
+		return nil
+	}
+	r := reply{subject: c.subject, Result: row.state, Reason: row.reason}
+	if c.Action == do && (row.state == Done || row.state == Held) {
+		r.Changes, err = patch.Diff(c.Data, row.data)
+		if err != nil {
+			return err
+		}
+	}
+	return b.engine.queueReply(ctx, batch, r)
 }
 
 // reportDeadLetter tells the coordinator that a command is given up.

@@ -1,18 +1,12 @@
 package saga
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 )
 
-const (
-	stuckAfter    = 3  // so many timeouts in a row make a saga stuck
-	maxWaitFactor = 10 // the wait for a reply grows to this multiple of the step's timeout
-)
-
-// progress is the state machine of one saga. It has its own copy of the steps, so a deployment does not change a running saga.
+// progress is the state machine of one saga. It has its own copy of the steps, so a deployment does not change their order or kinds.
 // The exported fields are stored.
 type progress struct {
 	Phase    State             `json:"phase"` // never Stuck: a saga in any phase can have a Problem
@@ -24,8 +18,15 @@ type progress struct {
 	Headers  map[string]string `json:"headers,omitempty"` // those of the start, such as the trace
 	History  []Entry           `json:"history"`
 
+	// See timeout.go for these. Release 5ef01bc9 drops them when it writes the row.
+	Notice     time.Time `json:"notice,omitzero"`       // when the present command timed out, until the notice of that has come back
+	Repeated   bool      `json:"repeated,omitempty"`    // the present command was sent again after a notice
+	Server     time.Time `json:"server,omitzero"`       // the start time of the Postgres server that wrote the row
+	FailedOver bool      `json:"failed_over,omitempty"` // a standby has taken over since the start, and may lack later steps
+
 	now      time.Time
-	outgoing *step // its command must be committed with this state
+	outgoing *step  // its command, or its timeout notice, must be committed with this state
+	news     []news // to log and count after the commit
 }
 
 type step struct {
@@ -90,12 +91,24 @@ func (p *progress) current() *step {
 	return p.first(Doing, Confirming)
 }
 
+// follow takes the address and the timeout of each step that the present definition still has.
+func (p *progress) follow(defined []step) {
+	for i := range p.Steps {
+		s := &p.Steps[i]
+		same := slices.IndexFunc(defined, func(d step) bool { return d.Name == s.Name })
+		if same >= 0 {
+			s.To = defined[same].To
+			s.Timeout = defined[same].Timeout
+		}
+	}
+}
+
 // advance sends the next command, or ends the saga. It does nothing while a reply is missing.
 func (p *progress) advance() {
 	if p.current() != nil {
 		return
 	}
-	p.Timeouts = 0
+	p.forgetTimeouts()
 	switch s := p.obstacle(); {
 	case s != nil && s.is(Expired):
 		p.stick(s.Name, "the hold has expired before it was confirmed")
@@ -120,6 +133,7 @@ func (p *progress) forward() {
 		p.send(next, Doing)
 	default:
 		p.end(Completed)
+		p.announce(news{event: sagaCompleted})
 	}
 }
 
@@ -132,20 +146,21 @@ func (p *progress) backward() {
 		}
 	}
 	p.end(Compensated)
+	p.announce(news{event: sagaCompensated})
 }
 
 func (p *progress) send(s *step, status Status) {
-	s.Status, p.outgoing = status, s
+	s.Status = status
+	p.outgoing = s
+	p.Notice = time.Time{}
 	p.record(s.Name, "sent "+string(s.awaits()), "")
 }
 
-// wait returns the time limit of the outgoing command.
-func (p *progress) wait() time.Duration {
-	return p.outgoing.Timeout * time.Duration(min(p.Timeouts+1, maxWaitFactor))
-}
-
-func (p *progress) compensate(reason string) {
-	p.Phase, p.Reason = Compensating, reason
+// compensate turns the saga back. The cause is one word for the log, and the reason may have text of a participant or a person.
+func (p *progress) compensate(step, cause, reason string) {
+	p.Phase = Compensating
+	p.Reason = reason
+	p.announce(news{event: compensationBegan, step: step, detail: cause})
 	p.advance()
 }
 
@@ -156,28 +171,13 @@ func (p *progress) end(outcome State) {
 
 func (p *progress) stick(step, problem string) {
 	p.record(step, string(Stuck), problem)
+	if p.Problem == "" {
+		p.announce(news{event: sagaStuck, step: step})
+	}
 	if step != "" {
 		problem = step + ": " + problem
 	}
 	p.Problem = problem
-}
-
-// timeOut turns the saga back if it still can. Otherwise it repeats the command, without a limit.
-func (p *progress) timeOut() {
-	s := p.current()
-	if s == nil {
-		return
-	}
-	p.record(s.Name, "timed out", "")
-	if p.Phase == Running && !p.Decided {
-		p.compensate(cmp.Or(p.Problem, s.Name+" timed out"))
-		return
-	}
-	p.Timeouts++
-	if p.Timeouts >= stuckAfter && p.Problem == "" {
-		p.stick(s.Name, fmt.Sprintf("no reply to %s from %s has arrived, or its handler or OnEnd fails", s.awaits(), s.To))
-	}
-	p.send(s, s.Status)
 }
 
 func (p *progress) retry(note string) error {
@@ -186,7 +186,7 @@ func (p *progress) retry(note string) error {
 		return fmt.Errorf("%w: the saga is %s, and has no command to repeat", ErrState, p.state())
 	}
 	p.recordNote("retried", note)
-	p.Timeouts = 0
+	p.forgetTimeouts()
 	p.send(s, s.Status)
 	return nil
 }
@@ -205,7 +205,7 @@ func (p *progress) cancel(note string) error {
 	}
 	p.recordNote("cancelled", note)
 	p.Problem = ""
-	p.compensate("cancelled: " + note)
+	p.compensate("", "cancelled", "cancelled: "+note)
 	return nil
 }
 
@@ -218,8 +218,11 @@ func (p *progress) resolve(outcome State, note string) error {
 	}
 	p.recordNote("resolved", note)
 	p.end(outcome)
+	p.announce(news{event: sagaResolved, detail: string(outcome)})
 	return nil
 }
+
+func (p *progress) announce(n news) { p.news = append(p.news, n) }
 
 // record adds to the history what the saga has done or seen.
 func (p *progress) record(step, event, reason string) {

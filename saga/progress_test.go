@@ -33,22 +33,23 @@ func newWorld(t *testing.T, shape string) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := world{progress{Phase: Running, Steps: steps}, shape, slices.Repeat([]Status{Pending}, len(shape)), map[modelMessage]bool{}}
+	w := world{progress{Phase: Running, Steps: steps, now: time.Unix(2, 0)}, shape, slices.Repeat([]Status{Pending}, len(shape)), map[modelMessage]bool{}}
 	return w.after((*world).advance)
 }
 
 func (w world) after(change func(*world)) *world {
 	w.Steps, w.barriers, w.sent = slices.Clone(w.Steps), slices.Clone(w.barriers), maps.Clone(w.sent)
 	w.History, w.outgoing = slices.Clone(w.History), nil
+	w.news = nil
 	change(&w)
-	if s := w.outgoing; s != nil {
+	if s := w.outgoing; s != nil && w.Notice.IsZero() {
 		w.sent[modelMessage{step: slices.Index(w.Steps, *s), action: s.awaits()}] = true
 	}
 	return &w
 }
 
 func (w *world) String() string {
-	return fmt.Sprint(w.Phase, w.state(), w.Decided, min(w.Timeouts, stuckAfter), w.Steps, w.barriers, w.sent)
+	return fmt.Sprint(w.Phase, w.state(), w.Decided, min(w.Timeouts, stuckAfter), w.Notice.IsZero(), w.Repeated, w.Steps, w.barriers, w.sent)
 }
 
 func (w *world) deliver(m modelMessage, reject bool) {
@@ -77,6 +78,7 @@ func (w *world) report(step int) { w.sent[modelMessage{step, do, w.barriers[step
 
 func (w *world) successors() []*world {
 	next := []*world{w.after((*world).timeOut), w.after(func(w *world) { _ = w.cancel("note") }), w.after(func(w *world) { _ = w.retry("note") })}
+	next = append(next, w.after(func(w *world) { w.receiveNotice(w.now) }))
 	for m := range w.sent {
 		next = append(next, w.after(func(w *world) { w.deliver(m, false) }))
 		if m.action == do && m.result == "" {
@@ -132,6 +134,8 @@ func (w *world) violation() string {
 		return "a false alarm"
 	case !w.ended() && w.current() == nil && (w.state() != Stuck || w.first(Expired) == nil):
 		return "waits for nothing"
+	case !w.ended() && w.after(func(w *world) { _ = w.cancel("note") }).ended():
+		return "a cancellation would need OnEnd"
 	case w.Timeouts >= stuckAfter && w.state() != Stuck:
 		return "repeats its command unnoticed"
 	case w.state() == Stuck && w.missesChangeAfterResolve():
@@ -163,11 +167,11 @@ func TestEveryReachableState(t *testing.T) {
 }
 
 func TestHistoryAndWaitAreBounded(t *testing.T) {
-	w := newWorld(t, "s")
+	w := newWorld(t, "S")
 	for range 1000 {
 		w.timeOut()
 	}
-	if len(w.History) != 4 || w.History[1].Repeats != 999 || w.wait() != maxWaitFactor*time.Second {
-		t.Errorf("got %+v and a wait of %v, want 4 entries, 999 repeats and 10s", w.History, w.wait())
+	if len(w.History) != 3 || w.History[1].Repeats != 999 || w.wait() != maxWaitFactor*time.Second {
+		t.Errorf("got %+v and a wait of %v, want 3 entries, 999 repeats and 10s", w.History, w.wait())
 	}
 }

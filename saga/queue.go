@@ -17,7 +17,7 @@ const (
 	fireTimeout = 30 * time.Second // of one transaction
 )
 
-// dueRow is a timer, a saga or a hold whose time has come.
+// dueRow is a timer, a saga, a hold or a waiting step whose time has come.
 type dueRow interface {
 	fields() []any
 	// fire must move or remove the due time. The row is locked.
@@ -41,8 +41,8 @@ func (e *Engine) queues() []queue {
 		{engine: e, table: e.tables.Instances, columns: sagaColumns, newRow: func() dueRow { return new(sagaRow) }, size: fireBatch},
 		{
 			engine: e, table: e.tables.Barriers, columns: barrierColumns, newRow: func() dueRow { return new(barrierRow) },
-			size:      1, // Release locks rows of the service, and several in one transaction could deadlock with handlers
-			condition: "AND state = 'held' AND saga || '.' || step = ANY ($1)", names: e.barriers.names,
+			size:      1, // Release and Do lock rows of the service, and several in one transaction could deadlock with handlers
+			condition: "AND state IN ('held', 'pending') AND saga || '.' || step = ANY ($1)", names: e.barriers.names,
 		},
 	}
 }
@@ -80,13 +80,13 @@ func (q queue) drain(ctx context.Context) (first error) {
 func (q queue) fire(ctx context.Context, size int) (taken []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fireTimeout)
 	defer cancel()
-	defer func() { // as in a handler, a panic in Release is an error of its row
+	defer func() { // as in a handler, a panic in Release or Do is an error of its row
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
 		}
 	}()
+	var due []dueRow
 	err = q.engine.transact(ctx, func(tx pgx.Tx) (err error) {
-		var due []dueRow
 		due, taken, err = q.lock(ctx, tx, size)
 		if err != nil {
 			return err
@@ -100,7 +100,15 @@ func (q queue) fire(ctx context.Context, size int) (taken []string, err error) {
 			return nil
 		})
 	})
-	return taken, err
+	if err != nil {
+		return taken, err
+	}
+	for _, row := range due {
+		if saga, ok := row.(*sagaRow); ok {
+			saga.report(ctx, q.engine)
+		}
+	}
+	return taken, nil
 }
 
 func (q queue) lock(ctx context.Context, tx pgx.Tx, size int) (due []dueRow, ctids []string, err error) {

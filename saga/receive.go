@@ -85,7 +85,7 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	case p.ended(): // even a result that fits the outcome: the person who resolved the saga may have done the same by hand
 		p.stick(s.Name, fmt.Sprintf("reported %s after the saga had ended as %s", r.Result, p.Phase))
 	case p.Phase == Running && (s.is(Rejected) || s.is(Expired) && !p.Decided):
-		p.compensate(s.Name + " " + outcome)
+		p.compensate(s.Name, string(r.Result), s.Name+" "+outcome)
 	default:
 		p.advance()
 	}

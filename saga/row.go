@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,20 +20,27 @@ type sagaRow struct {
 	data, stored  []byte // stored is progress as JSON
 	edited        bool   // a reply has changed the data
 	started       time.Time
+	serverStart   time.Time // of the Postgres server that was asked
 	due, finished pgtype.Timestamptz
 }
 
 // endFunc is the OnEnd of a definition, for any type of data.
 type endFunc func(context.Context, pgx.Tx, *sagaRow) error
 
+// defined is what an engine keeps of a [Definition].
+type defined struct {
+	steps []step
+	onEnd endFunc
+}
+
 // sagaColumns are read into fields. A list leaves out the data.
 const (
-	summaryColumns = "saga, id, version, progress, started_at, due_at, finished_at, clock_timestamp()"
+	summaryColumns = "saga, id, version, progress, started_at, due_at, finished_at, clock_timestamp(), pg_postmaster_start_time()"
 	sagaColumns    = summaryColumns + ", data"
 )
 
 func (r *sagaRow) fields() []any {
-	return []any{&r.saga, &r.id, &r.version, &r.stored, &r.started, &r.due, &r.finished, &r.now, &r.data}
+	return []any{&r.saga, &r.id, &r.version, &r.stored, &r.started, &r.due, &r.finished, &r.now, &r.serverStart, &r.data}
 }
 
 // parse completes a row whose fields were scanned.
@@ -42,21 +48,23 @@ func (r *sagaRow) parse() error {
 	if err := checkVersion(r.version); err != nil {
 		return err
 	}
-	r.now, r.started = r.now.UTC(), r.started.UTC()
+	r.now = r.now.UTC()
+	r.started = r.started.UTC()
 	err := json.Unmarshal(r.stored, &r.progress)
 	if len(r.History) > 0 { // insert stores the first entry before it learns the time
 		r.History[0].At = r.started
 	}
+	r.moveTo(r.serverStart.UTC())
 	return err
 }
 
 // load reads a saga. locking is a clause of SELECT, or "".
-func (e *Engine) load(ctx context.Context, tx pgx.Tx, name, id, locking string) (*sagaRow, error) {
+func (e *Engine) load(ctx context.Context, db session, name, id, locking string) (*sagaRow, error) {
 	if err := errors.Join(checkName("the saga", name), checkID(id)); err != nil {
 		return nil, err
 	}
 	r := new(sagaRow)
-	err := tx.QueryRow(ctx, `SELECT `+sagaColumns+` FROM `+e.tables.Instances+` WHERE saga = $1 AND id = $2 `+locking, name, id).Scan(r.fields()...)
+	err := db.scan(ctx, r.fields(), `SELECT `+sagaColumns+` FROM `+e.tables.Instances+` WHERE saga = $1 AND id = $2 `+locking, name, id)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, ErrNotFound
 	}
@@ -66,47 +74,74 @@ func (e *Engine) load(ctx context.Context, tx pgx.Tx, name, id, locking string) 
 	return r, r.parse()
 }
 
-// update locks a saga, changes it, and stores it with all that follows: its next command, or the call of OnEnd.
-func (e *Engine) update(ctx context.Context, tx pgx.Tx, name, id string, change func(*sagaRow) error) error {
-	r, err := e.load(ctx, tx, name, id, "FOR UPDATE")
+// update locks a saga, changes it, and stores it with its next message.
+func (e *Engine) update(ctx context.Context, db session, name, id string, change func(*sagaRow) error) (*sagaRow, error) {
+	r, err := e.load(ctx, db, name, id, "FOR UPDATE")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	onEnd := e.sagas.get(name)
-	if onEnd == nil {
-		return fmt.Errorf("%w: this engine does not define %s, so it could not call its OnEnd", ErrState, name)
-	}
-	before := r.Phase
+	r.follow(e.sagas.get(name).steps)
 	if err := change(r); err != nil {
-		return err
+		return nil, err
 	}
-	err = batched(ctx, tx, func(batch *pgx.Batch) error { return r.queueUpdate(ctx, e, batch) })
-	if err != nil || !r.ended() || r.Phase == before {
-		return err
+	var batch pgx.Batch
+	if err := r.queueUpdate(ctx, e, &batch); err != nil {
+		return nil, err
 	}
-	return onEnd(outbox.WithHeaders(ctx, r.Headers), tx, r)
+	return r, db.send(ctx, &batch)
 }
+
+// commit is update in a transaction of its own. If the change gives the saga a new outcome, it calls onEnd, or notes that there is none.
+func (e *Engine) commit(ctx context.Context, name, id string, onEnd endFunc, change func(*sagaRow) error) error {
+	var r *sagaRow
+	err := e.transact(ctx, func(tx pgx.Tx) (err error) {
+		var newOutcome bool
+		r, err = e.update(ctx, pgxSession{tx}, name, id, func(r *sagaRow) error {
+			before := r.Phase
+			err := change(r)
+			newOutcome = r.ended() && r.Phase != before
+			if newOutcome && onEnd == nil {
+				r.record("", "OnEnd skipped", "")
+				r.announce(news{event: onEndSkipped})
+			}
+			return err
+		})
+		if err != nil || !newOutcome || onEnd == nil {
+			return err
+		}
+		return onEnd(outbox.WithHeaders(ctx, r.Headers), tx, r)
+	})
+	if err == nil {
+		r.report(ctx, e)
+	}
+	return err
+}
+
+func (r *sagaRow) report(ctx context.Context, e *Engine) { e.report(ctx, r.saga, r.started, r.news...) }
 
 // fire handles a time limit. That never ends a saga, so it needs no definition.
 func (r *sagaRow) fire(ctx context.Context, e *Engine, _ pgx.Tx, batch *pgx.Batch) error {
 	if err := r.parse(); err != nil {
 		return err
 	}
+	r.follow(e.sagas.get(r.saga).steps)
 	r.timeOut()
 	return r.queueUpdate(ctx, e, batch)
 }
 
 // insert stores a new saga with its first command, unless its ID exists.
-func (r *sagaRow) insert(ctx context.Context, e *Engine, tx pgx.Tx) (bool, error) {
+func (r *sagaRow) insert(ctx context.Context, e *Engine, db session) (bool, error) {
 	stored, err := json.Marshal(&r.progress)
 	if err != nil {
 		return false, err
 	}
-	// The start is in milliseconds, which the time type of any language can repeat in a reply.
-	err = tx.QueryRow(ctx, `INSERT INTO `+e.tables.Instances+` (saga, id, state, data, progress, started_at, due_at)
-		VALUES ($1, $2, $3, $4, $5, date_trunc('milliseconds', statement_timestamp()), date_trunc('milliseconds', statement_timestamp()) + $6::interval)
+	// The start is in milliseconds, which the time type of any language can repeat in a reply. The member server of the progress is added
+	// by Postgres, which saves a round trip.
+	err = db.scan(ctx, []any{&r.started}, `INSERT INTO `+e.tables.Instances+` (saga, id, state, data, progress, started_at, due_at)
+		VALUES ($1, $2, $3, $4, ('{"server":' || to_json(pg_postmaster_start_time())::text || ',' || substr($5::text, 2))::json,
+			date_trunc('milliseconds', statement_timestamp()), date_trunc('milliseconds', statement_timestamp()) + $6::interval)
 		ON CONFLICT (saga, id) DO NOTHING RETURNING started_at`,
-		r.saga, r.id, string(r.state()), string(r.data), string(stored), interval(r.wait())).Scan(&r.started)
+		r.saga, r.id, string(r.state()), string(r.data), string(stored), interval(r.wait()))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return false, nil
 	}
@@ -114,12 +149,13 @@ func (r *sagaRow) insert(ctx context.Context, e *Engine, tx pgx.Tx) (bool, error
 		return false, err
 	}
 	r.started = r.started.UTC()
+	r.now = r.started
 	var batch pgx.Batch
 	rejected := r.queueOutgoing(ctx, e, &batch)
 	if rejected != nil { // the transaction could still commit, and must not leave a saga without its command
 		batch.Queue(`DELETE FROM `+e.tables.Instances+` WHERE saga = $1 AND id = $2`, r.saga, r.id)
 	}
-	err = errors.Join(rejected, tx.SendBatch(ctx, &batch).Close())
+	err = errors.Join(rejected, db.send(ctx, &batch))
 	return err == nil, err
 }
 
@@ -161,7 +197,11 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 		return nil
 	}
 	about := subject{Version: messageVersion, Saga: r.saga, ID: r.id, Started: r.started, Step: s.Name, Action: s.awaits()}
-	return e.queueCommand(outbox.WithHeaders(ctx, r.Headers), batch, s.To, command{subject: about, Kind: s.Kind, Ran: s.Ran, Data: r.data})
+	ctx = outbox.WithHeaders(ctx, r.Headers)
+	if !r.Notice.IsZero() {
+		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice})
+	}
+	return e.queueCommand(ctx, batch, s.To, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})
 }
 
 func instanceOf[T any](r *sagaRow, data T) Instance[T] {

@@ -13,8 +13,8 @@ const (
 	logInterval      = 30 * time.Second
 )
 
-// Run fires timers, applies the time limits of sagas, releases expired holds, and calls [Engine.Maintain]. It logs errors and tries again,
-// and returns when ctx ends. Run it in each instance of the service.
+// Run fires timers, applies the time limits of sagas, releases expired holds, resumes waiting steps, and calls [Engine.Maintain]. It logs
+// errors and tries again, and returns when ctx ends. Run it in each instance of the service.
 //
 // Each instance looks for due work five times a second.
 func (e *Engine) Run(ctx context.Context) {
@@ -29,7 +29,8 @@ func (e *Engine) Run(ctx context.Context) {
 	running.Wait()
 }
 
-// Tick handles the timers, time limits and holds that are due now. It is for tests, and for services that have a scheduler instead of [Engine.Run].
+// Tick handles the timers, time limits, holds and waiting steps that are due now. It is for tests, and for services that have a scheduler
+// instead of [Engine.Run].
 func (e *Engine) Tick(ctx context.Context) (err error) {
 	for _, q := range e.queues() {
 		err = errors.Join(err, q.drain(ctx))

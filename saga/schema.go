@@ -8,10 +8,17 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/walferry/walferry/saga/internal/tables"
 )
 
-// Schema returns the statements that create the tables, for a migration. The service needs the rights SELECT, INSERT, UPDATE and DELETE.
-func (e *Engine) Schema() string {
+// Schema is [Schema] for the engine's [Config.Schema].
+func (e *Engine) Schema() string { return Schema(e.cfg.Schema) }
+
+// Schema returns the statements that create the tables in a schema, for a migration. "" is public. The service needs the rights SELECT,
+// INSERT, UPDATE and DELETE.
+func Schema(schema string) string {
+	names := tables.In(schema)
 	return fmt.Sprintf(`CREATE TABLE IF NOT EXISTS %[1]s (
   saga text COLLATE "C" NOT NULL,
   id text COLLATE "C" NOT NULL,
@@ -61,7 +68,7 @@ CREATE TABLE IF NOT EXISTS %[4]s (
 );
 CREATE INDEX IF NOT EXISTS saga_timers_due ON %[4]s (due_at);
 CREATE INDEX IF NOT EXISTS saga_timers_failing ON %[4]s (failures) WHERE failures > 0`,
-		e.tables.Instances, e.tables.Barriers, e.tables.Horizons, e.tables.Timers)
+		names.Instances, names.Barriers, names.Horizons, names.Timers)
 }
 
 // checkVersion keeps this code from changing a row that a later release has written in another format.

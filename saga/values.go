@@ -51,6 +51,8 @@ func checkText(field, text string, maxBytes int) error {
 
 func checkID(id string) error { return checkText("the ID", id, maxIDBytes) }
 
+func checkNote(note string) error { return checkText("the note", note, maxNoteBytes) }
+
 // clip makes a reason fit to be stored.
 func clip(reason string) string {
 	reason = reason[:min(len(reason), maxNoteBytes)]

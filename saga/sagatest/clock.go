@@ -8,11 +8,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Advance lets time pass for timers, time limits and holds, and handles those that are due then. It delivers nothing.
+// Advance lets time pass for timers, time limits, deadlines, holds and waiting steps, and handles those that are due then. It delivers nothing.
 //
 // The clock is that of Postgres, so Advance moves the due times instead. The ages of sagas stay as they are.
 func (n *Network) Advance(d time.Duration) {
 	n.t.Helper()
+	n.collect()
+	n.advanced += d
 	moved := map[string]bool{} // services may share their tables
 	for _, s := range n.services {
 		n.transact(s, func(ctx context.Context, tx pgx.Tx) error {
@@ -56,4 +58,15 @@ func (n *Network) waiting() (limits []time.Duration, allStuck bool) {
 		})
 	}
 	return limits, allStuck
+}
+
+// hasWokenStep reports whether a step that has returned saga.NotYet is due.
+func (n *Network) hasWokenStep() (woken bool) {
+	n.t.Helper()
+	for _, s := range n.services {
+		n.transact(s, func(ctx context.Context, tx pgx.Tx) error {
+			return tx.QueryRow(ctx, `SELECT $1 OR EXISTS (SELECT FROM `+s.tables.Barriers+` WHERE due_at <= now() AND state = 'pending')`, woken).Scan(&woken)
+		})
+	}
+	return woken
 }

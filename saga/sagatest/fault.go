@@ -9,7 +9,8 @@ import (
 	"github.com/walferry/walferry/inbox"
 )
 
-// Fault is what goes wrong in one turn. A turn delivers one message, or moves the clock to the next time limit. Only a crash affects the latter.
+// Fault is what goes wrong in one turn. A turn delivers one message, or moves the clock to the next time limit. A fault of a message does not
+// affect the latter.
 type Fault string
 
 // The faults. A crash hits the transactions of the engines, and its message is then delivered again.
@@ -22,7 +23,21 @@ const (
 	CrashAfterCommit  Fault = "crash after commit"
 )
 
-func allFaults() []Fault {
+// The faults that last for several turns. They may leave a saga stuck.
+const (
+	// Outage keeps this message, and all later ones of its topic, waiting for three time limits. Then they arrive in order.
+	Outage Fault = "outage"
+
+	// LoseCommits makes the standby of each coordinator fall behind. It takes over at a Failover, or else instead of the commit that would end
+	// a saga. The sagas then return to this turn, but the messages that they have sent since then stay sent.
+	LoseCommits Fault = "lose commits"
+	Failover    Fault = "failover"
+
+	// LateAnswer holds back [Scenario.Answer] from this turn on, until all else is over.
+	LateAnswer Fault = "late answer"
+)
+
+func briefFaults() []Fault {
 	return []Fault{Drop, Repeat, Swap, Delay, CrashBeforeCommit, CrashAfterCommit}
 }
 
@@ -34,6 +49,7 @@ var errCrash = errors.New("sagatest: the service has crashed")
 type crashingDB struct {
 	inbox.Beginner
 	network *Network
+	service int // its index
 }
 
 func (db crashingDB) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
@@ -41,20 +57,27 @@ func (db crashingDB) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx
 	if err != nil {
 		return nil, err
 	}
-	return crashingTx{tx, db.network.crash}, nil
+	return crashingTx{tx, db}, nil
 }
 
 type crashingTx struct {
 	pgx.Tx
-	fault Fault
+	db crashingDB
 }
 
 func (tx crashingTx) Commit(ctx context.Context) error {
-	switch tx.fault {
+	switch tx.db.network.crash {
 	case CrashBeforeCommit:
 		return errors.Join(errCrash, tx.Rollback(ctx))
 	case CrashAfterCommit:
-		return errors.Join(errCrash, tx.Tx.Commit(ctx))
+		return errors.Join(errCrash, tx.commit(ctx))
+	}
+	return tx.commit(ctx)
+}
+
+func (tx crashingTx) commit(ctx context.Context) error {
+	if s := tx.db.network.standby; s != nil {
+		return s.commit(ctx, tx.Tx, tx.db.service)
 	}
 	return tx.Tx.Commit(ctx)
 }

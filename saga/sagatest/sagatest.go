@@ -5,7 +5,8 @@
 //
 // Create a network with [New], and get an engine from [Network.Add], either for each service or one for all. Define and serve the saga on
 // these engines, and call [Network.Explore]. It drops, repeats, swaps and delays each message, and crashes each handler before and after
-// its commit. To go step by step, use [Network.Take], [Network.Deliver] and [Network.Advance].
+// its commit. It also has long outages, a coordinator that loses its last commits, and late answers of other systems. To go step by step,
+// use [Network.Take], [Network.Deliver] and [Network.Advance].
 //
 // Messages reach their handlers by type, so these tests do not detect a wrong Step.To or a missing subscription.
 package sagatest
@@ -14,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -33,8 +35,11 @@ type Network struct {
 
 	t        testing.TB
 	services []service
-	taken    map[string]bool // by the event's ID
-	crash    Fault           // what happens to the commits of the present turn
+	advanced time.Duration            // the sum of all calls of Advance
+	written  map[string]time.Duration // by the event's ID: the value of advanced when it was written
+	standby  *standby                 // nil unless commits are being lost
+	untaken  []outbox.Record
+	crash    Fault // what happens to the commits of the present turn
 }
 
 type service struct {
@@ -46,7 +51,7 @@ type service struct {
 }
 
 // New returns a network without services.
-func New(t testing.TB) *Network { return &Network{t: t, taken: map[string]bool{}} }
+func New(t testing.TB) *Network { return &Network{t: t, written: map[string]time.Duration{}} }
 
 // Add returns the engine of another service. It creates the tables of sagas and the outbox if they are missing. handle is what the service
 // gives to its consumer, usually Handle of cfg.Router. It may be nil.
@@ -54,7 +59,7 @@ func (n *Network) Add(cfg saga.Config, handle subscribe.Handler) *saga.Engine {
 	n.t.Helper()
 	db := cfg.DB
 	if db != nil {
-		cfg.DB = crashingDB{db, n}
+		cfg.DB = crashingDB{db, n, len(n.services)}
 	}
 	engine, err := saga.NewEngine(cfg)
 	n.must(err)
@@ -69,21 +74,30 @@ func (n *Network) Add(cfg saga.Config, handle subscribe.Handler) *saga.Engine {
 
 // Take returns the messages that were committed since its last call. They are lost unless the test gives them to [Network.Deliver].
 // It reads all rows of the outboxes, so a long test should empty them between its sagas.
-func (n *Network) Take() (fresh []outbox.Record) {
+func (n *Network) Take() []outbox.Record {
+	n.t.Helper()
+	n.collect()
+	fresh := n.untaken
+	n.untaken = nil
+	return fresh
+}
+
+// collect reads the new messages of the outboxes, and notes their time.
+func (n *Network) collect() {
 	n.t.Helper()
 	for _, s := range n.services {
 		n.transact(s, func(ctx context.Context, tx pgx.Tx) error {
 			records, err := s.outbox.Records(ctx, tx)
 			for _, r := range records {
-				if id := r.Headers["id"]; !n.taken[id] {
-					n.taken[id] = true
-					fresh = append(fresh, r)
+				id := r.Headers["id"]
+				if _, known := n.written[id]; !known {
+					n.written[id] = n.advanced
+					n.untaken = append(n.untaken, r)
 				}
 			}
 			return err
 		})
 	}
-	return fresh
 }
 
 // Deliver hands messages to all services once, in order, and returns the errors of the handlers.
@@ -91,7 +105,7 @@ func (n *Network) Deliver(records ...outbox.Record) (err error) {
 	for _, r := range records {
 		for _, s := range n.services {
 			if s.handle != nil {
-				err = errors.Join(err, subscribetest.Deliver(n.t.Context(), s.handle, r))
+				err = errors.Join(err, subscribetest.Deliver(n.t.Context(), s.handle, n.aged(r)))
 			}
 		}
 	}

@@ -9,29 +9,47 @@ import (
 )
 
 const (
-	attempts      = 3       // at a message, before it is a dead letter
-	stuckTimeouts = 3       // Settle gives up after so many timeouts of stuck sagas without a fault
-	maxTurns      = 100_000 // more mean that handlers answer each other without an end
+	attempts       = 3       // at a message, before it is a dead letter
+	stuckTimeouts  = 3       // Settle gives up after so many timeouts of stuck sagas without a fault
+	outageTimeouts = 3       // the length of an Outage
+	maxTurns       = 100_000 // more mean that handlers answer each other without an end
 )
 
 // Settle delivers messages until each saga has ended or stays stuck. Whenever none is left, it moves the clock to the next time limit.
 // It returns a line for each turn. The plan may be nil.
 func (n *Network) Settle(plan Plan) (turns []string) {
 	n.t.Helper()
-	r := run{Network: n, plan: plan}
+	return n.settle(plan, nil)
+}
+
+func (n *Network) settle(plan Plan, answer func() error) (turns []string) {
+	n.t.Helper()
+	defer func() { n.standby = nil }()
+	r := run{Network: n, plan: plan, answer: answer}
 	for len(r.turns) < maxTurns {
+		if n.standby != nil && n.standby.takeOver {
+			n.failOver()
+		}
 		r.queue = append(r.queue, n.Take()...)
+		if len(r.queue) == 0 {
+			r.resumeSteps()
+		}
 		if len(r.queue) > 0 {
 			r.deliverNext()
 			continue
 		}
 		limits, allStuck := n.waiting()
 		switch {
+		case len(r.backlog) > 0 && (r.outageLeft == 0 || len(limits) == 0):
+			r.endOutage()
 		case !allStuck:
 			r.wait(slices.Min(limits))
-		case len(limits) > 0 && r.inVain < stuckTimeouts:
+		case len(limits) > 0 && (r.inVain < stuckTimeouts || len(r.backlog) > 0):
 			r.inVain++
 			r.wait(slices.Min(limits))
+		case r.answerLate:
+			r.answerLate = false
+			r.inVain = 0
 		case len(r.swapped)+len(r.delayed) > 0:
 			r.queue = slices.Concat(r.swapped, r.delayed)
 			r.swapped, r.delayed = nil, nil
@@ -50,9 +68,15 @@ type run struct {
 	turns                   []string
 	queue, swapped, delayed []outbox.Record
 	inVain                  int // timeouts of stuck sagas since the last fault
+
+	backlog    []outbox.Record // of an outage. All have the same topic
+	outageLeft int             // time limits
+
+	answer     func() error // may be nil
+	answerLate bool
 }
 
-// turn begins the next turn, and returns its fault.
+// turn begins the next turn, and returns its fault, unless that concerns neither a message nor a commit of the turn.
 func (r *run) turn(what string) Fault {
 	fault := r.plan[len(r.turns)]
 	if fault != "" {
@@ -60,18 +84,53 @@ func (r *run) turn(what string) Fault {
 		r.inVain = 0
 	}
 	r.turns = append(r.turns, what)
-	return fault
+	switch fault {
+	case LoseCommits:
+		if r.standby == nil {
+			r.standby = r.newStandby()
+		}
+	case Failover:
+		r.failOver()
+	case LateAnswer:
+		r.answerLate = true
+	default:
+		return fault
+	}
+	return ""
+}
+
+// resumeSteps lets other systems answer, and queues the replies of the steps that were woken.
+func (r *run) resumeSteps() {
+	if r.answer != nil && !r.answerLate {
+		r.must(r.answer())
+		r.queue = r.Take()
+	}
+	if r.hasWokenStep() {
+		r.Advance(0)
+		r.queue = append(r.queue, r.Take()...)
+	}
+}
+
+func (r *run) endOutage() {
+	r.queue = slices.Concat(r.backlog, r.queue)
+	r.backlog = nil
+	r.inVain = 0
 }
 
 func (r *run) wait(d time.Duration) {
 	r.crash = r.turn("timeout")
 	r.Advance(d)
 	r.crash = ""
+	r.outageLeft = max(r.outageLeft-1, 0)
 }
 
 func (r *run) deliverNext() {
 	m := r.queue[0]
 	r.queue, r.swapped = slices.Concat(r.swapped, r.queue[1:]), nil
+	if len(r.backlog) > 0 && r.backlog[0].Topic == m.Topic {
+		r.backlog = append(r.backlog, m)
+		return
+	}
 	switch fault := r.turn(m.Headers["eventType"]); fault {
 	case "":
 		r.consume(m)
@@ -80,6 +139,10 @@ func (r *run) deliverNext() {
 		r.swapped = append(r.swapped, m)
 	case Delay:
 		r.delayed = append(r.delayed, m)
+	case Outage:
+		r.endOutage()
+		r.backlog = []outbox.Record{m}
+		r.outageLeft = outageTimeouts
 	case Repeat:
 		r.consume(m)
 		r.consume(m)

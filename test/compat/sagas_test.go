@@ -101,7 +101,13 @@ func (s shop) begin(old *version) {
 func (s shop) finish(coordinating, participating *version) {
 	s.exec("update coordinator.saga_instances set due_at = now() where id = 'overdue'")
 	coordinator := s.coordinate(coordinating)
-	s.awaitMessage(coordinator, "overdue", "purchase.reserve.undo", "reserve")
+	effects := maps.Clone(sagaEffects)
+	if coordinating == today { // its timeout notice follows the reply
+		s.awaitMessage(coordinator, "overdue", "purchase.timeout", "reserve")
+		effects["overdue"] = "reserve, charge #overdue, ship #overdue, confirm, completed #overdue"
+	} else {
+		s.awaitMessage(coordinator, "overdue", "purchase.reserve.undo", "reserve")
+	}
 	s.checkTimers(coordinator)
 
 	s.run(today, "streaming")
@@ -114,7 +120,7 @@ func (s shop) finish(coordinating, participating *version) {
 		}
 		return s.text(unfinished) == "0"
 	})
-	for id, want := range sagaEffects {
+	for id, want := range effects {
 		if got := s.effects(id); got != want {
 			s.Errorf("saga %s: got the effects %q, want %q", id, got, want)
 		}
@@ -173,6 +179,33 @@ func TestSagasOfAReleaseFinish(t *testing.T) {
 				s.begin(old)
 				s.finish(upgrade.coordinator, upgrade.participant)
 			})
+		}
+	})
+}
+
+// A release takes over the tables, while a timeout notice and commands with deadlines are on their way.
+func TestSagasFinishAfterARollback(t *testing.T) {
+	eachReleaseFrom(t, fourth, func(t *testing.T, old *version) {
+		w := newWorld(t)
+		s := newShop(w, w.call(today, "schema"))
+		s.ok(today, "init")
+		s.call(today, "start", "new", "overdue")
+		const expire = "update coordinator.saga_instances set due_at = now() where id = 'overdue'"
+		s.exec(expire)
+		coordinator := s.coordinate(today)
+		s.awaitMessage(coordinator, "overdue", "purchase.timeout", "reserve")
+		coordinator.stop().exits(0)
+
+		s.exec(expire)
+		coordinator = s.coordinate(old)
+		s.awaitMessage(coordinator, "overdue", "purchase.reserve.undo", "reserve")
+		s.run(today, "streaming")
+		s.participate(old, "stock", "payment", "shipping")
+		for _, id := range []string{"new", "overdue"} {
+			coordinator.await("the end of "+id, func() bool { return s.effects(id) == sagaEffects[id] })
+		}
+		if failed := coordinator.Stderr(); strings.Contains(failed, "saga: ") {
+			t.Errorf("a message is not handled: %s", failed)
 		}
 	})
 }

@@ -50,14 +50,12 @@ func TestSagaFaults(t *testing.T) {
 		steps, reject string
 		endings       []string
 	}{
-		"unchanged data":         {"a= b= c=", "", sagaEndings},
-		"unchanged and rejected": {"a= b= c=", "c", sagaEndings[2:]},
-		"saga":                   {"a b c", "", sagaEndings},
-		"rejected saga":          {"a b c", "c", sagaEndings[2:]},
-		"TCC":                    {"a+ b+", "", tccEndings},
-		"rejected TCC":           {"a+ b+", "b", tccEndings[2:]},
-		"pivot":                  {"a+ b! c", "", append([]string{"do a, do b, confirm a, do c, completed"}, tccEndings[2:]...)},
-		"rejected pivot":         {"a b! c", "b", sagaEndings[3:]},
+		"saga":           {"a b c", "", sagaEndings},
+		"rejected saga":  {"a b c", "c", sagaEndings[2:]},
+		"TCC":            {"a+ b+", "", tccEndings},
+		"rejected TCC":   {"a+ b+", "b", tccEndings[2:]},
+		"pivot":          {"a+ b! c", "", append([]string{"do a, do b, confirm a, do c, completed"}, tccEndings[2:]...)},
+		"rejected pivot": {"a b! c", "b", sagaEndings[3:]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			seen, err := parallelBank(t, c.steps).explore(c.reject, c.endings)
@@ -71,7 +69,7 @@ func TestSagaFaults(t *testing.T) {
 // A trigger takes away one duty of the barrier at a time.
 func TestSagaFaultsWithoutBarrier(t *testing.T) {
 	t.Parallel()
-	for forgotten, want := range map[string]string{"done": "do a, do a", "held": "do a, do a", "undone": "do a, compensated"} {
+	for forgotten, want := range map[string]string{"done": "do a, do a", "held": "do a, do a", "undone": "compensated, do a"} {
 		t.Run(forgotten, func(t *testing.T) {
 			steps, endings := "a b c", sagaEndings
 			if forgotten == "held" {
@@ -84,6 +82,12 @@ func TestSagaFaultsWithoutBarrier(t *testing.T) {
 				END $$;
 				CREATE TRIGGER forget BEFORE UPDATE ON saga_barriers FOR EACH ROW WHEN (OLD.state = '` + forgotten + `' AND NEW.state = OLD.state)
 				EXECUTE FUNCTION forget()`)
+			// Without a deadline, only the barrier stops a do that arrives after its undo.
+			b.exec(`CREATE FUNCTION no_deadline() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+					NEW.payload = NEW.payload::jsonb - 'deadline';
+					RETURN NEW;
+				END $$;
+				CREATE TRIGGER no_deadline BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION no_deadline()`)
 			_, err := b.explore("", endings)
 			says(t, err, "wrong calls: "+want)
 		})

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/consume/event"
 	onkafka "github.com/walferry/walferry/consume/kafka"
 	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/outbox"
@@ -88,12 +89,110 @@ func runPayment(ctx context.Context, pool *pgxpool.Pool, brokers ...string) erro
 		return err
 	}
 	cfg := subscribe.Config{Group: "payment", Topics: []string{"outbox.event.payment"}, DeadLetters: "payment.dead-letters", Attempts: 10}
+	cfg.Concurrency = 16 // give the pool 20 connections: one for each handler, and four for engine.Run
 	consumer, err := onkafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...))
 	if err != nil {
 		return err
 	}
 	go engine.Run(ctx) // timers, time limits, holds and cleanup
 	return consumer.Run(ctx)
+}
+
+func servePayment(engine *saga.Engine, writer *outbox.Writer) (*saga.Barrier[Order], error) {
+	// The handler of these events calls the provider, with the event's key as the idempotency key.
+	ask := func(ctx context.Context, tx pgx.Tx, request string, o Order) error {
+		payload := fmt.Appendf(nil, `{"cents": %d}`, o.Cents)
+		return writer.Write(ctx, tx, outbox.Event{AggregateType: "provider", AggregateID: saga.ID(ctx), Type: request, Payload: payload})
+	}
+	_, requestErr := saga.Serve(engine, saga.Participant[Order]{
+		Saga: "purchase", Step: "request",
+		Do:   func(ctx context.Context, tx pgx.Tx, o *Order) error { return ask(ctx, tx, "Charge", *o) },
+		Undo: func(ctx context.Context, tx pgx.Tx, o Order) error { return ask(ctx, tx, "CancelOrRefund", o) },
+	})
+	await, awaitErr := saga.Serve(engine, saga.Participant[Order]{
+		Saga: "purchase", Step: "await",
+		Do: func(ctx context.Context, tx pgx.Tx, _ *Order) error {
+			var paid bool
+			err := tx.QueryRow(ctx, "SELECT paid FROM answers WHERE id = $1", saga.ID(ctx)).Scan(&paid)
+			if errors.Is(err, pgx.ErrNoRows) {
+				return saga.NotYet(time.Hour)
+			}
+			if err == nil && !paid {
+				return saga.Reject("the card was declined")
+			}
+			return err
+		},
+		Undo: func(context.Context, pgx.Tx, Order) error { return nil }, // the Undo of request refunds
+	})
+	return await, errors.Join(requestErr, awaitErr)
+}
+
+// In the handler of the provider's webhook.
+func storeAnswer(ctx context.Context, tx pgx.Tx, await *saga.Barrier[Order], id string, paid bool) error {
+	if err := await.Wake(ctx, tx, id); err != nil {
+		return err
+	}
+	_, err := tx.Exec(ctx, "INSERT INTO answers (id, paid) VALUES ($1, $2) ON CONFLICT (id) DO NOTHING", id, paid)
+	return err
+}
+
+func TestSagaWithTheProviderOfTheManual(t *testing.T) {
+	t.Parallel()
+	ctx, db := t.Context(), newDatabase(t, newest, "")
+	db.exec("CREATE TABLE answers (id text PRIMARY KEY, paid bool)")
+	pool, writer := db.newPool(), newWriter(t, outbox.Config{})
+	var router subscribe.Router
+	network := sagatest.New(t)
+	engine := network.Add(saga.Config{DB: pool, Outbox: writer, Router: &router, Log: new(logbook).logger()}, router.Handle)
+	await, err := servePayment(engine, writer)
+	must(t, err)
+	purchase, err := saga.Define(engine, saga.Definition[Order]{Name: "purchase", Steps: []saga.Step{
+		{Name: "request", To: "payment", Timeout: time.Minute},
+		{Name: "await", To: "payment", Timeout: 3 * day},
+	}})
+	must(t, err)
+
+	// A request that sagatest drops is one that the provider never answers. A refund has no saga to repeat it, so it is read from the outbox.
+	asked := map[string]bool{}
+	router.On("Charge", func(_ context.Context, e event.Event) error {
+		asked[string(e.Key)] = true
+		return nil
+	})
+	paid, endings := true, map[string]bool{}
+	scenario := sagatest.Scenario{
+		Seeds: 10,
+		Start: func(id string) error {
+			db.exec("DELETE FROM outbox")
+			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+				_, err := purchase.Start(ctx, tx, id, Order{Cents: 30})
+				return err
+			})
+		},
+		Answer: func(id string) error {
+			if !asked[id] {
+				return nil
+			}
+			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return storeAnswer(ctx, tx, await, id, paid) })
+		},
+		Check: func(id string) error {
+			s, err := purchase.Get(ctx, id)
+			requests := db.query("SELECT coalesce(string_agg(type, ' ' ORDER BY id), '') FROM outbox WHERE aggregatetype = 'provider' AND aggregateid = $1", id)
+			got := string(s.State) + ": " + requests
+			endings[s.Reason] = true
+			charged := got == "completed: Charge" && asked[id] && paid
+			if !charged && got != "compensated: Charge CancelOrRefund" && got != "compensated: " {
+				return fmt.Errorf("got %s, want a paid order or a refund", got)
+			}
+			return err
+		},
+	}
+	must(t, network.Try(scenario, sagatest.Plan{0: sagatest.LateAnswer}))
+	equal(t, "after a late answer", fmt.Sprint(endings), "map[await timed out:true]")
+	paid = false
+	must(t, network.Try(scenario, nil))
+	paid = true
+	must(t, network.Explore(scenario))
+	equal(t, "reasons", fmt.Sprint(endings), "map[:true await rejected: the card was declined:true await timed out:true request timed out:true]")
 }
 
 func serveInventory(engine *saga.Engine) error {

@@ -26,7 +26,7 @@ func TestSagaCheck(t *testing.T) {
 			"REVOKE UPDATE ON saga_instances FROM " + db.name:              "the role needs",
 			"REVOKE DELETE ON saga_timers FROM " + db.name:                 "the role needs",
 		} {
-			db.exec("DROP TABLE IF EXISTS saga_instances, saga_barriers, saga_horizons, saga_timers;" + engine.Schema())
+			db.exec("DROP TABLE IF EXISTS saga_instances, saga_barriers, saga_horizons, saga_timers;" + saga.Schema(b.cfg.Schema))
 			db.exec(`GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA "it's 100%" TO ` + db.name)
 			must(t, engine.Check(t.Context()))
 			db.exec(damage)
@@ -110,6 +110,7 @@ func TestSagaMaintain(t *testing.T) {
 	b.maintain(3) // the hold stays
 	b.wantDeadLetter(command...)
 	equal(t, "calls after a replay without a barrier", b.calls("finished"), calls)
+	must(t, b.engine.Cancel(t.Context(), "move", "open", "too old"))
 	b.start("young", "")
 	b.Settle(nil)
 	b.want("young", saga.Completed, calls)
@@ -117,17 +118,12 @@ func TestSagaMaintain(t *testing.T) {
 }
 
 func TestSagaReplayWhileItsBarrierIsDeleted(t *testing.T) {
-	replayDuringDeletion(t, "a")
-	replayDuringDeletion(t, "a=") // its barrier needs no UPDATE, which would reveal the deletion
-}
-
-func replayDuringDeletion(t *testing.T, steps string) {
 	for _, isolation := range []string{"read committed", "repeatable read", "serializable"} {
-		t.Run(steps+" "+isolation, func(t *testing.T) {
+		t.Run(isolation, func(t *testing.T) {
 			t.Parallel()
 			db := newDatabase(t, oldest, "")
 			db.exec(fmt.Sprintf("ALTER DATABASE %s SET default_transaction_isolation = '%s'", db.name, isolation))
-			b := newBank(db, steps)
+			b := newBank(db, "a")
 			b.startLongAgo("1")
 			command := b.Take()
 			must(t, b.Deliver(command...))

@@ -33,6 +33,7 @@ type bank struct {
 	pool     *pgxpool.Pool
 	cfg      saga.Config
 	router   subscribe.Router
+	log      logbook
 	engine   *saga.Engine
 	move     *saga.Coordinator[transfer]
 	barriers map[string]*saga.Barrier[transfer]
@@ -40,7 +41,10 @@ type bank struct {
 	receipts map[string]string       // that a saga starts with. Their steps do not change the data
 }
 
-const holdTime = 24 * time.Hour
+const (
+	stepTimeout = time.Hour / 4
+	holdTime    = 24 * time.Hour
+)
 
 // newBank takes steps such as "a= b+ c!": a leaves the data as it is, b has a hold, and c is the pivot.
 func newBank(db *database, steps string) *bank {
@@ -49,14 +53,14 @@ func newBank(db *database, steps string) *bank {
 	b := &bank{Network: sagatest.New(t), database: db, pool: db.newPool(), barriers: map[string]*saga.Barrier[transfer]{}}
 	b.receipts = map[string]string{}
 	b.failIn("", nil)
-	b.cfg = saga.Config{DB: b.pool, Outbox: newWriter(t, outbox.Config{Headers: []string{"traceparent"}}), Router: &b.router, Schema: "it's 100%"}
+	b.cfg = saga.Config{Log: b.log.logger(), DB: b.pool, Outbox: newWriter(t, outbox.Config{Headers: []string{"traceparent"}}), Router: &b.router, Schema: "it's 100%"}
 	b.engine = b.Add(b.cfg, b.router.Handle)
 	db.exec(`SET search_path = public, "it's 100%"`)
 	d := saga.Definition[transfer]{Name: "move", OnEnd: func(ctx context.Context, tx pgx.Tx, s saga.Instance[transfer]) error {
 		return b.note(ctx, tx, s.ID, string(s.State))
 	}}
 	for step := range strings.FieldsSeq(steps) {
-		d.Steps = append(d.Steps, saga.Step{Name: step[:1], To: "bank", Timeout: time.Hour / 4, Pivot: strings.Contains(step, "!")})
+		d.Steps = append(d.Steps, saga.Step{Name: step[:1], To: "bank", Timeout: stepTimeout, Pivot: strings.Contains(step, "!")})
 		b.serve(step[:1], strings.Contains(step, "+"))
 		if strings.Contains(step, "=") {
 			b.receipts[step[:1]] = step[:1]
@@ -83,13 +87,13 @@ func (db *database) newPool() *pgxpool.Pool {
 func (b *bank) serve(step string, hold bool) {
 	later := func(name string) func(context.Context, pgx.Tx, transfer) error {
 		return func(ctx context.Context, tx pgx.Tx, data transfer) error {
-			return b.note(ctx, tx, data.ID, name+" "+data.Receipts[step])
+			return b.note(ctx, tx, saga.ID(ctx), name+" "+data.Receipts[step])
 		}
 	}
 	p := saga.Participant[transfer]{Saga: "move", Step: step, Undo: later("undo")}
 	p.Do = func(ctx context.Context, tx pgx.Tx, data *transfer) error {
 		data.Receipts[step] = step
-		err := b.note(ctx, tx, data.ID, "do "+step)
+		err := b.note(ctx, tx, saga.ID(ctx), "do "+step)
 		if data.Reject == step {
 			_, _ = tx.Exec(ctx, "SELECT 1/0") // a rejection may follow an error of Postgres, such as a violated constraint
 			return saga.Reject("no funds")

@@ -1,0 +1,78 @@
+package services
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/walferry/walferry/saga"
+)
+
+func TestSagaIsReadInItsTransaction(t *testing.T) {
+	b := parallelBank(t, "a")
+	must(t, b.commit(func(ctx context.Context, tx pgx.Tx) error {
+		_, err := b.move.GetIn(ctx, tx, "1")
+		wantError(t, err, saga.ErrNotFound)
+		_, err = b.move.Start(ctx, tx, "1", transfer{Reject: "a"})
+		must(t, err)
+		acquired := b.pool.Stat().AcquireCount()
+		s, err := b.move.GetIn(ctx, tx, "1")
+		equal(t, "state and data", string(s.State)+" "+s.Data.Reject, "running a")
+		equal(t, "connections", b.pool.Stat().AcquireCount(), acquired)
+		return err
+	}))
+}
+
+func TestSagaInATransactionOfDatabaseSQL(t *testing.T) {
+	t.Parallel()
+	for _, driver := range []string{"pgx", "postgres"} {
+		t.Run(driver, func(t *testing.T) {
+			b := parallelBank(t, "a b")
+			ctx := t.Context()
+			pool, err := sql.Open(driver, b.dsn)
+			must(t, err)
+			defer pool.Close()
+			pool.SetMaxOpenConns(1)
+			transact := func(end func(*sql.Tx) error, work func(*sql.Tx)) {
+				tx, err := pool.BeginTx(ctx, nil)
+				must(t, err)
+				work(tx)
+				must(t, end(tx))
+			}
+			const id = `1'"\ é`
+			start := func(tx *sql.Tx) {
+				_, err := b.move.GetSQL(ctx, tx, id)
+				wantError(t, err, saga.ErrNotFound)
+				wantError(t, b.move.CancelSQL(ctx, tx, id, "early"), saga.ErrNotFound)
+				for _, want := range []bool{true, false} {
+					started, err := b.move.StartSQL(ctx, tx, id, transfer{ID: id, Receipts: b.receipts})
+					must(t, err)
+					equal(t, "started", started, want)
+				}
+				s, err := b.move.GetSQL(ctx, tx, id)
+				must(t, err)
+				equal(t, "data", s.Data.ID, id)
+				equal(t, "time limit", s.Due.Sub(s.Started), stepTimeout)
+			}
+			cancel := func(tx *sql.Tx) {
+				must(t, b.move.CancelSQL(ctx, tx, id, "not wanted"))
+				wantError(t, b.move.CancelSQL(ctx, tx, id, "twice"), saga.ErrState)
+				s, err := b.move.GetSQL(ctx, tx, id)
+				must(t, err)
+				equal(t, "state", s.State, saga.Compensating)
+			}
+
+			transact((*sql.Tx).Rollback, start)
+			equal(t, "messages after a rollback", len(b.Take()), 0)
+			transact((*sql.Tx).Commit, start)
+			b.hop(2)
+			transact((*sql.Tx).Rollback, cancel)
+			b.want(id, saga.Running, "do a")
+			transact((*sql.Tx).Commit, cancel)
+			b.exchange(nil)
+			b.want(id, saga.Compensated, "do a, undo a, compensated")
+		})
+	}
+}
