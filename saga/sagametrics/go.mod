@@ -13,7 +13,7 @@ replace (
 
 require (
 	github.com/prometheus/client_golang v1.25.0
-	github.com/walferry/walferry/saga v0.0.0-20261227122443-715ea2670f97
+	github.com/walferry/walferry/saga v0.0.0-20261229212227-f127aea7f4ea
 )
 
 require (

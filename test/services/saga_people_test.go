@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -9,26 +10,34 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/saga"
 	"github.com/walferry/walferry/saga/sagametrics"
+	"github.com/walferry/walferry/saga/sagatest"
 )
 
-// metrics returns each gauge by its name without the prefix, followed by the values of its labels.
-func (b *bank) metrics() map[string]float64 {
+func (b *bank) metrics() map[string]float64 { return b.gather("GAUGE") }
+
+// gather returns each metric of a type by its name without the prefix, followed by the values of its labels.
+func (b *bank) gather(metricType string) map[string]float64 {
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(sagametrics.New(b.engine))
 	families, err := registry.Gather()
 	must(b.t, err)
 	all := map[string]float64{}
 	for _, family := range families {
+		if family.GetType().String() != metricType {
+			continue
+		}
 		for _, metric := range family.GetMetric() {
 			name := strings.TrimPrefix(family.GetName(), "walferry_saga_")
 			for _, label := range metric.GetLabel() {
 				name += " " + label.GetValue()
 			}
-			all[name] = metric.GetGauge().GetValue()
+			all[name] = metric.GetGauge().GetValue() + metric.GetCounter().GetValue()
 		}
 	}
 	return all
@@ -56,6 +65,43 @@ func TestSagaMetrics(t *testing.T) {
 	equal(t, "overdue hours", int(got["timers_overdue_seconds"]/3600), 2)
 	b.pool.Close()
 	equal(t, "without Postgres", fmt.Sprint(b.metrics()), "map[up:0]")
+}
+
+func TestSagaReportsTimeoutsAndOutcomes(t *testing.T) {
+	b := parallelBank(t, "a b")
+	equal(t, "counters at rest", len(b.gather("COUNTER")), 7)
+	b.start("secret completed", "")
+	b.Settle(nil)
+	b.start("secret late", "")
+	b.Settle(sagatest.Plan{0: sagatest.Delay, 3: sagatest.Drop})
+	b.start("secret cancelled", "")
+	late := b.Take()
+	b.Advance(stepTimeout)
+	must(t, b.Deliver(late...))
+	must(t, b.commit(func(ctx context.Context, tx pgx.Tx) error {
+		return b.move.Cancel(ctx, tx, "secret cancelled", "secret note")
+	}))
+	b.Settle(nil)
+
+	b.start("secret stuck", "b")
+	b.failIn("undo a", subscribe.Permanent(errors.New("secret reason")))
+	says(t, b.Deliver(b.hop(4)...), "secret reason")
+	b.hop(1)
+	must(t, b.engine.Resolve(t.Context(), "move", "secret stuck", saga.Compensated, "secret note"))
+
+	equal(t, "counters", fmt.Sprint(b.gather("COUNTER")), "map[compensations_total move:3 "+
+		"ended_total compensated move:2 ended_total completed move:1 ended_total resolved move:1 "+
+		"skipped_total deadline move:1 skipped_total replay move:0 timeouts_total move:3]")
+	log := b.log.String()
+	started := b.want("secret late", saga.Compensated, "compensated").Started.Format("2006-01-02T15:04:05.000Z")
+	for _, want := range []string{
+		`WARN msg="saga: a step has timed out" saga=move started=` + started + " step=a",
+		"step=a detail=timeout", "step=b detail=rejected", "detail=cancelled", `msg="saga: compensated"`,
+		`ERROR msg="saga: stuck`, "resolved by a person", "its deadline has passed",
+	} {
+		equal(t, "the log has "+want, strings.Contains(log, want), true)
+	}
+	equal(t, "the log has an ID, a note or a reason", strings.Contains(log, "secret") || strings.Contains(log, "no funds"), false)
 }
 
 func TestSagaEffectAfterItWasResolved(t *testing.T) {
