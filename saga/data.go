@@ -2,14 +2,12 @@ package saga
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
-	"github.com/walferry/walferry/saga/internal/patch"
 )
 
 // encode returns the data of a saga as JSON.
@@ -71,33 +69,4 @@ func edit[T any](whole []byte, change func(*T) error) ([]byte, error) {
 		whole, err = merge[T](whole, before, after)
 	}
 	return whole, subscribe.Permanent(err)
-}
-
-// merge applies to the whole data what has changed in a part of it.
-func merge[T any](whole, before, after []byte) ([]byte, error) {
-	changes, err := patch.Diff(before, after)
-	if err != nil {
-		return nil, err
-	}
-	merged, mergedErr := patch.Apply(whole, changes)
-	part, partErr := patch.Apply(before, changes)
-	if err := cmp.Or(mergedErr, partErr, checkSize(merged)); err != nil {
-		return nil, err
-	}
-	// encoding/json ignores the case of names, and a patch does not. A member in another case would hide the change from Undo.
-	got, gotErr := reencode[T](merged)
-	want, wantErr := reencode[T](part)
-	err = cmp.Or(gotErr, wantErr)
-	if err == nil && !bytes.Equal(got, want) {
-		err = errors.New("a change to the data would be lost: spell the JSON names of its members as the coordinator does")
-	}
-	return merged, err
-}
-
-func reencode[T any](text []byte) ([]byte, error) {
-	data, err := decode[T](text)
-	if err != nil {
-		return nil, err
-	}
-	return encode(&data)
 }
