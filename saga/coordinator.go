@@ -12,7 +12,6 @@ import (
 
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
-	"github.com/walferry/walferry/saga/internal/patch"
 )
 
 // Coordinator starts the sagas of one definition, and handles their replies.
@@ -173,14 +172,11 @@ func (c *Coordinator[T]) apply(row *sagaRow, r reply) error {
 		return err
 	}
 	row.edited = true
-	row.data, err = patch.Apply(row.data, r.Changes)
-	if err == nil {
-		_, err = decode[T](row.data)
-	}
+	row.data, err = applyChanges[T](row.data, r.Changes, r.Lossless)
 	if err != nil {
 		return fmt.Errorf("the changes of step %s: %w", r.Step, err)
 	}
-	return checkSize(row.data)
+	return nil
 }
 
 // reportDeadLetter tells a saga that one of its replies is given up.

@@ -61,6 +61,8 @@ type reply struct {
 	Result  Status          `json:"result"`
 	Reason  string          `json:"reason,omitempty"`
 	Changes json.RawMessage `json:"changes,omitempty"`
+
+	Lossless bool `json:"lossless,omitempty"` // what Changes leave out of an array is meant to go
 }
 
 // notice is what a coordinator sends to itself after a timeout: see [progress.timeOut].

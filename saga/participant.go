@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/consume/event"
-	"github.com/walferry/walferry/saga/internal/patch"
 )
 
 // Participant is a service's part in one step. T needs only those members of the saga's data that the step uses.
@@ -18,8 +17,8 @@ import (
 // Each function takes effect at most once for a saga, but may be called again after a rollback. So it must change nothing outside of tx: to
 // call another system, see [NotYet]. After an error the consumer tries again, unless the error is subscribe.Permanent.
 //
-// The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved, except inside an array that Do
-// changes. A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
+// The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved at any depth. If Do removes or
+// moves a value that has such members, its change is refused. A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
 type Participant[T any] struct {
 	Saga, Step string
 
@@ -123,7 +122,7 @@ func (b *Barrier[T]) queueState(ctx context.Context, batch *pgx.Batch, c command
 	}
 	r := reply{subject: c.subject, Result: row.state, Reason: row.reason}
 	if c.Action == do && (row.state == Done || row.state == Held) {
-		r.Changes, err = patch.Diff(c.Data, row.data)
+		r.Changes, r.Lossless, err = changesOf[T](c.Data, row.data)
 		if err != nil {
 			return err
 		}
