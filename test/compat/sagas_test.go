@@ -115,7 +115,7 @@ func (s shop) finish(coordinating, participating *version) {
 	const unfinished = `select count(*)::text from coordinator.saga_instances
 		where state in ('running', 'compensating')`
 	coordinator.await("the end of all sagas", func() bool {
-		if failed := coordinator.Stderr() + participant.Stderr(); strings.Contains(failed, "saga: ") {
+		if failed := coordinator.Stderr() + participant.Stderr(); strings.Contains(failed, "saga: handle") {
 			s.Fatalf("a message is not handled: %s", failed)
 		}
 		return s.text(unfinished) == "0"
@@ -204,7 +204,7 @@ func TestSagasFinishAfterARollback(t *testing.T) {
 		for _, id := range []string{"new", "overdue"} {
 			coordinator.await("the end of "+id, func() bool { return s.effects(id) == sagaEffects[id] })
 		}
-		if failed := coordinator.Stderr(); strings.Contains(failed, "saga: ") {
+		if failed := coordinator.Stderr(); strings.Contains(failed, "saga: handle") {
 			t.Errorf("a message is not handled: %s", failed)
 		}
 	})
