@@ -18,7 +18,9 @@ import (
 // call another system, see [NotYet]. After an error the consumer tries again, unless the error is subscribe.Permanent.
 //
 // The members of T must have the same JSON names as in the coordinator. Members that T lacks are preserved at any depth. If Do removes or
-// moves a value that has such members, its change is refused. A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
+// moves a value that has such members, its change is refused.
+//
+// A step before the pivot needs Undo or Hold, or its command is refused before Do runs.
 type Participant[T any] struct {
 	Saga, Step string
 

@@ -38,9 +38,8 @@ func (s sqlSession) scan(ctx context.Context, fields []any, query string, args .
 	if err != nil {
 		return err
 	}
-	defer rows.Close()
 	if !rows.Next() {
-		return cmp.Or(rows.Err(), pgx.ErrNoRows)
+		return cmp.Or(rows.Err(), rows.Close(), pgx.ErrNoRows)
 	}
 	return cmp.Or(rows.Scan(fields...), rows.Close())
 }
