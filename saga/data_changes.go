@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/saga/internal/patch"
 )
 
-const lossRemedy = `upgrade the participant's module saga, or see "lossless" in the saga protocol`
+const lossRemedy = `cancel or resolve this saga, and upgrade the participant or see "lossless" in the saga protocol`
 
 var (
 	errDropped = errors.New("they drop a member from the elements of an array: " + lossRemedy)
