@@ -204,6 +204,21 @@ redis: ## Test inbox/redisinbox and examples/lock on a real Redis, which it inst
 	sh test/servers/debian.sh redis-server usr/bin/redis-server redis-server redis-tools
 	$(call with_installed,redis-server); for module in inbox/redisinbox examples/lock; do (cd $$module && $(TEST) -count=1 -tags redis .) || exit 1; done
 
+PYTHON_FILES := examples/participant/participant.py test/services/testdata/protocol_steps.py
+
+.PHONY: python
+python: servers .cache/python/installed ## Lint the saga participant in Python, and test it with the cases of the one in Go (needs Python 3.11+)
+	.cache/python/bin/ruff check --no-cache --config examples/participant/ruff.toml $(PYTHON_FILES)
+	.cache/python/bin/ruff format --no-cache --config examples/participant/ruff.toml --diff $(PYTHON_FILES)
+	.cache/python/bin/mypy --strict --cache-dir .cache/python/mypy $(PYTHON_FILES)
+	$(in_memory); cd test/services && $(GO) test -tags python -count=1 -run InPython .
+
+.cache/python/installed: examples/participant/requirements-test.txt
+	rm -rf $(@D)
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install -q -r $<
+	touch $@
+
 .PHONY: page
 page: servers build chromium ## Test the status page in Chromium, which it installs unless it is on PATH (CHROMIUM=path; IMAGES=1: write docs/images)
 	$(call with_installed,chromium); $(GO) test -count=1 -tags browser -run Browser ./internal/ops/admin $(if $(CHROMIUM),-chromium '$(CHROMIUM)')
