@@ -20,6 +20,8 @@ func main() {
 		"barrier":     passBarrier,
 		"coordinate":  coordinate,
 		"participate": participate,
+		"sell":        sell,
+		"pick":        pick,
 		"subscribe":   subscribeToEvents,
 		"receive":     receiveWebhooks,
 	}
