@@ -15,9 +15,11 @@ import (
 	"github.com/walferry/walferry/examples/shop/orchestration"
 	"github.com/walferry/walferry/examples/shop/order"
 	"github.com/walferry/walferry/examples/shop/payment"
+	"github.com/walferry/walferry/examples/shop/provider"
 	"github.com/walferry/walferry/examples/shop/reconcile"
 	"github.com/walferry/walferry/examples/shop/service"
 	"github.com/walferry/walferry/examples/shop/tcc"
+	"github.com/walferry/walferry/examples/shop/topup"
 	"github.com/walferry/walferry/inbox"
 )
 
@@ -38,7 +40,7 @@ func Styles() []Style {
 
 // Names returns the names of all services.
 func Names() []string {
-	return []string{service.Order, service.Payment, service.Inventory, service.Carrier}
+	return []string{service.Order, service.Payment, service.Inventory, service.Carrier, service.Provider}
 }
 
 // New returns a service, and the SQL that creates its tables. It does not connect to anything.
@@ -50,16 +52,19 @@ func New(name string, style Style, cfg service.Config, db inbox.Beginner) (s *se
 	case service.Order:
 		order.Setup(s)
 		reconcile.Setup(s)
-		return s, order.Schema + messaging(s), style.Order(s)
+		return s, order.Schema + topup.OrderSchema + messaging(s), errors.Join(topup.Order(s), style.Order(s))
 	case service.Payment:
 		payment.Setup(s)
-		return s, payment.Schema + messaging(s), style.Payment(s)
+		return s, payment.Schema + topup.PaymentSchema + messaging(s), errors.Join(topup.Payment(s), style.Payment(s))
 	case service.Inventory:
 		inventory.Setup(s)
 		return s, inventory.Schema + messaging(s), style.Inventory(s)
 	case service.Carrier:
 		carrier.Setup(s)
 		return s, carrier.Schema, nil
+	case service.Provider:
+		provider.Setup(s)
+		return s, provider.Schema, nil
 	}
 	return nil, "", fmt.Errorf("there is no service %q: choose one of %v", name, Names())
 }
@@ -79,7 +84,7 @@ func Serve(ctx context.Context, name string, style Style, cfg service.Config) er
 	if err != nil {
 		return err
 	}
-	if name != service.Carrier {
+	if !service.IsOtherCompany(name) {
 		if err := errors.Join(s.Outbox.Check(ctx, pool), s.Sagas.Check(ctx)); err != nil {
 			return err
 		}

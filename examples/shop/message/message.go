@@ -30,17 +30,20 @@ const (
 // Commands for the payment service, and its events.
 const (
 	RepairPayment Type = "RepairPayment"
+	ChargeCard    Type = "ChargeCard"
+	VoidCharge    Type = "VoidCharge"
 
 	PaymentTaken    Type = "PaymentTaken"
 	PaymentDeclined Type = "PaymentDeclined"
 	PaymentRefunded Type = "PaymentRefunded"
 )
 
-// Message is the payload of an event. It is about one order or one user.
+// Message is the payload of an event. It is about one order, one user or one top-up.
 type Message struct {
 	Type  Type  `json:"type"`
 	Order Order `json:"order,omitzero"`
 	User  User  `json:"user,omitzero"`
+	TopUp TopUp `json:"top_up,omitzero"`
 	// Confirmed is for RepairStock and RepairPayment. It is false if the order is cancelled.
 	Confirmed bool `json:"confirmed,omitzero"`
 }
@@ -60,4 +63,18 @@ type User struct {
 	ID          string `json:"id"`
 	Address     string `json:"address"`
 	CreditCents int    `json:"credit_cents"`
+}
+
+// TopUp adds money from a card to a user's account. The client chooses the ID.
+type TopUp struct {
+	ID    string `json:"id"`
+	User  string `json:"user"`
+	Card  string `json:"card"`
+	Cents int    `json:"cents"`
+}
+
+// CardAnswer is what the payment provider posts to the payment service, some time after a charge was requested.
+type CardAnswer struct {
+	ID       string `json:"id"` // of the top-up
+	Approved bool   `json:"approved"`
 }

@@ -23,7 +23,7 @@ type Report struct {
 
 // Problem is one inconsistency.
 type Problem struct {
-	ID     string       `json:"id"` // of an order, a user or an item
+	ID     string       `json:"id"` // of an order, a top-up, a user or an item
 	What   string       `json:"what"`
 	Repair message.Type `json:"repair,omitempty"` // the command that repairs it; empty if a person must decide
 
@@ -48,6 +48,11 @@ func Check(ctx context.Context, dsns map[string]string, age time.Duration) (Repo
 			if _, known := s.orders[id]; !known && row.inEffect() && row.Since.Before(cutoff) {
 				r.add(id, "does not exist, but has stock or money")
 			}
+		}
+	}
+	for _, topUp := range s.topUps {
+		if topUp.Since.Before(cutoff) {
+			r.checkTopUp(s, topUp)
 		}
 	}
 	r.checkSums(s, cutoff)
@@ -93,6 +98,23 @@ func (r *Report) checkStep(o orderRow, name string, step barrierRow, repair mess
 	}
 }
 
+// checkTopUp checks that a completed top-up was charged and credited, and that a compensated one was neither.
+func (r *Report) checkTopUp(s *snapshot, topUp topUpRow) {
+	if topUp.State == saga.Running {
+		r.add(topUp.ID, "is still running")
+		return
+	}
+	want := 0
+	if topUp.State == saga.Completed {
+		want = topUp.Cents
+	}
+	charged := s.charges[topUp.ID].Cents
+	credited := s.credits[topUp.ID].Cents
+	if charged != want || credited != want {
+		r.add(topUp.ID, "is %s, but %d cents are charged and %d credited", topUp.State, charged, credited)
+	}
+}
+
 // checkSums checks that items and money are conserved. Each order counts once, so a payment that was taken twice shows here.
 func (r *Report) checkSums(s *snapshot, cutoff time.Time) {
 	type group struct {
@@ -117,10 +139,14 @@ func (r *Report) checkSums(s *snapshot, cutoff time.Time) {
 	for _, item := range s.items {
 		compare(item, items)
 	}
+	credited := map[string]int{}
+	for _, credit := range s.credits {
+		credited[credit.User] += credit.Cents
+	}
 	for id, user := range s.users {
 		account, hasAccount := s.accounts[id]
 		if hasAccount {
-			account.Start = user.CreditCents
+			account.Start = user.CreditCents + credited[id]
 			compare(account, cents)
 		}
 		if user.Since.Before(cutoff) && (!hasAccount || s.customers[id].ID == "" || s.addresses[id].ID == "") {

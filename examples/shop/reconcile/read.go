@@ -19,6 +19,8 @@ type snapshot struct {
 	orders                         map[string]orderRow
 	users                          map[string]userRow
 	stock, payments                map[string]barrierRow
+	topUps                         map[string]topUpRow
+	credits, charges               map[string]amountRow
 	items, accounts                map[string]balanceRow
 	customers, addresses, couriers map[string]key
 }
@@ -50,6 +52,20 @@ type barrierRow struct {
 
 func (b barrierRow) inEffect() bool { return b.State == saga.Held || b.State == saga.Done }
 
+type topUpRow struct {
+	key
+	State saga.State
+	Cents int
+	Since time.Time
+}
+
+// amountRow is money that a top-up has moved.
+type amountRow struct {
+	key
+	User  string
+	Cents int
+}
+
 type balanceRow struct {
 	key
 	Start, Left, Held int
@@ -57,9 +73,14 @@ type balanceRow struct {
 
 // read begins with the orders. If an order is finished there, the other services have done their part before they are read.
 func read(ctx context.Context, dsns map[string]string) (*snapshot, error) {
-	const barriers = `SELECT id, data, CASE state WHEN 'confirmed' THEN 'done' ELSE state END, updated_at FROM saga_barriers`
+	const barriers = `SELECT id, data, CASE state WHEN 'confirmed' THEN 'done' ELSE state END, updated_at
+		FROM saga_barriers WHERE saga = 'purchase'`
 	var s snapshot
-	batches := map[string]*pgx.Batch{service.Order: {}, service.Inventory: {}, service.Payment: {}, service.Carrier: {}}
+	names := []string{service.Order, service.Inventory, service.Payment, service.Carrier, service.Provider}
+	batches := map[string]*pgx.Batch{}
+	for _, name := range names {
+		batches[name] = new(pgx.Batch)
+	}
 	batches[service.Order].Queue(`SELECT now()`).QueryRow(func(row pgx.Row) error { return row.Scan(&s.now) })
 	queue(batches[service.Order], &s.orders, `SELECT id, request, state, coalesce(finished_at, created_at), traceparent FROM orders`)
 	queue(batches[service.Order], &s.users, `SELECT id, credit_cents, created_at FROM users`)
@@ -70,7 +91,10 @@ func read(ctx context.Context, dsns map[string]string) (*snapshot, error) {
 	queue(batches[service.Payment], &s.payments, barriers)
 	queue(batches[service.Payment], &s.accounts, `SELECT id, 0, balance, held FROM accounts`) // users has the start
 	queue(batches[service.Carrier], &s.couriers, `SELECT id FROM couriers WHERE booked`)
-	for _, name := range []string{service.Order, service.Inventory, service.Payment, service.Carrier} {
+	queue(batches[service.Order], &s.topUps, `SELECT id, state, cents, coalesce(finished_at, created_at) FROM top_ups`)
+	queue(batches[service.Payment], &s.credits, `SELECT id, account, cents FROM credits`)
+	queue(batches[service.Provider], &s.charges, `SELECT id, customer, cents FROM charges WHERE state = 'approved'`)
+	for _, name := range names {
 		if err := send(ctx, dsns[name], batches[name]); err != nil {
 			return nil, fmt.Errorf("read the database of %s: %w", name, err)
 		}

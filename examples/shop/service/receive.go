@@ -27,8 +27,13 @@ func (s *Service) On(t message.Type, handle Handler) {
 // OnExternal sets a handler that calls another system. It runs outside of a transaction, so a slow call holds no locks.
 // It also runs for duplicates, so the call must be idempotent. The inbox only records that the message was handled.
 func (s *Service) OnExternal(t message.Type, call func(context.Context, message.Order) error) {
+	s.OnExternalMessage(t, func(ctx context.Context, m message.Message) error { return call(ctx, m.Order) })
+}
+
+// OnExternalMessage is OnExternal for a message that is not about an order.
+func (s *Service) OnExternalMessage(t message.Type, call func(context.Context, message.Message) error) {
 	s.on(t, func(ctx context.Context, e event.Event, m message.Message) error {
-		if err := call(ctx, m.Order); err != nil {
+		if err := call(ctx, m); err != nil {
 			return err
 		}
 		_, err := s.inbox.Handle(ctx, s.DB, s.Name, e.ID, func(pgx.Tx) error { return nil })

@@ -26,15 +26,22 @@ const (
 	Order     = "order"
 	Payment   = "payment"
 	Inventory = "inventory"
-	Carrier   = "carrier" // stands for another company: it has only HTTP
+	Carrier   = "carrier"
+	Provider  = "provider" // of card payments
 )
 
-// Purchase is the name of the saga.
-const Purchase = "purchase"
+// IsOtherCompany reports whether a service stands for another company. It has only HTTP.
+func IsOtherCompany(name string) bool { return name == Carrier || name == Provider }
 
-// Topics has one topic for each service that sends messages, which also gets its commands, and one for the replies of the saga.
+// The names of the sagas.
+const (
+	Purchase = "purchase"
+	TopUp    = "topup"
+)
+
+// Topics has one topic for each service that sends messages, which also gets its commands, and one for the replies of each saga.
 func Topics() []string {
-	return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory, "shop." + Purchase}
+	return []string{"shop." + Order, "shop." + Payment, "shop." + Inventory, "shop." + Purchase, "shop." + TopUp}
 }
 
 // DeadLetters is the topic for records that a service cannot read. It has no dot, because on JetStream the stream of events takes shop.>.
@@ -54,6 +61,9 @@ type Config struct {
 
 // HoldTime is how long a TCC reservation lasts. It covers both tries and a confirm. A real shop would choose much more.
 func (c Config) HoldTime() time.Duration { return c.Deadline * 3 }
+
+// CardTimeout is how long a top-up waits for the payment provider. A real shop would choose hours.
+func (c Config) CardTimeout() time.Duration { return max(c.Deadline/4, time.Millisecond) }
 
 // LongestSaga is how long an order may take with its compensation. Reconciliation ignores younger data.
 func (c Config) LongestSaga() time.Duration { return 6 * c.Deadline }
@@ -96,7 +106,7 @@ func New(name string, cfg Config, db inbox.Beginner) (*Service, error) {
 		Mux: http.NewServeMux(), Metrics: promauto.With(registry), client: NewClient(), consumed: prommetrics.New(),
 	}
 	registry.MustRegister(s.consumed)
-	if name != Carrier {
+	if !IsOtherCompany(name) {
 		s.Sagas, err = saga.NewEngine(saga.Config{DB: db, Outbox: writer, Router: s.Handlers, KeepBarriers: keepBarriers})
 		if err != nil {
 			return nil, err

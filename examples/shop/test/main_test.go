@@ -173,6 +173,7 @@ func TestInvalidRequests(t *testing.T) {
 		"/orders":        message.Order{ID: "o", User: "ann", Item: "book", Quantity: 1, Cents: -1},
 		"/orders/cancel": message.Order{ID: "unknown"},
 		"/users":         message.User{},
+		"/topups":        message.TopUp{ID: "t", User: "ann", Cents: 1},
 	} {
 		if err := s.Post(path, body); !strings.Contains(fmt.Sprint(err), "400 Bad Request") {
 			t.Errorf("%s: got %v, want status 400", path, err)

@@ -163,8 +163,8 @@ func TestSuccessAroundTheTimeout(t *testing.T) {
 				s.Advance(steps...)
 				success = s.Sent(message.PaymentTaken, reply)[0]
 				if style != "choreography" {
-					s.MakeDue(service.Order)
-					return success, func() { s.Tick(service.Order) }
+					notices := s.LastNotices()
+					return success, func() { s.Deliver(notices...) }
 				}
 				s.TimeOut()
 				timeout := s.Sent(message.OrderTimedOut)

@@ -37,7 +37,7 @@ func (r *run) placeOrders(ctx context.Context) error {
 	return group.Wait()
 }
 
-// customer registers, places orders, and tries to cancel a few. Some customers run out of money. Each request is repeated until it succeeds.
+// customer registers, tops up the account, places orders, and tries to cancel a few. Some customers run out of money. Each request is repeated until it succeeds.
 func (r *run) customer(ctx context.Context, client *http.Client, first int) error {
 	post := func(ctx context.Context, path string, body any) error {
 		return Retry(ctx, func() error {
@@ -49,6 +49,11 @@ func (r *run) customer(ctx context.Context, client *http.Client, first int) erro
 	user := message.User{ID: fmt.Sprint("user-", first/ordersPerUser), Address: "1 Main Street", CreditCents: (28 + random.IntN(30)) * centsPerItem}
 	if err := post(ctx, "/users", user); err != nil {
 		return err
+	}
+	for _, topUp := range topUpsOf(user.ID, first/ordersPerUser) {
+		if err := post(ctx, "/topups", topUp); err != nil {
+			return err
+		}
 	}
 	for n := first; n < min(first+ordersPerUser, r.orders); n++ {
 		for turn := r.started.Add(1); turn > min(r.window.Load(), r.nextKill.Load()) && ctx.Err() == nil; {

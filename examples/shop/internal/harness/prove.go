@@ -20,12 +20,13 @@ import (
 )
 
 // withReceipts also notes the messages of the package saga in the inbox, after they are handled. Only drained needs that.
+// It relies on shop.New, which sets up the style last.
 func withReceipts(style shop.Style) shop.Style {
 	extend := func(setup func(*service.Service) error) func(*service.Service) error {
 		return func(s *service.Service) error {
 			err := setup(s)
 			for name, handle := range s.Handlers {
-				if strings.HasPrefix(string(name), service.Purchase+".") {
+				if sagaName, _, _ := strings.Cut(string(name), "."); sagaName == service.Purchase || sagaName == service.TopUp {
 					s.Handlers[name] = withReceipt(s, handle)
 				}
 			}
@@ -103,7 +104,7 @@ func (r *run) prove(ctx context.Context) (reconcile.Report, error) {
 	if report.Orders != r.orders {
 		return report, fmt.Errorf("%d orders were accepted, but the database has %d", r.orders, report.Orders)
 	}
-	if err := errors.Join(r.checkSagas(ctx), r.checkTraces(ctx)); err != nil {
+	if err := errors.Join(r.checkSagas(ctx), r.checkTraces(ctx), r.showTopUps(ctx)); err != nil {
 		return report, err
 	}
 	reasons, err := r.count(ctx, `SELECT reason, count(*) FROM orders WHERE state = 'cancelled' GROUP BY 1`, service.Order)
@@ -127,7 +128,7 @@ func (r *run) prove(ctx context.Context) (reconcile.Report, error) {
 		r.say("%d kills", r.kills*len(r.victims))
 	}
 	history, err := r.count(ctx, `SELECT split_part(entry->>'event', ' ', 1), count(*)
-		FROM saga_instances, json_array_elements(progress->'history') entry GROUP BY 1`, service.Order)
+		FROM saga_instances, json_array_elements(progress->'history') entry WHERE saga = 'purchase' GROUP BY 1`, service.Order)
 	if err != nil {
 		return report, err
 	}

@@ -90,7 +90,10 @@ func (r *run) drive(ctx context.Context) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	r.say("all orders are finished; waiting for the last messages")
+	r.say("all orders are finished; waiting for the top-ups and the last messages")
+	if err := Retry(ctx, func() error { return r.topUpsEnded(ctx) }); err != nil {
+		return err
+	}
 	return Retry(ctx, func() error { return r.drained(ctx) })
 }
 

@@ -118,7 +118,16 @@ func (s *Shop) Place(orders ...message.Order) {
 }
 
 // Sent removes the messages of some types from the outboxes, or all. It returns the records that walferry would publish.
-func (s *Shop) Sent(types ...message.Type) (records []event.Message) {
+func (s *Shop) Sent(types ...message.Type) []event.Message {
+	s.t.Helper()
+	records := s.take(types)
+	if len(types) > 0 && len(records) == 0 {
+		s.t.Fatalf("got no message, want %v", types)
+	}
+	return records
+}
+
+func (s *Shop) take(types []message.Type) (records []event.Message) {
 	s.t.Helper()
 	for _, name := range []string{service.Order, service.Inventory, service.Payment} {
 		rows, _ := s.pools[name].Query(s.t.Context(), `DELETE FROM outbox WHERE $1::text[] IS NULL OR type = ANY($1)
@@ -132,9 +141,6 @@ func (s *Shop) Sent(types ...message.Type) (records []event.Message) {
 			return nil
 		})
 		s.Must(err)
-	}
-	if len(types) > 0 && len(records) == 0 {
-		s.t.Fatalf("got no message, want %v", types)
 	}
 	return records
 }
@@ -195,10 +201,32 @@ func (s *Shop) MakeDue(name string) {
 	}
 }
 
-// TimeOut lets all open orders time out. Without a coordinator, that sends OrderTimedOut.
+// TimeOut lets all open orders and top-ups time out. Without a coordinator, that sends OrderTimedOut.
 func (s *Shop) TimeOut() {
+	s.t.Helper()
+	s.Deliver(s.LastNotices()...)
+}
+
+// LastNotices lets time pass until a coordinator is about to compensate, and returns the timeout notices that make it do so.
+// The commands that it has repeated meanwhile are lost.
+func (s *Shop) LastNotices() []event.Message {
+	s.t.Helper()
+	first := s.passTimeLimits()
+	if len(first) == 0 {
+		return nil
+	}
+	var earlier []string
+	s.Must(s.pools[service.Order].QueryRow(s.t.Context(), `SELECT array(SELECT id::text FROM outbox)`).Scan(&earlier))
+	s.Deliver(first...)
+	s.Exec(service.Order, `DELETE FROM outbox WHERE type LIKE '%.do' AND id::text <> ALL ($1)`, earlier)
+	return s.passTimeLimits()
+}
+
+func (s *Shop) passTimeLimits() (notices []event.Message) {
+	s.t.Helper()
 	s.MakeDue(service.Order)
 	s.Tick(service.Order)
+	return s.take([]message.Type{service.Purchase + ".timeout", service.TopUp + ".timeout"})
 }
 
 // Background runs fn until the test ends.

@@ -1,0 +1,132 @@
+package test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/walferry/walferry/examples/shop/internal/shoptest"
+	"github.com/walferry/walferry/examples/shop/message"
+	"github.com/walferry/walferry/examples/shop/provider"
+	"github.com/walferry/walferry/examples/shop/service"
+)
+
+const topUpCents = 50
+
+func startTopUp(t *testing.T, card string) *shoptest.Shop {
+	s := newShop(t, "orchestration")
+	s.Must(s.Post("/topups", message.TopUp{ID: "t", User: "ann", Card: card, Cents: topUpCents}))
+	return s
+}
+
+// postAnswers lets the provider post the answers that are due, and the shop react.
+func postAnswers(s *shoptest.Shop) {
+	s.Job(service.Provider, "answer")
+	s.Tick(service.Payment)
+	s.Settle()
+}
+
+func postAllAnswers(s *shoptest.Shop) {
+	s.Exec(service.Provider, `UPDATE answers SET due_at = now()`)
+	postAnswers(s)
+}
+
+func wantTopUp(s *shoptest.Shop, state, charge string, credited int) {
+	s.Want(service.Order, `SELECT state FROM top_ups`, state)
+	s.Want(service.Provider, `SELECT state FROM charges`, charge)
+	s.Want(service.Payment, `SELECT balance FROM accounts`, shoptest.Credit+credited)
+	s.Want(service.Order, `SELECT count(*) FROM saga_instances WHERE state = 'stuck'`, 0)
+}
+
+func TestTheProviderAnswersSlowly(t *testing.T) {
+	s := startTopUp(t, provider.Slow)
+	s.Settle()
+	postAnswers(s)
+	s.Place(shoptest.Order("o"))
+	s.Settle()
+	s.Want(service.Order, `SELECT state FROM orders`, "confirmed")
+	s.WantProblems("t is still running")
+	postAllAnswers(s)
+	wantTopUp(s, "completed", "approved", topUpCents-shoptest.Order("o").Cents)
+	s.WantEnd(1)
+}
+
+func TestTheProviderAnswersBeforeTheStepWaits(t *testing.T) {
+	s := startTopUp(t, provider.Prompt)
+	s.Advance("topup.request.do", message.ChargeCard)
+	postAnswers(s)
+	wantTopUp(s, "completed", "approved", topUpCents)
+	s.WantEnd(0)
+}
+
+func TestTheProviderAnswersTwice(t *testing.T) {
+	s := startTopUp(t, provider.Twice)
+	s.Advance("topup.request.do")
+	request := s.Sent(message.ChargeCard)[0]
+	s.Deliver(request, request)
+	s.Settle()
+	postAnswers(s)
+	s.Want(service.Provider, `SELECT count(*) FROM answers`, 1)
+	postAllAnswers(s)
+	s.Want(service.Provider, `SELECT count(*) FROM answers`, 0)
+	wantTopUp(s, "completed", "approved", topUpCents)
+	s.WantEnd(0)
+}
+
+func TestTheProviderDeclines(t *testing.T) {
+	s := startTopUp(t, provider.Declined)
+	s.Settle()
+	postAnswers(s)
+	wantTopUp(s, "compensated", "void", 0)
+	s.Want(service.Order, `SELECT reason FROM top_ups`, "await rejected: the card is declined")
+	s.WantEnd(0)
+}
+
+func TestTheProviderAnswersTooLateOrNever(t *testing.T) {
+	for card, answers := range map[string]int{provider.Late: 1, provider.Silent: 0} {
+		t.Run(card, func(t *testing.T) {
+			s := startTopUp(t, card)
+			s.Settle()
+			postAnswers(s)
+			wantTopUp(s, "running", "approved", 0)
+			s.TimeOut()
+			s.Settle()
+			postAllAnswers(s)
+			s.Want(service.Payment, `SELECT count(*) FROM card_answers WHERE approved`, answers)
+			wantTopUp(s, "compensated", "void", 0)
+			s.WantEnd(0)
+		})
+	}
+}
+
+func TestTheVoidOvertakesTheCharge(t *testing.T) {
+	s := startTopUp(t, provider.Prompt)
+	s.Advance("topup.request.do")
+	late := s.Sent(message.ChargeCard)
+	s.Settle()
+	s.TimeOut()
+	s.Settle()
+	s.Deliver(late...)
+	postAllAnswers(s)
+	wantTopUp(s, "compensated", "void", 0)
+	s.WantEnd(0)
+}
+
+func TestWithoutVoid(t *testing.T) {
+	withAndWithout(t, "orchestration", "t is compensated, but 50 cents are charged and 0 credited", func(s *shoptest.Shop, removed bool) {
+		if removed {
+			delete(s.Services[service.Payment].Handlers, message.VoidCharge)
+		}
+		s.Must(s.Post("/topups", message.TopUp{ID: "t", User: "ann", Card: provider.Silent, Cents: topUpCents}))
+		s.Settle()
+		s.TimeOut()
+	})
+}
+
+func TestAnAnswerWithoutAnID(t *testing.T) {
+	s := newShop(t, "orchestration")
+	_, err := s.Services[service.Provider].Call(t.Context(), service.Payment, "/card-answers", message.CardAnswer{Approved: true})
+	if !strings.Contains(fmt.Sprint(err), "400 Bad Request") {
+		t.Errorf("got %v, want status 400", err)
+	}
+}
