@@ -14,6 +14,7 @@ package sagatest
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -54,12 +55,15 @@ type service struct {
 func New(t testing.TB) *Network { return &Network{t: t, written: map[string]time.Duration{}} }
 
 // Add returns the engine of another service. It creates the tables of sagas and the outbox if they are missing. handle is what the service
-// gives to its consumer, usually Handle of cfg.Router. It may be nil.
+// gives to its consumer, usually Handle of cfg.Router. It may be nil. Without cfg.Log, the engine writes to the test's log.
 func (n *Network) Add(cfg saga.Config, handle subscribe.Handler) *saga.Engine {
 	n.t.Helper()
 	db := cfg.DB
 	if db != nil {
 		cfg.DB = crashingDB{db, n, len(n.services)}
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.NewTextHandler(n.t.Output(), nil))
 	}
 	engine, err := saga.NewEngine(cfg)
 	n.must(err)
