@@ -3,6 +3,10 @@
 // Each of Config.Topics is a subject, with or without wildcards, of one stream with limits retention. It counts as one partition: one
 // instance of the group handles it, and the others stand by. Offsets are the sequence numbers of the stream.
 //
+// Topics name the subjects that the stream stores, after the account's mappings and the stream's subject_transform. Run returns an error
+// for a topic that the transform changes to other subjects. If no stream takes a topic or transforms to it, the consumer reads a mirror, or
+// a stream with sources. It finds such a copy by its filters, or if it has none, as soon as it has a message of the topic.
+//
 // The stream is read as a log, without acknowledgements, so no redelivery can change the order of a key. The position of each group and
 // topic is in the key-value bucket [Bucket]. Its entry is also the lease of the instance that has the topic.
 //
@@ -54,9 +58,6 @@ import (
 	"github.com/walferry/walferry/consume/internal/engine"
 	"github.com/walferry/walferry/consume/subscribe"
 )
-
-// Bucket has the positions of all groups. If it is missing, a consumer creates it with as many replicas as its stream has.
-const Bucket = "walferry_consumers"
 
 // New returns a consumer. The connection of js should have nats.MaxReconnects(-1), because Run ends when it is closed. Config.DeadLetters
 // is a subject, and needs a stream with limits retention. With it, the consumer also reads what `walferry dlq replay` sends back.
@@ -113,25 +114,6 @@ func newConsumer(c *consumer) (subscribe.Consumer, error) {
 	return c, nil
 }
 
-func legalSubject(subject string) bool {
-	tokens := strings.Split(subject, ".")
-	return !strings.ContainsAny(subject, " \t\r\n") && !slices.Contains(tokens, "") && !slices.Contains(tokens[:len(tokens)-1], ">")
-}
-
-// overlap reports whether a subject exists that both filters match.
-func overlap(a, b string) bool {
-	first, second := strings.Split(a, "."), strings.Split(b, ".")
-	for i := range min(len(first), len(second)) {
-		if first[i] == ">" || second[i] == ">" {
-			return true
-		}
-		if first[i] != second[i] && first[i] != "*" && second[i] != "*" {
-			return false
-		}
-	}
-	return len(first) == len(second)
-}
-
 // fatalError ends Run. After any other error the consumer tries again.
 type fatalError struct{ error }
 
@@ -164,7 +146,7 @@ func (c *consumer) Run(ctx context.Context) error {
 func (c *consumer) awaitDeadLetters(ctx context.Context) {
 	for ; c.cfg.DeadLetters != "" && ctx.Err() == nil; engine.Wait(ctx, engine.WatchInterval) {
 		asking, cancel := context.WithTimeout(ctx, requestTimeout)
-		_, err := findStream(asking, c.js, c.cfg.DeadLetters)
+		_, err := findStream(asking, c.js, c.cfg.DeadLetters, streamThatTakes)
 		cancel()
 		if err == nil {
 			return

@@ -3,11 +3,9 @@ package natsjs
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -18,6 +16,7 @@ import (
 const (
 	fetchWait    = time.Second
 	largestFetch = 1000
+	idleTime     = 30 * time.Second // after which the server removes a temporary consumer
 )
 
 var errDropped = errors.New("messages were dropped between the server and the client, and are fetched again")
@@ -39,11 +38,11 @@ func (r *reader) run(ctx context.Context) error {
 		for err == nil {
 			r.report(nil)
 			if err = r.step(ctx); err == nil {
-				err = r.locate(ctx)
+				err = r.locate(ctx, streamThatTakes)
 			}
 		}
-		if errors.Is(err, jetstream.ErrStreamNotFound) {
-			err = cmp.Or(r.locate(ctx), err)
+		if lacksStream(err) {
+			err = cmp.Or(r.locate(ctx, r.lookup()), err)
 		}
 		if isFatal(err) {
 			return err
@@ -58,13 +57,13 @@ func (r *reader) run(ctx context.Context) error {
 
 // locate returns a fatal error if another stream has taken the subject, or a part of it. The old stream would only fall silent. The group
 // first finishes what that one has, because it will not return there. If a request fails, a later call asks again.
-func (r *reader) locate(ctx context.Context) error {
+func (r *reader) locate(ctx context.Context, find lookup) error {
 	if time.Since(r.located) < engine.WatchInterval {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchWait) // a stream can deliver while its cluster has no leader to answer this
 	defer cancel()
-	name, err := streamName(ctx, r.consumer.js, r.subject)
+	name, err := find(ctx, r.consumer.js, r.subject)
 	r.located = time.Now()
 	if isFatal(err) {
 		return err
@@ -85,8 +84,15 @@ func (r *reader) open(ctx context.Context) (err error) {
 	if r.log, err = r.consumer.js.Stream(ctx, r.found.Stream); err != nil {
 		return fmt.Errorf("stream %s: %w", r.found.Stream, err)
 	}
+	stream := &r.log.CachedInfo().Config
+	if !mayStore(stream, r.subject) {
+		if more, err := r.hasMore(ctx); !more {
+			return cmp.Or(err, errNoStream)
+		}
+	}
 	config := jetstream.ConsumerConfig{
-		FilterSubject: r.subject, AckPolicy: jetstream.AckNonePolicy, Replicas: 1, MemoryStorage: true, InactiveThreshold: 30 * time.Second,
+		FilterSubject: r.subject, AckPolicy: jetstream.AckNonePolicy, Replicas: 1, MemoryStorage: true,
+		InactiveThreshold: min(idleTime, cmp.Or(stream.ConsumerLimits.InactiveThreshold, idleTime)),
 	}
 	if r.cursor.Next > 0 {
 		if err := r.verify(ctx); err != nil {
@@ -139,7 +145,8 @@ func (r *reader) step(ctx context.Context) error {
 		}
 	}
 	cfg := &r.consumer.cfg
-	wanted := max(min(largestFetch, cfg.MaxRecords/2, cfg.MaxBytes/2/max(r.size, 1)), 1)
+	allowed := cmp.Or(r.source.CachedInfo().Config.MaxRequestBatch, largestFetch) // the server's max_request_batch
+	wanted := max(min(largestFetch, allowed, cfg.MaxRecords/2, cfg.MaxBytes/2/max(r.size, 1)), 1)
 	fetch, err := r.source.Fetch(wanted, jetstream.FetchMaxWait(fetchWait))
 	if err != nil {
 		return fmt.Errorf("fetch: %w", err)
@@ -197,7 +204,7 @@ func (r *reader) receive(ctx context.Context, messages []jetstream.Msg) error {
 	}
 	r.reading.Lock()
 	defer r.reading.Unlock()
-	r.partition.Receive(records, func(m *record) bool { return r.cursor.Accept(m.sequence, -1) })
+	r.partition.Receive(records, func(m *record) bool { return r.cursor.Accept(m.sequence, -1) && !m.isMarker() })
 	r.advance(next, records[len(records)-1].stored)
 	r.pending = int64(pending)
 	return nil
@@ -220,65 +227,48 @@ func (r *reader) catchUp(ctx context.Context) error {
 	if info.NumPending > 0 {
 		return nil
 	}
-	before, err := r.state(ctx)
-	if err != nil || int64(before.LastSeq) < r.cursor.Next {
+	before, err := r.info(ctx)
+	if err != nil || int64(before.State.LastSeq) < r.cursor.Next {
 		return err
 	}
 	if more, err := r.hasMore(ctx); more || err != nil { // NumPending may be behind
 		return err
+	}
+	if !mayStore(&before.Config, r.subject) { // the messages may be the group's, under other subjects
+		return errNoStream
 	}
 	if err := r.cross(ctx, r.cursor.Next); err != nil {
 		return err
 	}
 	r.reading.Lock()
 	defer r.reading.Unlock()
-	r.advance(int64(before.LastSeq)+1, before.LastTime)
+	r.advance(int64(before.State.LastSeq)+1, before.State.LastTime)
 	return nil
 }
 
-// hasMore reports whether the topic has a message at or after the cursor. It asks the stream's leader: GetMsg may ask a replica that is behind.
+// hasMore reports whether the topic has a message at or after the cursor.
 func (r *reader) hasMore(ctx context.Context) (bool, error) {
-	js, prefix := r.consumer.js, jetstream.DefaultAPIPrefix
-	if options := js.Options(); options.Domain != "" {
-		prefix = "$JS." + options.Domain + ".API."
-	} else if options.APIPrefix != "" {
-		prefix = strings.TrimSuffix(options.APIPrefix, ".") + "."
-	}
-	request, err := json.Marshal(map[string]any{"seq": max(r.cursor.Next, 1), "next_by_subj": r.subject})
-	if err != nil {
-		return false, err
-	}
-	reply, err := js.Conn().RequestWithContext(ctx, prefix+"STREAM.MSG.GET."+r.found.Stream, request)
-	var answer struct{ Error *jetstream.APIError }
-	if err == nil {
-		err = json.Unmarshal(reply.Data, &answer)
-	}
-	if err == nil && answer.Error != nil && answer.Error.ErrorCode != jetstream.JSErrCodeMessageNotFound {
-		err = answer.Error
-	}
-	if err != nil {
-		return false, fmt.Errorf("look for the next message: %w", err)
-	}
-	return answer.Error == nil, nil
+	return hasMessage(ctx, r.consumer.js, r.found.Stream, r.subject, max(r.cursor.Next, 1))
 }
 
-// cross makes sure that the messages which the server has skipped from a sequence on had not expired.
+// cross makes sure that the messages which the server has skipped from a sequence on had not expired, and were not transformed.
 func (r *reader) cross(ctx context.Context, from int64) error {
-	state, err := r.state(ctx)
+	info, err := r.info(ctx)
 	if err != nil {
 		return err
 	}
-	return r.retained(state, from)
+	return r.retained(info.State, from)
 }
 
-func (r *reader) state(ctx context.Context) (jetstream.StreamState, error) {
+// info returns a fatal error if the stream has got a transform that hides messages from the topic.
+func (r *reader) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	info, err := r.log.Info(ctx)
 	if err != nil {
-		return jetstream.StreamState{}, fmt.Errorf("stream %s: %w", r.found.Stream, err)
+		return nil, fmt.Errorf("stream %s: %w", r.found.Stream, err)
 	}
-	return info.State, nil
+	return info, checkTransform(&info.Config, r.subject)
 }
 
 // advance moves the cursor. It needs the lock reading.

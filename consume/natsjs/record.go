@@ -44,6 +44,10 @@ func newRecord(m jetstream.Msg, meta *jetstream.MsgMetadata, replayed bool) *rec
 	return r
 }
 
+// isMarker reports whether the server has written the record, in place of the last message of a subject (subject_delete_marker_ttl).
+// walferry encodes such a header in an event.
+func (r *record) isMarker() bool { return r.headers.Get(jetstream.MarkerReasonHeader) != "" }
+
 func (*assignment) Describe(r *record) ([]byte, int64, int) {
 	return r.message.Key, r.sequence, r.size
 }
@@ -68,7 +72,7 @@ const tooLarge jetstream.ErrorCode = 10054
 func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if _, err := findStream(ctx, a.consumer.js, v.Topic); err != nil { // another kind of stream may acknowledge the letter, and drop it
+	if _, err := findStream(ctx, a.consumer.js, v.Topic, streamThatTakes); err != nil { // another kind of stream may acknowledge the letter, and drop it
 		return err
 	}
 	letter := &nats.Msg{Subject: v.Topic, Data: r.message.Value, Header: maps.Clone(r.headers)}
@@ -83,7 +87,7 @@ func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) 
 	}
 	letter.Header.Set(jetstream.MsgIDHeader, fmt.Sprintf("%s/%d/%d", a.key, r.sequence, r.stored.UnixNano()))
 	_, err := a.consumer.js.PublishMsg(ctx, letter)
-	if refusal, ok := errors.AsType[*jetstream.APIError](err); errors.Is(err, nats.ErrMaxPayload) || ok && refusal.ErrorCode == tooLarge {
+	if errors.Is(err, nats.ErrMaxPayload) || errorCode(err) == tooLarge {
 		letter.Data = nil
 		letter.Header.Set(subscribe.HeaderOmitted, "true")
 		_, err = a.consumer.js.PublishMsg(ctx, letter)

@@ -20,10 +20,7 @@ const (
 	retryInterval  = 500 * time.Millisecond // after an error, and while another instance has the topic
 )
 
-var (
-	errConnecting = errors.New("the consumer is connecting to NATS")
-	errNoStream   = errors.New("no stream has this subject")
-)
+var errConnecting = errors.New("the consumer is connecting to NATS")
 
 // position is an entry of the bucket, stored as JSON. Later versions may add fields.
 type position struct {
@@ -91,7 +88,11 @@ func (t *topic) report(err error) {
 
 // unused reports whether the error only says that there are no replayed dead letters.
 func (t *topic) unused(err error) bool {
-	return t.replays && (errors.Is(err, errNoStream) || errors.Is(err, jetstream.ErrStreamNotFound))
+	return t.replays && lacksStream(err)
+}
+
+func lacksStream(err error) bool {
+	return errors.Is(err, errNoStream) || errors.Is(err, jetstream.ErrStreamNotFound)
 }
 
 func (t *topic) ready() error {
@@ -121,7 +122,7 @@ func (t *topic) run(ctx context.Context) error {
 			t.stream, t.seen = nil, 0
 		}
 		t.report(err)
-		if t.unused(err) {
+		if lacksStream(err) {
 			engine.Wait(ctx, engine.WatchInterval)
 		} else {
 			engine.Wait(ctx, retryInterval)
@@ -197,53 +198,27 @@ func (t *topic) moved(from, to string) error {
 	return t.refuse("the stored position is in stream %q, but stream %q has the subject now", from, to)
 }
 
-// streamName returns the name of the one stream that has a subject.
-func streamName(ctx context.Context, js jetstream.JetStream, subject string) (string, error) {
-	var names []string
-	list := js.StreamNames(ctx, jetstream.WithStreamListSubject(subject))
-	for name := range list.Name() {
-		names = append(names, name)
+// lookup returns how the topic's stream is found. The stream of replays is usually missing, and must not cause a search.
+func (t *topic) lookup() lookup {
+	if t.replays {
+		return streamThatTakes
 	}
-	switch {
-	case list.Err() != nil:
-		return "", fmt.Errorf("find the stream: %w", list.Err())
-	case len(names) == 0:
-		return "", errNoStream
-	case len(names) > 1:
-		return "", fatalError{fmt.Errorf("several streams have this subject: %q; name a topic for each in Config.Topics", names)}
-	}
-	return names[0], nil
-}
-
-// findStream returns the stream of a subject, if it keeps its messages.
-func findStream(ctx context.Context, js jetstream.JetStream, subject string) (jetstream.Stream, error) {
-	name, err := streamName(ctx, js, subject)
-	if err != nil {
-		return nil, err
-	}
-	stream, err := js.Stream(ctx, name)
-	if err != nil {
-		return nil, fmt.Errorf("stream %s: %w", name, err)
-	}
-	if retention := stream.CachedInfo().Config.Retention; retention != jetstream.LimitsPolicy {
-		return nil, fatalError{fmt.Errorf("stream %s needs limits retention: with %v retention it would delete messages before they are handled", name, retention)}
-	}
-	return stream, nil
+	return streamThatStores
 }
 
 // find looks up the stream and the bucket.
 func (t *topic) find(ctx context.Context) error {
-	js := t.consumer.js
-	stream, err := findStream(ctx, js, t.subject)
+	stream, err := findStream(ctx, t.consumer.js, t.subject, t.lookup())
 	if err != nil {
 		return err
 	}
-	bucket, err := js.KeyValue(ctx, Bucket)
-	if errors.Is(err, jetstream.ErrBucketNotFound) {
-		bucket, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: Bucket, Replicas: stream.CachedInfo().Config.Replicas})
+	cfg := &stream.CachedInfo().Config
+	if err := checkTransform(cfg, t.subject); err != nil {
+		return err
 	}
+	bucket, err := openBucket(ctx, t.consumer.js, cfg.Replicas)
 	if err != nil {
-		return fmt.Errorf("bucket %s: %w", Bucket, err)
+		return err
 	}
 	t.stream, t.bucket = stream, bucket
 	return nil

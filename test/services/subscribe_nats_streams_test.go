@@ -2,7 +2,9 @@ package services
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/walferry/walferry/consume/event"
+	"github.com/walferry/walferry/consume/natsjs"
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
@@ -60,4 +63,50 @@ func TestJetStreamDeadLettersNeedAStreamThatKeepsThem(t *testing.T) {
 	must(t, j.js.DeleteStream(t.Context(), "dead"))
 	j.create(j.dead.CachedInfo().Config)
 	eventually(t, "a dead letter", func() bool { return len(j.deadLetters()) == 1 })
+}
+
+// A running group stops where the stream begins to store its events under other subjects.
+func TestJetStreamGetsASubjectTransform(t *testing.T) {
+	j, s := onJetStream(t)
+	s.produce(5, 1)
+	i := s.start(subscribe.Config{}, s.note)
+	s.await(5)
+	cfg := j.events.CachedInfo().Config
+	cfg.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "events.>", Destination: "events.{{partition(2)}}.>"}
+	_, err := j.js.UpdateStream(t.Context(), cfg)
+	must(t, err)
+	s.produce(5, 1)
+	says(t, i.result(), "events.0.> to events.1.>")
+	equal(t, "the position", j.position("billing.events.order"), 6)
+}
+
+// The stream no longer has the part of a running group, which waits for it.
+func TestJetStreamLosesAPart(t *testing.T) {
+	j, s := onJetStream(t)
+	divide := func(destination string) {
+		cfg := j.events.CachedInfo().Config
+		cfg.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "events.>", Destination: destination}
+		_, err := j.js.UpdateStream(t.Context(), cfg)
+		must(t, err)
+	}
+	divide("part.{{partition(1)}}.>")
+	s.produce(5, 1)
+	i := s.run(j.consumer(subscribe.Config{Group: "billing", Topics: []string{"part.0.order"}, Log: new(logbook).logger()}, s.note))
+	s.await(5)
+	divide("shard.{{partition(1)}}.>")
+	s.produce(5, 1)
+	eventually(t, "the part is missed", func() bool { return strings.Contains(fmt.Sprint(i.Ready()), "no stream has this subject") })
+	i.stop()
+	equal(t, "the position", j.position("billing.part.0.order"), 6)
+}
+
+// position returns the sequence that is stored for a key of the bucket.
+func (j *jetStream) position(key string) int {
+	bucket, err := j.js.KeyValue(j.t.Context(), natsjs.Bucket)
+	must(j.t, err)
+	entry, err := bucket.Get(j.t.Context(), key)
+	must(j.t, err)
+	var stored struct{ Sequence int }
+	must(j.t, json.Unmarshal(entry.Value(), &stored))
+	return stored.Sequence
 }
