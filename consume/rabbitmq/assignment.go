@@ -2,7 +2,6 @@ package rabbitmq
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,12 +32,13 @@ type assignment struct {
 
 	saving sync.Mutex // held while the state is written, and for these
 	stored state
+	wrote  bool // the state queue has had a state of this assignment
 	ended  bool
 }
 
 // consume connects, stands by, and handles records until ctx or the connection ends. Handlers get the context work.
 func (c *consumer) consume(ctx, work context.Context) error {
-	conn, err := dial(ctx, c.opts)
+	conn, err := c.cluster.dial(ctx)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (c *consumer) consume(ctx, work context.Context) error {
 	if !ok {
 		return a.interruption()
 	}
-	if err := c.readState(conn, &a.found); err != nil || !keep() {
+	if err := readState(ctx, conn, c.cfg.Group, &a.found, a.found != state{}); err != nil || !keep() {
 		return err
 	}
 	return a.run(ctx, work, first)
@@ -69,7 +69,12 @@ func (a *assignment) subscribe(ctx context.Context) (err error) {
 	if err := a.declare(a.conn); err != nil {
 		return err
 	}
-	if err := a.readState(a.conn, &a.found); err != nil {
+	queue, err := inspect(a.conn, a.cfg.Group)
+	if err != nil {
+		return fmt.Errorf("look for queue %s: %w", a.cfg.Group, err)
+	}
+	othersRun := queue.Consumers > 0
+	if err := readState(ctx, a.conn, a.cfg.Group, &a.found, othersRun); err != nil {
 		return err
 	}
 	a.prefetch = max(a.maxRecords, a.found.Prefetch)
@@ -214,14 +219,15 @@ func (a *assignment) store(ctx context.Context, s state) error {
 	if s == a.stored {
 		return nil
 	}
-	body, err := json.Marshal(s)
+	a.stored = state{} // unknown after an error
+	expected := a.wrote || a.found != state{}
+	err := a.publisher.do(ctx, func(ctx context.Context, out *outlet) error {
+		return replaceState(ctx, out.conn, a.cfg.Group, s, expected)
+	})
 	if err != nil {
 		return err
 	}
-	a.stored = state{} // unknown after an error
-	if err := a.publisher.publish(ctx, stateQueue(a.cfg.Group), amqp.Publishing{ContentType: "application/json", Body: body}); err != nil {
-		return err
-	}
+	a.wrote = true
 	a.stored = s
 	return nil
 }

@@ -6,21 +6,63 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// dial connects to RabbitMQ. The end of ctx interrupts that, but does not close a connection that was returned.
-func dial(ctx context.Context, opts Options) (*amqp.Connection, error) {
+// cluster is the nodes that Options.URL lists.
+type cluster struct {
+	urls   []string // one for each node
+	client amqp.Config
+	first  atomic.Int64 // the index of the node that has last accepted a connection
+}
+
+func newCluster(opts Options) (*cluster, error) {
+	c := &cluster{client: opts.Client}
+	scheme, rest, _ := strings.Cut(opts.URL, "://")
+	end := strings.IndexAny(rest+"/", "/?#")
+	start := strings.LastIndex(rest[:end], "@") + 1
+	hosts := strings.Split(rest[start:end], ",")
+	for _, host := range hosts {
+		host = strings.TrimSpace(host)
+		url := scheme + "://" + rest[:start] + host + rest[end:]
+		emptyInList := host == "" && len(hosts) > 1
+		if _, err := amqp.ParseURI(url); err != nil || emptyInList { // its error may show the password
+			return nil, errors.New("consume: Options.URL must be such as amqp://USER:PASSWORD@HOST:5672/VHOST, with HOST1:5672,HOST2:5672 for a cluster")
+		}
+		c.urls = append(c.urls, url)
+	}
+	return c, nil
+}
+
+// dial connects to the first node that accepts it. The end of ctx interrupts that, but does not close a connection that was returned.
+func (c *cluster) dial(ctx context.Context) (*amqp.Connection, error) {
+	var failures []error
+	first := int(c.first.Load())
+	for i := range c.urls {
+		node := (first + i) % len(c.urls)
+		conn, err := dialNode(ctx, c.urls[node], c.client)
+		if err == nil {
+			c.first.Store(int64(node))
+			return conn, nil
+		}
+		failures = append(failures, err)
+	}
+	return nil, errors.Join(failures...)
+}
+
+func dialNode(ctx context.Context, url string, client amqp.Config) (*amqp.Connection, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
-	config, keep := opts.Client, func() bool { return true }
+	config, keep := client, func() bool { return true }
 	config.Properties = maps.Clone(config.Properties) // the client writes to both
 	config.TLSClientConfig = config.TLSClientConfig.Clone()
 	config.Dial = func(network, addr string) (socket net.Conn, err error) {
-		if opts.Client.Dial != nil {
-			socket, err = opts.Client.Dial(network, addr)
+		if client.Dial != nil {
+			socket, err = client.Dial(network, addr)
 		} else {
 			socket, err = new(net.Dialer).DialContext(ctx, network, addr)
 		}
@@ -29,7 +71,7 @@ func dial(ctx context.Context, opts Options) (*amqp.Connection, error) {
 		}
 		return socket, err
 	}
-	conn, err := amqp.DialConfig(opts.URL, config)
+	conn, err := amqp.DialConfig(url, config)
 	if !keep() {
 		err = errors.New("the server has not answered")
 	}
@@ -55,22 +97,26 @@ func withChannel(conn *amqp.Connection, f func(*amqp.Channel) error) error {
 // publisher writes dead letters and states, one at a time. It has its own connection: during a memory or disk alarm RabbitMQ reads nothing
 // from a connection that has published, not even the acknowledgements that would end the alarm.
 type publisher struct {
-	opts     Options
+	cluster  *cluster
 	requests chan publication
 }
 
 type publication struct {
-	queue   string
-	message amqp.Publishing
-	result  chan error
+	write  func(context.Context, *outlet) error
+	result chan error
 }
 
 // publish returns nil when the queue has stored the message. After an error it may still arrive.
 func (p *publisher) publish(ctx context.Context, queue string, message amqp.Publishing) error {
+	message.DeliveryMode = amqp.Persistent
+	return p.do(ctx, func(ctx context.Context, out *outlet) error { return out.send(ctx, queue, message) })
+}
+
+// do lets run call write, which may continue after do has returned an error.
+func (p *publisher) do(ctx context.Context, write func(context.Context, *outlet) error) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	message.DeliveryMode = amqp.Persistent
-	request := publication{queue, message, make(chan error, 1)}
+	request := publication{write, make(chan error, 1)}
 	for requests := p.requests; ; requests = nil {
 		select {
 		case requests <- request:
@@ -99,10 +145,10 @@ func (p *publisher) run(ctx context.Context) {
 				out = nil
 			}
 			if out == nil {
-				out, err = openOutlet(ctx, p.opts)
+				out, err = openOutlet(ctx, p.cluster)
 			}
 			if err == nil {
-				err = out.send(ctx, request)
+				err = request.write(ctx, out)
 			}
 			request.result <- err
 		}
@@ -111,6 +157,7 @@ func (p *publisher) run(ctx context.Context) {
 
 // outlet is a connection with a channel in confirm mode.
 type outlet struct {
+	conn     *amqp.Connection
 	channel  *amqp.Channel
 	returned chan amqp.Return
 	closed   chan *amqp.Error
@@ -118,13 +165,13 @@ type outlet struct {
 }
 
 // openOutlet returns an outlet that is closed at the end of ctx at the latest.
-func openOutlet(ctx context.Context, opts Options) (*outlet, error) {
-	conn, err := dial(ctx, opts)
+func openOutlet(ctx context.Context, c *cluster) (*outlet, error) {
+	conn, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { hangUp(conn) })
-	out := &outlet{close: func() { stop(); hangUp(conn) }}
+	out := &outlet{conn: conn, close: func() { stop(); hangUp(conn) }}
 	if out.channel, err = conn.Channel(); err == nil {
 		err = out.channel.Confirm(false)
 	}
@@ -136,8 +183,8 @@ func openOutlet(ctx context.Context, opts Options) (*outlet, error) {
 	return out, nil
 }
 
-func (o *outlet) send(ctx context.Context, request publication) error {
-	confirm, err := o.channel.PublishWithDeferredConfirmWithContext(ctx, "", request.queue, true, false, request.message)
+func (o *outlet) send(ctx context.Context, queue string, message amqp.Publishing) error {
+	confirm, err := o.channel.PublishWithDeferredConfirmWithContext(ctx, "", queue, true, false, message)
 	if err != nil {
 		return err
 	}
@@ -147,13 +194,13 @@ func (o *outlet) send(ctx context.Context, request publication) error {
 		return err
 	case len(o.returned) > 0: // a return comes before its confirm
 		<-o.returned
-		return fmt.Errorf("the queue %s does not exist", request.queue)
+		return fmt.Errorf("the queue %s does not exist", queue)
 	case stored:
 		return nil
 	case o.channel.IsClosed():
 		return closeReason(o.closed)
 	}
-	return fmt.Errorf("the queue %s has refused the message, and may be full", request.queue)
+	return fmt.Errorf("the queue %s has refused the message, and may be full", queue)
 }
 
 // closeReason returns the error that has closed a channel, from the result of its NotifyClose.

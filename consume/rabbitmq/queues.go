@@ -2,10 +2,11 @@ package rabbitmq
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,36 +16,9 @@ import (
 // ackTimeout replaces the server's consumer_timeout of 30 minutes, because a key may wait for its next attempt for much longer.
 const ackTimeout = 30 * 24 * time.Hour
 
-// state is the one message of a group's state queue, as JSON. Later versions may add fields.
-type state struct {
-	// Prefetch is the most messages that an instance may have left unacknowledged. RabbitMQ puts such messages behind those that were
-	// returned earlier, so the order is kept only if the next instance takes all of them at once.
-	Prefetch int `json:"prefetch,omitempty"`
+const defaultExchange = "amq.default"
 
-	// An orderly end removes these.
-	Owner string `json:"owner,omitempty"`
-	Note  string `json:"note,omitempty"` // of the engine
-}
-
-func stateQueue(group string) string { return group + ".state" }
-
-// readState replaces s, unless the queue is empty or another instance is reading it. The message returns when the channel is closed.
-func (c *consumer) readState(conn *amqp.Connection, s *state) error {
-	return withChannel(conn, func(channel *amqp.Channel) error {
-		d, ok, err := channel.Get(stateQueue(c.cfg.Group), false)
-		if err != nil {
-			return fmt.Errorf("read queue %s: %w", stateQueue(c.cfg.Group), err)
-		}
-		if !ok {
-			return nil
-		}
-		*s = state{}
-		if json.Unmarshal(d.Body, s) != nil {
-			return fatalError{fmt.Errorf("queue %s has a message that no consumer has written; use another Config.Group", stateQueue(c.cfg.Group))}
-		}
-		return nil
-	})
-}
+var columnPlaceholder = regexp.MustCompile(`\{.+\}`)
 
 // declare creates what is missing. The state queue comes last, so it proves that the group's queue has existed.
 func (c *consumer) declare(conn *amqp.Connection) error {
@@ -78,10 +52,28 @@ func (c *consumer) declare(conn *amqp.Connection) error {
 	if err := withChannel(conn, c.bind); err != nil {
 		return err
 	}
-	return declareQueue(conn, stateQueue(queue), amqp.Table{"x-max-length": 1})
+	return declareStateQueue(conn, queue)
+}
+
+// checkExchange returns an error if the topics could never be bound.
+func checkExchange(exchange, group string, topics []string) error {
+	isWildcard := func(word string) bool { return word == "*" || word == "#" }
+	hasWildcard := func(topic string) bool { return slices.ContainsFunc(strings.Split(topic, "."), isWildcard) }
+	switch {
+	case exchange == defaultExchange && !slices.Equal(topics, []string{group}):
+		return errors.New("consume: the default exchange delivers by the name of the queue, so Config.Topics must have only Config.Group")
+	case strings.Contains(exchange, "{topic}") && slices.ContainsFunc(topics, hasWildcard):
+		return errors.New("consume: Options.Exchange has {topic}, so list each of Config.Topics without wildcards")
+	case columnPlaceholder.MatchString(strings.ReplaceAll(exchange, "{topic}", "")):
+		return fmt.Errorf("consume: Options.Exchange %q has a placeholder that only walferry can fill; name the exchange of this group's events", exchange)
+	}
+	return nil
 }
 
 func (c *consumer) bind(channel *amqp.Channel) error {
+	if c.opts.Exchange == defaultExchange { // it has a binding for each queue, and allows no other
+		return nil
+	}
 	for _, topic := range c.cfg.Topics {
 		exchange := strings.ReplaceAll(c.opts.Exchange, "{topic}", topic)
 		if err := channel.QueueBind(c.cfg.Group, topic, exchange, false, nil); err != nil {
@@ -135,14 +127,19 @@ func inspect(conn *amqp.Connection, name string) (queue amqp.Queue, err error) {
 
 func exists(conn *amqp.Connection, name string) (bool, error) {
 	_, err := inspect(conn, name)
-	// A queue whose node is down has the same code, with another text.
-	if refusal, ok := errors.AsType[*amqp.Error](err); ok && refusal.Code == amqp.NotFound && strings.HasPrefix(refusal.Reason, "NOT_FOUND - no queue") {
+	if isMissing(err) {
 		return false, nil
 	}
 	if err != nil {
 		return false, fatalIfRefused(fmt.Errorf("look for queue %s: %w", name, err))
 	}
 	return true, nil
+}
+
+// isMissing reports whether a request has failed because its queue does not exist. A queue whose node is down has the same code, with another text.
+func isMissing(err error) bool {
+	refusal, ok := errors.AsType[*amqp.Error](err)
+	return ok && refusal.Code == amqp.NotFound && strings.HasPrefix(refusal.Reason, "NOT_FOUND - no queue")
 }
 
 // fatalIfRefused marks missing permissions, and a queue with other arguments.

@@ -26,7 +26,8 @@
 // # Limits
 //
 // RabbitMQ does not report messages that a TTL, a length limit or a purge has removed. A new queue has no TTL, no length limit, no delivery
-// limit, and a consumer timeout of 30 days. Do not restrict these by a policy.
+// limit, and a consumer timeout of 30 days. Do not restrict these by a policy. A policy may set the overflow behaviour and a dead-letter
+// exchange, also if its pattern matches GROUP.state.
 //
 // The group stops while Config.MaxRecords records wait for a retry. A lower MaxRecords takes effect only after all instances have stopped
 // with an empty queue, because RabbitMQ would otherwise change the order.
@@ -80,10 +81,11 @@ var errConnecting = errors.New("the consumer is connecting to RabbitMQ")
 
 // Options say where the events are. URL is required.
 type Options struct {
-	// URL is amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS.
+	// URL is amqp://USER:PASSWORD@HOST:5672/VHOST, or amqps:// for TLS. For a cluster, list the nodes as HOST1:5672,HOST2:5672.
 	URL string
 
-	// Exchange is the value of sink.rabbitmq.exchange, with {topic} if it has that. The consumer waits until it exists. Default: walferry.
+	// Exchange is the value of sink.rabbitmq.exchange, with {topic} if it has that. If it has other placeholders, name the exchange of the
+	// group's events. The consumer waits until it exists. The default exchange is "amq.default" here. Default: walferry.
 	Exchange string
 
 	// Client has further options of the connections, such as TLSClientConfig. Recovery must be nil: the consumer connects again by itself.
@@ -111,6 +113,7 @@ type consumer struct {
 	cfg        engine.Config
 	handlers   engine.Handlers
 	opts       Options
+	cluster    *cluster
 	maxRecords int
 	id         string // of this instance
 	engine     *engine.Engine[*record]
@@ -127,10 +130,10 @@ func newConsumer(cfg engine.Config, handlers engine.Handlers, opts Options) (sub
 	if err := cfg.Complete(handlers.One != nil || handlers.Batch != nil); err != nil {
 		return nil, err
 	}
-	_, badURL := amqp.ParseURI(opts.URL) // its error may show the password
+	nodes, err := newCluster(opts)
 	switch {
-	case badURL != nil:
-		return nil, errors.New("consume: Options.URL must be such as amqp://USER:PASSWORD@HOST:5672/VHOST")
+	case err != nil:
+		return nil, err
 	case opts.Client.Recovery != nil:
 		return nil, errors.New("consume: Options.Client.Recovery must be nil, because the consumer connects again by itself")
 	case maxBytes != 0:
@@ -150,11 +153,14 @@ func newConsumer(cfg engine.Config, handlers engine.Handlers, opts Options) (sub
 			return nil, fmt.Errorf("consume: %q in Config.Topics is not a binding key; RabbitMQ's wildcards are * and #", topic)
 		}
 	}
+	if err := checkExchange(opts.Exchange, cfg.Group, cfg.Topics); err != nil {
+		return nil, err
+	}
 	// The prefetch count is the only limit. The engine reports a partition as full when half of its own limit waits.
 	cfg.MaxRecords, cfg.MaxBytes = 2*maxRecords, math.MaxInt
 	handlers.Broker, opts.Exchange = "rabbitmq", cmp.Or(opts.Exchange, "walferry")
 	return &consumer{
-		cfg: cfg, handlers: handlers, opts: opts, maxRecords: maxRecords, id: rand.Text(),
+		cfg: cfg, handlers: handlers, opts: opts, cluster: nodes, maxRecords: maxRecords, id: rand.Text(),
 		engine: engine.New[*record](cfg), look: make(chan struct{}, 1), trouble: errConnecting,
 	}, nil
 }
@@ -165,7 +171,7 @@ type fatalError struct{ error }
 func (c *consumer) Run(ctx context.Context) error {
 	work, end := context.WithCancel(context.WithoutCancel(ctx)) // handlers keep the values of ctx, and may finish after its end
 	defer c.engine.Log.Flush(work, 0)
-	c.publisher = &publisher{opts: c.opts, requests: make(chan publication)}
+	c.publisher = &publisher{cluster: c.cluster, requests: make(chan publication)}
 	watching, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()

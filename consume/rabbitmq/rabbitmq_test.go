@@ -14,6 +14,7 @@ import (
 func TestNewRefuses(t *testing.T) {
 	for want, change := range map[string]func(*subscribe.Config, *Options){
 		"must be such as":   func(_ *subscribe.Config, o *Options) { o.URL = "amqp://user:secret@host:port/" },
+		"for a cluster":     func(_ *subscribe.Config, o *Options) { o.URL = "amqp://user:secret@host:5672,/" },
 		"Recovery":          func(_ *subscribe.Config, o *Options) { o.Client.Recovery = &amqp.Recovery{} },
 		"cannot limit":      func(c *subscribe.Config, _ *Options) { c.MaxBytes = 1 << 20 },
 		"at most 65535":     func(c *subscribe.Config, _ *Options) { c.MaxRecords = 1 << 16 },
