@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/walferry/walferry/consume/event"
 	"github.com/walferry/walferry/consume/subscribe"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -180,6 +182,29 @@ func TestJetStreamReplayRestoresValues(t *testing.T) {
 	eventually(t, "another dead letter", func() bool { return len(j.deadLetters()) == 2 })
 	j.expire()
 	s.replay(1, "not sent: the dead letter from events.order@2")
+}
+
+// No stream takes the subject under which the event is stored.
+func TestJetStreamReplayRestoresTheValueOfATransformedEvent(t *testing.T) {
+	j, s := onJetStream(t)
+	transform := &jetstream.SubjectTransformConfig{Source: "orders.>", Destination: "part.{{partition(1)}}.>"}
+	j.create(jetstream.StreamConfig{Name: "orders", Subjects: []string{"orders.>"}, SubjectTransform: transform})
+	value := strings.Repeat("x", 16<<10)
+	got := make(chan string, 1)
+	cfg := s.config(subscribe.Config{Attempts: 1})
+	cfg.Topics = []string{"part.0.>"}
+	s.run(j.consumer(cfg, func(_ context.Context, m event.Message) error {
+		if m.Headers[subscribe.HeaderGroup] == "" {
+			return errors.New("a bug")
+		}
+		got <- string(m.Value)
+		return nil
+	}))
+	j.publish("orders.1", "1", value)
+	eventually(t, "a dead letter", func() bool { return len(j.deadLetters()) == 1 })
+	s.replay(0, ": 1 sent")
+	eventually(t, "it is handled", func() bool { return len(got) == 1 })
+	equal(t, "it has the value", <-got == value, true)
 }
 
 // Sequences begin again in a new stream, and must not pass for those that were replayed.

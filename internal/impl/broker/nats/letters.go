@@ -211,17 +211,26 @@ func (l *letters) send(ctx context.Context, sequence uint64, result *broker.Repl
 	return nil
 }
 
-// original returns the message that became the letter, or nil if its stream has deleted it.
+// original returns the message that became the letter, or nil if its stream has deleted it. If no stream takes its subject, any stream may
+// have stored it there, by a transform or as a copy.
 func (l *letters) original(ctx context.Context, letter *Message) (*Message, error) {
 	subject := letter.Header.Get(broker.LetterTopic)
-	stream, err := l.streamOf(ctx, subject)
-	if stream == nil {
+	candidates, err := l.streams(ctx, subject)
+	if err == nil && len(candidates) == 0 {
+		candidates, err = l.streams(ctx, "")
+	}
+	if err != nil {
 		return nil, err
 	}
-	m, err := l.get(ctx, stream.Config.Name, query{Sequence: offsetOf(letter)})
-	// If the stream was created again, the sequence has another message.
-	if m == nil || m.Subject != subject || strconv.FormatInt(m.Time.UnixMilli(), 10) != letter.Header.Get(broker.LetterTimestamp) {
-		return nil, err
+	for _, stream := range candidates {
+		m, err := l.get(ctx, stream.Config.Name, query{Sequence: offsetOf(letter)})
+		if err != nil {
+			return nil, err
+		}
+		// In another stream, or in one that was created again, the sequence has another message.
+		if m != nil && m.Subject == subject && strconv.FormatInt(m.Time.UnixMilli(), 10) == letter.Header.Get(broker.LetterTimestamp) {
+			return m, nil
+		}
 	}
-	return m, nil
+	return nil, nil
 }
