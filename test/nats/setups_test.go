@@ -2,13 +2,11 @@ package nats
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nkeys"
 
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -37,26 +35,6 @@ func (w *world) usesEverything(keys string) *site.Site {
 // limited returns the configuration of a server whose clients are in an account with these limits.
 func limited(limits string) string {
 	return "accounts {A {jetstream {" + limits + "}, users: [{user: a, password: a}]}}\nno_auth_user: a\n"
-}
-
-func TestStreamsFitTheLimits(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		servers.NATSOptions
-		said string
-	}{
-		"required": {servers.NATSOptions{Config: limited("max_bytes_required: true, disk_max_stream_bytes: 100MB")}, "at most 100MiB (reduced from 4GiB"},
-		"account":  {servers.NATSOptions{Config: limited("max_file: 5GB")}, "2.5 GiB of 5.0 GiB are reserved"},
-		"server":   {servers.NATSOptions{JetStream: "max_file_store: 1GB"}, "reduced from 4GiB"},
-		"cluster":  {servers.NATSOptions{Nodes: 3, Config: limited("max_bytes_required: true, max_file: 1GB")}, "replicas: 3"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			if got := own(t, test.NATSOptions).usesEverything("").Said(); !strings.Contains(got, test.said) {
-				t.Errorf("got\n%s\nwant %s", got, test.said)
-			}
-		})
-	}
 }
 
 func TestAccountWithTiers(t *testing.T) {
@@ -105,29 +83,6 @@ func (w *world) listener(kind string) string {
 		w.t.Fatalf("the server does not listen for %s:\n%s", kind, w.Nodes[0].Log())
 	}
 	return found[1]
-}
-
-// The leaf node has a JetStream of its own, and gives walferry only the documented rights, so a request without the domain would fail.
-func TestDomainAndInboxPrefix(t *testing.T) {
-	t.Parallel()
-	hub := own(t, servers.NATSOptions{JetStream: "domain: hub", Config: `leafnodes {host: "127.0.0.1", port: -1}`})
-	page, err := os.ReadFile("../../docs/guides/nats.md")
-	must(t, err)
-	rights := strings.NewReplacer("$JS.API.", "$JS.hub.API.", "$KV.", "$JS.hub.API.$KV.", "_INBOX.", "replies.wf.",
-		"outbox.event", hub.name, "walferry_checkpoints", hub.name+"_checkpoints", "walferry_dead_letters", hub.name+"_letters",
-	).Replace(regexp.MustCompile(`(?s)permissions: \{\n.*?\n\}`).FindString(string(page)))
-	leaf := own(t, servers.NATSOptions{JetStream: "domain: leaf", Config: fmt.Sprintf(`server_name: leaf
-leafnodes {remotes: [{url: "nats://%s"}]}
-authorization {users: [{user: admin, password: a}, {user: u, password: p, %s}]}`, hub.listener("leafnode"), rights)}, nats.UserInfo("admin", "a"))
-	remote, err := jetstream.NewWithDomain(leaf.js.Conn(), "hub")
-	must(t, err)
-	site.Await(t, "the leaf's connection", func() error {
-		_, err := remote.AccountInfo(t.Context())
-		return err
-	})
-	keys := "url: '" + leaf.URL() + "', username: u, password: p, domain: hub"
-	hub.site(keys, "", "").Do(1, "init", "set sink.nats.inbox_prefix")
-	hub.usesEverything(keys + ", inbox_prefix: replies.wf")
 }
 
 func TestNoStreamStoresTheReplies(t *testing.T) {

@@ -188,50 +188,6 @@ func TestAReturnedEventWithADelayIsNotRepeated(t *testing.T) {
 	}
 }
 
-// The topology of docs/guides/rabbitmq.md for parallel consumers.
-func TestAConsistentHashKeepsEachKeyInOneQueue(t *testing.T) {
-	t.Parallel()
-	const events = 600
-	w, queues := ready(t, "", "", ""), []string{"billing.1", "billing.2", "billing.3"}
-	w.exchange("billing", "x-consistent-hash", amqp.Table{"hash-header": "walferry-key"})
-	for _, queue := range queues {
-		w.queue(queue, amqp.Table{"x-queue-type": "quorum", "x-single-active-consumer": true, "x-delivery-limit": -1})
-		w.bindTo("billing", queue, "1")
-	}
-	w.do(func(c *amqp.Channel) error {
-		return c.ExchangeBind("billing", "outbox.event.#", "walferry", false, nil)
-	})
-	w.insertRange("'type' || n % 7", "n % 60", 1, events)
-	w.Run()
-	w.CaughtUp()
-	total, home := 0, map[any]string{}
-	for _, queue := range queues {
-		all := make([]amqp.Delivery, w.length(queue))
-		w.do(func(c *amqp.Channel) error { // such a queue refuses basic.get
-			deliveries, err := c.Consume(queue, "", false, false, false, false, nil)
-			check(t, err)
-			for i := range all {
-				all[i] = <-deliveries
-			}
-			return nil
-		})
-		if len(all) == 0 {
-			t.Errorf("%s is empty", queue)
-		}
-		total += inOrder(t, all)
-		for _, d := range all {
-			key := d.Headers["walferry-key"]
-			if other := home[key]; other != "" && other != queue {
-				t.Fatalf("key %s is in %s and %s", key, other, queue)
-			}
-			home[key] = queue
-		}
-	}
-	if total != events {
-		t.Errorf("got %d events, want %d", total, events)
-	}
-}
-
 // This is why a key has only one message on its way. If a server passes no message here, transactions could make a busy key fast.
 func TestATransactionDoesNotKeepTheOrder(t *testing.T) {
 	t.Parallel()

@@ -134,12 +134,3 @@ func TestExchangeOfEachTopic(t *testing.T) {
 		t.Errorf("got %s, want 1 3", got)
 	}
 }
-
-func TestDefaultExchange(t *testing.T) {
-	t.Parallel()
-	w := ready(t, "exchange: ''", "", "topic: q")
-	w.Do(0, "doctor", `may publish 1020KiB to exchange ""`)
-	w.Run()
-	w.insert("order", "k", 1)
-	w.await("q", 1)
-}

@@ -251,12 +251,6 @@ func TestJetStreamCreatedAgain(t *testing.T) {
 	s.once(15)
 }
 
-func TestJetStreamRefusesWorkQueues(t *testing.T) {
-	j, s := onJetStream(t)
-	j.create(jetstream.StreamConfig{Name: "jobs", Retention: jetstream.WorkQueuePolicy})
-	says(t, s.run(j.consumer(subscribe.Config{Group: "billing", Topics: []string{"jobs"}}, s.note)).result(), "needs limits retention")
-}
-
 func TestJetStreamDeadLetterTooLarge(t *testing.T) {
 	j, s := onJetStream(t)
 	j.send("1", strings.Repeat("x", 16<<10))

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,11 +23,14 @@ import (
 
 func init() { //nolint:gochecknoinits // only with the build tag
 	brokers["rabbitmq"] = broker{func(t testing.TB) carrier { t.Helper(); return newRabbitQueue(t) }, joinOnRabbitMQ, ownRabbitMQ}
+	setups["rabbitmq"] = rabbitSetups
 }
 
 // sharedRabbit closes a channel whose message is not acknowledged within a second, unless its queue allows more time.
 var sharedRabbit = sync.OnceValues(func() (*servers.Rabbit, error) {
-	rabbit, err := servers.RabbitMQ(context.Background(), servers.RabbitOptions{Config: []string{"consumer_timeout = 1000"}})
+	rabbit, err := servers.RabbitMQ(context.Background(), servers.RabbitOptions{
+		Config: []string{"consumer_timeout = 1000"}, Plugins: []string{"rabbitmq_consistent_hash_exchange"},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -199,6 +201,8 @@ func TestRabbitMQAway(t *testing.T) {
 func TestRabbitMQDuringAnAlarm(t *testing.T) {
 	q, s := onRabbitMQ(t)
 	s.produce(100, 100)
+	q.publish("", "billing.state", amqp.Publishing{Body: []byte(`{"prefetch":10}`)})
+	q.flush()
 	must(t, q.server.Alarm(t.Context(), true))
 	defer func() { must(t, q.server.Alarm(t.Context(), false)) }()
 	i := s.start(subscribe.Config{Attempts: 1, MaxRecords: 10}, s.failUntil(new(atomic.Bool)))
@@ -206,6 +210,7 @@ func TestRabbitMQDuringAnAlarm(t *testing.T) {
 	i.awaitStatus("the dead letter waits", func(status subscribe.Status) bool {
 		return status.Blocking != nil && strings.Contains(status.Blocking.Error, "alarm")
 	})
+	equal(t, "states that another instance can read", q.length("billing.state"), 1)
 	must(t, q.server.Alarm(t.Context(), false))
 	i.awaitStatus("no lag", func(status subscribe.Status) bool { return status.Lag == 0 })
 	i.stop()
@@ -337,26 +342,6 @@ func TestRabbitMQSaysWhyItDoesNotConsume(t *testing.T) {
 	_, err := q.channel.QueueDeclare("shared", true, false, false, false, arguments)
 	must(t, err)
 	says(t, s.run(q.consumer(subscribe.Config{Group: "shared", Topics: []string{"#"}}, s.note)).result(), "x-single-active-consumer")
-}
-
-// The permissions are those in the package comment of consume/rabbitmq.
-func TestRabbitMQWithFewPermissions(t *testing.T) {
-	t.Parallel()
-	q := newRabbitHost(t)
-	q.declareExchange()
-	s, user := newSubscription(t, q), path.Base(q.url)
-	must(t, q.server.Eval(t.Context(), fmt.Sprintf(`User = <<%q>>, ok = rabbit_auth_backend_internal:add_user(User, <<%q>>, <<"test">>),
-		ok = rabbit_auth_backend_internal:set_permissions(User, User, <<"^billing">>, <<%q>>, <<"^(billing|walferry$)">>, <<"test">>)`,
-		user, servers.RabbitPassword, `^(billing|amq\.default$)`)))
-	cfg, url := s.config(subscribe.Config{Attempts: 1}), strings.Replace(q.url, "walferry:", user+":", 1)
-	says(t, s.run(joinOnRabbitMQ(url, cfg, s.note)).result(), "ACCESS_REFUSED")
-	cfg.DeadLetters = "billing.dead-letters"
-	i := s.run(joinOnRabbitMQ(url, cfg, s.failUntil(new(atomic.Bool))))
-	i.awaitReady(true)
-	s.produce(2, 2)
-	s.await(1)
-	i.awaitStatus("no lag", func(status subscribe.Status) bool { return status.Lag == 0 })
-	i.stop()
 }
 
 // Bindings are deleted with their exchange, and RabbitMQ does not tell the consumer.
