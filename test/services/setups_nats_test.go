@@ -25,7 +25,7 @@ const natsGuide = "docs/guides/nats.md"
 
 var jetStreamSetups = map[string]func(*trial){
 	"sync_interval always, and small fetches": func(r *trial) {
-		r.onJetStream(servers.NATSOptions{JetStream: "sync_interval: always, limits {max_request_batch: 10}"})
+		r.onJetStream(servers.NATSOptions{JetStream: "sync_interval: always, limits {max_request_batch: 5}"})
 		r.init()
 		r.delivers()
 	},
