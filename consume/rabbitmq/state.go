@@ -11,10 +11,10 @@ import (
 	"github.com/walferry/walferry/consume/internal/engine"
 )
 
-// While one instance reads or replaces the state, the others find its queue empty. They look again at stateInterval, for up to stateWait.
+// While one instance reads or replaces the state, the others find its queue empty. They look again, up to stateLooks times.
 const (
 	stateInterval = 20 * time.Millisecond
-	stateWait     = time.Second
+	stateLooks    = 50
 )
 
 // state is the one message of a group's state queue, as JSON. Later versions may add fields.
@@ -38,10 +38,9 @@ func declareStateQueue(conn *amqp.Connection, group string) error {
 
 // takeStates gets all messages of the state queue, without acknowledging them. The newest is the last. If one is expected, it waits for it.
 func takeStates(ctx context.Context, channel *amqp.Channel, group string, expected bool) (taken []amqp.Delivery, _ error) {
-	deadline := time.Now().Add(stateWait)
-	for {
+	for looks := 1; ; looks++ {
 		d, ok, err := channel.Get(stateQueue(group), false)
-		heldElsewhere := expected && len(taken) == 0 && time.Now().Before(deadline)
+		heldElsewhere := expected && len(taken) == 0 && looks < stateLooks
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("read queue %s: %w", stateQueue(group), err)
