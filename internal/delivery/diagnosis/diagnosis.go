@@ -33,7 +33,8 @@ type Database struct {
 	// InspectTables returns the warnings about the outbox tables that `walferry init` prints too.
 	InspectTables func(context.Context, database.DB, *pgx.Conn) (finding.List, error)
 
-	Readable bool // there is a store, and it can be read; see InspectStore
+	Grants   []string // the statements that let a repair read the outbox tables
+	Readable bool     // there is a store, and it can be read; see InspectStore
 }
 
 // InspectStore lets the store check itself, and sets Readable. The caller reports the findings that apply to its source.

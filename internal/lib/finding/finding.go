@@ -26,7 +26,7 @@ type Finding struct {
 	Found, Why string   // what was found, and why it matters
 	Cure       []string // each line is SQL, a shell command or prose
 	Guess      bool     // the Note suspects a fault. It is no Warning, because doctor fails on those, and the user cannot refute it
-	Missing    bool     // it is about an object of the broker or the store that `walferry init` creates
+	Missing    bool     // it is about something of the broker or the store that `walferry init` creates
 	Err        error    // if not nil, it is what was found, and its hint replaces Cure
 	First      []string // steps that come before Cure or the hint
 }
@@ -62,7 +62,7 @@ func (l *List) Fail(name, why string, err error, cure ...string) {
 	*l = append(*l, Finding{Status: Failure, Name: name, Why: why, Cure: cure, Err: err})
 }
 
-// Lacks adds a failure for an object of the broker or the store that `walferry init` creates.
+// Lacks adds a failure for something of the broker or the store that `walferry init` creates.
 func (l *List) Lacks(name, found, why string) {
 	*l = append(*l, Finding{Status: Failure, Missing: true, Name: name, Found: found, Why: why, Cure: []string{"walferry init"}})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -18,6 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/ops"
 	"github.com/walferry/walferry/internal/ops/status"
+	"github.com/walferry/walferry/replication"
 )
 
 // postgres checks one database.
@@ -71,26 +73,36 @@ func (p *postgres) agreeWithVerdict(ctx context.Context) {
 	if !verdict.Halted && !verdict.SlotLost {
 		return
 	}
-	needsRepair := verdict.Next.Runs("repair")
-	failed := false
-	for i := range p.List {
-		f := &p.List[i]
-		failed = failed || f.Status == finding.Failure
-		if !needsRepair {
-			continue
-		}
-		if wiring.IsMissing(f.Err) {
-			f.Found = finding.Line(f.Err)
-			f.Err = nil
-			f.Missing = true
-		}
-		if f.Missing {
-			f.Cure = diagnosis.CureOf(verdict)
-		}
+	failed := slices.ContainsFunc(p.List, func(f finding.Finding) bool { return f.Status == finding.Failure })
+	said := failed
+	if verdict.Next.Runs("repair") {
+		said = p.adviseRepair(diagnosis.CureOf(verdict))
 	}
-	if !failed {
+	if !said {
 		p.ReportProgress(verdict)
 	}
+}
+
+// adviseRepair gives the cure to the failures that would advise `walferry init`. It reports whether any failure now advises a repair.
+func (p *postgres) adviseRepair(cure []string) (advised bool) {
+	for i := range p.List {
+		f := &p.List[i]
+		explained, _ := errors.AsType[*bridge.Error](bridge.Explain("", f.Err))
+		switch {
+		case errors.Is(f.Err, replication.ErrUnpublished): // after its statement, the repair needs no administrator
+		case f.Missing || wiring.IsMissing(f.Err):
+			if f.Err != nil {
+				f.Found = finding.Line(f.Err)
+				f.Err = nil
+			}
+			f.First = p.Grants
+			f.Cure = cure
+			advised = true
+		case explained != nil && (explained.Class == bridge.Gap || explained.Class == bridge.Lost):
+			advised = true
+		}
+	}
+	return advised
 }
 
 // rejected finds the client's address in "no pg_hba.conf entry for host …", in any language.

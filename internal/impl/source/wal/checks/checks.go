@@ -26,7 +26,6 @@ type checker struct {
 	settings    settings
 	publication *replication.Publication // nil if the publication does not exist
 	timelines   replication.Timelines    // the timeline history; nil if no replication connection could be opened
-	grant       []string                 // SQL that lets walferry's role read the outbox tables
 }
 
 const reload = "SELECT pg_reload_conf();"

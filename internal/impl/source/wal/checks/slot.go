@@ -65,14 +65,14 @@ func (c *checker) checkTables(ctx context.Context) error {
 	}
 	role := replication.QuoteIdentifier(c.settings.role)
 	if closed != "" {
-		c.grant = append(c.grant, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", closed, role))
+		c.Grants = append(c.Grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", closed, role))
 	}
 	if unreadable != "" {
-		c.grant = append(c.grant, fmt.Sprintf("GRANT SELECT ON %s TO %s;", unreadable, role))
+		c.Grants = append(c.Grants, fmt.Sprintf("GRANT SELECT ON %s TO %s;", unreadable, role))
 	}
-	if len(c.grant) > 0 {
+	if len(c.Grants) > 0 {
 		c.Add(finding.Note, "right to read", fmt.Sprintf("role %s cannot read all outbox tables", c.settings.role),
-			"`walferry run` does not read them; recover, reconcile, init --backfill and replay --from-table do. prune needs DELETE as well", c.grant...)
+			"`walferry run` does not read them; recover, reconcile, init --backfill and replay --from-table do. prune needs DELETE as well", c.Grants...)
 	}
 	if subscribed != "" && !c.DB.Database.SkipReplicated {
 		c.Add(finding.Note, "subscription", "a subscription writes to "+subscribed, "its rows are events here too; skip_replicated: true leaves them out")
@@ -135,7 +135,7 @@ func (c *checker) checkSlot(ctx context.Context) error {
 // with any missing GRANT statements.
 func (c *checker) failToRecover(name, why string, err error) {
 	c.Fail(name, why, err)
-	c.List[len(c.List)-1].First = c.grant
+	c.List[len(c.List)-1].First = c.Grants
 }
 
 // judgeSlot reports how much WAL a healthy slot retains, and the Postgres settings that could invalidate the slot later.
@@ -177,8 +177,7 @@ func (c *checker) checkCheckpoint(ctx context.Context, slot *replication.Slot, s
 			c.failToRecover(name, why, c.DB.NoCheckpoint())
 			return err
 		}
-		c.Fail(name, why, c.DB.NoCheckpoint())
-		c.ReplaceCure("walferry init")
+		c.Lacks(name, finding.Line(c.DB.NoCheckpoint()), why)
 		return nil
 	}
 	if err := stored.OfCluster(slot.Name, c.server.SystemID); err != nil {
