@@ -35,7 +35,7 @@ func changesOf[T any](sent, stored []byte) (changes []byte, lossless bool, err e
 	}
 	before, beforeErr := partOf[T](sent)
 	after, afterErr := partOf[T](stored)
-	merged, refused := mergeObject(old, before, after)
+	merged, refused := mergeObject(changeOf[T](old, before, after))
 	mergeable := beforeErr == nil && afterErr == nil && refused == nil
 	return changes, mergeable && same(merged, changed), nil
 }

@@ -6,12 +6,16 @@ package saga
 //   - before is the data as the type encodes it before the step,
 //   - after is the same after the step.
 //
-// Where before and after agree, stored stays as it is.
+// Where before and after agree, stored stays as it is. A stored value is incomplete if before lacks a part of it.
+//
+// The three values do not show whether an element of an array or a value of a map was edited, or replaced by another one. Any member may be
+// its identity. So an incomplete element or map value may only be filled in. The field of a struct is identified by its name, and may be edited.
 
 import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"maps"
 	"reflect"
 	"slices"
@@ -29,12 +33,73 @@ func (e *refusedError) Error() string {
 }
 
 const (
-	causeRemoved = "it removes a value that the step's type does not hold completely: add the missing members to the type"
-	causeMoved   = "it removes, moves or replaces elements that the step's type does not hold completely: add the missing members to the type, " +
-		"or edit the elements in place"
+	addMembers = "add the missing members to the type, and use json.Number for numbers that it rounds"
+
+	causeRemoved  = "it removes a value that the step's type does not hold completely: " + addMembers
+	causeReplaced = "it removes, moves or overwrites an array element or a map value that the step's type does not hold completely, " +
+		"or a member of one: " + addMembers
+	causeCopied     = "it looks like a copy from or over a value that the step's type does not hold completely: " + addMembers
+	causeTruncated  = "the array is longer than the step's type allows: use a slice"
 	causeRounded    = "the step's type has rounded the number: use an integer type or json.Number"
 	causeUnreadable = "the step's type would read something else from the result: give the type all members of that value, each spelled as in the data"
 )
+
+// change is what a step has done to one value.
+type change struct {
+	shape                 *shape
+	stored, before, after any
+}
+
+func changeOf[T any](stored, before, after object) change {
+	return change{newShape(reflect.TypeFor[T]()), stored, before, after}
+}
+
+// parts returns the changes of the members and elements that the value has before or after the step. An element has no name.
+func (c change) parts() iter.Seq2[string, change] {
+	return func(yield func(string, change) bool) {
+		stored, before, after := c.objects()
+		storedName := spelling(stored, before, after)
+		for _, name := range namesOf(before, after) {
+			inner, _ := c.member(name, storedName(name))
+			if !yield(name, inner) {
+				return
+			}
+		}
+		_, old, changed := c.arrays()
+		for i := range max(len(old), len(changed)) {
+			if !yield("", c.element(i)) {
+				return
+			}
+		}
+	}
+}
+
+// objects returns nil for a value that is no object.
+func (c change) objects() (stored, before, after object) {
+	stored, _ = c.stored.(object)
+	before, _ = c.before.(object)
+	after, _ = c.after.(object)
+	return stored, before, after
+}
+
+// arrays returns nil for a value that is no array.
+func (c change) arrays() (stored, before, after array) {
+	stored, _ = c.stored.(array)
+	before, _ = c.before.(array)
+	after, _ = c.after.(array)
+	return stored, before, after
+}
+
+func (c change) member(name, storedName string) (inner change, isField bool) {
+	stored, before, after := c.objects()
+	s, isField := c.shape.member(name)
+	return change{s, member(stored, storedName), member(before, name), member(after, name)}, isField
+}
+
+func (c change) element(i int) change {
+	stored, before, after := c.arrays()
+	return change{c.shape.element(), element(stored, i), element(before, i), element(after, i)}
+}
 
 // merge applies to the whole data what a step has changed in its part of it.
 func merge[T any](whole, before, after []byte) ([]byte, error) {
@@ -44,7 +109,11 @@ func merge[T any](whole, before, after []byte) ([]byte, error) {
 	if err := cmp.Or(storedErr, oldErr, changedErr); err != nil {
 		return nil, err
 	}
-	result, refused := mergeObject(stored, old, changed)
+	root := changeOf[T](stored, old, changed)
+	result, refused := mergeObject(root)
+	if refused == nil {
+		refused = checkCopies(root)
+	}
 	if refused != nil {
 		return nil, withoutData[T](refused)
 	}
@@ -92,43 +161,43 @@ func partOf[T any](whole []byte) (object, error) {
 	return parseObject(text)
 }
 
-func mergeValue(stored, before, after any) (any, *refusedError) {
-	if same(before, after) {
-		return stored, nil
+func mergeValue(c change) (any, *refusedError) {
+	if same(c.before, c.after) {
+		return c.stored, nil
 	}
-	storedObject, storedIsObject := stored.(object)
-	beforeObject, beforeIsObject := before.(object)
-	afterObject, afterIsObject := after.(object)
-	storedArray, storedIsArray := stored.(array)
-	beforeArray, _ := before.(array)
-	afterArray, afterIsArray := after.(array)
-	_, storedIsNumber := stored.(json.Number)
-	_, beforeIsNumber := before.(json.Number)
+	_, storedIsObject := c.stored.(object)
+	_, beforeIsObject := c.before.(object)
+	_, afterIsObject := c.after.(object)
+	_, storedIsArray := c.stored.(array)
+	_, afterIsArray := c.after.(array)
 
 	switch {
 	case afterIsObject && (storedIsObject || beforeIsObject && !storedIsArray):
-		return mergeObject(storedObject, beforeObject, afterObject)
+		return mergeObject(c)
 	case afterIsArray && storedIsArray:
-		return mergeArray(storedArray, beforeArray, afterArray)
-	case isComplete(before, stored):
-		return after, nil
-	case storedIsObject && after == absent{}: // omitzero leaves out a struct whose known members were cleared
-		return mergeObject(storedObject, beforeObject, nil)
+		return mergeArray(c)
+	case c.isComplete():
+		return c.after, nil
+	case storedIsObject && c.after == absent{}: // omitzero leaves out a struct whose known members were cleared
+		return mergeObject(c)
 	case storedIsObject || storedIsArray:
 		return nil, &refusedError{cause: causeRemoved}
-	case storedIsNumber && beforeIsNumber:
-		return nil, &refusedError{cause: causeRounded}
 	}
-	return after, nil // the type has only written the old value in another way, such as a time
+	return nil, &refusedError{cause: causeRounded}
 }
 
-func mergeObject(stored, before, after object) (object, *refusedError) {
+func mergeObject(c change) (object, *refusedError) {
+	stored, before, after := c.objects()
 	merged := object{}
 	maps.Copy(merged, stored)
 	storedName := spelling(stored, before, after)
 	for _, name := range namesOf(before, after) {
 		key := storedName(name)
-		value, refused := mergeValue(member(stored, key), member(before, name), member(after, name))
+		inner, isField := c.member(name, key)
+		if !isField && inner.mayBeReplaced() {
+			return nil, &refusedError{member: name, cause: causeReplaced}
+		}
+		value, refused := mergeValue(inner)
 		switch {
 		case refused != nil:
 			refused.member = name
@@ -140,6 +209,72 @@ func mergeObject(stored, before, after object) (object, *refusedError) {
 		}
 	}
 	return merged, nil
+}
+
+// mergeArray merges the elements by their index. A complete element that has only moved keeps its stored form.
+func mergeArray(c change) (array, *refusedError) {
+	stored, before, after := c.arrays()
+	if len(stored) > len(before) {
+		return nil, &refusedError{cause: causeTruncated}
+	}
+	displaced := map[string]any{}
+	for i := range stored {
+		inner := c.element(i)
+		if inner.mayBeReplaced() {
+			return nil, &refusedError{cause: causeReplaced}
+		}
+		if !inner.onlyFillsIn() {
+			displaced[textOf(before[i])] = stored[i]
+		}
+	}
+	merged := make(array, len(after))
+	for i := range after {
+		inner := c.element(i)
+		mayHaveMoved := len(displaced) > 0 && !same(inner.before, inner.after) && inner.isComplete()
+		if mayHaveMoved {
+			if form, moved := displaced[textOf(after[i])]; moved {
+				merged[i] = form
+				continue
+			}
+		}
+		if i >= len(stored) {
+			merged[i] = after[i]
+			continue
+		}
+		value, refused := mergeValue(inner)
+		if refused != nil {
+			return nil, refused
+		}
+		merged[i] = value
+	}
+	return merged, nil
+}
+
+// mayBeReplaced reports whether what the type lacks of an element or a map value could end up in another one. A rounded number is left to
+// mergeValue, which has better advice.
+func (c change) mayBeReplaced() bool {
+	_, isNumber := c.stored.(json.Number)
+	editedNumber := isNumber && c.after != absent{}
+	return !editedNumber && !c.onlyFillsIn() && !c.isComplete()
+}
+
+// onlyFillsIn reports whether the step has kept all values that were neither absent nor zero, each in its place.
+func (c change) onlyFillsIn() bool {
+	if c.stored == (absent{}) || same(c.before, c.after) {
+		return true
+	}
+	switch c.before.(type) {
+	case absent:
+		return true
+	case object, array:
+		for _, inner := range c.parts() {
+			if !inner.onlyFillsIn() {
+				return false
+			}
+		}
+		return reflect.TypeOf(c.before) == reflect.TypeOf(c.after)
+	}
+	return c.after != absent{} && c.shape.isZero(c.before)
 }
 
 // spelling returns a function that finds the stored name for a name of the type. encoding/json ignores the case of a struct's fields.
@@ -161,34 +296,47 @@ func spelling(stored, before, after object) func(string) string {
 	}
 }
 
-// isComplete reports whether a type's encoding of a stored value has all that the value has.
-func isComplete(part, stored any) bool {
-	switch stored := stored.(type) {
-	case absent:
-		return true
+// isComplete reports whether the type holds all of the stored value. It may write the value in another way, such as a time, or omit it.
+func (c change) isComplete() bool {
+	switch stored := c.stored.(type) {
 	case object:
-		members, ok := part.(object)
-		storedName := spelling(stored, members, nil)
-		held := map[string]bool{}
-		for name, value := range members {
+		before, _ := c.before.(object)
+		storedName := spelling(stored, before, nil)
+		held := make(map[string]bool, len(before))
+		for name := range before {
 			key := storedName(name)
-			held[key] = isComplete(value, member(stored, key))
+			held[key] = true
+			if inner, _ := c.member(name, key); !inner.isComplete() {
+				return false
+			}
 		}
 		for name := range stored {
-			ok = ok && held[name]
+			if !held[name] && !c.omits(name) {
+				return false
+			}
 		}
-		return ok
 	case array:
-		elements, ok := part.(array)
-		for i, value := range stored {
-			ok = ok && isComplete(element(elements, i), value)
+		if before, _ := c.before.(array); len(before) < len(stored) {
+			return false
 		}
-		return ok
+		for i := range stored {
+			if !c.element(i).isComplete() {
+				return false
+			}
+		}
 	case json.Number:
-		number, ok := part.(json.Number)
-		return ok && sameNumber(number, stored)
+		if number, ok := c.before.(json.Number); ok {
+			return sameNumber(number, stored)
+		}
 	}
-	return same(part, stored)
+	return true
+}
+
+// omits reports whether a stored member is missing from before only because it is zero, as with omitempty.
+func (c change) omits(name string) bool {
+	inner, isField := c.member(name, name)
+	_, isObject := inner.stored.(object)
+	return isField && (inner.shape.isZero(inner.stored) || isObject && inner.isComplete())
 }
 
 // namesOf returns the names that either object has, sorted.

@@ -3,6 +3,7 @@ package saga
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -19,6 +20,8 @@ type node[Rest any] struct {
 	Weight   json.Number            `json:",omitempty"`
 	Children []*node[Rest]          `json:",omitempty"`
 	Named    map[string]*node[Rest] `json:",omitempty"`
+	Left     *node[Rest]            `json:",omitempty"`
+	Right    *node[Rest]            `json:",omitempty"`
 }
 
 type (
@@ -46,7 +49,11 @@ func randomTree(random *rand.Rand, id string, depth int) *fullNode {
 		n.Children = append(n.Children, randomTree(random, fmt.Sprint(id, ".", i), depth-1))
 	}
 	if random.IntN(3) == 0 {
-		n.Named = map[string]*fullNode{"k": randomTree(random, id+".k", depth-1)}
+		n.Named = map[string]*fullNode{"k": randomTree(random, id+".k", depth-1), "l": randomTree(random, id+".l", 0)}
+	}
+	if random.IntN(2) == 0 {
+		n.Left = randomTree(random, id+".left", 0)
+		n.Right = randomTree(random, id+".right", 0)
 	}
 	return n
 }
@@ -72,6 +79,17 @@ func changeTree[Rest any](root *node[Rest], seed uint64, gentle bool) {
 			func() { n.Children = n.Children[min(1, len(n.Children)):] },
 			func() { slices.Reverse(n.Children) },
 			func() { n.Named = nil },
+			func() { replaceChild(n, random, fresh) },
+			func() {
+				if n.Named != nil {
+					n.Named["l"] = fresh
+				}
+			},
+			func() {
+				if n.Named != nil {
+					n.Named["k"], n.Named["l"] = n.Named["l"], n.Named["k"]
+				}
+			},
 		}
 		if gentle {
 			operations = operations[:2]
@@ -79,6 +97,68 @@ func changeTree[Rest any](root *node[Rest], seed uint64, gentle bool) {
 		operations[random.IntN(len(operations))]()
 	}
 }
+
+// replaceChild puts a node in the place of a child. They differ only in the ID, and in what is below them.
+func replaceChild[Rest any](n *node[Rest], random *rand.Rand, fresh *node[Rest]) {
+	if len(n.Children) == 0 {
+		return
+	}
+	i := random.IntN(len(n.Children))
+	fresh.Qty = n.Children[i].Qty
+	fresh.Note = n.Children[i].Note
+	fresh.Weight = n.Children[i].Weight
+	n.Children[i] = fresh
+}
+
+// copyInTree swaps two nodes, or copies one over another or to a new place. It edits nothing, because an edited copy looks like a new node.
+func copyInTree[Rest any](root *node[Rest], seed uint64) {
+	random := rand.New(rand.NewPCG(seed, 2))
+	var leaves []**node[Rest]
+	var visit func(place **node[Rest])
+	visit = func(place **node[Rest]) {
+		n := *place
+		if n == nil {
+			return
+		}
+		count := len(leaves)
+		for i := range n.Children {
+			visit(&n.Children[i])
+		}
+		visit(&n.Left)
+		visit(&n.Right)
+		if len(leaves) == count {
+			leaves = append(leaves, place)
+		}
+	}
+	visit(&root)
+	if len(leaves) < 2 {
+		return
+	}
+	from := leaves[random.IntN(len(leaves))]
+	to := leaves[random.IntN(len(leaves))]
+	operations := []func(){
+		func() { *from, *to = *to, *from },
+		func() { *to = *from },
+		func() { root.Children = append(root.Children, *from) },
+		func() {
+			named := root.Named
+			root.Named = map[string]*node[Rest]{"m": *from}
+			maps.Copy(root.Named, named)
+		},
+	}
+	operations[random.IntN(len(operations))]()
+}
+
+// changeBySeed changes a tree gently, freely, or by a copy.
+func changeBySeed[Rest any](root *node[Rest], seed uint64) {
+	if seed%3 == 2 {
+		copyInTree(root, seed)
+		return
+	}
+	changeTree(root, seed, isGentle(seed))
+}
+
+func isGentle(seed uint64) bool { return seed%3 == 0 }
 
 // throughAStep returns the coordinator's data after a step with the type T, or the participant's refusal.
 func throughAStep[T any](t *testing.T, data []byte, change func(*T)) ([]byte, error) {
@@ -113,29 +193,28 @@ func TestAStepChangesOnlyWhatItTouches(t *testing.T) {
 	const seeds = 1500
 	refusals := 0
 	for seed := range uint64(seeds) {
-		gentle := seed%3 == 0
 		want := randomTree(rand.New(rand.NewPCG(seed, 0)), "n", 2)
 		data := []byte(textOf(want))
-		changeTree(want, seed, gentle)
+		changeBySeed(want, seed)
 
-		got, err := throughAStep(t, data, func(n *fullNode) { changeTree(n, seed, gentle) })
+		got, err := throughAStep(t, data, func(n *fullNode) { changeBySeed(n, seed) })
 		if err != nil {
 			t.Fatalf("seed %d: got %v, want no refusal for a type that has all members", seed, err)
 		}
 		wantTree(t, seed, got, want)
 
-		got, err = throughAStep(t, data, func(n *partialNode) { changeTree(n, seed, gentle) })
+		got, err = throughAStep(t, data, func(n *partialNode) { changeBySeed(n, seed) })
 		switch {
 		case err == nil:
 			wantTree(t, seed, got, want)
-		case gentle || !isDeadLetter(err):
+		case isGentle(seed) || !isDeadLetter(err):
 			t.Fatalf("seed %d: got %v, want a merge", seed, err)
 		default:
 			refusals++
 		}
 	}
-	if refusals == 0 || refusals > seeds/3 {
-		t.Errorf("got %d refusals in %d runs, want some, but at most a third", refusals, seeds)
+	if refusals == 0 || refusals > seeds/2 {
+		t.Errorf("got %d refusals in %d runs, want some, but at most half", refusals, seeds)
 	}
 }
 

@@ -15,7 +15,15 @@ type testLine struct {
 	Qty int    `json:",omitempty"`
 }
 
+type testAddress struct{ City string }
+
 type testPart struct {
+	Home    *testAddress             `json:",omitempty"`
+	Bill    *testAddress             `json:",omitempty"`
+	Depot   *struct{ City string }   `json:",omitempty"`
+	Items   []struct{ Qty int }      `json:",omitempty"`
+	Events  []struct{ At time.Time } `json:",omitempty"`
+	Any     map[string]any           `json:",omitempty"`
 	Receipt string
 	Lines   []testLine
 	ByName  map[string]testLine
@@ -30,6 +38,11 @@ type testPart struct {
 
 func TestEdit(t *testing.T) {
 	const lines = `{"Lines":[{"Cents":30,"Qty":1,"SKU":"a"},{"Cents":12,"Qty":2,"SKU":"b"}]}`
+	const entries = `{"ByName":{"secret":{"Cents":30,"SKU":"a"},"b":{"Cents":12,"SKU":"b"}}}`
+	const addresses = `{"Bill":{"City":"B","Street":"b"},"Home":{"City":"A","Street":"a"}}`
+	const replaced = "removes, moves or overwrites"
+	const copied = "looks like a copy"
+	copyAddress := func(p *testPart) { p.Bill = p.Home }
 	receipt := func(p *testPart) { p.Receipt = "r" }
 	reverse := func(p *testPart) { slices.Reverse(p.Lines) }
 	for name, c := range map[string]struct {
@@ -46,9 +59,64 @@ func TestEdit(t *testing.T) {
 			lines, func(p *testPart) { p.Lines[0].Bin = "x" },
 			`{"Lines":[{"Bin":"x","Cents":30,"Qty":1,"SKU":"a"},{"Cents":12,"Qty":2,"SKU":"b"}]}`,
 		},
-		"an element gets the value of another": {
-			lines, func(p *testPart) { p.Lines[0].Qty = 2 },
-			`{"Lines":[{"Cents":30,"Qty":2,"SKU":"a"},{"Cents":12,"Qty":2,"SKU":"b"}]}`,
+		"an element is filled in like another": {
+			`{"Items":[{"Cents":30,"Qty":1},{"Cents":12}]}`, func(p *testPart) { p.Items[1].Qty = 1 },
+			`{"Items":[{"Cents":30,"Qty":1},{"Cents":12,"Qty":1}]}`,
+		},
+		"a zero time is filled in": {
+			`{"Events":[{"At":"0001-01-01T00:00:00Z","By":"x"}]}`, func(p *testPart) { p.Events[0].At = time.Unix(0, 0).UTC() },
+			`{"Events":[{"At":"1970-01-01T00:00:00Z","By":"x"}]}`,
+		},
+		"a known element is edited beside another": {
+			`{"Lines":[{"Cents":30,"SKU":"a"},{"qty":1,"sku":"b"}]}`, func(p *testPart) { p.Lines[1].Qty = 2 },
+			`{"Lines":[{"Cents":30,"SKU":"a"},{"qty":2,"sku":"b"}]}`,
+		},
+		"a known element has members that the type omits": {
+			`{"Lines":[{"Bin":"","Qty":0,"SKU":"a"},{"Bin":null,"SKU":"b"}]}`, func(p *testPart) { p.Lines = p.Lines[1:] },
+			`{"Lines":[{"Bin":null,"SKU":"b"}]}`,
+		},
+		"a known element has another notation": {
+			`{"Events":[{"At":"2026-01-01T00:00:00.000Z"}]}`, func(p *testPart) { p.Events[0].At = p.Events[0].At.Add(time.Hour) },
+			`{"Events":[{"At":"2026-01-01T01:00:00Z"}]}`,
+		},
+		"a quantity is changed":               {lines, func(p *testPart) { p.Lines[0].Qty = 7 }, replaced},
+		"the only known member is cleared":    {`{"Items":[{"Qty":1,"Cents":10}]}`, func(p *testPart) { p.Items[0].Qty = 0 }, replaced},
+		"a replacement has the same quantity": {lines, func(p *testPart) { p.Lines[0] = testLine{SKU: "z", Qty: 1} }, replaced},
+		"an element is removed and one appended": {
+			lines, func(p *testPart) { p.Lines = append(p.Lines[:1], testLine{SKU: "z", Qty: 2}) }, replaced,
+		},
+		"an unknown member is zero": {`{"Lines":[{"Cents":0,"SKU":"a"}]}`, func(p *testPart) { p.Lines[0].SKU = "z" }, replaced},
+		"a copy is appended":        {lines, func(p *testPart) { p.Lines = append(p.Lines, p.Lines[0]) }, copied},
+		"entries are swapped": {
+			entries, func(p *testPart) { p.ByName["secret"], p.ByName["b"] = p.ByName["b"], p.ByName["secret"] }, replaced,
+		},
+		"an entry is replaced": {entries, func(p *testPart) { p.ByName["secret"] = testLine{SKU: "z"} }, replaced},
+		"an entry is copied":   {entries, func(p *testPart) { p.ByName["c"] = p.ByName["secret"] }, copied},
+		"an entry is filled in": {
+			entries, func(p *testPart) { p.ByName["b"] = testLine{SKU: "b", Bin: "x"} },
+			`{"ByName":{"b":{"Bin":"x","Cents":12,"SKU":"b"},"secret":{"Cents":30,"SKU":"a"}}}`,
+		},
+		"an entry is filled in like another": {
+			`{"ByName":{"a":{"Bin":"x","Cents":30},"b":{"Cents":12}}}`, func(p *testPart) { p.ByName["b"] = testLine{Bin: "x"} },
+			`{"ByName":{"a":{"Bin":"x","Cents":30},"b":{"Bin":"x","Cents":12}}}`,
+		},
+		"structs are swapped":                   {addresses, func(p *testPart) { p.Bill, p.Home = p.Home, p.Bill }, copied},
+		"a struct is copied":                    {addresses, copyAddress, "to Bill is refused, because it looks like a copy"},
+		"a struct is copied to a new place":     {`{"Home":{"City":"A","Street":"a"}}`, copyAddress, copied},
+		"a struct is copied over an empty one":  {`{"Bill":{"City":"","Street":""},"Home":{"City":"A","Street":"a"}}`, copyAddress, copied},
+		"a known struct is copied over another": {`{"Bill":{"City":"B","Street":"b"},"Home":{"City":"A"}}`, copyAddress, copied},
+		"a struct is copied into an interface":  {addresses, func(p *testPart) { p.Any = object{"secret": p.Home} }, copied},
+		"a known struct is copied":              {`{"Home":{"City":"A"},"other":1}`, copyAddress, `{"Bill":{"City":"A"},"Home":{"City":"A"},"other":1}`},
+		"a struct is edited": {
+			addresses, func(p *testPart) { p.Bill.City = "C" },
+			`{"Bill":{"City":"C","Street":"b"},"Home":{"City":"A","Street":"a"}}`,
+		},
+		"a struct of another type looks the same": {
+			`{"Depot":{"City":"B","Gate":1},"Home":{"City":"A","Street":"a"}}`, func(p *testPart) { p.Depot.City = "A" },
+			`{"Depot":{"City":"A","Gate":1},"Home":{"City":"A","Street":"a"}}`,
+		},
+		"a large number is copied": {
+			`{"Any":{"secret":9007199254740993}}`, func(p *testPart) { p.Any["x"] = p.Any["secret"] }, "has rounded the number",
 		},
 		"an element is appended": {
 			lines, func(p *testPart) { p.Lines = append(p.Lines, testLine{SKU: "c"}) },
@@ -58,12 +126,12 @@ func TestEdit(t *testing.T) {
 			`{"Lines":[{"Cents":1,"SKU":"a"},{"Cents":2,"SKU":"a"}]}`, func(p *testPart) { p.Lines[1].Bin = "x" },
 			`{"Lines":[{"Cents":1,"SKU":"a"},{"Bin":"x","Cents":2,"SKU":"a"}]}`,
 		},
-		"elements are sorted":    {lines, reverse, "to Lines is refused, because it removes, moves or replaces"},
-		"an element is removed":  {lines, func(p *testPart) { p.Lines = p.Lines[:1] }, "removes, moves or replaces"},
-		"an element is replaced": {lines, func(p *testPart) { p.Lines[1] = testLine{SKU: "c"} }, "removes, moves or replaces"},
+		"elements are sorted":    {lines, reverse, "to Lines is refused, because it " + replaced},
+		"an element is removed":  {lines, func(p *testPart) { p.Lines = p.Lines[:1] }, replaced},
+		"an element is replaced": {lines, func(p *testPart) { p.Lines[1] = testLine{SKU: "c"} }, replaced},
 		"a similar element is inserted": {
 			lines, func(p *testPart) { p.Lines = slices.Insert(p.Lines, 1, testLine{SKU: "c", Qty: 2}) },
-			"removes, moves or replaces",
+			replaced,
 		},
 		"the array is removed":       {lines, func(p *testPart) { p.Lines = nil }, "it removes a value"},
 		"known elements are sorted":  {`{"Lines":[{"sku":"a"},{"Qty":2}]}`, reverse, `{"Lines":[{"Qty":2},{"sku":"a"}]}`},
@@ -81,7 +149,7 @@ func TestEdit(t *testing.T) {
 		},
 		"a large number":           {`{"Float":9007199254740993}`, func(p *testPart) { p.Float += 2 }, "has rounded the number"},
 		"another notation":         {`{"Float":1.50}`, func(p *testPart) { p.Float++ }, `{"Float":2.5}`},
-		"an array of a fixed size": {`{"Pair":[1,2,3]}`, func(p *testPart) { p.Pair[0] = 5 }, "it removes a value"},
+		"an array of a fixed size": {`{"Pair":[1,2,3]}`, func(p *testPart) { p.Pair[0] = 5 }, "use a slice"},
 		"a time in another notation": {
 			`{"At":"2026-01-01T00:00:00.000Z"}`, func(p *testPart) { p.At = p.At.Add(time.Hour) },
 			`{"At":"2026-01-01T01:00:00Z"}`,
@@ -96,6 +164,20 @@ func TestEdit(t *testing.T) {
 		if !refusedAsWanted && !mergedAsWanted {
 			t.Errorf("%s: got %.200s and error %v, want %s", name, edited, err, c.want)
 		}
+	}
+}
+
+func TestAnEmbeddedStructMayBeEdited(t *testing.T) {
+	type base struct {
+		Address testAddress `json:"to,omitzero"`
+	}
+	type part struct{ base }
+	edited, err := edit([]byte(`{"to":{"City":"A","Street":"a"}}`), func(p *part) error {
+		p.Address.City = "B"
+		return nil
+	})
+	if want := `{"to":{"City":"B","Street":"a"}}`; err != nil || string(edited) != want {
+		t.Errorf("got %s and error %v, want %s", edited, err, want)
 	}
 }
 

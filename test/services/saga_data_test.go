@@ -128,9 +128,16 @@ func TestSagaDataRefusesAChangeThatWouldMixUpPrices(t *testing.T) {
 }
 
 func TestSagaDataLosesAMemberThatAStepClears(t *testing.T) {
-	w := newWarehouse(t, `{"Lines":[{"SKU":"a","Cents":3000,"Note":"fragile"}]}`, func(list *pickList) { list.Lines[0].Note = "" })
+	w := newWarehouse(t, `{"Lines":[{"SKU":"a","Cents":3000},{"SKU":"b","Note":"free"}]}`, func(list *pickList) { list.Lines[1].Note = "" })
 	w.deliverAll()
-	equal(t, "data", w.want(saga.Completed, "pick, charge 3000", ""), `{"Lines":[{"Cents":3000,"SKU":"a"}]}`)
+	equal(t, "data", w.want(saga.Completed, "pick, charge 3000", ""), `{"Lines":[{"Cents":3000,"SKU":"a"},{"SKU":"b"}]}`)
+}
+
+func TestSagaDataRefusesAReplacementThatWouldInheritAPrice(t *testing.T) {
+	const data = `{"Lines":[{"SKU":"a","Bin":"7","Cents":3000}]}`
+	w := newWarehouse(t, data, func(list *pickList) { list.Lines[0] = pickLine{SKU: "z", Bin: "7"} })
+	w.deliverAll()
+	equal(t, "data", w.want(saga.Stuck, "", "add the missing members to the type"), data)
 }
 
 // Release 5ef01bc9 has stored its array without the prices. The reply that repeats it must not reach the next step.
