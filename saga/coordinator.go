@@ -121,7 +121,9 @@ func (c *Coordinator[T]) end(ctx context.Context, tx pgx.Tx, r *sagaRow) error {
 	}
 	data, err := decode[T](r.data)
 	if err == nil {
-		err = c.onEnd(ctx, tx, instanceOf(r, data))
+		s := instanceOf(r, data)
+		s.State = r.Phase // the outcome, even if the saga stays stuck
+		err = c.onEnd(ctx, tx, s)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errOnEnd, err)

@@ -46,6 +46,7 @@ type subject struct {
 	Started time.Time `json:"started,omitzero"` // tells sagas apart whose ID was used again
 	Step    string    `json:"step"`
 	Action  action    `json:"action,omitempty"` // empty in the reply that a hold sends when it expires
+	To      string    `json:"to,omitempty"`     // the address of the command. Not every reply repeats it
 }
 
 type command struct {
@@ -122,6 +123,9 @@ func readReply(e event.Event) (r reply, err error) {
 	if string(r.Changes) == "null" {
 		r.Changes = nil
 	}
+	if r.To != "" && !topicPattern.MatchString(r.To) {
+		r.To = ""
+	}
 	r.Reason = clip(r.Reason)
 	return r, subscribe.Permanent(err)
 }
@@ -153,8 +157,8 @@ func (e *Engine) route(saga, eventType string, handle subscribe.EventHandler) {
 // isDeadLetter reports whether a consumer gives up a message after this error.
 func isDeadLetter(err error) bool { return subscribe.IsPermanent(err) && !subscribe.IsUnavailable(err) }
 
-func (e *Engine) queueCommand(ctx context.Context, batch *pgx.Batch, to string, c command) error {
-	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: to, AggregateID: c.ID, Type: c.commandType()}, c)
+func (e *Engine) queueCommand(ctx context.Context, batch *pgx.Batch, c command) error {
+	return e.queueJSON(ctx, batch, outbox.Event{AggregateType: c.To, AggregateID: c.ID, Type: c.commandType()}, c)
 }
 
 // queueReply addresses a reply by the saga's name, so that a command that cannot be read can still be answered.

@@ -24,6 +24,9 @@ type progress struct {
 	Server     time.Time `json:"server,omitzero"`       // the start time of the Postgres server that wrote the row
 	FailedOver bool      `json:"failed_over,omitempty"` // a standby has taken over since the start, and may lack later steps
 
+	// LastingProblem is a Problem that neither a reply nor the end of the saga removes, only a person. Release 5ef01bc9 drops it too.
+	LastingProblem string `json:"lasting_problem,omitempty"`
+
 	now      time.Time
 	outgoing *step  // its command, or its timeout notice, must be committed with this state
 	news     []news // to log and count after the commit
@@ -36,6 +39,11 @@ type step struct {
 	Timeout time.Duration `json:"timeout_ns"`
 	Status  Status        `json:"status"`
 	Ran     bool          `json:"ran,omitempty"` // its participant has reported it as done or held
+
+	// See address.go for these. To is the address of the last command.
+	Moved     bool   `json:"moved,omitempty"` // a command was unanswered when the next one went to another address
+	Owner     string `json:"owner,omitempty"` // of a moved step: the address whose effect counts, or "" if its reply had none
+	definedTo string
 }
 
 func (s *step) is(statuses ...Status) bool { return slices.Contains(statuses, s.Status) }
@@ -97,7 +105,7 @@ func (p *progress) follow(defined []step) {
 		s := &p.Steps[i]
 		same := slices.IndexFunc(defined, func(d step) bool { return d.Name == s.Name })
 		if same >= 0 {
-			s.To = defined[same].To
+			s.definedTo = defined[same].To
 			s.Timeout = defined[same].Timeout
 		}
 	}
@@ -150,6 +158,7 @@ func (p *progress) backward() {
 }
 
 func (p *progress) send(s *step, status Status) {
+	s.readdress()
 	s.Status = status
 	p.outgoing = s
 	p.Notice = time.Time{}
@@ -165,7 +174,8 @@ func (p *progress) compensate(step, cause, reason string) {
 }
 
 func (p *progress) end(outcome State) {
-	p.Phase, p.Problem = outcome, ""
+	p.Phase = outcome
+	p.clearProblem()
 	p.record("", string(outcome), "")
 }
 
@@ -179,6 +189,8 @@ func (p *progress) stick(step, problem string) {
 	}
 	p.Problem = problem
 }
+
+func (p *progress) clearProblem() { p.Problem = p.LastingProblem }
 
 func (p *progress) retry(note string) error {
 	s := p.current()
@@ -204,7 +216,7 @@ func (p *progress) cancel(note string) error {
 		return fmt.Errorf("%w: the holds are being confirmed", ErrState)
 	}
 	p.recordNote("cancelled", note)
-	p.Problem = ""
+	p.clearProblem()
 	p.compensate("", "cancelled", "cancelled: "+note)
 	return nil
 }
@@ -217,6 +229,7 @@ func (p *progress) resolve(outcome State, note string) error {
 		return fmt.Errorf("%w: the saga is %s, and only a stuck one can be resolved", ErrState, p.state())
 	}
 	p.recordNote("resolved", note)
+	p.LastingProblem = ""
 	p.end(outcome)
 	p.announce(news{event: sagaResolved, detail: string(outcome)})
 	return nil

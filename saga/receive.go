@@ -61,6 +61,7 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	if verdict == late && p.changedAfterEnd(s, r.Result) {
 		verdict = contradictory
 	}
+	p.checkAddress(s, r, verdict)
 	if verdict == late || verdict == refused && !awaited {
 		p.record(s.Name, latePrefix+string(r.Result), r.Reason)
 		return false, nil
@@ -79,7 +80,7 @@ func (p *progress) receive(r reply) (accepted bool, err error) {
 	}
 
 	if awaited || p.obstacle() != nil {
-		p.Problem = "" // advance finds an obstacle again
+		p.clearProblem() // advance finds an obstacle again
 	}
 	switch {
 	case p.ended(): // even a result that fits the outcome: the person who resolved the saga may have done the same by hand

@@ -201,7 +201,8 @@ func (r *sagaRow) queueOutgoing(ctx context.Context, e *Engine, batch *pgx.Batch
 	if !r.Notice.IsZero() {
 		return e.queueNotice(ctx, batch, notice{subject: about, At: r.Notice})
 	}
-	return e.queueCommand(ctx, batch, s.To, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})
+	about.To = s.To
+	return e.queueCommand(ctx, batch, command{subject: about, Kind: s.Kind, Deadline: r.deadline(), Ran: s.Ran, Data: r.data})
 }
 
 func instanceOf[T any](r *sagaRow, data T) Instance[T] {

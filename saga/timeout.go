@@ -83,7 +83,7 @@ func (p *progress) receiveNotice(timedOut time.Time) {
 		return
 	}
 	if p.Problem == noticesMissing {
-		p.Problem = ""
+		p.clearProblem()
 	}
 	inDoubt := p.FailedOver && p.first(Pending, Held) != nil
 	if p.Repeated && !inDoubt {

@@ -70,6 +70,7 @@ class Command:
     data: Data
     ran: bool
     deadline: datetime | None
+    to: str | None
 
 
 @dataclass(frozen=True)
@@ -182,6 +183,7 @@ class Participant:
                 data=message["data"] if action == "do" else {},
                 ran=message.get("ran") is True,
                 deadline=None if deadline is None else parse_time(deadline),
+                to=message.get("to"),
             )
         except (AttributeError, KeyError, TypeError, ValueError):
             raise PermanentError("the command is no JSON object, lacks a member, or has an invalid time") from None
@@ -204,7 +206,7 @@ class Participant:
         if barrier.is_new and is_late:
             raise psycopg.Rollback()
         barrier = self._apply(conn, command, barrier)
-        self._reply(conn, barrier, command.started, command.action, command.data)
+        self._reply(conn, barrier, command.started, command.action, command.data, command.to)
 
     def _lock(self, conn: Connection, command: Command) -> Barrier:
         with conn.cursor(row_factory=class_row(Barrier)) as cursor:
@@ -319,12 +321,16 @@ class Participant:
                 (state, reason, data_text, due_in, state == "pending", self.saga, barrier.id, self.step),
             ).fetchall()[0]
 
-    def _reply(self, conn: Connection, barrier: Barrier, started: datetime | None, action: str | None, sent: Data) -> None:
+    def _reply(
+        self, conn: Connection, barrier: Barrier, started: datetime | None, action: str | None, sent: Data, to: str | None = None
+    ) -> None:
         if barrier.state == "pending":
             return
         reply: Data = {"result": barrier.state}
         if action:
             reply["action"] = action
+        if to:
+            reply["to"] = to
         if barrier.reason:
             reply["reason"] = barrier.reason
         in_effect = action == "do" and barrier.state in ("done", "held")

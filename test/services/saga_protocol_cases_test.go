@@ -53,6 +53,10 @@ func protocolCases() map[string][]protocolTurn {
 	return map[string][]protocolTurn{
 		"a repeat gets the stored reply": {take, {send: "take.do", want: done}},
 		"copies at the same time":        {{send: "take.do", copies: 4, want: "called do" + strings.Repeat("; "+done, 4)}},
+		"a reply has the address of its command": {
+			{send: "take.do", with: jsonMembers{"to": "agency"}, want: "called do; " + done + " to agency"},
+			{send: "take.do", with: jsonMembers{"to": "other"}, want: done + " to other"},
+		},
 		"undo gets the stored data": {
 			take,
 			{send: "take.undo", want: "called undo r; undo: undone"},
@@ -243,6 +247,7 @@ func (turn protocolTurn) describe(t *testing.T, record outbox.Record) string {
 		Version                                int
 		Started                                time.Time
 		Saga, ID, Step, Action, Result, Reason string
+		To                                     string
 		Changes                                json.RawMessage
 	}
 	must(t, json.Unmarshal(record.Value, &reply))
@@ -263,5 +268,8 @@ func (turn protocolTurn) describe(t *testing.T, record outbox.Record) string {
 		reply.Reason = ""
 	}
 	description := strings.TrimSpace(reply.Result + " " + reply.Reason + string(reply.Changes))
+	if reply.To != "" {
+		description += " to " + reply.To
+	}
 	return strings.TrimPrefix(reply.Action+": "+description, ": ")
 }
